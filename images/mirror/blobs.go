@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -16,180 +17,239 @@ import (
 )
 
 const (
-	// smallBlob is the size up to which a client gets a blob only after its download. It then learns of wrong bytes
-	// from an error, and not from a broken connection.
+	// smallBlob is the size in bytes up to which a blob is downloaded completely before it is served. If the upstream
+	// sends wrong bytes, the client then gets an error message instead of a broken connection.
 	smallBlob = 256 << 10
-	// linkWait is how long the last byte of a blob waits until the state has the blob.
+	// linkWait is how long the last byte of a blob is held back while the blob is being linked to its repository.
 	linkWait = 2 * time.Second
-	// retryWait is how long a client waits for the result of a download if the one before it has failed. If this one
-	// fails too, the client learns the reason from an error.
+	// retryWait is how long the response is held back when the previous download of a blob has failed. If the new
+	// download fails within that time, the client gets an error message with the reason.
 	retryWait = 2 * time.Second
-	// blobsAtOnce is how many blobs of one image are fetched at a time, besides those that clients ask for.
+	// blobsAtOnce is how many blobs of one image are fetched at a time, in addition to those that clients request.
 	blobsAtOnce = 3
 )
 
-// Stat is images.Blobs.Stat for a copy. If only the upstream has the blob, the result has CopyIn. If the upstream
-// fails, the error is a *remote.Error.
-func (c *Repository) Stat(ctx context.Context, who images.Caller, d digest.Digest) (model.Blob, error) {
-	b, err := c.m.cfg.Images.Blobs.Stat(ctx, who, c.name, d)
+// Stat looks a blob up in the mirrored repository, and then at the upstream. If only the upstream has the blob, CopyIn
+// is set in the result. Stat returns fsm.ErrBlobUnknown if neither has it, and a *remote.Error if the upstream fails.
+func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Digest) (model.Blob, error) {
+	b, err := r.m.cfg.Images.Blobs.Stat(ctx, caller, r.name, d)
 	if !images.IsUnknown(err) {
 		return b, err
 	}
-	if b, err = c.statRemote(ctx, d); err == remote.ErrNotFound {
-		err = fsm.ErrBlobUnknown
+
+	b, err = r.statRemote(ctx, d)
+	if errors.Is(err, remote.ErrNotFound) {
+		return b, fsm.ErrBlobUnknown
 	}
 	return b, err
 }
 
-// blobCheck is what the upstream said about a blob.
+// blobCheck is the upstream's cached response to a HEAD request for a blob.
 type blobCheck struct {
 	size int64
 	err  error
 }
 
-func (c *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
-	key := c.key("blob", d)
-	check, _, ok := cached[blobCheck](c.upstream.responses, key)
-	if !ok || remote.IsBackground(ctx) && check.err != nil {
-		check.size, check.err = share(ctx, &c.m.tasks, key, func(ctx context.Context) (int64, error) {
-			size, err := c.upstream.registry.StatBlob(ctx, c.remoteName(), d)
-			c.upstream.responses.put(key, blobCheck{size, err}, min(c.upstream.ttlFor(err), notFoundTTL), 0)
+// statRemote looks a blob up at the upstream, unless a recent response is cached. Background work ignores cached
+// failures.
+func (r *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blob, error) {
+	key := r.key("blob", d)
+
+	check, _, ok := cached[blobCheck](r.upstream.responses, key)
+	if !ok || (check.err != nil && remote.IsBackground(ctx)) {
+		check.size, check.err = share(ctx, &r.m.tasks, key, func(ctx context.Context) (int64, error) {
+			size, err := r.upstream.registry.StatBlob(ctx, r.remoteName(), d)
+
+			ttl := min(r.upstream.ttlFor(err), notFoundTTL)
+			r.upstream.responses.put(key, blobCheck{size: size, err: err}, ttl, 0)
 			return size, err
 		})
 	}
-	return model.Blob{Digest: d, Size: check.size, CopyIn: string(c.name)}, check.err
+
+	return model.Blob{Digest: d, Size: check.size, CopyIn: string(r.name)}, check.err
 }
 
-// Open opens a blob that Stat has returned. If only the upstream has it, the client follows its download, and the rest
-// of its image is fetched too. Unless stored is nil, call it before the client gets the last byte: it waits a moment
-// until the blob is in the state, so that a finished pull needs the upstream no more. Call it also before you break the
-// connection after a failed read, so that the failure is known when the client tries again.
-func (c *Repository) Open(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, stored func(), err error) {
-	blobs := c.m.cfg.Images.Blobs
+// Open opens a blob that Stat has returned. If only the upstream has the blob, the reader streams it while it is being
+// downloaded, and the rest of its image is fetched in the background. Open returns a *remote.Error if the upstream
+// fails, and fsm.ErrBlobUnknown if the upstream no longer has the blob. It also fails on a full quota or full disks.
+//
+// If awaitStored isn't nil, call it before sending the last byte. It waits briefly until the blob is linked, so that a
+// finished pull no longer depends on the upstream. Also call it before breaking the connection after a failed read, so
+// that the failure is known by the time the client retries.
+func (r *Repository) Open(
+	ctx context.Context, b model.Blob, ranges bool,
+) (reader *blobsync.Reader, awaitStored func(), err error) {
 	if b.CopyIn == "" {
-		if r, err = blobs.Open(ctx, b, ranges); !errors.Is(err, blobsync.ErrNoHolder) {
-			c.upstream.stats.count(true, b.Size)
-			return r, nil, err
-		}
-		b.CopyIn = string(c.name) // the nodes that have it are down
-		r, err = blobs.Open(ctx, b, ranges)
-		c.upstream.stats.count(false, 0)
-		return r, nil, c.explainDownload(b.Digest, err)
+		reader, err := r.openLinked(ctx, b, ranges)
+		return reader, nil, err
 	}
-	known, err := c.prepare(ctx, b)
-	delegated := errors.Is(err, disk.ErrNoSpace)
-	if delegated {
-		err = c.delegate(ctx, b)
+
+	inCluster, delegated, err := r.prepareOrDelegate(ctx, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	r.upstream.stats.count(inCluster, b.Size)
+
+	_, _, failedBefore := cached[bool](r.upstream.responses, r.key("failed", b.Digest))
+	fill := r.m.tasks.start(r.key("fill", b.Digest), func(ctx context.Context) (any, error) {
+		return nil, r.fill(ctx, b)
+	})
+	r.prefetch(b.Digest)
+
+	source := b
+	switch {
+	case inCluster || delegated || b.Size <= smallBlob:
+		source, err = r.awaitFill(ctx, fill, b.Digest)
+	case failedBefore:
+		err = fill.failureWithin(ctx, retryWait)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	c.upstream.stats.count(known, b.Size)
-	_, _, failedBefore := cached[bool](c.upstream.responses, c.key("failed", b.Digest))
-	fill := c.m.tasks.start(c.key("fill", b.Digest), func(ctx context.Context) (any, error) { return nil, c.fill(ctx, b) })
-	c.prefetch(b.Digest)
-	if known || delegated || b.Size <= smallBlob {
-		if err := fill.wait(ctx); err != nil {
-			return nil, nil, err
-		}
-		if b, err = c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
-			return nil, nil, err
-		}
-		b.CopyIn = string(c.name) // it can be evicted, or the nodes that have it can be down
-	} else if failedBefore {
-		if err := fill.failureWithin(ctx, retryWait); err != nil {
-			return nil, nil, err
-		}
-	}
-	r, err = blobs.Open(ctx, b, ranges)
-	return r, func() { _ = fill.failureWithin(ctx, linkWait) }, c.explainDownload(b.Digest, err)
+
+	reader, err = r.m.cfg.Images.Blobs.Open(ctx, source, ranges)
+	awaitStored = func() { _ = fill.failureWithin(ctx, linkWait) }
+	return reader, awaitStored, r.explainDownload(b.Digest, err)
 }
 
-// prepare checks that a blob of the upstream may be stored, and makes room for it. It reports whether the cluster has
-// the bytes already.
-func (c *Repository) prepare(ctx context.Context, b model.Blob) (known bool, err error) {
-	if err := c.m.cfg.State.CheckQuota(c.name, func(func(fsm.Repo) bool) int64 { return b.Size }); err != nil {
+// openLinked opens a blob that the repository has. It falls back to the upstream if no node with a replica is
+// reachable.
+func (r *Repository) openLinked(ctx context.Context, b model.Blob, ranges bool) (*blobsync.Reader, error) {
+	reader, err := r.m.cfg.Images.Blobs.Open(ctx, b, ranges)
+	if !errors.Is(err, blobsync.ErrNoHolder) {
+		r.upstream.stats.count(true, b.Size)
+		return reader, err
+	}
+
+	b.CopyIn = string(r.name)
+	reader, err = r.m.cfg.Images.Blobs.Open(ctx, b, ranges)
+	r.upstream.stats.count(false, 0)
+	return reader, r.explainDownload(b.Digest, err)
+}
+
+// awaitFill waits until a blob is linked, and returns its record from the state.
+func (r *Repository) awaitFill(ctx context.Context, fill *task, d digest.Digest) (model.Blob, error) {
+	if err := fill.wait(ctx); err != nil {
+		return model.Blob{}, err
+	}
+
+	b, err := r.m.cfg.State.BlobByDigest(d)
+	if err != nil {
+		return model.Blob{}, err
+	}
+
+	// Keep the upstream as a fallback, in case the blob is evicted or the nodes with its replicas are down.
+	b.CopyIn = string(r.name)
+	return b, nil
+}
+
+// prepareOrDelegate calls prepare, and has another node download the blob if it doesn't fit on this node's disk.
+func (r *Repository) prepareOrDelegate(ctx context.Context, b model.Blob) (inCluster, delegated bool, err error) {
+	inCluster, err = r.prepare(ctx, b)
+	if errors.Is(err, disk.ErrNoSpace) {
+		return false, true, r.delegate(ctx, b)
+	}
+	return inCluster, false, err
+}
+
+// prepare checks the quota for a blob from the upstream, and frees disk space for it if necessary. It reports whether
+// the cluster already has the blob, so that no download is needed.
+func (r *Repository) prepare(ctx context.Context, b model.Blob) (inCluster bool, err error) {
+	addedBytes := func(func(fsm.Repo) bool) int64 { return b.Size }
+	if err := r.m.cfg.State.CheckQuota(r.name, addedBytes); err != nil {
 		return false, err
 	}
-	if other, err := c.m.cfg.State.BlobByDigest(b.Digest); err == nil {
-		if other.Size != b.Size {
-			return false, &remote.Error{Upstream: c.Upstream(), Reason: "the registry gives a wrong size for the layer " + b.Digest.String()}
-		}
-		return true, nil
+
+	existing, err := r.m.cfg.State.BlobByDigest(b.Digest)
+	if err != nil {
+		return false, r.m.evictor.makeSpace(ctx, b)
 	}
-	return false, c.m.evictor.makeSpace(ctx, b)
+
+	if existing.Size != b.Size {
+		return false, r.failure("the registry gives a wrong size for the layer " + b.Digest.String())
+	}
+	return true, nil
 }
 
-// fill links a blob to the repository. It downloads the blob first, unless the cluster has it.
-func (c *Repository) fill(ctx context.Context, b model.Blob) error {
-	unpin := c.m.cfg.Blobs.Pin(b.Digest)
+// fill links a blob to the repository, after downloading it unless the cluster already has it. Every blob enters a
+// mirrored repository through this function.
+func (r *Repository) fill(ctx context.Context, b model.Blob) error {
+	unpin := r.m.cfg.Blobs.Pin(b.Digest)
 	defer unpin()
 
-	cmd := fsm.CopyBlob{Upstream: c.Upstream(), Link: fsm.LinkBlob{Repo: c.name, Digest: b.Digest, Size: b.Size}}
-	if _, err := c.m.cfg.State.BlobByDigest(b.Digest); err != nil {
-		if err := c.m.cfg.Blobs.Fetch(ctx, b); err != nil {
-			return c.explainDownload(b.Digest, err)
+	link := fsm.LinkBlob{Repo: r.name, Digest: b.Digest, Size: b.Size}
+	if _, err := r.m.cfg.State.BlobByDigest(b.Digest); err != nil {
+		if err := r.m.cfg.Blobs.Fetch(ctx, b); err != nil {
+			return r.explainDownload(b.Digest, err)
 		}
-		cmd.Link.Origin = c.m.cfg.Peers.ID()
+		link.Origin = r.m.cfg.Peers.ID()
 	}
-	if _, err := c.m.cfg.State.Blob(c.name, b.Digest); err == nil { // another node was faster
-		return nil
+
+	if _, err := r.m.cfg.State.Blob(r.name, b.Digest); err == nil {
+		return nil // Another node has linked the blob in the meantime.
 	}
-	return c.propose(ctx, 0, cmd)
+	return r.propose(ctx, 0, fsm.CopyBlob{Upstream: r.Upstream(), Link: link})
 }
 
-// fillOnce is fill, shared by all concurrent callers.
-func (c *Repository) fillOnce(ctx context.Context, b model.Blob) error {
-	_, err := share(ctx, &c.m.tasks, c.key("fill", b.Digest), func(ctx context.Context) (any, error) {
-		return nil, c.fill(ctx, b)
+// fillOnce calls fill, or waits for a call that is already running for the same blob.
+func (r *Repository) fillOnce(ctx context.Context, b model.Blob) error {
+	_, err := share(ctx, &r.m.tasks, r.key("fill", b.Digest), func(ctx context.Context) (any, error) {
+		return nil, r.fill(ctx, b)
 	})
 	return err
 }
 
-// explainDownload turns the error of a download into a *remote.Error if the upstream is the cause. It remembers wrong
-// and missing bytes, so that the client learns the reason when it tries again.
-func (c *Repository) explainDownload(d digest.Digest, err error) error {
+// explainDownload converts the error of a download to a *remote.Error if the upstream caused it. It remembers corrupt
+// and truncated downloads, so that a client whose connection was broken learns the reason when it retries.
+func (r *Repository) explainDownload(d digest.Digest, err error) error {
 	if failure, ok := errors.AsType[*remote.Error](err); ok {
 		return failure
 	}
-	failure := &remote.Error{Upstream: c.Upstream(), RetryAfter: remote.DefaultBackoff}
-	if _, damaged := errors.AsType[*blobsync.DamagedError](err); damaged {
+
+	failure := &remote.Error{Upstream: r.Upstream(), RetryAfter: remote.DefaultBackoff}
+	_, damaged := errors.AsType[*blobsync.DamagedError](err)
+
+	switch {
+	case damaged:
 		failure.Reason = "the registry sent wrong bytes for the layer " + d.String()
-		c.upstream.responses.put(c.key("blob", d), blobCheck{err: failure}, c.upstream.ttlFor(failure), 0)
-	} else if errors.Is(err, remote.ErrNotFound) {
+		r.upstream.responses.put(r.key("blob", d), blobCheck{err: failure}, r.upstream.ttlFor(failure), 0)
+	case errors.Is(err, remote.ErrNotFound):
 		return fsm.ErrBlobUnknown
-	} else if errors.Is(err, blobsync.ErrNoHolder) {
+	case errors.Is(err, blobsync.ErrNoHolder):
 		failure.Reason = "the registry didn't send the whole layer " + d.String()
-	} else {
+	default:
 		return err
 	}
-	c.upstream.responses.put(c.key("failed", d), true, remote.DefaultBackoff, 0)
+
+	r.upstream.responses.put(r.key("failed", d), true, remote.DefaultBackoff, 0)
 	return failure
 }
 
-// fetchBlob makes sure that the repository has a blob.
-func (c *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, fetched bool, err error) {
-	if b, err = c.m.cfg.State.Blob(c.name, d); err == nil {
-		return b, false, nil
+// fetchBlob makes sure that the repository has a blob, and reports whether that took a download. If the upstream lacks
+// the blob, it returns a *remote.Error with the status 404.
+func (r *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, downloaded bool, err error) {
+	if linked, err := r.m.cfg.State.Blob(r.name, d); err == nil {
+		return linked, false, nil
 	}
-	if b, err = c.statRemote(ctx, d); err == remote.ErrNotFound {
-		return b, false, &remote.Error{Upstream: c.Upstream(), Status: 404, Reason: "the registry lacks the layer " + d.String()}
+
+	b, err = r.statRemote(ctx, d)
+	if errors.Is(err, remote.ErrNotFound) {
+		failure := r.failure("the registry lacks the layer " + d.String())
+		failure.Status = http.StatusNotFound
+		return b, false, failure
 	}
 	if err != nil {
 		return b, false, err
 	}
 
-	known, err := c.prepare(ctx, b)
-	if errors.Is(err, disk.ErrNoSpace) {
-		err = c.delegate(ctx, b)
-	}
+	inCluster, _, err := r.prepareOrDelegate(ctx, b)
 	if err != nil {
 		return b, false, err
 	}
-
-	if err := c.fillOnce(ctx, b); err != nil {
+	if err := r.fillOnce(ctx, b); err != nil {
 		return b, false, err
 	}
-	b, err = c.m.cfg.State.BlobByDigest(d)
-	return b, !known, err
+
+	b, err = r.m.cfg.State.BlobByDigest(d)
+	return b, !inCluster, err
 }

@@ -1,9 +1,11 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -12,122 +14,163 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/internal/model"
 )
 
-// PendingUpdate is a tag that has moved at an upstream with a delay, and still has its old image here.
+// PendingUpdate is a tag that has moved at the upstream, but keeps its old image in Pier until the upstream's delay has
+// passed. The first pull or sync run after that applies the update. The state stores it as JSON.
 type PendingUpdate struct {
-	Upstream string        `json:"upstream"`
-	Repo     fsm.Repo      `json:"repo"`
-	Tag      fsm.Tag       `json:"tag"`
-	To       digest.Digest `json:"to"`
-	// Since is when Pier first saw the tag point at To. The move is made at the first pull after the upstream's delay.
-	Since time.Time `json:"since"`
+	Upstream string   `json:"upstream"`
+	Repo     fsm.Repo `json:"repo"`
+	Tag      fsm.Tag  `json:"tag"`
+	// To is the tag's new image at the upstream, and Since is when Pier first saw the tag point at it.
+	To    digest.Digest `json:"to"`
+	Since time.Time     `json:"since"`
 }
 
-// PendingUpdates keeps the waiting moves in the state.
+func (u PendingUpdate) reference() string {
+	return string(u.Repo) + ":" + string(u.Tag)
+}
+
+// PendingUpdates keeps track of delayed tag updates in the replicated state. It is safe for concurrent use.
 type PendingUpdates struct{ m *Mirror }
 
-// documentOf returns the name of a move's document. A repository and a tag together can be too long for a name.
+// documentOf returns the name of the document for a tag's pending update. The name is a hash, because a repository name
+// and a tag together can be too long.
 func documentOf(repo fsm.Repo, tag fsm.Tag) string {
 	return digest.FromString(string(repo) + ":" + string(tag)).Encoded()
 }
 
-func (v *PendingUpdates) find(repo fsm.Repo, tag fsm.Tag) (move PendingUpdate, found bool, err error) {
-	d, found, err := v.m.cfg.State.Document(fsm.KindWaiting, documentOf(repo, tag))
-	if found {
-		err = json.Unmarshal(d.Body, &move)
+func (p *PendingUpdates) find(repo fsm.Repo, tag fsm.Tag) (update PendingUpdate, found bool, err error) {
+	document, found, err := p.m.cfg.State.Document(fsm.KindWaiting, documentOf(repo, tag))
+	if !found {
+		return PendingUpdate{}, false, err
 	}
-	return move, found, err
+
+	err = json.Unmarshal(document.Body, &update)
+	return update, true, err
 }
 
-// hold returns how much longer a tag must stay at current, although the upstream has it at next. The wait begins again
-// whenever the upstream's tag changes, so an image that was taken back never arrives. New tags don't wait, and neither
-// do signatures.
-func (v *PendingUpdates) hold(ctx context.Context, c *Repository, tag fsm.Tag, current, next digest.Digest) (time.Duration, error) {
-	if _, attached := fsm.SubjectOfTag(tag); c.upstream.Delay == 0 || current == "" || attached {
+// hold returns how much longer a tag must keep the image current, although the upstream now has the image next. It
+// records the pending update. The delay restarts whenever the upstream's tag changes, so an image that is withdrawn in
+// time never arrives. New tags and attachment tags, such as signatures, aren't delayed.
+func (p *PendingUpdates) hold(
+	ctx context.Context, r *Repository, tag fsm.Tag, current, next digest.Digest,
+) (time.Duration, error) {
+	delay := r.upstream.Delay
+	if delay == 0 || current == "" || inspect.IsAttachmentTag(tag) {
 		return 0, nil
 	}
 	if next == current {
-		return 0, v.forget(ctx, c.name, tag)
+		return 0, p.forget(ctx, r.name, tag)
 	}
-	move, _, err := v.find(c.name, tag)
+
+	update, _, err := p.find(r.name, tag)
 	if err != nil {
 		return 0, err
 	}
-	if move.To == next && move.Upstream == c.Upstream() && time.Until(move.Since) < c.upstream.Delay {
-		return max(c.upstream.Delay-time.Since(move.Since), 0), nil
+
+	// A start time far in the future comes from a wrong clock, and is replaced.
+	isSameUpdate := update.To == next && update.Upstream == r.Upstream()
+	if isSameUpdate && time.Until(update.Since) < delay {
+		return max(delay-time.Since(update.Since), 0), nil
 	}
-	body, err := json.Marshal(PendingUpdate{Upstream: c.Upstream(), Repo: c.name, Tag: tag, To: next, Since: time.Now().UTC()})
+
+	update = PendingUpdate{Upstream: r.Upstream(), Repo: r.name, Tag: tag, To: next, Since: time.Now().UTC()}
+	body, err := json.Marshal(update)
 	if err != nil {
 		return 0, err
 	}
-	document := fsm.Document{Kind: fsm.KindWaiting, Name: documentOf(c.name, tag), Body: body}
-	return c.upstream.Delay, c.propose(ctx, 0, fsm.PutDocument{Document: document, Overwrite: true})
+
+	document := fsm.Document{Kind: fsm.KindWaiting, Name: documentOf(r.name, tag), Body: body}
+	return delay, r.propose(ctx, 0, fsm.PutDocument{Document: document, Overwrite: true})
 }
 
-// forget removes the waiting move of a tag, if there is one.
-func (v *PendingUpdates) forget(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
-	_, found, err := v.find(repo, tag)
-	if found {
-		_, err = v.m.cfg.Log.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindWaiting, Name: documentOf(repo, tag)})
+// forget removes a tag's pending update, if it has one.
+func (p *PendingUpdates) forget(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
+	if _, found, err := p.find(repo, tag); !found {
+		return err
 	}
+
+	_, err := p.m.cfg.Log.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindWaiting, Name: documentOf(repo, tag)})
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		return nil
 	}
 	return err
 }
 
-// List returns the waiting moves of an upstream in the local state, the oldest first.
-func (v *PendingUpdates) List(upstream string) ([]PendingUpdate, error) {
-	documents, err := v.m.cfg.State.Documents(fsm.KindWaiting)
-	var all []PendingUpdate
-	for _, d := range documents {
-		var move PendingUpdate
-		if json.Unmarshal(d.Body, &move) == nil && move.Upstream == upstream {
-			all = append(all, move)
+// List returns the pending updates of an upstream, oldest first. It fails only if this node's state can't be read.
+func (p *PendingUpdates) List(upstream string) ([]PendingUpdate, error) {
+	documents, err := p.m.cfg.State.Documents(fsm.KindWaiting)
+	if err != nil {
+		return nil, err
+	}
+
+	var updates []PendingUpdate
+	for _, document := range documents {
+		var update PendingUpdate
+		if err := json.Unmarshal(document.Body, &update); err == nil && update.Upstream == upstream {
+			updates = append(updates, update)
 		}
 	}
-	slices.SortFunc(all, func(a, b PendingUpdate) int {
-		if order := a.Since.Compare(b.Since); order != 0 {
-			return order
-		}
-		return strings.Compare(string(a.Repo)+":"+string(a.Tag), string(b.Repo)+":"+string(b.Tag))
+
+	slices.SortFunc(updates, func(a, b PendingUpdate) int {
+		return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.reference(), b.reference()))
 	})
-	return all, err
+	return updates, nil
 }
 
-// Accept ends the wait of a tag, and moves it to the image that List shows. That image's digest must begin with to,
-// since the upstream may have moved the tag again after the caller looked. The error is ErrNotWaiting, a
-// *model.SettingError, a *remote.Error, or one of images.GuardedLog.
-func (v *PendingUpdates) Accept(
-	ctx context.Context, who images.Caller, repo fsm.Repo, tag fsm.Tag, to digest.Digest,
+// Accept applies a tag's pending update at once, and returns the update. The digest of the new image must begin with
+// expected, which may be empty. That protects a caller who has reviewed an image from accepting a newer one.
+//
+// Accept fails with ErrNotWaiting if the tag has no pending update, with a *model.SettingError if the digest differs,
+// with a *remote.Error if the image can't be fetched, or with an error of images.GuardedLog.
+func (p *PendingUpdates) Accept(
+	ctx context.Context, caller images.Caller, repo fsm.Repo, tag fsm.Tag, expected digest.Digest,
 ) (PendingUpdate, error) {
-	if _, err := v.m.cfg.Images.Log.Wait(ctx, who, images.Latest); err != nil {
+	if _, err := p.m.cfg.Images.Log.Wait(ctx, caller, images.Latest); err != nil {
 		return PendingUpdate{}, err
 	}
-	c := v.m.Repository(repo)
-	if c == nil {
+
+	r := p.m.Repository(repo)
+	if r == nil {
 		return PendingUpdate{}, ErrNotWaiting
 	}
-	move, found, err := v.find(repo, tag)
-	if _, unknown := v.m.cfg.State.ResolveTag(repo, tag); err == nil && !found && unknown == nil {
-		c.resolveAsOwner(remote.InBackground(ctx), resolveRequest{Repo: repo, Tag: tag}) // no client may have asked since the move
-		move, found, err = v.find(repo, tag)
-	}
+
+	update, found, err := p.findOrDiscover(ctx, r, tag)
 	if err != nil || !found {
-		return move, errors.Join(err, ErrNotWaiting)
+		return update, errors.Join(err, ErrNotWaiting)
 	}
-	if !strings.HasPrefix(move.To.String(), to.String()) {
-		return move, &model.SettingError{Err: errors.New("the tag waits for another image now: " + move.To.String())}
+	if !strings.HasPrefix(update.To.String(), expected.String()) {
+		return update, model.InvalidSetting("", "the tag waits for another image now: %s", update.To)
 	}
-	current, _ := v.m.cfg.State.ResolveTag(repo, tag)
-	if err = c.cacheManifest(remote.InBackground(ctx), move.To, tagMove{tag, current}); err == remote.ErrNotFound {
-		err = &remote.Error{Upstream: c.Upstream(), Status: 404, Reason: "the registry no longer has the image " + move.To.String()}
+
+	current, _ := p.m.cfg.State.ResolveTag(repo, tag)
+	err = r.cacheManifest(remote.InBackground(ctx), update.To, tagMove{tag: tag, from: current})
+	if errors.Is(err, remote.ErrNotFound) {
+		failure := r.failure("the registry no longer has the image " + update.To.String())
+		failure.Status = http.StatusNotFound
+		return update, failure
 	}
-	if err == nil {
-		err = v.forget(ctx, repo, tag)
+	if err != nil {
+		return update, err
 	}
-	return move, err
+
+	return update, p.forget(ctx, repo, tag)
+}
+
+// findOrDiscover is like find, but queries the upstream if a cached tag has no pending update. Pier doesn't know that a
+// tag has moved until someone asks for the tag.
+func (p *PendingUpdates) findOrDiscover(ctx context.Context, r *Repository, tag fsm.Tag) (PendingUpdate, bool, error) {
+	update, found, err := p.find(r.name, tag)
+	if found || err != nil {
+		return update, found, err
+	}
+
+	if _, err := p.m.cfg.State.ResolveTag(r.name, tag); err == nil {
+		r.resolveAsOwner(remote.InBackground(ctx), resolveRequest{Repo: r.name, Tag: tag})
+	}
+	return p.find(r.name, tag)
 }

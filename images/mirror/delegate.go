@@ -20,42 +20,42 @@ type blobRequest struct {
 	Repo       fsm.Repo      `json:"repo"`
 	Digest     digest.Digest `json:"digest"`
 	Size       int64         `json:"size"`
-	Background bool          `json:"background,omitempty"` // no client is waiting
+	Background bool          `json:"background,omitempty"` // This is set if no client is waiting for the blob.
 }
 
 // delegate lets another node store a blob that doesn't fit on this node's disk. When it returns nil, the local state
 // has the blob. It returns disk.ErrNoSpace if no other node answers.
-func (c *Repository) delegate(ctx context.Context, b model.Blob) error {
-	_, err := share(ctx, &c.m.tasks, c.key("delegate", b.Digest), func(ctx context.Context) (any, error) {
-		peer := c.m.peerWithMostSpace(ctx)
+func (r *Repository) delegate(ctx context.Context, b model.Blob) error {
+	_, err := share(ctx, &r.m.tasks, r.key("delegate", b.Digest), func(ctx context.Context) (any, error) {
+		peer := r.m.peerWithMostSpace(ctx)
 		if peer == "" {
 			return nil, disk.ErrNoSpace
 		}
 
-		request := blobRequest{Repo: c.name, Digest: b.Digest, Size: b.Size, Background: remote.IsBackground(ctx)}
+		request := blobRequest{Repo: r.name, Digest: b.Digest, Size: b.Size, Background: remote.IsBackground(ctx)}
 		var result resolution
-		if err := c.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
-			c.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
+		if err := r.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
+			r.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
 			return nil, disk.ErrNoSpace
 		}
 		if err := result.err(); err != nil {
-			return nil, c.explainDownload(b.Digest, err)
+			return nil, r.explainDownload(b.Digest, err)
 		}
 
-		return nil, c.m.cfg.Log.Current(ctx)
+		return nil, r.m.cfg.Log.Current(ctx)
 	})
 	return err
 }
 
 // storeForPeer serves a blobRequest. It never delegates the download again.
-func (c *Repository) storeForPeer(ctx context.Context, request blobRequest) error {
+func (r *Repository) storeForPeer(ctx context.Context, request blobRequest) error {
 	if request.Background {
 		ctx = remote.InBackground(ctx)
 	}
 
-	b := model.Blob{Digest: request.Digest, Size: request.Size, CopyIn: string(c.name)}
-	if _, err := c.prepare(ctx, b); err != nil {
+	b := model.Blob{Digest: request.Digest, Size: request.Size, CopyIn: string(r.name)}
+	if _, err := r.prepare(ctx, b); err != nil {
 		return err
 	}
-	return c.fillOnce(ctx, b)
+	return r.fillOnce(ctx, b)
 }

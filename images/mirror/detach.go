@@ -64,8 +64,9 @@ func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
 		strings.Join(tagged, ", "), remedy)}
 }
 
-// Stranded returns a few references to images of an ordinary repository that lack layers, because the repository used
-// to be mirrored. It returns none while an upstream can still fetch the layers.
+// Stranded returns references to a few images that can't be pulled, because their repository used to be mirrored and
+// lacks their layers. The result is empty while an upstream can still fetch the layers. Stranded fails only if this
+// node's state can't be read.
 func (m *Mirror) Stranded(name fsm.Repo) ([]string, error) {
 	if m.Repository(name) != nil {
 		return nil, nil

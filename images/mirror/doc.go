@@ -1,8 +1,16 @@
-// Package mirror copies repositories from other registries, the upstreams. A copy that is fetched when a client pulls
-// is a cache. One that is fetched ahead is a mirror, and after the removal of its upstream, a migration.
+// Package mirror fills repositories from other registries, called upstreams. Fetching images when clients pull them
+// makes Pier a pull-through cache. A scheduled sync fetches them in advance, and removing the upstream after a sync
+// completes a migration.
 //
-// Invariants: nothing enters the state before its digest was checked. A blob is linked only after the upstream has said
-// that the repository has it. An upstream never changes a repository that was pushed to. One node asks the upstream
-// about the manifests of a repository, and one node downloads each blob; if that node is down, another one does.
-// Eviction removes only layers, and only those that the upstream still has.
+// Start with Mirror and Repository in mirror.go. A pull continues in manifests.go, resolve.go and blobs.go. Scheduled
+// syncs begin in syncer.go, and eviction in evict.go. Package remote sends the requests to upstreams, and package
+// transfer copies whole images. DESIGN.md gives the reasons for the design.
+//
+// Invariants:
+//   - Nothing enters the state before its digest has been verified.
+//   - A blob is linked only after the upstream has confirmed that the repository has it.
+//   - An upstream never changes a repository that clients have pushed to.
+//   - One node queries the upstream for a repository's manifests, and one node downloads each blob. If that node is
+//     down, another one takes over.
+//   - Eviction removes only layers, and only those that the upstream still has.
 package mirror

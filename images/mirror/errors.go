@@ -8,18 +8,20 @@ import (
 )
 
 var (
-	// ErrUnknown says that no upstream has the name.
+	// ErrUnknown means that there is no upstream with the given name.
 	ErrUnknown = errors.New("no such upstream; `pier upstream ls` lists them")
-	// ErrNotWaiting says that a tag has no move that waits.
+	// ErrNotWaiting means that a tag has no pending update.
 	ErrNotWaiting = errors.New("this tag has no waiting move; `pier upstream ls NAME` lists them")
 )
 
-// ReadOnlyError refuses a push to a repository that comes from an upstream.
+// ReadOnlyError is the error for a push to a mirrored repository.
 type ReadOnlyError struct {
 	Repo fsm.Repo
-	Home string // see Copy.Home
+	// Home is the repository's full name at the upstream.
+	Home string
 }
 
+// Error tells the client where to push instead.
 func (e *ReadOnlyError) Error() string {
 	if string(e.Repo) == e.Home {
 		return fmt.Sprintf("%s is a copy from an upstream, and takes no pushes; use another name", e.Repo)

@@ -19,63 +19,73 @@ import (
 )
 
 const (
-	// evictInterval is the time between two looks at the free space and the limits.
+	// evictInterval is the time between two checks of the free space and the size limits.
 	evictInterval = 10 * time.Second
-	// futileBackoff is how long the evictor rests after it has found too little to evict, unless a download needs room.
+	// futileBackoff is how long the evictor backs off after it has found too little to evict. A download that needs
+	// space doesn't wait for the backoff.
 	futileBackoff = 10 * time.Minute
 	// collectInterval is the time between two garbage collections on a disk that stays low on space.
 	collectInterval = time.Minute
 )
 
-// evictor removes the layers of the copies that were pulled least recently, if the upstream still has them. Their tags
-// and manifests stay, so that a delay still knows what a tag pointed at. An eviction affects all nodes, so it
-// happens only when an upstream exceeds its limit, which the leader checks, or when the cluster is out of space.
+// evictor removes the layers of the least recently pulled images from the pull-through cache, provided that the
+// upstream still has them. Tags and manifests stay, so that the delay of tag updates keeps working. An eviction affects
+// all nodes, so it happens only when an upstream exceeds its size limit, or when the cluster is out of space.
 type evictor struct {
 	m      *Mirror
-	turn   chan struct{} // full during an eviction
-	futile atomic.Bool   // the last eviction for the disk has freed too little
+	lock   chan struct{} // held by keepFree
+	futile atomic.Bool   // The last eviction for this disk freed too little space.
 
-	collected time.Time // when keepFree last removed the files of deleted blobs; guarded by turn
+	collected time.Time // when keepFree last removed the files of deleted blobs; guarded by lock
 }
 
+// run watches this node's free space until ctx ends. On the leader, it also enforces the size limits of the upstreams.
 func (e *evictor) run(ctx context.Context) {
-	restUntil := make(map[string]time.Time) // by upstream, and "" for the disk
-	try := func(name string, evict func() error) {
-		if time.Now().Before(restUntil[name]) {
+	backoffUntil := make(map[string]time.Time) // The key is the name of an upstream, or "" for the disk.
+	attempt := func(name string, evict func() error) {
+		if time.Now().Before(backoffUntil[name]) {
 			return
 		}
+
 		if err := evict(); err != nil && ctx.Err() == nil {
-			restUntil[name] = time.Now().Add(futileBackoff)
+			backoffUntil[name] = time.Now().Add(futileBackoff)
 			e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", name, "err", err)
 		}
 	}
+
 	wait.Every(ctx, evictInterval, func() {
 		clients := e.m.settings().clients
 		if len(clients) > 0 {
-			try("", func() error { return e.keepFree(ctx, 0) })
+			attempt("", func() error { return e.keepFree(ctx, 0) })
 		}
+
 		for name, c := range clients {
 			if c.Limit > 0 && e.m.cfg.Log.Leading() {
-				try(name, func() error { return e.keepLimit(ctx, c) })
+				attempt(name, func() error { return e.keepLimit(ctx, c) })
 			}
 		}
 	})
 }
 
-// makeSpace calls keepFree if a blob would bring this disk near its reserve. It returns disk.ErrNoSpace if the blob
-// still doesn't fit.
+// makeSpace tries to free space if downloading a blob would bring this disk close to its reserve. It returns
+// disk.ErrNoSpace if the blob still doesn't fit.
 func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 	blobs := e.m.cfg.Blobs
 	usage, err := blobs.Usage()
 	if err != nil || spareBytes(usage) >= b.Size || blobs.IsArriving(b) {
 		return nil
 	}
-	// Without a candidate, each try asks the upstream about all images. A blob that fits doesn't wait for that.
+
+	// When nothing can be evicted, each attempt queries the upstream about every image. A blob that fits anyway
+	// shouldn't wait for that.
 	futile := usage.Fits(b.Size) && e.futile.Load()
-	if b.Size < usage.Size-usage.Reserve && !futile {
-		_ = e.keepFree(ctx, b.Size) // what counts is whether the blob fits
+	couldEverFit := b.Size < usage.Size-usage.Reserve
+	if couldEverFit && !futile {
+		_ = e.keepFree(ctx, b.Size) // All that matters is whether the blob fits afterwards.
 	}
-	if usage, err = blobs.Usage(); err == nil && !usage.Fits(b.Size) && !blobs.IsArriving(b) {
+
+	usage, err = blobs.Usage()
+	if err == nil && !usage.Fits(b.Size) && !blobs.IsArriving(b) {
 		return disk.ErrNoSpace
 	}
 	return nil
@@ -86,7 +96,7 @@ var errNothingToEvict = errors.New("the other layers were copied ahead, or the u
 // keepFree frees space if this disk would be low on it after size more bytes. It first removes this node's files of
 // deleted blobs, and evicts layers only if the cluster as a whole is out of space.
 func (e *evictor) keepFree(ctx context.Context, size int64) error {
-	release, err := acquire(ctx, e.turn)
+	release, err := acquire(ctx, e.lock)
 	if err != nil {
 		return err
 	}
@@ -119,7 +129,8 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 	return err
 }
 
-// evictUntilSpare evicts layers until this disk, which now has the given usage, has that many spare bytes.
+// evictUntilSpare evicts layers until this disk has the given number of spare bytes. usage is the disk's current usage.
+// Nothing is evicted if that would free fewer than least bytes.
 func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, least int64) error {
 	upstreams := slices.Collect(maps.Values(e.m.settings().clients))
 
@@ -128,9 +139,12 @@ func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, 
 		least = 0
 
 		var err error
-		usage, err = e.collect(ctx) // even a failed eviction may have unlinked some layers
-		if err != nil || evictErr != nil {
-			return cmp.Or(err, evictErr)
+		usage, err = e.collect(ctx) // Even a failed eviction may have unlinked some layers.
+		if err != nil {
+			return err
+		}
+		if evictErr != nil {
+			return evictErr
 		}
 	}
 	return nil
@@ -145,14 +159,18 @@ func (e *evictor) collect(ctx context.Context) (disk.Usage, error) {
 	return e.m.cfg.Blobs.Usage()
 }
 
-// keepLimit evicts layers while the copies of an upstream are larger than its limit.
+// keepLimit evicts layers until an upstream's mirrored repositories fit within its size limit.
 func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 	for {
-		_, _, bytes, err := e.m.size(c.Upstream)
-		if err != nil || bytes <= c.Limit {
+		stored, err := e.m.measure(c.Upstream)
+		if err != nil {
 			return err
 		}
-		if err := e.evict(ctx, []*client{c}, goal{bytes: bytes - c.Limit}); err != nil {
+		if stored.bytes <= c.Limit {
+			return nil
+		}
+
+		if err := e.evict(ctx, []*client{c}, goal{bytes: stored.bytes - c.Limit}); err != nil {
 			return err
 		}
 	}
@@ -161,23 +179,30 @@ func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 // candidate is an image that may be evicted.
 type candidate struct {
 	fsm.StoredImage
-	repo  *Repository
-	users map[digest.Digest]int // of each blob: the images of the repository that stay
+	repo *Repository
+	// users counts, for each blob, how many of the repository's remaining images use it. The candidates of one repository
+	// share this map.
+	users map[digest.Digest]int
 }
 
 // goal says how much an eviction should free.
 type goal struct {
 	bytes      int64
-	least      int64 // if fewer bytes can be freed, evicting them is of no use
-	onThisDisk bool  // only images with layers on this node's disk help
+	least      int64 // If fewer bytes than this can be freed, nothing is evicted.
+	onThisDisk bool  // Only images with layers on this node's disk are evicted.
 }
 
-// evict unlinks layers until it reaches a goal. It returns errNothingToEvict if there are too few, and fsm.ErrHeld
-// during a backup, when unlinking frees nothing.
+// evict unlinks layers until it reaches a goal. It returns errNothingToEvict if too few layers can be evicted, and
+// fsm.ErrHeld during a backup, when unlinking would free no space.
 func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
-	if held, err := e.m.cfg.State.IsHeld(); err != nil || held {
-		return cmp.Or(err, fsm.ErrHeld)
+	held, err := e.m.cfg.State.IsHeld()
+	if err != nil {
+		return err
 	}
+	if held {
+		return fsm.ErrHeld
+	}
+
 	e.m.reportPulls(ctx)
 	candidates, err := e.candidates(from)
 	if err != nil {
@@ -193,14 +218,23 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 		return errNothingToEvict
 	}
 
-	slices.SortStableFunc(candidates, func(a, b candidate) int { // pulls that were reported together have the same time
+	return evictOldest(ctx, candidates, want.bytes)
+}
+
+// evictOldest evicts the least recently pulled candidates until it has freed the given number of bytes. It skips the
+// images of upstreams that turn out to be down.
+func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error {
+	// Pulls that were reported together have the same time, so the time of storing breaks ties.
+	slices.SortStableFunc(candidates, func(a, b candidate) int {
 		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))
 	})
+
 	down := make(map[string]bool)
 	for _, img := range candidates {
 		if down[img.repo.Upstream()] || len(img.Blobs) == 0 {
 			continue
 		}
+
 		freed, err := img.evict(ctx)
 		if failure, ok := errors.AsType[*remote.Error](err); ok {
 			down[failure.Upstream] = failure.Outage
@@ -208,11 +242,12 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 			return err
 		}
 
-		want.bytes -= freed
-		if want.bytes <= 0 {
+		bytes -= freed
+		if bytes <= 0 {
 			return nil
 		}
 	}
+
 	return errNothingToEvict
 }
 
@@ -235,79 +270,112 @@ func (e *evictor) evictableBytes(candidates []candidate, want goal) int64 {
 // mayEvict reports whether the current settings let Pier evict an upstream's layers from a repository: a pull would
 // fetch them again, and no scheduled sync selects them.
 func (m *Mirror) mayEvict(upstream string, name fsm.Repo) bool {
-	c := m.Repository(name)
-	return c != nil && c.Upstream() == upstream && !c.upstream.selects(c.upstream.Ahead, name)
+	r := m.Repository(name)
+	return r != nil && r.Upstream() == upstream && !r.upstream.selects(r.upstream.Ahead, name)
 }
 
-func (e *evictor) candidates(from []*client) (all []candidate, err error) {
+// candidates returns all images of the given upstreams that the settings allow to be evicted.
+func (e *evictor) candidates(from []*client) ([]candidate, error) {
+	var all []candidate
 	for _, c := range from {
-		err = errors.Join(err, e.m.eachRepository(c.Upstream, func(info fsm.RepoInfo) error {
+		err := e.m.eachRepository(c.Upstream, func(info fsm.RepoInfo) error {
 			if !e.m.mayEvict(c.Name, info.Name) {
 				return nil
 			}
-			stored, err := e.m.cfg.State.StoredImages(info.Name)
-			users := make(map[digest.Digest]int)
-			for _, img := range stored {
-				for _, b := range img.Blobs {
-					users[b.Digest]++
-				}
-				all = append(all, candidate{img, &Repository{m: e.m, upstream: c, name: info.Name}, users})
-			}
+
+			found, err := candidatesIn(&Repository{m: e.m, upstream: c, name: info.Name})
+			all = append(all, found...)
 			return err
-		}))
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
-	return all, err
+	return all, nil
 }
 
-// evict unlinks the blobs that no other image needs, if the upstream has the image. It returns their size.
-func (img candidate) evict(ctx context.Context) (freed int64, err error) {
-	c := img.repo
+func candidatesIn(r *Repository) ([]candidate, error) {
+	stored, err := r.m.cfg.State.StoredImages(r.name)
+	if err != nil {
+		return nil, err
+	}
+
+	var candidates []candidate
+	users := make(map[digest.Digest]int)
+	for _, img := range stored {
+		for _, b := range img.Blobs {
+			users[b.Digest]++
+		}
+		candidates = append(candidates, candidate{StoredImage: img, repo: r, users: users})
+	}
+	return candidates, nil
+}
+
+// evict unlinks the blobs that no other image needs, and returns their size in bytes. It does nothing unless the
+// upstream confirms that it still has the image and those blobs.
+func (img candidate) evict(ctx context.Context) (int64, error) {
+	r := img.repo
 	if ok, err := img.isAtUpstream(ctx); !ok {
 		return 0, err
 	}
-	cmd := fsm.EvictBlobs{Upstream: c.Upstream(), Repo: c.name}
+
+	cmd := fsm.EvictBlobs{Upstream: r.Upstream(), Repo: r.name}
+	var freed int64
 	for _, b := range img.Blobs {
 		if img.users[b.Digest] > 1 {
 			continue
 		}
-		if _, err := c.upstream.registry.StatBlob(ctx, c.remoteName(), b.Digest); err == remote.ErrNotFound {
-			return 0, nil // the upstream can't send the whole image
-		} else if err != nil {
+
+		_, err := r.upstream.registry.StatBlob(ctx, r.remoteName(), b.Digest)
+		if errors.Is(err, remote.ErrNotFound) {
+			return 0, nil
+		}
+		if err != nil {
 			return 0, err
 		}
-		cmd.Digests, freed = append(cmd.Digests, b.Digest), freed+b.Size
+
+		cmd.Digests = append(cmd.Digests, b.Digest)
+		freed += b.Size
 	}
+
 	for _, b := range img.Blobs {
 		img.users[b.Digest]--
 	}
-	if len(cmd.Digests) == 0 || !c.m.mayEvict(c.Upstream(), c.name) { // the settings may have changed meanwhile
+
+	// The settings may have changed during the requests to the upstream.
+	if len(cmd.Digests) == 0 || !r.m.mayEvict(r.Upstream(), r.name) {
 		return 0, nil
 	}
-	if _, err := c.m.cfg.Log.Propose(ctx, cmd); err != nil {
+	if _, err := r.m.cfg.Log.Propose(ctx, cmd); err != nil {
 		return 0, err
 	}
-	c.m.cfg.Logger.Info("evicted the layers of a cached image", "repository", c.name, "digest", img.Digest, "bytes", freed)
+
+	r.m.cfg.Logger.Info("evicted the layers of a cached image", "repository", r.name, "digest", img.Digest, "bytes", freed)
 	return freed, nil
 }
 
-// isAtUpstream reports whether the upstream has the manifest and its tags. Many registries remove an image some time
-// after its tag. For the same reason, the old image of a tag stays while its move waits.
+// isAtUpstream reports whether the upstream still has the image's manifest and tags. The tags matter because many
+// registries delete an image some time after it loses its tag. For the same reason, the result is false for an old
+// image that Pier keeps serving during the delay of a tag update.
 func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
-	c := img.repo
-	refs := []string{string(img.Digest)}
+	var refs []string
+	if img.Digest != "" {
+		refs = append(refs, string(img.Digest))
+	}
 	for _, tag := range img.Tags {
 		refs = append(refs, string(tag))
 	}
+
+	r := img.repo
 	for _, ref := range refs {
-		if ref == "" {
-			continue
-		}
-		m, err := c.upstream.registry.StatManifest(ctx, c.remoteName(), ref)
-		if err == remote.ErrNotFound {
+		m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
+		switch {
+		case errors.Is(err, remote.ErrNotFound):
 			return false, nil
-		}
-		if err != nil || c.upstream.Delay > 0 && m.Digest != img.Digest {
+		case err != nil:
 			return false, err
+		case r.upstream.Delay > 0 && m.Digest != img.Digest:
+			return false, nil
 		}
 	}
 	return true, nil

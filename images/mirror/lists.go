@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 
 	"github.com/opencontainers/go-digest"
 
@@ -9,63 +10,78 @@ import (
 	"pier/images/remote"
 )
 
-// listed is the upstream's answer to a request for a list.
-type listed[T any] struct {
+// listResponse is the upstream's cached response to a request for a list.
+type listResponse[T any] struct {
 	entries []T
 	err     error
 }
 
-// list returns a list of the upstream, which it remembers as it does a tag. get also returns the list's size in bytes.
-func list[T any](ctx context.Context, c *Repository, key string, get func(context.Context) ([]T, int, error)) ([]T, error) {
-	if old, _, ok := cached[listed[T]](c.upstream.responses, key); ok {
-		return old.entries, old.err
+// cachedList returns the list that is cached under a key, or calls fetch and caches its result. sizeOf estimates the
+// memory of one entry, in bytes.
+func cachedList[T any](
+	ctx context.Context, r *Repository, key string, sizeOf func(T) int, fetch func(context.Context) ([]T, error),
+) ([]T, error) {
+	if earlier, _, ok := cached[listResponse[T]](r.upstream.responses, key); ok {
+		return earlier.entries, earlier.err
 	}
-	return share(ctx, &c.m.tasks, key, func(ctx context.Context) ([]T, error) {
-		entries, bytes, err := get(ctx)
+
+	return share(ctx, &r.m.tasks, key, func(ctx context.Context) ([]T, error) {
+		entries, err := fetch(ctx)
 		if err != nil {
-			entries, bytes = nil, 0
+			entries = nil
 		}
-		c.upstream.responses.put(key, listed[T]{entries, err}, c.upstream.ttlFor(err), bytes)
+
+		size := 0
+		for _, entry := range entries {
+			size += sizeOf(entry)
+		}
+
+		r.upstream.responses.put(key, listResponse[T]{entries: entries, err: err}, r.upstream.ttlFor(err), size)
 		return entries, err
 	})
 }
 
-func (c *Repository) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
-	return list(ctx, c, c.key("tags", ""), func(ctx context.Context) (tags []fsm.Tag, bytes int, err error) {
-		tags, err = c.upstream.registry.Tags(ctx, c.remoteName())
-		for _, t := range tags {
-			bytes += len(t) + 16
-		}
-		return tags, bytes, err
+func (r *Repository) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
+	return cachedList(ctx, r, r.key("tags", ""), sizeOfTag, func(ctx context.Context) ([]fsm.Tag, error) {
+		return r.upstream.registry.Tags(ctx, r.remoteName())
 	})
 }
 
-// Tags returns the tags that the upstream has, in byte order. The caller must not change them. The error is
-// fsm.ErrNameUnknown or a *remote.Error.
-func (c *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
-	tags, err := c.remoteTags(ctx)
-	if err == remote.ErrNotFound {
-		err = fsm.ErrNameUnknown
+// Tags returns the tags that the upstream has, in byte order. The list is cached, so the caller must not modify it.
+// Tags returns fsm.ErrNameUnknown if the upstream lacks the repository, and a *remote.Error if the upstream fails.
+func (r *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
+	tags, err := r.remoteTags(ctx)
+	if errors.Is(err, remote.ErrNotFound) {
+		return nil, fsm.ErrNameUnknown
 	}
 	return tags, err
 }
 
-// Referrers returns the referrers that the upstream has for a digest. The caller must not change them. The error is an
-// *remote.Error.
-func (c *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
-	all, err := list(ctx, c, c.key("referrers", subject), func(ctx context.Context) ([]fsm.Descriptor, int, error) {
-		all, err := c.upstream.registry.Referrers(ctx, c.remoteName(), subject)
-		bytes := 0
-		for _, d := range all {
-			bytes += entryOverhead + len(d.MediaType) + len(d.ArtifactType)
-			for name, value := range d.Annotations {
-				bytes += len(name) + len(value) + 64
-			}
-		}
-		return all, bytes, err
-	})
-	if err == remote.ErrNotFound {
-		err = nil
+// Referrers returns the referrers that the upstream has for a manifest. The list is cached, so the caller must not
+// modify it. Referrers returns a *remote.Error if the upstream fails.
+func (r *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
+	fetch := func(ctx context.Context) ([]fsm.Descriptor, error) {
+		return r.upstream.registry.Referrers(ctx, r.remoteName(), subject)
 	}
-	return all, err
+
+	referrers, err := cachedList(ctx, r, r.key("referrers", subject), sizeOfReferrer, fetch)
+	if errors.Is(err, remote.ErrNotFound) {
+		return nil, nil
+	}
+	return referrers, err
+}
+
+func sizeOfTag(tag fsm.Tag) int {
+	const stringHeader = 16
+	return stringHeader + len(tag)
+}
+
+func sizeOfReferrer(d fsm.Descriptor) int {
+	const mapEntry = 64
+
+	size := entryOverhead + len(d.MediaType) + len(d.ArtifactType)
+	for name, value := range d.Annotations {
+		size += mapEntry + len(name) + len(value)
+	}
+	return size
 }

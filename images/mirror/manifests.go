@@ -1,11 +1,8 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -15,282 +12,197 @@ import (
 	"pier/images/remote"
 )
 
-// fallbackMoves is how many earlier images of a tag are looked at when the upstream fails.
-const fallbackMoves = 10
+// fallbackHistory is how many entries of a tag's history are searched for a complete image when the upstream fails.
+const fallbackHistory = 10
 
-// Found describes the manifest that a client gets from a copy.
+// Found describes the manifest that a client receives from a mirrored repository.
 type Found struct {
 	images.Resolved
-	// Warning says why the upstream has not confirmed a tag, or is empty.
+	// Warning explains why the tag may be out of date. It is empty if the upstream has confirmed the tag.
 	Warning string
 }
 
-// Resolve is images.Manifests.Resolve for a copy. If fetch is set, the manifest is in the repository afterwards.
-// Otherwise the result may describe one that only the upstream has. If the upstream fails, a tag resolves to its newest
-// image that is whole here; without such a tag the error is a *remote.Error.
-func (c *Repository) Resolve(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
-	rule, err := c.m.cfg.State.SignerRule(c.name)
+// Resolve finds the manifest for a tag or a digest, consulting the upstream if necessary. If fetch is set, the manifest
+// is stored in the repository. Otherwise, as for a HEAD request, the result may describe a manifest that only the
+// upstream has.
+//
+// If the upstream fails, a cached tag resolves to its newest complete image, and anything uncached fails with a
+// *remote.Error. The other errors are those of images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
+func (r *Repository) Resolve(
+	ctx context.Context, caller images.Caller, ref images.Reference, fetch bool,
+) (Found, error) {
+	rule, err := r.m.cfg.State.SignerRule(r.name)
 	if err != nil {
 		return Found{}, err
 	}
-	// The check of signatures reads the manifest, and later finds the platforms in it.
-	found, err := c.find(ctx, who, ref, fetch || len(rule.Signers) > 0)
-	if err == nil {
-		found.Resolved, err = c.m.cfg.Images.Manifests.Admit(ctx, who, ref, found.Resolved, signatureSource{c})
+
+	// Verifying signatures needs the stored manifest, both now and later when a client pulls one of its platforms.
+	needsSignature := len(rule.Signers) > 0
+	found, err := r.find(ctx, caller, ref, fetch || needsSignature)
+	if err != nil {
+		return found, err
 	}
+
+	found.Resolved, err = r.m.cfg.Images.Manifests.Admit(ctx, caller, ref, found.Resolved, signatureSource{r})
 	return found, err
 }
 
-// find is images.Manifests.Find for a copy.
-func (c *Repository) find(ctx context.Context, who images.Caller, ref images.Reference, fetch bool) (Found, error) {
-	local := c.m.cfg.Images.Manifests
-	here, err := local.Find(ctx, who, ref)
+// find is Resolve without the signature check.
+func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.Reference, fetch bool) (Found, error) {
+	local, err := r.m.cfg.Images.Manifests.Find(ctx, caller, ref)
 	if err != nil && !images.IsUnknown(err) {
 		return Found{}, err
 	}
-	known := err == nil
-	if known && ref.Tag == "" {
-		return c.counted(Found{Resolved: here}, true, fetch), nil
+
+	isCached := err == nil
+	if isCached && ref.Tag == "" {
+		return r.countHit(Found{Resolved: local}, fetch), nil
 	}
-	if known && here.Stale != nil {
-		found, err := c.fallBack(ctx, who, ref.Tag, here, here.Stale, fetch)
-		found.Stale, found.Warning = here.Stale, ""
+
+	// Without a quorum the tag can't be updated, so there is no point in querying the upstream.
+	if isCached && local.Stale != nil {
+		found, err := r.fallBack(ctx, caller, ref.Tag, local, local.Stale, fetch)
+		found.Stale = local.Stale
+		found.Warning = ""
 		return found, err
 	}
-	a := c.resolveInCluster(ctx, resolveRequest{Repo: c.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}, here.Digest)
+
+	request := resolveRequest{Repo: r.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}
+	result := r.resolveInCluster(ctx, request, local.Digest)
+
 	switch {
 	case ctx.Err() != nil:
 		return Found{}, ctx.Err()
-	case a.err() != nil && known:
-		return c.fallBack(ctx, who, ref.Tag, here, a.err(), fetch)
-	case a.NotFound:
+	case result.err() != nil && isCached:
+		return r.fallBack(ctx, caller, ref.Tag, local, result.err(), fetch)
+	case result.NotFound:
 		return Found{}, fsm.ErrManifestUnknown
-	case a.Failure != nil:
-		return Found{}, a.Failure
-	case a.Digest == here.Digest:
-		// The upstream may have failed since it confirmed the tag, and before it sent all layers.
-		if err := c.upstream.stats.CheckBackoff(remote.Blobs); err != nil && !c.m.cfg.State.IsWhole(c.name, a.Digest) {
-			return c.fallBack(ctx, who, ref.Tag, here, err, fetch)
-		}
-		return c.counted(Found{Resolved: here}, true, fetch), nil
-	case !a.Stored:
-		info := fsm.ManifestInfo{Digest: a.Digest, MediaType: a.MediaType, Size: a.Size}
+	case result.Failure != nil:
+		return Found{}, result.Failure
+	case result.Digest != local.Digest:
+		return r.describeNew(ctx, caller, result, fetch)
+	}
+
+	// The tag is up to date, but the upstream may have failed before it sent all layers.
+	outage := r.upstream.stats.CheckBackoff(remote.Blobs)
+	if outage != nil && !r.m.cfg.State.IsWhole(r.name, local.Digest) {
+		return r.fallBack(ctx, caller, ref.Tag, local, outage, fetch)
+	}
+
+	return r.countHit(Found{Resolved: local}, fetch), nil
+}
+
+// describeNew returns the result of a cache miss.
+func (r *Repository) describeNew(
+	ctx context.Context, caller images.Caller, result resolution, fetch bool,
+) (Found, error) {
+	if !result.Stored {
+		info := fsm.ManifestInfo{Digest: result.Digest, MediaType: result.MediaType, Size: result.Size}
 		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
 	}
-	here, err = local.Find(ctx, who, images.Reference{Repo: c.name, Digest: a.Digest})
-	return c.counted(Found{Resolved: here}, false, fetch && err == nil), err
-}
 
-func (c *Repository) counted(f Found, hit, fetch bool) Found {
-	if fetch {
-		c.upstream.stats.count(hit, f.Size)
+	stored, err := r.m.cfg.Images.Manifests.Find(ctx, caller, images.Reference{Repo: r.name, Digest: result.Digest})
+	if err == nil && fetch {
+		r.upstream.stats.count(false, stored.Size)
 	}
-	return f
+	return Found{Resolved: stored}, err
 }
 
-// fallBack returns the newest image of a tag that is whole here. If there is none, it returns the current one: the
-// client may have the layers.
-func (c *Repository) fallBack(
-	ctx context.Context, who images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
+// countHit counts a cache hit if the client fetches the manifest, and returns found unchanged.
+func (r *Repository) countHit(found Found, fetch bool) Found {
+	if fetch {
+		r.upstream.stats.count(true, found.Size)
+	}
+	return found
+}
+
+// fallBack returns the newest complete image in a tag's history, with cause as the warning. If no image is complete, it
+// returns the current one, since the client may already have the missing layers.
+func (r *Repository) fallBack(
+	ctx context.Context, caller images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
 	found := Found{Resolved: current, Warning: cause.Error()}
-	if cause == remote.ErrNotFound {
-		found.Warning = "the upstream " + c.Upstream() + " no longer has this tag"
+	if errors.Is(cause, remote.ErrNotFound) {
+		found.Warning = "the upstream " + r.Upstream() + " no longer has this tag"
 	}
-	moves, err := c.m.cfg.State.History(c.name, tag, fallbackMoves)
-	for _, move := range moves {
-		if move.Digest == "" { // earlier images were deleted
-			break
-		}
-		if c.m.cfg.State.IsWhole(c.name, move.Digest) {
-			found.Resolved, err = c.m.cfg.Images.Manifests.Find(ctx, who, images.Reference{Repo: c.name, Digest: move.Digest})
-			break
-		}
+
+	complete, err := r.newestCompleteImage(tag)
+	if complete != "" {
+		found.Resolved, err = r.m.cfg.Images.Manifests.Find(ctx, caller, images.Reference{Repo: r.name, Digest: complete})
 	}
-	return c.counted(found, true, fetch), err
+	return r.countHit(found, fetch), err
 }
 
-// resolveRequest asks the node that is in charge of a repository for a manifest: by Tag, or by Digest if Tag is empty.
-type resolveRequest struct {
-	Repo   fsm.Repo      `json:"repo"`
-	Tag    fsm.Tag       `json:"tag,omitempty"`
-	Digest digest.Digest `json:"digest,omitempty"`
-	Fetch  bool          `json:"fetch,omitempty"` // store the manifest, and move the tag
-}
-
-func (q resolveRequest) ref() string { return cmp.Or(string(q.Tag), string(q.Digest)) }
-
-// resolution says which manifest a client should get.
-type resolution struct {
-	remote.Manifest
-	Stored   bool          `json:"stored,omitempty"` // the repository has it
-	NotFound bool          `json:"notFound,omitempty"`
-	Failure  *remote.Error `json:"failure,omitempty"`
-	TTL      time.Duration `json:"valid"` // for how much longer
-}
-
-func (a resolution) err() error {
-	if a.NotFound {
-		return remote.ErrNotFound
-	}
-	if a.Failure != nil {
-		return a.Failure
-	}
-	return nil
-}
-
-// newResolution returns the answer for the result of a request or a change.
-func (c *Repository) newResolution(m remote.Manifest, err error) resolution {
-	a := resolution{Manifest: m, NotFound: err == remote.ErrNotFound, TTL: c.upstream.ttlFor(err)}
-	if err != nil && !a.NotFound && !errors.As(err, &a.Failure) {
-		a.Failure = &remote.Error{Upstream: c.Upstream(), Reason: "the image can't be stored here: " + remote.Describe(err)}
-	}
-	return a
-}
-
-// resolveInCluster returns the answer of the node in charge. It uses an earlier answer if that agrees with current, the
-// digest that the tag has here.
-func (c *Repository) resolveInCluster(ctx context.Context, q resolveRequest, current digest.Digest) resolution {
-	key := c.key("answer", q.ref())
-	if a, _, ok := cached[resolution](c.upstream.responses, key); ok && (a.err() != nil || a.Digest == current) {
-		return a
-	}
-	task := c.key("ask", fmt.Sprint(q.ref(), q.Fetch))
-	a, err := share(ctx, &c.m.tasks, task, func(ctx context.Context) (resolution, error) {
-		a, ok := c.resolveAtOwner(ctx, q)
-		if !ok {
-			a = c.resolveAsOwner(ctx, q)
-		}
-		c.upstream.responses.put(key, a, a.TTL, 0)
-		return a, nil
-	})
+// newestCompleteImage returns the latest image of a tag that can be pulled without the upstream, or "" if there is
+// none.
+func (r *Repository) newestCompleteImage(tag fsm.Tag) (digest.Digest, error) {
+	history, err := r.m.cfg.State.History(r.name, tag, fallbackHistory)
 	if err != nil {
-		return c.newResolution(remote.Manifest{}, err)
+		return "", err
 	}
-	return a
-}
 
-// tagCheck is what the upstream said about a tag, while the tag had the digest was here.
-type tagCheck struct {
-	resolution
-	was digest.Digest
-}
-
-// resolveAsOwner answers a question on the node in charge.
-func (c *Repository) resolveAsOwner(ctx context.Context, q resolveRequest) resolution {
-	if _, err := c.m.cfg.Images.Log.Wait(ctx, c.upstream.caller(), images.LatestOrStale); err != nil {
-		return c.newResolution(remote.Manifest{}, err)
-	}
-	if q.Tag == "" && q.Fetch {
-		return c.resolveDigest(ctx, q.Digest)
-	}
-	current, _ := c.m.cfg.State.ResolveTag(c.name, q.Tag)
-	a := c.checkUpstream(ctx, q.ref(), current)
-	if a.err() != nil || q.Tag == "" {
-		return a
-	}
-	left, err := c.m.Updates.hold(ctx, c, q.Tag, current, a.Digest)
-	if err != nil {
-		return c.newResolution(remote.Manifest{}, err)
-	}
-	if left > 0 || a.Digest == current {
-		return resolution{Manifest: remote.Manifest{Digest: current}, Stored: true, TTL: min(a.TTL, cmp.Or(left, a.TTL))}
-	}
-	remember := c.upstream.Delay > 0 && current == "" // else the tag's next image would count as its first
-	if _, err := c.m.cfg.State.StatManifest(c.name, a.Digest); err != nil && !q.Fetch && !remember {
-		// The client will ask for the digest next, if it needs the image.
-		c.upstream.responses.addMove(c.key("tags of", a.Digest), tagMove{q.Tag, current})
-		return a
-	}
-	if err := c.cacheManifest(ctx, a.Digest, tagMove{q.Tag, current}); err != nil {
-		return c.newResolution(remote.Manifest{}, err)
-	}
-	a.Stored = true
-	return a
-}
-
-// checkUpstream asks the upstream about a tag or a digest, unless it has answered lately.
-func (c *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
-	key := c.key("check", ref)
-	// If something else has moved the tag meanwhile, the old answer must not move it back.
-	if old, left, ok := cached[tagCheck](c.upstream.responses, key); ok && (current == old.was || current == old.Digest) {
-		old.TTL = left
-		return old.resolution
-	}
-	a, err := share(ctx, &c.m.tasks, key, func(ctx context.Context) (resolution, error) {
-		m, err := c.upstream.registry.StatManifest(ctx, c.remoteName(), ref)
-		m.Body = nil
-		a := c.newResolution(m, err)
-		c.upstream.responses.put(key, tagCheck{a, current}, a.TTL, 0)
-		return a, nil
-	})
-	if err != nil {
-		return c.newResolution(remote.Manifest{}, err)
-	}
-	return a
-}
-
-// resolveDigest stores a manifest. If clients have just learned its digest from tags, those move too.
-func (c *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolution {
-	if old, left, ok := cached[tagCheck](c.upstream.responses, c.key("check", d)); ok && old.err() != nil {
-		old.TTL = left
-		return old.resolution
-	}
-	moves, _, _ := cached[[]tagMove](c.upstream.responses, c.key("tags of", d))
-	var err error
-	for _, move := range slices.Concat(moves, []tagMove{{}}) { // the last one stores the manifest if no tag may move
-		if err = c.cacheManifest(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
-			break
+	for _, entry := range history {
+		if entry.Digest == "" {
+			break // The tag was deleted at this point, and its earlier images must not come back.
+		}
+		if r.m.cfg.State.IsWhole(r.name, entry.Digest) {
+			return entry.Digest, nil
 		}
 	}
-	a := c.newResolution(remote.Manifest{Digest: d}, err)
-	if a.Stored = err == nil; !a.Stored {
-		c.upstream.responses.put(c.key("check", d), tagCheck{resolution: a}, a.TTL, 0)
-	}
-	return a
+	return "", nil
 }
 
-// tagMove names a tag, and the digest that it must still have. The zero value moves no tag.
+// tagMove asks to move a tag, on condition that the tag still points at the digest from. The zero value moves no tag.
 type tagMove struct {
 	tag  fsm.Tag
-	from digest.Digest // empty for a new tag
+	from digest.Digest // If this is empty, the tag must not exist yet.
 }
 
-// cacheManifest stores a manifest for a client, and moves a tag to it.
-func (c *Repository) cacheManifest(ctx context.Context, d digest.Digest, move tagMove) error {
-	_, err := share(ctx, &c.m.tasks, c.key("cache", string(d)+string(move.tag)), func(ctx context.Context) (any, error) {
-		m, err := c.load(ctx, d)
+func (m tagMove) addsTag() bool {
+	return m.tag != "" && m.from == ""
+}
+
+// cacheManifest stores a manifest that a client is pulling, and moves a tag to it. Concurrent calls share the work.
+func (r *Repository) cacheManifest(ctx context.Context, d digest.Digest, move tagMove) error {
+	key := r.key("cache", string(d)+string(move.tag))
+
+	_, err := share(ctx, &r.m.tasks, key, func(ctx context.Context) (any, error) {
+		m, err := r.load(ctx, d)
 		if err != nil {
 			return nil, err
 		}
-		ahead := c.upstream.selects(c.upstream.Ahead, c.name)
+
+		// In a synced repository, a new tag gets the same time whether a pull or a sync run sees it first.
+		isSynced := r.upstream.selects(r.upstream.Ahead, r.name)
 		var pushed time.Time
-		if ahead && move.tag != "" && move.from == "" { // as if the copy ahead had come first
-			record, _ := c.m.Syncer.record(c.upstream.Upstream)
-			pushed = c.timeOfNewTag(ctx, m, record.notBefore(c, move.tag))
+		if isSynced && move.addsTag() {
+			record, _ := r.m.Syncer.record(r.upstream.Upstream)
+			pushed = r.timeOfNewTag(ctx, m, record.notBefore(r, move.tag))
 		}
-		err = c.store(ctx, m, move, pushed, !ahead)
-		if errors.Is(err, fsm.ErrConditionFailed) { // another request has moved the tag
-			err = c.store(ctx, m, tagMove{}, time.Time{}, false)
+
+		err = r.store(ctx, m, move, pushed, !isSynced)
+		if errors.Is(err, fsm.ErrConditionFailed) {
+			// Another request has moved the tag, but this client still needs the manifest.
+			return nil, r.store(ctx, m, tagMove{}, time.Time{}, false)
 		}
 		return nil, err
 	})
 	return err
 }
 
-// parsedManifest is a manifest with its body.
+// parsedManifest is a parsed manifest together with its original bytes.
 type parsedManifest struct {
 	fsm.Parsed
 	digest digest.Digest
 	body   []byte
-	here   bool // the repository had it
+	stored bool // The manifest was read from the mirrored repository, and not from the upstream.
 }
 
 // load reads a manifest from the repository, or downloads it if the repository has no undamaged copy.
 func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
 	if local, err := r.m.cfg.State.Manifest(r.name, d); err == nil {
 		m, err := r.parse(ctx, d, local.MediaType, local.Body)
-		m.here = true
+		m.stored = true
 		return m, err
 	}
 
@@ -304,7 +216,9 @@ func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest,
 }
 
 // parse parses a manifest from the upstream, within the node's memory budget for parsing.
-func (r *Repository) parse(ctx context.Context, d digest.Digest, mediaType string, body []byte) (parsedManifest, error) {
+func (r *Repository) parse(
+	ctx context.Context, d digest.Digest, mediaType string, body []byte,
+) (parsedManifest, error) {
 	permit, err := r.m.cfg.Images.Parsing.Acquire(ctx, r.upstream.caller().Source, int64(len(body)), nil)
 	if err != nil {
 		return parsedManifest{}, err
@@ -318,27 +232,32 @@ func (r *Repository) parse(ctx context.Context, d digest.Digest, mediaType strin
 	return parsedManifest{Parsed: parsed, digest: d, body: body}, nil
 }
 
-// store stores a manifest and moves a tag, which gets the time pushed unless that is zero. For cached, see
-// fsm.CopyManifest. It returns fsm.ErrConditionFailed if the tag has changed.
-func (c *Repository) store(ctx context.Context, m parsedManifest, move tagMove, pushed time.Time, cached bool) error {
-	cmd := fsm.CopyManifest{Upstream: c.Upstream(), Cached: cached, Put: fsm.PutManifest{
-		Repo: c.name, Digest: m.digest, MediaType: m.MediaType, Body: m.body,
-	}}
-	if move.tag != "" {
-		cmd.Put.Tags, cmd.Put.If = []fsm.Tag{move.tag}, fsm.Condition{Absent: move.from == "", Digest: move.from}
-	} else if m.here {
+// store commits a manifest and moves a tag to it. Every manifest enters a mirrored repository through this function.
+// pushed is the time to record for the tag, or zero for now. With keepUntagged, garbage collection keeps the manifest
+// even without a tag. store returns fsm.ErrConditionFailed if the tag has changed in the meantime.
+func (r *Repository) store(
+	ctx context.Context, m parsedManifest, move tagMove, pushed time.Time, keepUntagged bool,
+) error {
+	if m.stored && move.tag == "" {
 		return nil
 	}
-	if pushed.Unix() > 0 {
-		cmd.Put.Pushed = uint64(pushed.UnixMilli())
-	}
-	err := c.propose(ctx, 4*m.Size, cmd)
-	if err == nil && move.from != "" {
-		err = c.m.Updates.forget(ctx, c.name, move.tag)
-	}
-	return err
-}
 
-func (m tagMove) addsTag() bool {
-	return m.tag != "" && m.from == ""
+	put := fsm.PutManifest{Repo: r.name, Digest: m.digest, MediaType: m.MediaType, Body: m.body}
+	if move.tag != "" {
+		put.Tags = []fsm.Tag{move.tag}
+		put.If = fsm.Condition{Absent: move.from == "", Digest: move.from}
+	}
+	if pushed.Unix() > 0 {
+		put.Pushed = uint64(pushed.UnixMilli())
+	}
+
+	cmd := fsm.CopyManifest{Upstream: r.Upstream(), Put: put, Cached: keepUntagged}
+	if err := r.propose(ctx, 4*m.Size, cmd); err != nil {
+		return err
+	}
+
+	if move.from == "" {
+		return nil
+	}
+	return r.m.Updates.forget(ctx, r.name, move.tag)
 }

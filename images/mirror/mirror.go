@@ -21,64 +21,72 @@ import (
 	"pier/internal/model"
 )
 
-// maxPrefetches is how many images this node completes at a time.
+// maxPrefetches is how many partly pulled images this node completes at a time.
 const maxPrefetches = 4
 
-// Config has the parts of a node that a Mirror uses. All fields but Dial must be set.
+// Config holds the parts of a node that a Mirror uses. All fields except Dial are required.
 type Config struct {
-	State   *fsm.State
-	Log     images.Log
-	Images  *images.Images
-	Blobs   *blobsync.Sync
-	Peers   blobsync.Peers
-	Dial    egress.DialFunc // connects to upstreams; nil uses the machine's network
-	Version string          // for the User-Agent
+	State  *fsm.State
+	Log    images.Log
+	Images *images.Images
+	Blobs  *blobsync.Sync
+	Peers  blobsync.Peers
+	// Dial opens connections to upstreams. If it is nil, the machine's network is used.
+	Dial egress.DialFunc
+	// Version is Pier's version, for the User-Agent header.
+	Version string
 	Logger  *slog.Logger
 }
 
-// Mirror is the cluster's upstreams, as one node uses them. It is safe for concurrent use.
+// Mirror manages the cluster's upstreams on one node. It is safe for concurrent use.
 type Mirror struct {
-	// Syncer copies repositories before clients ask for them, and Moves has the tags that wait for the end of a delay.
-	Syncer  *Syncer
+	// Syncer runs the scheduled syncs.
+	Syncer *Syncer
+	// Updates tracks the tag updates that an upstream's delay is holding back.
 	Updates *PendingUpdates
 
 	cfg        Config
 	tasks      tasks
 	evictor    *evictor
-	prefetches chan struct{} // has an element for each image that is being completed
+	prefetches chan struct{} // semaphore for the images that are being prefetched
 
 	current atomic.Pointer[settings]
-	mu      sync.Mutex // for loading the settings
-	stats   map[string]*stats
+	mu      sync.Mutex        // serializes reloads of the settings, and guards stats
+	stats   map[string]*stats // by upstream name
 }
 
-// settings are the upstreams at one version of the state.
+// settings is an immutable snapshot of the upstreams at one version of the state.
 type settings struct {
 	version   uint64
 	upstreams Upstreams
-	clients   map[string]*client // by name; none for an offline upstream
+	clients   map[string]*client // The key is the upstream's name. Offline upstreams have no client.
 }
 
-// New returns a Mirror, and tells cfg.Blobs to use it. It fetches nothing until Run.
+// New returns a Mirror, and registers it with cfg.Blobs as the source of upstream blobs. Nothing is fetched until Run.
 func New(cfg Config) *Mirror {
 	m := &Mirror{
-		cfg: cfg, stats: make(map[string]*stats),
+		cfg:        cfg,
+		stats:      make(map[string]*stats),
 		prefetches: make(chan struct{}, maxPrefetches),
 	}
-	m.Syncer, m.Updates = &Syncer{m: m}, &PendingUpdates{m: m}
-	m.evictor = &evictor{m: m, turn: make(chan struct{}, 1)}
+	m.Syncer = &Syncer{m: m}
+	m.Updates = &PendingUpdates{m: m}
+	m.evictor = &evictor{m: m, lock: make(chan struct{}, 1)}
+
 	cfg.Blobs.UseUpstreams(blobSource{m})
 	return m
 }
 
-// Run serves pulls from upstreams and evicts layers until ctx ends. While this node leads, it also copies ahead. It
-// logs failures, tries again later, and returns nil.
+// Run fetches from upstreams and evicts layers until ctx ends. While this node is the leader, it also runs the
+// scheduled syncs. Failures are logged and retried, so Run always returns nil.
 func (m *Mirror) Run(ctx context.Context) error {
 	waitForTasks := m.tasks.allow(ctx)
+
 	var work sync.WaitGroup
 	work.Go(func() { m.Syncer.run(ctx) })
 	work.Go(func() { m.evictor.run(ctx) })
 	work.Wait()
+
 	waitForTasks()
 	for _, c := range m.settings().clients {
 		c.registry.CloseIdleConnections()
@@ -86,75 +94,94 @@ func (m *Mirror) Run(ctx context.Context) error {
 	return nil
 }
 
-// Upstreams returns the upstreams in the local state. The caller must not change them.
+// Upstreams returns the upstreams in this node's state. The caller must not modify them.
 func (m *Mirror) Upstreams() Upstreams { return m.settings().upstreams }
 
+// settings returns the current upstreams, and reloads them first if the state has changed.
 func (m *Mirror) settings() *settings {
 	version := m.cfg.State.AccessVersion()
 	if s := m.current.Load(); s != nil && s.version == version {
 		return s
 	}
+	return m.reloadSettings(version)
+}
+
+func (m *Mirror) reloadSettings(version uint64) *settings {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	old := m.current.Load()
 	if old == nil {
 		old = &settings{}
 	}
+
 	documents, err := m.cfg.State.Documents(fsm.KindUpstream)
-	if err != nil { // the state is closed or has stopped
-		return old
+	if err != nil {
+		return old // The state is closed or has failed.
 	}
-	s := &settings{version: version, clients: make(map[string]*client)}
-	for _, d := range documents {
-		u := Upstream{Generation: d.Generation}
-		if err := json.Unmarshal(d.Body, &u); err != nil {
-			m.cfg.Logger.Error("can't read the settings of an upstream", "upstream", d.Name, "err", err)
+
+	next := &settings{version: version, clients: make(map[string]*client)}
+	for _, document := range documents {
+		u := Upstream{Generation: document.Generation}
+		if err := json.Unmarshal(document.Body, &u); err != nil {
+			m.cfg.Logger.Error("can't read the settings of an upstream", "upstream", document.Name, "err", err)
 			continue
 		}
-		if s.upstreams = append(s.upstreams, u); !u.Offline {
-			s.clients[u.Name] = m.clientFor(u, old.clients[u.Name])
+
+		next.upstreams = append(next.upstreams, u)
+		if !u.Offline {
+			next.clients[u.Name] = m.clientFor(u, old.clients[u.Name])
 		}
 	}
+
 	for name, c := range old.clients {
-		if s.clients[name] != c {
+		if next.clients[name] != c {
 			c.registry.CloseIdleConnections()
 		}
-		if s.clients[name] == nil {
+		if next.clients[name] == nil {
 			delete(m.stats, name)
 		}
 	}
-	m.current.Store(s)
-	return s
+
+	m.current.Store(next)
+	return next
 }
 
-// clientFor returns the old client if the upstream is unchanged, since it has tokens and answers. The caller holds mu.
+// clientFor returns a client for an upstream. If the settings are unchanged, it keeps the old client, with its tokens
+// and cached responses. The caller holds mu.
 func (m *Mirror) clientFor(u Upstream, old *client) *client {
 	if old != nil && old.Generation == u.Generation {
 		return old
 	}
+
 	if m.stats[u.Name] == nil {
 		m.stats[u.Name] = &stats{}
 	}
-	m.stats[u.Name].ResetBackoff()
+	m.stats[u.Name].ResetBackoff() // The new settings may have fixed the failure.
+
 	return newClient(u, m.stats[u.Name], m.cfg)
 }
 
-// Repository returns the copy with a name, which may not exist yet. It returns nil for an ordinary repository: one that
-// no upstream covers, one of an offline upstream, or one that was pushed here.
+// Repository returns the mirrored repository with the given name, which need not exist yet. It returns nil for an
+// ordinary repository: one that no upstream covers, whose upstream is offline, or that clients have pushed to.
 func (m *Mirror) Repository(name fsm.Repo) *Repository {
 	s := m.settings()
 	u, ok := s.upstreams.Covering(name)
 	if !ok || u.Offline {
 		return nil
 	}
+
 	info, err := m.cfg.State.RepoInfo(name)
-	if !errors.Is(err, fsm.ErrNameUnknown) && info.Upstream != u.Name {
+	isNew := errors.Is(err, fsm.ErrNameUnknown)
+	if !isNew && info.Upstream != u.Name {
 		return nil
 	}
+
 	return &Repository{m: m, upstream: s.clients[u.Name], name: name, exists: err == nil}
 }
 
-// Repository is a repository that comes from an upstream. Use it for one request.
+// Repository is a mirrored repository: one whose content comes from an upstream. It captures the upstream's current
+// settings, so get a new one for each request.
 type Repository struct {
 	m        *Mirror
 	upstream *client
@@ -162,75 +189,93 @@ type Repository struct {
 	exists   bool
 }
 
-// Upstream returns the name of the upstream.
-func (c *Repository) Upstream() string { return c.upstream.Name }
+// Upstream returns the name of the repository's upstream.
+func (r *Repository) Upstream() string { return r.upstream.Name }
 
-// Home returns the name of the repository at the upstream, with its host.
-func (c *Repository) Home() string { return c.upstream.home(c.name) }
+// Home returns the repository's full name at the upstream, such as docker.io/library/alpine.
+func (r *Repository) Home() string { return r.upstream.home(r.name) }
 
-func (c *Repository) remoteName() string { return c.upstream.remoteName(c.name) }
+func (r *Repository) remoteName() string { return r.upstream.remoteName(r.name) }
 
-// CheckPush returns a *ReadOnlyError if a name belongs to an upstream, so that no other content may get it. An upstream
-// without a prefix leaves the names that it says it doesn't have. Otherwise it would take all names.
+// CheckPush returns a *ReadOnlyError if a repository name belongs to an upstream, and so can't be pushed to. It may
+// query the upstream.
 func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
-	c := m.Repository(name)
-	if c == nil {
+	r := m.Repository(name)
+	if r == nil {
 		return m.checkReserved(name)
 	}
-	if !c.exists && c.upstream.As == "" {
-		if _, err := c.remoteTags(ctx); err == remote.ErrNotFound {
+
+	// An upstream without a prefix covers every name, so it gives up the names that it says it doesn't have.
+	if !r.exists && r.upstream.As == "" {
+		if _, err := r.remoteTags(ctx); errors.Is(err, remote.ErrNotFound) {
 			return nil
 		}
 	}
-	return &ReadOnlyError{Repo: name, Home: c.Home()}
+
+	return &ReadOnlyError{Repo: name, Home: r.Home()}
 }
 
-// checkReserved refuses a new repository that looks like a copy, such as docker.io/bitnami/redis if docker.io doesn't
-// allow it. Clients would take it for the image of that registry.
+// checkReserved refuses a new repository that only looks mirrored, such as docker.io/bitnami/redis when the allow list
+// of docker.io excludes it. Clients would mistake its images for those of the upstream.
 func (m *Mirror) checkReserved(name fsm.Repo) error {
 	all := m.Upstreams()
 	if u, ok := all.Covering(name); ok && u.Offline {
 		return nil
 	}
+
 	for _, u := range all {
-		if _, isBelow := below(u.As, string(name)); isBelow && !u.Offline && u.As == NewUpstream(u.Name).As {
-			if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
-				return &ReadOnlyError{Repo: name, Home: u.home(name)}
-			}
+		if _, isBelow := below(u.As, string(name)); !isBelow || u.Offline {
+			continue
+		}
+		if u.As != remote.Name(u.Name).LocalPrefix() {
+			continue // A custom prefix doesn't look like the name of a registry.
+		}
+
+		if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
+			return &ReadOnlyError{Repo: name, Home: u.home(name)}
 		}
 	}
 	return nil
 }
 
-// key returns the key of a task or an answer.
-func (c *Repository) key(kind string, ref any) string {
-	return fmt.Sprintf("%s %d %s %s", kind, c.upstream.Generation, c.name, ref)
+// key returns the key for a shared task or a cached response. Keys change with the upstream's settings.
+func (r *Repository) key(kind string, ref any) string {
+	return fmt.Sprintf("%s %d %s %s", kind, r.upstream.Generation, r.name, ref)
 }
 
-// caller is the caller of the changes that the upstream makes.
-func (c *client) caller() images.Caller { return images.Internal("upstream " + c.Name) }
+// failure returns the error for content that the upstream can't deliver, although the upstream itself is working.
+func (r *Repository) failure(reason string) *remote.Error {
+	return &remote.Error{Upstream: r.Upstream(), Reason: reason}
+}
 
-// propose makes a change for the upstream, if the disks have space for that many more bytes of state.
-func (c *Repository) propose(ctx context.Context, bytes int64, cmd fsm.Command) error {
-	if err := c.m.cfg.Blobs.EnsureClusterSpace(ctx, bytes); err != nil {
+// caller returns the identity under which the upstream's content is stored.
+func (c *client) caller() images.Caller {
+	return images.Internal("upstream " + c.Name)
+}
+
+// propose commits a command on behalf of the upstream, if the nodes have space for stateBytes more bytes of state.
+func (r *Repository) propose(ctx context.Context, stateBytes int64, cmd fsm.Command) error {
+	if err := r.m.cfg.Blobs.EnsureClusterSpace(ctx, stateBytes); err != nil {
 		return err
 	}
-	_, err := c.m.cfg.Images.Log.Propose(ctx, c.upstream.caller(), cmd)
+
+	_, err := r.m.cfg.Images.Log.Propose(ctx, r.upstream.caller(), cmd)
 	return err
 }
 
-// blobSource implements blobsync.Upstreams.
+// blobSource implements blobsync.Upstreams, through which blobsync downloads blobs from upstreams.
 type blobSource struct{ m *Mirror }
 
 func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error) {
-	c := s.m.Repository(fsm.Repo(b.CopyIn))
-	if c == nil {
+	r := s.m.Repository(fsm.Repo(b.CopyIn))
+	if r == nil {
 		return nil, fsm.ErrNotCopy
 	}
-	if err := c.upstream.stats.CheckRateLimit(remote.Blobs); err != nil {
+	if err := r.upstream.stats.CheckRateLimit(remote.Blobs); err != nil {
 		return nil, err
 	}
-	content, _, err := c.upstream.registry.OpenBlob(ctx, c.remoteName(), b.Digest, offset)
+
+	content, _, err := r.upstream.registry.OpenBlob(ctx, r.remoteName(), b.Digest, offset)
 	return content, err
 }
 
@@ -249,17 +294,12 @@ func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {
 	return slices.Compact(names), err
 }
 
-// acquire takes a place in a semaphore.
-func acquire(ctx context.Context, places chan struct{}) (release func(), err error) {
+// acquire waits for a free slot in a semaphore, and returns the function that releases the slot.
+func acquire(ctx context.Context, slots chan struct{}) (release func(), err error) {
 	select {
-	case places <- struct{}{}:
-		return func() { <-places }, nil
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-}
-
-// failure returns the error for content that the upstream can't deliver, although the upstream itself is working.
-func (r *Repository) failure(reason string) *remote.Error {
-	return &remote.Error{Upstream: r.Upstream(), Reason: reason}
 }

@@ -18,33 +18,44 @@ import (
 	"pier/internal/model"
 )
 
-// PeerPrefix is the path below which Handler answers.
+// PeerPrefix is the URL path prefix under which Handler must be mounted on the cluster port.
 const PeerPrefix = "/mirror/"
 
-// maxMessage bounds a request or an answer between nodes, in bytes.
+// maxMessage bounds the size in bytes of a request or a response between nodes.
 const maxMessage = 1 << 20
 
-// Handler serves the requests of other nodes.
+// Handler returns the handler for requests from the Mirrors of other nodes.
 func (m *Mirror) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+PeerPrefix+"manifest", func(w http.ResponseWriter, r *http.Request) {
-		var q resolveRequest
-		_ = json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&q)
-		if c := m.Repository(q.Repo); c != nil && q.ref() != "" {
-			_ = json.NewEncoder(w).Encode(c.resolveAsOwner(r.Context(), q))
-		} else {
-			http.Error(w, "this node knows no such copy", http.StatusNotFound)
-		}
-	})
-	mux.HandleFunc("POST "+PeerPrefix+"activity", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(m.Activity())
-	})
-	mux.HandleFunc("POST "+PeerPrefix+"pulls", func(w http.ResponseWriter, r *http.Request) {
-		_ = json.NewEncoder(w).Encode(m.cfg.Images.Leases.ReportPulls(r.Context()) == nil)
-	})
+	mux.HandleFunc("POST "+PeerPrefix+"manifest", m.serveManifest)
+	mux.HandleFunc("POST "+PeerPrefix+"activity", m.serveActivity)
+	mux.HandleFunc("POST "+PeerPrefix+"pulls", m.servePulls)
 	mux.HandleFunc("POST "+PeerPrefix+"space", m.serveSpace)
 	mux.HandleFunc("POST "+PeerPrefix+"blob", m.serveBlob)
 	return mux
+}
+
+func (m *Mirror) serveManifest(w http.ResponseWriter, r *http.Request) {
+	var request resolveRequest
+	_ = json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&request) // An empty request is refused below.
+
+	repo := m.Repository(request.Repo)
+	if repo == nil || request.ref() == "" {
+		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
+		return
+	}
+
+	_ = json.NewEncoder(w).Encode(repo.resolveAsOwner(r.Context(), request))
+}
+
+func (m *Mirror) serveActivity(w http.ResponseWriter, _ *http.Request) {
+	_ = json.NewEncoder(w).Encode(m.Activity())
+}
+
+// servePulls records this node's recent pulls in the state, and responds with whether that succeeded.
+func (m *Mirror) servePulls(w http.ResponseWriter, r *http.Request) {
+	err := m.cfg.Images.Leases.ReportPulls(r.Context())
+	_ = json.NewEncoder(w).Encode(err == nil)
 }
 
 func (m *Mirror) serveSpace(w http.ResponseWriter, r *http.Request) {
@@ -63,51 +74,60 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	c := m.Repository(request.Repo)
-	if c == nil {
+	repo := m.Repository(request.Repo)
+	if repo == nil {
 		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
 		return
 	}
 
-	err := c.storeForPeer(r.Context(), request)
+	err := repo.storeForPeer(r.Context(), request)
 	if errors.Is(err, disk.ErrNoSpace) {
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(c.newResolution(remote.Manifest{}, err))
+	_ = json.NewEncoder(w).Encode(repo.newResolution(remote.Manifest{}, err))
 }
 
-// resolveAtOwner asks the node that is in charge of the repository: the first in rendezvous order that is up. It
-// reports false if that is this node, or if the node doesn't answer.
-func (c *Repository) resolveAtOwner(ctx context.Context, q resolveRequest) (a resolution, ok bool) {
-	peers := c.m.cfg.Peers
-	up := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up })
-	owners := placement.New(up, placement.Settings{Replicas: 1}).Holders(digest.Digest(c.name))
+// resolveAtOwner sends a request to the repository's owner, which is the first live node in rendezvous order. It
+// reports false if this node is the owner, or if the owner doesn't respond.
+func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest) (resolution, bool) {
+	peers := r.m.cfg.Peers
+	live := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up })
+	owners := placement.New(live, placement.Settings{Replicas: 1}).Holders(digest.Digest(r.name))
 	if len(owners) == 0 || owners[0] == peers.ID() {
-		return a, false
+		return resolution{}, false
 	}
-	err := c.m.post(ctx, owners[0], "manifest", 2*c.upstream.Timeout+2*time.Second, q, &a)
-	return a, err == nil
+
+	// The owner may need a HEAD request, a GET request and a commit.
+	timeout := 2*r.upstream.Timeout + 2*time.Second
+
+	var result resolution
+	err := r.m.post(ctx, owners[0], "manifest", timeout, request, &result)
+	return result, err == nil
 }
 
-// post sends a request to another node, and decodes its answer into out.
-func (m *Mirror) post(ctx context.Context, to model.NodeID, path string, limit time.Duration, in, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// post sends in as JSON to another node, and decodes the response into out.
+func (m *Mirror) post(ctx context.Context, to model.NodeID, path string, timeout time.Duration, in, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	body, err := json.Marshal(in)
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+string(to)+PeerPrefix+path,
-		bytes.NewReader(body))
+
+	url := "http://" + string(to) + PeerPrefix + path
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	resp, err := m.cfg.Peers.Transport().RoundTrip(req)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		return errors.New("the node answers " + resp.Status)
 	}

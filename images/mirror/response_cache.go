@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -10,64 +11,79 @@ import (
 )
 
 const (
-	// maxCacheBytes bounds the memory for the remembered answers of one upstream, and entryOverhead is the least that
-	// one of them counts.
-	maxCacheBytes, entryOverhead = 32 << 20, 1 << 10
-	// notFoundTTL is the longest time for which a 404 is remembered.
+	// maxCacheBytes bounds the memory for the cached responses of one upstream.
+	maxCacheBytes = 32 << 20
+	// entryOverhead is added to the size of each cached response, to account for its key and its fixed fields.
+	entryOverhead = 1 << 10
+	// notFoundTTL is the longest time for which a 404 response is cached.
 	notFoundTTL = time.Minute
 )
 
-// responseCache remembers what an upstream has said, each answer for its own time. It is safe for concurrent use.
+// responseCache holds an upstream's recent responses in memory, each with its own TTL. It is safe for concurrent use.
 type responseCache struct {
-	all *cache.LRU[string, cachedResponse]
+	entries *cache.LRU[string, cachedResponse]
 	// movesMu makes addMove, which reads an entry and then replaces it, atomic.
 	movesMu sync.Mutex
 }
 
 type cachedResponse struct {
-	value any
-	until time.Time
+	value   any
+	expires time.Time
 }
 
 func newResponseCache() *responseCache {
-	return &responseCache{all: cache.New[string, cachedResponse](maxCacheBytes)}
+	return &responseCache{entries: cache.New[string, cachedResponse](maxCacheBytes)}
 }
 
-// put remembers a value that takes about that many bytes.
-func (c *responseCache) put(key string, value any, life time.Duration, bytes int) {
-	c.all.Add(key, cachedResponse{value: value, until: time.Now().Add(life)}, bytes+entryOverhead)
+// put caches a value. size estimates the value's memory in bytes, and may be 0 for a small value.
+func (c *responseCache) put(key string, value any, ttl time.Duration, size int) {
+	c.entries.Add(key, cachedResponse{value: value, expires: time.Now().Add(ttl)}, size+entryOverhead)
 }
 
-// addMove adds a move to the list under a key, which keeps the newest ones.
+// addMove appends a tag move to the list under a key. It replaces any earlier move of the same tag, and drops the
+// oldest moves if the list is full.
 func (c *responseCache) addMove(key string, move tagMove) {
-	const maxMoves = 32
+	const (
+		maxMoves     = 32
+		bytesPerMove = 256
+	)
+
 	c.movesMu.Lock()
 	defer c.movesMu.Unlock()
-	old, _ := c.all.Get(key)
-	moves, _ := old.value.([]tagMove)
-	moves = slices.DeleteFunc(slices.Clone(moves), func(m tagMove) bool {
-		return m.tag == move.tag || time.Now().After(old.until)
-	})
-	moves = append(moves[max(len(moves)-maxMoves, 0):], move)
-	c.put(key, moves, notFoundTTL, 256*len(moves))
+
+	var moves []tagMove
+	if earlier, _, ok := cached[[]tagMove](c, key); ok {
+		moves = slices.DeleteFunc(slices.Clone(earlier), func(m tagMove) bool { return m.tag == move.tag })
+	}
+	if len(moves) > maxMoves {
+		moves = moves[len(moves)-maxMoves:]
+	}
+
+	moves = append(moves, move)
+	c.put(key, moves, notFoundTTL, bytesPerMove*len(moves))
 }
 
-// cached returns a remembered value, and for how much longer it is valid.
-func cached[T any](c *responseCache, key string) (value T, left time.Duration, ok bool) {
-	a, _ := c.all.Get(key)
-	value, ok = a.value.(T)
-	left = time.Until(a.until)
-	return value, left, ok && left > 0
+// cached returns the value under a key, and its remaining TTL. ok is false if the value is missing or has expired,
+// though an expired value is still returned.
+func cached[T any](c *responseCache, key string) (value T, ttl time.Duration, ok bool) {
+	entry, _ := c.entries.Get(key)
+	value, found := entry.value.(T)
+	ttl = time.Until(entry.expires)
+
+	return value, ttl, found && ttl > 0
 }
 
-// ttlFor returns for how long the result of a request is remembered.
+// ttlFor returns how long to cache the result of a request that ended with err, which may be nil. An outage isn't
+// cached, because the backoff already keeps further requests from the upstream.
 func (c *client) ttlFor(err error) time.Duration {
-	switch failure, _ := err.(*remote.Error); {
+	failure, fromUpstream := errors.AsType[*remote.Error](err)
+
+	switch {
 	case err == nil:
 		return c.Fresh
-	case err == remote.ErrNotFound:
+	case errors.Is(err, remote.ErrNotFound):
 		return min(c.Fresh, notFoundTTL)
-	case failure != nil && !failure.Outage: // after a general one, the upstream rests
+	case fromUpstream && !failure.Outage:
 		return min(c.Fresh, remote.DefaultBackoff)
 	}
 	return 0

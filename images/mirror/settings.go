@@ -3,8 +3,6 @@ package mirror
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +13,12 @@ import (
 	"pier/internal/model"
 )
 
-// maxUpstreams bounds the upstreams of a cluster.
+// maxUpstreams bounds the number of upstreams in a cluster.
 const maxUpstreams = 100
 
-// latest returns an upstream of the latest state, or ErrUnknown.
-func (m *Mirror) latest(ctx context.Context, who images.Caller, name string) (Upstream, error) {
-	if _, err := m.cfg.Images.Log.Wait(ctx, who, images.Latest); err != nil {
+// latest waits until this node's state is up to date, and returns the upstream with the given name, or ErrUnknown.
+func (m *Mirror) latest(ctx context.Context, caller images.Caller, name string) (Upstream, error) {
+	if _, err := m.cfg.Images.Log.Wait(ctx, caller, images.Latest); err != nil {
 		return Upstream{}, err
 	}
 	if u, ok := m.Upstreams().Named(name); ok {
@@ -52,15 +50,19 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	return u, nil
 }
 
-// Test asks whether an upstream answers and accepts its login, and returns how long that took. The settings need not be
-// stored. If they are, the result becomes the upstream's state on this node. The error is a *remote.Error.
+// Test checks that an upstream responds and accepts its credentials, and returns how long that took. The settings need
+// not be stored. If they are, the result also updates the upstream's health on this node. Test fails with a
+// *remote.Error.
 func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
-	h := &stats{}
+	s := &stats{}
 	if stored := m.settings().clients[u.Name]; stored != nil && stored.Generation == u.Generation {
-		h = stored.stats
+		s = stored.stats
 	}
-	c := newClient(u, h, m.cfg) // without tokens and connections, so that the login is tested
+
+	// A new client has no cached tokens or connections, so the credentials are really tested.
+	c := newClient(u, s, m.cfg)
 	defer c.registry.CloseIdleConnections()
+
 	began := time.Now()
 	if err := c.registry.Ping(ctx); err != nil {
 		return 0, err
@@ -68,25 +70,29 @@ func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// Put stores an upstream that Complete has returned: a new one if its Generation is 0, else in place of that
-// generation. The error is a *model.SettingError, fsm.ErrDocumentExists, fsm.ErrDocumentChanged, or one of
-// images.GuardedLog.
-func (m *Mirror) Put(ctx context.Context, who images.Caller, u Upstream) error {
-	if _, err := m.latest(ctx, who, u.Name); err != nil && !errors.Is(err, ErrUnknown) {
+// Put stores an upstream that Complete has returned. If its Generation is 0, Put adds the upstream, and fails with
+// fsm.ErrDocumentExists if the name is taken. Otherwise it replaces that generation, and fails with
+// fsm.ErrDocumentChanged after a concurrent change. Put also returns the errors of Check and of images.GuardedLog.
+func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) error {
+	log := m.cfg.Images.Log
+	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
 		return err
 	}
+
 	if err := m.Check(u); err != nil {
 		return err
 	}
-	if err := m.cfg.Images.Log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
+	if err := log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
 		return err
 	}
+
 	body, err := json.Marshal(u)
 	if err != nil {
 		return err
 	}
+
 	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
-	_, err = m.cfg.Images.Log.Propose(ctx, who, fsm.PutDocument{Document: document, Expected: u.Generation})
+	_, err = log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation})
 	return err
 }
 
@@ -130,64 +136,82 @@ func (all Upstreams) Admit(u Upstream) error {
 	return nil
 }
 
-// Collisions returns at most n repositories that an upstream covers, but never changes because they were pushed here.
-// Without a prefix that holds for all repositories, so it asks the upstream which of them it has too.
-func (m *Mirror) Collisions(ctx context.Context, u Upstream, n int) (names []fsm.Repo, err error) {
+// Collisions returns up to limit existing repositories whose names an upstream covers, but that it will never update
+// because they have other content. It fails only if this node's state can't be read.
+func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]fsm.Repo, error) {
 	if u.Offline {
 		return nil, nil
 	}
+
 	c := newClient(u, &stats{}, m.cfg)
 	defer c.registry.CloseIdleConnections()
+
 	ctx, cancel := context.WithTimeout(ctx, remote.LongTimeout/2)
 	defer cancel()
-	err = m.eachRepository(u, func(info fsm.RepoInfo) error {
-		if info.Upstream == u.Name || !u.allows(info.Name) || len(names) == n {
+
+	var names []fsm.Repo
+	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
+		if info.Upstream == u.Name || !u.allows(info.Name) || len(names) == limit {
 			return nil
 		}
+
+		// An upstream without a prefix covers every name, so only the repositories that it really has collide.
 		if u.As == "" {
 			if _, err := c.registry.Tags(ctx, u.remoteName(info.Name)); err != nil {
 				return nil
 			}
 		}
+
 		names = append(names, info.Name)
 		return nil
 	})
 	return names, err
 }
 
-// Remove removes an upstream. Its copies become ordinary repositories. Without force, all their tags must have their
-// layers, and an upstream that copies ahead must have copied all; see Ahead.Request. The error is ErrUnknown, a
-// *model.SettingError, or one of images.GuardedLog.
-func (m *Mirror) Remove(ctx context.Context, who images.Caller, name string, force bool) error {
-	u, err := m.latest(ctx, who, name)
+// Remove removes an upstream, which turns its mirrored repositories into ordinary ones. Unless force is set, it fails
+// with a *model.SettingError if a tag lacks layers or the scheduled sync is incomplete. It also returns ErrUnknown and
+// the errors of images.GuardedLog.
+func (m *Mirror) Remove(ctx context.Context, caller images.Caller, name string, force bool) error {
+	u, err := m.latest(ctx, caller, name)
 	if err != nil {
 		return err
 	}
-	r, err := m.Syncer.record(u)
+
+	updates, err := m.Updates.List(name)
 	if err != nil {
 		return err
 	}
-	moves, err := m.Updates.List(name)
-	if err != nil {
-		return err
-	}
-	if why := r.whyIncomplete(len(moves)); !force && len(u.Ahead) > 0 && why != "" {
-		return &model.SettingError{Err: fmt.Errorf("%s stays: %s; --force removes it anyway", name, why)}
-	}
+
 	if !force {
-		remedy := "pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`"
-		if err := m.checkTransition(u, m.Upstreams().without(name), remedy); err != nil {
+		if err := m.checkRemoval(u, len(updates)); err != nil {
 			return err
 		}
 	}
+
 	log := m.cfg.Images.Log
-	if _, err := log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindUpstream, Name: name}); err != nil {
+	if _, err := log.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindUpstream, Name: name}); err != nil {
 		return err
 	}
-	// What a failure leaves here is harmless: it applies to no upstream.
-	_, _ = log.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindSync, Name: name})
-	for _, move := range moves {
-		_ = m.Updates.forget(ctx, move.Repo, move.Tag)
+
+	// Errors are ignored from here on, because leftover records have no effect without their upstream.
+	_, _ = log.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindSync, Name: name})
+	for _, update := range updates {
+		_ = m.Updates.forget(ctx, update.Repo, update.Tag)
 	}
 	return nil
+}
+
+// checkRemoval returns a *model.SettingError if removing an upstream could leave images behind.
+func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
+	record, err := m.Syncer.record(u)
+	if err != nil {
+		return err
+	}
+
+	if why := record.whyIncomplete(pendingUpdates); len(u.Ahead) > 0 && why != "" {
+		return model.InvalidSetting("", "%s stays: %s; --force removes it anyway", u.Name, why)
+	}
+
+	return m.checkTransition(u, m.Upstreams().without(u.Name),
+		"pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`")
 }

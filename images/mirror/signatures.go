@@ -13,51 +13,73 @@ import (
 	"pier/internal/model"
 )
 
-// signatureSource implements images.Upstream. It remembers the upstream's answers as pulls do, so refused clients that
-// try again cause no further requests.
+// signatureSource implements images.Upstream, through which the signature check fetches signatures. It uses the same
+// response cache as pulls do, so a refused client that keeps retrying causes no further requests to the upstream.
 type signatureSource struct{ *Repository }
 
-// FetchSignatures also fetches the signatures of the newest index that lists the manifest.
+// FetchSignatures stores the signatures of a manifest, and those of the newest index that lists it.
 func (s signatureSource) FetchSignatures(ctx context.Context, d digest.Digest) error {
-	err := s.fetchSignaturesOf(ctx, d)
-	if index, _ := s.m.cfg.State.NewestParent(s.name, d); index != "" && err == nil {
+	if err := s.fetchSignaturesOf(ctx, d); err != nil {
+		return err
+	}
+
+	if index, _ := s.m.cfg.State.NewestParent(s.name, d); index != "" {
 		return s.fetchSignaturesOf(ctx, index)
 	}
-	return err
+	return nil
 }
 
-func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest) (failed error) {
-	if tag, err := fsm.ParseTag(string(images.SignatureTag(d))); err == nil { // a sha512 is too long for a tag
+// fetchSignaturesOf stores the manifest under an image's signature tag, and the signature bundles among its referrers.
+// It continues after a failure, since any one signature may be enough.
+func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest) error {
+	var lastFailure error
+	fetch := func(request resolveRequest, current digest.Digest) {
+		if result := s.resolveInCluster(ctx, request, current); result.Failure != nil {
+			lastFailure = result.Failure
+		}
+	}
+
+	// An image with a SHA-512 digest has no signature tag, because the tag would be too long.
+	if tag, err := fsm.ParseTag(string(images.SignatureTag(d))); err == nil {
 		current, _ := s.m.cfg.State.ResolveTag(s.name, tag)
-		if a := s.resolveInCluster(ctx, resolveRequest{Repo: s.name, Tag: tag, Fetch: true}, current); a.Failure != nil {
-			failed = a.Failure
+		fetch(resolveRequest{Repo: s.name, Tag: tag, Fetch: true}, current)
+	}
+
+	referrers, listErr := s.Referrers(ctx, d)
+	for _, bundle := range signatureBundles(referrers) {
+		if _, err := s.m.cfg.State.StatManifest(s.name, bundle); err != nil {
+			fetch(resolveRequest{Repo: s.name, Digest: bundle, Fetch: true}, "")
 		}
 	}
-	all, err := s.Referrers(ctx, d)
-	left := images.MaxSignatures
-	for _, r := range all {
-		if r.ArtifactType != signature.BundleType || signature.IsAttestation(r.Annotations) || left == 0 {
-			continue
-		}
-		left--
-		if _, err := s.m.cfg.State.StatManifest(s.name, r.Digest); err == nil {
-			continue
-		}
-		if a := s.resolveInCluster(ctx, resolveRequest{Repo: s.name, Digest: r.Digest, Fetch: true}, ""); a.Failure != nil {
-			failed = a.Failure
-		}
-	}
-	return errors.Join(failed, err)
+
+	return errors.Join(lastFailure, listErr)
 }
 
-// FetchBlob is part of images.Upstream.
+// signatureBundles returns the digests of the first images.MaxSignatures referrers that are signatures.
+func signatureBundles(referrers []fsm.Descriptor) []digest.Digest {
+	var bundles []digest.Digest
+	for _, referrer := range referrers {
+		isSignature := referrer.ArtifactType == signature.BundleType && !signature.IsAttestation(referrer.Annotations)
+		if isSignature && len(bundles) < images.MaxSignatures {
+			bundles = append(bundles, referrer.Digest)
+		}
+	}
+	return bundles
+}
+
+// FetchBlob stores a blob of a signature. It returns fsm.ErrBlobUnknown if the upstream lacks the blob, or if the blob
+// is larger than limit bytes.
 func (s signatureSource) FetchBlob(ctx context.Context, d digest.Digest, limit int64) (model.Blob, error) {
 	b, err := s.statRemote(ctx, d)
-	if err == remote.ErrNotFound || err == nil && b.Size > limit {
+	switch {
+	case errors.Is(err, remote.ErrNotFound):
+		return b, fsm.ErrBlobUnknown
+	case err != nil:
+		return b, err
+	case b.Size > limit:
 		return b, fsm.ErrBlobUnknown
 	}
-	if err == nil {
-		b, _, err = s.fetchBlob(ctx, d)
-	}
+
+	b, _, err = s.fetchBlob(ctx, d)
 	return b, err
 }

@@ -20,13 +20,13 @@ func spareBytes(usage disk.Usage) int64 {
 
 // spaceReport is what a node tells other nodes about its disk.
 type spaceReport struct {
-	Spare int64 `json:"spare"` // see spareBytes
+	Spare int64 `json:"spare"` // the result of spareBytes
 }
 
 // reportSpace describes this node's disk. It fails if the disk is faulty, which eviction can't repair.
 func (m *Mirror) reportSpace(ctx context.Context) (spaceReport, error) {
 	err := m.cfg.Blobs.CheckDisks(ctx)
-	refusesPushes := errors.Is(err, disk.ErrNoSpace) // the cause may be a separate data disk
+	refusesPushes := errors.Is(err, disk.ErrNoSpace) // The full disk may be the data disk, and not the one for blobs.
 	if err != nil && !refusesPushes {
 		return spaceReport{}, err
 	}
@@ -102,7 +102,7 @@ func (m *Mirror) measureShortage(ctx context.Context, size int64) shortage {
 	}
 
 	spare := m.peerSpace(ctx)
-	var roomy, silent, away []model.NodeID
+	var withSpace, silent, away []model.NodeID
 	for _, id := range layout.Storing() {
 		if id == self {
 			continue
@@ -115,14 +115,14 @@ func (m *Mirror) measureShortage(ctx context.Context, size int64) shortage {
 		case !answered:
 			silent = append(silent, id)
 		case bytes >= size:
-			roomy = append(roomy, id)
+			withSpace = append(withSpace, id)
 		}
 	}
 
-	if len(roomy) == 0 && len(silent) == 0 {
+	if len(withSpace) == 0 && len(silent) == 0 {
 		return totalShortage
 	}
-	if !layout.Durable(slices.Concat(roomy, silent, away)) {
+	if !layout.Durable(slices.Concat(withSpace, silent, away)) {
 		return quorumShortage
 	}
 	return localShortage

@@ -11,96 +11,126 @@ import (
 	"pier/internal/model"
 )
 
-// peerTimeout is how long this node waits for the figures of another one.
+// peerTimeout is how long this node waits for another node's statistics.
 const peerTimeout = 2 * time.Second
 
-// Activity is what nodes have seen of an upstream since they started.
+// Activity describes the traffic between an upstream and one or all nodes, since those nodes started. Nodes send it to
+// each other as JSON.
 type Activity struct {
 	Counters
 	Contact   remote.Contact   `json:"Contact"`
 	RateLimit remote.RateLimit `json:"RateLimit"`
-	// Copying is the pass that is under way, or nil.
+	// Copying is the progress of the current sync run, or nil if none is running.
 	Copying *Progress `json:"Copying"`
 }
 
-// add adds what another node has seen.
-func (a *Activity) add(b Activity) {
-	a.Hits, a.Misses = a.Hits+b.Hits, a.Misses+b.Misses
-	a.HitBytes, a.FetchedBytes = a.HitBytes+b.HitBytes, a.FetchedBytes+b.FetchedBytes
-	if b.Contact.Time.After(a.Contact.Time) {
-		a.Contact = b.Contact
+// add merges the activity of another node into a.
+func (a *Activity) add(other Activity) {
+	a.Hits += other.Hits
+	a.Misses += other.Misses
+	a.HitBytes += other.HitBytes
+	a.FetchedBytes += other.FetchedBytes
+
+	if other.Contact.Time.After(a.Contact.Time) {
+		a.Contact = other.Contact
 	}
-	if b.RateLimit.Time.After(a.RateLimit.Time) {
-		a.RateLimit = b.RateLimit
+	if other.RateLimit.Time.After(a.RateLimit.Time) {
+		a.RateLimit = other.RateLimit
 	}
-	if b.Copying != nil {
-		a.Copying = b.Copying
+	if other.Copying != nil {
+		a.Copying = other.Copying
 	}
 }
 
-// Activity returns what this node has seen, by the name of the upstream. Offline upstreams are left out.
+// Activity returns this node's activity for each upstream, by name. It omits offline upstreams.
 func (m *Mirror) Activity() map[string]Activity {
 	all := make(map[string]Activity)
 	for name, c := range m.settings().clients {
-		a := c.stats.activity()
-		a.Copying = m.Syncer.progress(name)
-		all[name] = a
+		activity := c.stats.activity()
+		activity.Copying = m.Syncer.progress(name)
+		all[name] = activity
 	}
 	return all
 }
 
-// Status describes an upstream in the whole cluster. It has the upstream's password.
+// Status describes an upstream across the whole cluster. It includes the upstream's password, so don't send it to
+// clients as it is.
 type Status struct {
 	Upstream
 	Activity
-	// These count what is here. For an offline upstream, they count all repositories below its prefix.
+	// Repositories, Images and Bytes count the mirrored repositories, their tags and their size. For an offline upstream,
+	// they cover all repositories below its prefix.
 	Repositories, Images int
 	Bytes                int64
 	Sync                 SyncState
-	Waiting              int // moves
+	// Waiting is the number of pending tag updates.
+	Waiting int
 }
 
-// Status describes all upstreams by the local state. It leaves out the activity of nodes that don't answer.
+// Status describes all upstreams, ordered by name. It omits the activity of nodes that don't respond, and fails only if
+// this node's state can't be read.
 func (m *Mirror) Status(ctx context.Context) ([]Status, error) {
-	activity := m.Activity()
-	var mu sync.Mutex
-	if len(activity) > 0 {
-		m.eachPeer(func(id model.NodeID) {
-			var other map[string]Activity
-			_ = m.post(ctx, id, "activity", peerTimeout, nil, &other)
-			mu.Lock()
-			defer mu.Unlock()
-			for name, b := range other {
-				a := activity[name]
-				a.add(b)
-				activity[name] = a
-			}
-		})
-	}
+	activity := m.clusterActivity(ctx)
+
 	var all []Status
 	for _, u := range m.Upstreams() {
-		s := Status{Upstream: u, Activity: activity[u.Name]}
 		record, err := m.Syncer.record(u)
 		if err != nil {
 			return nil, err
 		}
-		moves, err := m.Updates.List(u.Name)
+
+		updates, err := m.Updates.List(u.Name)
 		if err != nil {
 			return nil, err
 		}
-		if s.Repositories, s.Images, s.Bytes, err = m.size(u); err != nil {
+
+		stored, err := m.measure(u)
+		if err != nil {
 			return nil, err
 		}
-		s.Sync, s.Waiting = record.SyncState, len(moves)
-		all = append(all, s)
+
+		all = append(all, Status{
+			Upstream:     u,
+			Activity:     activity[u.Name],
+			Repositories: stored.repositories,
+			Images:       stored.tags,
+			Bytes:        stored.bytes,
+			Sync:         record.SyncState,
+			Waiting:      len(updates),
+		})
 	}
 	return all, nil
 }
 
-// eachPeer calls do for all other nodes that are up, at the same time.
+// clusterActivity adds up the activity of all nodes that respond, by upstream name.
+func (m *Mirror) clusterActivity(ctx context.Context) map[string]Activity {
+	totals := m.Activity()
+	if len(totals) == 0 {
+		return totals
+	}
+
+	var mu sync.Mutex
+	m.eachPeer(func(id model.NodeID) {
+		var reported map[string]Activity
+		_ = m.post(ctx, id, "activity", peerTimeout, nil, &reported)
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		for name, activity := range reported {
+			total := totals[name]
+			total.add(activity)
+			totals[name] = total
+		}
+	})
+	return totals
+}
+
+// eachPeer calls do concurrently for all other live nodes, and waits for the calls to return.
 func (m *Mirror) eachPeer(do func(model.NodeID)) {
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	for _, n := range m.cfg.Peers.Nodes() {
 		if n.Up && n.ID != m.cfg.Peers.ID() {
 			work.Go(func() { do(n.ID) })
@@ -108,42 +138,52 @@ func (m *Mirror) eachPeer(do func(model.NodeID)) {
 	}
 }
 
-// reportPulls makes all nodes record their pulls in the state, so that an eviction sees what is in use. A node that
-// doesn't answer only makes the order less exact.
+// reportPulls makes all nodes record their recent pulls in the state, so that an eviction sees which images are in use.
+// Errors are ignored, because they only make the order of eviction less exact.
 func (m *Mirror) reportPulls(ctx context.Context) {
-	m.eachPeer(func(id model.NodeID) { _ = m.post(ctx, id, "pulls", peerTimeout, nil, new(any)) })
+	m.eachPeer(func(id model.NodeID) {
+		_ = m.post(ctx, id, "pulls", peerTimeout, nil, new(any))
+	})
 	_ = m.cfg.Images.Leases.ReportPulls(ctx)
 	_ = m.cfg.Log.Current(ctx)
 }
 
-// size counts the copies of an upstream, their tags, and their bytes. A layer counts in each repository that has it.
-func (m *Mirror) size(u Upstream) (repositories, tags int, bytes int64, err error) {
-	err = m.eachRepository(u, func(info fsm.RepoInfo) error {
+// footprint is how much the cluster stores for an upstream. A layer counts once for each repository that has it.
+type footprint struct {
+	repositories, tags int
+	bytes              int64
+}
+
+func (m *Mirror) measure(u Upstream) (footprint, error) {
+	var total footprint
+	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
 		if u.Offline || info.Upstream == u.Name {
-			repositories, tags, bytes = repositories+1, tags+int(info.Tags), bytes+info.Bytes
+			total.repositories++
+			total.tags += int(info.Tags)
+			total.bytes += info.Bytes
 		}
 		return nil
 	})
-	return repositories, tags, bytes, err
+	return total, err
 }
 
-// eachRepository calls visit for the repositories below the prefix of an upstream.
+// eachRepository calls visit for every repository below an upstream's prefix, whether it is mirrored or not.
 func (m *Mirror) eachRepository(u Upstream, visit func(fsm.RepoInfo) error) error {
 	prefix := strings.TrimPrefix(u.As+"/", "/")
-	for after, more := "", true; more; {
-		names, next, err := m.cfg.State.Repositories(prefix, after, 1000)
+
+	for name, err := range m.cfg.State.AllRepositories(prefix, "") {
 		if err != nil {
 			return err
 		}
-		for _, name := range names {
-			after = strings.TrimPrefix(string(name), prefix)
-			if info, err := m.cfg.State.RepoInfo(name); err == nil { // else it was deleted a moment ago
-				if err := visit(info); err != nil {
-					return err
-				}
-			}
+
+		info, err := m.cfg.State.RepoInfo(name)
+		if err != nil {
+			continue // The repository was deleted after it was listed.
 		}
-		more = next
+
+		if err := visit(info); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -16,44 +16,56 @@ import (
 )
 
 const (
-	// minCheckInterval is how often the leader looks whether a pass is due.
-	minCheckInterval = 250 * time.Millisecond
-	// retryInterval is the longest time between a pass that met an outage and the next one.
+	// The Syncer checks for due sync runs when the state changes, but at most once per minCheckInterval. Without changes,
+	// it checks every idleCheckInterval.
+	minCheckInterval  = 250 * time.Millisecond
+	idleCheckInterval = 5 * time.Second
+	// retryInterval is the longest wait for the next sync run after a temporary failure.
 	retryInterval = time.Minute
 )
 
-// SyncState is the state of the copies that an upstream makes ahead.
+// SyncState describes the scheduled sync of an upstream.
 type SyncState struct {
-	// Last is the last pass that has ended, at the time Ended. Both are zero before the first one.
+	// Last is the result of the latest finished sync run, and Ended is when it finished. Both are zero before the first.
 	Last  Progress  `json:"Last"`
 	Ended time.Time `json:"Ended"`
-	// Due says that a pass was asked for or the settings have changed, and no pass that began after that has ended.
+	// Due is set when a run is requested or the settings change, until a run that started afterwards has finished.
 	Due bool `json:"Due"`
 }
 
-// syncRecord is a Sync in the state.
+// syncRecord is the JSON document in which the state stores a SyncState.
 type syncRecord struct {
 	SyncState
-	Settings uint64 `json:"Settings"` // the generation of the upstream at the last pass
-	Retry    bool   `json:"Retry"`    // see pass
-	// Listed is the beginning of the last pass with these settings that looked at all tags.
-	Listed     time.Time `json:"Listed"`
-	generation uint64    // of the document
+	// Settings is the Upstream.Generation that the latest run used.
+	Settings uint64 `json:"Settings"`
+	// Retry is set if the latest run had a failure that may be temporary.
+	Retry bool `json:"Retry"`
+	// Listed is the start time of the latest run that saw all tags with these settings.
+	Listed time.Time `json:"Listed"`
+
+	generation uint64 // the version of the document, for conditional updates
 }
 
-// notBefore returns the earliest time for a tag that isn't here. A tag that an earlier pass didn't see is new, even if
-// its image is old. Otherwise a policy could delete it as the oldest.
-func (r syncRecord) notBefore(c *Repository, tag fsm.Tag) time.Time {
-	if r.Settings != c.upstream.Generation || slices.ContainsFunc(r.Last.Failures, func(f Failure) bool {
-		return f.Image == string(c.name) || f.Image == string(c.name)+":"+string(tag)
-	}) {
+// notBefore returns the earliest push time that a newly synced tag may get. A tag that an earlier run didn't see is new
+// even if its image is old, and a retention policy must not delete it as the oldest. The result is the zero time if the
+// earlier run could have missed the tag.
+func (r syncRecord) notBefore(repo *Repository, tag fsm.Tag) time.Time {
+	if r.Settings != repo.upstream.Generation {
 		return time.Time{}
 	}
+
+	failedBefore := slices.ContainsFunc(r.Last.Failures, func(f Failure) bool {
+		return f.Image == string(repo.name) || f.Image == string(repo.name)+":"+string(tag)
+	})
+	if failedBefore {
+		return time.Time{}
+	}
+
 	return r.Listed
 }
 
-// whyIncomplete says why an image of the upstream may not be here, or returns "".
-func (s SyncState) whyIncomplete(waitingMoves int) string {
+// whyIncomplete explains why some of the upstream's images may not have been synced. It returns "" if all have been.
+func (s SyncState) whyIncomplete(pendingUpdates int) string {
 	switch {
 	case s.Due:
 		return "a copy is under way"
@@ -61,7 +73,7 @@ func (s SyncState) whyIncomplete(waitingMoves int) string {
 		return "some of its images can't be copied, and `pier upstream ls NAME` lists them"
 	case len(s.Last.Collisions) > 0:
 		return "repositories such as " + string(s.Last.Collisions[0]) + " were not copied, since they were pushed here"
-	case waitingMoves > 0:
+	case pendingUpdates > 0:
 		return "some tags wait for the end of --delay, and `pier upstream accept` moves them"
 	case s.Last.Repositories == 0:
 		return "it lists no repositories, which can mean that it needs a login"
@@ -69,145 +81,223 @@ func (s SyncState) whyIncomplete(waitingMoves int) string {
 	return ""
 }
 
-// Syncer copies repositories before clients ask for them. The leader does it, and a new leader begins again: a pass
-// skips what is here.
+// Syncer runs scheduled syncs, which copy repositories before clients ask for them. Only the leader syncs. A new leader
+// restarts an unfinished run, which is cheap because a run skips what is already stored. A Syncer is safe for
+// concurrent use.
 type Syncer struct {
 	m       *Mirror
-	running sync.Map // name of an upstream → *pass
+	running sync.Map // maps the name of an upstream to its current *syncRun
 }
 
-func (a *Syncer) record(u Upstream) (r syncRecord, err error) {
-	d, found, err := a.m.cfg.State.Document(fsm.KindSync, u.Name)
-	if found {
-		err = json.Unmarshal(d.Body, &r)
+// record reads an upstream's sync record from this node's state.
+func (s *Syncer) record(u Upstream) (syncRecord, error) {
+	document, found, err := s.m.cfg.State.Document(fsm.KindSync, u.Name)
+	if err != nil {
+		return syncRecord{}, err
 	}
-	r.Due, r.generation = len(u.Ahead) > 0 && (r.Due || r.Settings != u.Generation), d.Generation
-	return r, err
+
+	record := syncRecord{generation: document.Generation}
+	if found {
+		if err := json.Unmarshal(document.Body, &record); err != nil {
+			return syncRecord{}, err
+		}
+	}
+
+	settingsChanged := record.Settings != u.Generation
+	record.Due = len(u.Ahead) > 0 && (record.Due || settingsChanged)
+	return record, nil
 }
 
-// put returns the command that replaces the record, unless it has changed.
+// put returns the command that stores the record, on condition that nobody has changed it since it was read.
 func (r syncRecord) put(upstream string) fsm.PutDocument {
-	body, _ := json.Marshal(r) // can't fail
-	return fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindSync, Name: upstream, Body: body}, Expected: r.generation}
+	body, _ := json.Marshal(r) // All fields can be encoded.
+
+	document := fsm.Document{Kind: fsm.KindSync, Name: upstream, Body: body}
+	return fsm.PutDocument{Document: document, Expected: r.generation}
 }
 
-// Request asks for a pass now. Status.Sync.Due is true until that pass has ended. The error is ErrUnknown, a
-// *model.SettingError if the upstream copies nothing ahead, or one of images.GuardedLog.
-func (a *Syncer) Request(ctx context.Context, who images.Caller, name string) error {
+// Request asks the leader to sync an upstream now, and returns without waiting. Status.Sync.Due stays true until that
+// run has finished. Request fails with ErrUnknown, with a *model.SettingError if the upstream has no scheduled sync, or
+// with an error of images.GuardedLog.
+func (s *Syncer) Request(ctx context.Context, caller images.Caller, name string) error {
 	for {
-		u, err := a.m.latest(ctx, who, name)
+		u, err := s.m.latest(ctx, caller, name)
 		if err != nil {
 			return err
 		}
 		if len(u.Ahead) == 0 {
 			return &model.SettingError{Err: errors.New(name + " copies nothing ahead; use `pier upstream set` with --ahead")}
 		}
-		r, err := a.record(u)
+
+		record, err := s.record(u)
 		if err != nil {
 			return err
 		}
-		r.Due = true
-		if _, err = a.m.cfg.Images.Log.Propose(ctx, who, r.put(name)); !fsm.IsDocumentConflict(err) {
+
+		record.Due = true
+		_, err = s.m.cfg.Images.Log.Propose(ctx, caller, record.put(name))
+		if !fsm.IsDocumentConflict(err) {
 			return err
 		}
 	}
 }
 
-// Plan returns what a pass would copy with the given settings, which need not be stored. It reads manifests, and
-// changes nothing. If ctx ends first, the result has an Error and the counts so far.
-func (a *Syncer) Plan(ctx context.Context, u Upstream) Progress {
-	c := newClient(u, &stats{}, a.m.cfg)
+// Plan makes a dry run: it returns what a sync run would copy with the given settings, which need not be stored. It
+// downloads manifests, but no layers. If ctx ends first, the result has an Error and the counts so far.
+func (s *Syncer) Plan(ctx context.Context, u Upstream) Progress {
+	// A unique generation keeps the dry run from sharing tasks with the stored upstream.
+	u.Generation = uint64(time.Now().UnixNano())
+
+	c := newClient(u, &stats{}, s.m.cfg)
 	defer c.registry.CloseIdleConnections()
-	c.Generation = uint64(time.Now().UnixNano()) // so that it shares no task with the stored upstream
-	p := a.m.newSyncRun(c)
-	p.dryRun = true
-	return p.run(ctx)
+
+	plan := s.m.newSyncRun(c)
+	plan.dryRun = true
+	return plan.run(ctx)
 }
 
-// progress returns the progress of the pass that this node is making, or nil.
-func (a *Syncer) progress(name string) *Progress {
-	if p, ok := a.running.Load(name); ok {
-		return new(p.(*syncRun).snapshot())
+// progress returns the progress of an upstream's current sync run on this node, or nil if there is none.
+func (s *Syncer) progress(name string) *Progress {
+	if current, ok := s.running.Load(name); ok {
+		return new(current.(*syncRun).snapshot())
 	}
 	return nil
 }
 
-// run starts the passes that are due while this node leads, and ends those that no longer apply.
-func (a *Syncer) run(ctx context.Context) {
+func (s *Syncer) isRunning(c *client) bool {
+	_, running := s.running.Load(c.Name)
+	return running
+}
+
+// run starts sync runs when they are due, until ctx ends. It cancels a run if the upstream's settings change or this
+// node loses the leadership.
+func (s *Syncer) run(ctx context.Context) {
 	var work sync.WaitGroup
 	defer work.Wait()
-	stops := make(map[*client]context.CancelFunc)
-	for {
-		changed, clients, copies := a.m.cfg.State.Changed(), a.m.settings().clients, false
-		for c, stop := range stops {
-			if _, runs := a.running.Load(c.Name); !runs || clients[c.Name] != c || !a.m.cfg.Log.Leading() {
-				stop()
-				delete(stops, c)
+	cancels := make(map[*client]context.CancelFunc)
+
+	for ctx.Err() == nil {
+		stateChanged := s.m.cfg.State.Changed()
+		clients := s.m.settings().clients
+
+		for c, cancel := range cancels {
+			isOutdated := clients[c.Name] != c
+			if !s.isRunning(c) || isOutdated || !s.m.cfg.Log.Leading() {
+				cancel()
+				delete(cancels, c)
 			}
 		}
-		for name, c := range clients {
-			copies = copies || len(c.Ahead) > 0
-			if _, runs := a.running.Load(name); runs || len(c.Ahead) == 0 || !a.m.cfg.Log.Leading() || !a.isDue(c) {
-				continue
+
+		for _, c := range clients {
+			if s.shouldStart(c) {
+				cancels[c] = s.start(ctx, c, &work)
 			}
-			p := a.m.newSyncRun(c)
-			a.running.Store(name, p)
-			ctx, stop := context.WithCancel(ctx)
-			stops[c] = stop
-			work.Go(func() {
-				defer a.running.Delete(name)
-				a.runAndRecord(ctx, p)
-			})
 		}
-		var tick <-chan time.Time // without copies ahead, only a change of the state can bring work
-		if copies {
-			tick = time.After(20 * minCheckInterval)
-		}
-		select {
-		case <-changed:
-		case <-tick:
-		case <-ctx.Done():
-		}
-		if wait.Sleep(ctx, minCheckInterval) != nil {
-			return
-		}
+
+		waitForNextCheck(ctx, stateChanged, clients)
 	}
 }
 
-func (a *Syncer) isDue(c *client) bool {
-	r, err := a.record(c.Upstream)
-	every := c.Every
-	if r.Retry {
-		every = min(every, retryInterval)
-	}
-	return err == nil && (r.Due || time.Since(r.Ended).Abs() >= every && c.stats.CheckRateLimit(remote.Manifests) == nil)
+func (s *Syncer) shouldStart(c *client) bool {
+	return len(c.Ahead) > 0 && !s.isRunning(c) && s.m.cfg.Log.Leading() && s.isDue(c)
 }
 
-// runAndRecord makes a pass, and records its result. If another pass was asked for meanwhile, that stays due.
-func (a *Syncer) runAndRecord(ctx context.Context, p *syncRun) {
-	u := p.upstream.Upstream
-	if a.m.cfg.Log.Current(ctx) != nil || !a.isDue(p.upstream) {
+// start starts a sync run in the background, and returns the function that cancels it.
+func (s *Syncer) start(ctx context.Context, c *client, work *sync.WaitGroup) context.CancelFunc {
+	current := s.m.newSyncRun(c)
+	s.running.Store(c.Name, current)
+
+	ctx, cancel := context.WithCancel(ctx)
+	work.Go(func() {
+		defer s.running.Delete(c.Name)
+		s.runAndRecord(ctx, current)
+	})
+	return cancel
+}
+
+// waitForNextCheck waits until a sync run may have become due, or ctx ends.
+func waitForNextCheck(ctx context.Context, stateChanged <-chan struct{}, clients map[string]*client) {
+	// If no upstream has a schedule, only a change of the state can bring new work.
+	var tick <-chan time.Time
+	for _, c := range clients {
+		if len(c.Ahead) > 0 {
+			tick = time.After(idleCheckInterval)
+			break
+		}
+	}
+
+	select {
+	case <-stateChanged:
+	case <-tick:
+	case <-ctx.Done():
+	}
+	_ = wait.Sleep(ctx, minCheckInterval)
+}
+
+// isDue reports whether an upstream should be synced now. A periodic run waits for the end of a rate limit, but a
+// requested run doesn't.
+func (s *Syncer) isDue(c *client) bool {
+	record, err := s.record(c.Upstream)
+	if err != nil {
+		return false
+	}
+	if record.Due {
+		return true
+	}
+
+	interval := c.Every
+	if record.Retry {
+		interval = min(interval, retryInterval)
+	}
+
+	// The end of the last run can lie in the future if the clock of an earlier leader was wrong.
+	elapsed := time.Since(record.Ended).Abs()
+	return elapsed >= interval && c.stats.CheckRateLimit(remote.Manifests) == nil
+}
+
+// runAndRecord carries out a sync run and stores its result. If another run was requested in the meantime, the result
+// is dropped, and the sync stays due.
+func (s *Syncer) runAndRecord(ctx context.Context, current *syncRun) {
+	u := current.upstream.Upstream
+
+	// Check again with the latest state, which may not have included the previous run's result yet.
+	if err := s.m.cfg.Log.Current(ctx); err != nil || !s.isDue(current.upstream) {
 		return
 	}
-	r, err := a.record(u)
+
+	previous, err := s.record(u)
 	if err != nil {
 		return
 	}
-	p.previous = r
-	if r.Last = p.run(ctx); ctx.Err() != nil {
+	current.previous = previous
+
+	result := current.run(ctx)
+	if ctx.Err() != nil {
 		return
 	}
-	if r.Last.Error == "" && r.Last.Failed <= maxFailures && !p.retry {
-		r.Listed = r.Last.Began
-	} else if r.Settings != u.Generation {
+	if result.Error != "" || result.Failed > 0 {
+		s.m.cfg.Logger.Warn("can't copy all images of an upstream",
+			"upstream", u.Name, "failed", result.Failed, "err", result.Error)
+	}
+
+	record := previous.after(result, u.Generation, current.retry)
+	if _, err := s.m.cfg.Log.Propose(ctx, record.put(u.Name)); err != nil && !fsm.IsDocumentConflict(err) {
+		// The sync is still due, so without this pause the next run would start at once.
+		_ = wait.Sleep(ctx, retryInterval)
+	}
+}
+
+// after returns the record updated with the result of a run that used the given generation of the settings.
+func (r syncRecord) after(result Progress, settings uint64, retry bool) syncRecord {
+	sawAllTags := result.Error == "" && result.Failed <= maxFailures && !retry
+	if sawAllTags {
+		r.Listed = result.Began
+	} else if r.Settings != settings {
 		r.Listed = time.Time{}
 	}
-	if r.Last.Error != "" || r.Last.Failed > 0 {
-		a.m.cfg.Logger.Warn("can't copy all images of an upstream", "upstream", u.Name, "failed", r.Last.Failed,
-			"err", r.Last.Error)
-	}
-	r.Ended, r.Due, r.Settings, r.Retry = time.Now().UTC(), false, u.Generation, p.retry
-	if _, err := a.m.cfg.Log.Propose(ctx, r.put(u.Name)); err != nil && !fsm.IsDocumentConflict(err) {
-		_ = wait.Sleep(ctx, retryInterval) // else the next pass would begin at once
-	}
+
+	r.SyncState = SyncState{Last: result, Ended: time.Now().UTC()}
+	r.Settings = settings
+	r.Retry = retry
+	return r
 }

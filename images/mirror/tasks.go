@@ -9,92 +9,107 @@ import (
 	"pier/internal/model"
 )
 
-// maxTasks bounds the tasks that run at a time.
+// maxTasks bounds the number of tasks that run at a time.
 const maxTasks = 4096
 
-// tasks runs work that several requests share, and that goes on when their clients have left.
+// tasks deduplicates work among concurrent requests, like singleflight. In addition, a task keeps running when its
+// clients disconnect, and the node waits for all tasks when it shuts down.
 type tasks struct {
 	mu      sync.Mutex
-	ctx     context.Context // nil while no task may begin
+	ctx     context.Context // the context of all tasks, or nil while none may start
 	running map[string]*task
 	work    sync.WaitGroup
 }
 
 type task struct {
-	done  chan struct{}
-	value any // set before done is closed, as err is
+	done  chan struct{} // closed once value and err are set
+	value any
 	err   error
 }
 
-// allow lets tasks run until ctx ends. The returned function waits for them.
-func (t *tasks) allow(ctx context.Context) (wait func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.ctx, t.running = ctx, make(map[string]*task)
+// allow lets tasks run under ctx. The returned function refuses further tasks, and waits for the running ones.
+func (ts *tasks) allow(ctx context.Context) (wait func()) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+
+	ts.ctx = ctx
+	ts.running = make(map[string]*task)
+
 	return func() {
-		t.mu.Lock()
-		t.ctx = nil
-		t.mu.Unlock()
-		t.work.Wait()
+		ts.mu.Lock()
+		ts.ctx = nil
+		ts.mu.Unlock()
+
+		ts.work.Wait()
 	}
 }
 
-// start returns the running task with a key, or starts do as that task.
-func (t *tasks) start(key string, do func(context.Context) (any, error)) *task {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if k := t.running[key]; k != nil {
-		return k
+// start returns the running task with the given key, or starts do as that task. If no task may start, the returned task
+// has already failed.
+func (ts *tasks) start(key string, do func(context.Context) (any, error)) *task {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+
+	if existing := ts.running[key]; existing != nil {
+		return existing
 	}
-	k, ctx := &task{done: make(chan struct{})}, t.ctx
-	if ctx == nil || len(t.running) >= maxTasks {
-		k.err = &model.UnavailableError{Reason: "this node can't ask upstreams now; try again, or use another node"}
-		close(k.done)
-		return k
+
+	t := &task{done: make(chan struct{})}
+	ctx := ts.ctx
+	if ctx == nil || len(ts.running) >= maxTasks {
+		t.err = &model.UnavailableError{Reason: "this node can't ask upstreams now; try again, or use another node"}
+		close(t.done)
+		return t
 	}
-	t.running[key] = k
-	t.work.Go(func() {
-		k.value, k.err = do(ctx)
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.running, key)
-		close(k.done)
+
+	ts.running[key] = t
+	ts.work.Go(func() {
+		t.value, t.err = do(ctx)
+
+		ts.mu.Lock()
+		defer ts.mu.Unlock()
+
+		delete(ts.running, key)
+		close(t.done)
 	})
-	return k
+	return t
 }
 
-func (k *task) wait(ctx context.Context) error {
+func (t *task) wait(ctx context.Context) error {
 	select {
-	case <-k.done:
-		return k.err
+	case <-t.done:
+		return t.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// failureWithin returns the task's error if it ends within that time and before ctx, and otherwise nil.
-func (k *task) failureWithin(ctx context.Context, d time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, d)
+// failureWithin waits for the task and returns its error. It returns nil if the timeout passes or ctx ends first.
+func (t *task) failureWithin(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := k.wait(ctx); ctx.Err() == nil {
+
+	if err := t.wait(ctx); ctx.Err() == nil {
 		return err
 	}
 	return nil
 }
 
-// share returns the result of do, or that of the running task with the same key.
-func share[T any](ctx context.Context, t *tasks, key string, do func(context.Context) (T, error)) (T, error) {
-	patient := remote.IsBackground(ctx)
-	k := t.start(key, func(ctx context.Context) (any, error) {
-		if patient {
+// share runs do as a task and waits for its result. If a task with the same key is running, it waits for that one
+// instead. Canceling ctx ends only the wait.
+func share[T any](ctx context.Context, ts *tasks, key string, do func(context.Context) (T, error)) (T, error) {
+	background := remote.IsBackground(ctx)
+	t := ts.start(key, func(ctx context.Context) (any, error) {
+		if background {
 			ctx = remote.InBackground(ctx)
 		}
 		return do(ctx)
 	})
+
 	var value T
-	err := k.wait(ctx)
-	if ctx.Err() == nil {
-		value, _ = k.value.(T)
+	err := t.wait(ctx)
+	if ctx.Err() == nil { // Otherwise the task may still be writing its value.
+		value, _ = t.value.(T)
 	}
 	return value, err
 }

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"crypto/x509"
 	"slices"
 	"strings"
@@ -14,42 +13,49 @@ import (
 	"pier/internal/pattern"
 )
 
-// DockerHub is the name of the upstream that clients mean if an image names no registry.
+// DockerHub is the name of the upstream that serves image references without a registry host.
 const DockerHub = remote.DockerHub
 
-// Upstream is a registry, or a part of one, that repositories are copied from. The state stores it as JSON.
+// Upstream holds the settings for a registry from which Pier mirrors repositories. The state stores it as JSON.
 //
-// Allow and Ahead have patterns of repositories, with or without the prefix As; see pattern.Pattern.
+// The repository patterns in Allow and Ahead (see pattern.Pattern) may be written with or without the prefix As.
 type Upstream struct {
-	// Name is a host, such as docker.io or old.lan:5000. A path can follow, as in hq.example.org/hq: then only the
-	// repositories below that path are copied, without it.
+	// Name is a host, such as docker.io or old.lan:5000. If a path follows, as in hq.example.org/team, only the
+	// repositories below that path are mirrored, and As replaces the path in their names.
 	Name string `json:"name"`
-	// URL is the scheme and the host of the registry. Mirror.Complete adds a missing scheme.
+	// URL is the registry's scheme and host. Mirror.Complete adds a missing scheme.
 	URL      string `json:"url,omitempty"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
-	CA       string `json:"ca,omitempty"` // certificates (PEM) to trust besides those of the system
-	// Network is where the URL led when it was set. The upstream can't redirect to a network further inside.
+	// CA holds PEM certificates to trust in addition to the system's.
+	CA string `json:"ca,omitempty"`
+	// Network is the kind of network to which the URL resolved when it was set. Redirects to a more private network are
+	// refused.
 	Network egress.Network `json:"network,omitempty"`
-	// As is the prefix of the copies here. It is empty if they keep their names.
+	// As is the prefix of the mirrored repositories in Pier. It is empty if they keep their original names.
 	As string `json:"as"`
-	// Offline means that nothing is fetched. The upstream only maps names, and its repositories take pushes.
-	Offline bool     `json:"offline,omitempty"`
-	Allow   []string `json:"allow,omitempty"` // the repositories that may be copied; empty for all
+	// Offline means that nothing is fetched. The upstream only maps names, and its repositories accept pushes.
+	Offline bool `json:"offline,omitempty"`
+	// Allow selects the repositories that may be mirrored. If it is empty, all may be.
+	Allow []string `json:"allow,omitempty"`
 
-	Fresh   time.Duration `json:"fresh"`           // how long an answer about a tag is used
-	Delay   time.Duration `json:"delay,omitempty"` // how long a moved tag keeps its old image here
-	Timeout time.Duration `json:"timeout"`         // how long a client's pull waits for each answer
-	Limit   int64         `json:"limit,omitempty"` // bytes of copies above which layers are evicted; 0 for no limit
+	// Fresh is how long Pier serves a tag before it checks the tag at the upstream again.
+	Fresh time.Duration `json:"fresh"`
+	// Delay is how long a tag keeps its old image in Pier after it has moved at the upstream.
+	Delay time.Duration `json:"delay,omitempty"`
+	// Timeout is how long a pull waits for each response from the upstream.
+	Timeout time.Duration `json:"timeout"`
+	// Limit is the total size in bytes above which cached layers are evicted, or 0 for no limit.
+	Limit int64 `json:"limit,omitempty"`
 
-	// Ahead selects the repositories that are copied at the interval Every. Tags (patterns such as v*) and Platforms (such
-	// as linux/amd64) narrow that.
+	// Ahead selects the repositories for the scheduled sync, which runs at the interval Every. Tags (patterns such as v*)
+	// and Platforms (such as linux/amd64) narrow the selection.
 	Ahead     []string      `json:"ahead,omitempty"`
 	Tags      []string      `json:"tags,omitempty"`
 	Platforms []string      `json:"platforms,omitempty"`
 	Every     time.Duration `json:"every"`
 
-	// Generation is the log index of the last change, or 0 for a new upstream.
+	// Generation is the Raft log index of the latest change to these settings, or 0 if they aren't stored yet.
 	Generation uint64 `json:"-"`
 }
 
@@ -153,7 +159,8 @@ func (u Upstream) checkSelection() error {
 	return nil
 }
 
-// below returns a name without a prefix, and whether it has the prefix. Every name has the empty prefix.
+// below strips a prefix and its slash from a repository name, and reports whether the name had them. Every name is
+// below the empty prefix.
 func below(prefix, name string) (string, bool) {
 	if prefix == "" {
 		return name, true
@@ -178,71 +185,119 @@ func (u Upstream) home(repo fsm.Repo) string {
 	return u.Host() + "/" + remote.Name(u.Name).Absolute(u.remoteName(repo))
 }
 
-// selects reports whether one of the patterns matches a repository that is below As.
+// selects reports whether one of the patterns matches a mirrored repository. For docker.io/library/alpine, that is true
+// of the full name, of library/alpine, and of alpine.
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
-	name, _ := below(u.As, string(repo))
-	return slices.ContainsFunc(patterns, func(text string) bool {
-		p := pattern.Pattern(text)
-		return p.Match(name) || p.Match(string(repo)) || pattern.Pattern(remote.Name(u.Name).Expand(text)).Match(name)
-	})
+	name := u.remoteName(repo)
+
+	for _, text := range patterns {
+		if p := pattern.Pattern(text); p.Match(name) || p.Match(string(repo)) {
+			return true
+		}
+
+		expanded := pattern.Pattern(remote.Name(u.Name).Expand(text))
+		if expanded.Match(name) {
+			return true
+		}
+	}
+	return false
 }
 
-func (u Upstream) allows(repo fsm.Repo) bool { return len(u.Allow) == 0 || u.selects(u.Allow, repo) }
+func (u Upstream) allows(repo fsm.Repo) bool {
+	return len(u.Allow) == 0 || u.selects(u.Allow, repo)
+}
 
 // Upstreams are all upstreams of a cluster, ordered by name.
 type Upstreams []Upstream
 
-// Named returns the upstream with a name.
+// Named returns the upstream with the given name, and reports whether it exists.
 func (all Upstreams) Named(name string) (Upstream, bool) {
-	if i := slices.IndexFunc(all, func(u Upstream) bool { return u.Name == name }); i >= 0 {
-		return all[i], true
+	for _, u := range all {
+		if u.Name == name {
+			return u, true
+		}
 	}
 	return Upstream{}, false
 }
 
-// Covering returns the upstream that a repository's name belongs to. The longest prefix decides, so a name that
-// docker.io doesn't allow is never looked for at an upstream without a prefix. The repository may be one that was
-// pushed here; see Mirror.Copy.
-func (all Upstreams) Covering(repo fsm.Repo) (found Upstream, ok bool) {
+// Covering returns the upstream to which a repository name belongs, and reports whether there is one. Only the
+// upstreams with the longest matching prefix are considered, so a name that docker.io doesn't allow never falls through
+// to an upstream without a prefix. Covering looks only at the name; Mirror.Repository also excludes pushed
+// repositories.
+func (all Upstreams) Covering(repo fsm.Repo) (Upstream, bool) {
+	var best Upstream
+	found := false
 	longest := -1
+
 	for _, u := range all {
 		if _, isBelow := below(u.As, string(repo)); !isBelow || len(u.As) < longest {
 			continue
 		}
+
 		if len(u.As) > longest {
-			longest, ok = len(u.As), false
+			longest = len(u.As)
+			found = false
 		}
-		if u.allows(repo) && (!ok || found.Offline) {
-			found, ok = u, true
+
+		// Among upstreams with the same prefix, the first one that isn't offline wins.
+		if u.allows(repo) && (!found || best.Offline) {
+			best = u
+			found = true
 		}
 	}
-	return found, ok
+
+	return best, found
 }
 
-// Resolve returns the repository that a client means by a name. ns is the registry that the client uses Pier as a
-// mirror of, or empty. Resolve reports false if no upstream stands for ns and that name.
+// Resolve maps the repository name in a request to the name in Pier. If the client uses Pier as a mirror of another
+// registry, ns is that registry's host, as in containerd's ns parameter; otherwise ns is empty. Resolve reports false
+// if ns is set and no upstream serves that repository.
 func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
-	if ns = remote.CanonicalHost(ns); ns == "" {
-		if hub, ok := all.Named(DockerHub); ok && hub.As != "" {
-			if rest, ok := below(hub.As, string(name)); ok {
-				repo, _ := fsm.ParseRepo(hub.As + "/" + remote.Name(hub.Name).Expand(rest))
-				return cmp.Or(repo, name), true
-			}
-		}
-		return name, true
+	if ns == "" {
+		return all.expandShortName(name), true
 	}
-	for _, u := range slices.Backward(all) { // a name with a path comes after its host
+	ns = remote.CanonicalHost(ns)
+
+	// Going backward tries an upstream such as hq.lan/team before the less specific hq.lan.
+	for _, u := range slices.Backward(all) {
 		relative, isBelow := remote.Name(u.Name).Relative(string(name))
-		if repo, ok := u.localName(relative); ok && isBelow && u.Host() == ns {
-			repo, _ = all.Resolve("", repo)
+		if u.Host() != ns || !isBelow {
+			continue
+		}
+
+		if repo, ok := u.localName(relative); ok {
+			repo = all.expandShortName(repo)
 			return repo, u.allows(repo)
 		}
 	}
+
+	// An upstream on another host can stand in for the registry, by using the registry's name as its prefix.
 	repo, err := fsm.ParseRepo(ns + "/" + string(name))
-	return repo, err == nil && slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns && u.allows(repo) })
+	if err != nil {
+		return repo, false
+	}
+	return repo, slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns && u.allows(repo) })
 }
 
-// Mirrors reports whether an upstream stands for a registry, or for a part of it.
+// expandShortName turns a name such as docker.io/alpine into docker.io/library/alpine, if Docker Hub is an upstream.
+func (all Upstreams) expandShortName(name fsm.Repo) fsm.Repo {
+	hub, ok := all.Named(DockerHub)
+	if !ok || hub.As == "" {
+		return name
+	}
+
+	short, isBelow := below(hub.As, string(name))
+	if !isBelow {
+		return name
+	}
+
+	if expanded, ok := hub.localName(remote.Name(DockerHub).Expand(short)); ok {
+		return expanded
+	}
+	return name
+}
+
+// Mirrors reports whether an upstream serves the registry with the host ns, or a part of that registry.
 func (all Upstreams) Mirrors(ns string) bool {
 	ns = remote.CanonicalHost(ns)
 	return ns != "" && slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == ns || u.As == ns })

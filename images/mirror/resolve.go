@@ -1,0 +1,212 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/images/remote"
+)
+
+// resolveRequest asks for a manifest by Tag, or by Digest if Tag is empty. It is sent as JSON to the repository's
+// owner: the one node that queries the upstream on behalf of the cluster.
+type resolveRequest struct {
+	Repo   fsm.Repo      `json:"repo"`
+	Tag    fsm.Tag       `json:"tag,omitempty"`
+	Digest digest.Digest `json:"digest,omitempty"`
+	// Fetch asks the owner to store the manifest and to move the tag.
+	Fetch bool `json:"fetch,omitempty"`
+}
+
+func (q resolveRequest) ref() string {
+	return cmp.Or(string(q.Tag), string(q.Digest))
+}
+
+// resolution is the response to a resolveRequest. It describes the manifest that the client should get, unless NotFound
+// or Failure is set.
+type resolution struct {
+	remote.Manifest
+	// Stored is set if the mirrored repository has the manifest.
+	Stored   bool          `json:"stored,omitempty"`
+	NotFound bool          `json:"notFound,omitempty"`
+	Failure  *remote.Error `json:"failure,omitempty"`
+	// TTL is how much longer the resolution may be cached.
+	TTL time.Duration `json:"valid"`
+}
+
+func (r resolution) err() error {
+	if r.NotFound {
+		return remote.ErrNotFound
+	}
+	if r.Failure != nil {
+		return r.Failure
+	}
+	return nil
+}
+
+// newResolution converts the result of querying the upstream, or of storing its content, to a resolution.
+func (r *Repository) newResolution(m remote.Manifest, err error) resolution {
+	result := resolution{Manifest: m, TTL: r.upstream.ttlFor(err)}
+	failure, fromUpstream := errors.AsType[*remote.Error](err)
+
+	switch {
+	case fromUpstream:
+		result.Failure = failure
+	case errors.Is(err, remote.ErrNotFound):
+		result.NotFound = true
+	case err != nil:
+		result.Failure = r.failure("the image can't be stored here: " + remote.Describe(err))
+	}
+	return result
+}
+
+// resolveInCluster has the repository's owner resolve a request, and caches the result. A cached result is reused only
+// if it is a failure, or if it agrees with current, the digest of the tag in this node's state.
+func (r *Repository) resolveInCluster(ctx context.Context, request resolveRequest, current digest.Digest) resolution {
+	cacheKey := r.key("resolution", request.ref())
+	earlier, _, ok := cached[resolution](r.upstream.responses, cacheKey)
+	if ok && (earlier.err() != nil || earlier.Digest == current) {
+		return earlier
+	}
+
+	taskKey := r.key("resolve", fmt.Sprint(request.ref(), request.Fetch))
+	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
+		result, ok := r.resolveAtOwner(ctx, request)
+		if !ok {
+			result = r.resolveAsOwner(ctx, request)
+		}
+
+		r.upstream.responses.put(cacheKey, result, result.TTL, 0)
+		return result, nil
+	})
+	if err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+	return result
+}
+
+// resolveAsOwner resolves a request on this node, by querying the upstream.
+func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest) resolution {
+	if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), images.LatestOrStale); err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+
+	switch {
+	case request.Tag != "":
+		return r.resolveTag(ctx, request.Tag, request.Fetch)
+	case request.Fetch:
+		return r.resolveDigest(ctx, request.Digest)
+	}
+	return r.checkUpstream(ctx, request.ref(), "")
+}
+
+// resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed.
+func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) resolution {
+	current, _ := r.m.cfg.State.ResolveTag(r.name, tag)
+	latest := r.checkUpstream(ctx, string(tag), current)
+	if latest.err() != nil {
+		return latest
+	}
+
+	delay, err := r.m.Updates.hold(ctx, r, tag, current, latest.Digest)
+	if err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+
+	unchanged := resolution{Manifest: remote.Manifest{Digest: current}, Stored: true, TTL: latest.TTL}
+	if delay > 0 {
+		unchanged.TTL = min(latest.TTL, delay)
+		return unchanged
+	}
+	if latest.Digest == current {
+		return unchanged
+	}
+
+	// With a delay, even a HEAD request must store a new tag. Otherwise its next image would count as its first, and
+	// wouldn't be delayed.
+	move := tagMove{tag: tag, from: current}
+	mustStore := fetch || (r.upstream.Delay > 0 && move.addsTag())
+
+	if _, err := r.m.cfg.State.StatManifest(r.name, latest.Digest); err != nil && !mustStore {
+		// If the client needs the image, it will fetch the manifest by digest next. The tag moves then.
+		r.upstream.responses.addMove(r.key("tags of", latest.Digest), move)
+		return latest
+	}
+
+	if err := r.cacheManifest(ctx, latest.Digest, move); err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+	latest.Stored = true
+	return latest
+}
+
+// tagCheck is the upstream's cached response for a tag or a digest.
+type tagCheck struct {
+	resolution
+	local digest.Digest // the digest that the tag had in the mirrored repository at the time of the request
+}
+
+// checkUpstream looks a tag or a digest up at the upstream, unless a recent response is cached. current is the digest
+// of the tag in the mirrored repository.
+func (r *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
+	key := r.key("check", ref)
+
+	// If a sync run or another node has moved the tag since then, the cached response must not move it back.
+	earlier, ttl, ok := cached[tagCheck](r.upstream.responses, key)
+	if ok && (current == earlier.local || current == earlier.Digest) {
+		earlier.TTL = ttl
+		return earlier.resolution
+	}
+
+	result, err := share(ctx, &r.m.tasks, key, func(ctx context.Context) (resolution, error) {
+		m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
+		m.Body = nil
+
+		result := r.newResolution(m, err)
+		r.upstream.responses.put(key, tagCheck{resolution: result, local: current}, result.TTL, 0)
+		return result, nil
+	})
+	if err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+	return result
+}
+
+// resolveDigest stores the manifest with the given digest. A failure is cached, so that retries don't reach the
+// upstream.
+func (r *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolution {
+	key := r.key("check", d)
+	if earlier, ttl, ok := cached[tagCheck](r.upstream.responses, key); ok && earlier.err() != nil {
+		earlier.TTL = ttl
+		return earlier.resolution
+	}
+
+	err := r.cacheWithRecentTags(ctx, d)
+	result := r.newResolution(remote.Manifest{Digest: d}, err)
+	if err != nil {
+		r.upstream.responses.put(key, tagCheck{resolution: result}, result.TTL, 0)
+		return result
+	}
+
+	result.Stored = true
+	return result
+}
+
+// cacheWithRecentTags stores a manifest, and moves the tags that recent HEAD requests have resolved to its digest.
+func (r *Repository) cacheWithRecentTags(ctx context.Context, d digest.Digest) error {
+	moves, _, _ := cached[[]tagMove](r.upstream.responses, r.key("tags of", d))
+	for _, move := range moves {
+		if err := r.cacheManifest(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
+			return err
+		}
+	}
+
+	// Store the manifest without a tag, in case no tag could be moved.
+	return r.cacheManifest(ctx, d, tagMove{})
+}
