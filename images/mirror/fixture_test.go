@@ -40,8 +40,9 @@ func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {
 	return withHub(harness.StartConfigured(t, n, calm), change)
 }
 
-// calm makes an idle cluster cheaper, since minutes pass in most tests.
-func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Second }
+// calm sets the Raft timeout at which these tests take the least CPU time. A shorter timeout adds heartbeats to their
+// idle minutes. A longer one delays the first election, until which the nodes keep opening TLS connections.
+func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 2 * time.Second }
 
 func withHub(c *harness.Cluster, change func(*mirror.Upstream)) *site {
 	s := &site{Cluster: c, hub: &upstream.Registry{}}
