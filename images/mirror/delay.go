@@ -144,7 +144,7 @@ func (p *PendingUpdates) Accept(
 		return update, errors.Join(err, ErrNotWaiting)
 	}
 	if !strings.HasPrefix(update.To.String(), expected.String()) {
-		return update, model.InvalidSetting("", "the tag waits for another image now: %s", update.To)
+		return update, model.InvalidSetting("", "the tag's pending update is for another image: %s", update.To)
 	}
 
 	current, _ := p.m.cfg.State.ResolveTag(repo, tag)

@@ -11,7 +11,7 @@ var (
 	// ErrUnknown means that there is no upstream with the given name.
 	ErrUnknown = errors.New("no such upstream; `pier upstream ls` lists them")
 	// ErrNotWaiting means that a tag has no pending update.
-	ErrNotWaiting = errors.New("this tag has no waiting move; `pier upstream ls NAME` lists them")
+	ErrNotWaiting = errors.New("this tag has no pending update; `pier upstream ls NAME` lists them")
 )
 
 // ReadOnlyError is the error for a push to a mirrored repository.
@@ -24,7 +24,7 @@ type ReadOnlyError struct {
 // Error tells the client where to push instead.
 func (e *ReadOnlyError) Error() string {
 	if string(e.Repo) == e.Home {
-		return fmt.Sprintf("%s is a copy from an upstream, and takes no pushes; use another name", e.Repo)
+		return fmt.Sprintf("%s is mirrored from an upstream, and doesn't accept pushes; use another name", e.Repo)
 	}
-	return fmt.Sprintf("%s is a copy of %s; push there, or use another name", e.Repo, e.Home)
+	return fmt.Sprintf("%s is a read-only mirror of %s; push there, or use another name", e.Repo, e.Home)
 }

@@ -91,7 +91,8 @@ func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 	return nil
 }
 
-var errNothingToEvict = errors.New("the other layers were copied ahead, or the upstream fails or no longer has them")
+var errNothingToEvict = errors.New(
+	"the remaining layers belong to a scheduled sync, or their upstream is down or no longer has them")
 
 // keepFree frees space if this disk would be low on it after size more bytes. It first removes this node's files of
 // deleted blobs, and evicts layers only if the cluster as a whole is out of space.

@@ -179,7 +179,7 @@ func TestHostileManifestsAndLists(t *testing.T) {
 		"wrong manifest":   {replace([]byte("{}"), "/manifests/"), "manifests/1", "wrong bytes"},
 		"endless manifest": {endless("{", kilobytes, 0, "/manifests/"), "manifests/1", "larger than 4 MiB"},
 		"dripping":         {endless("{", " ", 2*time.Second, "/manifests/"), "manifests/1", "doesn't end"},
-		"not a manifest":   {nil, "manifests/junk", "what it sent is"},
+		"not a manifest":   {nil, "manifests/junk", "unusable content"},
 		"endless tags":     {endless(`{"tags":[`, kilobytes, 0, "/tags/"), "tags/list", "larger than 8 MiB"},
 		"endless pages":    {pages, "tags/list", "more than 100000 entries"},
 		"redirect loop":    {loop, "manifests/1", "redirects"},

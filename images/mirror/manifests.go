@@ -227,7 +227,7 @@ func (r *Repository) parse(
 
 	parsed, err := fsm.ParseManifest(mediaType, body)
 	if err != nil {
-		return parsedManifest{}, r.failure("what it sent is " + remote.Describe(err))
+		return parsedManifest{}, r.failure("the registry sent unusable content: " + remote.Describe(err))
 	}
 	return parsedManifest{Parsed: parsed, digest: d, body: body}, nil
 }

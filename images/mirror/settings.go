@@ -209,7 +209,7 @@ func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
 	}
 
 	if why := record.whyIncomplete(pendingUpdates); len(u.Ahead) > 0 && why != "" {
-		return model.InvalidSetting("", "%s stays: %s; --force removes it anyway", u.Name, why)
+		return model.InvalidSetting("", "%s was not removed: %s; `pier upstream rm --force` removes it anyway", u.Name, why)
 	}
 
 	return m.checkTransition(u, m.Upstreams().without(u.Name),

@@ -276,7 +276,7 @@ func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
 		s.publish("app", "1", 10)
 		s.sync()
 		s.publish("app", "1", 10)
-		refused("--delay")
+		refused("still delayed")
 		s.publish("ours", "1", 10)
 		refused("hub/ours")
 	})

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -68,15 +67,15 @@ func (r syncRecord) notBefore(repo *Repository, tag fsm.Tag) time.Time {
 func (s SyncState) whyIncomplete(pendingUpdates int) string {
 	switch {
 	case s.Due:
-		return "a copy is under way"
+		return "a sync is still running"
 	case s.Last.Error != "" || s.Last.Failed > 0:
-		return "some of its images can't be copied, and `pier upstream ls NAME` lists them"
+		return "some images couldn't be synced, and `pier upstream ls NAME` lists them"
 	case len(s.Last.Collisions) > 0:
-		return "repositories such as " + string(s.Last.Collisions[0]) + " were not copied, since they were pushed here"
+		return "repositories such as " + string(s.Last.Collisions[0]) + " weren't synced, because their names are taken"
 	case pendingUpdates > 0:
-		return "some tags wait for the end of --delay, and `pier upstream accept` moves them"
+		return "some tag updates are still delayed, and `pier upstream accept` applies them"
 	case s.Last.Repositories == 0:
-		return "it lists no repositories, which can mean that it needs a login"
+		return "the upstream lists no repositories, which can mean that it needs credentials"
 	}
 	return ""
 }
@@ -126,7 +125,7 @@ func (s *Syncer) Request(ctx context.Context, caller images.Caller, name string)
 			return err
 		}
 		if len(u.Ahead) == 0 {
-			return &model.SettingError{Err: errors.New(name + " copies nothing ahead; use `pier upstream set` with --ahead")}
+			return model.InvalidSetting("", `%s has no scheduled sync; select repositories in its "ahead" setting`, name)
 		}
 
 		record, err := s.record(u)

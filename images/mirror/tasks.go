@@ -57,7 +57,7 @@ func (ts *tasks) start(key string, do func(context.Context) (any, error)) *task 
 	t := &task{done: make(chan struct{})}
 	ctx := ts.ctx
 	if ctx == nil || len(ts.running) >= maxTasks {
-		t.err = &model.UnavailableError{Reason: "this node can't ask upstreams now; try again, or use another node"}
+		t.err = &model.UnavailableError{Reason: "this node can't query upstreams now; try again, or use another node"}
 		close(t.done)
 		return t
 	}

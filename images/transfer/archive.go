@@ -24,7 +24,7 @@ const (
 	freeExpansion = 256 << 20
 )
 
-var errTruncated = errors.New("the archive is cut short; copy it again")
+var errTruncated = errors.New("the archive is truncated; copy it again")
 
 // archive implements files for a tar archive. It reads the files in place, without unpacking them.
 type archive struct {
@@ -49,7 +49,7 @@ func readArchive(content io.ReaderAt, size int64) (*archive, error) {
 		header, err := reader.Next()
 		switch {
 		case err != nil && count == 0:
-			return nil, errors.New("it is not a tar archive")
+			return nil, errors.New("the file is not a tar archive")
 		case err == io.EOF:
 			return a, nil
 		case errors.Is(err, io.ErrUnexpectedEOF):
@@ -71,7 +71,7 @@ func readArchive(content io.ReaderAt, size int64) (*archive, error) {
 func (a *archive) add(header *tar.Header, offset int64) error {
 	name := path.Clean(header.Name)
 	if !filepath.IsLocal(name) {
-		return fmt.Errorf("the archive has the name %.200q, which leads outside", header.Name)
+		return fmt.Errorf("the path %.200q leads outside the archive", header.Name)
 	}
 
 	var target string
@@ -86,7 +86,7 @@ func (a *archive) add(header *tar.Header, offset int64) error {
 	}
 
 	if target != "" && (path.IsAbs(header.Linkname) || !filepath.IsLocal(target)) {
-		return fmt.Errorf("the archive has the link %.200q, which leads outside", header.Name)
+		return fmt.Errorf("the link %.200q leads outside the archive", header.Name)
 	}
 	if len(name) > maxName || len(target) > maxName {
 		return nil // No supported format uses paths this long.
@@ -195,7 +195,8 @@ func copyExpanding(ctx context.Context, w io.Writer, content io.Reader, raw *cou
 
 		switch {
 		case written > maxExpansion*raw.n+freeExpansion:
-			return fmt.Errorf("it grows to more than %d times its size; if that is right, run gunzip first", maxExpansion)
+			return fmt.Errorf("the archive expands to more than %d times its size; if that is expected, run gunzip first",
+				maxExpansion)
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err == io.EOF:

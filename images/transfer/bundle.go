@@ -64,7 +64,7 @@ func readList(in files) (bundleList, error) {
 	}
 
 	if list.Version != listVersion {
-		return bundleList{}, fmt.Errorf("it is a bundle of version %d; upgrade this pier to read it", list.Version)
+		return bundleList{}, fmt.Errorf("the bundle has format version %d; upgrade Pier to read it", list.Version)
 	}
 	return list, nil
 }
@@ -142,7 +142,7 @@ type borrowedBlobError struct {
 }
 
 func (e *borrowedBlobError) Error() string {
-	return fmt.Sprintf("its layer %s came with %.200s, and isn't here; "+
+	return fmt.Sprintf("the layer %s came with %.200s, but this registry doesn't have it; "+
 		"import that bundle again, or export without --since", e.blob, e.bundle)
 }
 
@@ -153,7 +153,7 @@ type OrderError struct{ Bundle, Needs string }
 
 // Error tells the user which bundle to import first.
 func (e *OrderError) Error() string {
-	return fmt.Sprintf("%.200s has the changes since %.200s, and nothing of that bundle is here; import %.200[2]s first",
+	return fmt.Sprintf("%.200s has only the changes since %.200s, which hasn't been imported; import %.200[2]s first",
 		e.Bundle, e.Needs)
 }
 
@@ -221,8 +221,8 @@ func (b *bundle) checkOrder(ctx context.Context, to Destination, o ImportOptions
 	}
 
 	if o.Warn != nil {
-		o.Warn(fmt.Sprintf("only %d of the %d changes of %.200s are here; import it again, unless the others were "+
-			"deleted or replaced here", found, total, previous.Name))
+		o.Warn(fmt.Sprintf("this registry has only %d of the %d changes of %.200s; import that bundle again, "+
+			"unless the other tags were deleted or moved on purpose", found, total, previous.Name))
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 		return nil, err
 	}
 	if len(list) > maxDockerImages {
-		return nil, fmt.Errorf("it has more than %d images", maxDockerImages)
+		return nil, fmt.Errorf("the archive has more than %d images", maxDockerImages)
 	}
 
 	s := &dockerArchive{
@@ -74,7 +74,7 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 			names = []string{"latest"}
 		case len(names) == 0:
 			names = []string{"unnamed:" + path.Base(image.Config)}
-			imageErr = errors.New("save this image by a name")
+			imageErr = errors.New("the image has no name; pass a name and a tag to `docker save`, not an ID")
 		}
 
 		for _, name := range names {
@@ -133,7 +133,8 @@ func (s *dockerArchive) describeConfig(image dockerImage) (v1.Descriptor, []dige
 
 	diffIDs, err := inspect.DiffIDs(data)
 	if err != nil || len(diffIDs) != len(image.Layers) || len(image.Layers) > maxDockerLayers {
-		return v1.Descriptor{}, nil, fmt.Errorf("its configuration %.200s is invalid, or lists other layers", image.Config)
+		return v1.Descriptor{}, nil, fmt.Errorf(
+			"the image configuration %.200s is invalid, or doesn't match the image's layers", image.Config)
 	}
 
 	s.paths[id] = image.Config

@@ -102,7 +102,7 @@ func readListOf(ctx context.Context, name string) (bundleList, error) {
 
 	list, err := readList(in)
 	if errors.Is(err, fs.ErrNotExist) {
-		return bundleList{}, fmt.Errorf("%s is no bundle of `pier export`, or it is cut short", name)
+		return bundleList{}, fmt.Errorf("%s is truncated, or is not a bundle from `pier export`", name)
 	}
 	if err != nil {
 		return bundleList{}, fmt.Errorf("%s: %w", name, err)
@@ -118,7 +118,7 @@ func checkReplaceable(ctx context.Context, file, since string) error {
 	}
 
 	if earlier, err := os.Stat(since); err == nil && os.SameFile(info, earlier) {
-		return fmt.Errorf("the new bundle needs %s, so it can't replace it; choose another name", since)
+		return fmt.Errorf("the new bundle builds on %s, and so can't replace it; choose another name", since)
 	}
 
 	if info.Mode().IsRegular() {
@@ -126,5 +126,5 @@ func checkReplaceable(ctx context.Context, file, since string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s exists and is no bundle; choose another name", file)
+	return fmt.Errorf("%s exists and is not a bundle; choose another name", file)
 }

@@ -151,7 +151,7 @@ func TestUnfinishedBundles(t *testing.T) {
 		for size := len(data) - 1024 - 512; size > 512; size -= 256 { // the end is empty
 			s.Must(os.Truncate(monday, int64(size)))
 			_, err := s.tryImport(monday, transfer.ImportOptions{})
-			wantError(t, err, "cut short")
+			wantError(t, err, "truncated")
 		}
 	})
 }

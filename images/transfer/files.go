@@ -77,7 +77,7 @@ func readJSON(in files, name string, into any) error {
 
 func checkJSONSize(data []byte) error {
 	if len(data) > maxJSON || bytes.Count(data, []byte{','}) > maxValues {
-		return fmt.Errorf("it has more than %d values or %d MiB", maxValues, maxJSON>>20)
+		return fmt.Errorf("the file has more than %d values or %d MiB", maxValues, maxJSON>>20)
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func (d directory) findRepositories(top string, isRepository, isInternal func(na
 		}
 
 		if len(queue)+len(found) > maxEntries {
-			return nil, fmt.Errorf("it has more than %d directories", maxEntries)
+			return nil, fmt.Errorf("the source has more than %d directories", maxEntries)
 		}
 	}
 

@@ -117,7 +117,7 @@ func TestImportSelects(t *testing.T) {
 		s.hasTags("other", "")
 		_, err := s.tryImport(dir, transfer.ImportOptions{Options: selecting("", "nothing/**")})
 		wantError(t, err, "no images that match")
-		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "layout give it one with --as")
+		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "layout give it a name with --as")
 	})
 }
 
@@ -247,14 +247,14 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 		want string
 	}{
 		{nil, "not a tar archive"},
-		{whole[:len(whole)/2|1], "cut short"},
-		{gzipped(t, whole)[:1000], "cut short"},
+		{whole[:len(whole)/2|1], "truncated"},
+		{gzipped(t, whole)[:1000], "truncated"},
 		{files.tar(t, tar.Header{Name: "a/../../b"}), "leads outside"},
 		{files.tar(t, tar.Header{Name: "/etc/passwd"}), "leads outside"},
 		{link(tar.TypeSymlink, "../../etc/passwd"), "leads outside"},
 		{link(tar.TypeSymlink, "/etc/passwd"), "leads outside"},
 		{link(tar.TypeLink, "../etc/passwd"), "leads outside"},
-		{tree{"notes.txt": nil}.tar(t), "is no bundle"},
+		{tree{"notes.txt": nil}.tar(t), "is not a bundle"},
 		{tree{"index.json": []byte("{")}.tar(t), "index.json is invalid"},
 		{tree{"index.json": []byte(`{"manifests":[` + strings.Repeat("{},", 2_100_000) + "{}]}")}.tar(t), "more than"},
 		{bytes.Repeat(gzipped(t, make([]byte, 16<<20)), 40), "times its size"},
@@ -263,5 +263,5 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 		wantError(t, err, test.want)
 	}
 	_, err := transfer.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), transfer.OpenOptions{})
-	wantError(t, err, "no directory of distribution or zot")
+	wantError(t, err, "nor the storage of distribution or zot")
 }

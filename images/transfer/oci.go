@@ -114,7 +114,7 @@ func (s imageSet) finish() {
 		for i, image := range images {
 			conflicts := image.Tag != "" && first[image.Tag] != image.Digest
 			if conflicts && image.Err == nil {
-				images[i].Err = errors.New("another image has this name too; --full-names keeps registries apart")
+				images[i].Err = errors.New("two images have this name; add --full-names to keep their registry hosts")
 			}
 		}
 
@@ -183,7 +183,7 @@ func openLayout(in files, fullNames bool) (Opened, error) {
 
 	if len(layout.imageSet) == 0 {
 		if len(list.Manifests) != 1 {
-			return nil, errors.New("its index.json names no image")
+			return nil, errors.New("the layout's index.json has no named image")
 		}
 		layout.add("latest", list.Manifests[0].image(), fullNames)
 	}

@@ -41,7 +41,7 @@ func (p *pusher) begin(ctx context.Context, r *repository) error {
 	tags, err := p.to.Tags(ctx, r.destName)
 	if statusOf(err) == http.StatusForbidden {
 		// The server's message asks only for the pull permission, which wouldn't be enough.
-		return fmt.Errorf("you need the right push on %s; `pier access grant` gives it", r.destName)
+		return fmt.Errorf("you need the push permission on %s; `pier access grant` gives it", r.destName)
 	}
 	if err != nil {
 		return classify(err)
@@ -103,9 +103,9 @@ func (p *pusher) checkMove(current model.Tag, image Image) error {
 	case p.Replace, current.Digest == "", current.Digest == image.Replaces:
 		return nil
 	case image.Pushed.IsZero():
-		return errors.New("another image has this tag here, and this one has no date; add --replace to move the tag")
+		return errors.New("the tag already exists, and the imported image has no date to compare; add --replace to move it")
 	case image.Pushed.Before(current.Pushed):
-		return errors.New("a newer image has this tag here; add --replace to move the tag")
+		return errors.New("the tag already points at a newer image; add --replace to move the tag")
 	}
 	return nil
 }

@@ -118,7 +118,7 @@ func (r *registry) Repositories(ctx context.Context) ([]string, error) {
 	case err != nil:
 		return nil, r.convertError(ctx, err)
 	case len(names) == 0 && r.anonymous:
-		return nil, fmt.Errorf("%s lists no repositories without a login; add --user", r.name)
+		return nil, fmt.Errorf("%s lists no repositories without credentials; add --user", r.name)
 	}
 	return names, nil
 }

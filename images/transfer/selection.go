@@ -96,7 +96,7 @@ func (s Selection) rename(repo string) (string, error) {
 
 	repo = path.Join(strings.Trim(s.As, "/"), repo)
 	if repo == "" {
-		return "", errors.New("its repository has no name; give it one with --as")
+		return "", errors.New("the source doesn't name the repository; give it a name with --as")
 	}
 
 	_, err := fsm.ParseRepo(repo)

@@ -38,7 +38,7 @@ func openZot(dir directory) (Opened, error) {
 		return nil, err
 	}
 	if !slices.ContainsFunc(names, isRepository) {
-		return nil, errors.New("it is no directory of distribution or zot, and no OCI layout")
+		return nil, errors.New("the directory is neither an OCI layout nor the storage of distribution or zot")
 	}
 
 	return &zot{directory: dir, names: names}, nil
