@@ -24,18 +24,18 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// site is a cluster with the upstream hub.example. Its copies have the prefix hub.
+// site is a cluster with the upstream hub.example, whose repositories are mirrored under the prefix hub.
 type site struct {
 	*harness.Cluster
 	hub *upstream.Registry
-	url string // of the upstream
+	url string // the address at which hub listens
 }
 
 const hubName = "hub.example"
 
 func admin() images.Caller { return images.Internal("test") }
 
-// start starts n nodes and an upstream. change sets the upstream's settings, and may be nil.
+// start starts n nodes and an upstream. If change isn't nil, it adjusts the upstream's settings.
 func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {
 	return withHub(harness.StartConfigured(t, n, calm), change)
 }
@@ -61,18 +61,22 @@ func (s *site) serve(h http.Handler) string {
 	return "http://" + listener.Addr().String()
 }
 
-// set adds the upstream or changes it, and waits until all nodes know.
+// set adds or changes the upstream, and waits until all nodes have the new settings.
 func (s *site) set(change func(*mirror.Upstream)) {
 	s.T.Helper()
+
 	m := s.Leader().Mirror()
 	u, ok := m.Upstreams().Named(hubName)
 	if !ok {
 		u = mirror.NewUpstream(hubName)
-		u.URL, u.As, u.Network = s.url, "hub", egress.Loopback
+		u.URL = s.url
+		u.As = "hub"
+		u.Network = egress.Loopback
 	}
 	if change != nil {
 		change(&u)
 	}
+
 	s.Must(m.Put(s.T.Context(), admin(), u))
 	s.Eventually("all nodes know the upstream", func() bool {
 		return !slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool {
@@ -82,7 +86,7 @@ func (s *site) set(change func(*mirror.Upstream)) {
 	})
 }
 
-// publish puts a new image into the upstream, and returns it with its name here.
+// publish puts a new image with layers of the given sizes into the upstream, and returns it under its mirrored name.
 func (s *site) publish(repo, tag string, sizes ...int) harness.Image {
 	return s.put(harness.NewImage(repo, tag, sizes...))
 }
@@ -140,7 +144,7 @@ func largest(img harness.Image) digest.Digest {
 	})
 }
 
-// get sends a GET to the first node, and ends the test unless the answer has the status and contains the text.
+// get sends a GET to the first node, and fails the test unless the response has the status and contains the text.
 func (s *site) get(path string, status int, text string) *http.Response {
 	s.T.Helper()
 	body, resp, err := s.Nodes[0].Want(status, http.MethodGet, path, nil)

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// object is a blob, or a manifest with what it references.
+// object is a blob, or a manifest together with the objects that it references.
 type object struct {
 	v1.Descriptor
 	data       []byte
@@ -81,7 +81,7 @@ func signature(subject object) object {
 
 func signatureTag(subject object) string { return "sha256-" + subject.Digest.Encoded() + ".sig" }
 
-// all returns an object after all that it references.
+// all returns everything that an object references, recursively, followed by the object itself.
 func (o object) all() (all []object) {
 	for _, part := range o.parts {
 		all = append(all, part.all()...)
@@ -89,10 +89,10 @@ func (o object) all() (all []object) {
 	return append(all, o)
 }
 
-// tree has files by their name.
+// tree maps paths to file contents. It can be written as a directory or as a tar archive.
 type tree map[string][]byte
 
-// layout adds an OCI layout in a directory. Names that begin with @ stand for no name.
+// layout adds an OCI layout below dir. An image whose key begins with @ gets no name.
 func (files tree) layout(dir string, images map[string]object) tree {
 	var list []v1.Descriptor
 	for _, name := range slices.Sorted(maps.Keys(images)) {
@@ -120,7 +120,7 @@ func tagFile(repo, tag string) string {
 	return top + "repositories/" + repo + "/_manifests/tags/" + tag + "/current/link"
 }
 
-// distribution adds a repository as distribution stores it. Tags that begin with @ stand for no tag.
+// distribution adds a repository in distribution's storage format. An image whose key begins with @ gets no tag.
 func (files tree) distribution(repo string, images map[string]object) tree {
 	for tag, image := range images {
 		if tag[0] != '@' {
@@ -142,7 +142,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// write writes the files to a new directory, with the time 2010.
+// write writes the files to a new directory, with modification times in 2010, and returns the directory.
 func (files tree) write(t testing.TB) string {
 	dir := t.TempDir()
 	for name, data := range files {
@@ -194,7 +194,8 @@ func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result,
 	return transfer.Import(s.T.Context(), source, s.Nodes[0].Control(), o)
 }
 
-// imports imports a source, and checks its failures. Each is the name of an image, a space, and a part of the reason.
+// imports imports a source and checks which images fail. Each expected failure is written as "IMAGE part of the
+// reason".
 func (s site) imports(name string, o transfer.Options, failures ...string) transfer.Result {
 	s.T.Helper()
 	r, err := s.tryImport(name, transfer.ImportOptions{Options: o})
@@ -220,7 +221,7 @@ func wantError(t testing.TB, err error, text string) {
 	}
 }
 
-// has checks the bytes of an image and of all its parts. The reference is a tag, or begins with @ for the digest.
+// has checks that the site serves the images and all their parts. Each key is a tag, unless it begins with @.
 func (s site) has(repo string, images map[string]object) {
 	s.T.Helper()
 	get := func(path string, want object) {
