@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -144,10 +143,7 @@ func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
 		// The image that is too deep is copied first, and must not spoil the image that it contains.
 		m.publish("too-deep", index(deep))
 		m.publish("fits", index(deep.parts[0], leaf))
-		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-			time.Sleep(10 * time.Second)
-			next.ServeHTTP(w, r)
-		}, "/manifests/fits"))
+		m.hub.Fail(upstream.Only(respondLate, "/manifests/fits"))
 
 		m.run("*", "app:too-deep levels")
 		m.hasTags("app", "fits=2020")

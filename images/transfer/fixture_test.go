@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path"
 	"path/filepath"
@@ -285,4 +286,10 @@ func (s site) push(repo string, images map[string]object) {
 
 func selecting(as string, patterns ...string) transfer.Options {
 	return transfer.Options{Selection: transfer.Selection{Patterns: patterns, As: as}}
+}
+
+// respondLate is an upstream.Fault for tests in a bubble. It responds correctly, but only after ten seconds.
+func respondLate(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	time.Sleep(10 * time.Second)
+	next.ServeHTTP(w, r)
 }
