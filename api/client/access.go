@@ -2,26 +2,39 @@ package client
 
 import "time"
 
-// Access lists the users, the robots and their grants.
+// Access lists the registry's users, robots and grants.
 type Access struct {
-	On         bool        `json:"on"` // clients must log in
+	// On is true if access control is enabled, so that clients can do only what a grant allows.
+	On bool `json:"on"`
+	// Principals lists all users and robots.
 	Principals []Principal `json:"principals"`
-	Grants     []Grant     `json:"grants"`
+	// Grants lists the grants of all subjects.
+	Grants []Grant `json:"grants"`
 }
 
-// Principal is a user or a robot, without its password or secrets.
+// Principal describes a user or a robot account. It never includes a password or a secret.
 type Principal struct {
-	Name     string   `json:"name"`
-	Kind     string   `json:"kind"` // user or robot
-	Provider string   `json:"provider,omitempty"`
-	Groups   []string `json:"groups"`
-	Disabled bool     `json:"disabled"`
-	State    string   `json:"state"`
-	// Bound says that a user of a provider has logged in. No other account at the provider can use the name.
-	Bound   bool            `json:"bound,omitempty"`
-	Tokens  []PersonalToken `json:"tokens,omitempty"`
-	Expires time.Time       `json:"expires,omitzero"`
-	Secrets []Secret        `json:"secrets,omitempty"`
+	// Name is the name with which the account logs in.
+	Name string `json:"name"`
+	// Kind is `user` or `robot`.
+	Kind string `json:"kind"`
+	// Provider names the identity provider that authenticates the user. It is empty for local users and robots.
+	Provider string `json:"provider,omitempty"`
+	// Groups lists the groups that the account has been assigned to in Pier.
+	Groups []string `json:"groups"`
+	// Disabled is true if an administrator has blocked the account from logging in.
+	Disabled bool `json:"disabled"`
+	// State is `active`, `expiring` (within two weeks), `expired` or `disabled`.
+	State string `json:"state"`
+	// Bound is true once the user has logged in through its identity provider. From then on, no other account at that
+	// provider can use the name.
+	Bound bool `json:"bound,omitempty"`
+	// Tokens lists a user's personal tokens.
+	Tokens []PersonalToken `json:"tokens,omitempty"`
+	// Expires is when a robot expires. It is omitted for accounts that never expire.
+	Expires time.Time `json:"expires,omitzero"`
+	// Secrets identifies a robot's secrets.
+	Secrets []Secret `json:"secrets,omitempty"`
 }
 
 // The states of users, robots and personal tokens.
@@ -32,58 +45,70 @@ const (
 	StateDisabled = "disabled"
 )
 
-// Secret identifies one of a robot's secrets.
+// Secret identifies one of a robot's secrets without revealing it.
 type Secret struct {
-	ID      string    `json:"id"`
+	// ID distinguishes the secret from the robot's other secrets.
+	ID string `json:"id"`
+	// Expires is when a replaced secret stops working. It is omitted for the current secret.
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// RightNames are the names of all rights.
+// RightNames lists the permissions that a grant can give.
 var RightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
 
-// Grant gives a right (pull, push, delete, admin, backup, monitor) on the repositories of a pattern to a user, a robot,
-// group:NAME, authenticated or anonymous.
+// Grant gives a subject one permission on the repositories that match a pattern.
 type Grant struct {
+	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
 	Subject string `json:"subject"`
-	Right   string `json:"right"`
+	// Right is the permission: `pull`, `push`, `delete`, `admin`, `backup` or `monitor`.
+	Right string `json:"right"`
+	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`
 }
 
 func (g Grant) target() string { return g.Subject + " " + g.Right + " " + g.Pattern }
 
-// ExplainRequest asks whether a subject has a right on a repository, and why.
+// ExplainRequest asks whether a subject has a permission on a repository, and why.
 type ExplainRequest struct {
-	Subject    string `json:"subject"`
-	Right      string `json:"right"`
+	// Subject names whose access to check, such as a user or a robot.
+	Subject string `json:"subject"`
+	// Right is the permission to check, such as `pull` or `push`.
+	Right string `json:"right"`
+	// Repository is the name of the repository to check.
 	Repository string `json:"repository"`
 }
 
-// Explanation says whether the subject has the right. Grant is the grant that gives it, or nil.
+// Explanation is the result of a permission check.
 type Explanation struct {
-	Allowed bool   `json:"allowed"`
-	Grant   *Grant `json:"grant,omitempty"`
-	Reason  string `json:"reason"`
+	// Allowed is true if the subject has the permission.
+	Allowed bool `json:"allowed"`
+	// Grant is the grant that gives the permission, if there is one.
+	Grant *Grant `json:"grant,omitempty"`
+	// Reason explains the result in human-readable form.
+	Reason string `json:"reason"`
 }
 
-// CA is the certificate authority of the certificates that clients see. Fingerprint is its SHA-256 in hex.
+// CA is the certificate authority that issues the TLS certificates which the nodes present to clients.
 type CA struct {
-	PEM         string `json:"pem"`
+	// PEM is the CA certificate in PEM format.
+	PEM string `json:"pem"`
+	// Fingerprint is the SHA-256 hash of the certificate, in hexadecimal.
 	Fingerprint string `json:"fingerprint"`
 }
 
 var (
 	// ListAccess returns the users, robots and grants.
 	ListAccess = Call[None, Access]{Path: "/access", Read: true}
-	// AddGrant adds a grant.
+	// AddGrant gives a subject a permission on the repositories that match a pattern.
 	AddGrant = Call[Grant, None]{Path: "/access/grant", Target: Grant.target}
 	// RevokeGrant removes a grant.
 	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Target: Grant.target}
-	// ExplainAccess returns whether a subject has a right on a repository, and by which grant.
+	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it.
 	ExplainAccess = Call[ExplainRequest, Explanation]{Path: "/access/explain", Read: true}
 	// DisableAccess turns access control off.
 	DisableAccess = Call[None, None]{Path: "/access/disable"}
-	// EnableAccess turns access control on again.
+	// EnableAccess turns access control back on after it was disabled.
 	EnableAccess = Call[None, None]{Path: "/access/enable"}
-	// GetCA returns the certificate authority.
+	// GetCA returns the CA certificate that clients need in order to trust the nodes.
 	GetCA = Call[None, CA]{Path: "/ca", Right: Public, Read: true}
 )

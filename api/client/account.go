@@ -2,43 +2,59 @@ package client
 
 import "time"
 
-// accountScope is the token scope for the calls about the user's own account.
+// accountScope is the token scope of the calls that manage the caller's own account.
 const accountScope = "account:self:*"
 
-// Account describes the user that is logged in.
+// Account describes the user who made the call.
 type Account struct {
-	Name     string          `json:"name"`
-	Provider string          `json:"provider,omitempty"`
-	Groups   []string        `json:"groups"`
-	Grants   []Grant         `json:"grants"` // its own, those of its groups, and those for all
-	Tokens   []PersonalToken `json:"tokens"`
-	// MaxTokenDays is the longest lifetime of a new personal token.
+	// Name is the user's name in Pier.
+	Name string `json:"name"`
+	// Provider names the identity provider that authenticated the user. It is empty for a local user.
+	Provider string `json:"provider,omitempty"`
+	// Groups lists the groups that the user belongs to.
+	Groups []string `json:"groups"`
+	// Grants lists the grants that apply to the user: directly, through a group, or because they apply to everyone.
+	Grants []Grant `json:"grants"`
+	// Tokens lists the user's personal tokens.
+	Tokens []PersonalToken `json:"tokens"`
+	// MaxTokenDays is the longest lifetime that the user can give a new personal token, in days.
 	MaxTokenDays int `json:"max_token_days"`
 }
 
-// PersonalToken is a user's secret for a program. Only the answer to AddToken has Secret.
+// PersonalToken is a revocable secret that a user gives to a program instead of a password.
 type PersonalToken struct {
-	User     string    `json:"user"`
-	Name     string    `json:"name"`
-	ReadOnly bool      `json:"read_only"`
-	State    string    `json:"state"`
-	Expires  time.Time `json:"expires"`
-	Secret   string    `json:"secret,omitempty"`
+	// User is the name of the token's owner.
+	User string `json:"user"`
+	// Name identifies the token among its owner's tokens.
+	Name string `json:"name"`
+	// ReadOnly is true if the token can pull, but can't push or delete.
+	ReadOnly bool `json:"read_only"`
+	// State is `active`, `expiring` (within two weeks) or `expired`.
+	State string `json:"state"`
+	// Expires is when the token stops working.
+	Expires time.Time `json:"expires"`
+	// Secret is the token itself. It is returned only once, when the token is created.
+	Secret string `json:"secret,omitempty"`
 }
 
-// TokenRequest adds a personal token that expires after TTL. An empty TTL means 90d, or Account.MaxTokenDays if that is
-// less.
+// TokenRequest describes a personal token to create.
 type TokenRequest struct {
-	Name     string `json:"name"`
-	TTL      string `json:"ttl,omitempty"`
-	ReadOnly bool   `json:"read_only,omitempty"`
+	// Name must differ from the names of the caller's other tokens.
+	Name string `json:"name"`
+	// TTL is the token's lifetime, such as `30d`. The default is 90 days, or the account's `max_token_days` if that is
+	// shorter.
+	TTL string `json:"ttl,omitempty"`
+	// ReadOnly creates a token that can pull, but can't push or delete.
+	ReadOnly bool `json:"read_only,omitempty"`
 }
 
 func (r TokenRequest) target() string { return r.Name }
 
-// UserTokenRequest names a personal token of any user.
+// UserTokenRequest identifies a personal token by its owner and its name.
 type UserTokenRequest struct {
+	// User is the name of the token's owner.
 	User string `json:"user"`
+	// Name is the name that the owner gave the token.
 	Name string `json:"name"`
 }
 
@@ -46,21 +62,23 @@ func (r UserTokenRequest) target() string { return r.User + "/" + r.Name }
 
 // PasswordChange replaces the caller's password.
 type PasswordChange struct {
+	// Current is the caller's existing password.
 	Current string `json:"current"`
-	New     string `json:"new"`
+	// New is the password to use from now on.
+	New string `json:"new"`
 }
 
 var (
-	// GetAccount describes the caller.
+	// GetAccount returns the caller's name, groups, grants and personal tokens.
 	GetAccount = Call[None, Account]{Path: "/account", Right: OwnAccount, Read: true}
-	// ChangePassword changes the caller's password, and ends its logins and personal tokens.
+	// ChangePassword changes the caller's password, and revokes the caller's sessions and personal tokens.
 	ChangePassword = Call[PasswordChange, None]{Path: "/account/password", Right: OwnAccount}
-	// AddToken gives the caller a personal token, and returns its secret.
+	// AddToken creates a personal token for the caller, and returns its secret.
 	AddToken = Call[TokenRequest, PersonalToken]{
 		Path: "/account/token/add", Right: OwnAccount, Target: TokenRequest.target,
 	}
-	// RevokeToken ends one of the caller's personal tokens.
+	// RevokeToken revokes one of the caller's personal tokens.
 	RevokeToken = Call[NameRequest, None]{Path: "/account/token/revoke", Right: OwnAccount, Target: NameRequest.target}
-	// RevokeUserToken ends a personal token of any user.
+	// RevokeUserToken revokes any user's personal token.
 	RevokeUserToken = Call[UserTokenRequest, None]{Path: "/access/token/revoke", Target: UserTokenRequest.target}
 )

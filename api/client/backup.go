@@ -12,17 +12,20 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// HoldRequest pauses garbage collection for at most Hours; 0 resumes it. The pause also ends if the backup doesn't
-// repeat the request within ten minutes.
+// HoldRequest pauses garbage collection during a backup. The hold expires unless the request is repeated within ten
+// minutes.
 type HoldRequest struct {
-	Backup string `json:"backup"` // any ID: each backup has its own hold
-	Hours  uint32 `json:"hours"`
+	// Backup is an ID of up to 64 bytes that the caller chooses. Each ID has its own hold.
+	Backup string `json:"backup"`
+	// Hours is the longest time that the hold may last, in hours, up to 24. A value of 0 releases the hold.
+	Hours uint32 `json:"hours"`
 }
 
-// HoldImages keeps the cluster from removing images during a backup.
+// HoldImages pauses or resumes garbage collection, so that no image is removed while a backup reads it.
 var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
 
-// FinishBackup records that a complete backup has just been made. The metrics and `pier doctor` report its age.
+// FinishBackup records that a backup has just completed. The metrics and `pier doctor` report the time since the last
+// backup.
 var FinishBackup = Call[None, None]{Path: "/backup/finish", Right: MayBackUp}
 
 // The paths from which a backup reads the state and the blobs. They need the right backup, and don't answer JSON.
@@ -48,8 +51,8 @@ func (c *Client) ReadState(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-// OpenBlob returns a blob's content. The caller must check its digest. If no node has the blob, the error is an *Error
-// with the status 404.
+// OpenBlob downloads a blob from any repository, for a backup. The caller must verify the digest and close the reader.
+// If no node has the blob, OpenBlob returns an *Error with status 404.
 func (c *Client) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, error) {
 	resp, err := c.send(ctx, http.MethodGet, Prefix+PathBlobs+d.String(), controlScope, "", nil)
 	if err != nil {
@@ -58,5 +61,5 @@ func (c *Client) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, 
 	return resp.Body, nil
 }
 
-// HeaderChecksum is the header that has the SHA-256 of a state in hex.
+// HeaderChecksum is the response header that holds the SHA-256 hash of a state snapshot, in hexadecimal.
 const HeaderChecksum = "Pier-Checksum"

@@ -10,24 +10,30 @@ import (
 	"time"
 )
 
-// LoginStart has what a program needs to send a browser to an OpenID provider.
+// LoginStart holds the parameters that a program needs to start a browser login at an OpenID Connect provider.
 type LoginStart struct {
-	Provider      string   `json:"provider"`
-	Issuer        string   `json:"issuer"`
-	Authorization string   `json:"authorization_endpoint"`
-	ClientID      string   `json:"client_id"`
-	Scopes        []string `json:"scopes"`
+	// Provider is the provider's name in Pier.
+	Provider string `json:"provider"`
+	// Issuer is the provider's issuer URL.
+	Issuer string `json:"issuer"`
+	// Authorization is the URL of the provider's authorization endpoint, to which the browser is sent.
+	Authorization string `json:"authorization_endpoint"`
+	// ClientID is Pier's OAuth client ID at the provider.
+	ClientID string `json:"client_id"`
+	// Scopes lists the OAuth scopes to request.
+	Scopes []string `json:"scopes"`
 }
 
 // LoginCode is the code that the browser returned, with the values that the program chose for this login.
 type LoginCode struct{ Provider, Code, Redirect, Verifier, Nonce string }
 
-// LoginRequest names a provider. Provider may be empty if there is only one.
+// LoginRequest selects the OpenID Connect provider to log in with.
 type LoginRequest struct {
+	// Provider is the provider's name. It can be omitted if there is only one OpenID Connect provider.
 	Provider string `json:"provider,omitempty"`
 }
 
-// StartLogin returns how to begin a login at an OpenID provider.
+// StartLogin returns the parameters for a browser login at an OpenID Connect provider.
 var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, Read: true}
 
 // FinishLogin exchanges the authorization code for a refresh token.

@@ -7,13 +7,14 @@ import (
 	"net/url"
 )
 
-// Prefix is the path below which the admin API answers.
+// Prefix is the URL path prefix of all admin API calls.
 const Prefix = "/api/v1"
 
-// PathOpenAPI is the path of the OpenAPI document that describes all calls. It needs no login.
+// PathOpenAPI is the path of the OpenAPI document, relative to Prefix. Reading it requires no authentication.
 const PathOpenAPI = "/openapi.json"
 
-// Right is the permission that a call needs. The operator, who uses the node's own socket, may make every call.
+// Right is the permission that a call requires. The operator, meaning whoever connects through the node's control
+// socket, passes every permission check.
 type Right int
 
 const (
@@ -41,23 +42,26 @@ const (
 	MayAdmin
 )
 
-// None is the request of a call that takes nothing, and the answer of a call that returns nothing.
+// None is an empty object. It is used by calls that take no arguments or return no result.
 type None struct{}
 
-// Call declares one call of the admin API. The server routes, authorizes and audits requests by it; clients make them
-// with Do and Run.
+// Call declares one call of the admin API, with request type In and response type Out. The server uses the declaration
+// to route, authorize and audit requests. Clients make the call with Do or Run.
 type Call[In, Out any] struct {
-	Path  string // below Prefix
+	// Path is the URL path, relative to Prefix.
+	Path string
+	// Right is the permission that the caller needs. The default is Admin.
 	Right Right
-	// Read makes the call a GET, which changes nothing and has its request in the query. In JSON, all fields of the
-	// request must be strings.
+	// Read marks a call that changes nothing. It is sent as a GET with the request in the query string, so every field
+	// of the request must encode as a JSON string. All other calls are sent as a POST with a JSON body.
 	Read bool
-	// Repo returns the repository on which the caller needs the right. The client also sends it as the query
-	// parameter repository.
+	// Repo returns the repository on which the caller needs the permission. The client also sends it as the
+	// "repository" query parameter. Repo is nil for calls that aren't authorized per repository.
 	Repo func(In) string
-	// To returns the repository's new name, on which the caller needs rights too. It may be nil.
+	// To returns the new name of a renamed repository, on which the caller also needs permissions. It may be nil.
 	To func(In) string
-	// Target names what a request changes, for the audit log. It must return no secret. It may be nil.
+	// Target summarizes what a request changes, for the audit log. The result must not contain secrets. Target may be
+	// nil.
 	Target func(In) string
 }
 
@@ -88,7 +92,7 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 	return out, err
 }
 
-// Run makes the call and drops its answer. If the node refuses it, the error is an *Error.
+// Run is like Do, but discards the response. If the node responds with an error status, Run returns an *Error.
 func (call Call[In, Out]) Run(ctx context.Context, c *Client, in In) error {
 	_, err := call.Do(ctx, c, in)
 	return err

@@ -22,14 +22,17 @@ const (
 	maxIdle = 32
 )
 
-// Options locate the node: by its control socket, or by the URL of its API.
+// Options configures a Client. Set either Socket or Server.
 type Options struct {
+	// Socket is the path of the node's control socket. It is ignored if Server is set.
 	Socket string
+	// Server is the URL of the node's API. If it has no scheme, http is assumed.
 	Server string
-	Login  Login // for Server
-	// Dial connects to the socket or the server; nil uses the machine's network.
+	// Login holds the credentials for Server. The control socket needs none.
+	Login Login
+	// Dial opens connections to the socket or the server. If it is nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Warn gets the text of each Warning header of an answer. It may be nil.
+	// Warn is called with the text of each Warning header in a response. It may be nil.
 	Warn func(text string)
 }
 
@@ -192,10 +195,13 @@ func errorOf(resp *http.Response) error {
 	return e
 }
 
-// Error is a refusal: the HTTP status, a code for programs, and a message for people.
+// Error is an error response from a node.
 type Error struct {
-	Status  int
-	Code    string
+	// Status is the HTTP status code.
+	Status int
+	// Code is the machine-readable error code, or UNKNOWN if the response wasn't in the API's error format.
+	Code string
+	// Message is the human-readable explanation.
 	Message string
 	// Setting is the name of the invalid setting that Message begins with. It is empty for other errors.
 	Setting string
@@ -203,5 +209,5 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Message }
 
-// StatusCode returns Status, for packages that don't import this one.
+// StatusCode returns the HTTP status code. It lets other packages inspect the error without importing this one.
 func (e *Error) StatusCode() int { return e.Status }

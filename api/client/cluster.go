@@ -9,51 +9,70 @@ import (
 	"pier/internal/units"
 )
 
-// Status is the cluster as one node sees it.
+// Status describes the cluster from the point of view of the node that handled the call.
 type Status struct {
-	ClusterID    string `json:"cluster_id"`
-	Name         string `json:"name"`
-	Leader       string `json:"leader"`
-	Term         uint64 `json:"term"`
-	Quorum       bool   `json:"quorum"`
-	Healthy      bool   `json:"healthy"`
-	TakesPushes  bool   `json:"takes_pushes"`
-	CanFail      int    `json:"can_fail"`       // nodes that can fail before pushes stop
-	LacksLayers  bool   `json:"lacks_layers"`   // some layers may have no replica on a node that answers
-	PullsCanFail int    `json:"pulls_can_fail"` // nodes that can fail before pulls stop, by the confirmed replicas
-	Replicas     int    `json:"replicas"`       // nodes that should hold each layer now
-	WriteQuorum  int    `json:"write_quorum"`   // copies that a push waits for
-	Room         int64  `json:"room"`           // bytes of layers that still fit, with all their copies
-	// Problems says why the cluster isn't healthy. The wording may change between versions.
+	// ClusterID is the cluster's unique ID.
+	ClusterID string `json:"cluster_id"`
+	// Name is the name of the node that collected this status.
+	Name string `json:"name"`
+	// Leader is the node ID of the Raft leader. It is empty if no leader is known.
+	Leader string `json:"leader"`
+	// Term is the current Raft term, which increases with each election.
+	Term uint64 `json:"term"`
+	// Quorum is true if the node can reach a working majority of the voters.
+	Quorum bool `json:"quorum"`
+	// Healthy is true if the cluster is fully operational. Otherwise, `problems` gives the reasons.
+	Healthy bool `json:"healthy"`
+	// TakesPushes is true if the cluster can currently accept pushes.
+	TakesPushes bool `json:"takes_pushes"`
+	// CanFail is the number of additional nodes that can fail without interrupting pushes.
+	CanFail int `json:"can_fail"`
+	// LacksLayers is true if some layers may have no replica on any reachable node.
+	LacksLayers bool `json:"lacks_layers"`
+	// PullsCanFail is the number of additional nodes that can fail without interrupting pulls. It takes only confirmed
+	// replicas into account.
+	PullsCanFail int `json:"pulls_can_fail"`
+	// Replicas is the number of nodes that should currently store each layer.
+	Replicas int `json:"replicas"`
+	// WriteQuorum is the number of replicas that a push currently waits for.
+	WriteQuorum int `json:"write_quorum"`
+	// Room is the total size of the new layers that would still fit, in bytes, allowing for all their replicas.
+	Room int64 `json:"room"`
+	// Problems explains why the cluster isn't healthy. The wording may change between versions.
 	Problems []string `json:"problems,omitempty"`
-	// UnderReplicated says that some layers have too few replicas on the nodes that answer, or have all of them in one
-	// zone. Layers that were uploaded in the last ten seconds don't count.
+	// UnderReplicated is true if some layers have too few replicas on reachable nodes, or have all their replicas in
+	// one zone. Layers that were uploaded in the last ten seconds are ignored.
 	UnderReplicated bool `json:"under_replicated"`
-	// ReplicasUnknown says that some nodes haven't confirmed their replicas yet. Until they have, the cluster isn't
-	// healthy, and the fault tolerance of pulls counts only the other nodes.
+	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. Until they have, the cluster isn't
+	// healthy, and `pulls_can_fail` counts only the other nodes.
 	ReplicasUnknown bool `json:"replicas_unknown"`
-	// Settings are the cluster's replication settings. They are absent while each node follows its own flags, as during
+	// Settings holds the cluster's replication settings. It is omitted while each node follows its own flags, as during
 	// an upgrade from version 0.1.0.
 	Settings *Replication `json:"settings,omitempty"`
-	// MissingNodes is how many more nodes with a capacity the setting replicas needs. RefusesPushes says that the cluster
-	// takes no pushes until it has them.
-	MissingNodes  int          `json:"missing_nodes,omitempty"`
-	RefusesPushes bool         `json:"refuses_pushes,omitempty"`
-	Copying       *Copying     `json:"copying,omitempty"`
-	Zones         []ZoneStatus `json:"zones,omitempty"`
-	Nodes         []NodeStatus `json:"nodes"` // sorted by zone and name
+	// MissingNodes is the number of storage nodes that must be added to reach the configured number of replicas.
+	MissingNodes int `json:"missing_nodes,omitempty"`
+	// RefusesPushes is true if the cluster refuses pushes until storage nodes are added.
+	RefusesPushes bool `json:"refuses_pushes,omitempty"`
+	// Copying shows the progress of replication. It is omitted when there is nothing to replicate.
+	Copying *Copying `json:"copying,omitempty"`
+	// Zones lists the zones that nodes have been assigned to.
+	Zones []ZoneStatus `json:"zones,omitempty"`
+	// Nodes lists the cluster's members, sorted by zone and name.
+	Nodes []NodeStatus `json:"nodes"`
 }
 
-// Replication holds the cluster-wide settings for layers.
+// Replication holds the cluster-wide settings for replicating layers.
 type Replication struct {
-	Replicas    int `json:"replicas"`     // nodes that store each layer; 0 means all nodes with a capacity
-	WriteQuorum int `json:"write_quorum"` // replicas that a push waits for; 0 means a majority of them
+	// Replicas is the number of nodes that store each layer. A value of 0 means all nodes except cache nodes.
+	Replicas int `json:"replicas"`
+	// WriteQuorum is the number of replicas that a push waits for. A value of 0 means a majority of the replicas.
+	WriteQuorum int `json:"write_quorum"`
 }
 
-// ReplicasText returns Replicas for people, with the meaning of 0 spelled out.
+// ReplicasText formats Replicas for display. It returns "all nodes" for 0.
 func (r Replication) ReplicasText() string { return numberOr(r.Replicas, "all nodes") }
 
-// WriteQuorumText returns WriteQuorum for people, with the meaning of 0 spelled out.
+// WriteQuorumText formats WriteQuorum for display. It returns "a majority" for 0.
 func (r Replication) WriteQuorumText() string { return numberOr(r.WriteQuorum, "a majority") }
 
 func numberOr(value int, zero string) string {
@@ -64,26 +83,35 @@ func numberOr(value int, zero string) string {
 	return strconv.Itoa(value)
 }
 
-// Copying is the work that is left after pushes, or after a change of nodes, zones or capacities.
+// Copying describes the replication work that remains after pushes, or after nodes, zones or capacities have changed.
 type Copying struct {
-	Missing      int64 `json:"missing"` // copies to make
+	// Missing is the number of replicas that still have to be created.
+	Missing int64 `json:"missing"`
+	// MissingBytes is the total size of the missing replicas, in bytes.
 	MissingBytes int64 `json:"missing_bytes"`
-	Surplus      int64 `json:"surplus"` // copies to remove afterwards
-	Percent      int   `json:"percent"` // the share of the bytes that are in place
+	// Surplus is the number of excess replicas that will be removed once the missing ones exist.
+	Surplus int64 `json:"surplus"`
+	// Percent is the percentage of bytes that are already in place, from 0 to 100.
+	Percent int `json:"percent"`
 }
 
-// ZoneStatus is a named zone. PushesSurvive and PullsSurvive say what goes on working if all its nodes fail. Limits
-// says that its capacity keeps the other zones from being filled.
+// ZoneStatus describes a zone: a group of nodes that may fail together, such as a rack.
 type ZoneStatus struct {
-	Name          string `json:"name"`
-	Nodes         int    `json:"nodes"`
-	Capacity      int64  `json:"capacity"`
-	PushesSurvive bool   `json:"pushes_survive"`
-	PullsSurvive  bool   `json:"pulls_survive"`
-	Limits        bool   `json:"limits,omitempty"`
+	// Name is the value of the `--zone` setting on the zone's nodes.
+	Name string `json:"name"`
+	// Nodes is the number of nodes in the zone.
+	Nodes int `json:"nodes"`
+	// Capacity is the combined capacity of the zone's nodes, in bytes.
+	Capacity int64 `json:"capacity"`
+	// PushesSurvive is true if pushes would keep working after the whole zone failed.
+	PushesSurvive bool `json:"pushes_survive"`
+	// PullsSurvive is true if pulls would keep working after the whole zone failed.
+	PullsSurvive bool `json:"pulls_survive"`
+	// Limits is true if this zone is so small that the capacity of the other zones can't be fully used.
+	Limits bool `json:"limits,omitempty"`
 }
 
-// HasOneCopy reports whether a push is acknowledged with one copy, although several nodes could store it.
+// HasOneCopy reports whether pushes are acknowledged with a single replica, even though several nodes store layers.
 func (s Status) HasOneCopy() bool { return s.WriteQuorum == 1 && s.StoringNodes() > 1 }
 
 // StoringNodes counts the members that aren't cache nodes.
@@ -104,40 +132,66 @@ func (s Status) UsesCapacities() bool {
 	return len(s.Zones) > 0 || s.RefusesPushes || s.Replicas > 0 && s.Replicas < len(s.Nodes)
 }
 
-// NodeStatus is one member. Role is leader, voter or nonvoter; State is alive, suspect, dead or left. Bytes is the size
-// of all its blobs. DiskFree is in bytes; DiskFull says that the disk has no space for pushes. DiskFault says
-// why it takes no pushes although it has space.
+// NodeStatus describes one member of the cluster.
 type NodeStatus struct {
-	ID           string    `json:"id"`
-	Name         string    `json:"name"`
-	API          string    `json:"api"`
-	Cluster      string    `json:"cluster"`
-	Role         string    `json:"role"`
-	State        string    `json:"state"`
-	Draining     bool      `json:"draining,omitempty"`
-	NotVoting    string    `json:"not_voting,omitempty"` // why a voter takes no part in elections
-	AppliedIndex uint64    `json:"applied_index"`
-	Blobs        int64     `json:"blobs"`
-	BlobsMissing int64     `json:"blobs_missing"`
-	Bytes        int64     `json:"bytes"`
-	DiskFree     int64     `json:"disk_free"`
-	DiskFull     bool      `json:"disk_full"`
-	DiskFault    string    `json:"disk_fault,omitempty"`
-	Version      string    `json:"version"`
-	Started      time.Time `json:"started"`
-	Zone         string    `json:"zone,omitempty"`
-	Capacity     int64     `json:"capacity"`              // its weight in placement, in bytes; 0 for a cache
-	NeverVotes   bool      `json:"never_votes,omitempty"` // it runs with --voter=false
-	MissingBytes int64     `json:"missing_bytes,omitempty"`
-	Surplus      int64     `json:"surplus,omitempty"`     // blobs that wait here until their holders have them
-	Displaced    int64     `json:"displaced,omitempty"`   // blobs that other nodes keep because this one has no room
-	CacheBytes   int64     `json:"cache_bytes,omitempty"` // of blobs that it keeps only for its clients
+	// ID is the node's unique ID.
+	ID string `json:"id"`
+	// Name is the node's human-readable name.
+	Name string `json:"name"`
+	// API is the address at which the node serves clients.
+	API string `json:"api"`
+	// Cluster is the address at which the other nodes reach this node.
+	Cluster string `json:"cluster"`
+	// Role is the node's role in Raft: `leader`, `voter` or `nonvoter`.
+	Role string `json:"role"`
+	// State is the node's liveness: `alive`, `suspect`, `dead` or `left`.
+	State string `json:"state"`
+	// Draining is true if the node has been drained, or is being drained, so that it can be stopped.
+	Draining bool `json:"draining,omitempty"`
+	// NotVoting explains why a voter currently takes no part in elections. It is normally empty.
+	NotVoting string `json:"not_voting,omitempty"`
+	// AppliedIndex is the index of the last Raft log entry that the node has applied.
+	AppliedIndex uint64 `json:"applied_index"`
+	// Blobs is the number of blobs that the node stores.
+	Blobs int64 `json:"blobs"`
+	// BlobsMissing is the number of blobs that the node should store, but hasn't fetched yet.
+	BlobsMissing int64 `json:"blobs_missing"`
+	// Bytes is the total size of the blobs that the node stores, in bytes.
+	Bytes int64 `json:"bytes"`
+	// DiskFree is the free space on the node's disk, in bytes.
+	DiskFree int64 `json:"disk_free"`
+	// DiskFull is true if the node has too little free space to accept pushes.
+	DiskFull bool `json:"disk_full"`
+	// DiskFault describes a disk error that keeps the node from accepting pushes even though it has free space.
+	DiskFault string `json:"disk_fault,omitempty"`
+	// Version is the version of Pier that the node runs. It is empty if the node didn't respond.
+	Version string `json:"version"`
+	// Started is when the node last started.
+	Started time.Time `json:"started"`
+	// Zone is the name of the node's zone, if it has been assigned to one.
+	Zone string `json:"zone,omitempty"`
+	// Capacity determines the node's share of the layers, in bytes. It is a weight rather than a limit, and is 0 for a
+	// cache node.
+	Capacity int64 `json:"capacity"`
+	// NeverVotes is true if the node runs with `--voter=false`.
+	NeverVotes bool `json:"never_votes,omitempty"`
+	// MissingBytes is the total size of the blobs that the node still has to fetch, in bytes.
+	MissingBytes int64 `json:"missing_bytes,omitempty"`
+	// Surplus is the number of blobs that the node keeps only until the nodes responsible for them have a replica.
+	Surplus int64 `json:"surplus,omitempty"`
+	// Displaced is the number of blobs that other nodes store on this node's behalf, because it is out of space.
+	Displaced int64 `json:"displaced,omitempty"`
+	// CacheBytes is the total size of the blobs that the node has cached for its clients, in bytes. They don't count as
+	// replicas.
+	CacheBytes int64 `json:"cache_bytes,omitempty"`
 	// WaitingFor says what a running drain, leave or removal of the node is waiting for.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
-// InviteRequest asks for an invite that is valid for TTL, such as 30m or 7d; an hour if empty.
+// InviteRequest describes an invite to create.
 type InviteRequest struct {
+	// TTL is how long the invite stays valid, such as `30m` or `7d`. The default is one hour, and the maximum is 30
+	// days.
 	TTL string `json:"ttl,omitempty"`
 }
 
@@ -153,45 +207,60 @@ func (r InviteRequest) Lifetime() (time.Duration, error) {
 	return d, nil
 }
 
-// Invite is a token with which one node can join.
+// Invite allows one node to join the cluster.
 type Invite struct {
-	Token   string    `json:"token"`
+	// Token is the single-use secret that the joining node presents.
+	Token string `json:"token"`
+	// Expires is when the token stops working.
 	Expires time.Time `json:"expires"`
 }
 
-// OpenInvite is an invite that wasn't used yet. By is the user or robot that made it, or operator.
+// OpenInvite describes an invite that hasn't been used yet.
 type OpenInvite struct {
-	ID      string    `json:"id"`
-	By      string    `json:"by"`
+	// ID identifies the invite in order to revoke it. A node can't join with the ID.
+	ID string `json:"id"`
+	// By is the user or robot that created the invite, or `operator` if it was created through the control socket.
+	By string `json:"by"`
+	// Created is when the invite was issued.
 	Created time.Time `json:"created"`
+	// Expires is when the invite stops working.
 	Expires time.Time `json:"expires"`
 }
 
-// JoinRequest has the invite token of the cluster to join. Discard allows the loss of the node's images.
+// JoinRequest asks the node that receives it to join another cluster.
 type JoinRequest struct {
-	Token   string `json:"token"`
-	Discard bool   `json:"discard,omitempty"`
+	// Token is an invite token from the cluster to join.
+	Token string `json:"token"`
+	// Discard allows the node to join even though it will lose its own images.
+	Discard bool `json:"discard,omitempty"`
 }
 
-// Joined has the node's new ID, the ID of its new cluster, and the address at which the other nodes reach the node.
+// Joined describes a node that has just joined a cluster.
 type Joined struct {
-	ID        string `json:"id"`
+	// ID is the node's new ID.
+	ID string `json:"id"`
+	// ClusterID is the ID of the cluster that the node has joined.
 	ClusterID string `json:"cluster_id"`
-	Cluster   string `json:"cluster"`
+	// Cluster is the address at which the other nodes reach the node.
+	Cluster string `json:"cluster"`
 }
 
-// RemoveRequest removes a node by its name or ID. Force removes it even if pushes then fail or blobs are lost.
+// RemoveRequest selects a node to remove from the cluster.
 type RemoveRequest struct {
-	Node  string `json:"node"`
-	Force bool   `json:"force,omitempty"`
+	// Node is the node's name or ID.
+	Node string `json:"node"`
+	// Force removes the node even if pushes would then fail or blobs would be lost.
+	Force bool `json:"force,omitempty"`
 }
 
 func (r RemoveRequest) target() string { return r.Node }
 
-// DrainRequest prepares a node for a stop. If End is set, it cancels that.
+// DrainRequest drains a node so that it can be stopped safely, or returns it to service.
 type DrainRequest struct {
+	// Node is the node's name or ID.
 	Node string `json:"node"`
-	End  bool   `json:"end,omitempty"`
+	// End cancels the drain and returns the node to service.
+	End bool `json:"end,omitempty"`
 	// Force drains the node even if pushes or pulls would fail without it.
 	Force bool `json:"force,omitempty"`
 }
@@ -203,27 +272,33 @@ func (r DrainRequest) target() string {
 	return r.Node
 }
 
-// LeaveRequest asks the called node to leave. With Force, it leaves even if pushes then fail or blobs are lost.
+// LeaveRequest asks the node that receives it to leave its cluster.
 type LeaveRequest struct {
+	// Force makes the node leave even if pushes would then fail or blobs would be lost.
 	Force bool `json:"force,omitempty"`
 }
 
-// StopRequest asks whether some nodes can be stopped together.
+// StopRequest asks whether a set of nodes can be stopped at the same time.
 type StopRequest struct {
-	Nodes string `json:"nodes"` // names or IDs, separated by commas
+	// Nodes is a comma-separated list of node names or IDs.
+	Nodes string `json:"nodes"`
 }
 
-// StopVerdict says whether pushes and pulls would go on without some nodes.
+// StopVerdict reports whether a set of nodes can be stopped safely.
 type StopVerdict struct {
-	OK      bool     `json:"ok"`
-	Reasons []string `json:"reasons,omitempty"` // why not; the wording may change between versions
+	// OK is true if pushes and pulls would keep working without the nodes.
+	OK bool `json:"ok"`
+	// Reasons explains why the nodes can't be stopped. The wording may change between versions.
+	Reasons []string `json:"reasons,omitempty"`
 }
 
-// ReplicationRequest changes the cluster's Replication. A value that is left out stays as it is.
+// ReplicationRequest changes the cluster's replication settings. Omitted settings keep their values.
 type ReplicationRequest struct {
-	Replicas    *int `json:"replicas,omitempty"`
+	// Replicas is the number of nodes that should store each layer. A value of 0 means all nodes except cache nodes.
+	Replicas *int `json:"replicas,omitempty"`
+	// WriteQuorum is the number of replicas that a push should wait for. A value of 0 means a majority of the replicas.
 	WriteQuorum *int `json:"write_quorum,omitempty"`
-	// Force stores the values even if the cluster has too few nodes for them, or if pushes then fail.
+	// Force applies the settings even if the cluster has too few nodes for them, or if pushes would then fail.
 	Force bool `json:"force,omitempty"`
 }
 
@@ -239,50 +314,54 @@ func (r ReplicationRequest) target() string {
 	return strings.Join(changes, ",")
 }
 
-// TransferRequest names the new leader by its name or ID. If it is empty, the most up-to-date node becomes leader.
+// TransferRequest selects the next leader.
 type TransferRequest struct {
+	// Node is the new leader's name or ID. If it is empty, the most up-to-date node is chosen.
 	Node string `json:"node,omitempty"`
 }
 
 func (r TransferRequest) target() string { return r.Node }
 
-// RenewRequest lists the host names to renew certificates for. Empty means all names of all nodes.
+// RenewRequest selects the ACME certificates to renew.
 type RenewRequest struct {
+	// Names lists the certificates' host names. If it is empty, all certificates of all nodes are renewed.
 	Names []string `json:"names,omitempty"`
 }
 
 func (r RenewRequest) target() string { return strings.Join(r.Names, " ") }
 
-// Renewed has the time at which each new certificate of the called node expires, by name.
+// Renewed describes the new certificates of the node that handled the call.
 type Renewed struct {
+	// Ends maps each host name to the expiry time of its new certificate.
 	Ends map[string]time.Time `json:"ends"`
 }
 
 var (
-	// GetStatus returns the state of the cluster and its nodes.
+	// GetStatus returns the health and fault tolerance of the cluster, and the state of each node.
 	GetStatus = Call[None, Status]{Path: "/cluster/status", Right: MayReadStatus, Read: true}
-	// CreateInvite returns a token with which one node can join.
+	// CreateInvite creates a token that allows one node to join the cluster.
 	CreateInvite = Call[InviteRequest, Invite]{Path: "/cluster/invite"}
-	// ListInvites returns the invites that can still be used, the oldest first.
+	// ListInvites returns the invites that can still be used, oldest first.
 	ListInvites = Call[None, []OpenInvite]{Path: "/cluster/invites", Read: true}
-	// RevokeInvite ends the invite with an ID.
+	// RevokeInvite revokes an unused invite. Pass the invite's ID as `name`.
 	RevokeInvite = Call[NameRequest, None]{Path: "/cluster/invite/revoke", Target: NameRequest.target}
-	// JoinCluster makes the called node a member of another cluster.
+	// JoinCluster makes the node that receives the call a member of another cluster.
 	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join"}
-	// LeaveCluster removes the called node from its cluster. It returns after the removal.
+	// LeaveCluster removes the node that receives the call from its cluster. It returns once the node has been removed.
 	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave"}
-	// RemoveNode removes another node.
+	// RemoveNode removes another node from the cluster.
 	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target}
-	// DrainNode prepares a node for a stop. It returns once the node can be stopped.
+	// DrainNode drains a node, or cancels a drain. A drain returns once the node can be stopped safely.
 	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target}
-	// CheckStop says whether nodes can be stopped now. It reserves nothing, so the answer may change at once.
+	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, it doesn't reserve the stop,
+	// so the result can become outdated at any time.
 	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true}
-	// SetReplication changes the number of replicas or the write quorum, and returns both. The nodes copy or release
-	// layers after the call, and the status shows the progress.
+	// SetReplication changes the number of replicas or the write quorum, and returns both settings. The nodes add or
+	// remove replicas in the background, and the cluster status shows their progress.
 	SetReplication = Call[ReplicationRequest, Replication]{Path: "/cluster/set", Target: ReplicationRequest.target}
 	// TransferLeadership makes another node the leader.
 	TransferLeadership = Call[TransferRequest, None]{Path: "/cluster/transfer", Target: TransferRequest.target}
-	// RenewCertificates replaces certificates that an ACME server issued. It returns once the called node uses the new
-	// ones.
+	// RenewCertificates renews certificates that an ACME server issued. It returns once the node that receives the call
+	// is serving its new certificates.
 	RenewCertificates = Call[RenewRequest, Renewed]{Path: "/acme/renew", Target: RenewRequest.target}
 )

@@ -2,30 +2,38 @@ package client
 
 import "time"
 
-// Collection describes garbage collection, which removes unreferenced content after a grace period, its lease.
+// Collection holds statistics about garbage collection, which removes unreferenced content after a grace period.
 type Collection struct {
-	// Since is when the last hourly collection began. Removed and Freed (in bytes) count from then on.
-	Since        time.Time     `json:"since,omitzero"`
-	Removed      int           `json:"removed"`
-	Freed        int64         `json:"freed"`
-	TotalRemoved int           `json:"total_removed"`
-	TotalFreed   int64         `json:"total_freed"`
-	Next         []Reclaimable `json:"next"`
+	// Since is when the latest hourly garbage collection began.
+	Since time.Time `json:"since,omitzero"`
+	// Removed is the number of blobs, manifests and tags removed since the latest garbage collection began.
+	Removed int `json:"removed"`
+	// Freed is the size of the blobs removed since the latest garbage collection began, in bytes.
+	Freed int64 `json:"freed"`
+	// TotalRemoved is the number of blobs, manifests and tags removed over the cluster's lifetime.
+	TotalRemoved int `json:"total_removed"`
+	// TotalFreed is the size of the blobs removed over the cluster's lifetime, in bytes.
+	TotalFreed int64 `json:"total_freed"`
+	// Next lists the upcoming removals, earliest first.
+	Next []Reclaimable `json:"next"`
 }
 
-// Reclaimable says how many bytes will be removed at the time When, unless clients use them before. Repository is the
-// repository that has most of them.
+// Reclaimable describes content that garbage collection will remove, unless clients use it again first.
 type Reclaimable struct {
-	When       time.Time `json:"when"`
-	Bytes      int64     `json:"bytes"`
-	Repository string    `json:"repository"`
+	// When is the time at which the content is due to be removed.
+	When time.Time `json:"when"`
+	// Bytes is the total size of the content, in bytes.
+	Bytes int64 `json:"bytes"`
+	// Repository is the repository that holds the largest share of the content.
+	Repository string `json:"repository"`
 }
 
-// CollectRequest removes everything that nothing refers to, without waiting for its lease to end. Repository limits
-// this to one repository, and Trash to things in the trash.
+// CollectRequest selects unreferenced content to remove without waiting for its grace period to end.
 type CollectRequest struct {
+	// Repository limits garbage collection to one repository. If it is empty, all repositories are included.
 	Repository string `json:"repository,omitempty"`
-	Trash      bool   `json:"trash,omitempty"`
+	// Trash limits garbage collection to content that is in the trash.
+	Trash bool `json:"trash,omitempty"`
 }
 
 func (r CollectRequest) repo() string { return r.Repository }
@@ -37,59 +45,69 @@ func (r CollectRequest) target() string {
 	return r.Repository
 }
 
-// PurgeRequest names an image of a repository or of its trash.
+// PurgeRequest selects an image to remove permanently. The image may be in the trash.
 type PurgeRequest struct {
+	// Repository is the name of the image's repository.
 	Repository string `json:"repository"`
-	Digest     string `json:"digest"`
+	// Digest is the full digest of the image's manifest.
+	Digest string `json:"digest"`
 }
 
 func (r PurgeRequest) repo() string { return r.Repository }
 
 func (r PurgeRequest) target() string { return r.Repository + "@" + r.Digest }
 
-// Collected is what a node or the cluster has removed. Freed counts the bytes of each blob once, not once for each
-// node. It is 0 for callers without pull on **, since it depends on the blobs of other repositories.
+// Collected is the result of a garbage collection or a purge.
 type Collected struct {
-	Removed int   `json:"removed"`
-	Freed   int64 `json:"freed,omitempty"`
-	// Waiting lists nodes that didn't answer. They remove their files within an hour of their return.
+	// Removed is the number of manifests, blobs and other records that were removed.
+	Removed int `json:"removed"`
+	// Freed is the size of the removed blobs in bytes, counting each blob once regardless of its replicas. It reveals
+	// whether other repositories share the blobs, so it is omitted unless the caller may pull from `**`.
+	Freed int64 `json:"freed,omitempty"`
+	// Waiting names the nodes that didn't respond. They remove their files within an hour of coming back.
 	Waiting []string `json:"waiting,omitempty"`
-	// Shared lists the layers of a purged image that stay, because other images have them too. Callers without pull on **
-	// learn only about images of the same repository.
+	// Shared lists the digests of a purged image's layers that remain because other images use them. Unless the caller
+	// may pull from `**`, it covers only images in the same repository.
 	Shared []string `json:"shared,omitempty"`
 }
 
-// Reason is one reason why a repository keeps a blob or a manifest. Path is a chain of manifests: the first refers to
-// it, the second to the first, and so on. Tags point at the last one, or at the manifest itself if Path is empty.
+// Reason is one reason why a blob or a manifest hasn't been garbage collected.
 type Reason struct {
-	Repository string    `json:"repository"`
-	Path       []string  `json:"path,omitempty"`
-	Tags       []string  `json:"tags,omitempty"`
-	Until      time.Time `json:"until,omitzero"`
-	// InUse has the lists that have one of these manifests or tags in use.
+	// Repository is the repository that keeps the content.
+	Repository string `json:"repository"`
+	// Path is a chain of manifest digests. The first manifest references the content, and each later one references its
+	// predecessor. If the path is empty, `tags` and `until` describe the content itself.
+	Path []string `json:"path,omitempty"`
+	// Tags lists up to three tags that point at the last manifest in the path.
+	Tags []string `json:"tags,omitempty"`
+	// Until is when the grace period of the last manifest in the path ends. It is omitted if that manifest is tagged.
+	Until time.Time `json:"until,omitzero"`
+	// InUse names the in-use lists that contain one of these manifests or tags.
 	InUse []InUse `json:"in_use,omitempty"`
 }
 
-// WhyRequest names a blob or a manifest. The digest may be short, see DigestRequest. Repository limits the answer
-// to one repository. With it, Tag can take the place of Digest.
+// WhyRequest identifies a blob or a manifest by digest or by tag.
 type WhyRequest struct {
-	Digest     string `json:"digest,omitempty"`
+	// Digest is a full digest, or at least its first 12 hexadecimal digits.
+	Digest string `json:"digest,omitempty"`
+	// Repository limits the search to one repository.
 	Repository string `json:"repository,omitempty"`
-	Tag        string `json:"tag,omitempty"`
+	// Tag can be given instead of `digest`, and requires `repository`.
+	Tag string `json:"tag,omitempty"`
 }
 
 var (
-	// GetCollection returns what was removed, and what will be.
+	// GetCollection reports how much garbage collection has removed, and how much it will remove next.
 	GetCollection = Call[None, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
-	// Collect removes at once what nothing refers to. Without a repository it needs admin on **.
+	// Collect runs garbage collection immediately, ignoring grace periods. The removed content can't be restored.
 	Collect = Call[CollectRequest, Collected]{
 		Path: "/collection/now", Right: MayAdmin, Repo: CollectRequest.repo, Target: CollectRequest.target,
 	}
-	// Purge removes an image for good, with the files that only this image needs.
+	// Purge permanently removes an image, along with the blobs that no other image uses.
 	Purge = Call[PurgeRequest, Collected]{
 		Path: "/images/purge", Right: MayAdmin, Repo: PurgeRequest.repo, Target: PurgeRequest.target,
 	}
-	// Why returns why a blob or a manifest is kept, in the first 1,000 repositories that have it and that the caller
-	// may pull. Images without a tag are listed only to callers that may push.
+	// Why explains why a blob or a manifest hasn't been garbage collected. It covers the first 1,000 repositories that
+	// contain the content and that the caller may pull from. Untagged images are shown only to callers that may push.
 	Why = Call[WhyRequest, []Reason]{Path: "/why", Right: LoggedIn, Read: true}
 )

@@ -9,26 +9,32 @@ const (
 	LevelProblem = "problem"
 )
 
-// Finding is the result of one check on one node. Remedy says what to do.
+// Finding is the result of one diagnostic check on one node.
 type Finding struct {
-	Node    string `json:"node"`
-	Check   string `json:"check"`
-	Level   string `json:"level"`
+	// Node is the name of the node that the finding belongs to.
+	Node string `json:"node"`
+	// Check is the short name of the check.
+	Check string `json:"check"`
+	// Level is `ok`, `warning` (may need attention later) or `problem` (needs attention now).
+	Level string `json:"level"`
+	// Message describes what the check found, in English.
 	Message string `json:"message"`
-	Remedy  string `json:"remedy,omitempty"`
-	// MessageText and RemedyText hold the format and the values of Message and Remedy, for translation. They are absent
-	// for a text without values, and in findings from nodes of version 0.1.0.
+	// Remedy tells the administrator how to fix a warning or a problem.
+	Remedy string `json:"remedy,omitempty"`
+	// MessageText is `message` split into a format and values, for translation. It is omitted if the message has no
+	// values, or comes from a node that runs version 0.1.0.
 	MessageText *Text `json:"message_text,omitempty"`
-	RemedyText  *Text `json:"remedy_text,omitempty"`
+	// RemedyText is `remedy` split into a format and values. It is omitted in the same cases as `message_text`.
+	RemedyText *Text `json:"remedy_text,omitempty"`
 }
 
-// Fine is the finding of a check that found no fault.
+// Fine returns the finding for a check that passed.
 func Fine(check, message string) Finding {
 	return Finding{Check: check, Level: LevelOK, Message: message}
 }
 
-// Warning returns a finding that may need an administrator later. Pass a constant or the text of an error as a string,
-// and build any other message or remedy with Textf, so that pages can translate it.
+// Warning returns a finding that may need an administrator's attention later. Constant texts and error messages can be
+// passed as strings. Build any other message or remedy with Textf, so that the web UI can translate it.
 func Warning[M, R string | Text](check string, message M, remedy R) Finding {
 	return Finding{
 		Check:       check,
@@ -40,7 +46,7 @@ func Warning[M, R string | Text](check string, message M, remedy R) Finding {
 	}
 }
 
-// Problem returns a finding that something is broken or unprotected. Its arguments are those of Warning.
+// Problem returns a finding that reports something broken or unprotected. It takes the same arguments as Warning.
 func Problem[M, R string | Text](check string, message M, remedy R) Finding {
 	finding := Warning(check, message, remedy)
 	finding.Level = LevelProblem
@@ -55,5 +61,5 @@ func textWithValues(message any) *Text {
 	return nil
 }
 
-// Diagnose has all nodes check themselves and each other.
+// Diagnose runs the checks of `pier doctor` on all nodes, and returns their findings.
 var Diagnose = Call[None, []Finding]{Path: "/doctor", Right: MayMonitor, Read: true}

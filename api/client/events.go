@@ -10,60 +10,83 @@ import (
 	"time"
 )
 
-// Event says that a tag or a repository has changed. Fields that don't apply to its type are empty.
+// Event records a change to a tag or a repository. Fields that don't apply to the event's type are omitted.
 type Event struct {
-	ID       string    `json:"id"` // also the cursor after this event
-	Sequence uint64    `json:"sequence"`
-	Type     string    `json:"type"`
-	Time     time.Time `json:"time"`
-	By       string    `json:"by,omitempty"`
-	// Repository is the name before a rename or a restore, and To the name after it.
+	// ID identifies the event. It is also the cursor for reading the events that follow.
+	ID string `json:"id"`
+	// Sequence is the event's position in the cluster's event log.
+	Sequence uint64 `json:"sequence"`
+	// Type is `image.pushed`, `tag.deleted`, `attachment.pushed`, `repository.deleted`, `repository.renamed` or
+	// `repository.restored`.
+	Type string `json:"type"`
+	// Time is when the change was made.
+	Time time.Time `json:"time"`
+	// By is the user or robot that made the change.
+	By string `json:"by,omitempty"`
+	// Repository is the affected repository. For a rename or a restore, it is the old name.
 	Repository string `json:"repository,omitempty"`
-	To         string `json:"to,omitempty"`
-	Tag        string `json:"tag,omitempty"`
-	Digest     string `json:"digest,omitempty"`
-	Previous   string `json:"previous,omitempty"` // the tag's image before; only for callers that may push
-	MediaType  string `json:"media_type,omitempty"`
-	Size       int64  `json:"size,omitempty"` // bytes of the manifest and everything that it lists
-	// Subject is the image that an attachment belongs to.
-	Subject      string `json:"subject,omitempty"`
+	// To is the repository's name after a rename or a restore.
+	To string `json:"to,omitempty"`
+	// Tag is the tag that was pushed or deleted.
+	Tag string `json:"tag,omitempty"`
+	// Digest is the digest of the pushed manifest.
+	Digest string `json:"digest,omitempty"`
+	// Previous is the digest that the tag pointed at before the change. It is shown only to callers that may push.
+	Previous string `json:"previous,omitempty"`
+	// MediaType is the media type of the manifest.
+	MediaType string `json:"media_type,omitempty"`
+	// Size is the total size of the manifest and everything that it references, in bytes.
+	Size int64 `json:"size,omitempty"`
+	// Subject is the digest of the image that an attachment, such as a signature, belongs to.
+	Subject string `json:"subject,omitempty"`
+	// ArtifactType is the OCI artifact type of the manifest.
 	ArtifactType string `json:"artifact_type,omitempty"`
 }
 
-// EventTypes are the types of events.
+// EventTypes lists the possible values of Event.Type.
 var EventTypes = []string{
 	"image.pushed", "tag.deleted", "attachment.pushed", "repository.deleted", "repository.renamed", "repository.restored",
 }
 
-// CursorNow is the cursor after the newest event.
+// CursorNow is a value for EventsRequest.After that skips all past events.
 const CursorNow = "now"
 
-// EventsRequest selects events. Spaces separate the elements of a list, and an empty list selects all.
+// EventsRequest selects events. A filter that is left empty matches all events.
 type EventsRequest struct {
-	// After is a cursor. Without one, Since (such as 2h) says where to begin. Without both, the oldest event is first.
-	After        string `json:"after,omitempty"`
-	Since        string `json:"since,omitempty"`
+	// After is the cursor to continue from: an event's `id`, a page's `next`, or `now` to skip all past events.
+	After string `json:"after,omitempty"`
+	// Since selects events that are no older than this duration, such as `2h`. It is ignored if `after` is set.
+	Since string `json:"since,omitempty"`
+	// Repositories is a space-separated list of repository patterns. The default is all repositories.
 	Repositories string `json:"repository,omitempty"`
-	Tags         string `json:"tag,omitempty"`
-	Types        string `json:"type,omitempty"`
+	// Tags is a space-separated list of tag patterns. The default is all tags.
+	Tags string `json:"tag,omitempty"`
+	// Types is a space-separated list of event types. The default is all types.
+	Types string `json:"type,omitempty"`
 }
 
-// Events is a page of events, the oldest first. Next is the cursor after it. A page can be empty although More is set.
+// Events is one page of events.
 type Events struct {
+	// Events lists the matching events, oldest first. It can be empty even if more pages follow.
 	Events []Event `json:"events"`
-	Next   string  `json:"next"`
-	More   bool    `json:"more,omitempty"`
+	// Next is the cursor to pass as `after` to get the following events.
+	Next string `json:"next"`
+	// More is true if the event log continues after this page.
+	More bool `json:"more,omitempty"`
 }
 
-// ListEvents lists at most 1,000 events of the repositories that the caller may pull. Callers that may not push get no
-// events about images that have lost their tags. A cursor that is too old, or from another cluster, gets a 410.
+// ListEvents returns up to 1,000 events from the repositories that the caller may pull from. Without `after` or
+// `since`, it starts at the oldest event. Events about images that are no longer tagged are shown only to callers that
+// may push. A cursor that is too old, or comes from another cluster, is rejected with status 410.
 var ListEvents = Call[EventsRequest, Events]{Path: "/events", Right: LoggedIn, Read: true}
 
-// PathEventStream sends what ListEvents lists as server-sent events, and new events as they come. It takes the same
-// query, and Last-Event-ID in the place of after. Without a beginning it begins now. It ends after five minutes.
+// PathEventStream is the path of the endpoint that streams past and new events as server-sent events. It takes the same
+// query parameters as ListEvents, and accepts a Last-Event-ID header instead of "after". Without a starting point, it
+// sends only new events. The node closes each stream after five minutes.
 const PathEventStream = "/events/stream"
 
-// streamSilence is how long a stream may be silent. A node sends a comment every 15 seconds.
+// streamSilence is how long the client waits for data before it considers an event stream dead. Nodes send a keep-alive
+// comment every 15 seconds.
 const streamSilence = time.Minute
 
 // StreamEvents calls handle for each event of a stream, and with only an ID when the cursor passes events that weren't

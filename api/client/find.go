@@ -2,56 +2,72 @@ package client
 
 import "time"
 
-// FindRequest asks for a page of a search. Text is the ID of a vulnerability, or a part of a package's name. Pattern
-// and After are as in ListRequest.
+// FindRequest asks for one page of a search through scan reports and SBOMs.
 type FindRequest struct {
-	Text    string `json:"text"`
+	// Text is a complete vulnerability ID, or part of a package name. Case is ignored.
+	Text string `json:"text"`
+	// Pattern is a repository pattern, such as `team/**`. The default is all repositories.
 	Pattern string `json:"pattern,omitempty"`
-	After   string `json:"after,omitempty"`
-	// InUse searches only the images in use, also those without a tag. For callers that may not push, the latter count as
-	// Searched.Unreadable.
+	// After is the `next` cursor of the previous page. Omit it for the first page.
+	After string `json:"after,omitempty"`
+	// InUse searches only the images on in-use lists, including untagged ones. If the caller may not push, untagged
+	// images are counted as `unreadable` instead.
 	InUse bool `json:"in_use,string,omitempty"`
 }
 
-// Found is a page of a search. Next is the After of the next page, and is empty on the last one. Other pages may have
-// no matches.
+// Found is one page of search results.
 type Found struct {
-	Matches  []Match  `json:"matches"`
+	// Matches lists the packages that were found. It can be empty even if more pages follow.
+	Matches []Match `json:"matches"`
+	// Searched counts the images that this page covers.
 	Searched Searched `json:"searched"`
-	Next     string   `json:"next,omitempty"`
+	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
+	Next string `json:"next,omitempty"`
 }
 
-// Searched counts the images that a search has looked at. An image with several tags counts once.
+// Searched shows how complete a search was. An image with several tags is counted once.
 type Searched struct {
+	// Images is the number of images that were examined.
 	Images int `json:"images"`
-	// NotScanned images have no scan report. NoReport counts those of them that have no SBOM either.
+	// NotScanned is the number of images that have no scan report.
 	NotScanned int `json:"notScanned"`
-	NoReport   int `json:"noReport"`
-	// Unreadable images have a report or an SBOM that is malformed, too large, or can't be read now.
+	// NoReport is the number of images that have neither a scan report nor an SBOM.
+	NoReport int `json:"noReport"`
+	// Unreadable is the number of images whose scan report or SBOM is malformed, too large or currently unavailable.
 	Unreadable int `json:"unreadable"`
-	// Cut images have more than 100 matches. Only the first 100 are listed.
+	// Cut is the number of images whose results were truncated to the first 100 matches.
 	Cut int `json:"cut"`
 }
 
-// Match is a package of an image. If the search was for a vulnerability, it has the ID, the severity, and the versions
-// that fix it.
+// Match is a package that a search found in an image.
 type Match struct {
-	Repository string   `json:"repository"`
-	Tags       []string `json:"tags"` // at most ten; none for an image that is only in use
-	Digest     string   `json:"digest"`
-	Platform   string   `json:"platform,omitempty"` // if the report is attached to one platform of an index
-	Package    string   `json:"package"`
-	Version    string   `json:"version,omitempty"`
-	ID         string   `json:"id,omitempty"`
-	Severity   string   `json:"severity,omitempty"`
-	Fixed      string   `json:"fixed,omitempty"`
-	// Report is the digest of the attachment. Pushed and By say when it was pushed, and by which user.
-	Report string    `json:"report"`
+	// Repository is the name of the image's repository.
+	Repository string `json:"repository"`
+	// Tags lists up to ten of the image's tags. It is empty for an untagged image from an in-use list.
+	Tags []string `json:"tags"`
+	// Digest is the digest of the image.
+	Digest string `json:"digest"`
+	// Platform is set if the report covers one platform of a multi-platform image, such as `linux/amd64`.
+	Platform string `json:"platform,omitempty"`
+	// Package is the name of the package.
+	Package string `json:"package"`
+	// Version is the version of the package that the image contains.
+	Version string `json:"version,omitempty"`
+	// ID identifies the vulnerability. It is set only if the search was for a vulnerability.
+	ID string `json:"id,omitempty"`
+	// Severity rates the vulnerability as `unknown`, `low`, `medium`, `high` or `critical`.
+	Severity string `json:"severity,omitempty"`
+	// Fixed names the package versions that fix the vulnerability.
+	Fixed string `json:"fixed,omitempty"`
+	// Report is the digest of the attached scan report or SBOM that lists the package.
+	Report string `json:"report"`
+	// Pushed is when the report was pushed.
 	Pushed time.Time `json:"pushed"`
-	By     string    `json:"by,omitempty"`
+	// By is the user or robot that pushed the report.
+	By string `json:"by,omitempty"`
 }
 
-// Add appends the following page to f.
+// Add merges the next page of results into f, and advances f.Next.
 func (f *Found) Add(page Found) {
 	f.Matches, f.Next = append(f.Matches, page.Matches...), page.Next
 	f.Searched.Images += page.Searched.Images

@@ -4,41 +4,46 @@ import (
 	"time"
 )
 
-// MaxInUse is how many tags and digests a list of images in use may have.
+// MaxInUse is the maximum number of image references in one in-use list.
 const MaxInUse = 4000
 
-// InUseRequest replaces the list of the images that run in a cluster or on a host.
+// InUseRequest replaces an in-use list, which records the images that are running in a cluster or on a host.
 type InUseRequest struct {
-	// Name is the name of the list. The default is the caller's name, and only administrators may use another one.
+	// Name identifies the list. It defaults to the caller's name, and only administrators may choose a different one.
 	Name string `json:"name,omitempty"`
-	// Images has REPOSITORY:TAG and REPOSITORY@DIGEST, without the registry's host.
+	// Images lists up to 4,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
+	// host.
 	Images []string `json:"images"`
 }
 
 func (r InUseRequest) target() string { return r.Name }
 
-// InUse names a list of images in use.
+// InUse identifies an in-use list, which records the images that are running in a cluster or on a host.
 type InUse struct {
-	Name     string    `json:"name"`
+	// Name is the name of the in-use list.
+	Name string `json:"name"`
+	// Reported is when the list was last updated.
 	Reported time.Time `json:"reported"`
 }
 
-// InUseList describes the images that run in a cluster or on a host.
+// InUseList records the images that are running in a cluster or on a host, so that retention policies keep them.
 type InUseList struct {
 	InUse
-	// Images has the tags and digests that the registry has, and Missing the others. In the answer to SetInUse, Missing
-	// also has those that the caller may not pull, which are not stored.
-	Images  []string `json:"images"`
+	// Images lists the reported references that exist in the registry.
+	Images []string `json:"images"`
+	// Missing lists the reported references that don't exist in the registry. The response to `/in-use/set` also
+	// includes references that weren't stored because the caller may not pull them.
 	Missing []string `json:"missing,omitempty"`
-	// Old says that the last report is older than a day. The list still counts.
+	// Old is true if the list hasn't been updated for more than a day. It still protects its images.
 	Old bool `json:"old,omitempty"`
 }
 
 var (
-	// ListInUse lists the lists of images in use, by name.
+	// ListInUse returns all in-use lists, sorted by name.
 	ListInUse = Call[None, []InUseList]{Path: "/in-use", Right: AdminUnlessOpen, Read: true}
-	// SetInUse replaces a list. Retention keeps the listed images until the list is replaced or removed.
+	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
+	// or removed.
 	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: LoggedIn, Target: InUseRequest.target}
-	// RemoveInUse removes a list.
+	// RemoveInUse removes an in-use list, so that it no longer protects its images.
 	RemoveInUse = Call[NameRequest, None]{Path: "/in-use/remove", Target: NameRequest.target}
 )

@@ -12,17 +12,22 @@ import (
 	"time"
 )
 
-// Login has the credentials for a server: a refresh token, a robot's secret, or the files of a client certificate and
-// its key, which are read for each connection. CA is PEM to trust in addition to the system's CAs.
+// Login holds the credentials for a server: a refresh token, a robot's secret or a client certificate.
 type Login struct {
+	// Token is a refresh token or, if Robot is set, that account's secret.
 	Token string `json:"token"`
-	Robot string `json:"robot,omitempty"` // the robot, if Token is a robot's secret
-	Cert  string `json:"cert,omitempty"`
-	Key   string `json:"key,omitempty"`
-	CA    string `json:"ca,omitempty"`
+	// Robot is the name of the robot that Token belongs to, or AnyAccount. It is empty for a refresh token.
+	Robot string `json:"robot,omitempty"`
+	// Cert is the path of a client certificate file, which is read again for each connection.
+	Cert string `json:"cert,omitempty"`
+	// Key is the path of the client certificate's private key file.
+	Key string `json:"key,omitempty"`
+	// CA holds PEM certificates to trust in addition to the system's CAs.
+	CA string `json:"ca,omitempty"`
 }
 
-// AnyAccount is the Robot of a Login that has only a token or a secret. The node finds the account by the token.
+// AnyAccount is the value of Login.Robot when only a token or a secret is known, but not its owner's name. The node
+// then identifies the account from the token.
 const AnyAccount = "<token>"
 
 // bearer gets access tokens and reuses them while they are valid.
@@ -38,10 +43,10 @@ type accessToken struct {
 	ends time.Time
 }
 
-// ID is the client_id of this client at the token service.
+// ID is the OAuth client ID that this client sends to the token endpoint.
 const ID = "pier"
 
-// controlScope is the token scope that the admin API needs, besides those of repositories.
+// controlScope is the token scope for admin API calls. Calls on a repository need that repository's scope as well.
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
 // LogIn checks a user's password or a robot's secret. The returned Login has a refresh token for a user, and the secret
@@ -56,7 +61,7 @@ func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error
 	return Login{Token: answer.RefreshToken}, err
 }
 
-// form returns the form that gets a token for the login.
+// form returns the form values that exchange the credentials for an access token.
 func (l Login) form() url.Values {
 	if l.Robot != "" {
 		return url.Values{"grant_type": {"password"}, "username": {l.Robot}, "password": {l.Token}}
@@ -64,15 +69,20 @@ func (l Login) form() url.Values {
 	return url.Values{"grant_type": {"refresh_token"}, "refresh_token": {l.Token}}
 }
 
-// TokenAnswer is the answer in the Docker token protocol. Some clients read token, others access_token; both are equal.
+// TokenAnswer is a response from the token endpoint, as defined by Docker's token authentication protocol.
 type TokenAnswer struct {
-	Token        string `json:"token"`
-	AccessToken  string `json:"access_token"`
-	ExpiresIn    int    `json:"expires_in"`
+	// Token is the access token.
+	Token string `json:"token"`
+	// AccessToken repeats Token, because clients differ in which of the two fields they read.
+	AccessToken string `json:"access_token"`
+	// ExpiresIn is the lifetime of the access token, in seconds.
+	ExpiresIn int `json:"expires_in"`
+	// RefreshToken can be exchanged for new access tokens. It is issued to users who request offline access.
 	RefreshToken string `json:"refresh_token,omitempty"`
-	// These are only in the answer to a token exchange (RFC 8693).
+	// IssuedType is the type of the issued token. It is set only for a token exchange (RFC 8693).
 	IssuedType string `json:"issued_token_type,omitempty"`
-	Type       string `json:"token_type,omitempty"`
+	// Type is the authentication scheme to use with the token. It is set only for a token exchange.
+	Type string `json:"token_type,omitempty"`
 }
 
 func (c *Client) token(ctx context.Context, form url.Values, scope string) (out TokenAnswer, err error) {
@@ -131,7 +141,8 @@ func (c *Client) Certified(ctx context.Context) (user string, err error) {
 	return user, nil
 }
 
-// connectWait bounds the time to connect. An answer may take longer.
+// connectWait is the timeout for opening a connection, and for the TLS handshake. It doesn't limit the wait for a
+// response.
 const connectWait = 10 * time.Second
 
 // transport trusts the login's CA in addition to the system's, and sends the login's client certificate.

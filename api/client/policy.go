@@ -10,49 +10,59 @@ import (
 	"pier/internal/units"
 )
 
-// Policy has rules for the repositories of a pattern: NAME, PREFIX/** or **. A rule that is zero or empty is not set.
-// If several policies match a repository, all their quotas apply. Each other rule comes from the policy with the
-// longest pattern that sets the rule.
+// Policy sets rules for the repositories that match a pattern. A rule that is zero or empty is not set. If several
+// policies match a repository, all their quotas apply, and every other rule comes from the policy with the longest
+// pattern that sets it. The four `keep_` rules control retention: once any of them is set, tags that none of them keeps
+// are deleted, unless they are immutable or in use.
 type Policy struct {
+	// Pattern is a repository name, `PREFIX/**` or `**`. Policies accept no other wildcards.
 	Pattern string `json:"pattern"`
-	// Undo is the time in which deleted and replaced images can be restored, such as 14d.
+	// Undo is how long deleted and replaced images can be restored, such as `14d`. It is rounded down to whole hours,
+	// and must be at least `1h`.
 	Undo string `json:"undo,omitempty"`
-	// Immutable has patterns of tags that can't be moved.
+	// Immutable lists tag patterns. A matching tag can't be moved to another image.
 	Immutable []string `json:"immutable,omitempty"`
-	Quota     int64    `json:"quota,omitempty"` // bytes
-	// KeepLast keeps the tags of the N newest images, and KeepVersions those of the N highest releases. KeepUsed keeps
-	// tags that were used within a time such as 30d. KeepTags keeps tags that match a pattern. If any of the four is
-	// set, all other tags are deleted.
-	KeepLast     int      `json:"keep_last,omitempty"`
-	KeepVersions int      `json:"keep_versions,omitempty"`
-	KeepUsed     string   `json:"keep_used,omitempty"`
-	KeepTags     []string `json:"keep_tags,omitempty"`
-	// SparseIndexes accepts an index although the repository lacks some of its platforms.
+	// Quota limits the combined size of the matching repositories, in bytes.
+	Quota int64 `json:"quota,omitempty"`
+	// KeepLast is the number of newest images whose tags are kept in each repository.
+	KeepLast int `json:"keep_last,omitempty"`
+	// KeepVersions is the number of highest release versions whose tags are kept in each repository.
+	KeepVersions int `json:"keep_versions,omitempty"`
+	// KeepUsed keeps tags that were used within this duration, such as `30d`. It is rounded down to whole hours, and
+	// must be at least `1h`.
+	KeepUsed string `json:"keep_used,omitempty"`
+	// KeepTags keeps tags that match any of these tag patterns.
+	KeepTags []string `json:"keep_tags,omitempty"`
+	// SparseIndexes allows pushing a multi-platform index even if the repository lacks some of its platforms.
 	SparseIndexes bool `json:"sparse_indexes,omitempty"`
-	// Signers must all have signed an image, or only callers that may push can pull it.
+	// Signers names the signers that must all have signed an image. Until they have, only callers that may push can
+	// pull the image.
 	Signers []string `json:"signers,omitempty"`
-	// SignedTags has patterns of tags that may point only at images with those signatures.
+	// SignedTags lists tag patterns. A matching tag may point only at an image that all required signers have signed.
 	SignedTags []string `json:"signed_tags,omitempty"`
-	// Unset has the names of rules to drop, see RuleNames. It is only in requests.
+	// Unset names the rules to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
 	Unset []string `json:"unset,omitempty"`
-	// Used is how many bytes the repositories use. It is only in answers.
+	// Used is the storage that the matching repositories occupy, in bytes. It appears only in responses.
 	Used int64 `json:"used,omitempty"`
 }
 
-// RuleNames are the names of all rules, in the order in which they are shown.
+// RuleNames lists the names of all policy rules, in display order.
 var RuleNames = []string{
 	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",
 	"signers", "signed-tags",
 }
 
-// Rule is one rule of a policy, as text for people.
+// Rule is one rule of a policy, formatted for display.
 type Rule struct {
-	Name    string   `json:"name"`
-	Values  []string `json:"values"`  // only rules with patterns of tags or with signers have several
-	Pattern string   `json:"pattern"` // of the policy
+	// Name identifies the rule, such as `keep-last`.
+	Name string `json:"name"`
+	// Values holds the rule's value. Only rules that list tag patterns or signers can have more than one.
+	Values []string `json:"values"`
+	// Pattern is the repository pattern of the policy that sets the rule.
+	Pattern string `json:"pattern"`
 }
 
-// Value returns the values, separated by spaces.
+// Value returns the rule's values, separated by spaces.
 func (r Rule) Value() string { return strings.Join(r.Values, " ") }
 
 func (r Rule) String() string { return r.Name + " " + r.Value() }
@@ -95,12 +105,13 @@ func (p Policy) Describe() string {
 	return p.Pattern + " (" + strings.Join(parts, ", ") + ")"
 }
 
-// RuleChange says how a change of a policy, or a new name, changes the rules for repositories.
+// RuleChange describes how editing a policy, or renaming a repository, changes the rules that apply.
 type RuleChange struct {
-	// Policies apply after the change. They are in the form of ExplainPolicy.
+	// Policies lists the policies that apply after the change, in the same form as `/policy/explain` returns them.
 	Policies []Policy `json:"policies"`
-	// Ended has the rules that no longer apply, and Began those that are new.
+	// Ended lists the rules that no longer apply.
 	Ended []Rule `json:"ended,omitempty"`
+	// Began lists the rules that newly apply.
 	Began []Rule `json:"began,omitempty"`
 }
 
@@ -123,60 +134,72 @@ func subtract(a, b []Policy) (out []Rule) {
 	return out
 }
 
-// PolicyResult says whether the policies keep a tag, and why.
+// PolicyResult is the retention decision for one tag.
 type PolicyResult struct {
-	Repository string    `json:"repository"`
-	Tag        string    `json:"tag"`
-	Pushed     time.Time `json:"pushed"`
-	Pulled     time.Time `json:"pulled,omitzero"`
-	Keep       bool      `json:"keep"`
-	Reason     string    `json:"reason"`
-}
-
-// Inversion says that retention deletes a higher version of a repository, and keeps a lower one.
-type Inversion struct {
+	// Repository is the name of the tag's repository.
 	Repository string `json:"repository"`
-	Deleted    string `json:"deleted"`
-	Kept       string `json:"kept"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
+	// Pushed is when the tag was last pushed.
+	Pushed time.Time `json:"pushed"`
+	// Pulled is when the tag was last pulled. It is omitted if no pull has been recorded.
+	Pulled time.Time `json:"pulled,omitzero"`
+	// Keep is true if retention keeps the tag, and false if it deletes the tag.
+	Keep bool `json:"keep"`
+	// Reason explains the decision in human-readable form.
+	Reason string `json:"reason"`
 }
 
-// PolicyEffect is what a change of a policy does to the repositories of its pattern.
+// Inversion warns that retention deletes a higher version while keeping a lower one in the same repository.
+type Inversion struct {
+	// Repository is the name of the affected repository.
+	Repository string `json:"repository"`
+	// Deleted is the tag of the higher version, which retention deletes.
+	Deleted string `json:"deleted"`
+	// Kept is the tag of the lower version, which retention keeps.
+	Kept string `json:"kept"`
+}
+
+// PolicyEffect describes how a policy change affects the repositories that match the policy's pattern.
 type PolicyEffect struct {
 	RuleChange
-	// Tags counts the tags that were looked at, and Deletes those of them that retention deletes.
-	Tags    int `json:"tags"`
+	// Tags is the number of tags that were evaluated for retention.
+	Tags int `json:"tags"`
+	// Deletes is the number of evaluated tags that retention will delete.
 	Deletes int `json:"deletes"`
-	// Incomplete says that there are more tags than were looked at.
+	// Incomplete is true if not all tags could be evaluated, so the counts may be too low.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Results has the first 1,000 tags that stay and the first 1,000 that go. Only TestPolicy fills it.
+	// Results lists the first 1,000 tags to be kept and the first 1,000 to be deleted. Only `/policy/test` fills it in.
 	Results []PolicyResult `json:"results"`
-	// Inversions has one entry for each such repository, and at most 1,000.
+	// Inversions lists up to 1,000 repositories in which retention deletes a higher version but keeps a lower one.
 	Inversions []Inversion `json:"inversions,omitempty"`
-	// Checked counts the tags that need signatures, and Blocks those of them that lack one. Unsigned has the first 1,000
-	// of these.
-	Checked  int           `json:"checked,omitempty"`
-	Blocks   int           `json:"blocks,omitempty"`
+	// Checked is the number of evaluated tags that require signatures.
+	Checked int `json:"checked,omitempty"`
+	// Blocks is the number of tags whose image lacks a required signature.
+	Blocks int `json:"blocks,omitempty"`
+	// Unsigned lists the first 1,000 tags whose image lacks a required signature.
 	Unsigned []UnsignedTag `json:"unsigned,omitempty"`
 }
 
 var (
 	// ListPolicies lists all policies.
 	ListPolicies = Call[None, []Policy]{Path: "/policies", Right: AdminUnlessOpen, Read: true}
-	// SetPolicy changes the policy of a pattern in one step, or adds it. Rules that the request doesn't name stay.
+	// SetPolicy atomically creates or updates the policy for a pattern. Rules that the request doesn't mention keep
+	// their values.
 	SetPolicy = Call[Policy, PolicyEffect]{Path: "/policy/set", Target: Policy.Describe}
-	// RemovePolicy removes the policy of a pattern.
+	// RemovePolicy removes the policy for a pattern. Only `pattern` needs to be set in the request.
 	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Target: Policy.Describe}
-	// TestPolicy returns what SetPolicy would do. It changes nothing.
+	// TestPolicy previews the effect of `/policy/set` without changing anything.
 	TestPolicy = Call[Policy, PolicyEffect]{Path: "/policy/test", Target: Policy.Describe}
-	// ExplainPolicy returns the policies that match a repository, the one with the longest pattern first. Each has only
-	// the rules that apply.
+	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
+	// those of its rules that are in effect for the repository.
 	ExplainPolicy = Call[ListRequest, []Policy]{
 		Path: "/policy/explain", Right: MayPull, Repo: ListRequest.repo, Read: true,
 	}
 )
 
-// Hours parses Undo and KeepUsed into whole hours, rounded down, which is how a cluster stores them. A rule that isn't
-// set has 0 hours. It returns an error if a duration is invalid or shorter than an hour.
+// Hours converts Undo and KeepUsed to whole hours, rounding down, which is how the cluster stores them. A rule that
+// isn't set yields 0. Hours returns an error if a duration is invalid or shorter than an hour.
 func (p Policy) Hours() (undo, keepUsed uint32, err error) {
 	undo, err = parseHours("undo", p.Undo)
 	if err != nil {

@@ -1,73 +1,94 @@
 package client
 
-// NameRequest names a provider, a trust rule, an invite or a personal token.
+// NameRequest identifies the object that a call acts on, such as a provider, a signer or an upstream.
 type NameRequest struct {
+	// Name is the name of the object, or the ID of an invite.
 	Name string `json:"name"`
 }
 
 func (r NameRequest) target() string { return r.Name }
 
-// Provider authenticates users that have no password in the cluster. Either LDAP or OIDC is set.
+// Provider is an external identity provider, which authenticates users who have no password in Pier. Exactly one of
+// `ldap` and `oidc` must be set.
 type Provider struct {
+	// Name identifies the provider in Pier.
 	Name string `json:"name"`
-	LDAP *LDAP  `json:"ldap,omitempty"`
-	OIDC *OIDC  `json:"oidc,omitempty"`
+	// LDAP holds the settings of an LDAP provider.
+	LDAP *LDAP `json:"ldap,omitempty"`
+	// OIDC holds the settings of an OpenID Connect provider.
+	OIDC *OIDC `json:"oidc,omitempty"`
 }
 
-// LDAP is a directory server that checks passwords.
+// LDAP configures an LDAP directory that verifies users' passwords.
 type LDAP struct {
-	// URLs are tried in turn. ldaps://HOST uses TLS. ldap://HOST uses StartTLS, or no encryption if Insecure is set.
-	URLs     []string `json:"urls"`
-	Insecure bool     `json:"insecure,omitempty"`
-	CA       string   `json:"ca,omitempty"` // PEM to trust in place of the system's CAs
-	// BindDN and BindPassword are the account for searches; empty means anonymous. Answers omit the password.
-	BindDN       string `json:"bind_dn,omitempty"`
+	// URLs lists the servers to try in turn. `ldaps://HOST` uses TLS, and `ldap://HOST` uses StartTLS.
+	URLs []string `json:"urls"`
+	// Insecure disables StartTLS for `ldap://` URLs, so that passwords are sent unencrypted.
+	Insecure bool `json:"insecure,omitempty"`
+	// CA holds PEM certificates to trust instead of the system's CAs.
+	CA string `json:"ca,omitempty"`
+	// BindDN is the DN of the account that searches the directory. If it is empty, searches are anonymous.
+	BindDN string `json:"bind_dn,omitempty"`
+	// BindPassword is the password for `bind_dn`. Responses never include it.
 	BindPassword string `json:"bind_password,omitempty"`
-	// Base is the base DN of the users. Filter finds one user and must contain {user}; the default is (uid={user}).
-	Base   string `json:"base"`
+	// Base is the base DN for user searches.
+	Base string `json:"base"`
+	// Filter is the search filter that finds one user. It must contain `{user}`, and defaults to `(uid={user})`.
 	Filter string `json:"filter,omitempty"`
-	// NameAttribute has the name of the user in Pier; uid if empty.
-	NameAttribute string     `json:"name_attribute,omitempty"`
-	Groups        LDAPGroups `json:"groups"`
+	// NameAttribute is the attribute that supplies the user's name in Pier. The default is `uid`.
+	NameAttribute string `json:"name_attribute,omitempty"`
+	// Groups configures how a user's groups are found.
+	Groups LDAPGroups `json:"groups"`
 }
 
-// LDAPGroups says how to find the groups of a user, and their names in Pier. Groups that are not mapped are ignored.
+// LDAPGroups configures how Pier finds a user's LDAP groups and maps them to its own groups. Unmapped groups are
+// ignored.
 type LDAPGroups struct {
-	// Attribute lists the groups' DNs in the user's entry; memberOf if empty. It is ignored if Filter is set.
+	// Attribute is the attribute of a user's entry that lists group DNs. It defaults to `memberOf`, and is ignored if
+	// `filter` is set.
 	Attribute string `json:"attribute,omitempty"`
-	// Base is the base DN of the groups; others are ignored. Filter contains {dn} or {user}, as in (member={dn}).
-	Base   string `json:"base,omitempty"`
+	// Base is the base DN of the groups. Groups outside it are ignored.
+	Base string `json:"base,omitempty"`
+	// Filter is a search filter that finds a user's groups. It must contain `{dn}` or `{user}`, as in `(member={dn})`.
 	Filter string `json:"filter,omitempty"`
-	// Map maps a group's DN to its name in Pier.
+	// Map maps each group's DN to a group name in Pier.
 	Map map[string]string `json:"map,omitempty"`
-	// All also uses the groups below Base that aren't in Map. With Prefix "x-", cn=Dev,ou=groups becomes x-dev.
-	All    bool   `json:"all,omitempty"`
+	// All automatically maps the groups under `base` that aren't listed in `map`.
+	All bool `json:"all,omitempty"`
+	// Prefix is prepended to the names of automatically mapped groups. With `x-`, `cn=Dev,ou=groups` becomes `x-dev`.
 	Prefix string `json:"prefix,omitempty"`
 }
 
-// OIDC is an OpenID provider.
+// OIDC configures an OpenID Connect provider.
 type OIDC struct {
-	Issuer       string `json:"issuer"`
-	Insecure     bool   `json:"insecure_http,omitempty"`
-	CA           string `json:"ca,omitempty"` // PEM to trust in place of the system's CAs
-	ClientID     string `json:"client_id"`
-	ClientSecret string `json:"client_secret,omitempty"` // answers omit it
-	// IDTokens accepts ID tokens that other programs obtained, not only those of a login through Pier. If the issuer
-	// also makes tokens for CI jobs with an audience of their choice, such a job could then log in as a user.
+	// Issuer is the provider's issuer URL.
+	Issuer string `json:"issuer"`
+	// Insecure allows an issuer that uses plain HTTP.
+	Insecure bool `json:"insecure_http,omitempty"`
+	// CA holds PEM certificates to trust instead of the system's CAs.
+	CA string `json:"ca,omitempty"`
+	// ClientID is Pier's OAuth client ID at the provider.
+	ClientID string `json:"client_id"`
+	// ClientSecret is Pier's OAuth client secret. Responses never include it.
+	ClientSecret string `json:"client_secret,omitempty"`
+	// IDTokens also accepts ID tokens that other programs obtained from the provider. Use it with care: if the issuer
+	// lets CI jobs choose the audience of their tokens, such a job could log in as a user.
 	IDTokens bool `json:"id_tokens,omitempty"`
-	// Scopes are requested in addition to openid.
+	// Scopes lists the OAuth scopes to request in addition to `openid`.
 	Scopes []string `json:"scopes,omitempty"`
-	// NameClaim has the name of the user in Pier; preferred_username if empty. GroupsClaim has the groups; groups if
-	// empty.
-	NameClaim   string `json:"name_claim,omitempty"`
+	// NameClaim is the claim that supplies the user's name in Pier. The default is `preferred_username`.
+	NameClaim string `json:"name_claim,omitempty"`
+	// GroupsClaim is the claim that lists the user's groups. The default is `groups`.
 	GroupsClaim string `json:"groups_claim,omitempty"`
-	// Map gives the provider's groups their names in Pier. With All, any other group is named Prefix + its name.
-	Map    map[string]string `json:"map,omitempty"`
-	All    bool              `json:"all,omitempty"`
-	Prefix string            `json:"prefix,omitempty"`
+	// Map maps the provider's group names to group names in Pier.
+	Map map[string]string `json:"map,omitempty"`
+	// All automatically maps the groups that aren't listed in `map`.
+	All bool `json:"all,omitempty"`
+	// Prefix is prepended to the names of automatically mapped groups.
+	Prefix string `json:"prefix,omitempty"`
 }
 
-// Kind returns ldap or oidc, or "" if both or neither are set.
+// Kind returns "ldap" or "oidc". It returns an empty string unless exactly one of p.LDAP and p.OIDC is set.
 func (p Provider) Kind() string {
 	switch {
 	case p.LDAP != nil && p.OIDC == nil:
@@ -91,40 +112,49 @@ func (p Provider) Shown() Provider {
 	return p
 }
 
-// ProviderRequest adds a provider. With Replace it may replace one, which ends the logins that the old one
-// authenticated.
+// ProviderRequest adds or replaces an identity provider.
 type ProviderRequest struct {
+	// Provider is the complete configuration of the provider.
 	Provider Provider `json:"provider"`
-	Replace  bool     `json:"replace,omitempty"`
+	// Replace allows overwriting a provider with the same name, which revokes the sessions that it authenticated.
+	Replace bool `json:"replace,omitempty"`
 }
 
 func (r ProviderRequest) target() string { return r.Provider.Name + " " + r.Provider.Kind() }
 
-// ProviderTest tries a login. With LookupOnly it checks no password.
+// ProviderTest describes a test login at an identity provider.
 type ProviderTest struct {
-	Name       string `json:"name"`
-	User       string `json:"user"`
-	Password   string `json:"password,omitempty"`
-	LookupOnly bool   `json:"lookup_only,omitempty"`
+	// Name is the name of the provider.
+	Name string `json:"name"`
+	// User is the user name to log in with.
+	User string `json:"user"`
+	// Password is the user's password at the provider.
+	Password string `json:"password,omitempty"`
+	// LookupOnly looks the user up without checking a password.
+	LookupOnly bool `json:"lookup_only,omitempty"`
 }
 
 func (r ProviderTest) target() string { return r.Name + " user=" + r.User }
 
-// ProviderReport has the steps of a login at the provider, and the name and groups that the user has in Pier.
+// ProviderReport is the result of a test login at an identity provider.
 type ProviderReport struct {
-	OK     bool     `json:"ok"`
-	Steps  []string `json:"steps"`
-	Name   string   `json:"name,omitempty"`
+	// OK is true if the test succeeded.
+	OK bool `json:"ok"`
+	// Steps describes each step of the test in human-readable form.
+	Steps []string `json:"steps"`
+	// Name is the name that the user would have in Pier.
+	Name string `json:"name,omitempty"`
+	// Groups lists the Pier groups that the provider would give the user.
 	Groups []string `json:"groups,omitempty"`
 }
 
 var (
-	// ListProviders returns the providers without their secrets.
+	// ListProviders returns the identity providers, without their secrets.
 	ListProviders = Call[None, []Provider]{Path: "/access/providers", Read: true}
-	// AddProvider adds or replaces a provider.
+	// AddProvider adds or replaces an identity provider.
 	AddProvider = Call[ProviderRequest, None]{Path: "/access/provider/add", Target: ProviderRequest.target}
-	// RemoveProvider removes a provider and ends the logins that it authenticated.
+	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.
 	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}
-	// TestProvider tries a login at a provider, from the called node.
+	// TestProvider attempts a login at an identity provider from the node that receives the call.
 	TestProvider = Call[ProviderTest, ProviderReport]{Path: "/access/provider/test", Target: ProviderTest.target}
 )

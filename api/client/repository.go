@@ -5,92 +5,133 @@ import (
 	"time"
 )
 
-// Repository describes a repository. Reclaimable is the unreferenced bytes, which garbage collection will remove.
+// Repository summarizes the contents and activity of a repository.
 type Repository struct {
-	Name        string    `json:"name"`
-	Tags        uint64    `json:"tags"`
-	Manifests   uint64    `json:"manifests"`
-	Bytes       int64     `json:"bytes"`
-	Reclaimable int64     `json:"reclaimable"`
-	Pushed      time.Time `json:"pushed,omitzero"`
-	Pulled      time.Time `json:"pulled,omitzero"`
+	// Name is the repository's full name, such as `team/app`.
+	Name string `json:"name"`
+	// Tags is the number of tags in the repository.
+	Tags uint64 `json:"tags"`
+	// Manifests is the number of manifests in the repository.
+	Manifests uint64 `json:"manifests"`
+	// Bytes is the total size of the repository's blobs and manifests in bytes, including those in its trash.
+	Bytes int64 `json:"bytes"`
+	// Reclaimable is the size of the unreferenced content that garbage collection will remove, in bytes. It is 0 unless
+	// the request sets `reclaimable`.
+	Reclaimable int64 `json:"reclaimable"`
+	// Pushed is the time of the last push, if there has been one.
+	Pushed time.Time `json:"pushed,omitzero"`
+	// Pulled is the time of the last pull, if there has been one.
+	Pulled time.Time `json:"pulled,omitzero"`
 }
 
-// ListRequest asks for a page of a list. After is the Next of the page before. Pattern selects repositories: NAME,
-// PREFIX/** or **.
+// ListRequest asks for one page of a listing. Several calls share it, and each ignores the fields that it has no use
+// for.
 type ListRequest struct {
-	Pattern    string `json:"pattern,omitempty"`
+	// Pattern limits a listing of repositories or of the trash to a repository pattern, such as `team/**`. The default
+	// is all repositories.
+	Pattern string `json:"pattern,omitempty"`
+	// Repository names the repository when listing tags or explaining policies.
 	Repository string `json:"repository,omitempty"`
-	After      string `json:"after,omitempty"`
-	// These ask for Repository.Reclaimable and Tag.Platforms, which take longer to compute.
+	// After is the `next` cursor of the previous page. Omit it for the first page.
+	After string `json:"after,omitempty"`
+	// Reclaimable adds the reclaimable size to a listing of repositories, which makes the call slower.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
-	Platforms   bool `json:"platforms,string,omitempty"`
-	// InUse asks for Tag.InUse.
+	// Platforms adds each image's platforms to a listing of tags, which makes the call slower.
+	Platforms bool `json:"platforms,string,omitempty"`
+	// InUse adds the in-use lists that contain each image to a listing of tags.
 	InUse bool `json:"in_use,string,omitempty"`
-	// Fold leaves out tags such as sha256-….sig, and names them in Tag.Attached of their image.
+	// Fold omits attachment tags, such as `sha256-….sig`, from a listing of tags, and reports them in the `attached`
+	// field of their image instead.
 	Fold bool `json:"fold,string,omitempty"`
 }
 
 func (r ListRequest) repo() string { return r.Repository }
 
-// Repositories is a page of repositories. Next is the After of the next page. It is empty on the last one.
+// Repositories is one page of repositories.
 type Repositories struct {
+	// Repositories lists up to 1,000 repositories, sorted by name.
 	Repositories []Repository `json:"repositories"`
-	Next         string       `json:"next,omitempty"`
-}
-
-// Tag describes a tag and its image.
-type Tag struct {
-	Name      string    `json:"name"`
-	Digest    string    `json:"digest"`
-	Bytes     int64     `json:"bytes"`
-	Platforms []string  `json:"platforms,omitempty"`
-	Attached  []string  `json:"attached,omitempty"` // signature, attestation, sbom or referrers
-	Moved     time.Time `json:"moved"`
-	Pushed    time.Time `json:"pushed"` // a restored tag keeps this time
-	By        string    `json:"by,omitempty"`
-	Pulled    time.Time `json:"pulled,omitzero"`
-	InUse     []InUse   `json:"in_use,omitempty"`
-}
-
-// Tags is a page of tags, the most recently pushed first.
-type Tags struct {
-	Tags []Tag  `json:"tags"`
+	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
 	Next string `json:"next,omitempty"`
 }
 
-// TagRequest names a tag.
+// Tag describes a tag and the image that it points at.
+type Tag struct {
+	// Name is the name of the tag, without the repository.
+	Name string `json:"name"`
+	// Digest is the digest of the image's manifest.
+	Digest string `json:"digest"`
+	// Bytes is the total size of the image, in bytes.
+	Bytes int64 `json:"bytes"`
+	// Platforms lists the image's platforms, such as `linux/amd64`, if the request sets `platforms`.
+	Platforms []string `json:"platforms,omitempty"`
+	// Attached lists the kinds of attachment tags that the image has, if the request sets `fold`: `signature`,
+	// `attestation`, `sbom` or `referrers`.
+	Attached []string `json:"attached,omitempty"`
+	// Moved is when the tag was last set, whether by a push, a rollback or a restore.
+	Moved time.Time `json:"moved"`
+	// Pushed is when the tag was last pushed. Restoring a tag doesn't change this time.
+	Pushed time.Time `json:"pushed"`
+	// By is the user or robot that last set the tag.
+	By string `json:"by,omitempty"`
+	// Pulled is when the tag was last pulled. It is omitted if no pull has been recorded.
+	Pulled time.Time `json:"pulled,omitzero"`
+	// InUse names the in-use lists that contain the tag or its image, if the request sets `in_use`.
+	InUse []InUse `json:"in_use,omitempty"`
+}
+
+// Tags is one page of a repository's tags.
+type Tags struct {
+	// Tags lists up to 1,000 tags, most recently pushed first.
+	Tags []Tag `json:"tags"`
+	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
+	Next string `json:"next,omitempty"`
+}
+
+// TagRequest identifies a tag.
 type TagRequest struct {
+	// Repository is the name of the tag's repository.
 	Repository string `json:"repository"`
-	Tag        string `json:"tag"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
 }
 
 func (r TagRequest) repo() string { return r.Repository }
 
-// Move is a change of a tag. Without a digest the tag was deleted.
+// Move is one entry in a tag's history.
 type Move struct {
-	Digest string    `json:"digest,omitempty"`
-	Time   time.Time `json:"time"`
-	By     string    `json:"by,omitempty"`
-	Bytes  int64     `json:"bytes,omitempty"`
-	// Tags has up to ten other tags that point at the image now.
+	// Digest identifies the image that the tag was pointed at. It is omitted if the tag was deleted.
+	Digest string `json:"digest,omitempty"`
+	// Time is when the tag changed.
+	Time time.Time `json:"time"`
+	// By is the user or robot that changed the tag.
+	By string `json:"by,omitempty"`
+	// Bytes is the total size of the image, in bytes.
+	Bytes int64 `json:"bytes,omitempty"`
+	// Tags lists up to ten other tags that currently point at the image.
 	Tags []string `json:"tags,omitempty"`
-	// Returned says that the move was a rollback or a restoration, and not a push.
+	// Returned is true if the change was a rollback or a restore rather than a push.
 	Returned bool `json:"returned,omitempty"`
-	// Gone says that the image was removed for good. For an unreferenced image, Until is when that may happen.
-	Gone  bool      `json:"gone,omitempty"`
+	// Gone is true if the image has been removed permanently.
+	Gone bool `json:"gone,omitempty"`
+	// Until is the earliest time at which garbage collection may remove the image. It is set only for unreferenced
+	// images.
 	Until time.Time `json:"until,omitzero"`
 }
 
-// SetTagsRequest points tags at an image of the repository, or only takes the image out of the trash. Replace allows
-// moving tags that point elsewhere. Pushed is the original push time of the tags. Without it, a tag from the
-// trash keeps its push time, and policies treat other tags as newly pushed.
+// SetTagsRequest points tags at an existing image, restoring the image from the trash if necessary.
 type SetTagsRequest struct {
-	Repository string    `json:"repository"`
-	Digest     string    `json:"digest"`
-	Tags       []string  `json:"tags,omitempty"`
-	Replace    bool      `json:"replace,omitempty"`
-	Pushed     time.Time `json:"pushed,omitzero"`
+	// Repository is the name of the image's repository.
+	Repository string `json:"repository"`
+	// Digest is the full digest of the image's manifest.
+	Digest string `json:"digest"`
+	// Tags lists the tags to set. If it is empty, the image is only restored from the trash.
+	Tags []string `json:"tags,omitempty"`
+	// Replace allows moving tags that currently point at another image.
+	Replace bool `json:"replace,omitempty"`
+	// Pushed is the original push time to record for the tags. If it is omitted, a tag from the trash keeps its push
+	// time, and policies treat other tags as newly pushed.
+	Pushed time.Time `json:"pushed,omitzero"`
 }
 
 func (r SetTagsRequest) repo() string { return r.Repository }
@@ -99,16 +140,21 @@ func (r SetTagsRequest) target() string {
 	return r.Repository + "@" + r.Digest + " " + strings.Join(r.Tags, " ")
 }
 
-// DeleteRequest deletes tags, or if Digest is set, an image with all its tags.
+// DeleteRequest selects either a list of tags or a whole image to delete.
 type DeleteRequest struct {
-	Repository string  `json:"repository"`
-	Tags       []TagAt `json:"tags,omitempty"`
-	Digest     string  `json:"digest,omitempty"`
+	// Repository is the name of the repository to delete from.
+	Repository string `json:"repository"`
+	// Tags lists the tags to delete. It is ignored if `digest` is set.
+	Tags []TagAt `json:"tags,omitempty"`
+	// Digest selects an image to delete along with all its tags.
+	Digest string `json:"digest,omitempty"`
 }
 
-// TagAt names a tag to delete if it still points at Digest, or wherever it points if Digest is empty.
+// TagAt identifies a tag to delete.
 type TagAt struct {
-	Tag    string `json:"tag"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
+	// Digest is an optional precondition: the tag is deleted only if it still points at this digest.
 	Digest string `json:"digest,omitempty"`
 }
 
@@ -125,15 +171,18 @@ func (r DeleteRequest) target() string {
 	return r.Repository + ":" + strings.Join(out, ",")
 }
 
-// DeleteAnswer counts the tags that were deleted.
+// DeleteAnswer is the result of a deletion.
 type DeleteAnswer struct {
+	// Deleted is the number of tags that were deleted. It is always 0 when an image is deleted by digest.
 	Deleted int `json:"deleted"`
 }
 
-// RepositoryRequest names a repository, and another name for it where a call needs one.
+// RepositoryRequest selects a repository to delete, rename or restore.
 type RepositoryRequest struct {
+	// Repository is the repository's current name, or the name that it had when it was deleted.
 	Repository string `json:"repository"`
-	To         string `json:"to,omitempty"`
+	// To is the new name. It is required for a rename, and optional for a restore.
+	To string `json:"to,omitempty"`
 }
 
 func (r RepositoryRequest) repo() string { return r.Repository }
@@ -142,32 +191,43 @@ func (r RepositoryRequest) to() string { return r.To }
 
 func (r RepositoryRequest) target() string { return strings.TrimSpace(r.Repository + " " + r.To) }
 
-// Deleted is something in the trash. Without a tag and a digest it is a whole repository.
+// Deleted is a tag, an untagged image or a whole repository in the trash.
 type Deleted struct {
-	Repository string    `json:"repository"`
-	Tag        string    `json:"tag,omitempty"`
-	Digest     string    `json:"digest,omitempty"`
-	Time       time.Time `json:"time,omitzero"`
-	Pushed     time.Time `json:"pushed,omitzero"` // of a tag
-	By         string    `json:"by,omitempty"`
-	Bytes      int64     `json:"bytes"`
-	Until      time.Time `json:"until"`
+	// Repository is the deleted repository, or the repository that the tag or image was deleted from.
+	Repository string `json:"repository"`
+	// Tag is the name of a deleted tag. It is omitted for other items.
+	Tag string `json:"tag,omitempty"`
+	// Digest identifies the image. It is omitted if the item is a whole repository.
+	Digest string `json:"digest,omitempty"`
+	// Time is when the tag or repository was deleted. It is omitted for an untagged image.
+	Time time.Time `json:"time,omitzero"`
+	// Pushed is when a deleted tag was last pushed.
+	Pushed time.Time `json:"pushed,omitzero"`
+	// By is the user or robot that deleted the tag or repository.
+	By string `json:"by,omitempty"`
+	// Bytes is the size of the image or of the whole repository, in bytes.
+	Bytes int64 `json:"bytes"`
+	// Until is the earliest time at which garbage collection may remove the item.
+	Until time.Time `json:"until"`
 }
 
-// Trash is a page of the trash.
+// Trash is one page of deleted items that can still be restored.
 type Trash struct {
+	// Deleted lists the items on this page.
 	Deleted []Deleted `json:"deleted"`
-	Next    string    `json:"next,omitempty"`
+	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
+	Next string `json:"next,omitempty"`
 }
 
 var (
-	// ListRepositories lists the repositories that the caller may pull, by name.
+	// ListRepositories lists the repositories that the caller may pull from, sorted by name.
 	ListRepositories = Call[ListRequest, Repositories]{Path: "/repositories", Right: LoggedIn, Read: true}
-	// ListTags lists a repository's tags.
+	// ListTags lists a repository's tags, most recently pushed first.
 	ListTags = Call[ListRequest, Tags]{Path: "/tags", Right: MayPull, Repo: ListRequest.repo, Read: true}
-	// TagHistory lists the moves of a tag, the newest first. Only callers that may restore an image see the past.
+	// TagHistory lists the changes to a tag, newest first. The history is visible only to callers that could restore
+	// its images.
 	TagHistory = Call[TagRequest, []Move]{Path: "/tag/history", Right: MayPush, Repo: TagRequest.repo, Read: true}
-	// SetTags points tags at an image.
+	// SetTags points tags at an existing image. Use it to add, roll back or restore a tag.
 	SetTags = Call[SetTagsRequest, None]{
 		Path: "/tag/set", Right: MayPush, Repo: SetTagsRequest.repo, Target: SetTagsRequest.target,
 	}
@@ -179,17 +239,18 @@ var (
 	DeleteRepository = Call[RepositoryRequest, None]{
 		Path: "/repository/delete", Right: MayDelete, Repo: RepositoryRequest.repo, Target: RepositoryRequest.target,
 	}
-	// RenameRepository renames a repository. The caller also needs the right to push to the new name.
+	// RenameRepository renames a repository. The caller must also have the `push` permission on the new name.
 	RenameRepository = Call[RepositoryRequest, RuleChange]{
 		Path: "/repository/rename", Right: MayDelete, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
-	// RestoreRepository restores the most recently deleted repository with the name. If To is set, it becomes the new
-	// name, which needs the same rights as RenameRepository.
+	// RestoreRepository restores the most recently deleted repository with the given name. Restoring it under a
+	// different name requires the same permissions as renaming it.
 	RestoreRepository = Call[RepositoryRequest, RuleChange]{
 		Path: "/repository/restore", Right: MayPush, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
-	// ListTrash lists what was deleted in the repositories that the caller may push to.
+	// ListTrash lists the deleted tags, images and repositories that can be restored. It covers the repositories that
+	// the caller may push to.
 	ListTrash = Call[ListRequest, Trash]{Path: "/trash", Right: LoggedIn, Read: true}
 )

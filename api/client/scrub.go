@@ -2,20 +2,27 @@ package client
 
 import "time"
 
-// Scrub is a node's progress in verifying its blobs, and how many damaged ones it has found.
+// Scrub is the progress of one node's scrub, which reads the stored files to detect corruption.
 type Scrub struct {
-	Node    string    `json:"node"`
-	Done    float64   `json:"done"`             // finished part of this pass, from 0 to 1
-	Checked time.Time `json:"checked,omitzero"` // end of the last pass started by StartScrub
-	Files   int64     `json:"files"`
-	Damaged int64     `json:"damaged"`
-	Missing int64     `json:"missing"` // blobs that this node still has to copy from another node
-	Error   string    `json:"error,omitempty"`
+	// Node is the name of the node.
+	Node string `json:"node"`
+	// Done is the finished fraction of the current scrub, from 0 to 1.
+	Done float64 `json:"done"`
+	// Checked is when a manually started scrub last finished without failures.
+	Checked time.Time `json:"checked,omitzero"`
+	// Files is the number of files that the node has verified since it started.
+	Files int64 `json:"files"`
+	// Damaged is the number of faults that the node has found since it started.
+	Damaged int64 `json:"damaged"`
+	// Missing is the number of blobs that the node still has to fetch from other nodes.
+	Missing int64 `json:"missing"`
+	// Error explains why the node's progress couldn't be retrieved.
+	Error string `json:"error,omitempty"`
 }
 
 var (
-	// GetScrub returns how far each node's scrub is.
+	// GetScrub returns each node's progress in verifying its stored files.
 	GetScrub = Call[None, []Scrub]{Path: "/scrub", Right: MayMonitor, Read: true}
-	// StartScrub makes each node read all its files now.
+	// StartScrub makes every node start verifying all its stored files. It doesn't wait for the nodes to finish.
 	StartScrub = Call[None, []Scrub]{Path: "/scrub/now"}
 )

@@ -1,54 +1,64 @@
 package client
 
-// Signer is a name for public keys. A signature of any of its keys counts, so that keys can be replaced.
+// Signer is a named set of public keys for verifying image signatures. A signature made with any one of the keys is
+// accepted, which allows keys to be rotated.
 type Signer struct {
+	// Name is the name by which policies refer to the signer.
 	Name string `json:"name"`
-	// Keys has 1 to 10 public keys for ECDSA P-256, in PEM format.
+	// Keys lists 1 to 10 ECDSA P-256 public keys in PEM format.
 	Keys []string `json:"keys"`
-	// Fingerprints has the SHA-256 of each key, and Policies the patterns of the policies that name the signer. Both are
-	// only in answers.
+	// Fingerprints lists the SHA-256 fingerprint of each key. It appears only in responses.
 	Fingerprints []string `json:"fingerprints,omitempty"`
-	Policies     []string `json:"policies,omitempty"`
+	// Policies lists the patterns of the policies that require this signer. It appears only in responses.
+	Policies []string `json:"policies,omitempty"`
 }
 
 func (s Signer) target() string { return s.Name }
 
-// ImageRequest names an image by Digest, which may be short, or else by Tag.
+// ImageRequest identifies an image by digest or by tag.
 type ImageRequest struct {
+	// Repository is the name of the image's repository.
 	Repository string `json:"repository"`
-	Tag        string `json:"tag,omitempty"`
-	Digest     string `json:"digest,omitempty"`
+	// Tag is one of the image's tags. It is ignored if `digest` is set.
+	Tag string `json:"tag,omitempty"`
+	// Digest is the image's full digest, or at least its first 12 hexadecimal digits.
+	Digest string `json:"digest,omitempty"`
 }
 
 func (r ImageRequest) repo() string { return r.Repository }
 
-// Verification says which signers have signed an image, or an index that lists it.
+// Verification is the result of checking an image's signatures.
 type Verification struct {
-	Digest  string   `json:"digest"`
+	// Digest identifies the image that was checked.
+	Digest string `json:"digest"`
+	// Signers names the signers that have signed the image, or an index that contains it.
 	Signers []string `json:"signers"`
-	// UnknownKey says that the image has a signature that no signer has made.
+	// UnknownKey is true if the image has a signature that matches no signer's keys.
 	UnknownKey bool `json:"unknown_key,omitempty"`
-	// Missing has the signers that have not signed, although the policy with the pattern Policy demands it.
+	// Missing names the signers that a policy requires, but that haven't signed the image.
 	Missing []string `json:"missing,omitempty"`
-	Policy  string   `json:"policy,omitempty"`
+	// Policy is the pattern of the policy that requires signatures, if there is one.
+	Policy string `json:"policy,omitempty"`
 }
 
-// UnsignedTag is a tag that callers without the right to push can't pull.
+// UnsignedTag is a tag whose image lacks a required signature. Only callers with the `push` permission can pull it.
 type UnsignedTag struct {
+	// Repository is the name of the tag's repository.
 	Repository string `json:"repository"`
-	Tag        string `json:"tag"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
 	Verification
 }
 
 var (
-	// ListSigners lists the signers by name.
+	// ListSigners returns all signers, sorted by name.
 	ListSigners = Call[None, []Signer]{Path: "/signers", Right: AdminUnlessOpen, Read: true}
-	// AddSigner adds a signer.
+	// AddSigner registers a named set of public keys, whose signature policies can then require.
 	AddSigner = Call[Signer, Signer]{Path: "/signer/add", Target: Signer.target}
 	// SetSigner replaces all keys of a signer.
 	SetSigner = Call[Signer, Signer]{Path: "/signer/set", Target: Signer.target}
-	// RemoveSigner removes a signer that no policy names.
+	// RemoveSigner removes a signer. It fails if a policy still requires the signer.
 	RemoveSigner = Call[NameRequest, None]{Path: "/signer/remove", Target: NameRequest.target}
-	// Verify checks the signatures of an image with the keys of all signers.
+	// Verify checks an image's signatures against the keys of all signers.
 	Verify = Call[ImageRequest, Verification]{Path: "/verify", Right: MayPull, Repo: ImageRequest.repo, Read: true}
 )

@@ -2,30 +2,36 @@ package client
 
 import "strings"
 
-// TrustRule lets jobs that have an ID token of an issuer log in as a robot, without a secret.
+// TrustRule lets CI jobs log in as a robot with an OpenID Connect ID token instead of a stored secret.
 type TrustRule struct {
-	Name   string `json:"name"`
-	Robot  string `json:"robot"`
-	Issuer string `json:"issuer"` // exactly as in the tokens' iss
-	// CA is the PEM of the issuer's certificate authority; if empty, the system's are used.
+	// Name identifies the rule.
+	Name string `json:"name"`
+	// Robot is the name of the robot that matching jobs log in as.
+	Robot string `json:"robot"`
+	// Issuer must equal the token's `iss` claim exactly.
+	Issuer string `json:"issuer"`
+	// CA holds PEM certificates to trust instead of the system's CAs when connecting to the issuer.
 	CA string `json:"ca,omitempty"`
-	// Keys is the issuer's key set (JWKS), for an issuer that nodes can't ask. If it is set, they never contact the
-	// issuer.
+	// Keys is the issuer's key set (JWKS), for an issuer that the nodes can't reach. If it is set, the nodes never
+	// contact the issuer.
 	Keys string `json:"keys,omitempty"`
-	// Insecure allows an issuer without TLS: an attacker on the network can then forge tokens.
-	Insecure bool   `json:"insecure,omitempty"`
-	Audience string `json:"audience"` // that the token must have
-	// Claims are NAME=PATTERN; all must match. A * in a pattern matches any text without / and :, or at the end of the
-	// pattern, any text.
+	// Insecure allows an issuer that uses plain HTTP. An attacker on the network can then forge tokens.
+	Insecure bool `json:"insecure,omitempty"`
+	// Audience must appear in the token's `aud` claim.
+	Audience string `json:"audience"`
+	// Claims lists conditions of the form `NAME=PATTERN`, all of which the token must satisfy. A `*` at the end of a
+	// pattern matches any text. Elsewhere, it matches any text that contains neither `/` nor `:`.
 	Claims []string `json:"claims,omitempty"`
-	// AnyJob allows a rule without claims: it accepts every token of this issuer for this audience.
+	// AnyJob allows `claims` to be empty. The rule then accepts every token with the right issuer and audience.
 	AnyJob bool `json:"any_job,omitempty"`
 }
 
-// TrustRequest adds a rule. With Replace it may replace one, which ends the logins that the old one allowed.
+// TrustRequest adds or replaces a trust rule.
 type TrustRequest struct {
-	Rule    TrustRule `json:"rule"`
-	Replace bool      `json:"replace,omitempty"`
+	// Rule is the complete definition of the trust rule.
+	Rule TrustRule `json:"rule"`
+	// Replace allows overwriting a rule with the same name, which revokes the sessions that it allowed.
+	Replace bool `json:"replace,omitempty"`
 }
 
 func (r TrustRequest) target() string {
@@ -34,26 +40,32 @@ func (r TrustRequest) target() string {
 		strings.Join(rule.Claims, " ")
 }
 
-// TrustTest checks a token against the rules.
+// TrustTest holds a token to check against the trust rules.
 type TrustTest struct {
+	// Token is a CI job's ID token, as an encoded JWT.
 	Token string `json:"token"`
 }
 
-// TrustResult is the decision of one rule about a token.
+// TrustResult is the result of checking an ID token against one trust rule.
 type TrustResult struct {
-	Rule   string `json:"rule"`
-	Robot  string `json:"robot"`
-	Admits bool   `json:"admits"`
+	// Rule is the name of the trust rule.
+	Rule string `json:"rule"`
+	// Robot is the robot that the rule lets jobs log in as.
+	Robot string `json:"robot"`
+	// Admits is true if the rule accepts the token.
+	Admits bool `json:"admits"`
+	// Reason explains why the rule rejects the token.
 	Reason string `json:"reason,omitempty"`
 }
 
 var (
-	// ListTrustRules returns the rules.
+	// ListTrustRules returns the trust rules, which let CI jobs log in as robots.
 	ListTrustRules = Call[None, []TrustRule]{Path: "/access/trust", Read: true}
-	// AddTrustRule adds or replaces a rule.
+	// AddTrustRule adds or replaces a trust rule.
 	AddTrustRule = Call[TrustRequest, None]{Path: "/access/trust/add", Target: TrustRequest.target}
-	// RemoveTrustRule removes a rule and ends the logins that it allowed.
+	// RemoveTrustRule removes a trust rule, and revokes the sessions that it allowed.
 	RemoveTrustRule = Call[NameRequest, None]{Path: "/access/trust/remove", Target: NameRequest.target}
-	// TestTrustRules returns what each rule decides about a token, at the called node.
+	// TestTrustRules checks an ID token against each trust rule for its issuer. The check runs on the node that
+	// receives the call.
 	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test"}
 )

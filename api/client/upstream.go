@@ -6,22 +6,27 @@ import (
 	"time"
 )
 
-// UpstreamSettings are the settings of an upstream as text, by the names in UpstreamSettingNames. They have the values
-// that the flags of `pier upstream add` take. Spaces separate the elements of a list, and offline is "true" or empty.
+// UpstreamSettings maps the names in UpstreamSettingNames to values, written as for the flags of `pier upstream add`.
+// Lists are separated by spaces, and the "offline" setting is either "true" or empty.
 type UpstreamSettings map[string]string
 
-// UpstreamSettingNames are the names of all settings, in the order in which they are shown.
+// UpstreamSettingNames lists the names of all upstream settings, in display order.
 var UpstreamSettingNames = []string{
 	"url", "as", "offline", "user", "ca", "allow", "fresh", "delay", "timeout", "limit",
 	"ahead", "tags", "platform", "every",
 }
 
-// UpstreamRequest adds or changes an upstream. A setting that it doesn't name stays, and an empty one gets its default.
+// UpstreamRequest adds or changes an upstream, which is a registry that Pier mirrors.
 type UpstreamRequest struct {
-	// Name is a host with an optional path, such as docker.io or hq.lan/team. It may begin with http:// or https://.
-	Name     string           `json:"name"`
+	// Name is a host with an optional path, such as `docker.io` or `hq.lan/team`. It may begin with `http://` or
+	// `https://`.
+	Name string `json:"name"`
+	// Settings maps flag names of `pier upstream add`, such as `limit`, to their values. Lists are separated by spaces,
+	// `ca` holds PEM text, and `offline` is `true` or empty. An omitted setting keeps its value, and an empty one is
+	// reset to its default.
 	Settings UpstreamSettings `json:"settings,omitempty"`
-	// Password belongs to the setting user. A new user or URL needs it again. No answer has it.
+	// Password is the password for the `user` setting. It must be sent again whenever the user or the URL changes.
+	// Responses never include it.
 	Password string `json:"password,omitempty"`
 }
 
@@ -39,7 +44,8 @@ func (r UpstreamRequest) target() string {
 	return strings.Join(words, " ")
 }
 
-// withoutLogin hides the password in a text such as https://user:password@host, which Pier refuses.
+// withoutLogin strips everything up to the host from text such as https://user:password@host. Pier rejects such URLs,
+// but the rejected request must not leak its password into the audit log.
 func withoutLogin(text string) string {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 && strings.Contains(text[:at], ":") {
 		return text[at+1:]
@@ -47,18 +53,22 @@ func withoutLogin(text string) string {
 	return text
 }
 
-// PlanRequest asks what AddUpstream would do if New is set, and else what SetUpstream would do.
+// PlanRequest describes a change to an upstream that should only be previewed.
 type PlanRequest struct {
 	UpstreamRequest
+	// New previews adding the upstream, rather than changing an existing one.
 	New bool `json:"new,omitempty"`
 }
 
 func (r PlanRequest) target() string { return r.UpstreamRequest.target() }
 
-// UpstreamName names an upstream. Force removes it although images are missing.
+// UpstreamName identifies an upstream.
 type UpstreamName struct {
-	Name  string `json:"name"`
-	Force bool   `json:"force,omitempty"`
+	// Name is the name of the upstream, such as `docker.io`.
+	Name string `json:"name"`
+	// Force removes the upstream even if some of its images haven't been fully mirrored. Only `/upstream/remove` uses
+	// it.
+	Force bool `json:"force,omitempty"`
 }
 
 func (r UpstreamName) target() string {
@@ -68,42 +78,54 @@ func (r UpstreamName) target() string {
 	return withoutLogin(r.Name)
 }
 
-// Upstream describes a registry that repositories are copied from.
+// Upstream describes a registry that Pier mirrors, as a pull-through cache or by scheduled sync. The traffic counters
+// restart from zero when a node starts.
 type Upstream struct {
-	Name     string           `json:"name"`
+	// Name is the upstream's host with an optional path, such as `docker.io`.
+	Name string `json:"name"`
+	// Settings maps flag names of `pier upstream add` to their current values.
 	Settings UpstreamSettings `json:"settings"`
-	// Repositories, Tags and Bytes count what is here.
-	Repositories int   `json:"repositories"`
-	Tags         int   `json:"tags"`
-	Bytes        int64 `json:"bytes"`
-	// Hits counts the manifests and layers that clients got without a download, and Misses the others. These four
-	// figures begin at zero when a node starts.
-	Hits         int64 `json:"hits"`
-	Misses       int64 `json:"misses"`
-	HitBytes     int64 `json:"hit_bytes"`
+	// Repositories is the number of repositories that have been mirrored from the upstream.
+	Repositories int `json:"repositories"`
+	// Tags is the number of tags in the mirrored repositories.
+	Tags int `json:"tags"`
+	// Bytes is the total size of the mirrored repositories, in bytes.
+	Bytes int64 `json:"bytes"`
+	// Hits is the number of manifests and layers that were served without a download from the upstream.
+	Hits int64 `json:"hits"`
+	// Misses is the number of manifests and layers that had to be downloaded for a client.
+	Misses int64 `json:"misses"`
+	// HitBytes is the total size of the cache hits, in bytes.
+	HitBytes int64 `json:"hit_bytes"`
+	// FetchedBytes is the number of bytes downloaded from the upstream.
 	FetchedBytes int64 `json:"fetched_bytes"`
-	// Asked is the time of the last request to the upstream. If that failed, Failure says why.
-	Asked      time.Time  `json:"asked,omitzero"`
-	Failure    string     `json:"failure,omitempty"`
-	FailsSince time.Time  `json:"fails_since,omitzero"`
-	RateLimit  *RateLimit `json:"rate_limit,omitempty"`
-	// Copying is the pass that is under way, and LastPass the last one that has ended. Due says that a pass was asked
-	// for and has not ended.
-	Copying  *Pass `json:"copying,omitempty"`
+	// Asked is the time of the last request to the upstream.
+	Asked time.Time `json:"asked,omitzero"`
+	// Failure explains why the last request to the upstream failed. It is omitted if the request succeeded.
+	Failure string `json:"failure,omitempty"`
+	// FailsSince is when the current series of failures began.
+	FailsSince time.Time `json:"fails_since,omitzero"`
+	// RateLimit is the upstream's pull rate limit, if it reports one.
+	RateLimit *RateLimit `json:"rate_limit,omitempty"`
+	// Copying is the sync run that is in progress, if any.
+	Copying *Pass `json:"copying,omitempty"`
+	// LastPass is the most recent sync run that has ended.
 	LastPass *Pass `json:"last_pass,omitempty"`
-	Due      bool  `json:"due,omitempty"`
-	// Waiting counts the waiting moves. Moves has the oldest 1,000; only GetUpstream fills it.
-	Waiting int           `json:"waiting"`
-	Moves   []WaitingMove `json:"moves,omitempty"`
+	// Due is true if a sync run has been requested and hasn't ended yet.
+	Due bool `json:"due,omitempty"`
+	// Waiting is the number of tag updates that the `delay` setting is holding back.
+	Waiting int `json:"waiting"`
+	// Moves lists the 1,000 oldest delayed tag updates. It is returned by `/upstream`, but not by `/upstreams`.
+	Moves []WaitingMove `json:"moves,omitempty"`
 }
 
-// Offline reports whether the upstream only maps names.
+// Offline reports whether Pier never contacts the upstream, and only maps its names to local repositories.
 func (u Upstream) Offline() bool { return u.Settings["offline"] != "" }
 
-// CopiesAhead reports whether the upstream copies repositories before clients ask for them.
+// CopiesAhead reports whether the upstream has a scheduled sync, which mirrors images before clients request them.
 func (u Upstream) CopiesAhead() bool { return u.Settings["ahead"] != "" }
 
-// HitRate returns the share of hits, such as "93%", or "" before the first pull.
+// HitRate returns the cache hit rate as a percentage, such as "93%". It returns an empty string before the first pull.
 func (u Upstream) HitRate() string {
 	if u.Hits+u.Misses == 0 {
 		return ""
@@ -111,32 +133,41 @@ func (u Upstream) HitRate() string {
 	return strconv.FormatInt(100*u.Hits/(u.Hits+u.Misses), 10) + "%"
 }
 
-// RateLimit is what an upstream last said about its limit for pulls. Limit is 0 if it named none.
+// RateLimit is the pull rate limit that an upstream last reported.
 type RateLimit struct {
+	// Remaining is the number of pulls that the upstream still allows.
 	Remaining int `json:"remaining"`
-	Limit     int `json:"limit,omitempty"`
+	// Limit is the total number of pulls allowed per period. It is omitted if the upstream didn't report it.
+	Limit int `json:"limit,omitempty"`
 }
 
-// Pass is one run over the repositories that an upstream copies ahead.
+// Pass describes one sync run, which mirrors the repositories that an upstream's `ahead` setting selects.
 type Pass struct {
-	Began        time.Time `json:"began"`
-	Ended        time.Time `json:"ended,omitzero"`
-	Repositories int       `json:"repositories"`
-	// Tags counts the tags that the upstream has listed so far, and Done those that were looked at. Of those, Changed
-	// were set here, and Failed could not be copied.
-	Tags    int   `json:"tags"`
-	Done    int   `json:"done"`
-	Changed int   `json:"changed"`
-	Failed  int   `json:"failed"`
-	Bytes   int64 `json:"bytes"` // of the downloaded layers
-	// Failures has at most 100 of the failed images. Collisions has at most 100 repositories that were left out because
-	// they were pushed here.
-	Failures   []PassFailure `json:"failures,omitempty"`
-	Collisions []string      `json:"collisions,omitempty"`
-	Error      string        `json:"error,omitempty"` // why the pass ended early
+	// Began is when the run started.
+	Began time.Time `json:"began"`
+	// Ended is when the run ended. It is omitted while the run is in progress.
+	Ended time.Time `json:"ended,omitzero"`
+	// Repositories is the number of repositories that the run covers.
+	Repositories int `json:"repositories"`
+	// Tags is the number of selected tags that the upstream has listed so far.
+	Tags int `json:"tags"`
+	// Done is the number of tags that have been processed, including unchanged and failed ones.
+	Done int `json:"done"`
+	// Changed is the number of tags that were added or moved in this registry.
+	Changed int `json:"changed"`
+	// Failed is the number of tags that couldn't be mirrored.
+	Failed int `json:"failed"`
+	// Bytes is the total size of the downloaded layers, in bytes.
+	Bytes int64 `json:"bytes"`
+	// Failures lists up to 100 of the images that couldn't be mirrored.
+	Failures []PassFailure `json:"failures,omitempty"`
+	// Collisions lists up to 100 repositories that were skipped because a locally pushed repository has the same name.
+	Collisions []string `json:"collisions,omitempty"`
+	// Error explains why the run ended early, if it did.
+	Error string `json:"error,omitempty"`
 }
 
-// Complete reports whether the pass copied all that it should.
+// Complete reports whether the sync run had neither an error nor a failed tag. It doesn't check that the run has ended.
 func (p Pass) Complete() bool { return p.Error == "" && p.Failed == 0 }
 
 // Remaining estimates how long the pass will still take, or returns 0 if it can't.
@@ -147,70 +178,88 @@ func (p Pass) Remaining(now time.Time) time.Duration {
 	return max(now.Sub(p.Began)/time.Duration(p.Done)*time.Duration(p.Tags-p.Done), 0)
 }
 
-// PassFailure names an image that could not be copied.
+// PassFailure describes an image that a sync run couldn't mirror.
 type PassFailure struct {
-	Image  string `json:"image"`
+	// Image is the name of the image.
+	Image string `json:"image"`
+	// Reason is the error message.
 	Reason string `json:"reason"`
 }
 
-// WaitingMove is a tag that points at Digest at its upstream. It keeps its old image here until the first pull after
-// Until.
+// WaitingMove is a delayed tag update: the tag has moved at the upstream, but the `delay` setting keeps it on its old
+// image in this registry.
 type WaitingMove struct {
-	Repository string    `json:"repository"`
-	Tag        string    `json:"tag"`
-	Digest     string    `json:"digest"`
-	Since      time.Time `json:"since"`
-	Until      time.Time `json:"until"`
+	// Repository is the local name of the mirrored repository.
+	Repository string `json:"repository"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
+	// Digest identifies the new image that the tag points at in the upstream.
+	Digest string `json:"digest"`
+	// Since is when Pier first saw the new image.
+	Since time.Time `json:"since"`
+	// Until is when the delay ends. The first pull after this time moves the tag.
+	Until time.Time `json:"until"`
 }
 
-// MoveRequest names a tag that has a waiting move. If Digest is set, the move must lead to that image.
+// MoveRequest selects a delayed tag update to accept.
 type MoveRequest struct {
+	// Repository is the local name of the mirrored repository.
 	Repository string `json:"repository"`
-	Tag        string `json:"tag"`
-	Digest     string `json:"digest,omitempty"`
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
+	// Digest is an optional precondition: the update is accepted only if its new image has this digest.
+	Digest string `json:"digest,omitempty"`
 }
 
 func (r MoveRequest) target() string { return r.Repository + ":" + r.Tag }
 
 // UpstreamChange is the result of adding or changing an upstream.
 type UpstreamChange struct {
-	Name     string           `json:"name"`
+	// Name is the upstream's name in normalized form.
+	Name string `json:"name"`
+	// Settings maps flag names of `pier upstream add` to their values after the change.
 	Settings UpstreamSettings `json:"settings"`
 	// Registry is the URL at which clients reach this registry, as far as the node knows.
 	Registry string `json:"registry,omitempty"`
-	// Failure says why the upstream failed the test that follows each change. The change is made anyway.
+	// Failure explains why the connection test that follows each change failed. A failed test doesn't undo the change.
 	Failure string `json:"failure,omitempty"`
-	// Collisions has at most 100 repositories that the upstream covers, but never changes because they were pushed here.
+	// Collisions lists up to 100 locally pushed repositories whose names the upstream covers. Mirroring never modifies
+	// them.
 	Collisions []string `json:"collisions,omitempty"`
-	// Plan is what a pass would copy. Only PlanUpstream fills it, for an upstream that copies ahead.
+	// Plan shows what a sync run would download. Only `/upstream/plan` returns it, and only if the `ahead` setting is
+	// used.
 	Plan *Pass `json:"plan,omitempty"`
 }
 
-// UpstreamTest says whether an upstream answers and accepts its login.
+// UpstreamTest reports whether an upstream is reachable and accepts the configured credentials.
 type UpstreamTest struct {
-	Failure      string `json:"failure,omitempty"`
-	Milliseconds int64  `json:"milliseconds"`
+	// Failure explains why the test failed. It is omitted on success.
+	Failure string `json:"failure,omitempty"`
+	// Milliseconds is how long a successful test took, in milliseconds.
+	Milliseconds int64 `json:"milliseconds"`
 }
 
 var (
-	// ListUpstreams lists the upstreams by name.
+	// ListUpstreams returns all upstreams, sorted by name.
 	ListUpstreams = Call[None, []Upstream]{Path: "/upstreams", Right: AdminUnlessOpen, Read: true}
-	// GetUpstream describes one upstream, with its waiting moves.
+	// GetUpstream returns one upstream, including its delayed tag updates.
 	GetUpstream = Call[NameRequest, Upstream]{Path: "/upstream", Right: AdminUnlessOpen, Read: true}
-	// AddUpstream adds an upstream.
+	// AddUpstream adds a registry for Pier to mirror, and tests the connection to it.
 	AddUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/add", Target: UpstreamRequest.target}
-	// SetUpstream changes an upstream.
+	// SetUpstream changes an upstream's settings, and tests the connection to it.
 	SetUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/set", Target: UpstreamRequest.target}
-	// PlanUpstream returns what a change would do, and changes nothing. It reads all manifests that the upstream
-	// would copy ahead, which can take minutes.
+	// PlanUpstream previews adding or changing an upstream, without changing anything. It reads every manifest that a
+	// sync run would mirror, which can take minutes.
 	PlanUpstream = Call[PlanRequest, UpstreamChange]{Path: "/upstream/plan", Target: PlanRequest.target}
-	// TestUpstream asks an upstream from the called node.
+	// TestUpstream tests the connection to an upstream from the node that receives the call.
 	TestUpstream = Call[UpstreamName, UpstreamTest]{Path: "/upstream/test", Target: UpstreamName.target}
-	// SyncUpstream asks for a pass, and doesn't wait for it. Upstream.Due is true until the pass has ended.
+	// SyncUpstream requests a sync run, and returns without waiting for it. The upstream's `due` field is true until
+	// the run has ended.
 	SyncUpstream = Call[UpstreamName, None]{Path: "/upstream/sync", Target: UpstreamName.target}
-	// AcceptMove ends the wait of a tag, and moves it.
+	// AcceptMove applies a delayed tag update immediately.
 	AcceptMove = Call[MoveRequest, WaitingMove]{Path: "/upstream/accept", Target: MoveRequest.target}
-	// RemoveUpstream removes an upstream. Its copies become ordinary repositories. Without Force, an upstream that copies
-	// ahead is removed only if no pass is due and the last one was complete.
+	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
+	// set, it fails if a mirrored tag lacks layers, or if the upstream has a scheduled sync that is pending or whose
+	// last run was incomplete.
 	RemoveUpstream = Call[UpstreamName, None]{Path: "/upstream/remove", Target: UpstreamName.target}
 )

@@ -6,13 +6,18 @@ import (
 	"time"
 )
 
-// UserRequest adds a user: with a password, a bcrypt hash, or the provider that checks the password.
+// UserRequest describes a user to add. Set exactly one of `password`, `hash` and `provider`.
 type UserRequest struct {
-	Name     string   `json:"name"`
-	Provider string   `json:"provider,omitempty"`
-	Password string   `json:"password,omitempty"`
-	Hash     string   `json:"hash,omitempty"`
-	Groups   []string `json:"groups,omitempty"`
+	// Name is the user name. It must be in lower case for a user of an identity provider.
+	Name string `json:"name"`
+	// Provider names the identity provider that authenticates the user.
+	Provider string `json:"provider,omitempty"`
+	// Password is the user's password in plain text.
+	Password string `json:"password,omitempty"`
+	// Hash is a bcrypt hash of the password, for example from an htpasswd file.
+	Hash string `json:"hash,omitempty"`
+	// Groups lists the groups to add the user to.
+	Groups []string `json:"groups,omitempty"`
 }
 
 func (r UserRequest) target() string {
@@ -26,22 +31,29 @@ func (r UserRequest) target() string {
 	return out
 }
 
-// UserAdded is the answer to AddUser. First says that this was the first user, which turned access control on. Warning
-// then says what is wrong with how clients reach the node, if anything is.
+// UserAdded is the result of adding a user.
 type UserAdded struct {
-	First   bool   `json:"first"`
+	// First is true if this is the registry's first user, who becomes an administrator and turns access control on.
+	First bool `json:"first"`
+	// Warning describes a problem with how clients connect to the node, if there is one. It is returned only for the
+	// first user.
 	Warning string `json:"warning,omitempty"`
 }
 
-// PrincipalChange changes a user or a robot. Fields that are nil stay as they are.
+// PrincipalChange changes a user or a robot. Fields that are omitted or null keep their values.
 type PrincipalChange struct {
-	Name     string    `json:"name"`
-	Password *string   `json:"password,omitempty"`
-	Groups   *[]string `json:"groups,omitempty"`
-	Disabled *bool     `json:"disabled,omitempty"`
-	// TTL is the new lifetime of a robot from now on, such as 90d, or never.
+	// Name identifies the user or robot to change.
+	Name string `json:"name"`
+	// Password is the new password. It applies only to local users.
+	Password *string `json:"password,omitempty"`
+	// Groups replaces the list of groups that the account belongs to.
+	Groups *[]string `json:"groups,omitempty"`
+	// Disabled blocks the account from logging in if true, and unblocks it if false.
+	Disabled *bool `json:"disabled,omitempty"`
+	// TTL is a robot's new lifetime, counted from now. It is a duration such as `90d`, or `never`.
 	TTL *string `json:"ttl,omitempty"`
-	// Unbind lets the next account that logs in at the provider with this name become the user.
+	// Unbind detaches the user from its account at the identity provider. The next account that logs in under this name
+	// becomes the user.
 	Unbind bool `json:"unbind,omitempty"`
 }
 
@@ -65,20 +77,25 @@ func (r PrincipalChange) target() string {
 	return out
 }
 
-// RemovalRequest removes a user or a robot. If Kind is set, it must match.
+// RemovalRequest selects a user or a robot to remove.
 type RemovalRequest struct {
+	// Name is the name of the user or robot.
 	Name string `json:"name"`
+	// Kind is an optional precondition, `user` or `robot`. The call fails if the account is of the other kind.
 	Kind string `json:"kind,omitempty"`
 }
 
 func (r RemovalRequest) target() string { return r.Name }
 
-// RobotRequest adds a robot with its first secret and its grants. It expires after TTL; an empty TTL means never.
+// RobotRequest describes a robot to add. A robot is an account for a program.
 type RobotRequest struct {
-	Name   string  `json:"name"`
-	TTL    string  `json:"ttl,omitempty"`
+	// Name is the user name with which the robot logs in.
+	Name string `json:"name"`
+	// TTL is the robot's lifetime, such as `90d`. If it is omitted, the robot never expires.
+	TTL string `json:"ttl,omitempty"`
+	// Grants lists the robot's initial permissions. The `subject` of each grant is ignored.
 	Grants []Grant `json:"grants,omitempty"`
-	// NoSecret adds a robot that can log in only by trust rules.
+	// NoSecret creates the robot without a secret, so that it logs in through trust rules instead.
 	NoSecret bool `json:"no_secret,omitempty"`
 }
 
@@ -90,30 +107,36 @@ func (r RobotRequest) target() string {
 	return out
 }
 
-// RotateRequest gives a robot a new secret. Its older secrets stay valid for Grace; an empty Grace ends them at once.
+// RotateRequest asks for a new secret for a robot.
 type RotateRequest struct {
-	Name  string `json:"name"`
+	// Name is the name of the robot.
+	Name string `json:"name"`
+	// Grace is how long the robot's older secrets stay valid, such as `24h`. By default, they are revoked immediately.
 	Grace string `json:"grace,omitempty"`
 }
 
 func (r RotateRequest) target() string { return r.Name }
 
-// RobotSecret is a new secret. No other call returns it.
+// RobotSecret holds a robot's new credentials.
 type RobotSecret struct {
-	Name    string    `json:"name"`
-	Secret  string    `json:"secret,omitempty"`
+	// Name is the user name with which the robot logs in.
+	Name string `json:"name"`
+	// Secret serves as the robot's password. It can't be retrieved again later.
+	Secret string `json:"secret,omitempty"`
+	// Expires is when the robot expires. It is omitted if the robot never expires.
 	Expires time.Time `json:"expires,omitzero"`
 }
 
 var (
-	// AddUser adds a user.
+	// AddUser adds a user. The first user becomes an administrator, and turns access control on.
 	AddUser = Call[UserRequest, UserAdded]{Path: "/access/user/add", Target: UserRequest.target}
-	// ChangePrincipal changes a user or a robot and revokes its tokens.
+	// ChangePrincipal changes a user or a robot. This revokes the account's access and refresh tokens, unless only
+	// `ttl` changes.
 	ChangePrincipal = Call[PrincipalChange, None]{Path: "/access/change", Target: PrincipalChange.target}
-	// RemovePrincipal removes a user or a robot with its grants.
+	// RemovePrincipal removes a user or a robot, along with its grants and trust rules.
 	RemovePrincipal = Call[RemovalRequest, None]{Path: "/access/remove", Target: RemovalRequest.target}
 	// AddRobot adds a robot and returns its secret.
 	AddRobot = Call[RobotRequest, RobotSecret]{Path: "/access/robot/add", Target: RobotRequest.target}
-	// RotateRobot gives a robot a new secret.
+	// RotateRobot generates a new secret for a robot, and returns it.
 	RotateRobot = Call[RotateRequest, RobotSecret]{Path: "/access/robot/rotate", Target: RotateRequest.target}
 )

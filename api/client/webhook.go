@@ -5,20 +5,30 @@ import (
 	"time"
 )
 
-// WebhookRequest adds or changes a webhook. A setting that it leaves out stays, or gets its default.
+// WebhookRequest adds or changes a webhook. An omitted setting keeps its value, or gets its default if the webhook is
+// new.
 type WebhookRequest struct {
+	// Name identifies the webhook.
 	Name string `json:"name"`
-	// URL, Secret and Headers are in no answer. A new webhook without a Secret gets a random one.
-	URL     *string            `json:"url,omitempty"`
-	Secret  *string            `json:"secret,omitempty"`
+	// URL is where events are sent. It may contain a secret, so responses show only its host.
+	URL *string `json:"url,omitempty"`
+	// Secret lets the receiver authenticate deliveries. If it is omitted for a new webhook, a random secret is
+	// generated and returned once.
+	Secret *string `json:"secret,omitempty"`
+	// Headers holds extra HTTP headers to send with each delivery. Responses show only their names.
 	Headers *map[string]string `json:"headers,omitempty"`
-	Format  *string            `json:"format,omitempty"` // cloudevents, harbor or slack
-	CA      *string            `json:"ca,omitempty"`     // PEM
-	// Registry is the host by which receivers know this registry. It may begin with http://.
-	Registry     *string   `json:"registry,omitempty"`
-	Repositories *[]string `json:"repositories,omitempty"` // patterns; empty for all
-	Tags         *[]string `json:"tags,omitempty"`         // patterns; empty for all
-	Types        *[]string `json:"types,omitempty"`        // of events, or "all"; empty for pushes
+	// Format is the payload format: `cloudevents` (the default), `harbor` or `slack`.
+	Format *string `json:"format,omitempty"`
+	// CA holds PEM certificates to trust in addition to the system's CAs.
+	CA *string `json:"ca,omitempty"`
+	// Registry is the host name by which the receiver knows this registry. It may begin with `http://`.
+	Registry *string `json:"registry,omitempty"`
+	// Repositories limits events to these repository patterns. An empty list selects all repositories.
+	Repositories *[]string `json:"repositories,omitempty"`
+	// Tags limits events to these tag patterns. An empty list selects all tags.
+	Tags *[]string `json:"tags,omitempty"`
+	// Types lists the event types to send, or contains `all`. An empty list selects pushes.
+	Types *[]string `json:"types,omitempty"`
 }
 
 func (r WebhookRequest) target() string {
@@ -36,7 +46,8 @@ func (r WebhookRequest) target() string {
 	return strings.Join(words, " ")
 }
 
-// webhookTarget hides a URL that was given in the place of a name.
+// webhookTarget returns a webhook's name for the audit log. If the user passed a URL as the name by mistake, it returns
+// a placeholder, because the URL may contain a secret.
 func webhookTarget(name string) string {
 	if strings.Contains(name, "/") {
 		return "invalid"
@@ -44,86 +55,116 @@ func webhookTarget(name string) string {
 	return name
 }
 
-// Webhook describes a URL that events are sent to, without its secrets.
+// Webhook describes a webhook's settings, without its secrets, and its delivery status. The status can be a second out
+// of date.
 type Webhook struct {
-	Name         string   `json:"name"`
-	Host         string   `json:"host"` // of the URL
-	Format       string   `json:"format"`
-	Registry     string   `json:"registry"`
-	CA           string   `json:"ca,omitempty"`
-	Headers      []string `json:"headers,omitempty"` // only their names
+	// Name identifies the webhook.
+	Name string `json:"name"`
+	// Host is the host part of the receiver's URL.
+	Host string `json:"host"`
+	// Format is the payload format: `cloudevents`, `harbor` or `slack`.
+	Format string `json:"format"`
+	// Registry is the host name by which the receiver knows this registry.
+	Registry string `json:"registry"`
+	// CA holds PEM certificates that are trusted in addition to the system's CAs.
+	CA string `json:"ca,omitempty"`
+	// Headers lists the names of the extra HTTP headers, without their values.
+	Headers []string `json:"headers,omitempty"`
+	// Repositories lists the repository patterns that select events. It is omitted if all repositories are selected.
 	Repositories []string `json:"repositories,omitempty"`
-	Tags         []string `json:"tags,omitempty"`
-	Types        []string `json:"types"`
-	Paused       bool     `json:"paused,omitempty"`
-	// Waiting counts the events that it still has to send. This and the following can be a second old.
+	// Tags lists the tag patterns that select events. It is omitted if all tags are selected.
+	Tags []string `json:"tags,omitempty"`
+	// Types lists the event types that are sent.
+	Types []string `json:"types"`
+	// Paused is true if deliveries are suspended.
+	Paused bool `json:"paused,omitempty"`
+	// Waiting is the number of events that are queued for delivery.
 	Waiting int `json:"waiting"`
-	// Delivered is the number of the last event that the receiver has accepted.
-	Delivered   uint64    `json:"delivered,omitempty"`
+	// Delivered is the sequence number of the last event that the receiver accepted.
+	Delivered uint64 `json:"delivered,omitempty"`
+	// DeliveredAt is when the receiver last accepted an event.
 	DeliveredAt time.Time `json:"delivered_at,omitzero"`
-	// Failure is the result of the last attempt, if that failed.
-	Failure    string    `json:"failure,omitempty"`
+	// Failure explains why the last delivery attempt failed. It is omitted if the attempt succeeded.
+	Failure string `json:"failure,omitempty"`
+	// FailsSince is when the current series of failures began.
 	FailsSince time.Time `json:"fails_since,omitzero"`
-	NextTry    time.Time `json:"next_try,omitzero"`
-	// Skipped counts the events that the receiver has rejected, and Rejection is its last answer to one. Lost counts the
-	// events that left the state before the webhook reached them. A replay resets all three.
-	Skipped   uint64 `json:"skipped,omitempty"`
+	// NextTry is when the failed delivery will be retried.
+	NextTry time.Time `json:"next_try,omitzero"`
+	// Skipped is the number of events that were skipped because the receiver rejected them. A replay resets it.
+	Skipped uint64 `json:"skipped,omitempty"`
+	// Rejection is the receiver's response to the last event that it rejected. A replay resets it.
 	Rejection string `json:"rejection,omitempty"`
-	Lost      uint64 `json:"lost,omitempty"`
+	// Lost is the number of events that were dropped from the event log before they could be delivered. A replay resets
+	// it.
+	Lost uint64 `json:"lost,omitempty"`
 }
 
-// WebhookAdded has the secret of a new webhook, if the node has made it.
+// WebhookAdded is the result of adding a webhook.
 type WebhookAdded struct {
+	// Secret is the generated secret, which can't be retrieved again later. It is omitted if the request supplied a
+	// secret.
 	Secret string `json:"secret,omitempty"`
 }
 
-// WebhookName names a webhook.
+// WebhookName identifies a webhook.
 type WebhookName struct {
+	// Name is the name of the webhook.
 	Name string `json:"name"`
 }
 
 func (r WebhookName) target() string { return webhookTarget(r.Name) }
 
-// WebhookTestRequest names a webhook, and the image to announce. Without a Repository, the event is a sample.
+// WebhookTestRequest describes a test event to send to a webhook's receiver.
 type WebhookTestRequest struct {
-	Name       string `json:"name"`
+	// Name is the name of the webhook.
+	Name string `json:"name"`
+	// Repository is the repository of an existing image to announce. If it is omitted, a sample event is sent.
 	Repository string `json:"repository,omitempty"`
-	Tag        string `json:"tag,omitempty"`
+	// Tag is the tag of the image to announce. It is required if `repository` is set.
+	Tag string `json:"tag,omitempty"`
 }
 
 func (r WebhookTestRequest) target() string { return webhookTarget(r.Name) }
 
-// WebhookTest is a receiver's answer to a test. Status is 0 if there was none.
+// WebhookTest is the result of a test delivery.
 type WebhookTest struct {
-	Host         string `json:"host"`
-	Status       int    `json:"status,omitempty"`
-	Failure      string `json:"failure,omitempty"`
-	Milliseconds int64  `json:"milliseconds"`
+	// Host is the host part of the receiver's URL.
+	Host string `json:"host"`
+	// Status is the receiver's HTTP status code. It is omitted if the receiver didn't respond.
+	Status int `json:"status,omitempty"`
+	// Failure explains why the delivery failed. It is omitted on success.
+	Failure string `json:"failure,omitempty"`
+	// Milliseconds is how long the delivery took, in milliseconds.
+	Milliseconds int64 `json:"milliseconds"`
 }
 
-// ReplayRequest asks for the events of the last Since (such as 2h), or for those after the event with the ID After.
+// ReplayRequest selects past events to deliver again. Set exactly one of `since` and `after`.
 type ReplayRequest struct {
-	Name  string `json:"name"`
+	// Name is the name of the webhook.
+	Name string `json:"name"`
+	// Since selects events that are no older than this duration, such as `2h`.
 	Since string `json:"since,omitempty"`
+	// After selects the events that follow the event with this ID.
 	After string `json:"after,omitempty"`
 }
 
 func (r ReplayRequest) target() string { return webhookTarget(r.Name) + " " + r.Since + r.After }
 
 var (
-	// ListWebhooks lists the webhooks by name.
+	// ListWebhooks returns all webhooks, sorted by name.
 	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Read: true}
-	// AddWebhook adds a webhook, which gets the events from now on.
+	// AddWebhook adds a webhook, which receives the events that occur from now on.
 	AddWebhook = Call[WebhookRequest, WebhookAdded]{Path: "/webhook/add", Target: WebhookRequest.target}
-	// SetWebhook changes a webhook. It keeps its position, and tries a waiting event at once.
+	// SetWebhook changes a webhook's settings. The webhook keeps its position in the event log, and retries a pending
+	// delivery immediately.
 	SetWebhook = Call[WebhookRequest, None]{Path: "/webhook/set", Target: WebhookRequest.target}
-	// TestWebhook sends one event from the called node.
+	// TestWebhook sends a test event from the node that receives the call.
 	TestWebhook = Call[WebhookTestRequest, WebhookTest]{Path: "/webhook/test", Target: WebhookTestRequest.target}
-	// ReplayWebhook sends past events again, and describes the webhook.
+	// ReplayWebhook queues past events for delivery again, and returns the webhook's status.
 	ReplayWebhook = Call[ReplayRequest, Webhook]{Path: "/webhook/replay", Target: ReplayRequest.target}
-	// PauseWebhook stops the deliveries of a webhook. Its events wait.
+	// PauseWebhook suspends a webhook's deliveries. Events are queued until the webhook is resumed.
 	PauseWebhook = Call[WebhookName, None]{Path: "/webhook/pause", Target: WebhookName.target}
-	// ResumeWebhook ends a pause.
+	// ResumeWebhook resumes the deliveries of a paused webhook.
 	ResumeWebhook = Call[WebhookName, None]{Path: "/webhook/resume", Target: WebhookName.target}
 	// RemoveWebhook removes a webhook.
 	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Target: WebhookName.target}
