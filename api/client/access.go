@@ -37,10 +37,10 @@ type Principal struct {
 	Secrets []Secret `json:"secrets,omitempty"`
 }
 
-// The states of users, robots and personal tokens.
+// These are the states of users, robots and personal tokens. StateExpiring applies in the last two weeks before expiry.
 const (
 	StateActive   = "active"
-	StateExpiring = "expiring" // within two weeks
+	StateExpiring = "expiring"
 	StateExpired  = "expired"
 	StateDisabled = "disabled"
 )
@@ -99,16 +99,22 @@ type CA struct {
 var (
 	// ListAccess returns the users, robots and grants.
 	ListAccess = Call[None, Access]{Path: "/access", Read: true}
+
 	// AddGrant gives a subject a permission on the repositories that match a pattern.
 	AddGrant = Call[Grant, None]{Path: "/access/grant", Target: Grant.target}
+
 	// RevokeGrant removes a grant.
 	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Target: Grant.target}
+
 	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it.
 	ExplainAccess = Call[ExplainRequest, Explanation]{Path: "/access/explain", Read: true}
+
 	// DisableAccess turns access control off.
 	DisableAccess = Call[None, None]{Path: "/access/disable"}
+
 	// EnableAccess turns access control back on after it was disabled.
 	EnableAccess = Call[None, None]{Path: "/access/enable"}
+
 	// GetCA returns the CA certificate that clients need in order to trust the nodes.
 	GetCA = Call[None, CA]{Path: "/ca", Right: Public, Read: true}
 )

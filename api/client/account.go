@@ -71,14 +71,20 @@ type PasswordChange struct {
 var (
 	// GetAccount returns the caller's name, groups, grants and personal tokens.
 	GetAccount = Call[None, Account]{Path: "/account", Right: OwnAccount, Read: true}
+
 	// ChangePassword changes the caller's password, and revokes the caller's sessions and personal tokens.
 	ChangePassword = Call[PasswordChange, None]{Path: "/account/password", Right: OwnAccount}
+
 	// AddToken creates a personal token for the caller, and returns its secret.
 	AddToken = Call[TokenRequest, PersonalToken]{
-		Path: "/account/token/add", Right: OwnAccount, Target: TokenRequest.target,
+		Path:   "/account/token/add",
+		Right:  OwnAccount,
+		Target: TokenRequest.target,
 	}
+
 	// RevokeToken revokes one of the caller's personal tokens.
 	RevokeToken = Call[NameRequest, None]{Path: "/account/token/revoke", Right: OwnAccount, Target: NameRequest.target}
+
 	// RevokeUserToken revokes any user's personal token.
 	RevokeUserToken = Call[UserTokenRequest, None]{Path: "/access/token/revoke", Target: UserTokenRequest.target}
 )

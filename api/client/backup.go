@@ -28,24 +28,28 @@ var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
 // backup.
 var FinishBackup = Call[None, None]{Path: "/backup/finish", Right: MayBackUp}
 
-// The paths from which a backup reads the state and the blobs. They need the right backup, and don't answer JSON.
+// A backup downloads the replicated state and the blobs from these paths, which are relative to Prefix. Both require
+// the backup permission, and return raw bytes rather than JSON.
 const (
 	PathState = "/backup/state"
 	PathBlobs = "/backup/blobs/"
 )
 
-// ReadState writes a consistent copy of the cluster's state to w.
+// ReadState writes a consistent snapshot of the cluster's replicated state to w. It returns an error if the download
+// fails or doesn't match its checksum, in which case the caller must discard what was written.
 func (c *Client) ReadState(ctx context.Context, w io.Writer) error {
 	resp, err := c.send(ctx, http.MethodGet, Prefix+PathState, controlScope, "", nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	sum := sha256.New()
-	if _, err := io.Copy(io.MultiWriter(w, sum), resp.Body); err != nil {
+
+	hash := sha256.New()
+	if _, err := io.Copy(io.MultiWriter(w, hash), resp.Body); err != nil {
 		return fmt.Errorf("read the node's answer: %w", err)
 	}
-	if resp.Header.Get(HeaderChecksum) != hex.EncodeToString(sum.Sum(nil)) {
+
+	if resp.Header.Get(HeaderChecksum) != hex.EncodeToString(hash.Sum(nil)) {
 		return errors.New("the received copy of the state is damaged; try again")
 	}
 	return nil

@@ -24,8 +24,20 @@ type LoginStart struct {
 	Scopes []string `json:"scopes"`
 }
 
-// LoginCode is the code that the browser returned, with the values that the program chose for this login.
-type LoginCode struct{ Provider, Code, Redirect, Verifier, Nonce string }
+// LoginCode holds the outcome of a browser login, along with the values that the program chose when it started the
+// login.
+type LoginCode struct {
+	// Provider is the name of the OpenID Connect provider in Pier.
+	Provider string
+	// Code is the authorization code that the browser returned.
+	Code string
+	// Redirect is the redirect URI that was sent in the authorization request.
+	Redirect string
+	// Verifier is the PKCE code verifier (RFC 7636).
+	Verifier string
+	// Nonce is the nonce that was sent in the authorization request.
+	Nonce string
+}
 
 // LoginRequest selects the OpenID Connect provider to log in with.
 type LoginRequest struct {
@@ -36,35 +48,55 @@ type LoginRequest struct {
 // StartLogin returns the parameters for a browser login at an OpenID Connect provider.
 var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, Read: true}
 
-// FinishLogin exchanges the authorization code for a refresh token.
-func (c *Client) FinishLogin(ctx context.Context, l LoginCode) (Login, error) {
-	answer, err := c.token(ctx, url.Values{
-		"grant_type": {"authorization_code"}, "provider": {l.Provider}, "code": {l.Code}, "redirect_uri": {l.Redirect},
-		"code_verifier": {l.Verifier}, "nonce": {l.Nonce}, "access_type": {"offline"},
-	}, controlScope)
-	if err == nil && answer.RefreshToken == "" {
-		err = errors.New("the server returned no refresh token")
+// FinishLogin exchanges an authorization code for a refresh token. It returns an *Error if the node rejects the code,
+// and also fails if the node issues no refresh token.
+func (c *Client) FinishLogin(ctx context.Context, code LoginCode) (Login, error) {
+	form := url.Values{
+		"grant_type":    {"authorization_code"},
+		"provider":      {code.Provider},
+		"code":          {code.Code},
+		"redirect_uri":  {code.Redirect},
+		"code_verifier": {code.Verifier},
+		"nonce":         {code.Nonce},
+		"access_type":   {"offline"},
 	}
-	return Login{Token: answer.RefreshToken}, err
+
+	response, err := c.token(ctx, form, controlScope)
+	if err != nil {
+		return Login{}, err
+	}
+	if response.RefreshToken == "" {
+		return Login{}, errors.New("the server returned no refresh token")
+	}
+
+	return Login{Token: response.RefreshToken}, nil
 }
 
-// User returns the login's user and the time when the login ends, as the token says. For a robot's secret, the time is
-// zero.
-func (l Login) User() (user string, ends time.Time) {
+// User reads the user name and the expiry time from the token, without verifying its signature. For a robot's secret,
+// it returns the robot's name and the zero time. For a malformed token, it returns zero values.
+func (l Login) User() (user string, expires time.Time) {
 	if l.Robot != "" {
 		return l.Robot, time.Time{}
 	}
-	var claims struct {
-		Subject string `json:"sub"`
-		Expires int64  `json:"exp"`
-	}
+
+	// A JWT consists of a header, a payload and a signature.
 	parts := strings.Split(l.Token, ".")
 	if len(parts) != 3 {
 		return "", time.Time{}
 	}
-	data, err := base64.RawURLEncoding.DecodeString(parts[1])
-	if err != nil || json.Unmarshal(data, &claims) != nil {
+
+	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
+	if err != nil {
 		return "", time.Time{}
 	}
+
+	var claims struct {
+		Subject string `json:"sub"`
+		Expires int64  `json:"exp"`
+	}
+	if err := json.Unmarshal(payload, &claims); err != nil {
+		return "", time.Time{}
+	}
+
 	return claims.Subject, time.Unix(claims.Expires, 0)
 }

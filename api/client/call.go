@@ -18,24 +18,27 @@ const PathOpenAPI = "/openapi.json"
 type Right int
 
 const (
-	// Admin needs the right admin on **. While access control is off, only the operator can make such calls.
+	// Admin requires the admin permission on **. While access control is off, only the operator can make the call.
 	Admin Right = iota
-	// AdminUnlessOpen needs the right admin on **, and nothing while access control is off.
+	// AdminUnlessOpen requires the admin permission on **. While access control is off, anyone can make the call.
 	AdminUnlessOpen
-	// MayReadStatus needs the right monitor or backup on **, and nothing while access control is off.
+	// MayReadStatus requires the monitor or backup permission on **. While access control is off, anyone can make the
+	// call.
 	MayReadStatus
-	// MayMonitor and MayBackUp need the right monitor or backup on **. While access control is off, they are as Admin.
+	// MayMonitor requires the monitor permission on **. While access control is off, only the operator can make the
+	// call.
 	MayMonitor
+	// MayBackUp requires the backup permission on **. While access control is off, only the operator can make the call.
 	MayBackUp
-	// Public needs nothing.
+	// Public allows anyone to make the call without authenticating.
 	Public
-	// LoggedIn needs a login if access control is on. If the login is a token, its scope must include
-	// registry:catalog:*. The answer has only what the caller may pull.
+	// LoggedIn requires authentication if access control is on. An access token must include the scope
+	// registry:catalog:*. The response covers only repositories that the caller may pull from.
 	LoggedIn
-	// OwnAccount needs a user that has logged in with a password or at a provider.
+	// OwnAccount requires a user who has logged in with a password or through an identity provider.
 	OwnAccount
-	// MayPull, MayPush, MayDelete and MayAdmin need that right on the call's repository, or admin on ** if it names
-	// none.
+	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
+	// names. If the request names no repository, they require the admin permission on **.
 	MayPull
 	MayPush
 	MayDelete
@@ -65,15 +68,23 @@ type Call[In, Out any] struct {
 	Target func(In) string
 }
 
-// Do makes the call. If the node refuses it, the error is an *Error.
+// Do sends the request to the client's node and returns the decoded response. If the node responds with an error
+// status, Do returns an *Error.
 func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, err error) {
-	method, body, query, scope := http.MethodPost, any(in), url.Values{}, controlScope
+	method := http.MethodPost
+	body := any(in)
+	query := url.Values{}
+
 	if call.Read {
-		method, body = http.MethodGet, nil
-		if query, err = call.Query(in); err != nil {
+		method = http.MethodGet
+		body = nil
+		query, err = call.Query(in)
+		if err != nil {
 			return out, err
 		}
 	}
+
+	scope := controlScope
 	if call.Repo != nil && call.Repo(in) != "" {
 		query.Set("repository", call.Repo(in))
 		scope += " repository:" + call.Repo(in) + ":*"
@@ -84,10 +95,12 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 	if call.Right == OwnAccount {
 		scope = accountScope
 	}
+
 	path := Prefix + call.Path
 	if len(query) > 0 {
 		path += "?" + query.Encode()
 	}
+
 	err = c.call(ctx, method, path, scope, body, &out)
 	return out, err
 }
@@ -98,16 +111,19 @@ func (call Call[In, Out]) Run(ctx context.Context, c *Client, in In) error {
 	return err
 }
 
-// Query encodes the request of a Read call as a query.
+// Query encodes the request of a read-only call as URL query parameters. It returns an error if a field of the request
+// doesn't encode as a JSON string.
 func (call Call[In, Out]) Query(in In) (url.Values, error) {
 	data, err := json.Marshal(in)
 	if err != nil {
 		return nil, err
 	}
+
 	var fields map[string]string
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, err
 	}
+
 	query := url.Values{}
 	for name, value := range fields {
 		query.Set(name, value)
@@ -115,7 +131,8 @@ func (call Call[In, Out]) Query(in In) (url.Values, error) {
 	return query, nil
 }
 
-// DecodeQuery returns the JSON of a request that came in a query.
+// DecodeQuery converts URL query parameters to a JSON object, so that the server can decode them like a request body.
+// It uses the first value of a repeated parameter. The only possible error is one from json.Marshal.
 func DecodeQuery(query url.Values) ([]byte, error) {
 	fields := make(map[string]string, len(query))
 	for name := range query {

@@ -17,8 +17,9 @@ import (
 )
 
 const (
+	// maxAnswer is the maximum number of bytes of a response that the client reads into memory.
 	maxAnswer = 16 << 20
-	// maxIdle is how many connections stay open between requests. An import makes up to 24 requests at a time.
+	// maxIdle is the number of idle connections kept for reuse. It covers the 24 concurrent requests of an import.
 	maxIdle = 32
 )
 
@@ -36,46 +37,82 @@ type Options struct {
 	Warn func(text string)
 }
 
-// Client calls the API of one node. It is safe for concurrent use. Calls end with their context. If the node refuses a
-// call, the error is an *Error.
+// Client calls the API of one node. It is safe for concurrent use. Requests have no overall timeout, so use their
+// context to set one. When the node responds with an error status, methods return an error that is or wraps an *Error.
 type Client struct {
-	base   string
-	at     string // the node's address, for errors
+	base string
+	// at is the node's URL or socket path, as shown in error messages.
+	at     string
 	http   *http.Client
 	socket bool
-	login  *bearer // nil without a login
-	warn   func(text string)
+	// login is nil if the client has no token or secret to authenticate with.
+	login *bearer
+	warn  func(text string)
 }
 
-// New makes a client; it connects with the first call.
-func New(o Options) *Client {
-	if o.Dial == nil {
-		o.Dial = (&net.Dialer{Timeout: connectWait}).DialContext
+// New returns a client for the node that the options describe. It doesn't connect until the first request.
+func New(opts Options) *Client {
+	if opts.Dial == nil {
+		opts.Dial = (&net.Dialer{Timeout: connectWait}).DialContext
 	}
-	if o.Server != "" {
-		transport := o.Login.transport()
-		transport.DialContext, transport.MaxIdleConnsPerHost = o.Dial, maxIdle
-		base := strings.TrimSuffix(o.Server, "/")
-		if !strings.Contains(base, "://") {
-			base = "http://" + base
-		}
-		c := &Client{base: base, at: base, http: &http.Client{Transport: transport, CheckRedirect: stay}, warn: o.Warn}
-		if o.Login.Token != "" {
-			c.login = &bearer{login: o.Login, busy: make(chan struct{}, 1), tokens: make(map[string]accessToken)}
-		}
-		return c
+
+	if opts.Server != "" {
+		return newServerClient(opts)
 	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return o.Dial(ctx, "unix", o.Socket) }
-	socket := &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle}}
-	return &Client{base: "http://pier", at: o.Socket, socket: true, http: socket, warn: o.Warn}
+	return newSocketClient(opts)
 }
 
-// stay refuses redirects: they could send a password or a token to another server, or from HTTPS to HTTP.
+func newServerClient(opts Options) *Client {
+	transport := opts.Login.transport()
+	transport.DialContext = opts.Dial
+	transport.MaxIdleConnsPerHost = maxIdle
+
+	baseURL := strings.TrimSuffix(opts.Server, "/")
+	if !strings.Contains(baseURL, "://") {
+		baseURL = "http://" + baseURL
+	}
+
+	c := &Client{
+		base: baseURL,
+		at:   baseURL,
+		http: &http.Client{Transport: transport, CheckRedirect: stay},
+		warn: opts.Warn,
+	}
+	if opts.Login.Token != "" {
+		c.login = &bearer{
+			login:  opts.Login,
+			busy:   make(chan struct{}, 1),
+			tokens: make(map[string]accessToken),
+		}
+	}
+	return c
+}
+
+func newSocketClient(opts Options) *Client {
+	transport := &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return opts.Dial(ctx, "unix", opts.Socket)
+		},
+		MaxIdleConnsPerHost: maxIdle,
+	}
+
+	return &Client{
+		base:   "http://pier",
+		at:     opts.Socket,
+		http:   &http.Client{Transport: transport},
+		socket: true,
+		warn:   opts.Warn,
+	}
+}
+
+// stay keeps the HTTP client from following redirects, which could send a password or a token to another server, or
+// downgrade from HTTPS to HTTP.
 func stay(r *http.Request, _ []*http.Request) error {
 	return fmt.Errorf("it redirects to %s://%s; use that address if it is the right one", r.URL.Scheme, r.URL.Host)
 }
 
-// Health returns nil if the node can serve pulls, or if push is true, also pushes.
+// Health checks that the node is ready to serve pulls and, if push is true, to accept pushes as well. It returns an
+// *Error if the node responds that it isn't ready.
 func (c *Client) Health(ctx context.Context, push bool) error {
 	path := "/readyz"
 	if push {
@@ -84,7 +121,7 @@ func (c *Client) Health(ctx context.Context, push bool) error {
 	return c.call(ctx, http.MethodGet, path, controlScope, nil, nil)
 }
 
-// call makes a request with a token of the scope.
+// call sends in as a JSON body and decodes the JSON response into out. Either may be nil.
 func (c *Client) call(ctx context.Context, method, path, scope string, in, out any) error {
 	var body io.Reader
 	if in != nil {
@@ -94,51 +131,60 @@ func (c *Client) call(ctx context.Context, method, path, scope string, in, out a
 		}
 		body = bytes.NewReader(data)
 	}
+
 	resp, err := c.send(ctx, method, path, scope, "", body)
 	if err != nil {
 		return err
 	}
+
 	return decode(resp, out)
 }
 
-// send makes a request with a token for the scope, or without a token if the scope is empty. The caller closes the
-// answer's body. If the node refuses, the error is an *Error.
+// send makes a request with an access token for the scope, or without a token if the scope is empty. A status other
+// than 2xx is returned as an *Error. On success, the caller must close the response body.
 func (c *Client) send(
 	ctx context.Context, method, path, scope, mediaType string, body io.Reader,
 ) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
-	if err == nil {
-		err = c.authorize(req, scope)
-	}
 	if err != nil {
+		return nil, err
+	}
+
+	if err := c.authorize(req, scope); err != nil {
 		return nil, err
 	}
 	if mediaType != "" {
 		req.Header.Set("Content-Type", mediaType)
 	}
+
 	return c.do(req)
 }
 
-// do makes an authorized request. The caller closes the answer's body. If the node refuses, the error is an *Error.
+// do sends a prepared request and reports the response's Warning headers. A status other than 2xx is returned as an
+// *Error. On success, the caller must close the response body.
 func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.noAnswer(err)
 	}
+
 	for _, header := range resp.Header.Values("Warning") {
-		if text, err := strconv.Unquote(strings.TrimPrefix(header, "299 - ")); err == nil && c.warn != nil {
+		text, err := strconv.Unquote(strings.TrimPrefix(header, "299 - "))
+		if err == nil && c.warn != nil {
 			c.warn(text)
 		}
 	}
+
 	if resp.StatusCode/100 != 2 {
 		return nil, errorOf(resp)
 	}
 	return resp, nil
 }
 
-// decode decodes an answer into out, which may be nil.
+// decode reads and closes the response body, and decodes it as JSON into out unless out is nil.
 func decode(resp *http.Response, out any) error {
 	defer func() { _ = resp.Body.Close() }()
+
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
 		return fmt.Errorf("read the node's answer: %w", err)
@@ -146,53 +192,81 @@ func decode(resp *http.Response, out any) error {
 	if out == nil {
 		return nil
 	}
+
 	if err := json.Unmarshal(data, out); err != nil {
 		return fmt.Errorf("decode the node's answer: %w", err)
 	}
 	return nil
 }
 
+// noAnswer wraps a transport error with the node's address and, for common causes, a hint on how to fix it.
 func (c *Client) noAnswer(err error) error {
-	var outer *url.Error // names a URL that the user never typed
-	if errors.As(err, &outer) {
-		err = outer.Err
+	// Strip the url.Error, because its message contains a request URL that the user never typed.
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
+		err = urlErr.Err
 	}
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("only root and the user that runs the node may use %s: %w", c.at, err)
-	}
+
 	var untrusted x509.UnknownAuthorityError
-	if errors.As(err, &untrusted) {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("only root and the user that runs the node may use %s: %w", c.at, err)
+
+	case errors.As(err, &untrusted):
 		return fmt.Errorf("the certificate of the node at %s is not trusted here "+
 			"(`pier ca install HOST:PORT`, or `pier login --ca FILE`): %w", c.at, err)
-	}
-	if c.socket {
+
+	case c.socket:
 		return fmt.Errorf("no answer from the node at %s "+
-			"(is `pier serve` running, and is --data-dir its directory? for another machine, set --server): %w", c.at, err)
+			"(is `pier serve` running, and is --data-dir its directory? for another machine, set --server): %w",
+			c.at, err)
+
+	default:
+		return fmt.Errorf("no answer from the node at %s: %w", c.at, err)
 	}
-	return fmt.Errorf("no answer from the node at %s: %w", c.at, err)
 }
 
-// errorOf returns the *Error of an answer. For a 500 its message has the request ID, which the node's log has too.
+// errorOf converts an error response to an *Error, and closes its body. For status 500, it appends the request ID to
+// the message, so that the user can find the cause in the node's log.
 func errorOf(resp *http.Response) error {
 	defer func() { _ = resp.Body.Close() }()
+
+	// The raw body is the fallback for responses that aren't in the API's error format, such as a proxy's error page.
 	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	status := resp.StatusCode
+	apiErr := &Error{
+		Status:  resp.StatusCode,
+		Code:    "UNKNOWN",
+		Message: fmt.Sprintf("%d: %.200s", resp.StatusCode, bytes.TrimSpace(data)),
+	}
+
 	var body struct {
 		Errors []struct {
 			Code, Message string
 			Detail        any
 		} `json:"errors"`
 	}
-	e := &Error{Status: status, Code: "UNKNOWN", Message: fmt.Sprintf("%d: %.200s", status, bytes.TrimSpace(data))}
-	if json.Unmarshal(data, &body) == nil && len(body.Errors) > 0 {
-		e.Code, e.Message = body.Errors[0].Code, body.Errors[0].Message
-		detail, _ := body.Errors[0].Detail.(map[string]any)
-		e.Setting, _ = detail["setting"].(string)
+	err := json.Unmarshal(data, &body)
+	if err == nil && len(body.Errors) > 0 {
+		first := body.Errors[0]
+		detail, _ := first.Detail.(map[string]any)
+
+		apiErr.Code = first.Code
+		apiErr.Message = first.Message
+		apiErr.Setting, _ = detail["setting"].(string)
 	}
-	if id := resp.Header.Get("X-Request-Id"); id != "" && status == http.StatusInternalServerError {
-		e.Message += ": " + id
+
+	requestID := resp.Header.Get("X-Request-Id")
+	if requestID != "" && resp.StatusCode == http.StatusInternalServerError {
+		apiErr.Message += ": " + requestID
 	}
-	return e
+	return apiErr
+}
+
+// statusOf returns the HTTP status of the *Error in err's chain, or 0 if there is no such error.
+func statusOf(err error) int {
+	if apiErr, ok := errors.AsType[*Error](err); ok {
+		return apiErr.Status
+	}
+	return 0
 }
 
 // Error is an error response from a node.

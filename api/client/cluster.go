@@ -126,10 +126,11 @@ func (s Status) StoringNodes() int {
 	return storing
 }
 
-// UsesCapacities reports whether the nodes' capacities are worth showing: there are zones or caches, or nodes hold only
-// a share of the layers.
+// UsesCapacities reports whether the nodes' capacities are worth displaying. That is the case if the cluster has zones
+// or cache nodes, or if each node stores only some of the layers.
 func (s Status) UsesCapacities() bool {
-	return len(s.Zones) > 0 || s.RefusesPushes || s.Replicas > 0 && s.Replicas < len(s.Nodes)
+	fewerReplicasThanNodes := s.Replicas > 0 && s.Replicas < len(s.Nodes)
+	return len(s.Zones) > 0 || s.RefusesPushes || fewerReplicasThanNodes
 }
 
 // NodeStatus describes one member of the cluster.
@@ -195,16 +196,18 @@ type InviteRequest struct {
 	TTL string `json:"ttl,omitempty"`
 }
 
-// Lifetime parses TTL: at most 30 days, and 0 if empty.
+// Lifetime returns TTL as a duration, or 0 if TTL is empty. It returns an error if TTL is malformed, not positive, or
+// longer than 30 days.
 func (r InviteRequest) Lifetime() (time.Duration, error) {
 	if r.TTL == "" {
 		return 0, nil
 	}
-	d, err := units.ParsePositiveDuration(r.TTL)
-	if err != nil || d > 30*24*time.Hour {
+
+	lifetime, err := units.ParsePositiveDuration(r.TTL)
+	if err != nil || lifetime > 30*units.Day {
 		return 0, fmt.Errorf("ttl %q: want a time such as 30m or 7d, at most 30d", r.TTL)
 	}
-	return d, nil
+	return lifetime, nil
 }
 
 // Invite allows one node to join the cluster.
@@ -339,28 +342,39 @@ type Renewed struct {
 var (
 	// GetStatus returns the health and fault tolerance of the cluster, and the state of each node.
 	GetStatus = Call[None, Status]{Path: "/cluster/status", Right: MayReadStatus, Read: true}
+
 	// CreateInvite creates a token that allows one node to join the cluster.
 	CreateInvite = Call[InviteRequest, Invite]{Path: "/cluster/invite"}
+
 	// ListInvites returns the invites that can still be used, oldest first.
 	ListInvites = Call[None, []OpenInvite]{Path: "/cluster/invites", Read: true}
+
 	// RevokeInvite revokes an unused invite. Pass the invite's ID as `name`.
 	RevokeInvite = Call[NameRequest, None]{Path: "/cluster/invite/revoke", Target: NameRequest.target}
+
 	// JoinCluster makes the node that receives the call a member of another cluster.
 	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join"}
+
 	// LeaveCluster removes the node that receives the call from its cluster. It returns once the node has been removed.
 	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave"}
+
 	// RemoveNode removes another node from the cluster.
 	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target}
+
 	// DrainNode drains a node, or cancels a drain. A drain returns once the node can be stopped safely.
 	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target}
+
 	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, it doesn't reserve the stop,
 	// so the result can become outdated at any time.
 	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true}
+
 	// SetReplication changes the number of replicas or the write quorum, and returns both settings. The nodes add or
 	// remove replicas in the background, and the cluster status shows their progress.
 	SetReplication = Call[ReplicationRequest, Replication]{Path: "/cluster/set", Target: ReplicationRequest.target}
+
 	// TransferLeadership makes another node the leader.
 	TransferLeadership = Call[TransferRequest, None]{Path: "/cluster/transfer", Target: TransferRequest.target}
+
 	// RenewCertificates renews certificates that an ACME server issued. It returns once the node that receives the call
 	// is serving its new certificates.
 	RenewCertificates = Call[RenewRequest, Renewed]{Path: "/acme/renew", Target: RenewRequest.target}

@@ -99,14 +99,23 @@ type WhyRequest struct {
 var (
 	// GetCollection reports how much garbage collection has removed, and how much it will remove next.
 	GetCollection = Call[None, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
+
 	// Collect runs garbage collection immediately, ignoring grace periods. The removed content can't be restored.
 	Collect = Call[CollectRequest, Collected]{
-		Path: "/collection/now", Right: MayAdmin, Repo: CollectRequest.repo, Target: CollectRequest.target,
+		Path:   "/collection/now",
+		Right:  MayAdmin,
+		Repo:   CollectRequest.repo,
+		Target: CollectRequest.target,
 	}
+
 	// Purge permanently removes an image, along with the blobs that no other image uses.
 	Purge = Call[PurgeRequest, Collected]{
-		Path: "/images/purge", Right: MayAdmin, Repo: PurgeRequest.repo, Target: PurgeRequest.target,
+		Path:   "/images/purge",
+		Right:  MayAdmin,
+		Repo:   PurgeRequest.repo,
+		Target: PurgeRequest.target,
 	}
+
 	// Why explains why a blob or a manifest hasn't been garbage collected. It covers the first 1,000 repositories that
 	// contain the content and that the caller may pull from. Untagged images are shown only to callers that may push.
 	Why = Call[WhyRequest, []Reason]{Path: "/why", Right: LoggedIn, Read: true}

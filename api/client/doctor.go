@@ -2,7 +2,7 @@ package client
 
 import "fmt"
 
-// The levels of a finding. A warning may need an administrator later; a problem needs one now.
+// These are the severity levels of a Finding. A warning may need attention later, while a problem needs it now.
 const (
 	LevelOK      = "ok"
 	LevelWarning = "warning"

@@ -89,41 +89,58 @@ const PathEventStream = "/events/stream"
 // comment every 15 seconds.
 const streamSilence = time.Minute
 
-// StreamEvents calls handle for each event of a stream, and with only an ID when the cursor passes events that weren't
-// selected. It returns nil when the node ends the stream, and the error of handle or of the connection.
+// StreamEvents opens an event stream and calls handle for each event. When the node skips events that the request
+// doesn't select, handle receives an Event with only its ID set, so that the caller can advance its cursor.
+//
+// StreamEvents returns nil when the node closes the stream. Otherwise, it returns the first error from handle or from
+// the connection. A cursor that is too old results in an *Error with status 410.
 func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func(Event) error) error {
 	query, err := ListEvents.Query(in)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	silence := time.AfterFunc(streamSilence, cancel)
-	defer silence.Stop()
+
+	idleTimer := time.AfterFunc(streamSilence, cancel)
+	defer idleTimer.Stop()
+
 	resp, err := c.send(ctx, http.MethodGet, Prefix+PathEventStream+"?"+query.Encode(), controlScope, "", nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	var e Event
-	lines := bufio.NewScanner(resp.Body)
-	for ; lines.Scan(); silence.Reset(streamSilence) {
-		silence.Stop()
-		switch field, value, _ := strings.Cut(lines.Text(), ": "); {
+
+	var event Event
+	scanner := bufio.NewScanner(resp.Body)
+	for scanner.Scan() {
+		// Time spent in a slow handler must not count as silence from the node.
+		idleTimer.Stop()
+
+		line := scanner.Text()
+		field, value, _ := strings.Cut(line, ": ")
+
+		switch {
 		case field == "id":
-			e.ID = value
+			event.ID = value
+
 		case field == "data":
-			if err := json.Unmarshal([]byte(value), &e); err != nil {
+			if err := json.Unmarshal([]byte(value), &event); err != nil {
 				return fmt.Errorf("decode an event: %w", err)
 			}
-		case lines.Text() == "" && e.ID != "":
-			if err := handle(e); err != nil {
+
+		case line == "" && event.ID != "":
+			if err := handle(event); err != nil {
 				return err
 			}
-			e = Event{}
+			event = Event{}
 		}
+
+		idleTimer.Reset(streamSilence)
 	}
-	if err := lines.Err(); err != nil {
+
+	if err := scanner.Err(); err != nil {
 		return c.noAnswer(err)
 	}
 	return nil

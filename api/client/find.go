@@ -69,7 +69,9 @@ type Match struct {
 
 // Add merges the next page of results into f, and advances f.Next.
 func (f *Found) Add(page Found) {
-	f.Matches, f.Next = append(f.Matches, page.Matches...), page.Next
+	f.Matches = append(f.Matches, page.Matches...)
+	f.Next = page.Next
+
 	f.Searched.Images += page.Searched.Images
 	f.Searched.NotScanned += page.Searched.NotScanned
 	f.Searched.NoReport += page.Searched.NoReport

@@ -41,9 +41,11 @@ type InUseList struct {
 var (
 	// ListInUse returns all in-use lists, sorted by name.
 	ListInUse = Call[None, []InUseList]{Path: "/in-use", Right: AdminUnlessOpen, Read: true}
+
 	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
 	// or removed.
 	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: LoggedIn, Target: InUseRequest.target}
+
 	// RemoveInUse removes an in-use list, so that it no longer protects its images.
 	RemoveInUse = Call[NameRequest, None]{Path: "/in-use/remove", Target: NameRequest.target}
 )

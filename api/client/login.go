@@ -30,12 +30,14 @@ type Login struct {
 // then identifies the account from the token.
 const AnyAccount = "<token>"
 
-// bearer gets access tokens and reuses them while they are valid.
+// bearer holds a client's credentials and the access tokens that were obtained with them.
 type bearer struct {
 	login Login
 
-	busy   chan struct{}          // holds a value while tokens is used, which may include a request
-	tokens map[string]accessToken // by scope
+	// busy guards tokens. It is held during token requests, so it is a channel on which waiting can be canceled.
+	busy chan struct{}
+	// tokens maps each scope to its most recent access token.
+	tokens map[string]accessToken
 }
 
 type accessToken struct {
@@ -49,16 +51,23 @@ const ID = "pier"
 // controlScope is the token scope for admin API calls. Calls on a repository need that repository's scope as well.
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
-// LogIn checks a user's password or a robot's secret. The returned Login has a refresh token for a user, and the secret
-// itself for a robot. A wrong name or password is an *Error with the status 401.
+// LogIn verifies a user's password or a robot's secret, and returns credentials for later use: a refresh token for a
+// user, or the secret itself for a robot. If the name or password is wrong, it returns an *Error with status 401.
 func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error) {
-	form := Login{Robot: user, Token: password}.form()
+	credentials := Login{Robot: user, Token: password}
+	form := credentials.form()
 	form.Set("access_type", "offline")
-	answer, err := c.token(ctx, form, controlScope)
-	if err == nil && answer.RefreshToken == "" { // robots get no refresh token
-		return Login{Robot: user, Token: password}, nil
+
+	response, err := c.token(ctx, form, controlScope)
+	if err != nil {
+		return Login{}, err
 	}
-	return Login{Token: answer.RefreshToken}, err
+
+	// Robots aren't issued refresh tokens, so they keep using their secret.
+	if response.RefreshToken == "" {
+		return credentials, nil
+	}
+	return Login{Token: response.RefreshToken}, nil
 }
 
 // form returns the form values that exchange the credentials for an access token.
@@ -85,57 +94,78 @@ type TokenAnswer struct {
 	Type string `json:"token_type,omitempty"`
 }
 
-func (c *Client) token(ctx context.Context, form url.Values, scope string) (out TokenAnswer, err error) {
+// token asks the token endpoint for a token with the given scope. The form holds the credentials, and is modified.
+func (c *Client) token(ctx context.Context, form url.Values, scope string) (TokenAnswer, error) {
 	form.Set("service", "pier")
 	form.Set("client_id", ID)
 	form.Set("scope", scope)
+
 	body := strings.NewReader(form.Encode())
 	resp, err := c.send(ctx, http.MethodPost, "/token", "", "application/x-www-form-urlencoded", body)
-	if err == nil {
-		err = decode(resp, &out)
+	if err != nil {
+		return TokenAnswer{}, err
 	}
-	return out, err
+
+	var response TokenAnswer
+	err = decode(resp, &response)
+	return response, err
 }
 
-// authorize adds an access token for the scope to a request. It adds none if the scope is empty or the client has no
-// login.
+// authorize adds an access token for the scope to the request, reusing a cached token if possible. It does nothing if
+// the scope is empty or the client has no credentials.
 func (c *Client) authorize(req *http.Request, scope string) error {
 	if c.login == nil || scope == "" {
 		return nil
 	}
+
 	select {
 	case c.login.busy <- struct{}{}:
 		defer func() { <-c.login.busy }()
 	case <-req.Context().Done():
 		return req.Context().Err()
 	}
-	token := c.login.tokens[scope]
-	if time.Now().After(token.ends) {
-		answer, err := c.token(req.Context(), c.login.login.form(), scope)
-		var refused *Error
-		if errors.As(err, &refused) && refused.Status == http.StatusUnauthorized {
-			if c.login.login.Robot == AnyAccount {
-				return fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
-			}
-			return fmt.Errorf("the login is no longer valid; run `pier login` again: %w", err)
-		}
+
+	if time.Now().After(c.login.tokens[scope].ends) {
+		token, err := c.newAccessToken(req.Context(), scope)
 		if err != nil {
 			return err
 		}
-		token = accessToken{answer.AccessToken, time.Now().Add(time.Duration(answer.ExpiresIn) * time.Second / 2)}
 		c.login.tokens[scope] = token
 	}
-	req.Header.Set("Authorization", "Bearer "+token.text)
+
+	req.Header.Set("Authorization", "Bearer "+c.login.tokens[scope].text)
 	return nil
 }
 
-// Certified returns the user that the server recognizes by this client's certificate.
+// newAccessToken exchanges the client's credentials for an access token, to be renewed halfway through its lifetime.
+func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken, error) {
+	credentials := c.login.login
+
+	response, err := c.token(ctx, credentials.form(), scope)
+	if statusOf(err) == http.StatusUnauthorized {
+		if credentials.Robot == AnyAccount {
+			return accessToken{}, fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
+		}
+		return accessToken{}, fmt.Errorf("the login is no longer valid; run `pier login` again: %w", err)
+	}
+	if err != nil {
+		return accessToken{}, err
+	}
+
+	lifetime := time.Duration(response.ExpiresIn) * time.Second
+	return accessToken{text: response.AccessToken, ends: time.Now().Add(lifetime / 2)}, nil
+}
+
+// Certified returns the name of the account that the client's TLS certificate authenticates as. It returns an error if
+// the server rejects the certificate, or isn't configured to accept client certificates.
 func (c *Client) Certified(ctx context.Context) (user string, err error) {
-	var answer TokenAnswer
-	if err := c.call(ctx, http.MethodGet, "/token?service=pier", controlScope, nil, &answer); err != nil {
+	var response TokenAnswer
+	if err := c.call(ctx, http.MethodGet, "/token?service=pier", controlScope, nil, &response); err != nil {
 		return "", err
 	}
-	if user, _ = (Login{Token: answer.AccessToken}).User(); user == "" {
+
+	user, _ = Login{Token: response.AccessToken}.User()
+	if user == "" {
 		return "", errors.New("the server accepts no client certificates (see its setting tls-client-ca)")
 	}
 	return user, nil
@@ -145,22 +175,23 @@ func (c *Client) Certified(ctx context.Context) (user string, err error) {
 // response.
 const connectWait = 10 * time.Second
 
-// transport trusts the login's CA in addition to the system's, and sends the login's client certificate.
+// transport returns an HTTP transport that trusts l.CA in addition to the system's CAs, and presents the client
+// certificate if there is one.
 func (l Login) transport() *http.Transport {
-	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{},
-		TLSHandshakeTimeout: connectWait,
-	}
-	if strings.TrimSpace(l.CA) != "" { // reading the system's CAs takes longer than most commands
+	tlsConfig := &tls.Config{}
+
+	// Loading the system's CAs takes longer than most commands do, so load them here only to add another CA.
+	if strings.TrimSpace(l.CA) != "" {
 		roots, err := x509.SystemCertPool()
 		if err != nil {
 			roots = x509.NewCertPool()
 		}
 		roots.AppendCertsFromPEM([]byte(l.CA))
-		t.TLSClientConfig.RootCAs = roots
+		tlsConfig.RootCAs = roots
 	}
+
 	if l.Cert != "" {
-		t.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		tlsConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			pair, err := tls.LoadX509KeyPair(l.Cert, l.Key)
 			if err != nil {
 				return nil, fmt.Errorf("the certificate %s with the key %s: %w", l.Cert, l.Key, err)
@@ -168,5 +199,11 @@ func (l Login) transport() *http.Transport {
 			return &pair, nil
 		}
 	}
-	return t
+
+	return &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		ForceAttemptHTTP2:   true,
+		TLSClientConfig:     tlsConfig,
+		TLSHandshakeTimeout: connectWait,
+	}
 }

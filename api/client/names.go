@@ -20,6 +20,7 @@ var (
 	// CompleteDigest expands an abbreviated digest to the full digest. For callers that may push, it also finds deleted
 	// and untagged images.
 	CompleteDigest = Call[DigestRequest, string]{Path: "/digest", Right: MayPull, Repo: DigestRequest.repo, Read: true}
+
 	// IsOwnHost reports whether a host is one of the registry's names, or the address of one of its nodes.
 	IsOwnHost = Call[HostRequest, bool]{Path: "/host", Right: LoggedIn, Read: true}
 )

@@ -65,17 +65,20 @@ type Rule struct {
 // Value returns the rule's values, separated by spaces.
 func (r Rule) Value() string { return strings.Join(r.Values, " ") }
 
+// String returns the rule's name followed by its values, such as "keep-last 3".
 func (r Rule) String() string { return r.Name + " " + r.Value() }
 
-// RulesOf returns the rules that policies set.
+// RulesOf returns the rules that the given policies set, formatted for display. Each policy's rules are in the order
+// of RuleNames.
 func RulesOf(policies ...Policy) []Rule {
-	out := []Rule{}
+	rules := []Rule{}
 	for _, p := range policies {
 		add := func(name string, set bool, values ...string) {
 			if set {
-				out = append(out, Rule{Name: name, Values: values, Pattern: p.Pattern})
+				rules = append(rules, Rule{Name: name, Values: values, Pattern: p.Pattern})
 			}
 		}
+
 		add("undo", p.Undo != "", p.Undo)
 		add("immutable", len(p.Immutable) > 0, p.Immutable...)
 		add("quota", p.Quota > 0, units.FormatSize(p.Quota))
@@ -87,7 +90,7 @@ func RulesOf(policies ...Policy) []Rule {
 		add("signers", len(p.Signers) > 0, p.Signers...)
 		add("signed-tags", len(p.SignedTags) > 0, p.SignedTags...)
 	}
-	return out
+	return rules
 }
 
 // Describe returns the pattern and the rules on one line, such as "ci/** (keep-last 3, no quota)".
@@ -99,6 +102,7 @@ func (p Policy) Describe() string {
 	for _, name := range p.Unset {
 		parts = append(parts, "no "+name)
 	}
+
 	if len(parts) == 0 {
 		return p.Pattern
 	}
@@ -115,23 +119,34 @@ type RuleChange struct {
 	Began []Rule `json:"began,omitempty"`
 }
 
-// CompareRules returns the change between two answers of ExplainPolicy.
-func CompareRules(was, now []Policy) RuleChange {
-	return RuleChange{Policies: now, Ended: subtract(was, now), Began: subtract(now, was)}
+// CompareRules returns the difference between the policies that apply before and after a change. Both lists must be in
+// the form that ExplainPolicy returns.
+func CompareRules(before, after []Policy) RuleChange {
+	return RuleChange{
+		Policies: after,
+		Ended:    subtract(before, after),
+		Began:    subtract(after, before),
+	}
 }
 
-// subtract returns the rules of a, without the values that b has too.
-func subtract(a, b []Policy) (out []Rule) {
-	others := RulesOf(b...)
-	for _, r := range RulesOf(a...) {
-		r.Values = slices.DeleteFunc(slices.Clone(r.Values), func(value string) bool {
-			return slices.ContainsFunc(others, func(o Rule) bool { return o.Name == r.Name && slices.Contains(o.Values, value) })
+// subtract returns the rules of policies, minus the values that others set for the same rule. Rules that have no
+// values left are omitted.
+func subtract(policies, others []Policy) []Rule {
+	otherValues := make(map[string][]string)
+	for _, rule := range RulesOf(others...) {
+		otherValues[rule.Name] = append(otherValues[rule.Name], rule.Values...)
+	}
+
+	var remaining []Rule
+	for _, rule := range RulesOf(policies...) {
+		rule.Values = slices.DeleteFunc(slices.Clone(rule.Values), func(value string) bool {
+			return slices.Contains(otherValues[rule.Name], value)
 		})
-		if len(r.Values) > 0 {
-			out = append(out, r)
+		if len(rule.Values) > 0 {
+			remaining = append(remaining, rule)
 		}
 	}
-	return out
+	return remaining
 }
 
 // PolicyResult is the retention decision for one tag.
@@ -184,17 +199,24 @@ type PolicyEffect struct {
 var (
 	// ListPolicies lists all policies.
 	ListPolicies = Call[None, []Policy]{Path: "/policies", Right: AdminUnlessOpen, Read: true}
+
 	// SetPolicy atomically creates or updates the policy for a pattern. Rules that the request doesn't mention keep
 	// their values.
 	SetPolicy = Call[Policy, PolicyEffect]{Path: "/policy/set", Target: Policy.Describe}
+
 	// RemovePolicy removes the policy for a pattern. Only `pattern` needs to be set in the request.
 	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Target: Policy.Describe}
+
 	// TestPolicy previews the effect of `/policy/set` without changing anything.
 	TestPolicy = Call[Policy, PolicyEffect]{Path: "/policy/test", Target: Policy.Describe}
+
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.
 	ExplainPolicy = Call[ListRequest, []Policy]{
-		Path: "/policy/explain", Right: MayPull, Repo: ListRequest.repo, Read: true,
+		Path:  "/policy/explain",
+		Right: MayPull,
+		Repo:  ListRequest.repo,
+		Read:  true,
 	}
 )
 

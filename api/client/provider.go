@@ -99,16 +99,21 @@ func (p Provider) Kind() string {
 	return ""
 }
 
-// Shown returns the provider without its secrets.
+// Shown returns a copy of the provider that is safe to display, because its bind password and client secret are
+// removed.
 func (p Provider) Shown() Provider {
 	if p.LDAP != nil {
-		l := *p.LDAP
-		l.BindPassword, p.LDAP = "", &l
+		ldap := *p.LDAP
+		ldap.BindPassword = ""
+		p.LDAP = &ldap
 	}
+
 	if p.OIDC != nil {
-		o := *p.OIDC
-		o.ClientSecret, p.OIDC = "", &o
+		oidc := *p.OIDC
+		oidc.ClientSecret = ""
+		p.OIDC = &oidc
 	}
+
 	return p
 }
 
@@ -151,10 +156,13 @@ type ProviderReport struct {
 var (
 	// ListProviders returns the identity providers, without their secrets.
 	ListProviders = Call[None, []Provider]{Path: "/access/providers", Read: true}
+
 	// AddProvider adds or replaces an identity provider.
 	AddProvider = Call[ProviderRequest, None]{Path: "/access/provider/add", Target: ProviderRequest.target}
+
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.
 	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}
+
 	// TestProvider attempts a login at an identity provider from the node that receives the call.
 	TestProvider = Call[ProviderTest, ProviderReport]{Path: "/access/provider/test", Target: ProviderTest.target}
 )

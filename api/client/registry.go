@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"maps"
 	"net/http"
@@ -16,66 +15,98 @@ import (
 	"pier/internal/wait"
 )
 
+// Registry requests are retried for long enough to outlast a leader election or a node's restart, which take seconds.
 const (
-	registryTries = 10 // a new leader or a restarting node takes seconds
+	registryTries = 10
 	registryPause = time.Second
 )
 
-// Repositories returns the names of all repositories that the caller may pull.
-func (c *Client) Repositories(ctx context.Context) (all []string, err error) {
-	for request := (ListRequest{}); ; {
+// Repositories returns the sorted names of all repositories that the caller may pull from. If a request fails, it
+// returns the names that it has read so far along with the error.
+func (c *Client) Repositories(ctx context.Context) ([]string, error) {
+	var names []string
+	var request ListRequest
+
+	for {
 		page, err := ListRepositories.Do(ctx, c, request)
-		for _, r := range page.Repositories {
-			all = append(all, r.Name)
+		if err != nil {
+			return names, err
 		}
-		if request.After = page.Next; page.Next == "" {
-			return all, err
+
+		for _, repository := range page.Repositories {
+			names = append(names, repository.Name)
 		}
+
+		if page.Next == "" {
+			return names, nil
+		}
+		request.After = page.Next
 	}
 }
 
-// Tags returns all tags of a repository, the newest first. A repository that doesn't exist has none.
-func (c *Client) Tags(ctx context.Context, repo string) (all []model.Tag, err error) {
-	for request := (ListRequest{Repository: repo}); ; {
+// Tags returns all tags of a repository, newest first. If the repository doesn't exist, it returns no tags and no
+// error. If a request fails, it returns the tags that it has read so far along with the error.
+func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
+	var tags []model.Tag
+	request := ListRequest{Repository: repo}
+
+	for {
 		page, err := ListTags.Do(ctx, c, request)
-		if isNotFound(err) {
+		if statusOf(err) == http.StatusNotFound {
 			return nil, nil
 		}
-		for _, t := range page.Tags {
-			all = append(all, model.Tag{Name: t.Name, Digest: digest.Digest(t.Digest), Pushed: t.Pushed})
+		if err != nil {
+			return tags, err
 		}
-		if request.After = page.Next; page.Next == "" {
-			return all, err
+
+		for _, tag := range page.Tags {
+			tags = append(tags, model.Tag{Name: tag.Name, Digest: digest.Digest(tag.Digest), Pushed: tag.Pushed})
 		}
+
+		if page.Next == "" {
+			return tags, nil
+		}
+		request.After = page.Next
 	}
 }
 
-// HasBlob reports whether a repository has a blob that at least one node can send.
+// HasBlob reports whether the repository contains the blob and at least one node can serve it. An error status other
+// than 404 is returned as an *Error.
 func (c *Client) HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error) {
-	return found(c.registry(ctx, registryRequest{method: http.MethodHead, repo: repo, path: "blobs/" + d.String()}))
+	request := registryRequest{method: http.MethodHead, repo: repo, path: "blobs/" + d.String()}
+	return found(c.registry(ctx, request))
 }
 
-// HasManifest reports whether a manifest can be pulled. A HEAD request wouldn't notice that the stored one is damaged.
+// HasManifest reports whether a manifest can be pulled. It returns false without an error for status 404 and for server
+// errors. Any other error status is returned as an *Error.
 func (c *Client) HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error) {
-	has, err := found(c.send(ctx, http.MethodGet, "/v2/"+repo+"/manifests/"+d.String(), pullScope(repo), "", nil))
-	if refused, ok := errors.AsType[*Error](err); ok && refused.Status >= http.StatusInternalServerError {
+	// Use GET, because a HEAD request wouldn't detect that the stored manifest is damaged.
+	resp, err := c.getManifest(ctx, repo, d)
+	if statusOf(err) >= http.StatusInternalServerError {
 		return false, nil
 	}
-	return has, err
+
+	return found(resp, err)
 }
 
-func isNotFound(err error) bool {
-	refused, ok := errors.AsType[*Error](err)
-	return ok && refused.Status == http.StatusNotFound
+func (c *Client) getManifest(ctx context.Context, repo string, d digest.Digest) (*http.Response, error) {
+	return c.send(ctx, http.MethodGet, "/v2/"+repo+"/manifests/"+d.String(), pullScope(repo), "", nil)
 }
 
+// found interprets the result of a request as an existence check, in which status 404 means false. It closes the
+// response body.
 func found(resp *http.Response, err error) (bool, error) {
-	if isNotFound(err) {
+	if statusOf(err) == http.StatusNotFound {
 		return false, nil
 	}
-	return err == nil, discard(resp, err)
+	if err != nil {
+		return false, err
+	}
+
+	return true, decode(resp, nil)
 }
 
+// discard drains and closes the response body of a successful request. For a failed request, it returns err.
 func discard(resp *http.Response, err error) error {
 	if err != nil {
 		return err
@@ -83,71 +114,115 @@ func discard(resp *http.Response, err error) error {
 	return decode(resp, nil)
 }
 
-// MountBlob adds a blob of another repository to a repository. It reports false if the caller has to push the blob.
+// MountBlob links a blob from another repository into repo without uploading it. It returns false and no error if the
+// node can't mount the blob, in which case the caller must push it. An error status is returned as an *Error.
 func (c *Client) MountBlob(ctx context.Context, repo, from string, d digest.Digest) (bool, error) {
 	resp, err := c.registry(ctx, registryRequest{
-		method: http.MethodPost, repo: repo, path: "blobs/uploads/?mount=" + d.String() + "&from=" + from, from: from,
+		method: http.MethodPost,
+		repo:   repo,
+		path:   "blobs/uploads/?mount=" + d.String() + "&from=" + from,
+		from:   from,
 	})
-	if err = discard(resp, err); err != nil || resp.StatusCode == http.StatusCreated {
-		return err == nil, err
+	if err := discard(resp, err); err != nil {
+		return false, err
 	}
-	// The node has begun an upload instead. If this request fails, the upload expires.
+	if resp.StatusCode == http.StatusCreated {
+		return true, nil
+	}
+
+	// The node started an upload instead of mounting the blob. Cancel the upload; if that fails, it expires by itself.
 	_ = discard(c.send(ctx, http.MethodDelete, resp.Header.Get("Location"), pushScope(repo), "", nil))
 	return false, nil
 }
 
-// PushBlob pushes a blob in one request. It calls open for each try. If the bytes don't match the digest, the error is
-// an *Error with the status 400.
-func (c *Client) PushBlob(ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error)) error {
-	return discard(c.registry(ctx, registryRequest{
-		method: http.MethodPost, repo: repo, path: "blobs/uploads/?digest=" + b.Digest.String(), size: b.Size, open: open,
+// PushBlob uploads a blob in a single request, calling open to read the content for each attempt. If the content
+// doesn't match the digest, it returns an *Error with status 400.
+func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, open func() (io.ReadCloser, error)) error {
+	request := registryRequest{
+		method: http.MethodPost,
+		repo:   repo,
+		path:   "blobs/uploads/?digest=" + blob.Digest.String(),
 		header: http.Header{"Content-Type": {"application/octet-stream"}},
-	}))
+		size:   blob.Size,
+		open:   open,
+	}
+	return discard(c.registry(ctx, request))
 }
 
-// PushManifest pushes a manifest. If the repository lacks something that it requires, the error is an *Error with the
-// status 400. If the tag doesn't have the image m.Replaces, the status is 412.
-func (c *Client) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
-	r := registryRequest{
-		method: http.MethodPut, repo: repo, path: "manifests/" + m.Digest.String(), size: int64(len(m.Body)),
-		open:   func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil },
-		header: http.Header{"Content-Type": {m.MediaType}},
-	}
-	switch {
-	case m.Tag == "":
-	case m.Digest.Algorithm() != digest.Canonical: // a push by tag would get another digest
-		r.path += "?tag=" + m.Tag
-	case m.Replaces == "":
-		r.path, r.header["If-None-Match"] = "manifests/"+m.Tag, []string{"*"}
-	default:
-		r.path, r.header["If-Match"] = "manifests/"+m.Tag, []string{strconv.Quote(m.Replaces.String())}
-	}
-	if !m.Pushed.IsZero() {
-		r.header.Set(model.HeaderPushed, m.Pushed.UTC().Format(time.RFC3339Nano))
-	}
-	err := discard(c.registry(ctx, r))
-	if refused, ok := errors.AsType[*Error](err); ok && refused.Status == http.StatusPreconditionFailed {
-		// An earlier try may have set the tag.
-		now, failed := c.registry(ctx, registryRequest{method: http.MethodHead, repo: repo, path: r.path})
-		if discard(now, failed) == nil && now.Header.Get("Docker-Content-Digest") == m.Digest.String() {
-			return nil
-		}
+// PushManifest uploads a manifest, and tags it if push.Tag is set. It returns an *Error with status 400 if the
+// repository lacks content that the manifest references, and with status 412 if the tag doesn't currently point at
+// push.Replaces. That precondition is checked only for manifests with a SHA-256 digest.
+func (c *Client) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
+	request := newManifestRequest(repo, push)
+	err := discard(c.registry(ctx, request))
+
+	// The precondition also fails if an earlier attempt has already set the tag, which counts as success.
+	if statusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, request.path, push.Digest) {
+		return nil
 	}
 	return err
 }
 
-// PullManifest returns the media type and the bytes of a manifest. The caller must check the digest.
+// newManifestRequest builds the PUT request for a manifest, including the precondition on its tag.
+func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
+	request := registryRequest{
+		method: http.MethodPut,
+		repo:   repo,
+		header: http.Header{"Content-Type": {push.MediaType}},
+		size:   int64(len(push.Body)),
+		open: func() (io.ReadCloser, error) {
+			return io.NopCloser(bytes.NewReader(push.Body)), nil
+		},
+	}
+
+	switch {
+	case push.Tag == "":
+		request.path = "manifests/" + push.Digest.String()
+
+	case push.Digest.Algorithm() != digest.Canonical:
+		// Pushing by tag would give the manifest a SHA-256 digest instead of its original one.
+		request.path = "manifests/" + push.Digest.String() + "?tag=" + push.Tag
+
+	case push.Replaces == "":
+		request.path = "manifests/" + push.Tag
+		request.header.Set("If-None-Match", "*")
+
+	default:
+		request.path = "manifests/" + push.Tag
+		request.header.Set("If-Match", strconv.Quote(push.Replaces.String()))
+	}
+
+	if !push.Pushed.IsZero() {
+		request.header.Set(model.HeaderPushed, push.Pushed.UTC().Format(time.RFC3339Nano))
+	}
+	return request
+}
+
+// resolvesTo reports whether the manifest at path has the digest d. It returns false if the request fails.
+func (c *Client) resolvesTo(ctx context.Context, repo, path string, d digest.Digest) bool {
+	resp, err := c.registry(ctx, registryRequest{method: http.MethodHead, repo: repo, path: path})
+	if err := discard(resp, err); err != nil {
+		return false
+	}
+
+	return resp.Header.Get("Docker-Content-Digest") == d.String()
+}
+
+// PullManifest returns a manifest's media type and content. The caller must verify the digest. If the manifest doesn't
+// exist, PullManifest returns an *Error with status 404.
 func (c *Client) PullManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
-	resp, err := c.send(ctx, http.MethodGet, "/v2/"+repo+"/manifests/"+d.String(), pullScope(repo), "", nil)
+	resp, err := c.getManifest(ctx, repo, d)
 	if err != nil {
 		return "", nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	return resp.Header.Get("Content-Type"), body, err
 }
 
-// PullBlob opens a blob and returns its size. The caller must check the digest.
+// PullBlob returns a blob's content and its size in bytes. The caller must verify the digest and close the reader. If
+// the blob doesn't exist, PullBlob returns an *Error with status 404.
 func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	resp, err := c.registry(ctx, registryRequest{method: http.MethodGet, repo: repo, path: "blobs/" + d.String()})
 	if err != nil {
@@ -156,46 +231,80 @@ func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io
 	return resp.Body, resp.ContentLength, nil
 }
 
-// Referrers returns the manifests that have the subject d.
-func (c *Client) Referrers(ctx context.Context, repo string, d digest.Digest) (all []digest.Digest, err error) {
-	for query := ""; ; query = "?last=" + all[len(all)-1].String() {
+// Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails, it
+// returns the digests that it has read so far along with the error.
+func (c *Client) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
+	var referrers []digest.Digest
+	var query string
+
+	for {
+		path := "referrers/" + d.String() + query
+		resp, err := c.registry(ctx, registryRequest{method: http.MethodGet, repo: repo, path: path})
+		if err != nil {
+			return referrers, err
+		}
+
 		var page struct {
 			Manifests []struct{ Digest digest.Digest }
 		}
-		path := "referrers/" + d.String() + query
-		resp, err := c.registry(ctx, registryRequest{method: http.MethodGet, repo: repo, path: path})
-		if err == nil {
-			err = decode(resp, &page)
+		if err := decode(resp, &page); err != nil {
+			return referrers, err
 		}
-		for _, m := range page.Manifests {
-			all = append(all, m.Digest)
+
+		for _, manifest := range page.Manifests {
+			referrers = append(referrers, manifest.Digest)
 		}
-		if err != nil || len(page.Manifests) == 0 || resp.Header.Get("Link") == "" {
-			return all, err
+
+		isLastPage := len(page.Manifests) == 0 || resp.Header.Get("Link") == ""
+		if isLastPage {
+			return referrers, nil
 		}
+		query = "?last=" + referrers[len(referrers)-1].String()
 	}
 }
 
 func pullScope(repo string) string { return "repository:" + repo + ":pull" }
 func pushScope(repo string) string { return pullScope(repo) + ",push" }
 
-// registryRequest is a request below /v2/REPOSITORY/.
+// registryRequest describes a request to the OCI distribution API in a form that can be sent more than once.
 type registryRequest struct {
-	method, repo, path string
-	from               string // the source of a mount
-	header             http.Header
-	size               int64
-	open               func() (io.ReadCloser, error) // returns the body; may be nil
+	method string
+	repo   string
+	// path is relative to /v2/REPOSITORY/, and may include a query.
+	path string
+	// from is the source repository of a blob mount.
+	from   string
+	header http.Header
+	// size is the length of the body in bytes.
+	size int64
+	// open returns a new reader for the body. It isn't called if size is 0.
+	open func() (io.ReadCloser, error)
 }
 
-// registry makes a request, and repeats it after a 503 or 408. The caller closes the answer's body.
+// scope returns the token scope that the request needs.
+func (r registryRequest) scope() string {
+	switch {
+	case r.method == http.MethodGet || r.method == http.MethodHead:
+		return pullScope(r.repo)
+	case r.from != "":
+		return pushScope(r.repo) + " " + pullScope(r.from)
+	default:
+		return pushScope(r.repo)
+	}
+}
+
+// registry sends a request, and retries it after status 503 or 408. On success, the caller must close the response
+// body.
 func (c *Client) registry(ctx context.Context, r registryRequest) (*http.Response, error) {
-	for try := 1; ; try++ {
+	for attempt := 1; ; attempt++ {
 		resp, err := c.registryOnce(ctx, r)
-		if refused, ok := errors.AsType[*Error](err); !ok || try == registryTries ||
-			refused.Status != http.StatusServiceUnavailable && refused.Status != http.StatusRequestTimeout {
+
+		status := statusOf(err)
+		retryable := status == http.StatusServiceUnavailable || status == http.StatusRequestTimeout
+		if !retryable || attempt == registryTries {
 			return resp, err
 		}
+
 		if err := wait.Sleep(ctx, registryPause); err != nil {
 			return nil, err
 		}
@@ -203,23 +312,24 @@ func (c *Client) registry(ctx context.Context, r registryRequest) (*http.Respons
 }
 
 func (c *Client) registryOnce(ctx context.Context, r registryRequest) (*http.Response, error) {
-	scope := pushScope(r.repo)
-	if r.method == http.MethodGet || r.method == http.MethodHead {
-		scope = pullScope(r.repo)
-	} else if r.from != "" {
-		scope += " " + pullScope(r.from)
-	}
 	req, err := http.NewRequestWithContext(ctx, r.method, c.base+"/v2/"+r.repo+"/"+r.path, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	maps.Copy(req.Header, r.header)
-	if err = c.authorize(req, scope); err == nil && r.size > 0 {
-		req.ContentLength, req.GetBody = r.size, r.open
-		req.Body, err = r.open()
-	}
-	if err != nil {
+	if err := c.authorize(req, r.scope()); err != nil {
 		return nil, err
 	}
+
+	if r.size > 0 {
+		req.ContentLength = r.size
+		req.GetBody = r.open
+		req.Body, err = r.open()
+		if err != nil {
+			return nil, err
+		}
+	}
+
 	return c.do(req)
 }

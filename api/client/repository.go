@@ -164,11 +164,12 @@ func (r DeleteRequest) target() string {
 	if r.Digest != "" {
 		return r.Repository + "@" + r.Digest
 	}
-	out := make([]string, 0, len(r.Tags))
-	for _, t := range r.Tags {
-		out = append(out, t.Tag)
+
+	names := make([]string, 0, len(r.Tags))
+	for _, tag := range r.Tags {
+		names = append(names, tag.Tag)
 	}
-	return r.Repository + ":" + strings.Join(out, ",")
+	return r.Repository + ":" + strings.Join(names, ",")
 }
 
 // DeleteAnswer is the result of a deletion.
@@ -222,34 +223,57 @@ type Trash struct {
 var (
 	// ListRepositories lists the repositories that the caller may pull from, sorted by name.
 	ListRepositories = Call[ListRequest, Repositories]{Path: "/repositories", Right: LoggedIn, Read: true}
+
 	// ListTags lists a repository's tags, most recently pushed first.
 	ListTags = Call[ListRequest, Tags]{Path: "/tags", Right: MayPull, Repo: ListRequest.repo, Read: true}
+
 	// TagHistory lists the changes to a tag, newest first. The history is visible only to callers that could restore
 	// its images.
 	TagHistory = Call[TagRequest, []Move]{Path: "/tag/history", Right: MayPush, Repo: TagRequest.repo, Read: true}
+
 	// SetTags points tags at an existing image. Use it to add, roll back or restore a tag.
 	SetTags = Call[SetTagsRequest, None]{
-		Path: "/tag/set", Right: MayPush, Repo: SetTagsRequest.repo, Target: SetTagsRequest.target,
+		Path:   "/tag/set",
+		Right:  MayPush,
+		Repo:   SetTagsRequest.repo,
+		Target: SetTagsRequest.target,
 	}
+
 	// DeleteImages moves tags or an image to the trash.
 	DeleteImages = Call[DeleteRequest, DeleteAnswer]{
-		Path: "/images/delete", Right: MayDelete, Repo: DeleteRequest.repo, Target: DeleteRequest.target,
+		Path:   "/images/delete",
+		Right:  MayDelete,
+		Repo:   DeleteRequest.repo,
+		Target: DeleteRequest.target,
 	}
+
 	// DeleteRepository moves a repository to the trash.
 	DeleteRepository = Call[RepositoryRequest, None]{
-		Path: "/repository/delete", Right: MayDelete, Repo: RepositoryRequest.repo, Target: RepositoryRequest.target,
-	}
-	// RenameRepository renames a repository. The caller must also have the `push` permission on the new name.
-	RenameRepository = Call[RepositoryRequest, RuleChange]{
-		Path: "/repository/rename", Right: MayDelete, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
+		Path:   "/repository/delete",
+		Right:  MayDelete,
+		Repo:   RepositoryRequest.repo,
 		Target: RepositoryRequest.target,
 	}
+
+	// RenameRepository renames a repository. The caller must also have the `push` permission on the new name.
+	RenameRepository = Call[RepositoryRequest, RuleChange]{
+		Path:   "/repository/rename",
+		Right:  MayDelete,
+		Repo:   RepositoryRequest.repo,
+		To:     RepositoryRequest.to,
+		Target: RepositoryRequest.target,
+	}
+
 	// RestoreRepository restores the most recently deleted repository with the given name. Restoring it under a
 	// different name requires the same permissions as renaming it.
 	RestoreRepository = Call[RepositoryRequest, RuleChange]{
-		Path: "/repository/restore", Right: MayPush, Repo: RepositoryRequest.repo, To: RepositoryRequest.to,
+		Path:   "/repository/restore",
+		Right:  MayPush,
+		Repo:   RepositoryRequest.repo,
+		To:     RepositoryRequest.to,
 		Target: RepositoryRequest.target,
 	}
+
 	// ListTrash lists the deleted tags, images and repositories that can be restored. It covers the repositories that
 	// the caller may push to.
 	ListTrash = Call[ListRequest, Trash]{Path: "/trash", Right: LoggedIn, Read: true}

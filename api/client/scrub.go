@@ -23,6 +23,7 @@ type Scrub struct {
 var (
 	// GetScrub returns each node's progress in verifying its stored files.
 	GetScrub = Call[None, []Scrub]{Path: "/scrub", Right: MayMonitor, Read: true}
+
 	// StartScrub makes every node start verifying all its stored files. It doesn't wait for the nodes to finish.
 	StartScrub = Call[None, []Scrub]{Path: "/scrub/now"}
 )

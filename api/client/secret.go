@@ -18,7 +18,8 @@ type RotateSecretRequest struct {
 	Grace string `json:"grace,omitempty"`
 }
 
-// GracePeriod parses Grace.
+// GracePeriod returns Grace as a duration, or DefaultGrace if Grace is empty. It returns an error that wraps
+// units.ErrDuration if Grace is anything other than "0", "0s" or a positive duration.
 func (r RotateSecretRequest) GracePeriod() (time.Duration, error) {
 	switch r.Grace {
 	case "":
@@ -26,11 +27,12 @@ func (r RotateSecretRequest) GracePeriod() (time.Duration, error) {
 	case "0", "0s":
 		return 0, nil
 	}
-	keep, err := units.ParsePositiveDuration(r.Grace)
+
+	grace, err := units.ParsePositiveDuration(r.Grace)
 	if err != nil {
 		return 0, fmt.Errorf("grace %w, or 0 to drop the old secret as soon as possible", err)
 	}
-	return keep, nil
+	return grace, nil
 }
 
 func (r RotateSecretRequest) target() string { return "grace=" + r.Grace }
@@ -81,10 +83,13 @@ type SecretNode struct {
 var (
 	// GetSecretStatus returns the progress of the latest rotation of the cluster secret.
 	GetSecretStatus = Call[None, SecretStatus]{Path: "/cluster/secret/status", Read: true}
+
 	// RotateSecret starts replacing the cluster secret with a new one. This invalidates all unused invites.
 	RotateSecret = Call[RotateSecretRequest, SecretStatus]{
-		Path: "/cluster/secret/rotate", Target: RotateSecretRequest.target,
+		Path:   "/cluster/secret/rotate",
+		Target: RotateSecretRequest.target,
 	}
+
 	// DropSecret ends a rotation's grace period early, so that the nodes reject old secrets as soon as possible.
 	DropSecret = Call[None, SecretStatus]{Path: "/cluster/secret/drop"}
 )

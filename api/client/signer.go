@@ -53,12 +53,16 @@ type UnsignedTag struct {
 var (
 	// ListSigners returns all signers, sorted by name.
 	ListSigners = Call[None, []Signer]{Path: "/signers", Right: AdminUnlessOpen, Read: true}
-	// AddSigner registers a named set of public keys, whose signature policies can then require.
+
+	// AddSigner registers a named set of public keys. Policies can then require images to be signed with one of them.
 	AddSigner = Call[Signer, Signer]{Path: "/signer/add", Target: Signer.target}
+
 	// SetSigner replaces all keys of a signer.
 	SetSigner = Call[Signer, Signer]{Path: "/signer/set", Target: Signer.target}
+
 	// RemoveSigner removes a signer. It fails if a policy still requires the signer.
 	RemoveSigner = Call[NameRequest, None]{Path: "/signer/remove", Target: NameRequest.target}
+
 	// Verify checks an image's signatures against the keys of all signers.
 	Verify = Call[ImageRequest, Verification]{Path: "/verify", Right: MayPull, Repo: ImageRequest.repo, Read: true}
 )

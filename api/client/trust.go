@@ -1,6 +1,9 @@
 package client
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // TrustRule lets CI jobs log in as a robot with an OpenID Connect ID token instead of a stored secret.
 type TrustRule struct {
@@ -36,8 +39,8 @@ type TrustRequest struct {
 
 func (r TrustRequest) target() string {
 	rule := r.Rule
-	return rule.Name + " robot=" + rule.Robot + " issuer=" + rule.Issuer + " audience=" + rule.Audience + " " +
-		strings.Join(rule.Claims, " ")
+	claims := strings.Join(rule.Claims, " ")
+	return fmt.Sprintf("%s robot=%s issuer=%s audience=%s %s", rule.Name, rule.Robot, rule.Issuer, rule.Audience, claims)
 }
 
 // TrustTest holds a token to check against the trust rules.
@@ -61,10 +64,13 @@ type TrustResult struct {
 var (
 	// ListTrustRules returns the trust rules, which let CI jobs log in as robots.
 	ListTrustRules = Call[None, []TrustRule]{Path: "/access/trust", Read: true}
+
 	// AddTrustRule adds or replaces a trust rule.
 	AddTrustRule = Call[TrustRequest, None]{Path: "/access/trust/add", Target: TrustRequest.target}
+
 	// RemoveTrustRule removes a trust rule, and revokes the sessions that it allowed.
 	RemoveTrustRule = Call[NameRequest, None]{Path: "/access/trust/remove", Target: NameRequest.target}
+
 	// TestTrustRules checks an ID token against each trust rule for its issuer. The check runs on the node that
 	// receives the call.
 	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test"}

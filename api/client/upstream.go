@@ -32,22 +32,30 @@ type UpstreamRequest struct {
 
 func (r UpstreamRequest) target() string {
 	words := []string{withoutLogin(r.Name)}
+
 	for _, name := range UpstreamSettingNames {
 		value, ok := r.Settings[name]
+		if !ok {
+			continue
+		}
+
+		// A whole certificate is too long for the audit log.
 		if name == "ca" && value != "" {
 			value = "PEM"
 		}
-		if ok {
-			words = append(words, name+"="+strings.Join(strings.Fields(withoutLogin(value)), ","))
-		}
+
+		elements := strings.Fields(withoutLogin(value))
+		words = append(words, name+"="+strings.Join(elements, ","))
 	}
+
 	return strings.Join(words, " ")
 }
 
 // withoutLogin strips everything up to the host from text such as https://user:password@host. Pier rejects such URLs,
 // but the rejected request must not leak its password into the audit log.
 func withoutLogin(text string) string {
-	if at := strings.LastIndexByte(text, '@'); at >= 0 && strings.Contains(text[:at], ":") {
+	at := strings.LastIndexByte(text, '@')
+	if at >= 0 && strings.Contains(text[:at], ":") {
 		return text[at+1:]
 	}
 	return text
@@ -170,12 +178,15 @@ type Pass struct {
 // Complete reports whether the sync run had neither an error nor a failed tag. It doesn't check that the run has ended.
 func (p Pass) Complete() bool { return p.Error == "" && p.Failed == 0 }
 
-// Remaining estimates how long the pass will still take, or returns 0 if it can't.
+// Remaining estimates the time left in the sync run from its average time per tag. It returns 0 until the first tag has
+// been processed.
 func (p Pass) Remaining(now time.Time) time.Duration {
 	if p.Done == 0 {
 		return 0
 	}
-	return max(now.Sub(p.Began)/time.Duration(p.Done)*time.Duration(p.Tags-p.Done), 0)
+
+	perTag := now.Sub(p.Began) / time.Duration(p.Done)
+	return max(perTag*time.Duration(p.Tags-p.Done), 0)
 }
 
 // PassFailure describes an image that a sync run couldn't mirror.
@@ -242,22 +253,30 @@ type UpstreamTest struct {
 var (
 	// ListUpstreams returns all upstreams, sorted by name.
 	ListUpstreams = Call[None, []Upstream]{Path: "/upstreams", Right: AdminUnlessOpen, Read: true}
+
 	// GetUpstream returns one upstream, including its delayed tag updates.
 	GetUpstream = Call[NameRequest, Upstream]{Path: "/upstream", Right: AdminUnlessOpen, Read: true}
+
 	// AddUpstream adds a registry for Pier to mirror, and tests the connection to it.
 	AddUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/add", Target: UpstreamRequest.target}
+
 	// SetUpstream changes an upstream's settings, and tests the connection to it.
 	SetUpstream = Call[UpstreamRequest, UpstreamChange]{Path: "/upstream/set", Target: UpstreamRequest.target}
+
 	// PlanUpstream previews adding or changing an upstream, without changing anything. It reads every manifest that a
 	// sync run would mirror, which can take minutes.
 	PlanUpstream = Call[PlanRequest, UpstreamChange]{Path: "/upstream/plan", Target: PlanRequest.target}
+
 	// TestUpstream tests the connection to an upstream from the node that receives the call.
 	TestUpstream = Call[UpstreamName, UpstreamTest]{Path: "/upstream/test", Target: UpstreamName.target}
+
 	// SyncUpstream requests a sync run, and returns without waiting for it. The upstream's `due` field is true until
 	// the run has ended.
 	SyncUpstream = Call[UpstreamName, None]{Path: "/upstream/sync", Target: UpstreamName.target}
+
 	// AcceptMove applies a delayed tag update immediately.
 	AcceptMove = Call[MoveRequest, WaitingMove]{Path: "/upstream/accept", Target: MoveRequest.target}
+
 	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
 	// set, it fails if a mirrored tag lacks layers, or if the upstream has a scheduled sync that is pending or whose
 	// last run was incomplete.

@@ -21,14 +21,14 @@ type UserRequest struct {
 }
 
 func (r UserRequest) target() string {
-	out := r.Name
+	summary := r.Name
 	if r.Provider != "" {
-		out += " provider=" + r.Provider
+		summary += " provider=" + r.Provider
 	}
 	if len(r.Groups) > 0 {
-		out += " groups=" + strings.Join(r.Groups, ",")
+		summary += " groups=" + strings.Join(r.Groups, ",")
 	}
-	return out
+	return summary
 }
 
 // UserAdded is the result of adding a user.
@@ -58,23 +58,25 @@ type PrincipalChange struct {
 }
 
 func (r PrincipalChange) target() string {
-	out := r.Name
+	summary := r.Name
+
 	if r.Password != nil {
-		out += " password"
+		summary += " password"
 	}
 	if r.Groups != nil {
-		out += " groups=" + strings.Join(*r.Groups, ",")
+		summary += " groups=" + strings.Join(*r.Groups, ",")
 	}
 	if r.Disabled != nil {
-		out += " disabled=" + strconv.FormatBool(*r.Disabled)
+		summary += " disabled=" + strconv.FormatBool(*r.Disabled)
 	}
 	if r.TTL != nil {
-		out += " expires=" + *r.TTL
+		summary += " expires=" + *r.TTL
 	}
 	if r.Unbind {
-		out += " unbound"
+		summary += " unbound"
 	}
-	return out
+
+	return summary
 }
 
 // RemovalRequest selects a user or a robot to remove.
@@ -100,11 +102,11 @@ type RobotRequest struct {
 }
 
 func (r RobotRequest) target() string {
-	out := r.Name
+	summary := r.Name
 	for _, g := range r.Grants {
-		out += " " + g.Right + ":" + g.Pattern
+		summary += " " + g.Right + ":" + g.Pattern
 	}
-	return out
+	return summary
 }
 
 // RotateRequest asks for a new secret for a robot.
@@ -130,13 +132,17 @@ type RobotSecret struct {
 var (
 	// AddUser adds a user. The first user becomes an administrator, and turns access control on.
 	AddUser = Call[UserRequest, UserAdded]{Path: "/access/user/add", Target: UserRequest.target}
+
 	// ChangePrincipal changes a user or a robot. This revokes the account's access and refresh tokens, unless only
 	// `ttl` changes.
 	ChangePrincipal = Call[PrincipalChange, None]{Path: "/access/change", Target: PrincipalChange.target}
+
 	// RemovePrincipal removes a user or a robot, along with its grants and trust rules.
 	RemovePrincipal = Call[RemovalRequest, None]{Path: "/access/remove", Target: RemovalRequest.target}
+
 	// AddRobot adds a robot and returns its secret.
 	AddRobot = Call[RobotRequest, RobotSecret]{Path: "/access/robot/add", Target: RobotRequest.target}
+
 	// RotateRobot generates a new secret for a robot, and returns it.
 	RotateRobot = Call[RotateRequest, RobotSecret]{Path: "/access/robot/rotate", Target: RotateRequest.target}
 )

@@ -33,16 +33,28 @@ type WebhookRequest struct {
 
 func (r WebhookRequest) target() string {
 	words := []string{webhookTarget(r.Name)}
-	for i, list := range []*[]string{r.Repositories, r.Tags, r.Types} {
+
+	addList := func(name string, list *[]string) {
 		if list != nil {
-			words = append(words, []string{"repositories=", "tags=", "types="}[i]+strings.Join(*list, ","))
+			words = append(words, name+"="+strings.Join(*list, ","))
 		}
 	}
-	for i, changed := range []bool{r.URL != nil, r.Secret != nil, r.Headers != nil, r.Format != nil, r.CA != nil} {
+	addList("repositories", r.Repositories)
+	addList("tags", r.Tags)
+	addList("types", r.Types)
+
+	// Some of the remaining settings hold secrets, so the audit log records only their names.
+	addName := func(name string, changed bool) {
 		if changed {
-			words = append(words, []string{"url", "secret", "headers", "format", "ca"}[i])
+			words = append(words, name)
 		}
 	}
+	addName("url", r.URL != nil)
+	addName("secret", r.Secret != nil)
+	addName("headers", r.Headers != nil)
+	addName("format", r.Format != nil)
+	addName("ca", r.CA != nil)
+
 	return strings.Join(words, " ")
 }
 
@@ -153,19 +165,26 @@ func (r ReplayRequest) target() string { return webhookTarget(r.Name) + " " + r.
 var (
 	// ListWebhooks returns all webhooks, sorted by name.
 	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Read: true}
+
 	// AddWebhook adds a webhook, which receives the events that occur from now on.
 	AddWebhook = Call[WebhookRequest, WebhookAdded]{Path: "/webhook/add", Target: WebhookRequest.target}
+
 	// SetWebhook changes a webhook's settings. The webhook keeps its position in the event log, and retries a pending
 	// delivery immediately.
 	SetWebhook = Call[WebhookRequest, None]{Path: "/webhook/set", Target: WebhookRequest.target}
+
 	// TestWebhook sends a test event from the node that receives the call.
 	TestWebhook = Call[WebhookTestRequest, WebhookTest]{Path: "/webhook/test", Target: WebhookTestRequest.target}
+
 	// ReplayWebhook queues past events for delivery again, and returns the webhook's status.
 	ReplayWebhook = Call[ReplayRequest, Webhook]{Path: "/webhook/replay", Target: ReplayRequest.target}
+
 	// PauseWebhook suspends a webhook's deliveries. Events are queued until the webhook is resumed.
 	PauseWebhook = Call[WebhookName, None]{Path: "/webhook/pause", Target: WebhookName.target}
+
 	// ResumeWebhook resumes the deliveries of a paused webhook.
 	ResumeWebhook = Call[WebhookName, None]{Path: "/webhook/resume", Target: WebhookName.target}
+
 	// RemoveWebhook removes a webhook.
 	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Target: WebhookName.target}
 )
