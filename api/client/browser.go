@@ -61,7 +61,7 @@ func (c *Client) FinishLogin(ctx context.Context, code LoginCode) (Login, error)
 		"access_type":   {"offline"},
 	}
 
-	response, err := c.token(ctx, form, controlScope)
+	response, err := c.requestToken(ctx, form, controlScope)
 	if err != nil {
 		return Login{}, err
 	}

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// maxAnswer is the maximum number of bytes of a response that the client reads into memory.
-	maxAnswer = 16 << 20
-	// maxIdle is the number of idle connections kept for reuse. It covers the 24 concurrent requests of an import.
-	maxIdle = 32
+	// maxResponseSize is the maximum number of bytes of a response that the client reads into memory.
+	maxResponseSize = 16 << 20
+	// maxIdleConns is the number of idle connections kept for reuse. It covers the 24 concurrent requests of an import.
+	maxIdleConns = 32
 )
 
 // Options configures a Client. Set either Socket or Server.
@@ -40,20 +40,20 @@ type Options struct {
 // Client calls the API of one node. It is safe for concurrent use. Requests have no overall timeout, so use their
 // context to set one. When the node responds with an error status, methods return an error that is or wraps an *Error.
 type Client struct {
-	base string
-	// at is the node's URL or socket path, as shown in error messages.
-	at     string
-	http   *http.Client
-	socket bool
-	// login is nil if the client has no token or secret to authenticate with.
-	login *bearer
-	warn  func(text string)
+	baseURL string
+	// address is the node's URL or socket path, as shown in error messages.
+	address    string
+	http       *http.Client
+	usesSocket bool
+	// auth is nil if the client has no token or secret to authenticate with.
+	auth *tokenCache
+	warn func(text string)
 }
 
 // New returns a client for the node that the options describe. It doesn't connect until the first request.
 func New(opts Options) *Client {
 	if opts.Dial == nil {
-		opts.Dial = (&net.Dialer{Timeout: connectWait}).DialContext
+		opts.Dial = (&net.Dialer{Timeout: connectTimeout}).DialContext
 	}
 
 	if opts.Server != "" {
@@ -65,7 +65,7 @@ func New(opts Options) *Client {
 func newServerClient(opts Options) *Client {
 	transport := opts.Login.transport()
 	transport.DialContext = opts.Dial
-	transport.MaxIdleConnsPerHost = maxIdle
+	transport.MaxIdleConnsPerHost = maxIdleConns
 
 	baseURL := strings.TrimSuffix(opts.Server, "/")
 	if !strings.Contains(baseURL, "://") {
@@ -73,16 +73,16 @@ func newServerClient(opts Options) *Client {
 	}
 
 	c := &Client{
-		base: baseURL,
-		at:   baseURL,
-		http: &http.Client{Transport: transport, CheckRedirect: stay},
-		warn: opts.Warn,
+		baseURL: baseURL,
+		address: baseURL,
+		http:    &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
+		warn:    opts.Warn,
 	}
 	if opts.Login.Token != "" {
-		c.login = &bearer{
-			login:  opts.Login,
-			busy:   make(chan struct{}, 1),
-			tokens: make(map[string]accessToken),
+		c.auth = &tokenCache{
+			credentials: opts.Login,
+			lock:        make(chan struct{}, 1),
+			tokens:      make(map[string]accessToken),
 		}
 	}
 	return c
@@ -93,21 +93,21 @@ func newSocketClient(opts Options) *Client {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return opts.Dial(ctx, "unix", opts.Socket)
 		},
-		MaxIdleConnsPerHost: maxIdle,
+		MaxIdleConnsPerHost: maxIdleConns,
 	}
 
 	return &Client{
-		base:   "http://pier",
-		at:     opts.Socket,
-		http:   &http.Client{Transport: transport},
-		socket: true,
-		warn:   opts.Warn,
+		baseURL:    "http://pier",
+		address:    opts.Socket,
+		http:       &http.Client{Transport: transport},
+		usesSocket: true,
+		warn:       opts.Warn,
 	}
 }
 
-// stay keeps the HTTP client from following redirects, which could send a password or a token to another server, or
-// downgrade from HTTPS to HTTP.
-func stay(r *http.Request, _ []*http.Request) error {
+// refuseRedirect keeps the HTTP client from following redirects, which could send a password or a token to another
+// server, or downgrade from HTTPS to HTTP.
+func refuseRedirect(r *http.Request, _ []*http.Request) error {
 	return fmt.Errorf("it redirects to %s://%s; use that address if it is the right one", r.URL.Scheme, r.URL.Host)
 }
 
@@ -145,7 +145,7 @@ func (c *Client) call(ctx context.Context, method, path, scope string, in, out a
 func (c *Client) send(
 	ctx context.Context, method, path, scope, mediaType string, body io.Reader,
 ) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
+	req, err := http.NewRequestWithContext(ctx, method, c.baseURL+path, body)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +165,7 @@ func (c *Client) send(
 func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.noAnswer(err)
+		return nil, c.connectionError(err)
 	}
 
 	for _, header := range resp.Header.Values("Warning") {
@@ -176,7 +176,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 
 	if resp.StatusCode/100 != 2 {
-		return nil, errorOf(resp)
+		return nil, responseError(resp)
 	}
 	return resp, nil
 }
@@ -185,7 +185,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 func decode(resp *http.Response, out any) error {
 	defer func() { _ = resp.Body.Close() }()
 
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	if err != nil {
 		return fmt.Errorf("read the node's answer: %w", err)
 	}
@@ -199,8 +199,8 @@ func decode(resp *http.Response, out any) error {
 	return nil
 }
 
-// noAnswer wraps a transport error with the node's address and, for common causes, a hint on how to fix it.
-func (c *Client) noAnswer(err error) error {
+// connectionError wraps a transport error with the node's address and, for common causes, a hint on how to fix it.
+func (c *Client) connectionError(err error) error {
 	// Strip the url.Error, because its message contains a request URL that the user never typed.
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
@@ -209,29 +209,29 @@ func (c *Client) noAnswer(err error) error {
 	var untrusted x509.UnknownAuthorityError
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("only root and the user that runs the node may use %s: %w", c.at, err)
+		return fmt.Errorf("only root and the user that runs the node may use %s: %w", c.address, err)
 
 	case errors.As(err, &untrusted):
 		return fmt.Errorf("the certificate of the node at %s is not trusted here "+
-			"(`pier ca install HOST:PORT`, or `pier login --ca FILE`): %w", c.at, err)
+			"(`pier ca install HOST:PORT`, or `pier login --ca FILE`): %w", c.address, err)
 
-	case c.socket:
+	case c.usesSocket:
 		return fmt.Errorf("no answer from the node at %s "+
 			"(is `pier serve` running, and is --data-dir its directory? for another machine, set --server): %w",
-			c.at, err)
+			c.address, err)
 
 	default:
-		return fmt.Errorf("no answer from the node at %s: %w", c.at, err)
+		return fmt.Errorf("no answer from the node at %s: %w", c.address, err)
 	}
 }
 
-// errorOf converts an error response to an *Error, and closes its body. For status 500, it appends the request ID to
-// the message, so that the user can find the cause in the node's log.
-func errorOf(resp *http.Response) error {
+// responseError converts an error response to an *Error, and closes its body. For status 500, it appends the request ID
+// to the message, so that the user can find the cause in the node's log.
+func responseError(resp *http.Response) error {
 	defer func() { _ = resp.Body.Close() }()
 
 	// The raw body is the fallback for responses that aren't in the API's error format, such as a proxy's error page.
-	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	apiErr := &Error{
 		Status:  resp.StatusCode,
 		Code:    "UNKNOWN",

@@ -126,7 +126,7 @@ func TestNoNodeAtTheSocket(t *testing.T) {
 func TestSocketOfAnother(t *testing.T) {
 	c := New(Options{Socket: "pier.sock"})
 	refused := &url.Error{Err: &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)}}
-	if err := c.noAnswer(refused); !strings.Contains(err.Error(), "the user that runs the node may use pier.sock") {
+	if err := c.connectionError(refused); !strings.Contains(err.Error(), "the user that runs the node may use pier.sock") {
 		t.Error(err)
 	}
 }

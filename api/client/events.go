@@ -85,9 +85,9 @@ var ListEvents = Call[EventsRequest, Events]{Path: "/events", Right: LoggedIn, R
 // sends only new events. The node closes each stream after five minutes.
 const PathEventStream = "/events/stream"
 
-// streamSilence is how long the client waits for data before it considers an event stream dead. Nodes send a keep-alive
-// comment every 15 seconds.
-const streamSilence = time.Minute
+// streamIdleTimeout is how long the client waits for data before it considers an event stream dead. Nodes send a
+// keep-alive comment every 15 seconds.
+const streamIdleTimeout = time.Minute
 
 // StreamEvents opens an event stream and calls handle for each event. When the node skips events that the request
 // doesn't select, handle receives an Event with only its ID set, so that the caller can advance its cursor.
@@ -103,7 +103,7 @@ func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	idleTimer := time.AfterFunc(streamSilence, cancel)
+	idleTimer := time.AfterFunc(streamIdleTimeout, cancel)
 	defer idleTimer.Stop()
 
 	resp, err := c.send(ctx, http.MethodGet, Prefix+PathEventStream+"?"+query.Encode(), controlScope, "", nil)
@@ -137,11 +137,11 @@ func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func
 			event = Event{}
 		}
 
-		idleTimer.Reset(streamSilence)
+		idleTimer.Reset(streamIdleTimeout)
 	}
 
 	if err := scanner.Err(); err != nil {
-		return c.noAnswer(err)
+		return c.connectionError(err)
 	}
 	return nil
 }

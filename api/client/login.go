@@ -30,19 +30,19 @@ type Login struct {
 // then identifies the account from the token.
 const AnyAccount = "<token>"
 
-// bearer holds a client's credentials and the access tokens that were obtained with them.
-type bearer struct {
-	login Login
+// tokenCache holds a client's credentials and the access tokens that were obtained with them.
+type tokenCache struct {
+	credentials Login
 
-	// busy guards tokens. It is held during token requests, so it is a channel on which waiting can be canceled.
-	busy chan struct{}
+	// lock guards tokens. It is held during token requests, so it is a channel on which waiting can be canceled.
+	lock chan struct{}
 	// tokens maps each scope to its most recent access token.
 	tokens map[string]accessToken
 }
 
 type accessToken struct {
-	text string
-	ends time.Time
+	text    string
+	renewAt time.Time
 }
 
 // ID is the OAuth client ID that this client sends to the token endpoint.
@@ -58,7 +58,7 @@ func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error
 	form := credentials.form()
 	form.Set("access_type", "offline")
 
-	response, err := c.token(ctx, form, controlScope)
+	response, err := c.requestToken(ctx, form, controlScope)
 	if err != nil {
 		return Login{}, err
 	}
@@ -94,8 +94,9 @@ type TokenAnswer struct {
 	Type string `json:"token_type,omitempty"`
 }
 
-// token asks the token endpoint for a token with the given scope. The form holds the credentials, and is modified.
-func (c *Client) token(ctx context.Context, form url.Values, scope string) (TokenAnswer, error) {
+// requestToken asks the token endpoint for a token with the given scope. The form holds the credentials, and is
+// modified.
+func (c *Client) requestToken(ctx context.Context, form url.Values, scope string) (TokenAnswer, error) {
 	form.Set("service", "pier")
 	form.Set("client_id", ID)
 	form.Set("scope", scope)
@@ -114,34 +115,34 @@ func (c *Client) token(ctx context.Context, form url.Values, scope string) (Toke
 // authorize adds an access token for the scope to the request, reusing a cached token if possible. It does nothing if
 // the scope is empty or the client has no credentials.
 func (c *Client) authorize(req *http.Request, scope string) error {
-	if c.login == nil || scope == "" {
+	if c.auth == nil || scope == "" {
 		return nil
 	}
 
 	select {
-	case c.login.busy <- struct{}{}:
-		defer func() { <-c.login.busy }()
+	case c.auth.lock <- struct{}{}:
+		defer func() { <-c.auth.lock }()
 	case <-req.Context().Done():
 		return req.Context().Err()
 	}
 
-	if time.Now().After(c.login.tokens[scope].ends) {
+	if time.Now().After(c.auth.tokens[scope].renewAt) {
 		token, err := c.newAccessToken(req.Context(), scope)
 		if err != nil {
 			return err
 		}
-		c.login.tokens[scope] = token
+		c.auth.tokens[scope] = token
 	}
 
-	req.Header.Set("Authorization", "Bearer "+c.login.tokens[scope].text)
+	req.Header.Set("Authorization", "Bearer "+c.auth.tokens[scope].text)
 	return nil
 }
 
 // newAccessToken exchanges the client's credentials for an access token, to be renewed halfway through its lifetime.
 func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken, error) {
-	credentials := c.login.login
+	credentials := c.auth.credentials
 
-	response, err := c.token(ctx, credentials.form(), scope)
+	response, err := c.requestToken(ctx, credentials.form(), scope)
 	if statusOf(err) == http.StatusUnauthorized {
 		if credentials.Robot == AnyAccount {
 			return accessToken{}, fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
@@ -153,7 +154,7 @@ func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken,
 	}
 
 	lifetime := time.Duration(response.ExpiresIn) * time.Second
-	return accessToken{text: response.AccessToken, ends: time.Now().Add(lifetime / 2)}, nil
+	return accessToken{text: response.AccessToken, renewAt: time.Now().Add(lifetime / 2)}, nil
 }
 
 // Certified returns the name of the account that the client's TLS certificate authenticates as. It returns an error if
@@ -171,9 +172,9 @@ func (c *Client) Certified(ctx context.Context) (user string, err error) {
 	return user, nil
 }
 
-// connectWait is the timeout for opening a connection, and for the TLS handshake. It doesn't limit the wait for a
+// connectTimeout is the timeout for opening a connection, and for the TLS handshake. It doesn't limit the wait for a
 // response.
-const connectWait = 10 * time.Second
+const connectTimeout = 10 * time.Second
 
 // transport returns an HTTP transport that trusts l.CA in addition to the system's CAs, and presents the client
 // certificate if there is one.
@@ -204,6 +205,6 @@ func (l Login) transport() *http.Transport {
 		Proxy:               http.ProxyFromEnvironment,
 		ForceAttemptHTTP2:   true,
 		TLSClientConfig:     tlsConfig,
-		TLSHandshakeTimeout: connectWait,
+		TLSHandshakeTimeout: connectTimeout,
 	}
 }

@@ -124,14 +124,14 @@ type RuleChange struct {
 func CompareRules(before, after []Policy) RuleChange {
 	return RuleChange{
 		Policies: after,
-		Ended:    subtract(before, after),
-		Began:    subtract(after, before),
+		Ended:    subtractRules(before, after),
+		Began:    subtractRules(after, before),
 	}
 }
 
-// subtract returns the rules of policies, minus the values that others set for the same rule. Rules that have no
+// subtractRules returns the rules of policies, minus the values that others set for the same rule. Rules that have no
 // values left are omitted.
-func subtract(policies, others []Policy) []Rule {
+func subtractRules(policies, others []Policy) []Rule {
 	otherValues := make(map[string][]string)
 	for _, rule := range RulesOf(others...) {
 		otherValues[rule.Name] = append(otherValues[rule.Name], rule.Values...)

@@ -17,8 +17,8 @@ import (
 
 // Registry requests are retried for long enough to outlast a leader election or a node's restart, which take seconds.
 const (
-	registryTries = 10
-	registryPause = time.Second
+	maxAttempts = 10
+	retryDelay  = time.Second
 )
 
 // Repositories returns the sorted names of all repositories that the caller may pull from. If a request fails, it
@@ -74,7 +74,7 @@ func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
 // than 404 is returned as an *Error.
 func (c *Client) HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error) {
 	request := registryRequest{method: http.MethodHead, repo: repo, path: "blobs/" + d.String()}
-	return found(c.registry(ctx, request))
+	return found(c.sendWithRetries(ctx, request))
 }
 
 // HasManifest reports whether a manifest can be pulled. It returns false without an error for status 404 and for server
@@ -117,7 +117,7 @@ func discard(resp *http.Response, err error) error {
 // MountBlob links a blob from another repository into repo without uploading it. It returns false and no error if the
 // node can't mount the blob, in which case the caller must push it. An error status is returned as an *Error.
 func (c *Client) MountBlob(ctx context.Context, repo, from string, d digest.Digest) (bool, error) {
-	resp, err := c.registry(ctx, registryRequest{
+	resp, err := c.sendWithRetries(ctx, registryRequest{
 		method: http.MethodPost,
 		repo:   repo,
 		path:   "blobs/uploads/?mount=" + d.String() + "&from=" + from,
@@ -146,7 +146,7 @@ func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, ope
 		size:   blob.Size,
 		open:   open,
 	}
-	return discard(c.registry(ctx, request))
+	return discard(c.sendWithRetries(ctx, request))
 }
 
 // PushManifest uploads a manifest, and tags it if push.Tag is set. It returns an *Error with status 400 if the
@@ -154,7 +154,7 @@ func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, ope
 // push.Replaces. That precondition is checked only for manifests with a SHA-256 digest.
 func (c *Client) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
 	request := newManifestRequest(repo, push)
-	err := discard(c.registry(ctx, request))
+	err := discard(c.sendWithRetries(ctx, request))
 
 	// The precondition also fails if an earlier attempt has already set the tag, which counts as success.
 	if statusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, request.path, push.Digest) {
@@ -200,7 +200,7 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 
 // resolvesTo reports whether the manifest at path has the digest d. It returns false if the request fails.
 func (c *Client) resolvesTo(ctx context.Context, repo, path string, d digest.Digest) bool {
-	resp, err := c.registry(ctx, registryRequest{method: http.MethodHead, repo: repo, path: path})
+	resp, err := c.sendWithRetries(ctx, registryRequest{method: http.MethodHead, repo: repo, path: path})
 	if err := discard(resp, err); err != nil {
 		return false
 	}
@@ -217,14 +217,14 @@ func (c *Client) PullManifest(ctx context.Context, repo string, d digest.Digest)
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	return resp.Header.Get("Content-Type"), body, err
 }
 
 // PullBlob returns a blob's content and its size in bytes. The caller must verify the digest and close the reader. If
 // the blob doesn't exist, PullBlob returns an *Error with status 404.
 func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	resp, err := c.registry(ctx, registryRequest{method: http.MethodGet, repo: repo, path: "blobs/" + d.String()})
+	resp, err := c.sendWithRetries(ctx, registryRequest{method: http.MethodGet, repo: repo, path: "blobs/" + d.String()})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -239,7 +239,7 @@ func (c *Client) Referrers(ctx context.Context, repo string, d digest.Digest) ([
 
 	for {
 		path := "referrers/" + d.String() + query
-		resp, err := c.registry(ctx, registryRequest{method: http.MethodGet, repo: repo, path: path})
+		resp, err := c.sendWithRetries(ctx, registryRequest{method: http.MethodGet, repo: repo, path: path})
 		if err != nil {
 			return referrers, err
 		}
@@ -293,26 +293,26 @@ func (r registryRequest) scope() string {
 	}
 }
 
-// registry sends a request, and retries it after status 503 or 408. On success, the caller must close the response
-// body.
-func (c *Client) registry(ctx context.Context, r registryRequest) (*http.Response, error) {
+// sendWithRetries sends a request, and retries it after status 503 or 408. On success, the caller must close the
+// response body.
+func (c *Client) sendWithRetries(ctx context.Context, r registryRequest) (*http.Response, error) {
 	for attempt := 1; ; attempt++ {
-		resp, err := c.registryOnce(ctx, r)
+		resp, err := c.sendOnce(ctx, r)
 
 		status := statusOf(err)
 		retryable := status == http.StatusServiceUnavailable || status == http.StatusRequestTimeout
-		if !retryable || attempt == registryTries {
+		if !retryable || attempt == maxAttempts {
 			return resp, err
 		}
 
-		if err := wait.Sleep(ctx, registryPause); err != nil {
+		if err := wait.Sleep(ctx, retryDelay); err != nil {
 			return nil, err
 		}
 	}
 }
 
-func (c *Client) registryOnce(ctx context.Context, r registryRequest) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, r.method, c.base+"/v2/"+r.repo+"/"+r.path, nil)
+func (c *Client) sendOnce(ctx context.Context, r registryRequest) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, r.method, c.baseURL+"/v2/"+r.repo+"/"+r.path, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ type UpstreamRequest struct {
 }
 
 func (r UpstreamRequest) target() string {
-	words := []string{withoutLogin(r.Name)}
+	words := []string{withoutCredentials(r.Name)}
 
 	for _, name := range UpstreamSettingNames {
 		value, ok := r.Settings[name]
@@ -44,16 +44,16 @@ func (r UpstreamRequest) target() string {
 			value = "PEM"
 		}
 
-		elements := strings.Fields(withoutLogin(value))
+		elements := strings.Fields(withoutCredentials(value))
 		words = append(words, name+"="+strings.Join(elements, ","))
 	}
 
 	return strings.Join(words, " ")
 }
 
-// withoutLogin strips everything up to the host from text such as https://user:password@host. Pier rejects such URLs,
-// but the rejected request must not leak its password into the audit log.
-func withoutLogin(text string) string {
+// withoutCredentials strips everything up to the host from text such as https://user:password@host. Pier rejects such
+// URLs, but the rejected request must not leak its password into the audit log.
+func withoutCredentials(text string) string {
 	at := strings.LastIndexByte(text, '@')
 	if at >= 0 && strings.Contains(text[:at], ":") {
 		return text[at+1:]
@@ -81,9 +81,9 @@ type UpstreamName struct {
 
 func (r UpstreamName) target() string {
 	if r.Force {
-		return withoutLogin(r.Name) + " force"
+		return withoutCredentials(r.Name) + " force"
 	}
-	return withoutLogin(r.Name)
+	return withoutCredentials(r.Name)
 }
 
 // Upstream describes a registry that Pier mirrors, as a pull-through cache or by scheduled sync. The traffic counters
