@@ -46,11 +46,11 @@ func (c *Client) ReadState(ctx context.Context, w io.Writer) error {
 
 	hash := sha256.New()
 	if _, err := io.Copy(io.MultiWriter(w, hash), resp.Body); err != nil {
-		return fmt.Errorf("read the node's answer: %w", err)
+		return fmt.Errorf("download the cluster state: %w", err)
 	}
 
 	if resp.Header.Get(HeaderChecksum) != hex.EncodeToString(hash.Sum(nil)) {
-		return errors.New("the received copy of the state is damaged; try again")
+		return errors.New("the downloaded cluster state is damaged (checksum mismatch); try again")
 	}
 	return nil
 }

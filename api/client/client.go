@@ -108,7 +108,8 @@ func newSocketClient(opts Options) *Client {
 // refuseRedirect keeps the HTTP client from following redirects, which could send a password or a token to another
 // server, or downgrade from HTTPS to HTTP.
 func refuseRedirect(r *http.Request, _ []*http.Request) error {
-	return fmt.Errorf("it redirects to %s://%s; use that address if it is the right one", r.URL.Scheme, r.URL.Host)
+	return fmt.Errorf("the server redirects to %s://%s; if you trust that address, connect to it directly",
+		r.URL.Scheme, r.URL.Host)
 }
 
 // Health checks that the node is ready to serve pulls and, if push is true, to accept pushes as well. It returns an
@@ -187,14 +188,14 @@ func decode(resp *http.Response, out any) error {
 
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	if err != nil {
-		return fmt.Errorf("read the node's answer: %w", err)
+		return fmt.Errorf("read the node's response: %w", err)
 	}
 	if out == nil {
 		return nil
 	}
 
 	if err := json.Unmarshal(data, out); err != nil {
-		return fmt.Errorf("decode the node's answer: %w", err)
+		return fmt.Errorf("decode the node's response: %w", err)
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 		_, err := c.LogIn(t.Context(), "alice", "a password")
 		_, status := GetStatus.Do(t.Context(), c, None{})
 		for _, err := range []error{err, status} {
-			if err == nil || !strings.Contains(err.Error(), "it redirects to "+thief) {
+			if err == nil || !strings.Contains(err.Error(), "the server redirects to "+thief) {
 				t.Errorf("%v", err)
 			}
 		}

@@ -205,7 +205,7 @@ func (r InviteRequest) Lifetime() (time.Duration, error) {
 
 	lifetime, err := units.ParsePositiveDuration(r.TTL)
 	if err != nil || lifetime > 30*units.Day {
-		return 0, fmt.Errorf("ttl %q: want a time such as 30m or 7d, at most 30d", r.TTL)
+		return 0, fmt.Errorf("ttl %q: want a duration such as 30m or 7d, at most 30d", r.TTL)
 	}
 	return lifetime, nil
 }

@@ -167,7 +167,7 @@ func (c *Client) Certified(ctx context.Context) (user string, err error) {
 
 	user, _ = Login{Token: response.AccessToken}.User()
 	if user == "" {
-		return "", errors.New("the server accepts no client certificates (see its setting tls-client-ca)")
+		return "", errors.New("the server accepts no client certificates (see its tls-client-ca setting)")
 	}
 	return user, nil
 }
@@ -195,7 +195,7 @@ func (l Login) transport() *http.Transport {
 		tlsConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			pair, err := tls.LoadX509KeyPair(l.Cert, l.Key)
 			if err != nil {
-				return nil, fmt.Errorf("the certificate %s with the key %s: %w", l.Cert, l.Key, err)
+				return nil, fmt.Errorf("load the client certificate %s with the key %s: %w", l.Cert, l.Key, err)
 			}
 			return &pair, nil
 		}

@@ -239,7 +239,7 @@ func parseHours(rule, text string) (uint32, error) {
 
 	duration, err := units.ParseDuration(text)
 	if err != nil || duration < time.Hour {
-		return 0, fmt.Errorf("%s %q: at least 1h, such as 24h or 14d", rule, text)
+		return 0, fmt.Errorf("%s %q: want a duration of at least 1h, such as 24h or 14d", rule, text)
 	}
 
 	return uint32(duration / time.Hour), nil
