@@ -59,7 +59,7 @@ func (c *Config) Sections() []Section {
 			"owner. Without the control socket, set admin-user to create the first user."},
 		{"Mirror", []Setting{
 			{"mirror-listen", &c.MirrorListen, "address of a mirror of Docker Hub, for Docker before 24.0.8"},
-		}, "Other clients need no port of their own; see [Cache and mirror](mirror.md). The port has the same HTTPS and\n" +
+		}, "Other clients need no port of their own; see [Pull-through cache](mirror.md). The port has the same HTTPS and\n" +
 			"access control as listen, and serves only pulls."},
 		{"Limits", []Setting{
 			{"max-in-flight", &c.MaxInFlight, "requests served at once, without transfers of layers; 0 means up to 1024"},
