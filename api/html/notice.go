@@ -52,16 +52,16 @@ var noticeTexts = []string{
 }
 
 const (
-	noticeCookie = "notice"
-	maxValue     = 450 // bytes; a notice has up to four long values, and a cookie 4 KiB
+	noticeCookie   = "notice"
+	maxNoticeValue = 450 // bytes; a notice has up to four long values, and a cookie 4 KiB
 )
 
 // SetNotice makes the next page show a notice.
 func SetNotice(w http.ResponseWriter, n Notice) {
 	for _, l := range n {
 		for i, v := range l.Values {
-			if len(v) > maxValue {
-				l.Values[i] = strings.ToValidUTF8(v[:maxValue], "") + "…"
+			if len(v) > maxNoticeValue {
+				l.Values[i] = strings.ToValidUTF8(v[:maxNoticeValue], "") + "…"
 			}
 		}
 	}

@@ -300,15 +300,15 @@ func (c Cluster) HasFault() bool {
 // Width returns the width of the drawing of the nodes.
 func (c Cluster) Width() int { return 60 * len(c.Nodes) }
 
-// taken lists the paths that the APIs use. If a repository has such a name, its pages are below /-/r/.
-var taken = []string{"v2", "api/v1", "token", "metrics", "healthz", "readyz"}
+// reservedPaths lists the paths that the APIs use. If a repository has such a name, its pages are below /-/r/.
+var reservedPaths = []string{"v2", "api/v1", "token", "metrics", "healthz", "readyz"}
 
 // IsTaken reports whether a repository's name collides with the path of an API.
 func IsTaken(repository string) bool {
 	if host, rest, _ := strings.Cut(repository, "/"); strings.Contains(host, ".") && strings.HasPrefix(rest+"/", "v2/") {
 		return true // the path of a mirror
 	}
-	return slices.ContainsFunc(taken, func(name string) bool {
+	return slices.ContainsFunc(reservedPaths, func(name string) bool {
 		return repository == name || strings.HasPrefix(repository, name+"/")
 	})
 }

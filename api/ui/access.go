@@ -122,7 +122,7 @@ func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, 
 		return html.Open{New: all.Mode == fsm.AccessNew}, cmp.Or(err, stateErr)
 	}
 	query := r.URL.Query()
-	question, err := p.answer(r, s, html.Question{
+	question, err := p.explain(r, s, html.Question{
 		Subject: query.Get("who"), Right: cmp.Or(query.Get("right"), "push"), Repository: query.Get("repository"),
 	})
 	if err != nil {
@@ -166,8 +166,8 @@ func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, 
 	return out, err
 }
 
-// answer adds to q whether its subject has the right, and why. It returns q unchanged if the visitor asked nothing.
-func (p accessPages) answer(r *http.Request, s *access.Session, q html.Question) (html.Question, error) {
+// explain adds to q whether its subject has the right, and why. It returns q unchanged if the visitor asked nothing.
+func (p accessPages) explain(r *http.Request, s *access.Session, q html.Question) (html.Question, error) {
 	if q.Subject == "" || q.Repository == "" {
 		return q, nil
 	}

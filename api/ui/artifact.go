@@ -77,7 +77,7 @@ type fileDownloads struct {
 
 func (p fileDownloads) route() {
 	p.mux.Handle("GET "+filePath+"{name...}", request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		need, invalid := pullNamed(r)
+		need, invalid := needsForPath(r)
 		s, err := p.access.AuthorizePage(request.Of(w), r, need)
 		if err = cmp.Or(err, invalid); err == nil {
 			err = p.download(w, r, s, need.Repo)

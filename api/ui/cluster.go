@@ -40,7 +40,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 	if err != nil {
 		return nil, err
 	}
-	p.health.note(status)
+	p.health.update(status)
 	out := html.Cluster{Status: status, Self: string(p.cfg.ID)}
 	day := p.admin.History.Day(r.Context())
 	out.Day = &html.Day{

@@ -47,9 +47,9 @@ func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values
 	})
 }
 
-// submitAndSay is like submit, and the next page says what the call did. To choose another page, say changes the
+// submitWithNotice is like submit, and the next page says what the call did. To choose another page, say changes the
 // field "to".
-func submitAndSay[In, Out any](
+func submitWithNotice[In, Out any](
 	p *UI, call client.Call[In, Out], parse func(url.Values) In, say func(url.Values, In, Out) html.Notice,
 ) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {

@@ -8,29 +8,29 @@ import (
 	"pier/api/html"
 )
 
-// healthTime is how long pages show the same status of the cluster. Getting a new one asks all nodes.
-const healthTime = 10 * time.Second
+// healthInterval is how long pages show the same status of the cluster. Getting a new one asks all nodes.
+const healthInterval = 10 * time.Second
 
 // healthCache has the cluster's problem, which every page shows.
 type healthCache struct {
-	mu    sync.Mutex
-	asked time.Time
-	noted time.Time
-	last  html.Problem
+	mu        sync.Mutex
+	requested time.Time
+	updated   time.Time
+	last      html.Problem
 }
 
-// isDue reports whether the caller should get a new status. Until that is noted, other callers use the previous one.
-func (h *healthCache) isDue() bool {
+// claimRefresh reports whether the caller should get a new status. Until that is noted, other callers use the previous one.
+func (h *healthCache) claimRefresh() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.asked) < healthTime {
+	if time.Since(h.requested) < healthInterval {
 		return false
 	}
-	h.asked = time.Now()
+	h.requested = time.Now()
 	return true
 }
 
-func (h *healthCache) note(status client.Status) {
+func (h *healthCache) update(status client.Status) {
 	p := html.Problem{
 		NoPushes:        len(status.Nodes) > 0 && !status.TakesPushes,
 		LacksLayers:     status.LacksLayers,
@@ -48,9 +48,9 @@ func (h *healthCache) note(status client.Status) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.last, h.noted, h.asked = p, time.Now(), time.Now()
+	h.last, h.updated, h.requested = p, time.Now(), time.Now()
 	if !status.Quorum && len(status.Nodes) > 0 { // each page finds that out itself, and must see its end at once
-		h.last, h.asked = html.Problem{}, time.Time{}
+		h.last, h.requested = html.Problem{}, time.Time{}
 	}
 }
 
@@ -58,7 +58,7 @@ func (h *healthCache) note(status client.Status) {
 func (h *healthCache) problem() html.Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.noted) > 2*healthTime {
+	if time.Since(h.updated) > 2*healthInterval {
 		return html.Problem{}
 	}
 	return h.last

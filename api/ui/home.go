@@ -33,11 +33,11 @@ func (p homePage) route() {
 // repositories shows the repositories that the visitor may pull, those with the latest push first.
 func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, error) {
 	if len(s.PullPrefixes()) == 0 {
-		return p.first(r, s)
+		return p.welcome(r, s)
 	}
 	list, err := p.list(r, s, "")
 	if err == nil && list.Total == 0 && strings.TrimSpace(r.URL.Query().Get("q")) == "" {
-		return p.first(r, s)
+		return p.welcome(r, s)
 	}
 	return list, err
 }
@@ -78,7 +78,7 @@ func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.
 	if to < min(out.Total, maxListing) {
 		out.Next = address(to)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
+	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 	for _, repo := range found[from:to] {
 		row := html.Repository{Name: repo.Name, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.Pushed}
@@ -148,8 +148,8 @@ func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
 	return rows, nil
 }
 
-// first explains the first push to visitors who see no repository.
-func (p homePage) first(r *http.Request, s *access.Session) (html.Body, error) {
+// welcome explains the first push to visitors who see no repository.
+func (p homePage) welcome(r *http.Request, s *access.Session) (html.Body, error) {
 	now, err := p.access.Snapshot()
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func (p homePage) first(r *http.Request, s *access.Session) (html.Body, error) {
 	out := html.First{CA: scheme == "https" && err == nil}
 	for _, prefix := range s.PullPrefixes() {
 		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
-			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) && !p.isCopy(repo) {
+			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
 				out.Repository = name
 			}
 		}

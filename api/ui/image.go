@@ -33,7 +33,7 @@ type imageViews struct {
 	inspector  *inspect.Reader
 	signatures *images.Signatures
 	reports    *report.Reader
-	isCopy     func(fsm.Repo) bool
+	isMirrored func(fsm.Repo) bool
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
@@ -127,7 +127,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 		page.Bytes = platform.ImageSize
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
+	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
 	page.Signed = im.signed(ctx, repo, info.Digest)

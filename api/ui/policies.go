@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxGoing      = 200 // tags in a preview
-	maxInversions = 5
+	maxPreviewTags = 200 // tags in a preview
+	maxInversions  = 5
 )
 
 // policyPages lists and edits policies. A change is saved from its preview.
@@ -76,8 +76,8 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 func previewOf(changes map[string]string, effect client.PolicyEffect) *html.Preview {
 	deleted := slices.DeleteFunc(effect.Results, func(result client.PolicyResult) bool { return result.Keep })
 
-	effect.Results = deleted[:min(len(deleted), maxGoing)]
-	effect.Unsigned = effect.Unsigned[:min(len(effect.Unsigned), maxGoing)]
+	effect.Results = deleted[:min(len(deleted), maxPreviewTags)]
+	effect.Unsigned = effect.Unsigned[:min(len(effect.Unsigned), maxPreviewTags)]
 	effect.Inversions = effect.Inversions[:min(len(effect.Inversions), maxInversions)]
 	return &html.Preview{PolicyEffect: effect, Changes: changes}
 }
@@ -89,7 +89,7 @@ func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
 	}
 	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, client.SetPolicy, in)
 	if err == nil {
-		html.SetNotice(w, append(html.Say(html.SavedPolicy, in.Pattern), sayRules(effect.RuleChange)...))
+		html.SetNotice(w, append(html.Say(html.SavedPolicy, in.Pattern), rulesNotice(effect.RuleChange)...))
 	}
 	return err
 }
@@ -123,13 +123,13 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 	return out, nil
 }
 
-// sayRules names the rules that have ended and begun, so that no form undoes a protection silently.
-func sayRules(change client.RuleChange) html.Notice {
+// rulesNotice names the rules that have ended and begun, so that no form undoes a protection silently.
+func rulesNotice(change client.RuleChange) html.Notice {
 	texts := func(rules []client.Rule) (out []string) {
 		for _, r := range rules {
 			out = append(out, r.String())
 		}
 		return out
 	}
-	return slices.Concat(sayList(html.RulesEnded, texts(change.Ended)), sayList(html.RulesBegan, texts(change.Began)))
+	return slices.Concat(listNotice(html.RulesEnded, texts(change.Ended)), listNotice(html.RulesBegan, texts(change.Began)))
 }

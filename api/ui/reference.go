@@ -31,9 +31,9 @@ func parseReference(name string) (ref reference, err error) {
 	return ref, err
 }
 
-// pullNamed returns the permission for the page of an image. A plain name may have no repository but others below it,
+// needsForPath returns the permission for the page of an image. A plain name may have no repository but others below it,
 // so its page checks the right itself.
-func pullNamed(r *http.Request) (access.Permission, error) {
+func needsForPath(r *http.Request) (access.Permission, error) {
 	ref, err := parseReference(strings.TrimSuffix(r.PathValue("name"), "/"))
 	if err != nil || ref.tag == "" && ref.digest == "" {
 		return access.Permission{Need: access.Catalog}, err

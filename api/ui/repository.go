@@ -25,8 +25,8 @@ type repositoryPages struct {
 }
 
 func (p repositoryPages) route() {
-	p.mux.Handle("GET /{name...}", p.page(pullNamed, p.named))
-	p.mux.Handle("GET /-/r/{name...}", p.page(pullNamed, p.named))
+	p.mux.Handle("GET /{name...}", p.page(needsForPath, p.named))
+	p.mux.Handle("GET /-/r/{name...}", p.page(needsForPath, p.named))
 }
 
 // named shows the repository or the image that the path names. If the visitor sees no such repository, or if the path
@@ -94,7 +94,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), detailTime)
+	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 	out.Description = p.images.description(ctx, repo)
 	shown := map[digest.Digest]bool{}

@@ -17,14 +17,14 @@ import (
 type repositoryForms struct{ *UI }
 
 func (p repositoryForms) route() {
-	p.mux.Handle("POST /-/tag/set", submitAndSay(p.UI, client.SetTags, parseTags, saySet))
-	p.mux.Handle("POST /-/tag/delete", submitAndSay(p.UI, client.DeleteImages, parseDeletion, sayDeleted))
+	p.mux.Handle("POST /-/tag/set", submitWithNotice(p.UI, client.SetTags, parseTags, tagsSetNotice))
+	p.mux.Handle("POST /-/tag/delete", submitWithNotice(p.UI, client.DeleteImages, parseDeletion, tagsDeletedNotice))
 	p.mux.Handle("GET /-/tags/delete", p.page(needsOnRepository(access.Delete), p.confirmDeletion))
-	p.mux.Handle("POST /-/tags/delete", submitAndSay(p.UI, client.DeleteImages, parseSelection, sayDeleted))
+	p.mux.Handle("POST /-/tags/delete", submitWithNotice(p.UI, client.DeleteImages, parseSelection, tagsDeletedNotice))
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(access.Purge), p.confirmPurge))
-	p.mux.Handle("POST /-/purge", submitAndSay(p.UI, client.Purge, parsePurge, p.sayPurged))
-	p.mux.Handle("POST /-/repository/rename", submitAndSay(p.UI, client.RenameRepository, parseRepository, sayRenamed))
-	p.mux.Handle("POST /-/repository/delete", submitAndSay(p.UI, client.DeleteRepository, parseRepository, sayGone))
+	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
+	p.mux.Handle("POST /-/repository/rename", submitWithNotice(p.UI, client.RenameRepository, parseRepository, renamedNotice))
+	p.mux.Handle("POST /-/repository/delete", submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
 }
 
 // needsOnRepository returns the permission of a page with the query parameter repository.
@@ -77,7 +77,7 @@ func parseTags(form url.Values) client.SetTagsRequest {
 	}
 }
 
-func saySet(_ url.Values, in client.SetTagsRequest, _ client.None) html.Notice {
+func tagsSetNotice(_ url.Values, in client.SetTagsRequest, _ client.None) html.Notice {
 	tags := in.Repository + ":" + strings.Join(in.Tags, ", ")
 	switch {
 	case len(in.Tags) == 0:
@@ -107,7 +107,7 @@ func parseSelection(form url.Values) client.DeleteRequest {
 	return out
 }
 
-func sayDeleted(_ url.Values, in client.DeleteRequest, out client.DeleteAnswer) (n html.Notice) {
+func tagsDeletedNotice(_ url.Values, in client.DeleteRequest, out client.DeleteAnswer) (n html.Notice) {
 	if len(in.Tags) == 1 && out.Deleted == 1 {
 		return html.Say(html.DeletedOne, in.Repository+":"+in.Tags[0].Tag)
 	}
@@ -124,24 +124,24 @@ func parsePurge(form url.Values) client.PurgeRequest {
 	return client.PurgeRequest{Repository: form.Get("repository"), Digest: form.Get("digest")}
 }
 
-func (p repositoryForms) sayPurged(form url.Values, in client.PurgeRequest, out client.Collected) html.Notice {
+func (p repositoryForms) purgedNotice(form url.Values, in client.PurgeRequest, out client.Collected) html.Notice {
 	if _, err := p.state.RepoInfo(fsm.Repo(in.Repository)); err != nil { // it was the last image
 		form.Set("to", "/")
 	}
-	return append(html.Say(html.Purged, in.Repository+"@"+html.Short(in.Digest)), sayLeft(out)...)
+	return append(html.Say(html.Purged, in.Repository+"@"+html.Short(in.Digest)), leftoversNotice(out)...)
 }
 
-// sayLeft names what a purge or the emptying of the trash has not removed.
-func sayLeft(out client.Collected) html.Notice {
+// leftoversNotice names what a purge or the emptying of the trash has not removed.
+func leftoversNotice(out client.Collected) html.Notice {
 	var layers []string
 	for _, d := range out.Shared {
 		layers = append(layers, html.Short(d))
 	}
-	return slices.Concat(sayList(html.LayersStay, layers), sayList(html.NodesWillCatchUp, out.Waiting))
+	return slices.Concat(listNotice(html.LayersStay, layers), listNotice(html.NodesWillCatchUp, out.Waiting))
 }
 
-// sayList returns a sentence about a list, or none if the list is empty.
-func sayList(text string, list []string) html.Notice {
+// listNotice returns a sentence about a list, or none if the list is empty.
+func listNotice(text string, list []string) html.Notice {
 	if len(list) == 0 {
 		return nil
 	}
@@ -152,12 +152,12 @@ func parseRepository(form url.Values) client.RepositoryRequest {
 	return client.RepositoryRequest{Repository: form.Get("repository"), To: strings.TrimSpace(form.Get("name"))}
 }
 
-func sayRenamed(form url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
+func renamedNotice(form url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
 	form.Set("to", html.Path(in.To, ""))
-	return append(html.Say(html.Renamed, in.Repository, in.To), sayRules(out)...)
+	return append(html.Say(html.Renamed, in.Repository, in.To), rulesNotice(out)...)
 }
 
-func sayGone(form url.Values, in client.RepositoryRequest, _ client.None) html.Notice {
+func repoDeletedNotice(form url.Values, in client.RepositoryRequest, _ client.None) html.Notice {
 	form.Set("to", "/")
 	return html.Say(html.DeletedOne, in.Repository)
 }

@@ -62,7 +62,7 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *htm
 		moves = moves[:1]
 	}
 
-	mayRollBack := mayChange(s, repo) && !im.isCopy(repo)
+	mayRollBack := mayChange(s, repo) && !im.isMirrored(repo)
 	isOtherTag := func(name string) bool { return name != string(tag) }
 
 	history := &html.History{Repository: string(repo), Tag: string(tag)}

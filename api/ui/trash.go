@@ -21,8 +21,8 @@ type trashPage struct{ *UI }
 
 func (p trashPage) route() {
 	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
-	p.mux.Handle("POST /-/repository/restore", submitAndSay(p.UI, client.RestoreRepository, parseRepository, sayRestored))
-	p.mux.Handle("POST /-/trash/empty", submitAndSay(p.UI, client.Collect, parseEmptying, sayEmptied))
+	p.mux.Handle("POST /-/repository/restore", submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
+	p.mux.Handle("POST /-/trash/empty", submitWithNotice(p.UI, client.Collect, parseEmptying, emptiedNotice))
 }
 
 // list shows what was deleted in the repositories that the visitor may push to.
@@ -51,14 +51,14 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	return out, err
 }
 
-func sayRestored(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
-	return append(html.Say(html.Restored, cmp.Or(in.To, in.Repository)), sayRules(out)...)
+func restoredNotice(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
+	return append(html.Say(html.Restored, cmp.Or(in.To, in.Repository)), rulesNotice(out)...)
 }
 
 func parseEmptying(form url.Values) client.CollectRequest {
 	return client.CollectRequest{Repository: form.Get("repository"), Trash: true}
 }
 
-func sayEmptied(_ url.Values, _ client.CollectRequest, out client.Collected) html.Notice {
-	return append(html.Say(html.EmptiedTrash), sayLeft(out)...)
+func emptiedNotice(_ url.Values, _ client.CollectRequest, out client.Collected) html.Notice {
+	return append(html.Say(html.EmptiedTrash), leftoversNotice(out)...)
 }

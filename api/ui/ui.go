@@ -31,8 +31,8 @@ const (
 	maxWaiting = 2048
 	maxWait    = 10 * time.Second
 
-	// detailTime is how long a page waits for image configurations from other nodes. Then it leaves them out.
-	detailTime = 2 * time.Second
+	// detailTimeout is how long a page waits for image configurations from other nodes. Then it leaves them out.
+	detailTimeout = 2 * time.Second
 )
 
 // Config configures a UI.
@@ -54,15 +54,15 @@ type UI struct {
 	// Scans limits the searches that read all repositories or tags, so that half of the processors stay free.
 	Scans limits.Pool
 
-	cfg     Config
-	state   *fsm.State
-	catalog *images.Catalog
-	access  *access.Control
-	admin   *admin.Admin
-	views   *html.Renderer
-	mux     *http.ServeMux
-	health  healthCache
-	turns   limits.Pool // pages that are being rendered
+	cfg         Config
+	state       *fsm.State
+	catalog     *images.Catalog
+	access      *access.Control
+	admin       *admin.Admin
+	views       *html.Renderer
+	mux         *http.ServeMux
+	health      healthCache
+	renderSlots limits.Pool // pages that are being rendered
 }
 
 // New returns a UI.
@@ -73,9 +73,9 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	}
 	p := &UI{
 		cfg: cfg, state: state, access: control, admin: calls, views: views, mux: http.NewServeMux(),
-		catalog: cfg.Images.Catalog,
-		turns:   limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
-		Scans:   limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
+		catalog:     cfg.Images.Catalog,
+		renderSlots: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
+		Scans:       limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
 	}
 	p.mux.HandleFunc("GET "+html.Assets, func(w http.ResponseWriter, r *http.Request) {
 		request.SendBuffered(w, func(w http.ResponseWriter) { views.ServeAsset(w, r) })
@@ -91,7 +91,7 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 		inspector:  cfg.Images.Inspector,
 		signatures: cfg.Images.Signatures,
 		reports:    cfg.Images.Reports,
-		isCopy:     p.isCopy,
+		isMirrored: p.isMirrored,
 	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
@@ -160,7 +160,7 @@ func (p *UI) render(
 	w http.ResponseWriter, r *http.Request, s *access.Session,
 	show func(*http.Request, *access.Session) (html.Body, error),
 ) (html.Page, error) {
-	turn, err := p.turns.Acquire(r.Context(), request.Of(w).Source, 1, nil)
+	turn, err := p.renderSlots.Acquire(r.Context(), request.Of(w).Source, 1, nil)
 	if err != nil {
 		return html.Page{}, err
 	}
@@ -172,9 +172,9 @@ func (p *UI) render(
 	if err != nil {
 		return html.Page{}, err
 	}
-	if s.Stale == nil && p.health.isDue() {
+	if s.Stale == nil && p.health.claimRefresh() {
 		if status, err := p.cfg.Status(context.WithoutCancel(r.Context())); err == nil { // it has its own time limit
-			p.health.note(status)
+			p.health.update(status)
 		}
 	}
 	return p.views.Render(p.frame(w, r, s), body)

@@ -29,19 +29,19 @@ func (p upstreamPages) route() {
 		return client.UpstreamName{Name: form.Get("name"), Force: form.Has("force")}
 	}
 	p.mux.Handle("POST /-/upstream/sync", submit(p.UI, client.SyncUpstream, named))
-	p.mux.Handle("POST /-/upstream/test", submitAndSay(p.UI, client.TestUpstream, named,
+	p.mux.Handle("POST /-/upstream/test", submitWithNotice(p.UI, client.TestUpstream, named,
 		func(_ url.Values, in client.UpstreamName, out client.UpstreamTest) html.Notice {
 			if out.Failure != "" {
 				return nil // the page shows the failure as the upstream's state
 			}
 			return html.Say(html.UpstreamAnswers, in.Name, strconv.FormatInt(out.Milliseconds, 10))
 		}))
-	p.mux.Handle("POST /-/upstream/remove", submitAndSay(p.UI, client.RemoveUpstream, named,
+	p.mux.Handle("POST /-/upstream/remove", submitWithNotice(p.UI, client.RemoveUpstream, named,
 		func(form url.Values, in client.UpstreamName, _ client.None) html.Notice {
 			form.Set("to", "/-/upstreams")
 			return html.Say(html.RemovedUpstream, in.Name)
 		}))
-	p.mux.Handle("POST /-/upstream/accept", submitAndSay(p.UI, client.AcceptMove,
+	p.mux.Handle("POST /-/upstream/accept", submitWithNotice(p.UI, client.AcceptMove,
 		func(form url.Values) client.MoveRequest {
 			return client.MoveRequest{Repository: form.Get("repository"), Tag: form.Get("tag"), Digest: form.Get("digest")}
 		},
@@ -55,13 +55,13 @@ func (p upstreamPages) list(r *http.Request, s *access.Session) (html.Body, erro
 	return html.Upstreams{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
-func (p upstreamPages) named(r *http.Request, s *access.Session) (client.Upstream, error) {
+func (p upstreamPages) lookUp(r *http.Request, s *access.Session) (client.Upstream, error) {
 	in := client.NameRequest{Name: r.URL.Query().Get("name")}
 	return admin.CallFromPage(p.admin, s.Request, r, client.GetUpstream, in)
 }
 
 func (p upstreamPages) describe(r *http.Request, s *access.Session) (html.Body, error) {
-	u, err := p.named(r, s)
+	u, err := p.lookUp(r, s)
 	u.Moves = u.Moves[:min(len(u.Moves), PageRows)]
 
 	may := s.Stale == nil && s.IsAdmin()
@@ -73,7 +73,7 @@ func (p upstreamPages) edit(r *http.Request, s *access.Session) (html.Body, erro
 	if !r.URL.Query().Has("name") {
 		return html.UpstreamForm{New: true}, nil
 	}
-	u, err := p.named(r, s)
+	u, err := p.lookUp(r, s)
 	return html.UpstreamForm{Name: u.Name, Values: u.Settings}, err
 }
 
@@ -94,7 +94,7 @@ func (p upstreamPages) save(
 		out, err := admin.CallFromPage(p.admin, request.Of(w), r, call, in)
 		if err == nil {
 			form.Set("to", "/-/upstream?name="+url.QueryEscape(out.Name))
-			html.SetNotice(w, append(html.Say(html.SavedUpstream, out.Name), sayList(html.NotCopied, out.Collisions)...))
+			html.SetNotice(w, append(html.Say(html.SavedUpstream, out.Name), listNotice(html.NotCopied, out.Collisions)...))
 			return nil
 		}
 		refusal := apierr.From(err)
@@ -107,8 +107,8 @@ func (p upstreamPages) save(
 	}
 }
 
-// isCopy reports whether a name belongs to an upstream. Pages offer no push and no rollback for such a name.
-func (p *UI) isCopy(repo fsm.Repo) bool {
+// isMirrored reports whether a name belongs to an upstream. Pages offer no push and no rollback for such a name.
+func (p *UI) isMirrored(repo fsm.Repo) bool {
 	upstream, _ := p.admin.Repositories.Origin(repo)
 	return upstream != ""
 }

@@ -28,19 +28,19 @@ func (p webhookPages) route() {
 	named := func(form url.Values) client.WebhookName { return client.WebhookName{Name: form.Get("name")} }
 	p.mux.Handle("POST /-/webhook/pause", submit(p.UI, client.PauseWebhook, named))
 	p.mux.Handle("POST /-/webhook/resume", submit(p.UI, client.ResumeWebhook, named))
-	p.mux.Handle("POST /-/webhook/remove", submitAndSay(p.UI, client.RemoveWebhook, named,
+	p.mux.Handle("POST /-/webhook/remove", submitWithNotice(p.UI, client.RemoveWebhook, named,
 		func(form url.Values, in client.WebhookName, _ client.None) html.Notice {
 			form.Set("to", "/-/webhooks")
 			return html.Say(html.RemovedWebhook, in.Name)
 		}))
-	p.mux.Handle("POST /-/webhook/replay", submitAndSay(p.UI, client.ReplayWebhook,
+	p.mux.Handle("POST /-/webhook/replay", submitWithNotice(p.UI, client.ReplayWebhook,
 		func(form url.Values) client.ReplayRequest {
 			return client.ReplayRequest{Name: form.Get("name"), Since: form.Get("since")}
 		},
 		func(_ url.Values, _ client.ReplayRequest, w client.Webhook) html.Notice {
 			return html.Say(html.EventsToSend, strconv.Itoa(w.Waiting))
 		}))
-	p.mux.Handle("POST /-/webhook/test", submitAndSay(p.UI, client.TestWebhook,
+	p.mux.Handle("POST /-/webhook/test", submitWithNotice(p.UI, client.TestWebhook,
 		func(form url.Values) client.WebhookTestRequest {
 			return client.WebhookTestRequest{Name: form.Get("name")}
 		},
@@ -57,7 +57,7 @@ func (p webhookPages) list(r *http.Request, s *access.Session) (html.Body, error
 	return html.Webhooks{Rows: all}, err
 }
 
-func (p webhookPages) named(x *request.Info, r *http.Request, name string) (client.Webhook, error) {
+func (p webhookPages) lookUp(x *request.Info, r *http.Request, name string) (client.Webhook, error) {
 	all, err := admin.CallFromPage(p.admin, x, r, client.ListWebhooks, client.None{})
 	if i := slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == name }); i >= 0 {
 		return all[i], err
@@ -66,7 +66,7 @@ func (p webhookPages) named(x *request.Info, r *http.Request, name string) (clie
 }
 
 func (p webhookPages) describe(r *http.Request, s *access.Session) (html.Body, error) {
-	w, err := p.named(s.Request, r, r.URL.Query().Get("name"))
+	w, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
 	return html.WebhookPage{Webhook: w, Removing: r.URL.Query().Has("remove")}, err
 }
 
@@ -75,7 +75,7 @@ func (p webhookPages) edit(r *http.Request, s *access.Session) (html.Body, error
 	if !r.URL.Query().Has("name") {
 		return html.WebhookForm{New: true, Values: map[string]string{"registry": r.Host}}, nil
 	}
-	w, err := p.named(s.Request, r, r.URL.Query().Get("name"))
+	w, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
 	return html.WebhookForm{Name: w.Name, Values: map[string]string{
 		"format": w.Format, "registry": w.Registry, "ca": w.CA, "repositories": strings.Join(w.Repositories, " "),
 		"tags": strings.Join(w.Tags, " "), "types": strings.Join(w.Types, " "),
@@ -104,11 +104,11 @@ func (p webhookPages) add(w http.ResponseWriter, r *http.Request) error {
 	in := parseWebhook(r.PostForm)
 	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddWebhook, in)
 	if err != nil || added.Secret == "" {
-		return p.saved(w, r, html.WebhookForm{Name: in.Name, New: true}, err)
+		return p.finishSave(w, r, html.WebhookForm{Name: in.Name, New: true}, err)
 	}
 	x := request.Of(w)
 	change := x.Object // the audit log must get this, and not the next call
-	hook, err := p.named(x, r, in.Name)
+	hook, err := p.lookUp(x, r, in.Name)
 	if x.Object = change; err != nil {
 		return err
 	}
@@ -118,11 +118,11 @@ func (p webhookPages) add(w http.ResponseWriter, r *http.Request) error {
 func (p webhookPages) set(w http.ResponseWriter, r *http.Request) error {
 	in := parseWebhook(r.PostForm)
 	_, err := admin.CallFromPage(p.admin, request.Of(w), r, client.SetWebhook, in)
-	return p.saved(w, r, html.WebhookForm{Name: in.Name}, err)
+	return p.finishSave(w, r, html.WebhookForm{Name: in.Name}, err)
 }
 
-// saved leads to the webhook's page. If a setting was wrong, it shows the form again, without the URL and the secret.
-func (p webhookPages) saved(w http.ResponseWriter, r *http.Request, form html.WebhookForm, err error) error {
+// finishSave leads to the webhook's page. If a setting was wrong, it shows the form again, without the URL and the secret.
+func (p webhookPages) finishSave(w http.ResponseWriter, r *http.Request, form html.WebhookForm, err error) error {
 	if err == nil {
 		r.PostForm.Set("to", "/-/webhook?name="+url.QueryEscape(form.Name))
 		return nil
