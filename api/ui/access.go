@@ -46,68 +46,75 @@ func parseRemoval(form url.Values) client.RemovalRequest {
 	return client.RemovalRequest{Name: form.Get("name"), Kind: form.Get("kind")}
 }
 
+// parseChange reads a form that edits a user or robot. Settings that the form has no field for stay unchanged.
 func parseChange(form url.Values) client.PrincipalChange {
-	out := client.PrincipalChange{Name: form.Get("name"), Unbind: form.Has("unbind")}
+	change := client.PrincipalChange{Name: form.Get("name"), Unbind: form.Has("unbind")}
 	if form.Has("ttl") {
-		out.TTL = new(form.Get("ttl"))
+		change.TTL = new(form.Get("ttl"))
 	}
 	if form.Has("groups") {
-		groups := splitNames(form.Get("groups"))
-		out.Groups = &groups
+		change.Groups = new(splitNames(form.Get("groups")))
 	}
 	if form.Has("disabled") {
 		disabled := form.Get("disabled") == "yes"
-		out.Disabled = &disabled
+		change.Disabled = &disabled
 	}
-	return out
+	return change
 }
 
+// addUser creates a user. Unless the user logs in through an identity provider, it generates and displays a password.
 func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
-	in := client.UserRequest{
-		Name: r.PostForm.Get("name"), Provider: r.PostForm.Get("provider"), Groups: splitNames(r.PostForm.Get("groups")),
+	user := client.UserRequest{
+		Name:     r.PostForm.Get("name"),
+		Provider: r.PostForm.Get("provider"),
+		Groups:   splitNames(r.PostForm.Get("groups")),
 	}
-	if in.Provider == "" {
-		in.Password = rand.Text()
+	if user.Provider == "" {
+		user.Password = rand.Text()
 	}
-	if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddUser, in); err != nil {
+
+	if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddUser, user); err != nil {
 		return err
 	}
-	return p.showSecret(w, r, html.Secret{Name: in.Name, Secret: in.Password})
+	return p.showSecret(w, r, html.Secret{Name: user.Name, Secret: user.Password})
 }
 
+// addRobot creates a robot account, optionally with a first grant, and displays its secret.
 func (p accessPages) addRobot(w http.ResponseWriter, r *http.Request) error {
-	in := client.RobotRequest{Name: r.PostForm.Get("name"), TTL: r.PostForm.Get("ttl")}
-	if g := parseGrant(r.PostForm); g.Pattern != "" {
-		in.Grants = []client.Grant{g}
+	robot := client.RobotRequest{Name: r.PostForm.Get("name"), TTL: r.PostForm.Get("ttl")}
+	if grant := parseGrant(r.PostForm); grant.Pattern != "" {
+		robot.Grants = []client.Grant{grant}
 	}
-	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddRobot, in)
+
+	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddRobot, robot)
 	if err != nil {
 		return err
 	}
-	return p.showSecret(w, r, html.Secret{Name: in.Name, Secret: added.Secret, Robot: true})
+	return p.showSecret(w, r, html.Secret{Name: robot.Name, Secret: added.Secret, Robot: true})
 }
 
-// newSecret replaces the password of a user or the secret of a robot.
+// newSecret replaces a user's password or a robot's secret with a random one, and displays it.
 func (p accessPages) newSecret(w http.ResponseWriter, r *http.Request) error {
-	out := html.Secret{Name: r.PostForm.Get("name"), Robot: r.PostForm.Get("kind") == string(auth.KindRobot)}
-	if out.Robot {
-		next, err := admin.CallFromPage(p.admin, request.Of(w), r, client.RotateRobot, client.RotateRequest{Name: out.Name})
+	name := r.PostForm.Get("name")
+
+	if r.PostForm.Get("kind") == string(auth.KindRobot) {
+		rotated, err := admin.CallFromPage(p.admin, request.Of(w), r, client.RotateRobot, client.RotateRequest{Name: name})
 		if err != nil {
 			return err
 		}
-		out.Secret = next.Secret
-	} else {
-		out.Secret = rand.Text()
-		change := client.PrincipalChange{Name: out.Name, Password: &out.Secret}
-		if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.ChangePrincipal, change); err != nil {
-			return err
-		}
+		return p.showSecret(w, r, html.Secret{Name: name, Secret: rotated.Secret, Robot: true})
 	}
-	return p.showSecret(w, r, out)
+
+	password := rand.Text()
+	change := client.PrincipalChange{Name: name, Password: &password}
+	if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.ChangePrincipal, change); err != nil {
+		return err
+	}
+	return p.showSecret(w, r, html.Secret{Name: name, Secret: password})
 }
 
-// showSecret answers a form with a new secret. It doesn't redirect: no node stores the secret, so no other page could
-// show it.
+// showSecret displays a new secret directly in the response to a form. No node stores the secret, so it couldn't be
+// shown after a redirect. If the account has no secret, the visitor is redirected to the account's page.
 func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret html.Secret) error {
 	if secret.Secret == "" {
 		http.Redirect(w, r, "/-/access/"+url.PathEscape(secret.Name), http.StatusSeeOther)
@@ -116,131 +123,207 @@ func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret h
 	return p.write(w, r, http.StatusOK, nil, secret)
 }
 
+// accessPage shows one tab of the Access page, or explains that access control is off.
 func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, error) {
-	if now, err := p.access.Snapshot(); err != nil || !now.Permissions.On() {
-		all, stateErr := p.state.Access()
-		return html.Open{New: all.Mode == fsm.AccessNew}, cmp.Or(err, stateErr)
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return nil, err
 	}
+	if !snapshot.Permissions.On() {
+		stored, err := p.state.Access()
+		return html.Open{New: stored.Mode == fsm.AccessNew}, err
+	}
+
 	query := r.URL.Query()
 	question, err := p.explain(r, s, html.Question{
-		Subject: query.Get("who"), Right: cmp.Or(query.Get("right"), "push"), Repository: query.Get("repository"),
+		Subject:    query.Get("who"),
+		Right:      cmp.Or(query.Get("right"), "push"),
+		Repository: query.Get("repository"),
 	})
 	if err != nil {
 		return nil, err
 	}
-	out := html.Access{MayChange: s.Stale == nil, Question: question, Kind: cmp.Or(query.Get("kind"), "user")}
+
 	subjects, err := p.subjects(r, s)
 	if err != nil {
 		return nil, err
 	}
-	providers, err := admin.CallFromPage(p.admin, s.Request, r, client.ListProviders, client.None{})
-	for _, from := range providers {
-		shown := html.Provider{Name: from.Name}
-		if from.LDAP != nil {
-			shown.Type, shown.Address = "LDAP", strings.Join(from.LDAP.URLs, ", ")
-		} else if from.OIDC != nil {
-			shown.Type, shown.Address = "OpenID Connect", from.OIDC.Issuer
-		}
-		out.Providers = append(out.Providers, shown)
+
+	providers, err := p.providers(r, s)
+	if err != nil {
+		return nil, err
 	}
-	out.Tabs = []html.Tab{
-		{Kind: "user", Title: "Users"}, {Kind: "robot", Title: "Robots"}, {Kind: "group", Title: "Groups"},
-		{Kind: "public", Title: "Public"},
+
+	page := html.Access{
+		MayChange: s.Stale == nil,
+		Question:  question,
+		Kind:      cmp.Or(query.Get("kind"), "user"),
+		Tabs:      accessTabs(subjects, providers),
+		Providers: providers,
 	}
-	for i, tab := range out.Tabs {
-		for _, subject := range subjects {
-			if subject.Kind != tab.Kind {
-				continue
-			}
-			out.Tabs[i].Count++
-			if tab.Kind == out.Kind && subject.Name > query.Get("after") {
-				out.Subjects = append(out.Subjects, subject)
-			}
+
+	for _, subject := range subjects {
+		if subject.Kind == page.Kind && subject.Name > query.Get("after") {
+			page.Subjects = append(page.Subjects, subject)
 		}
 	}
-	out.Tabs = append(out.Tabs, html.Tab{Kind: "provider", Title: "Providers", Count: len(providers)})
-	if len(out.Subjects) > PageRows {
-		out.Subjects = out.Subjects[:PageRows]
-		out.Next = "/-/access?" + url.Values{"kind": {out.Kind}, "after": {out.Subjects[PageRows-1].Name}}.Encode()
+	if len(page.Subjects) > PageRows {
+		page.Subjects = page.Subjects[:PageRows]
+		last := page.Subjects[PageRows-1]
+		page.Next = "/-/access?" + url.Values{"kind": {page.Kind}, "after": {last.Name}}.Encode()
 	}
-	return out, err
+	return page, nil
 }
 
-// explain adds to q whether its subject has the right, and why. It returns q unchanged if the visitor asked nothing.
+// accessTabs returns the tabs of the Access page, each with the number of its entries.
+func accessTabs(subjects []html.Subject, providers []html.Provider) []html.Tab {
+	counts := make(map[string]int)
+	for _, subject := range subjects {
+		counts[subject.Kind]++
+	}
+
+	return []html.Tab{
+		{Kind: "user", Title: "Users", Count: counts["user"]},
+		{Kind: "robot", Title: "Robots", Count: counts["robot"]},
+		{Kind: "group", Title: "Groups", Count: counts["group"]},
+		{Kind: "public", Title: "Public", Count: counts["public"]},
+		{Kind: "provider", Title: "Providers", Count: len(providers)},
+	}
+}
+
+// providers returns a row for each identity provider.
+func (p accessPages) providers(r *http.Request, s *access.Session) ([]html.Provider, error) {
+	providers, err := admin.CallFromPage(p.admin, s.Request, r, client.ListProviders, client.None{})
+	if err != nil {
+		return nil, err
+	}
+
+	var rows []html.Provider
+	for _, provider := range providers {
+		row := html.Provider{Name: provider.Name}
+		switch {
+		case provider.LDAP != nil:
+			row.Type = "LDAP"
+			row.Address = strings.Join(provider.LDAP.URLs, ", ")
+		case provider.OIDC != nil:
+			row.Type = "OpenID Connect"
+			row.Address = provider.OIDC.Issuer
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// explain checks whether a subject has a permission on a repository, and returns q with the decision and its reason
+// filled in. If the visitor hasn't completed the form, q is returned unchanged.
 func (p accessPages) explain(r *http.Request, s *access.Session, q html.Question) (html.Question, error) {
 	if q.Subject == "" || q.Repository == "" {
 		return q, nil
 	}
 	q.Asked = true
-	decision, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainAccess, client.ExplainRequest{
-		Subject: q.Subject, Right: q.Right, Repository: q.Repository,
-	})
-	if answer := apierr.From(err); err != nil && answer.Status == http.StatusBadRequest {
-		q.Reason = answer.Message // the right or the repository's name is invalid
+
+	req := client.ExplainRequest{Subject: q.Subject, Right: q.Right, Repository: q.Repository}
+	explanation, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainAccess, req)
+	if err != nil {
+		response := apierr.From(err)
+		if response.Status != http.StatusBadRequest {
+			return q, err
+		}
+
+		// An invalid permission or repository name is reported next to the form, not on an error page.
+		q.Reason = response.Message
 		return q, nil
 	}
-	q.Explanation = decision
-	return q, err
+
+	q.Explanation = explanation
+	return q, nil
 }
 
-// subjects returns the users, robots, groups, anonymous and authenticated, sorted by name.
+// subjects returns all users, robots and groups, plus the built-in subjects "anonymous" and "authenticated". The result
+// is sorted by name.
 func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]*html.Subject{
+
+	byName := map[string]*html.Subject{
 		auth.Anonymous:     {Name: auth.Anonymous, Kind: "public"},
 		auth.Authenticated: {Name: auth.Authenticated, Kind: "public"},
 	}
-	group := func(name string) *html.Subject {
+
+	// Groups have no records of their own. A group exists as soon as a user or a grant mentions it.
+	ensureGroup := func(name string) *html.Subject {
 		subject := auth.GroupSubject(name)
-		if found[subject] == nil {
-			found[subject] = &html.Subject{Name: subject, Title: name, Kind: "group"}
+		if byName[subject] == nil {
+			byName[subject] = &html.Subject{Name: subject, Title: name, Kind: "group"}
 		}
-		return found[subject]
+		return byName[subject]
 	}
-	for _, from := range all.Principals {
-		subject := &html.Subject{
-			Name: from.Name, Title: from.Name, Kind: from.Kind, Self: from.Name == s.Caller().Name, Provider: from.Provider,
-			Disabled: from.Disabled, Expires: from.Expires, Groups: from.Groups, Secret: len(from.Secrets) > 0,
-			Bound: from.Bound, State: from.State, Tokens: from.Tokens,
-		}
-		found[from.Name] = subject
-		for _, name := range from.Groups {
-			in := group(name)
-			in.Members = append(in.Members, from.Name)
+
+	for _, principal := range all.Principals {
+		byName[principal.Name] = subjectOf(principal, s.Caller())
+		for _, name := range principal.Groups {
+			group := ensureGroup(name)
+			group.Members = append(group.Members, principal.Name)
 		}
 	}
-	for _, g := range all.Grants {
-		if name, ok := strings.CutPrefix(g.Subject, fsm.SubjectGroup); ok {
-			group(name)
+
+	for _, grant := range all.Grants {
+		if name, ok := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); ok {
+			ensureGroup(name)
 		}
-		if subject := found[g.Subject]; subject != nil {
-			subject.Grants = append(subject.Grants, g)
+		if subject := byName[grant.Subject]; subject != nil {
+			subject.Grants = append(subject.Grants, grant)
 		}
 	}
-	out := make([]html.Subject, 0, len(found))
-	for _, subject := range found {
-		out = append(out, *subject)
+
+	subjects := make([]html.Subject, 0, len(byName))
+	for _, subject := range byName {
+		subjects = append(subjects, *subject)
 	}
-	slices.SortFunc(out, func(a, b html.Subject) int { return cmp.Compare(a.Name, b.Name) })
-	return out, nil
+	slices.SortFunc(subjects, func(a, b html.Subject) int { return cmp.Compare(a.Name, b.Name) })
+	return subjects, nil
 }
 
+// subjectOf converts a user or robot for display. It doesn't fill in the grants.
+func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
+	return &html.Subject{
+		Name:     principal.Name,
+		Title:    principal.Name,
+		Kind:     principal.Kind,
+		Self:     principal.Name == visitor.Name,
+		Provider: principal.Provider,
+		Bound:    principal.Bound,
+		Disabled: principal.Disabled,
+		State:    principal.State,
+		Tokens:   principal.Tokens,
+		Expires:  principal.Expires,
+		Secret:   len(principal.Secrets) > 0,
+		Groups:   principal.Groups,
+	}
+}
+
+// subjectPage shows the user, robot or group that the path names.
 func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body, error) {
-	all, err := p.subjects(r, s)
+	subjects, err := p.subjects(r, s)
 	if err != nil {
 		return nil, err
 	}
+
 	name := r.PathValue("subject")
-	i := slices.IndexFunc(all, func(subject html.Subject) bool { return subject.Name == name })
-	if i >= 0 {
-		return html.SubjectPage{Subject: all[i], MayChange: s.Stale == nil}, nil
+	for _, subject := range subjects {
+		if subject.Name == name {
+			return html.SubjectPage{Subject: subject, MayChange: s.Stale == nil}, nil
+		}
 	}
+
 	title, isGroup := strings.CutPrefix(name, fsm.SubjectGroup)
 	if !isGroup {
 		return nil, fsm.ErrPrincipalUnknown
 	}
-	return html.SubjectPage{Subject: html.Subject{Name: name, Title: title, Kind: "group"}, MayChange: s.Stale == nil}, nil
+
+	// A group without members or grants still has a page, where it can be given its first grant.
+	group := html.Subject{Name: name, Title: title, Kind: "group"}
+	return html.SubjectPage{Subject: group, MayChange: s.Stale == nil}, nil
 }

@@ -23,46 +23,64 @@ func (p accountPage) route() {
 	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, parseName))
 }
 
-func parseName(form url.Values) client.NameRequest { return client.NameRequest{Name: form.Get("name")} }
+func parseName(form url.Values) client.NameRequest {
+	return client.NameRequest{Name: form.Get("name")}
+}
 
+// account shows the visitor's own groups, permissions and personal tokens.
 func (p accountPage) account(r *http.Request, s *access.Session) (html.Body, error) {
-	own, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})
-	out := html.Account{
-		Subject:   html.Subject{Name: own.Name, Provider: own.Provider, Groups: own.Groups, Tokens: own.Tokens},
-		Lifetimes: slices.DeleteFunc([]int{7, 30, 90, 365}, func(days int) bool { return days > own.MaxTokenDays }),
-		MayChange: s.Stale == nil, Changed: r.URL.Query().Has("changed"),
+	user, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})
+	if err != nil {
+		return nil, err
+	}
+
+	isTooLong := func(days int) bool { return days > user.MaxTokenDays }
+	page := html.Account{
+		Subject:   html.Subject{Name: user.Name, Provider: user.Provider, Groups: user.Groups, Tokens: user.Tokens},
+		Lifetimes: slices.DeleteFunc([]int{7, 30, 90, 365}, isTooLong),
+		MayChange: s.Stale == nil,
+		Changed:   r.URL.Query().Has("changed"),
 	}
 
 	// The user may get the same permission through several groups. The page shows it once.
-	for _, grant := range own.Grants {
+	for _, grant := range user.Grants {
 		grant.Subject = ""
-		if !slices.Contains(out.Grants, grant) {
-			out.Grants = append(out.Grants, grant)
+		if !slices.Contains(page.Grants, grant) {
+			page.Grants = append(page.Grants, grant)
 		}
 	}
-	return out, err
+	return page, nil
 }
 
-// changePassword ends all sessions of the user, so it starts a new one for this browser.
+// changePassword changes the visitor's own password.
 func (p accountPage) changePassword(w http.ResponseWriter, r *http.Request) error {
-	x, form := request.Of(w), r.PostForm
+	form := r.PostForm
 	if form.Get("password") != form.Get("again") {
-		return apierr.New(400, apierr.Invalid, "the new passwords differ")
+		return apierr.New(http.StatusBadRequest, apierr.Invalid, "the new passwords differ")
 	}
-	in := client.PasswordChange{Current: form.Get("current"), New: form.Get("password")}
-	if _, err := admin.CallFromPage(p.admin, x, r, client.ChangePassword, in); err != nil {
+
+	info := request.Of(w)
+	change := client.PasswordChange{Current: form.Get("current"), New: form.Get("password")}
+	if _, err := admin.CallFromPage(p.admin, info, r, client.ChangePassword, change); err != nil {
 		return err
 	}
-	form.Set("name", x.Caller.Name)
+
+	// Changing the password revokes all of the user's sessions, so log this browser in again with the new one.
+	form.Set("name", info.Caller.Name)
 	return p.access.LogIn(w, r)
 }
 
+// addToken creates a personal token for the visitor, and displays its secret.
 func (p accountPage) addToken(w http.ResponseWriter, r *http.Request) error {
-	form := r.PostForm
-	in := client.TokenRequest{Name: form.Get("name"), TTL: form.Get("ttl"), ReadOnly: form.Get("read-only") == "yes"}
-	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddToken, in)
+	req := client.TokenRequest{
+		Name:     r.PostForm.Get("name"),
+		TTL:      r.PostForm.Get("ttl"),
+		ReadOnly: r.PostForm.Get("read-only") == "yes",
+	}
+	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddToken, req)
 	if err != nil {
 		return err
 	}
+
 	return p.write(w, r, http.StatusOK, nil, html.Secret{Name: added.User, Secret: added.Secret, Token: added.Name})
 }

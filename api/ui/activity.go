@@ -17,9 +17,12 @@ import (
 )
 
 const (
-	activityLines = 1000 // of the audit log, for one page
-	csvLines      = 10_000
-	eventGap      = time.Minute // similar requests within this time are shown as one event
+	// activityLines is how many audit log lines are read to fill one Activity page.
+	activityLines = 1000
+	// csvLines is the maximum number of audit log lines in a CSV download.
+	csvLines = 10_000
+	// eventGap is the time within which similar requests are merged into one event.
+	eventGap = time.Minute
 )
 
 // activityPages shows the audit log.
@@ -30,80 +33,111 @@ func (p activityPages) route() {
 	p.mux.Handle("GET /-/activity.csv", p.page(needs(access.Admin), p.activityCSV))
 }
 
+// activityRequest builds a request for up to limit audit log lines from the filters in the URL.
 func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 	query := r.URL.Query()
-	out := client.AuditRequest{
-		Principal: strings.TrimSpace(query.Get("who")), Repository: strings.TrimSpace(query.Get("repository")),
-		Only: query.Get("only"), Limit: limit,
+	req := client.AuditRequest{
+		Principal:  strings.TrimSpace(query.Get("who")),
+		Repository: strings.TrimSpace(query.Get("repository")),
+		Only:       query.Get("only"),
+		Limit:      limit,
 	}
-	var err error
-	if before := query.Get("before"); before != "" {
-		if out.Before, err = time.Parse(time.RFC3339Nano, before); err != nil {
-			err = apierr.New(400, apierr.Invalid, "invalid before: want a time such as 2026-12-18T17:40:00Z")
+
+	if text := query.Get("before"); text != "" {
+		before, err := time.Parse(time.RFC3339Nano, text)
+		if err != nil {
+			return req, apierr.New(http.StatusBadRequest, apierr.Invalid,
+				"invalid before: want a time such as 2026-12-18T17:40:00Z")
 		}
+		req.Before = before
 	}
-	return out, err
+	return req, nil
 }
 
+// activity shows one page of events from the audit log, newest first.
 func (p activityPages) activity(r *http.Request, s *access.Session) (html.Body, error) {
-	in, err := activityRequest(r, activityLines)
+	req, err := activityRequest(r, activityLines)
 	if err != nil {
 		return nil, err
 	}
-	page, err := admin.CallFromPage(p.admin, s.Request, r, client.ReadAudit, in)
+
+	audit, err := admin.CallFromPage(p.admin, s.Request, r, client.ReadAudit, req)
 	if err != nil {
 		return nil, err
 	}
-	out := html.Activity{
-		Only: in.Only, Who: in.Principal, Repository: in.Repository, Unreachable: page.Unreachable,
-		// A live page reloads every few seconds. With a filter, each reload could search the whole log.
-		Live: in == client.AuditRequest{Limit: activityLines},
+
+	// Only the unfiltered page reloads itself every few seconds. With a filter, each reload could search the whole log.
+	unfiltered := req == client.AuditRequest{Limit: activityLines}
+
+	events, olderLines := eventsOf(audit.Lines)
+	page := html.Activity{
+		Only:        req.Only,
+		Who:         req.Principal,
+		Repository:  req.Repository,
+		Events:      events,
+		Live:        unfiltered,
+		Unreachable: audit.Unreachable,
 	}
-	events, rest := eventsOf(page.Lines)
-	out.Events = events
-	if len(rest) > 0 || len(page.Lines) == activityLines {
-		out.Older = page.Lines[len(rest)].Time.Format(time.RFC3339Nano)
+
+	if len(olderLines) > 0 || len(audit.Lines) == activityLines {
+		oldestUsed := audit.Lines[len(olderLines)]
+		page.Older = oldestUsed.Time.Format(time.RFC3339Nano)
 	}
-	return out, nil
+	return page, nil
 }
 
-// eventsOf merges similar lines into events, the newest first, until a page is full. It also returns the older lines
-// that are left.
-func eventsOf(lines []client.AuditLine) (out []html.Event, rest []client.AuditLine) {
-	for rest = lines; len(rest) > 0; rest = rest[:len(rest)-1] {
-		next := eventOf(rest[len(rest)-1])
-		if strings.Contains(next.Action, " upload") && !next.Refused() {
-			continue // the push of the image's manifest is shown instead
-		}
-		i := slices.IndexFunc(out, func(e html.Event) bool {
-			return isAlike(e, next) && e.Time.Sub(next.Time) < eventGap
-		})
-		if i < 0 && len(out) == PageRows {
-			break
-		}
-		if i < 0 {
-			out = append(out, next)
+// eventsOf merges similar audit log lines, which must be sorted oldest first, into at most PageRows events. It returns
+// the events newest first, along with the older lines that didn't fit on the page.
+func eventsOf(lines []client.AuditLine) (events []html.Event, olderLines []client.AuditLine) {
+	for i, line := range slices.Backward(lines) {
+		event := eventOf(line)
+
+		// Successful blob uploads are hidden, because the manifest push that follows stands for the whole image.
+		if strings.Contains(event.Action, " upload") && !event.Refused() {
 			continue
 		}
-		out[i].Times++
-		out[i].Tags = mergeTags(next.Tags, out[i].Tags)
+
+		similar := slices.IndexFunc(events, func(newer html.Event) bool {
+			return isAlike(newer, event) && newer.Time.Sub(event.Time) < eventGap
+		})
+		if similar >= 0 {
+			events[similar].Times++
+			events[similar].Tags = mergeTags(event.Tags, events[similar].Tags)
+			continue
+		}
+
+		if len(events) == PageRows {
+			return events, lines[:i+1]
+		}
+		events = append(events, event)
 	}
-	return out, rest
+	return events, nil
 }
 
-// isAlike reports whether one event can stand for both. A push or a pull of one image has several digests.
+// isAlike reports whether two events are similar enough to be shown as one.
 func isAlike(a, b html.Event) bool {
-	transfers := !strings.HasPrefix(a.Action, "POST /") && !strings.HasPrefix(a.Action, "DELETE ")
-	logins := a.Status == http.StatusUnauthorized && b.Status == a.Status
-	return a.Who == b.Who && a.Target == b.Target && (logins ||
-		a.Action == b.Action && a.Refused() == b.Refused() && a.Repository == b.Repository &&
-			(transfers || a.Digest == b.Digest))
+	if a.Who != b.Who || a.Target != b.Target {
+		return false
+	}
+
+	// Failed logins are merged no matter what the client was trying to do.
+	if a.Status == http.StatusUnauthorized && b.Status == http.StatusUnauthorized {
+		return true
+	}
+
+	if a.Action != b.Action || a.Refused() != b.Refused() || a.Repository != b.Repository {
+		return false
+	}
+
+	// Pushing or pulling one image involves several digests, so digests must match only for admin calls and deletions.
+	isTransfer := !strings.HasPrefix(a.Action, "POST /") && !strings.HasPrefix(a.Action, "DELETE ")
+	return isTransfer || a.Digest == b.Digest
 }
 
-// maxEventTags is how many tags an event shows. A call may have thousands.
+// maxEventTags limits how many tags an event shows, because a single admin call can affect thousands.
 const maxEventTags = 20
 
-// mergeTags joins two lists without duplicates, up to maxEventTags.
+// mergeTags joins two lists of tags and removes duplicates. After maxEventTags tags, it ends the list with an ellipsis.
 func mergeTags(before, after []string) []string {
 	var out []string
 	for _, tag := range slices.Concat(before, after) {
@@ -117,49 +151,73 @@ func mergeTags(before, after []string) []string {
 	return out
 }
 
-func eventOf(l client.AuditLine) html.Event {
-	e := html.Event{
-		Time: l.Time, Who: cmp.Or(l.Principal, l.Address),
-		Repository: l.Repository, Digest: l.Digest, Target: cmp.Or(l.Target, l.Claimed), Action: l.Action,
-		Status: l.Status, Times: 1, Address: l.Address, Node: l.Node,
+// eventOf converts a single audit log line into an event.
+func eventOf(line client.AuditLine) html.Event {
+	event := html.Event{
+		Time:       line.Time,
+		Who:        cmp.Or(line.Principal, line.Address),
+		Repository: line.Repository,
+		Digest:     line.Digest,
+		Target:     cmp.Or(line.Target, line.Claimed),
+		Action:     line.Action,
+		Status:     line.Status,
+		Times:      1,
+		Address:    line.Address,
+		Node:       line.Node,
 	}
-	if l.Reference != "" {
-		e.Tags = []string{l.Reference}
+	if line.Reference != "" {
+		event.Tags = []string{line.Reference}
 	}
-	// The target of client.DeleteImages is REPOSITORY:TAG,TAG.
-	if tags, ok := strings.CutPrefix(l.Target, l.Repository+":"); ok && l.Repository != "" {
-		e.Tags, e.Target = mergeTags(strings.Split(tags, ","), nil), ""
+	if line.Repository == "" {
+		return event
 	}
-	// The target of other calls about an image is REPOSITORY@DIGEST, and for client.SetTags also TAG TAG.
-	if image, ok := strings.CutPrefix(l.Target, l.Repository+"@"); ok && l.Repository != "" {
+
+	// client.DeleteImages logs its target as "REPOSITORY:TAG,TAG".
+	if tags, ok := strings.CutPrefix(line.Target, line.Repository+":"); ok {
+		event.Tags = mergeTags(strings.Split(tags, ","), nil)
+		event.Target = ""
+	}
+
+	// Other calls on an image log "REPOSITORY@DIGEST". client.SetTags appends the tags, separated by spaces.
+	if image, ok := strings.CutPrefix(line.Target, line.Repository+"@"); ok {
 		digest, tags, _ := strings.Cut(image, " ")
-		e.Digest, e.Tags, e.Target = digest, mergeTags(strings.Fields(tags), nil), ""
+		event.Digest = digest
+		event.Tags = mergeTags(strings.Fields(tags), nil)
+		event.Target = ""
 	}
-	return e
+	return event
 }
 
-// activityCSV returns the lines of the audit log, not merged into events.
+// activityCSV exports the audit log with one row per line. If the export is incomplete, its last rows say why.
 func (p activityPages) activityCSV(r *http.Request, s *access.Session) (html.Body, error) {
-	in, err := activityRequest(r, csvLines)
+	req, err := activityRequest(r, csvLines)
 	if err != nil {
 		return nil, err
 	}
-	page, err := admin.CallFromPage(p.admin, s.Request, r, client.ReadAudit, in)
-	out := html.CSV{Name: "activity.csv", Rows: [][]string{{
-		"time", "node", "user", "claimed user", "address", "action", "status", "repository", "tag", "digest", "target",
-		"request",
-	}}}
-	for _, l := range page.Lines {
-		out.Rows = append(out.Rows, []string{
-			l.Time.Format(time.RFC3339Nano), l.Node, l.Principal, l.Claimed, l.Address, l.Action, strconv.Itoa(l.Status),
-			l.Repository, l.Reference, l.Digest, l.Target, l.Request,
+
+	audit, err := admin.CallFromPage(p.admin, s.Request, r, client.ReadAudit, req)
+	if err != nil {
+		return nil, err
+	}
+
+	rows := [][]string{{
+		"time", "node", "user", "claimed user", "address",
+		"action", "status",
+		"repository", "tag", "digest", "target", "request",
+	}}
+	for _, line := range audit.Lines {
+		rows = append(rows, []string{
+			line.Time.Format(time.RFC3339Nano), line.Node, line.Principal, line.Claimed, line.Address,
+			line.Action, strconv.Itoa(line.Status),
+			line.Repository, line.Reference, line.Digest, line.Target, line.Request,
 		})
 	}
-	if len(page.Lines) == csvLines {
-		out.Rows = append(out.Rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit` has all", csvLines)})
+
+	if len(audit.Lines) == csvLines {
+		rows = append(rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit` has all", csvLines)})
 	}
-	if len(page.Unreachable) > 0 {
-		out.Rows = append(out.Rows, []string{"incomplete: no answer from " + strings.Join(page.Unreachable, ", ")})
+	if len(audit.Unreachable) > 0 {
+		rows = append(rows, []string{"incomplete: no answer from " + strings.Join(audit.Unreachable, ", ")})
 	}
-	return out, err
+	return html.CSV{Name: "activity.csv", Rows: rows}, nil
 }

@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -23,11 +22,11 @@ import (
 	"pier/images/report"
 )
 
-// filePath is followed by REPOSITORY@DIGEST of a manifest. The query has the position of the layer.
+// filePath is the prefix of download URLs, which have the form /-/file/REPOSITORY@MANIFEST_DIGEST?layer=INDEX.
 const filePath = "/-/file/"
 
-// artifact returns the files of a manifest, and the documents among them. The documents' lists of findings and
-// packages start at the index from.
+// artifact lists the files of an artifact, and shows the contents of those that Pier can read, such as scan reports and
+// SBOMs. The argument from is the index of the first finding or package to show.
 func (im imageViews) artifact(
 	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, manifest inspect.Manifest, from int,
 ) *html.Artifact {
@@ -53,79 +52,102 @@ func (im imageViews) artifact(
 	return view
 }
 
-// fileName returns the name under which a layer is shown and saved. It has no directory.
-func fileName(l fsm.Descriptor) string {
-	title := strings.ReplaceAll(l.Annotations["org.opencontainers.image.title"], `\`, "/")
+// fileName returns the name under which a layer is listed and downloaded: its title annotation without any directories,
+// or else its short digest.
+func fileName(layer fsm.Descriptor) string {
+	title := strings.ReplaceAll(layer.Annotations["org.opencontainers.image.title"], `\`, "/")
 	if name := strings.Trim(path.Base(title), "./"); name != "" {
 		return apierr.OneLine(name)
 	}
-	switch name := html.Short(l.Digest.String()); {
-	case l.MediaType == report.ChartType:
+
+	name := html.Short(layer.Digest.String())
+	switch {
+	case layer.MediaType == report.ChartType:
 		return name + ".tgz"
-	case strings.HasSuffix(l.MediaType, "json"):
+	case strings.HasSuffix(layer.MediaType, "json"):
 		return name + ".json"
 	default:
 		return name
 	}
 }
 
-// fileDownloads sends the files of artifacts. Browsers can't use /v2, which doesn't accept the session's cookie.
+// fileDownloads lets browsers download the files of artifacts. They can't use the /v2 API for that, because it doesn't
+// accept session cookies.
 type fileDownloads struct {
 	*UI
 	images imageViews
 }
 
 func (p fileDownloads) route() {
-	p.mux.Handle("GET "+filePath+"{name...}", request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		need, invalid := needsForPath(r)
-		s, err := p.access.AuthorizePage(request.Of(w), r, need)
-		if err = cmp.Or(err, invalid); err == nil {
-			err = p.download(w, r, s, need.Repo)
-		}
-		if err != nil && !request.Of(w).Answered() {
-			return p.fail(w, r, s, err)
-		}
-		return err
-	}))
+	p.mux.Handle("GET "+filePath+"{name...}", request.Handle(p.serve))
 }
 
-// download sends a layer of a manifest in repo, which the visitor may pull. The headers keep browsers from showing or
-// running the file, since it comes from the same origin as the forms.
+// serve authorizes and sends a download. A failure leads to an error page, unless the response has already begun.
+func (p fileDownloads) serve(w http.ResponseWriter, r *http.Request) error {
+	need, parseErr := needsForPath(r)
+	s, err := p.access.AuthorizePage(request.Of(w), r, need)
+	if err != nil {
+		return p.fail(w, r, s, err)
+	}
+	if parseErr != nil {
+		return p.fail(w, r, s, parseErr)
+	}
+
+	err = p.download(w, r, s, need.Repo)
+	if err != nil && !request.Of(w).Answered() {
+		return p.fail(w, r, s, err)
+	}
+	return err
+}
+
+// download sends the layer that the URL names. The caller must have checked that the visitor may pull from repo.
 func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *access.Session, repo fsm.Repo) error {
 	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
 		return err
 	}
-	_, d, _ := strings.Cut(r.PathValue("name"), "@")
-	layers := p.images.inspector.Manifest(repo, digest.Digest(d), inspect.MaxShownManifest).Layers
-	i, err := strconv.Atoi(r.URL.Query().Get("layer"))
-	if err != nil || i < 0 || i >= len(layers) {
+
+	_, manifestDigest, _ := strings.Cut(r.PathValue("name"), "@")
+	layers := p.images.inspector.Manifest(repo, digest.Digest(manifestDigest), inspect.MaxShownManifest).Layers
+	index, err := strconv.Atoi(r.URL.Query().Get("layer"))
+	if err != nil || index < 0 || index >= len(layers) {
 		return fsm.ErrBlobUnknown
 	}
-	blob, err := p.state.Blob(repo, layers[i].Digest)
+
+	blob, err := p.state.Blob(repo, layers[index].Digest)
 	if err != nil {
 		return err
 	}
-	disposition := mime.FormatMediaType("attachment", map[string]string{"filename": fileName(layers[i])})
-	done, err := s.Request.BeginTransfer(r.Context(), blob.Size)
+	name := fileName(layers[index])
+
+	endTransfer, err := s.Request.BeginTransfer(r.Context(), blob.Size)
 	if err != nil {
 		return err
 	}
-	defer done()
-	from, err := p.cfg.Images.Blobs.OpenIfHeld(r.Context(), blob)
+	defer endTransfer()
+
+	content, err := p.cfg.Images.Blobs.OpenIfHeld(r.Context(), blob)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = from.Close() }()
-	h := w.Header()
-	h.Set("Content-Type", "application/octet-stream")
-	h.Set("Content-Length", strconv.FormatInt(blob.Size, 10))
-	h.Set("Content-Disposition", disposition)
-	h.Set("Content-Security-Policy", "default-src 'none'; sandbox")
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Cache-Control", "no-store")
+	defer func() { _ = content.Close() }()
+
+	setDownloadHeaders(w.Header(), name, blob.Size)
 	w.WriteHeader(http.StatusOK)
-	if r.Method != http.MethodHead {
-		_, err = io.Copy(w, from)
+	if r.Method == http.MethodHead {
+		return nil
 	}
+
+	_, err = io.Copy(w, content)
 	return err
+}
+
+// setDownloadHeaders makes the browser save a file instead of displaying or running it. The file is untrusted, yet it
+// is served from the same origin as the UI's forms.
+func setDownloadHeaders(header http.Header, name string, size int64) {
+	header.Set("Content-Type", "application/octet-stream")
+	header.Set("Content-Length", strconv.FormatInt(size, 10))
+	header.Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
+	header.Set("Content-Security-Policy", "default-src 'none'; sandbox")
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Cache-Control", "no-store")
 }

@@ -11,7 +11,7 @@ import (
 	"pier/api/html"
 )
 
-// clusterPage shows the nodes.
+// clusterPage shows the health of the cluster, and lets administrators change replication settings and revoke invites.
 type clusterPage struct{ *UI }
 
 func (p clusterPage) route() {
@@ -20,8 +20,8 @@ func (p clusterPage) route() {
 	p.mux.Handle("POST /-/cluster/set", submit(p.UI, client.SetReplication, parseReplication))
 }
 
-// parseReplication reads the form of the replication settings. A value that isn't a number becomes one that the call
-// refuses, since 0 has a meaning.
+// parseReplication reads the replication settings form. Zero is a valid setting, so a value that isn't a number becomes
+// -1, which the admin API rejects.
 func parseReplication(form url.Values) client.ReplicationRequest {
 	number := func(field string) *int {
 		value, err := strconv.Atoi(form.Get(field))
@@ -34,37 +34,51 @@ func parseReplication(form url.Values) client.ReplicationRequest {
 	return client.ReplicationRequest{Replicas: number("replicas"), WriteQuorum: number("write-quorum")}
 }
 
-// nodes shows the cluster. With the right monitor, visitors can also run the checks of `pier doctor`.
+// nodes shows the Cluster page. Visitors with the monitor permission can also run the checks of `pier doctor` there.
 func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error) {
 	status, err := p.cfg.Status(r.Context())
 	if err != nil {
 		return nil, err
 	}
 	p.health.update(status)
-	out := html.Cluster{Status: status, Self: string(p.cfg.ID)}
-	day := p.admin.History.Day(r.Context())
-	out.Day = &html.Day{
-		Pushes: day.Pushes[:], Pulls: day.Pulls[:], DiskUse: day.DiskUse[:], FullIn: day.FullIn, FullNode: day.FullNode,
-		LastBackup: p.state.LastBackup(),
-	}
-	out.MayCheck = s.MayMonitor()
-	if s.IsAdmin() && s.Stale == nil {
-		out.MayChange = true
 
-		// The page must show the nodes even if this call fails, as it does without a majority.
-		out.Invites, _ = admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
+	day := p.admin.History.Day(r.Context())
+	page := html.Cluster{
+		Status: status,
+		Self:   string(p.cfg.ID),
+		Day: &html.Day{
+			Pushes:     day.Pushes[:],
+			Pulls:      day.Pulls[:],
+			DiskUse:    day.DiskUse[:],
+			FullIn:     day.FullIn,
+			FullNode:   day.FullNode,
+			LastBackup: p.state.LastBackup(),
+		},
+		MayCheck:  s.MayMonitor(),
+		MayChange: s.IsAdmin() && s.Stale == nil,
 	}
-	if !out.MayCheck || r.URL.Query().Get("check") == "" {
-		return out, nil
+
+	if page.MayChange {
+		// Listing invites fails without a quorum. Ignore the error, because the page must still show the nodes.
+		page.Invites, _ = admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})
 	}
-	out.Checked = true
-	found, err := p.admin.Doctor.Findings(r.Context(), s, client.None{})
-	for _, f := range found {
-		if f.Level == client.LevelOK {
-			out.Passed++
-			continue
+
+	page.Checked = page.MayCheck && r.URL.Query().Get("check") != ""
+	if !page.Checked {
+		return page, nil
+	}
+
+	findings, err := p.admin.Doctor.Findings(r.Context(), s, client.None{})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, finding := range findings {
+		if finding.Level == client.LevelOK {
+			page.Passed++
+		} else {
+			page.Findings = append(page.Findings, finding)
 		}
-		out.Findings = append(out.Findings, f)
 	}
-	return out, err
+	return page, nil
 }

@@ -1,5 +1,9 @@
-// Package ui serves the web pages and their forms. It decides what a visitor sees, and package html renders it.
+// Package ui serves the registry's web pages and handles their forms. It decides what a visitor sees, and package html
+// renders it.
 //
-// A page shows only what the API would allow its visitor. Forms change the registry only through admin.CallFromPage, so
-// they have the permissions and audit lines of the admin API. Each group of pages lists its paths in its own file.
+// A page shows only what the API would show to the same caller. Forms change the registry only through
+// admin.CallFromPage, so they get the same permission checks and audit log entries as the admin API.
+//
+// Start reading at UI.page in ui.go and UI.form in forms.go, which wrap the handlers of pages and forms. Each group of
+// pages has its own file, with a route method that lists its paths.
 package ui

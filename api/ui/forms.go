@@ -14,32 +14,40 @@ import (
 	"pier/api/request"
 )
 
-// form returns the handler of a form. After submit it redirects to the page that the form's field "to" names.
+// form returns a handler that reads a posted form, calls submit, and redirects to the path in the form's "to" field.
 func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		err := access.ReadForm(w, r)
-		if err == nil {
-			err = submit(w, r)
+		if err := access.ReadForm(w, r); err != nil {
+			return p.failForm(w, r, err)
 		}
-		if answer := apierr.From(err); err != nil && r.URL.Path == "/-/login" && answer.Status < 500 {
-			reason := answer.Message
-			if answer.Status == http.StatusUnauthorized && reason == auth.ErrWrongLogin.Error() {
-				reason = "Wrong name or password."
-			}
-			return p.showLogin(w, r, answer.Status, reason)
+		if err := submit(w, r); err != nil {
+			return p.failForm(w, r, err)
 		}
-		if err != nil {
-			return p.fail(w, r, nil, err)
+
+		// Some forms send their own response, for example to display a new secret that no later page could show.
+		if !request.Of(w).Answered() {
+			redirect(w, r, r.PostForm.Get("to"))
 		}
-		if request.Of(w).Answered() {
-			return nil // submit has shown a new secret, which no other page can show
-		}
-		redirect(w, r, r.PostForm.Get("to"))
 		return nil
 	})
 }
 
-// submit returns the handler of a form that makes one call of the admin API.
+// failForm responds to a failed form submission. A rejected login gets the login form again, with the reason.
+func (p *UI) failForm(w http.ResponseWriter, r *http.Request, err error) error {
+	response := apierr.From(err)
+	isRejectedLogin := r.URL.Path == "/-/login" && response.Status < http.StatusInternalServerError
+	if !isRejectedLogin {
+		return p.fail(w, r, nil, err)
+	}
+
+	reason := response.Message
+	if response.Status == http.StatusUnauthorized && reason == auth.ErrWrongLogin.Error() {
+		reason = "Wrong name or password."
+	}
+	return p.showLogin(w, r, response.Status, reason)
+}
+
+// submit returns the handler for a form that makes a single admin API call. parse builds the request from the form.
 func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values) In) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {
 		_, err := admin.CallFromPage(p.admin, request.Of(w), r, call, parse(r.PostForm))
@@ -47,22 +55,24 @@ func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values
 	})
 }
 
-// submitWithNotice is like submit, and the next page says what the call did. To choose another page, say changes the
-// field "to".
+// submitWithNotice is like submit, but also shows a notice about the result on the next page. The notice function can
+// redirect the visitor elsewhere by setting the form's "to" field.
 func submitWithNotice[In, Out any](
-	p *UI, call client.Call[In, Out], parse func(url.Values) In, say func(url.Values, In, Out) html.Notice,
+	p *UI, call client.Call[In, Out], parse func(url.Values) In, notice func(url.Values, In, Out) html.Notice,
 ) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {
-		in := parse(r.PostForm)
-		out, err := admin.CallFromPage(p.admin, request.Of(w), r, call, in)
-		if err == nil {
-			html.SetNotice(w, say(r.PostForm, in, out))
+		req := parse(r.PostForm)
+		result, err := admin.CallFromPage(p.admin, request.Of(w), r, call, req)
+		if err != nil {
+			return err
 		}
-		return err
+
+		html.SetNotice(w, notice(r.PostForm, req, result))
+		return nil
 	})
 }
 
-// redirect sends the visitor to a path, or to / if isLocal refuses the path.
+// redirect sends the visitor to the given path, or to the home page if the path isn't a safe redirect target.
 func redirect(w http.ResponseWriter, r *http.Request, to string) {
 	if !isLocal(to) {
 		to = "/"
@@ -70,13 +80,15 @@ func redirect(w http.ResponseWriter, r *http.Request, to string) {
 	http.Redirect(w, r, to, http.StatusSeeOther)
 }
 
-// isLocal reports whether a browser may be sent to a path after a login or another form. The path must be on this site,
-// and not the login page.
+// isLocal reports whether path is a safe target for the redirect after a form. It must stay on this site, and must not
+// lead to the login or logout page.
 func isLocal(path string) bool {
-	return strings.HasPrefix(path, "/") && !strings.HasPrefix(path, "//") && !strings.ContainsAny(path, "\\\r\n\t") &&
-		!strings.HasPrefix(path, "/-/log")
+	// Browsers read "//host" as another site. They also treat backslashes as slashes, and ignore tabs and newlines.
+	mayLeaveSite := !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsAny(path, "\\\r\n\t")
+	return !mayLeaveSite && !strings.HasPrefix(path, "/-/log")
 }
 
+// splitNames splits a list of names that are separated by commas or spaces.
 func splitNames(text string) []string {
 	return strings.FieldsFunc(text, func(c rune) bool { return c == ',' || c == ' ' })
 }

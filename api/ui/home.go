@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	maxFound   = 20     // tags that a search shows
-	maxListing = 10_000 // the list of repositories ends after this many, on whatever page
+	// maxFound is the maximum number of tags in the results of a search.
+	maxFound = 20
+	// maxListing is the maximum number of repositories that a visitor can page through.
+	maxListing = 10_000
 )
 
 // homePage lists and searches the repositories.
@@ -30,96 +32,137 @@ func (p homePage) route() {
 	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(access.Catalog), p.repositories)))
 }
 
-// repositories shows the repositories that the visitor may pull, those with the latest push first.
+// repositories lists the repositories that the visitor may pull, most recently pushed first. If there are none, it
+// shows the welcome page.
 func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, error) {
 	if len(s.PullPrefixes()) == 0 {
 		return p.welcome(r, s)
 	}
-	list, err := p.list(r, s, "")
-	if err == nil && list.Total == 0 && strings.TrimSpace(r.URL.Query().Get("q")) == "" {
+
+	page, err := p.list(r, s, "")
+	if err != nil {
+		return nil, err
+	}
+
+	isSearch := strings.TrimSpace(r.URL.Query().Get("q")) != ""
+	if page.Total == 0 && !isSearch {
 		return p.welcome(r, s)
 	}
-	return list, err
+	return page, nil
 }
 
-// list returns a page of the repositories that begin with a prefix. Without a prefix, it applies the visitor's search.
+// list returns one page of the repositories whose names start with prefix. If the prefix is empty, it searches
+// repositories and tags for the text in the "q" parameter.
 func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.Repositories, error) {
-	out, query := html.Repositories{Prefix: prefix}, ""
+	page := html.Repositories{Prefix: prefix}
+
+	var search string
 	if prefix == "" {
-		query = strings.TrimSpace(r.URL.Query().Get("q"))
+		search = strings.TrimSpace(r.URL.Query().Get("q"))
 	}
-	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
-	if err != nil {
-		return out, err
-	}
-	defer scan.Release()
+
 	from, _ := strconv.Atoi(r.URL.Query().Get("from"))
 	from = min(max(from, 0), maxListing-PageRows)
-	found, err := p.find(r.Context(), s, strings.ToLower(query), from+PageRows, &out)
+
+	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
 	if err != nil {
-		return out, err
+		return page, err
 	}
-	if query != "" {
-		if out.Found, err = p.findTags(s, query); err != nil {
-			return out, err
+	defer scan.Release()
+
+	found, err := p.find(r.Context(), s, strings.ToLower(search), from+PageRows, &page)
+	if err != nil {
+		return page, err
+	}
+
+	if search != "" {
+		page.Found, err = p.findTags(s, search)
+		if err != nil {
+			return page, err
 		}
-		out.More = len(out.Found) == maxFound
+		page.More = len(page.Found) == maxFound
 	}
+
+	// Building the rows may have to wait for other nodes, so let the next search start now.
 	scan.Release()
+
 	from = min(from, max(len(found)-1, 0))
-	to := len(found)
-	out.First, out.Last = min(from+1, to), to
-	address := func(from int) string {
-		return html.Path(prefix, "") + "?" + url.Values{"q": {query}, "from": {strconv.Itoa(from)}}.Encode()
+	paginate(&page, search, from, len(found))
+	page.Repositories = p.rows(r.Context(), found[from:])
+	return page, nil
+}
+
+// paginate sets the row numbers and the Previous and Next links of a page that shows the range [from, to) of a list.
+func paginate(page *html.Repositories, search string, from, to int) {
+	page.First = min(from+1, to)
+	page.Last = to
+
+	linkTo := func(offset int) string {
+		return html.Path(page.Prefix, "") + "?" + url.Values{"q": {search}, "from": {strconv.Itoa(offset)}}.Encode()
 	}
 	if from > 0 {
-		out.Previous = address(max(from-PageRows, 0))
+		page.Previous = linkTo(max(from-PageRows, 0))
 	}
-	if to < min(out.Total, maxListing) {
-		out.Next = address(to)
+	if to < min(page.Total, maxListing) {
+		page.Next = linkTo(to)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
+}
+
+// rows builds a row for each repository, including the details of its newest tag.
+func (p homePage) rows(ctx context.Context, repos []client.Repository) []html.Repository {
+	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
 	defer cancel()
-	for _, repo := range found[from:to] {
-		row := html.Repository{Name: repo.Name, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.Pushed}
+
+	var rows []html.Repository
+	for _, repo := range repos {
 		newest, _, err := p.catalog.NewestTags(fsm.Repo(repo.Name), "", 1)
 		if err != nil {
-			continue // it was deleted meanwhile
+			// The repository was deleted after it was listed.
+			continue
 		}
+
+		row := html.Repository{Name: repo.Name, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.Pushed}
 		if len(newest) > 0 {
 			tag := p.images.tag(ctx, fsm.Repo(repo.Name), newest[0])
 			row.Newest = &tag
 		}
-		out.Repositories = append(out.Repositories, row)
+		rows = append(rows, row)
 	}
-	return out, nil
+	return rows
 }
 
-// find searches below sum.Prefix for repositories with text in their names. It returns the n most recently pushed ones,
-// and adds the totals of all matches to sum.
+// find searches under page.Prefix for repositories whose names contain text. It returns up to limit of them, most
+// recently pushed first, but counts every match in the totals of page.
 func (p homePage) find(
-	ctx context.Context, s *access.Session, text string, n int, sum *html.Repositories,
-) (found []client.Repository, err error) {
-	for in := (client.ListRequest{Pattern: sum.Prefix + "**"}); ; {
-		page, err := p.admin.Repositories.List(ctx, s, in)
+	ctx context.Context, s *access.Session, text string, limit int, page *html.Repositories,
+) ([]client.Repository, error) {
+	var found []client.Repository
+	req := client.ListRequest{Pattern: page.Prefix + "**"}
+
+	for {
+		batch, err := p.admin.Repositories.List(ctx, s, req)
 		if err != nil {
 			return nil, err
 		}
-		for _, repo := range page.Repositories {
+
+		for _, repo := range batch.Repositories {
 			if strings.Contains(repo.Name, text) {
 				found = append(found, repo)
-				sum.Total++
-				sum.Tags += int(repo.Tags)
-				sum.Bytes += repo.Bytes
+				page.Total++
+				page.Tags += int(repo.Tags)
+				page.Bytes += repo.Bytes
 			}
 		}
+
+		// Trim after every batch, so that memory use doesn't grow with the number of repositories.
 		slices.SortStableFunc(found, func(a, b client.Repository) int { return b.Pushed.Compare(a.Pushed) })
-		found = found[:min(n, len(found))]
-		if in.After = page.Next; page.Next == "" {
-			break
+		found = found[:min(limit, len(found))]
+
+		if batch.Next == "" {
+			return found, nil
 		}
+		req.After = batch.Next
 	}
-	return found, nil
 }
 
 // findTags returns the rows for tags that contain text, in the repositories that the visitor may pull.
@@ -148,24 +191,29 @@ func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
 	return rows, nil
 }
 
-// welcome explains the first push to visitors who see no repository.
+// welcome explains how to push a first image, for visitors who can't see any repository. If access control is on,
+// anonymous visitors are asked to log in instead.
 func (p homePage) welcome(r *http.Request, s *access.Session) (html.Body, error) {
-	now, err := p.access.Snapshot()
+	snapshot, err := p.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
-	if now.Permissions.On() && s.Caller().Kind == auth.KindAnonymous {
+	if snapshot.Permissions.On() && s.Caller().Kind == auth.KindAnonymous {
 		return nil, access.ErrLogin
 	}
+
 	scheme, _ := p.access.Origin(r)
-	_, err = p.cfg.CA()
-	out := html.First{CA: scheme == "https" && err == nil}
+	_, caErr := p.cfg.CA()
+	page := html.First{CA: scheme == "https" && caErr == nil}
+
+	// The example commands need a repository name that this visitor can push to.
 	for _, prefix := range s.PullPrefixes() {
 		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
-			if repo, err := fsm.ParseRepo(name); err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
-				out.Repository = name
+			repo, err := fsm.ParseRepo(name)
+			if err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
+				page.Repository = name
 			}
 		}
 	}
-	return out, nil
+	return page, nil
 }

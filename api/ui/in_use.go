@@ -2,7 +2,6 @@ package ui
 
 import (
 	"net/http"
-	"net/url"
 	"strings"
 
 	"pier/api/access"
@@ -11,33 +10,42 @@ import (
 	"pier/api/html"
 )
 
-// maxUsedRows is how many kept images, and how many missing ones, the page shows of all lists together.
+// maxUsedRows limits how many images the "In use" page shows. The limit is divided evenly among the lists, and applies
+// separately to images that the registry has and images that it lacks.
 const maxUsedRows = 2000
 
-// inUsePage shows and removes the lists of images in use.
+// inUsePage shows the lists of running images that clusters and hosts have reported, and lets administrators remove
+// them.
 type inUsePage struct{ *UI }
 
 func (p inUsePage) route() {
 	p.mux.Handle("GET /-/in-use", p.page(needs(access.AdminUnlessOpen), p.list))
-	p.mux.Handle("POST /-/in-use/remove", submit(p.UI, client.RemoveInUse, func(form url.Values) client.NameRequest {
-		return client.NameRequest{Name: form.Get("name")}
-	}))
+	p.mux.Handle("POST /-/in-use/remove", submit(p.UI, client.RemoveInUse, parseName))
 }
 
 func (p inUsePage) list(r *http.Request, s *access.Session) (html.Body, error) {
-	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListInUse, client.None{})
-	out := html.InUse{MayChange: s.Stale == nil && s.IsAdmin()}
-	for _, l := range all {
-		rows := max(maxUsedRows/len(all), 1)
-		list := html.InUseList{
-			Name: l.Name, Reported: l.Reported, Old: l.Old, Count: len(l.Images), MissingCount: len(l.Missing),
-			Missing: l.Missing[:min(len(l.Missing), rows)],
-		}
-		for _, name := range l.Images[:min(len(l.Images), rows)] {
-			end := strings.IndexAny(name, ":@")
-			list.Images = append(list.Images, html.UsedImage{Repository: name[:end], Reference: name[end:]})
-		}
-		out.Lists = append(out.Lists, list)
+	lists, err := admin.CallFromPage(p.admin, s.Request, r, client.ListInUse, client.None{})
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+
+	page := html.InUse{MayChange: s.Stale == nil && s.IsAdmin()}
+	for _, list := range lists {
+		limit := max(maxUsedRows/len(lists), 1)
+		view := html.InUseList{
+			Name:         list.Name,
+			Reported:     list.Reported,
+			Old:          list.Old,
+			Missing:      list.Missing[:min(len(list.Missing), limit)],
+			Count:        len(list.Images),
+			MissingCount: len(list.Missing),
+		}
+
+		for _, name := range list.Images[:min(len(list.Images), limit)] {
+			repoEnd := strings.IndexAny(name, ":@")
+			view.Images = append(view.Images, html.UsedImage{Repository: name[:repoEnd], Reference: name[repoEnd:]})
+		}
+		page.Lists = append(page.Lists, view)
+	}
+	return page, nil
 }

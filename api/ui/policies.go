@@ -16,12 +16,13 @@ import (
 	"pier/internal/units"
 )
 
+// These constants limit the length of the lists in a policy preview.
 const (
-	maxPreviewTags = 200 // tags in a preview
+	maxPreviewTags = 200
 	maxInversions  = 5
 )
 
-// policyPages lists and edits policies. A change is saved from its preview.
+// policyPages lists and edits policies. The visitor sees a preview of each change before saving it.
 type policyPages struct{ *UI }
 
 func (p policyPages) route() {
@@ -31,45 +32,78 @@ func (p policyPages) route() {
 }
 
 func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error) {
-	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
-	out := html.Policies{MayChange: s.Stale == nil && s.IsAdmin()}
-	for _, policy := range all {
-		out.Rows = append(out.Rows, html.PolicyRow{Pattern: policy.Pattern, Rules: client.RulesOf(policy)})
+	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+
+	page := html.Policies{MayChange: s.Stale == nil && s.IsAdmin()}
+	for _, policy := range policies {
+		page.Rows = append(page.Rows, html.PolicyRow{Pattern: policy.Pattern, Rules: client.RulesOf(policy)})
+	}
+	return page, nil
 }
 
-// edit shows the form for the policy of a pattern. If the query has the form's values, it adds their preview.
+// edit shows the policy form for a repository pattern. If the visitor has asked for a preview, the form's values are in
+// the URL, and the page also shows what saving them would do.
 func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error) {
+	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
+	if err != nil {
+		return nil, err
+	}
+
 	query := r.URL.Query()
-	out := html.PolicyForm{Pattern: strings.TrimSpace(query.Get("pattern")), Values: map[string]string{}}
-	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
-	for _, rule := range client.RulesOf(all...) {
-		if rule.Pattern == out.Pattern {
-			out.Values[rule.Name] = rule.Value()
+	page := html.PolicyForm{Pattern: strings.TrimSpace(query.Get("pattern")), Values: map[string]string{}}
+	for _, rule := range client.RulesOf(policies...) {
+		if rule.Pattern == page.Pattern {
+			page.Values[rule.Name] = rule.Value()
 		}
 	}
-	if err != nil || !query.Has("preview") {
-		return out, err
+	if !query.Has("preview") {
+		return page, nil
 	}
-	// Only changed rules are sent. So a rounded quota stays exact, and rules that others set meanwhile stay.
-	changes, form := map[string]string{}, url.Values{"pattern": {out.Pattern}}
+
+	// Submit only the rules that the visitor has changed. Otherwise saving would replace an exact quota with the rounded
+	// value in the form, and overwrite rules that someone else has set since the preview.
+	changes := map[string]string{}
 	for _, name := range client.RuleNames {
-		if value := strings.Join(strings.Fields(query.Get(name)), " "); value != out.Values[name] {
-			out.Values[name], changes[name], form[name] = value, value, []string{value}
+		value := strings.Join(strings.Fields(query.Get(name)), " ")
+		if value != page.Values[name] {
+			page.Values[name] = value
+			changes[name] = value
 		}
 	}
-	in, err := parsePolicy(form)
-	if err == nil {
-		var effect client.PolicyEffect
-		if effect, err = admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, in); err == nil {
-			out.Preview = previewOf(changes, effect)
+
+	page.Preview, err = p.preview(r, s, page.Pattern, changes)
+	if err != nil {
+		response := apierr.From(err)
+		if response.Status != http.StatusBadRequest {
+			return nil, err
 		}
+		page.Failure = response.Message
 	}
-	if err != nil && apierr.From(err).Status == http.StatusBadRequest {
-		out.Failure, err = apierr.From(err).Message, nil
+	return page, nil
+}
+
+// preview does a dry run of a policy change. changes maps the name of each changed rule to its new value.
+func (p policyPages) preview(
+	r *http.Request, s *access.Session, pattern string, changes map[string]string,
+) (*html.Preview, error) {
+	form := url.Values{"pattern": {pattern}}
+	for name, value := range changes {
+		form.Set(name, value)
 	}
-	return out, err
+
+	policy, err := parsePolicy(form)
+	if err != nil {
+		return nil, err
+	}
+
+	effect, err := admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, policy)
+	if err != nil {
+		return nil, err
+	}
+	return previewOf(changes, effect), nil
 }
 
 // previewOf shortens the lists of a policy's effect to what fits on a page, and drops the tags that would be kept.
@@ -83,53 +117,102 @@ func previewOf(changes map[string]string, effect client.PolicyEffect) *html.Prev
 }
 
 func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
-	in, err := parsePolicy(r.PostForm)
+	policy, err := parsePolicy(r.PostForm)
 	if err != nil {
 		return err
 	}
-	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, client.SetPolicy, in)
-	if err == nil {
-		html.SetNotice(w, append(html.Say(html.SavedPolicy, in.Pattern), rulesNotice(effect.RuleChange)...))
+
+	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, client.SetPolicy, policy)
+	if err != nil {
+		return err
 	}
-	return err
+
+	html.SetNotice(w, append(html.Say(html.SavedPolicy, policy.Pattern), rulesNotice(effect.RuleChange)...))
+	return nil
 }
 
-// parsePolicy returns the change of the rules that a form has fields for. An empty field drops its rule.
+// parsePolicy converts a form into a policy change. An empty field removes its rule, and an absent field leaves its
+// rule unchanged.
 func parsePolicy(form url.Values) (client.Policy, error) {
-	out := client.Policy{
-		Pattern: form.Get("pattern"), Undo: form.Get("undo"), KeepUsed: form.Get("keep-used"),
-		Immutable: splitNames(form.Get("immutable")), KeepTags: splitNames(form.Get("keep-tags")),
-		SparseIndexes: form.Get("sparse-indexes") != "",
-		Signers:       splitNames(form.Get("signers")), SignedTags: splitNames(form.Get("signed-tags")),
+	keepLast, err := parseCount(form, "keep-last")
+	if err != nil {
+		return client.Policy{}, err
 	}
+
+	keepVersions, err := parseCount(form, "keep-versions")
+	if err != nil {
+		return client.Policy{}, err
+	}
+
+	quota, err := parseSize(form, "quota")
+	if err != nil {
+		return client.Policy{}, err
+	}
+
+	policy := client.Policy{
+		Pattern:       form.Get("pattern"),
+		Undo:          form.Get("undo"),
+		Quota:         quota,
+		Immutable:     splitNames(form.Get("immutable")),
+		KeepLast:      keepLast,
+		KeepVersions:  keepVersions,
+		KeepUsed:      form.Get("keep-used"),
+		KeepTags:      splitNames(form.Get("keep-tags")),
+		SparseIndexes: form.Get("sparse-indexes") != "",
+		Signers:       splitNames(form.Get("signers")),
+		SignedTags:    splitNames(form.Get("signed-tags")),
+	}
+
 	for _, name := range client.RuleNames {
 		if form.Has(name) && len(splitNames(form.Get(name))) == 0 {
-			out.Unset = append(out.Unset, name)
+			policy.Unset = append(policy.Unset, name)
 		}
 	}
-	for name, to := range map[string]*int{"keep-last": &out.KeepLast, "keep-versions": &out.KeepVersions} {
-		n, err := strconv.ParseInt(form.Get(name), 10, 32)
-		if *to = int(n); form.Get(name) != "" && (err != nil || n <= 0) {
-			return out, apierr.New(400, apierr.Invalid, "%s %.40q: want a number above zero", name, form.Get(name))
-		}
-	}
-	if text := form.Get("quota"); text != "" {
-		n, err := units.ParseSize(text)
-		out.Quota = n
-		if err != nil || n == 0 {
-			return out, apierr.New(400, apierr.Invalid, "%s %.40q: want a size above zero, such as 500GiB", "quota", text)
-		}
-	}
-	return out, nil
+	return policy, nil
 }
 
-// rulesNotice names the rules that have ended and begun, so that no form undoes a protection silently.
-func rulesNotice(change client.RuleChange) html.Notice {
-	texts := func(rules []client.Rule) (out []string) {
-		for _, r := range rules {
-			out = append(out, r.String())
-		}
-		return out
+// parseCount reads a positive number from a form field. It returns 0 if the field is empty.
+func parseCount(form url.Values, field string) (int, error) {
+	text := form.Get(field)
+	if text == "" {
+		return 0, nil
 	}
-	return slices.Concat(listNotice(html.RulesEnded, texts(change.Ended)), listNotice(html.RulesBegan, texts(change.Began)))
+
+	count, err := strconv.ParseInt(text, 10, 32)
+	if err != nil || count <= 0 {
+		return 0, apierr.New(http.StatusBadRequest, apierr.Invalid, "%s %.40q: want a number above zero", field, text)
+	}
+	return int(count), nil
+}
+
+// parseSize reads a positive size from a form field, and returns it in bytes. It returns 0 if the field is empty.
+func parseSize(form url.Values, field string) (int64, error) {
+	text := form.Get(field)
+	if text == "" {
+		return 0, nil
+	}
+
+	size, err := units.ParseSize(text)
+	if err != nil || size == 0 {
+		return 0, apierr.New(http.StatusBadRequest, apierr.Invalid,
+			"%s %.40q: want a size above zero, such as 500GiB", field, text)
+	}
+	return size, nil
+}
+
+// rulesNotice lists the policy rules that have stopped or started to apply, so that a form never removes a protection
+// without telling the visitor.
+func rulesNotice(change client.RuleChange) html.Notice {
+	describe := func(rules []client.Rule) []string {
+		var texts []string
+		for _, rule := range rules {
+			texts = append(texts, rule.String())
+		}
+		return texts
+	}
+
+	return slices.Concat(
+		listNotice(html.RulesEnded, describe(change.Ended)),
+		listNotice(html.RulesBegan, describe(change.Began)),
+	)
 }

@@ -11,59 +11,96 @@ import (
 	"pier/fsm"
 )
 
-// reference is an image's name without its registry. Tag and digest may be empty.
+// reference names a repository and, optionally, one of its images. It doesn't include the registry's host.
 type reference struct {
-	repo   fsm.Repo
-	tag    fsm.Tag
-	digest digest.Digest // it may be short, until imageViews.image completes it
+	repo fsm.Repo
+	tag  fsm.Tag
+	// digest may be abbreviated. imageViews.resolve looks up the full digest.
+	digest digest.Digest
 }
 
-func parseReference(name string) (ref reference, err error) {
+// isImage reports whether the reference names an image rather than a whole repository.
+func (ref reference) isImage() bool {
+	return ref.tag != "" || ref.digest != ""
+}
+
+// parseReference parses a name of the form REPOSITORY[:TAG][@DIGEST].
+func parseReference(name string) (reference, error) {
 	name, hash, hasDigest := strings.Cut(name, "@")
 	name, tag, hasTag := strings.Cut(name, ":")
-	if ref.repo, err = fsm.ParseRepo(name); err == nil && hasTag {
+
+	repo, err := fsm.ParseRepo(name)
+	if err != nil {
+		return reference{}, err
+	}
+	ref := reference{repo: repo}
+
+	if hasTag {
 		ref.tag, err = fsm.ParseTag(tag)
+		if err != nil {
+			return reference{}, err
+		}
 	}
-	if err == nil && hasDigest {
+
+	if hasDigest {
+		if _, err := fsm.ParseShortDigest(hash); err != nil {
+			return reference{}, err
+		}
 		ref.digest = digest.Digest(hash)
-		_, err = fsm.ParseShortDigest(hash)
 	}
-	return ref, err
+	return ref, nil
 }
 
-// needsForPath returns the permission for the page of an image. A plain name may have no repository but others below it,
-// so its page checks the right itself.
+// needsForPath requires the pull permission if the URL path names an image. A name without a tag or digest may be just
+// a prefix of other repositories, so in that case repositoryPages.named checks the pull permission itself.
 func needsForPath(r *http.Request) (access.Permission, error) {
 	ref, err := parseReference(strings.TrimSuffix(r.PathValue("name"), "/"))
-	if err != nil || ref.tag == "" && ref.digest == "" {
+	if err != nil || !ref.isImage() {
 		return access.Permission{Need: access.Catalog}, err
 	}
 	return access.Permission{Need: access.Pull, Repo: ref.repo}, nil
 }
 
-// openPasted sends visitors who search for an image's whole name, or for its pull command, to that image.
+// openPasted redirects visitors straight to an image when they paste its full name or its pull command into the search
+// box. All other requests go to next.
 func (p *UI) openPasted(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fields := strings.Fields(r.URL.Query().Get("q"))
-		if len(fields) == 0 {
-			next.ServeHTTP(w, r)
+		if path, ok := p.pastedPath(r); ok {
+			http.Redirect(w, r, path, http.StatusSeeOther)
 			return
 		}
-		name := fields[len(fields)-1]
-		if _, address, ok := strings.Cut(name, "://"); ok {
-			name = address
-		}
-		_, own := p.access.Origin(r)
-		host, path, _ := strings.Cut(name, "/")
-		hasHost := path != "" && (strings.Contains(host, ":") || host == own || p.access.IsOwnName(host))
-		if hasHost {
-			name = path
-		}
-		ref, err := parseReference(name)
-		if err != nil || !hasHost && ref.tag == "" && ref.digest == "" {
-			next.ServeHTTP(w, r)
-			return
-		}
-		http.Redirect(w, r, html.Path(string(ref.repo), strings.TrimPrefix(name, string(ref.repo))), http.StatusSeeOther)
+		next.ServeHTTP(w, r)
 	})
+}
+
+// pastedPath returns the URL path of the image or repository that the last word of the search text names. It reports
+// false for an ordinary search, in which that word has no registry host, tag or digest.
+func (p *UI) pastedPath(r *http.Request) (string, bool) {
+	words := strings.Fields(r.URL.Query().Get("q"))
+	if len(words) == 0 {
+		return "", false
+	}
+
+	name := words[len(words)-1]
+	if _, withoutScheme, ok := strings.Cut(name, "://"); ok {
+		name = withoutScheme
+	}
+
+	_, ownHost := p.access.Origin(r)
+	host, path, _ := strings.Cut(name, "/")
+	hasHost := path != "" && (strings.Contains(host, ":") || host == ownHost || p.access.IsOwnName(host))
+	if hasHost {
+		name = path
+	}
+
+	ref, err := parseReference(name)
+	if err != nil {
+		return "", false
+	}
+	if !hasHost && !ref.isImage() {
+		return "", false
+	}
+
+	repo := string(ref.repo)
+	return html.Path(repo, strings.TrimPrefix(name, repo)), true
 }

@@ -12,9 +12,10 @@ import (
 	"pier/images/report"
 )
 
-// reportRows is how many findings or packages are on the page of a document. The page of an image shows imageFindings.
 const (
-	reportRows    = 500
+	// reportRows is the number of findings or packages per page when a visitor views a scan report or an SBOM.
+	reportRows = 500
+	// imageFindings is how many findings of a scan report are previewed on the image's page.
 	imageFindings = 15
 )
 
@@ -23,7 +24,7 @@ func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
 	return reportsOf(repo, report.Worst(im.reports.Cached(repo, d)), 0)
 }
 
-// imageReports returns the newest documents of an image, or of one platform of an index.
+// imageReports returns the newest scan report, SBOM and provenance of an image, or of one platform of an index.
 func (im imageViews) imageReports(ctx context.Context, repo fsm.Repo, d digest.Digest, platform string) *html.Reports {
 	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform)
 	return reportsOf(repo, summary, imageFindings)
@@ -40,48 +41,76 @@ func reportsOf(repo fsm.Repo, summary report.Summary, maxFindings int) *html.Rep
 	}
 }
 
-// documentOf describes a document with at most n findings and n packages, beginning at a position. It returns nil for
-// nil.
-func documentOf(repo fsm.Repo, a *report.Attached, from, n int) *html.Document {
-	if a == nil {
+// documentOf converts a report for display, with up to limit findings and packages starting at the index from. It
+// returns nil if attached is nil.
+func documentOf(repo fsm.Repo, attached *report.Attached, from, limit int) *html.Document {
+	if attached == nil {
 		return nil
 	}
-	out := &html.Document{
-		Repository: string(repo), Digest: a.Manifest.String(), Format: a.Format, Tool: a.Tool, Pushed: a.Pushed, By: a.By,
-		Scanned: a.Scanned, Chart: (*html.Chart)(a.Chart),
+
+	doc := &html.Document{
+		Repository: string(repo),
+		Digest:     attached.Manifest.String(),
+		Format:     attached.Format,
+		Tool:       attached.Tool,
+		Pushed:     attached.Pushed,
+		By:         attached.By,
+		Scanned:    attached.Scanned,
+		Chart:      (*html.Chart)(attached.Chart),
 	}
-	for severity, count := range slices.Backward(a.Counts[:]) {
+
+	for severity, count := range slices.Backward(attached.Counts[:]) {
 		if count > 0 {
-			out.Counts = append(out.Counts, html.SeverityCount{Severity: report.Severity(severity).String(), Count: count})
+			doc.Counts = append(doc.Counts, html.SeverityCount{Severity: report.Severity(severity).String(), Count: count})
 		}
 	}
-	next := html.Path(out.Repository, "@"+out.Digest)
-	if n == reportRows {
-		next += "?from=" + strconv.Itoa(from+n)
+
+	// A short preview links to the start of the report, while a full page links to the following page.
+	next := html.Path(doc.Repository, "@"+doc.Digest)
+	if limit == reportRows {
+		next += "?from=" + strconv.Itoa(from+limit)
 	}
-	out.Findings = rowsOf(a.Findings, from, n, next, func(f report.Finding) html.Vulnerability {
-		return html.Vulnerability{
-			ID: f.ID, Severity: f.Severity.String(), Package: f.Package, Version: f.Version, Fixed: f.Fixed, Title: f.Title,
+	doc.Findings = rowsOf(attached.Findings, from, limit, next, vulnerabilityOf)
+	doc.Packages = rowsOf(attached.Packages, from, limit, next, packageOf)
+
+	if provenance := attached.Provenance; provenance != nil {
+		facts := []html.Fact{
+			{Name: "Source", Value: provenance.Source},
+			{Name: "Commit", Value: provenance.Commit},
+			{Name: "Builder", Value: provenance.Builder},
 		}
-	})
-	out.Packages = rowsOf(a.Packages, from, n, next, func(p report.Package) html.Package { return html.Package(p) })
-	if p := a.Provenance; p != nil {
-		out.Build = slices.DeleteFunc([]html.Fact{
-			{Name: "Source", Value: p.Source}, {Name: "Commit", Value: p.Commit}, {Name: "Builder", Value: p.Builder},
-		}, func(f html.Fact) bool { return f.Value == "" })
+		doc.Build = slices.DeleteFunc(facts, func(fact html.Fact) bool { return fact.Value == "" })
 	}
-	return out
+	return doc
 }
 
-// rowsOf converts at most n entries, beginning at a position. next is the address of the entries that follow.
-func rowsOf[In, Out any](all []In, from, n int, next string, convert func(In) Out) html.Rows[Out] {
-	out := html.Rows[Out]{Total: len(all)}
-	rest := all[min(from, len(all)):]
-	if len(rest) > n {
-		rest, out.Next = rest[:n], next
+func vulnerabilityOf(finding report.Finding) html.Vulnerability {
+	return html.Vulnerability{
+		ID:       finding.ID,
+		Severity: finding.Severity.String(),
+		Package:  finding.Package,
+		Version:  finding.Version,
+		Fixed:    finding.Fixed,
+		Title:    finding.Title,
 	}
-	for _, entry := range rest {
-		out.Rows = append(out.Rows, convert(entry))
+}
+
+func packageOf(pkg report.Package) html.Package {
+	return html.Package(pkg)
+}
+
+// rowsOf converts up to limit entries, starting at the index from. If more entries follow, the result links to nextURL.
+func rowsOf[In, Out any](all []In, from, limit int, nextURL string, convert func(In) Out) html.Rows[Out] {
+	page := html.Rows[Out]{Total: len(all)}
+
+	entries := all[min(from, len(all)):]
+	if len(entries) > limit {
+		entries = entries[:limit]
+		page.Next = nextURL
 	}
-	return out
+
+	for _, entry := range entries {
+		page.Rows = append(page.Rows, convert(entry))
+	}
+	return page
 }

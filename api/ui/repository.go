@@ -29,30 +29,41 @@ func (p repositoryPages) route() {
 	p.mux.Handle("GET /-/r/{name...}", p.page(needsForPath, p.named))
 }
 
-// named shows the repository or the image that the path names. If the visitor sees no such repository, or if the path
-// ends with a slash, it lists the repositories below the name.
+// named shows the repository or image that the URL path names. If the path ends with a slash, or the visitor can't see
+// such a repository, it lists the repositories nested under that name, provided that there are any.
 func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, error) {
-	name, slash := strings.CutSuffix(r.PathValue("name"), "/")
+	name, endsWithSlash := strings.CutSuffix(r.PathValue("name"), "/")
 	ref, err := parseReference(name)
 	if err != nil {
 		return nil, err
 	}
-	if ref.tag != "" || ref.digest != "" {
+	if ref.isImage() {
 		return p.images.image(r, s, ref)
 	}
-	if err = s.Also(access.Pull, ref.repo); err == nil {
-		_, err = p.state.RepoInfo(ref.repo)
-	}
-	if (slash || err != nil) && hasBelow(r.Context(), s, ref.repo) {
+
+	err = p.checkVisible(s, ref.repo)
+	treatAsPrefix := endsWithSlash || err != nil
+	if treatAsPrefix && hasBelow(r.Context(), s, ref.repo) {
 		return homePage(p).list(r, s, name+"/")
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	return p.repository(r, s, ref.repo)
 }
 
-// hasBelow reports whether the visitor may pull a repository below a name.
+// checkVisible returns an error unless the visitor may pull from the repository and the repository exists.
+func (p repositoryPages) checkVisible(s *access.Session, repo fsm.Repo) error {
+	if err := s.Also(access.Pull, repo); err != nil {
+		return err
+	}
+
+	_, err := p.state.RepoInfo(repo)
+	return err
+}
+
+// hasBelow reports whether the visitor can see any repository nested under name, such as team/app under team.
 func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool) {
 	_ = s.EachRepository(ctx, string(name)+"/**", "", func(fsm.Repo) (bool, error) {
 		found = true
@@ -61,58 +72,86 @@ func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool
 	return found
 }
 
-// repository shows the tags of a repository. An image with several tags has one row.
+// repository shows the page of a repository, with its tags, its policy and its recently deleted tags.
 func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm.Repo) (html.Body, error) {
+	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
 	if s.Stale == nil {
 		p.admin.Repositories.Pulls.Gather(r.Context())
 		if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
 			return nil, err
 		}
 	}
+
 	info, err := p.state.RepoInfo(repo)
 	if err != nil {
 		return nil, err
 	}
+
 	query := r.URL.Query()
-	out := html.Tags{
-		Name: string(repo), Count: info.Tags, Bytes: info.Bytes, Pulled: info.Pulled, Filter: query.Get("filter"),
-		HasBelow: hasBelow(r.Context(), s, repo), MayDelete: s.Stale == nil && s.MayDelete(repo),
+	page := html.Tags{
+		Name:      string(repo),
+		Count:     info.Tags,
+		Bytes:     info.Bytes,
+		Pulled:    info.Pulled,
+		Filter:    query.Get("filter"),
+		HasBelow:  hasBelow(r.Context(), s, repo),
+		MayDelete: s.Stale == nil && s.MayDelete(repo),
 	}
 	if upstream, home := p.admin.Repositories.Origin(repo); upstream != "" {
-		out.Origin = &html.Origin{Upstream: upstream, Home: home}
+		page.Origin = &html.Origin{Upstream: upstream, Home: home}
 	}
 	if s.MayPush(repo) {
-		out.History = p.images.history(s, repo, "latest")
+		page.History = p.images.history(s, repo, "latest")
 	}
-	if out.Policy, err = p.policy(repo); err != nil {
-		return nil, err
-	}
-	if out.Trash, err = p.trash(s, repo); err != nil {
-		return nil, err
-	}
-	tags, err := p.rows(r, s, &out)
+
+	page.Policy, err = p.policy(repo)
 	if err != nil {
 		return nil, err
 	}
+
+	page.Trash, err = p.trash(s, repo)
+	if err != nil {
+		return nil, err
+	}
+
+	tags, err := p.rows(r, s, &page)
+	if err != nil {
+		return nil, err
+	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
-	out.Description = p.images.description(ctx, repo)
+
+	page.Description = p.images.description(ctx, repo)
+	isOlderPage := query.Get("after") != ""
+	p.addImages(ctx, &page, tags, isOlderPage)
+	return page, nil
+}
+
+// addImages adds one row to the page for each distinct image among tags. When the visitor pages through older tags, it
+// skips images that also have a newer tag, because those have already been listed.
+func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []fsm.TagInfo, isOlderPage bool) {
+	repo := fsm.Repo(page.Name)
 	shown := map[digest.Digest]bool{}
-	for _, t := range tags {
-		if shown[t.Digest] || (query.Get("after") != "" && p.catalog.HasNewerTag(repo, t)) {
+
+	for _, tag := range tags {
+		if shown[tag.Digest] || (isOlderPage && p.catalog.HasNewerTag(repo, tag)) {
 			continue
 		}
-		shown[t.Digest] = true
-		row := p.images.tag(ctx, repo, t)
-		if i := slices.Index(row.Aliases, string(t.Tag)); i >= 0 && out.Sort != "" { // the order must be visible
+		shown[tag.Digest] = true
+
+		row := p.images.tag(ctx, repo, tag)
+
+		// In a sorted list, name the row after the tag that it was sorted by. Otherwise the order would look wrong.
+		if i := slices.Index(row.Aliases, string(tag.Tag)); i >= 0 && page.Sort != "" {
 			row.Name, row.Aliases[i] = row.Aliases[i], row.Name
 		}
+
 		if row.Kind == html.KindImage {
-			row.Reports = p.images.listedScan(repo, t.Digest)
+			row.Reports = p.images.listedScan(repo, tag.Digest)
 		}
-		out.Tags = append(out.Tags, row)
+		page.Tags = append(page.Tags, row)
 	}
-	return out, nil
 }
 
 // rows returns the tags for one page, in the order that the visitor asked for. It also sets the fields of page that
@@ -175,21 +214,31 @@ func (p repositoryPages) sortedRows(page *html.Tags, order images.TagOrder, from
 
 // policy returns the combined rules of the policies that match a repository.
 func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
-	all, rules, err := p.state.PoliciesOf(repo)
-	out := html.Policy{
-		Immutable: rules.Immutable, KeepLast: rules.KeepLast, KeepUsed: time.Duration(rules.KeepUsed) * time.Hour,
-		KeepTags: rules.KeepTags, KeepVersions: rules.KeepVersions, SparseIndexes: rules.SparseIndexes,
-		Signers: rules.Signers, SignedTags: rules.SignedTags,
+	policies, rules, err := p.state.PoliciesOf(repo)
+	if err != nil {
+		return html.Policy{}, err
 	}
-	for _, policy := range all {
+
+	view := html.Policy{
+		Immutable:     rules.Immutable,
+		KeepLast:      rules.KeepLast,
+		KeepVersions:  rules.KeepVersions,
+		KeepUsed:      time.Duration(rules.KeepUsed) * time.Hour,
+		KeepTags:      rules.KeepTags,
+		SparseIndexes: rules.SparseIndexes,
+		Signers:       rules.Signers,
+		SignedTags:    rules.SignedTags,
+	}
+
+	for _, policy := range policies {
 		if policy.Quota > 0 {
-			out.Quotas = append(out.Quotas, html.Quota{Pattern: policy.Pattern, Used: policy.Used, Limit: policy.Quota})
+			view.Quotas = append(view.Quotas, html.Quota{Pattern: policy.Pattern, Used: policy.Used, Limit: policy.Quota})
 		}
 	}
-	return out, err
+	return view, nil
 }
 
-// trash returns the tags of a repository that were deleted last, if the visitor may restore them.
+// trash returns the most recently deleted tags of a repository, or nil if the visitor can't restore them.
 func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) ([]client.Deleted, error) {
 	if !mayChange(s, repo) {
 		return nil, nil

@@ -19,15 +19,20 @@ type repositoryForms struct{ *UI }
 func (p repositoryForms) route() {
 	p.mux.Handle("POST /-/tag/set", submitWithNotice(p.UI, client.SetTags, parseTags, tagsSetNotice))
 	p.mux.Handle("POST /-/tag/delete", submitWithNotice(p.UI, client.DeleteImages, parseDeletion, tagsDeletedNotice))
+
 	p.mux.Handle("GET /-/tags/delete", p.page(needsOnRepository(access.Delete), p.confirmDeletion))
 	p.mux.Handle("POST /-/tags/delete", submitWithNotice(p.UI, client.DeleteImages, parseSelection, tagsDeletedNotice))
+
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(access.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
-	p.mux.Handle("POST /-/repository/rename", submitWithNotice(p.UI, client.RenameRepository, parseRepository, renamedNotice))
-	p.mux.Handle("POST /-/repository/delete", submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
+
+	p.mux.Handle("POST /-/repository/rename",
+		submitWithNotice(p.UI, client.RenameRepository, parseRepository, renamedNotice))
+	p.mux.Handle("POST /-/repository/delete",
+		submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
 }
 
-// needsOnRepository returns the permission of a page with the query parameter repository.
+// needsOnRepository requires a permission on the repository that is named in the "repository" query parameter.
 func needsOnRepository(need access.Need) permission {
 	return func(r *http.Request) (access.Permission, error) {
 		repo, err := fsm.ParseRepo(r.URL.Query().Get("repository"))
@@ -38,109 +43,132 @@ func needsOnRepository(need access.Need) permission {
 	}
 }
 
-// selection returns the first n images that the query names, with their tags.
-func (p repositoryForms) selection(query url.Values, n int) (html.Confirmation, error) {
+// selection builds a confirmation page that lists up to limit of the images in the query, each with its tags.
+func (p repositoryForms) selection(query url.Values, limit int) (html.Confirmation, error) {
 	repo := query.Get("repository")
-	out := html.Confirmation{Repository: repo, Back: html.Path(repo, "")}
-	for _, image := range query["image"][:min(n, len(query["image"]))] {
+	page := html.Confirmation{Repository: repo, Back: html.Path(repo, "")}
+
+	selected := query["image"]
+	for _, image := range selected[:min(limit, len(selected))] {
 		d, err := fsm.ParseDigest(image)
 		if err != nil {
-			return out, err
+			return html.Confirmation{}, err
 		}
-		out.Images = append(out.Images, html.Selected{
-			Digest: image, Tags: p.catalog.Names(fsm.Repo(repo), d),
-		})
+
+		tags := p.catalog.Names(fsm.Repo(repo), d)
+		page.Images = append(page.Images, html.Selected{Digest: image, Tags: tags})
 	}
-	return out, nil
+	return page, nil
 }
 
-// confirmDeletion lists all tags of the selected rows, before they are deleted.
+// confirmDeletion lists every tag of the selected images, and asks the visitor to confirm their deletion.
 func (p repositoryForms) confirmDeletion(r *http.Request, _ *access.Session) (html.Body, error) {
-	out, err := p.selection(r.URL.Query(), 2*PageRows)
-	out.Images = slices.DeleteFunc(out.Images, func(image html.Selected) bool { return len(image.Tags) == 0 })
-	return out, err
+	page, err := p.selection(r.URL.Query(), 2*PageRows)
+	if err != nil {
+		return nil, err
+	}
+
+	page.Images = slices.DeleteFunc(page.Images, func(image html.Selected) bool { return len(image.Tags) == 0 })
+	return page, nil
 }
 
+// confirmPurge asks the visitor to confirm the permanent removal of one image.
 func (p repositoryForms) confirmPurge(r *http.Request, _ *access.Session) (html.Body, error) {
-	out, err := p.selection(r.URL.Query(), 1)
-	if out.Purge = true; err == nil && len(out.Images) == 0 {
-		err = fsm.ErrManifestUnknown
+	page, err := p.selection(r.URL.Query(), 1)
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+	if len(page.Images) == 0 {
+		return nil, fsm.ErrManifestUnknown
+	}
+
+	page.Purge = true
+	return page, nil
 }
 
 // parseTags reads a form that rolls a tag back or restores it.
 func parseTags(form url.Values) client.SetTagsRequest {
 	return client.SetTagsRequest{
-		Repository: form.Get("repository"), Digest: form.Get("digest"), Tags: splitNames(form.Get("tag")),
-		Replace: form.Get("replace") != "",
+		Repository: form.Get("repository"),
+		Digest:     form.Get("digest"),
+		Tags:       splitNames(form.Get("tag")),
+		Replace:    form.Get("replace") != "",
 	}
 }
 
-func tagsSetNotice(_ url.Values, in client.SetTagsRequest, _ client.None) html.Notice {
-	tags := in.Repository + ":" + strings.Join(in.Tags, ", ")
-	switch {
-	case len(in.Tags) == 0:
-		return html.Say(html.Restored, in.Repository+"@"+html.Short(in.Digest))
-	case in.Replace:
-		return html.Say(html.RolledBack, tags, html.Short(in.Digest))
+func tagsSetNotice(_ url.Values, req client.SetTagsRequest, _ client.None) html.Notice {
+	if len(req.Tags) == 0 {
+		return html.Say(html.Restored, req.Repository+"@"+html.Short(req.Digest))
+	}
+
+	tags := req.Repository + ":" + strings.Join(req.Tags, ", ")
+	if req.Replace {
+		return html.Say(html.RolledBack, tags, html.Short(req.Digest))
 	}
 	return html.Say(html.Restored, tags)
 }
 
 func parseDeletion(form url.Values) client.DeleteRequest {
 	return client.DeleteRequest{
-		Repository: form.Get("repository"), Tags: []client.TagAt{{Tag: form.Get("tag"), Digest: form.Get("digest")}},
+		Repository: form.Get("repository"),
+		Tags:       []client.TagAt{{Tag: form.Get("tag"), Digest: form.Get("digest")}},
 	}
 }
 
-// parseSelection reads the form of confirmDeletion. Its field images has a word DIGEST,TAG,TAG for each image, since a
-// form may have only few fields.
+// parseSelection reads the form that confirmDeletion shows. Because the number of form fields is limited, all images
+// share the "images" field, as space-separated entries of the form DIGEST,TAG,TAG.
 func parseSelection(form url.Values) client.DeleteRequest {
-	out := client.DeleteRequest{Repository: form.Get("repository")}
+	req := client.DeleteRequest{Repository: form.Get("repository")}
 	for image := range strings.FieldsSeq(form.Get("images")) {
 		digest, tags, _ := strings.Cut(image, ",")
 		for _, tag := range splitNames(tags) {
-			out.Tags = append(out.Tags, client.TagAt{Tag: tag, Digest: digest})
+			req.Tags = append(req.Tags, client.TagAt{Tag: tag, Digest: digest})
 		}
 	}
-	return out
+	return req
 }
 
-func tagsDeletedNotice(_ url.Values, in client.DeleteRequest, out client.DeleteAnswer) (n html.Notice) {
-	if len(in.Tags) == 1 && out.Deleted == 1 {
-		return html.Say(html.DeletedOne, in.Repository+":"+in.Tags[0].Tag)
+func tagsDeletedNotice(_ url.Values, req client.DeleteRequest, result client.DeleteAnswer) html.Notice {
+	if len(req.Tags) == 1 && result.Deleted == 1 {
+		return html.Say(html.DeletedOne, req.Repository+":"+req.Tags[0].Tag)
 	}
-	if out.Deleted > 0 {
-		n = html.Say(html.DeletedTags, strconv.Itoa(out.Deleted), strconv.Itoa(len(in.Tags)))
+
+	var notice html.Notice
+	if result.Deleted > 0 {
+		notice = html.Say(html.DeletedTags, strconv.Itoa(result.Deleted), strconv.Itoa(len(req.Tags)))
 	}
-	if out.Deleted < len(in.Tags) {
-		n = append(n, html.Say(html.SomeTagsHaveMoved)...)
+	if result.Deleted < len(req.Tags) {
+		notice = append(notice, html.Say(html.SomeTagsHaveMoved)...)
 	}
-	return n
+	return notice
 }
 
 func parsePurge(form url.Values) client.PurgeRequest {
 	return client.PurgeRequest{Repository: form.Get("repository"), Digest: form.Get("digest")}
 }
 
-func (p repositoryForms) purgedNotice(form url.Values, in client.PurgeRequest, out client.Collected) html.Notice {
-	if _, err := p.state.RepoInfo(fsm.Repo(in.Repository)); err != nil { // it was the last image
+func (p repositoryForms) purgedNotice(form url.Values, req client.PurgeRequest, result client.Collected) html.Notice {
+	// Purging the last image also removes the repository, so the visitor can't return to its page.
+	if _, err := p.state.RepoInfo(fsm.Repo(req.Repository)); err != nil {
 		form.Set("to", "/")
 	}
-	return append(html.Say(html.Purged, in.Repository+"@"+html.Short(in.Digest)), leftoversNotice(out)...)
+
+	image := req.Repository + "@" + html.Short(req.Digest)
+	return append(html.Say(html.Purged, image), leftoversNotice(result)...)
 }
 
-// leftoversNotice names what a purge or the emptying of the trash has not removed.
-func leftoversNotice(out client.Collected) html.Notice {
+// leftoversNotice reports what remains after purging an image or emptying the trash: layers that other images share,
+// and files on nodes that couldn't be reached.
+func leftoversNotice(result client.Collected) html.Notice {
 	var layers []string
-	for _, d := range out.Shared {
+	for _, d := range result.Shared {
 		layers = append(layers, html.Short(d))
 	}
-	return slices.Concat(listNotice(html.LayersStay, layers), listNotice(html.NodesWillCatchUp, out.Waiting))
+
+	return slices.Concat(listNotice(html.LayersStay, layers), listNotice(html.NodesWillCatchUp, result.Waiting))
 }
 
-// listNotice returns a sentence about a list, or none if the list is empty.
+// listNotice returns a notice that inserts a comma-separated list into text. It returns nil if the list is empty.
 func listNotice(text string, list []string) html.Notice {
 	if len(list) == 0 {
 		return nil

@@ -19,15 +19,14 @@ import (
 type signerPages struct{ *UI }
 
 func (p signerPages) route() {
-	signer := func(form url.Values) client.Signer {
-		return client.Signer{Name: strings.TrimSpace(form.Get("name")), Keys: []string{form.Get("keys")}}
-	}
 	p.mux.Handle("GET /-/signers", p.page(needs(access.AdminUnlessOpen), p.list))
-	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, signer))
-	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, signer))
-	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, func(form url.Values) client.NameRequest {
-		return client.NameRequest{Name: form.Get("name")}
-	}))
+	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, parseSigner))
+	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, parseSigner))
+	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, parseName))
+}
+
+func parseSigner(form url.Values) client.Signer {
+	return client.Signer{Name: strings.TrimSpace(form.Get("name")), Keys: []string{form.Get("keys")}}
 }
 
 func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error) {
@@ -35,7 +34,7 @@ func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error)
 	return html.Signers{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
-// signed verifies the signatures of an image.
+// signed verifies the signatures of an image. If they can't be read, the result says so, and the page is still shown.
 func (im imageViews) signed(ctx context.Context, repo fsm.Repo, d digest.Digest) html.Signed {
 	v, err := im.signatures.Verify(ctx, repo, d)
 	return html.Signed{Signers: v.Signers, UnknownKey: v.UnknownKey, Unread: err != nil}

@@ -12,7 +12,7 @@ import (
 	"pier/images/inspect"
 )
 
-// historyRows is how many moves of a tag, or deleted tags, a page shows.
+// historyRows is how many entries a page shows of a tag's history, and of a repository's recently deleted tags.
 const historyRows = 6
 
 // tag returns the row for the image of a tag. The row is named after the image's most specific tag, which may be a
@@ -52,7 +52,8 @@ func (im imageViews) kind(repo fsm.Repo, d digest.Digest) html.Kind {
 	return html.Kind(im.inspector.Manifest(repo, d, inspect.MaxListed).Kind())
 }
 
-// history returns the recent moves of a tag, or nil if it has none. A visitor who may not push sees only the last move.
+// history returns the recent changes of a tag, or nil if there are none. Visitors without the push permission see only
+// the latest change.
 func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *html.History {
 	moves, err := im.catalog.History(repo, tag, historyRows)
 	if err != nil {

@@ -16,12 +16,13 @@ import (
 	"pier/images"
 )
 
-// trashPage shows and restores what was deleted.
+// trashPage lists deleted tags, images and repositories, and lets visitors restore them or empty the trash.
 type trashPage struct{ *UI }
 
 func (p trashPage) route() {
 	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
-	p.mux.Handle("POST /-/repository/restore", submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
+	p.mux.Handle("POST /-/repository/restore",
+		submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
 	p.mux.Handle("POST /-/trash/empty", submitWithNotice(p.UI, client.Collect, parseEmptying, emptiedNotice))
 }
 
@@ -30,25 +31,54 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
 		return nil, access.ErrLogin
 	}
-	in := client.ListRequest{Pattern: r.URL.Query().Get("pattern"), After: r.URL.Query().Get("after")}
-	page, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrash, in)
-	out := html.Trash{Pattern: in.Pattern}
-	one, invalid := fsm.ParseRepo(in.Pattern)
-	out.MayEmpty = s.Stale == nil && (in.Pattern == "" && s.IsAdmin() || invalid == nil && s.MayAdmin(one))
-	for _, d := range page.Deleted {
-		repo := fsm.Repo(d.Repository)
-		taken := p.catalog.IsTaken(images.Reference{Repo: repo, Tag: fsm.Tag(d.Tag), Digest: digest.Digest(d.Digest)})
-		out.Items = append(out.Items, html.TrashItem{
-			Deleted:    d,
-			Taken:      taken,
-			MayPurge:   d.Digest != "" && s.MayAdmin(repo),
-			MayRestore: mayChange(s, repo) && (d.Digest != "" || !taken || s.MayDelete(repo)),
-		})
+
+	query := r.URL.Query()
+	req := client.ListRequest{Pattern: query.Get("pattern"), After: query.Get("after")}
+	trash, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrash, req)
+	if err != nil {
+		return nil, err
 	}
-	if page.Next != "" {
-		out.Next = "/-/trash?" + url.Values{"pattern": {in.Pattern}, "after": {page.Next}}.Encode()
+
+	page := html.Trash{Pattern: req.Pattern, MayEmpty: mayEmptyTrash(s, req.Pattern)}
+	for _, deleted := range trash.Deleted {
+		page.Items = append(page.Items, p.item(s, deleted))
 	}
-	return out, err
+	if trash.Next != "" {
+		page.Next = "/-/trash?" + url.Values{"pattern": {req.Pattern}, "after": {trash.Next}}.Encode()
+	}
+	return page, nil
+}
+
+// mayEmptyTrash reports whether the page offers to empty the trash. That is possible for the whole registry or for a
+// single repository, but not for a pattern with wildcards.
+func mayEmptyTrash(s *access.Session, pattern string) bool {
+	if s.Stale != nil {
+		return false
+	}
+	if pattern == "" {
+		return s.IsAdmin()
+	}
+
+	repo, err := fsm.ParseRepo(pattern)
+	return err == nil && s.MayAdmin(repo)
+}
+
+// item returns the row for an entry in the trash, with the actions that the visitor may take.
+func (p trashPage) item(s *access.Session, deleted client.Deleted) html.TrashItem {
+	repo := fsm.Repo(deleted.Repository)
+	ref := images.Reference{Repo: repo, Tag: fsm.Tag(deleted.Tag), Digest: digest.Digest(deleted.Digest)}
+	taken := p.catalog.IsTaken(ref)
+
+	// A repository whose name has been reused must be restored under a new name, which takes the delete permission.
+	isRepository := deleted.Digest == ""
+	needsRename := isRepository && taken
+
+	return html.TrashItem{
+		Deleted:    deleted,
+		Taken:      taken,
+		MayPurge:   !isRepository && s.MayAdmin(repo),
+		MayRestore: mayChange(s, repo) && (!needsRename || s.MayDelete(repo)),
+	}
 }
 
 func restoredNotice(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {

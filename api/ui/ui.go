@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -23,79 +22,98 @@ import (
 )
 
 const (
-	// MaxPages is how many pages are rendered at a time. A page may read all repositories.
+	// MaxPages limits how many pages a node renders concurrently, because a single page may read every repository.
 	MaxPages = 8
-	// PageRows is how many rows of a list are on one page.
+	// PageRows is the number of rows per page in a paginated list.
 	PageRows = 50
 
+	// maxWaiting is how many requests may queue for a render slot or a scan, and maxWait is how long each one waits.
 	maxWaiting = 2048
 	maxWait    = 10 * time.Second
 
-	// detailTimeout is how long a page waits for image configurations from other nodes. Then it leaves them out.
+	// detailTimeout is how long a page waits for image configurations from other nodes before it omits them.
 	detailTimeout = 2 * time.Second
 )
 
-// Config configures a UI.
+// Config holds what the UI needs to know about its node.
 type Config struct {
 	access.Node
+	// Version is the version of Pier, which appears in the footer of the pages.
 	Version string
-	// Ready returns nil if this node can serve pulls. Otherwise it returns why not.
+	// Ready returns nil if this node can serve pulls, and otherwise an error that gives the reason.
 	Ready func() error
-	// CA is the same as in admin.Options.
+	// CA returns the certificate authority that the cluster uses for --tls auto, or an error if there is none.
 	CA func() (*certs.CA, error)
 	// Images provides the images that the pages show.
 	Images *images.Images
-	// Status returns the status of the cluster.
+	// Status returns the status of the cluster. It must enforce its own timeout.
 	Status func(ctx context.Context) (client.Status, error)
 }
 
-// UI serves the web pages. Each group of pages is a type that embeds it for the shared methods.
+// UI serves the web pages. It is safe for concurrent use. Each group of pages is a separate type, which embeds the UI
+// to share its helpers.
 type UI struct {
-	// Scans limits the searches that read all repositories or tags, so that half of the processors stay free.
+	// Scans limits concurrent searches that read all repositories or tags, so that they use at most half of the CPUs.
 	Scans limits.Pool
 
-	cfg         Config
-	state       *fsm.State
-	catalog     *images.Catalog
-	access      *access.Control
-	admin       *admin.Admin
-	views       *html.Renderer
-	mux         *http.ServeMux
-	health      healthCache
-	renderSlots limits.Pool // pages that are being rendered
+	cfg     Config
+	state   *fsm.State
+	catalog *images.Catalog
+	access  *access.Control
+	admin   *admin.Admin
+	views   *html.Renderer
+	mux     *http.ServeMux
+	health  healthCache
+
+	// renderSlots enforces MaxPages.
+	renderSlots limits.Pool
 }
 
-// New returns a UI.
+// New returns a UI with all of its routes registered. It fails only if html.New can't set up the renderer.
 func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Admin) (*UI, error) {
 	views, err := html.New()
 	if err != nil {
 		return nil, err
 	}
+
 	p := &UI{
-		cfg: cfg, state: state, access: control, admin: calls, views: views, mux: http.NewServeMux(),
-		catalog:     cfg.Images.Catalog,
-		renderSlots: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
 		Scans:       limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
+		cfg:         cfg,
+		state:       state,
+		catalog:     cfg.Images.Catalog,
+		access:      control,
+		admin:       calls,
+		views:       views,
+		mux:         http.NewServeMux(),
+		renderSlots: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
 	}
+	p.routeAll()
+	return p, nil
+}
+
+// routeAll registers the handlers of all assets, pages and forms.
+func (p *UI) routeAll() {
 	p.mux.HandleFunc("GET "+html.Assets, func(w http.ResponseWriter, r *http.Request) {
-		request.SendBuffered(w, func(w http.ResponseWriter) { views.ServeAsset(w, r) })
+		request.SendBuffered(w, func(w http.ResponseWriter) { p.views.ServeAsset(w, r) })
 	})
 	p.mux.Handle("POST /-/preferences", p.form(func(w http.ResponseWriter, r *http.Request) error {
 		html.SetPreferences(w, r)
 		return nil
 	}))
 	p.routeLogin()
+
 	details := imageViews{
-		state:      state,
+		state:      p.state,
 		catalog:    p.catalog,
-		inspector:  cfg.Images.Inspector,
-		signatures: cfg.Images.Signatures,
-		reports:    cfg.Images.Reports,
+		inspector:  p.cfg.Images.Inspector,
+		signatures: p.cfg.Images.Signatures,
+		reports:    p.cfg.Images.Reports,
 		isMirrored: p.isMirrored,
 	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
 	fileDownloads{p, details}.route()
+
 	findPage{p}.route()
 	repositoryForms{p}.route()
 	policyPages{p}.route()
@@ -108,79 +126,98 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	accessPages{p}.route()
 	accountPage{p}.route()
 	clusterPage{p}.route()
-	return p, nil
 }
 
-// Handles reports whether a request can be for a page, a form or an asset.
+// Handles reports whether a request belongs to the web UI rather than to one of the APIs, judging by its method and
+// path. The requested page doesn't have to exist.
 func Handles(r *http.Request) bool {
 	read := r.Method == http.MethodGet || r.Method == http.MethodHead
 	post := r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/-/")
 	return (read || post) && !html.IsTaken(strings.TrimPrefix(r.URL.Path, "/"))
 }
 
-// Serve answers a request for which Handles is true.
+// Serve responds to a request that Handles has accepted. Until the node is ready, it serves only assets and an error
+// page. Failures are shown to the visitor as pages, so Serve returns an error only if it can't send that error page.
 func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 	request.Of(w).Route = "ui"
-	if err := p.cfg.Ready(); err != nil && !strings.HasPrefix(r.URL.Path, html.Assets) {
+
+	isAsset := strings.HasPrefix(r.URL.Path, html.Assets)
+	if err := p.cfg.Ready(); err != nil && !isAsset {
 		return p.fail(w, r, nil, &model.UnavailableError{Reason: err.Error(), Err: err})
 	}
+
 	p.mux.ServeHTTP(w, r)
 	return nil
 }
 
-// permission returns the permission that a visitor needs to see a page.
+// permission determines which permission a visitor needs to see the requested page. For a malformed request, it returns
+// an error together with the permission that is needed to see that error.
 type permission func(*http.Request) (access.Permission, error)
 
+// needs requires the same permission for every request to a page.
 func needs(need access.Need) permission {
-	return func(*http.Request) (access.Permission, error) { return access.Permission{Need: need}, nil }
+	return func(*http.Request) (access.Permission, error) {
+		return access.Permission{Need: need}, nil
+	}
 }
 
-// page returns the handler of a page for visitors with a permission.
-func (p *UI) page(needs permission, show func(*http.Request, *access.Session) (html.Body, error)) http.Handler {
+// pageFunc builds the content of a page for a visitor who is already authorized.
+type pageFunc func(*http.Request, *access.Session) (html.Body, error)
+
+// page returns a handler that authorizes the visitor, and then renders and sends the content that show builds. If any
+// step fails, the visitor gets an error page.
+func (p *UI) page(required permission, show pageFunc) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		x := request.Of(w)
-		need, invalid := needs(r)
-		s, err := p.access.AuthorizePage(x, r, need)
-		if err = cmp.Or(err, invalid); err != nil {
+		need, parseErr := required(r)
+		s, err := p.access.AuthorizePage(request.Of(w), r, need)
+		if err != nil {
 			return p.fail(w, r, s, err)
 		}
-		page, err := p.render(w, r, s, show)
-		if err == nil {
-			err = p.send(w, r, http.StatusOK, page)
+		if parseErr != nil {
+			return p.fail(w, r, s, parseErr)
 		}
+
+		page, err := p.render(w, r, s, show)
 		if err != nil {
+			return p.fail(w, r, s, err)
+		}
+
+		if err := p.send(w, r, http.StatusOK, page); err != nil {
 			return p.fail(w, r, s, err)
 		}
 		return nil
 	})
 }
 
-// render renders a page in one of MaxPages slots. It doesn't send the page, so a slow client holds no slot.
-func (p *UI) render(
-	w http.ResponseWriter, r *http.Request, s *access.Session,
-	show func(*http.Request, *access.Session) (html.Body, error),
-) (html.Page, error) {
-	turn, err := p.renderSlots.Acquire(r.Context(), request.Of(w).Source, 1, nil)
+// render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow
+// client can't tie up a slot.
+func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, show pageFunc) (html.Page, error) {
+	slot, err := p.renderSlots.Acquire(r.Context(), request.Of(w).Source, 1, nil)
 	if err != nil {
 		return html.Page{}, err
 	}
-	defer turn.Release()
-	if err = s.Wait(r.Context(), images.LatestOrStale); err != nil {
+	defer slot.Release()
+
+	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
 		return html.Page{}, err
 	}
+
 	body, err := show(r, s)
 	if err != nil {
 		return html.Page{}, err
 	}
+
 	if s.Stale == nil && p.health.claimRefresh() {
-		if status, err := p.cfg.Status(context.WithoutCancel(r.Context())); err == nil { // it has its own time limit
+		// All visitors share the result, so the refresh continues if this one disconnects. Status has its own timeout.
+		if status, err := p.cfg.Status(context.WithoutCancel(r.Context())); err == nil {
 			p.health.update(status)
 		}
 	}
+
 	return p.views.Render(p.frame(w, r, s), body)
 }
 
-// write renders a short page and answers with it.
+// write renders and sends a page without taking a render slot. It is meant for small pages, such as errors and forms.
 func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *access.Session, body html.Body) error {
 	page, err := p.views.Render(p.frame(w, r, s), body)
 	if err != nil {
@@ -189,68 +226,96 @@ func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *access
 	return p.send(w, r, status, page)
 }
 
+// send writes a rendered page to the client. The page counts against the node's memory limit until it has been sent.
 func (p *UI) send(w http.ResponseWriter, r *http.Request, status int, page html.Page) error {
 	memory, err := request.Of(w).Hold(cap(page.Body))
 	if err != nil {
 		return err
 	}
 	defer memory.Release()
+
 	request.SendBuffered(w, func(w http.ResponseWriter) { p.views.Write(w, r, status, page) })
 	return nil
 }
 
-// frame returns the data that every page shows around its content. The session may be nil.
+// frame returns the data for the header, banners and footer that surround every page. The session may be nil.
 func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) html.Frame {
-	f := html.Frame{
-		Node: p.cfg.Name, Version: p.cfg.Version, Path: r.URL.RequestURI(), Query: r.URL.Query().Get("q"),
+	_, host := p.access.Origin(r)
+	frame := html.Frame{
+		Host:        host,
+		Node:        p.cfg.Name,
+		Version:     p.cfg.Version,
+		Stale:       s != nil && s.Stale != nil,
+		Problem:     p.health.problem(),
+		Notice:      html.TakeNotice(w, r),
+		Path:        returnPath(r),
+		Query:       r.URL.Query().Get("q"),
 		Preferences: html.PreferencesOf(r),
 	}
-	if r.Method == http.MethodPost {
-		f.Path = r.PostForm.Get("to")
-	} else if strings.HasPrefix(r.URL.Path, "/-/log") {
-		f.Path = r.URL.Query().Get("to")
+
+	caller := request.Of(w).Caller
+	if caller.Kind != auth.KindAnonymous {
+		frame.User = caller.Name
 	}
-	if !isLocal(f.Path) {
-		f.Path = "/"
+
+	if snapshot, err := p.access.Snapshot(); err == nil {
+		frame.Closed = snapshot.Permissions.On()
+		frame.Admin = !frame.Closed || snapshot.Permissions.IsAdmin(caller)
+		frame.Monitor = snapshot.Permissions.HasOnCluster(caller, auth.Monitor)
+		frame.Account = caller.OwnsAccount()
 	}
-	_, f.Host = p.access.Origin(r)
-	c := request.Of(w).Caller
-	if c.Kind != auth.KindAnonymous {
-		f.User = c.Name
+
+	// Visitors who may not see the Cluster page learn only whether pushes have stopped.
+	if !frame.Admin && !frame.Monitor {
+		frame.Problem = html.Problem{NoPushes: frame.Problem.NoPushes}
 	}
-	if now, err := p.access.Snapshot(); err == nil {
-		f.Closed = now.Permissions.On()
-		f.Admin = !f.Closed || now.Permissions.IsAdmin(c)
-		f.Monitor, f.Account = now.Permissions.HasOnCluster(c, auth.Monitor), c.OwnsAccount()
-	}
-	f.Stale = s != nil && s.Stale != nil
-	if f.Problem = p.health.problem(); !f.Admin && !f.Monitor {
-		f.Problem = html.Problem{NoPushes: f.Problem.NoPushes}
-	}
-	f.Notice = html.TakeNotice(w, r)
-	return f
+	return frame
 }
 
-// fail answers with a page about the error, or with the login form after a 401.
+// returnPath returns where the visitor should land after logging in or submitting a form. That is normally the current
+// page, but form submissions and the login pages pass on their own "to" parameter.
+func returnPath(r *http.Request) string {
+	path := r.URL.RequestURI()
+	switch {
+	case r.Method == http.MethodPost:
+		path = r.PostForm.Get("to")
+	case strings.HasPrefix(r.URL.Path, "/-/log"):
+		path = r.URL.Query().Get("to")
+	}
+
+	if !isLocal(path) {
+		return "/"
+	}
+	return path
+}
+
+// fail responds with an error page, or with the login form if the visitor has to log in. The session may be nil.
 func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *access.Session, err error) error {
-	x, answer := request.Of(w), apierr.From(err)
-	if answer.Status >= http.StatusInternalServerError {
-		x.Fault = err
+	info := request.Of(w)
+	response := apierr.From(err)
+	status := response.Status
+
+	if status >= http.StatusInternalServerError {
+		info.Fault = err
 	}
-	if answer.Status == http.StatusUnauthorized {
-		if x.Login {
-			p.access.LogOut(w, r) // the session has ended
+
+	if status == http.StatusUnauthorized {
+		if info.Login {
+			// The browser's session is no longer valid, so delete its cookie.
+			p.access.LogOut(w, r)
 		}
-		return p.showLogin(w, r, answer.Status, "")
+		return p.showLogin(w, r, status, "")
 	}
-	missing := answer.Status == http.StatusNotFound || errors.Is(err, fsm.ErrNameInvalid) ||
-		errors.Is(err, fsm.ErrTagInvalid)
-	status := answer.Status
-	if missing {
+
+	// To a visitor, a URL with an invalid image name is simply a page that doesn't exist.
+	if errors.Is(err, fsm.ErrNameInvalid) || errors.Is(err, fsm.ErrTagInvalid) {
 		status = http.StatusNotFound
 	}
-	missing = missing && !errors.Is(err, fsm.ErrPrincipalUnknown)
+
 	return p.write(w, r, status, s, html.Failure{
-		Missing: missing, Change: r.Method == http.MethodPost, Message: answer.Message, Request: x.ID,
+		Missing: status == http.StatusNotFound && !errors.Is(err, fsm.ErrPrincipalUnknown),
+		Change:  r.Method == http.MethodPost,
+		Message: response.Message,
+		Request: info.ID,
 	})
 }

@@ -15,39 +15,49 @@ import (
 	"pier/fsm"
 )
 
-// upstreamPages lists and edits upstreams. An upstream that copies ahead makes one more pass before its page offers to
-// remove it.
+// upstreamPages lists and edits upstream registries. If an upstream has a scheduled sync, its page runs a final sync
+// before it offers to remove the upstream.
 type upstreamPages struct{ *UI }
 
 func (p upstreamPages) route() {
 	p.mux.Handle("GET /-/upstreams", p.page(needs(access.AdminUnlessOpen), p.list))
 	p.mux.Handle("GET /-/upstream", p.page(needs(access.AdminUnlessOpen), p.describe))
 	p.mux.Handle("GET /-/upstream/edit", p.page(needs(access.Admin), p.edit))
+
 	p.mux.Handle("POST /-/upstream/add", p.form(p.save(client.AddUpstream)))
 	p.mux.Handle("POST /-/upstream/set", p.form(p.save(client.SetUpstream)))
-	named := func(form url.Values) client.UpstreamName {
-		return client.UpstreamName{Name: form.Get("name"), Force: form.Has("force")}
+	p.mux.Handle("POST /-/upstream/sync", submit(p.UI, client.SyncUpstream, parseUpstreamName))
+	p.mux.Handle("POST /-/upstream/test",
+		submitWithNotice(p.UI, client.TestUpstream, parseUpstreamName, upstreamTestedNotice))
+	p.mux.Handle("POST /-/upstream/remove",
+		submitWithNotice(p.UI, client.RemoveUpstream, parseUpstreamName, upstreamRemovedNotice))
+	p.mux.Handle("POST /-/upstream/accept",
+		submitWithNotice(p.UI, client.AcceptMove, parsePendingUpdate, updateAcceptedNotice))
+}
+
+func parseUpstreamName(form url.Values) client.UpstreamName {
+	return client.UpstreamName{Name: form.Get("name"), Force: form.Has("force")}
+}
+
+func upstreamTestedNotice(_ url.Values, req client.UpstreamName, result client.UpstreamTest) html.Notice {
+	// A failed test needs no notice, because the next page shows the failure as the upstream's status.
+	if result.Failure != "" {
+		return nil
 	}
-	p.mux.Handle("POST /-/upstream/sync", submit(p.UI, client.SyncUpstream, named))
-	p.mux.Handle("POST /-/upstream/test", submitWithNotice(p.UI, client.TestUpstream, named,
-		func(_ url.Values, in client.UpstreamName, out client.UpstreamTest) html.Notice {
-			if out.Failure != "" {
-				return nil // the page shows the failure as the upstream's state
-			}
-			return html.Say(html.UpstreamAnswers, in.Name, strconv.FormatInt(out.Milliseconds, 10))
-		}))
-	p.mux.Handle("POST /-/upstream/remove", submitWithNotice(p.UI, client.RemoveUpstream, named,
-		func(form url.Values, in client.UpstreamName, _ client.None) html.Notice {
-			form.Set("to", "/-/upstreams")
-			return html.Say(html.RemovedUpstream, in.Name)
-		}))
-	p.mux.Handle("POST /-/upstream/accept", submitWithNotice(p.UI, client.AcceptMove,
-		func(form url.Values) client.MoveRequest {
-			return client.MoveRequest{Repository: form.Get("repository"), Tag: form.Get("tag"), Digest: form.Get("digest")}
-		},
-		func(_ url.Values, _ client.MoveRequest, m client.WaitingMove) html.Notice {
-			return html.Say(html.AcceptedMove, m.Repository+":"+m.Tag, html.Short(m.Digest))
-		}))
+	return html.Say(html.UpstreamAnswers, req.Name, strconv.FormatInt(result.Milliseconds, 10))
+}
+
+func upstreamRemovedNotice(form url.Values, req client.UpstreamName, _ client.None) html.Notice {
+	form.Set("to", "/-/upstreams")
+	return html.Say(html.RemovedUpstream, req.Name)
+}
+
+func parsePendingUpdate(form url.Values) client.MoveRequest {
+	return client.MoveRequest{Repository: form.Get("repository"), Tag: form.Get("tag"), Digest: form.Get("digest")}
+}
+
+func updateAcceptedNotice(_ url.Values, _ client.MoveRequest, update client.WaitingMove) html.Notice {
+	return html.Say(html.AcceptedMove, update.Repository+":"+update.Tag, html.Short(update.Digest))
 }
 
 func (p upstreamPages) list(r *http.Request, s *access.Session) (html.Body, error) {
@@ -55,17 +65,22 @@ func (p upstreamPages) list(r *http.Request, s *access.Session) (html.Body, erro
 	return html.Upstreams{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
+// lookUp returns the upstream that is named in the "name" query parameter.
 func (p upstreamPages) lookUp(r *http.Request, s *access.Session) (client.Upstream, error) {
 	in := client.NameRequest{Name: r.URL.Query().Get("name")}
 	return admin.CallFromPage(p.admin, s.Request, r, client.GetUpstream, in)
 }
 
 func (p upstreamPages) describe(r *http.Request, s *access.Session) (html.Body, error) {
-	u, err := p.lookUp(r, s)
-	u.Moves = u.Moves[:min(len(u.Moves), PageRows)]
+	upstream, err := p.lookUp(r, s)
+	if err != nil {
+		return nil, err
+	}
+	upstream.Moves = upstream.Moves[:min(len(upstream.Moves), PageRows)]
 
-	may := s.Stale == nil && s.IsAdmin()
-	return html.UpstreamPage{Upstream: u, MayChange: may, Removing: may && r.URL.Query().Has("remove")}, err
+	page := html.UpstreamPage{Upstream: upstream, MayChange: s.Stale == nil && s.IsAdmin()}
+	page.Removing = page.MayChange && r.URL.Query().Has("remove")
+	return page, nil
 }
 
 // edit shows the form for the upstream that the query names, or for a new one.
@@ -73,41 +88,61 @@ func (p upstreamPages) edit(r *http.Request, s *access.Session) (html.Body, erro
 	if !r.URL.Query().Has("name") {
 		return html.UpstreamForm{New: true}, nil
 	}
-	u, err := p.lookUp(r, s)
-	return html.UpstreamForm{Name: u.Name, Values: u.Settings}, err
+
+	upstream, err := p.lookUp(r, s)
+	if err != nil {
+		return nil, err
+	}
+	return html.UpstreamForm{Name: upstream.Name, Values: upstream.Settings}, nil
 }
 
-// save returns the function that submits the form. If a setting is wrong, it shows the form again.
+// save returns a form handler that adds or changes an upstream, depending on call. If the settings are rejected, the
+// handler shows the form again with the reason.
 func (p upstreamPages) save(
 	call client.Call[client.UpstreamRequest, client.UpstreamChange],
 ) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		form := r.PostForm
-		in := client.UpstreamRequest{
-			Name: strings.TrimSpace(form.Get("name")), Password: form.Get("password"), Settings: client.UpstreamSettings{},
-		}
-		for _, name := range client.UpstreamSettingNames {
-			if form.Has(name) || name == "offline" { // browsers don't send a box without a tick
-				in.Settings[name] = form.Get(name)
+		req := parseUpstream(r.PostForm)
+		saved, err := admin.CallFromPage(p.admin, request.Of(w), r, call, req)
+		if err != nil {
+			refusal := apierr.From(err)
+			if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
+				return err
 			}
+
+			return p.write(w, r, refusal.Status, nil, html.UpstreamForm{
+				Name:    req.Name,
+				New:     call.Path == client.AddUpstream.Path,
+				Values:  req.Settings,
+				Failure: refusal.Message,
+			})
 		}
-		out, err := admin.CallFromPage(p.admin, request.Of(w), r, call, in)
-		if err == nil {
-			form.Set("to", "/-/upstream?name="+url.QueryEscape(out.Name))
-			html.SetNotice(w, append(html.Say(html.SavedUpstream, out.Name), listNotice(html.NotCopied, out.Collisions)...))
-			return nil
-		}
-		refusal := apierr.From(err)
-		if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
-			return err
-		}
-		return p.write(w, r, refusal.Status, nil, html.UpstreamForm{
-			Name: in.Name, New: call.Path == client.AddUpstream.Path, Values: in.Settings, Failure: refusal.Message,
-		})
+
+		r.PostForm.Set("to", "/-/upstream?name="+url.QueryEscape(saved.Name))
+		collisions := listNotice(html.NotCopied, saved.Collisions)
+		html.SetNotice(w, append(html.Say(html.SavedUpstream, saved.Name), collisions...))
+		return nil
 	}
 }
 
-// isMirrored reports whether a name belongs to an upstream. Pages offer no push and no rollback for such a name.
+func parseUpstream(form url.Values) client.UpstreamRequest {
+	req := client.UpstreamRequest{
+		Name:     strings.TrimSpace(form.Get("name")),
+		Password: form.Get("password"),
+		Settings: client.UpstreamSettings{},
+	}
+
+	for _, name := range client.UpstreamSettingNames {
+		// Browsers omit unchecked checkboxes, so a missing "offline" field turns that setting off.
+		if form.Has(name) || name == "offline" {
+			req.Settings[name] = form.Get(name)
+		}
+	}
+	return req
+}
+
+// isMirrored reports whether a repository is mirrored from an upstream. Pages don't offer pushes or rollbacks for
+// mirrored repositories.
 func (p *UI) isMirrored(repo fsm.Repo) bool {
 	upstream, _ := p.admin.Repositories.Origin(repo)
 	return upstream != ""

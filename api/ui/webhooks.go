@@ -1,10 +1,8 @@
 package ui
 
 import (
-	"cmp"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -23,33 +21,45 @@ func (p webhookPages) route() {
 	p.mux.Handle("GET /-/webhooks", p.page(needs(access.Admin), p.list))
 	p.mux.Handle("GET /-/webhook", p.page(needs(access.Admin), p.describe))
 	p.mux.Handle("GET /-/webhook/edit", p.page(needs(access.Admin), p.edit))
+
 	p.mux.Handle("POST /-/webhook/add", p.form(p.add))
 	p.mux.Handle("POST /-/webhook/set", p.form(p.set))
-	named := func(form url.Values) client.WebhookName { return client.WebhookName{Name: form.Get("name")} }
-	p.mux.Handle("POST /-/webhook/pause", submit(p.UI, client.PauseWebhook, named))
-	p.mux.Handle("POST /-/webhook/resume", submit(p.UI, client.ResumeWebhook, named))
-	p.mux.Handle("POST /-/webhook/remove", submitWithNotice(p.UI, client.RemoveWebhook, named,
-		func(form url.Values, in client.WebhookName, _ client.None) html.Notice {
-			form.Set("to", "/-/webhooks")
-			return html.Say(html.RemovedWebhook, in.Name)
-		}))
-	p.mux.Handle("POST /-/webhook/replay", submitWithNotice(p.UI, client.ReplayWebhook,
-		func(form url.Values) client.ReplayRequest {
-			return client.ReplayRequest{Name: form.Get("name"), Since: form.Get("since")}
-		},
-		func(_ url.Values, _ client.ReplayRequest, w client.Webhook) html.Notice {
-			return html.Say(html.EventsToSend, strconv.Itoa(w.Waiting))
-		}))
-	p.mux.Handle("POST /-/webhook/test", submitWithNotice(p.UI, client.TestWebhook,
-		func(form url.Values) client.WebhookTestRequest {
-			return client.WebhookTestRequest{Name: form.Get("name")}
-		},
-		func(_ url.Values, _ client.WebhookTestRequest, out client.WebhookTest) html.Notice {
-			if out.Failure != "" {
-				return html.Say(html.ReceiverFails, out.Host, out.Failure)
-			}
-			return html.Say(html.UpstreamAnswers, out.Host, strconv.FormatInt(out.Milliseconds, 10))
-		}))
+	p.mux.Handle("POST /-/webhook/pause", submit(p.UI, client.PauseWebhook, parseWebhookName))
+	p.mux.Handle("POST /-/webhook/resume", submit(p.UI, client.ResumeWebhook, parseWebhookName))
+	p.mux.Handle("POST /-/webhook/remove",
+		submitWithNotice(p.UI, client.RemoveWebhook, parseWebhookName, webhookRemovedNotice))
+	p.mux.Handle("POST /-/webhook/replay",
+		submitWithNotice(p.UI, client.ReplayWebhook, parseReplay, replayNotice))
+	p.mux.Handle("POST /-/webhook/test",
+		submitWithNotice(p.UI, client.TestWebhook, parseWebhookTest, webhookTestedNotice))
+}
+
+func parseWebhookName(form url.Values) client.WebhookName {
+	return client.WebhookName{Name: form.Get("name")}
+}
+
+func webhookRemovedNotice(form url.Values, req client.WebhookName, _ client.None) html.Notice {
+	form.Set("to", "/-/webhooks")
+	return html.Say(html.RemovedWebhook, req.Name)
+}
+
+func parseReplay(form url.Values) client.ReplayRequest {
+	return client.ReplayRequest{Name: form.Get("name"), Since: form.Get("since")}
+}
+
+func replayNotice(_ url.Values, _ client.ReplayRequest, hook client.Webhook) html.Notice {
+	return html.Say(html.EventsToSend, strconv.Itoa(hook.Waiting))
+}
+
+func parseWebhookTest(form url.Values) client.WebhookTestRequest {
+	return client.WebhookTestRequest{Name: form.Get("name")}
+}
+
+func webhookTestedNotice(_ url.Values, _ client.WebhookTestRequest, result client.WebhookTest) html.Notice {
+	if result.Failure != "" {
+		return html.Say(html.ReceiverFails, result.Host, result.Failure)
+	}
+	return html.Say(html.UpstreamAnswers, result.Host, strconv.FormatInt(result.Milliseconds, 10))
 }
 
 func (p webhookPages) list(r *http.Request, s *access.Session) (html.Body, error) {
@@ -57,17 +67,27 @@ func (p webhookPages) list(r *http.Request, s *access.Session) (html.Body, error
 	return html.Webhooks{Rows: all}, err
 }
 
-func (p webhookPages) lookUp(x *request.Info, r *http.Request, name string) (client.Webhook, error) {
-	all, err := admin.CallFromPage(p.admin, x, r, client.ListWebhooks, client.None{})
-	if i := slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == name }); i >= 0 {
-		return all[i], err
+// lookUp returns the webhook with the given name, or an error with status 404 if it doesn't exist.
+func (p webhookPages) lookUp(info *request.Info, r *http.Request, name string) (client.Webhook, error) {
+	hooks, err := admin.CallFromPage(p.admin, info, r, client.ListWebhooks, client.None{})
+	if err != nil {
+		return client.Webhook{}, err
 	}
-	return client.Webhook{}, cmp.Or[error](err, apierr.New(http.StatusNotFound, apierr.NameUnknown, "no such webhook"))
+
+	for _, hook := range hooks {
+		if hook.Name == name {
+			return hook, nil
+		}
+	}
+	return client.Webhook{}, apierr.New(http.StatusNotFound, apierr.NameUnknown, "no such webhook")
 }
 
 func (p webhookPages) describe(r *http.Request, s *access.Session) (html.Body, error) {
-	w, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
-	return html.WebhookPage{Webhook: w, Removing: r.URL.Query().Has("remove")}, err
+	hook, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	return html.WebhookPage{Webhook: hook, Removing: r.URL.Query().Has("remove")}, nil
 }
 
 // edit shows the form for the webhook that the query names, or for a new one.
@@ -75,43 +95,67 @@ func (p webhookPages) edit(r *http.Request, s *access.Session) (html.Body, error
 	if !r.URL.Query().Has("name") {
 		return html.WebhookForm{New: true, Values: map[string]string{"registry": r.Host}}, nil
 	}
-	w, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
-	return html.WebhookForm{Name: w.Name, Values: map[string]string{
-		"format": w.Format, "registry": w.Registry, "ca": w.CA, "repositories": strings.Join(w.Repositories, " "),
-		"tags": strings.Join(w.Tags, " "), "types": strings.Join(w.Types, " "),
-	}}, err
+
+	hook, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))
+	if err != nil {
+		return nil, err
+	}
+
+	values := map[string]string{
+		"format":       hook.Format,
+		"registry":     hook.Registry,
+		"ca":           hook.CA,
+		"repositories": strings.Join(hook.Repositories, " "),
+		"tags":         strings.Join(hook.Tags, " "),
+		"types":        strings.Join(hook.Types, " "),
+	}
+	return html.WebhookForm{Name: hook.Name, Values: values}, nil
 }
 
-// parseWebhook reads the form. An empty URL or secret stays as it is.
+// parseWebhook reads the webhook form. The form never displays the stored URL or secret, so leaving one of those fields
+// empty keeps its current value.
 func parseWebhook(form url.Values) client.WebhookRequest {
-	text := func(name string) *string { return new(strings.TrimSpace(form.Get(name))) }
-	list := func(name string) *[]string { return new(splitNames(form.Get(name))) }
-	in := client.WebhookRequest{
-		Name: *text("name"), Format: text("format"), Registry: text("registry"), CA: text("ca"),
-		Repositories: list("repositories"), Tags: list("tags"), Types: list("types"),
+	text := func(field string) string { return strings.TrimSpace(form.Get(field)) }
+	list := func(field string) []string { return splitNames(form.Get(field)) }
+
+	req := client.WebhookRequest{
+		Name:         text("name"),
+		Format:       new(text("format")),
+		Registry:     new(text("registry")),
+		CA:           new(text("ca")),
+		Repositories: new(list("repositories")),
+		Tags:         new(list("tags")),
+		Types:        new(list("types")),
 	}
-	if *text("url") != "" {
-		in.URL = text("url")
+
+	if endpoint := text("url"); endpoint != "" {
+		req.URL = &endpoint
 	}
-	if *text("secret") != "" {
-		in.Secret = text("secret")
+	if secret := text("secret"); secret != "" {
+		req.Secret = &secret
 	}
-	return in
+	return req
 }
 
-// add answers with the webhook's page if that has a new secret, which no other page can show.
+// add creates a webhook. If Pier generates a secret for it, add displays the secret right away instead of redirecting,
+// because no later page can show it.
 func (p webhookPages) add(w http.ResponseWriter, r *http.Request) error {
-	in := parseWebhook(r.PostForm)
-	added, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddWebhook, in)
+	info := request.Of(w)
+	req := parseWebhook(r.PostForm)
+
+	added, err := admin.CallFromPage(p.admin, info, r, client.AddWebhook, req)
 	if err != nil || added.Secret == "" {
-		return p.finishSave(w, r, html.WebhookForm{Name: in.Name, New: true}, err)
+		return p.finishSave(w, r, html.WebhookForm{Name: req.Name, New: true}, err)
 	}
-	x := request.Of(w)
-	change := x.Object // the audit log must get this, and not the next call
-	hook, err := p.lookUp(x, r, in.Name)
-	if x.Object = change; err != nil {
+
+	// Every admin call overwrites info.Object. Restore it, so that the audit log records the creation, not the lookup.
+	creation := info.Object
+	hook, err := p.lookUp(info, r, req.Name)
+	info.Object = creation
+	if err != nil {
 		return err
 	}
+
 	return p.write(w, r, http.StatusOK, nil, html.WebhookPage{Webhook: hook, Secret: added.Secret})
 }
 
@@ -121,17 +165,21 @@ func (p webhookPages) set(w http.ResponseWriter, r *http.Request) error {
 	return p.finishSave(w, r, html.WebhookForm{Name: in.Name}, err)
 }
 
-// finishSave leads to the webhook's page. If a setting was wrong, it shows the form again, without the URL and the secret.
-func (p webhookPages) finishSave(w http.ResponseWriter, r *http.Request, form html.WebhookForm, err error) error {
-	if err == nil {
+// finishSave handles the outcome of adding or changing a webhook. On success, the visitor goes to the webhook's page.
+// If the settings were rejected, the form is shown again with everything but the URL and the secret filled in.
+func (p webhookPages) finishSave(w http.ResponseWriter, r *http.Request, form html.WebhookForm, saveErr error) error {
+	if saveErr == nil {
 		r.PostForm.Set("to", "/-/webhook?name="+url.QueryEscape(form.Name))
 		return nil
 	}
-	refusal := apierr.From(err)
+
+	refusal := apierr.From(saveErr)
 	if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
-		return err
+		return saveErr
 	}
-	form.Values, form.Failure = map[string]string{}, refusal.Message
+
+	form.Failure = refusal.Message
+	form.Values = map[string]string{}
 	for _, name := range []string{"format", "registry", "ca", "repositories", "tags", "types"} {
 		form.Values[name] = r.PostForm.Get(name)
 	}
