@@ -6,26 +6,39 @@ import (
 	"pier/api/client"
 )
 
-// Subject is what has grants: a user, a robot, a group or everyone.
+// Subject is anyone who can be granted permissions: a user, a robot, a group or the public.
 type Subject struct {
-	Name  string // as in grants, such as alice, group:dev or anonymous
-	Title string // the name alone
-	Kind  string // user, robot, group or public; the last stands for anonymous and authenticated
-	Self  bool   // the subject is the visitor
-	// Provider checks the password of a user; it is empty if the cluster does.
-	Provider string
-	Bound    bool // the user has logged in at the provider
+	// Name identifies the subject in grants, for example "alice", "group:dev" or "anonymous".
+	Name string
+	// Title is the name to display, without the "group:" prefix.
+	Title string
+	// Kind is "user", "robot", "group" or "public". The public subjects are "anonymous" and "authenticated".
+	Kind string
+	// Self reports whether the subject is the visitor's own account.
+	Self     bool
 	Disabled bool
-	State    string // of a robot: active, expiring or expired
-	Tokens   []client.PersonalToken
-	Expires  time.Time // of a robot
-	Secret   bool      // the robot has a secret
-	Groups   []string  // of a user
-	Members  []string  // of a group
 	Grants   []client.Grant
+
+	// Provider names the identity provider that authenticates a user. It is empty if Pier checks the password itself.
+	Provider string
+	// Bound reports whether the user has already logged in through the provider.
+	Bound bool
+	// Groups lists the groups that a user belongs to.
+	Groups []string
+	Tokens []client.PersonalToken
+
+	// State is the status of a robot: "active", "expiring" or "expired".
+	State string
+	// Expires is when a robot expires.
+	Expires time.Time
+	// Secret reports whether a robot has a secret.
+	Secret bool
+
+	// Members lists the users in a group.
+	Members []string
 }
 
-// Tab is a part of the page Access.
+// Tab is a tab on the Access page. Count is the number of subjects or providers that it lists.
 type Tab struct {
 	Kind, Title string
 	Count       int
@@ -39,34 +52,40 @@ type Question struct {
 	client.Explanation
 }
 
-// Provider authenticates users that have no password in the cluster.
+// Provider describes an identity provider, which authenticates users through LDAP or OpenID Connect.
 type Provider struct{ Name, Type, Address string }
 
-// Access is the page about permissions. It shows the subjects of one kind, or the providers.
+// Access is the page for managing permissions. It lists either the subjects of one kind or the identity providers.
 type Access struct {
 	MayChange bool
 	Question  Question
-	Kind      string
-	Tabs      []Tab
-	Subjects  []Subject
-	Next      string // address of the next page, or empty
+	// Kind identifies the selected tab.
+	Kind     string
+	Tabs     []Tab
+	Subjects []Subject
+	// Next is the URL of the next page of subjects. It is empty on the last page.
+	Next      string
 	Providers []Provider
 }
 
-// Open is the page Access of a registry without access control. New says that it never had a user.
-type Open struct{ New bool }
+// Open replaces the Access page while access control is off.
+type Open struct {
+	// New reports that the registry has never had a user.
+	New bool
+}
 
-// SubjectPage shows one subject. With MayChange, the visitor can change the subject.
+// SubjectPage shows one subject and its grants. If MayChange is set, the page includes the forms to edit them.
 type SubjectPage struct {
 	Subject
 	MayChange bool
 }
 
-// Secret shows a new password or a robot's new secret. No later page can show it again.
+// Secret is the page that displays a new password, robot secret or personal token. No later page can show it again.
 type Secret struct {
 	Name, Secret string
 	Robot        bool
-	Token        string // the name of a personal token
+	// Token is the token's name if the secret is a personal token.
+	Token string
 }
 
 func (Access) page() string      { return "access" }
@@ -74,12 +93,14 @@ func (Open) page() string        { return "open" }
 func (SubjectPage) page() string { return "subject" }
 func (Secret) page() string      { return "secret" }
 
-// Account is the page on which users change their password and their personal tokens. Lifetimes are the choices for a
-// new token, in days. Changed says that the password was just changed.
+// Account is the page on which users change their password and manage their personal tokens.
 type Account struct {
 	Subject
-	Lifetimes          []int
-	MayChange, Changed bool
+	// Lifetimes lists the lifetimes that the user can choose for a new token, in days.
+	Lifetimes []int
+	MayChange bool
+	// Changed reports that the user has just changed the password.
+	Changed bool
 }
 
 func (Account) page() string { return "account" }

@@ -5,30 +5,45 @@ import (
 	"time"
 )
 
-// Event is an action that a caller performed or attempted. It may cover several requests.
+// Event is an action that a caller performed or attempted. It may cover several similar requests.
 type Event struct {
-	Time          time.Time // of the last request
-	Who           string    // the user, or the address of an unknown caller
-	Repository    string
-	Tags          []string
-	Digest        string // if there is no tag
-	Target        string // what an admin call changes, or the name that a failed login used
-	Action        string // as in the audit log
-	Status        int    // of HTTP
-	Times         int    // how many requests were refused
+	// Time is when the most recent of the requests was made.
+	Time time.Time
+	// Who is the caller's name, or the network address of a caller who wasn't identified.
+	Who string
+
+	Repository string
+	Tags       []string
+	// Digest identifies the image when the event has no tags.
+	Digest string
+	// Target is what an admin call changed, or the user name that was given in a failed login.
+	Target string
+
+	// Action is the action as the audit log records it, such as "PUT manifest".
+	Action string
+	// Status is the HTTP status code of the response.
+	Status int
+	// Times is how many requests the event covers. The page shows it only for refused requests.
+	Times int
+	// Address is the caller's network address, and Node names the node that handled the request.
 	Address, Node string
 }
 
-// Activity is the page of the audit log.
+// Activity is the page that shows the audit log.
 type Activity struct {
-	Only, Who, Repository string // filters
-	Events                []Event
-	Live                  bool   // the page loads new events by itself
-	Older                 string // there may be more events before this time; empty at the end
-	Unreachable           []string
+	// Only, Who and Repository are the active filters. Only is "changes", "refusals", "pulls" or empty.
+	Only, Who, Repository string
+
+	Events []Event
+	// Live makes the page load new events automatically.
+	Live bool
+	// Older is the RFC 3339 timestamp at which the next page of older events starts. It is empty on the last page.
+	Older string
+	// Unreachable names the nodes that didn't respond, and whose events are therefore missing.
+	Unreachable []string
 }
 
 func (Activity) page() string { return "activity" }
 
-// Refused reports whether the requests failed.
+// Refused reports whether the event's requests failed, with an HTTP status of 400 or above.
 func (e Event) Refused() bool { return e.Status >= http.StatusBadRequest }

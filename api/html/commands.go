@@ -2,10 +2,11 @@ package html
 
 import "strings"
 
-// commands returns commands that pull a tag or digest of a repository, the usual one first. The last element is the
-// image name alone. The reference is :TAG or @DIGEST.
+// commands returns the ways to pull an image, chart or file that a visitor can copy, starting with the most common one.
+// Except for charts, the list ends with the bare image name. The reference is ":TAG" or "@DIGEST".
 func commands(host string, kind Kind, repository, reference string) []string {
 	name := host + "/" + repository + reference
+
 	switch kind {
 	case KindChart:
 		chart := "oci://" + name
@@ -13,14 +14,23 @@ func commands(host string, kind Kind, repository, reference string) []string {
 			chart = "oci://" + host + "/" + repository + " --version " + version
 		}
 		return []string{"helm pull " + chart, "helm install my-release " + chart}
+
 	case KindFile:
 		return []string{"oras pull " + name, name}
-	}
-	return []string{
-		"docker pull " + name, "podman pull " + name, "nerdctl pull " + name, "ctr images pull " + name,
-		"image: " + name, name,
+
+	default:
+		return []string{
+			"docker pull " + name,
+			"podman pull " + name,
+			"nerdctl pull " + name,
+			"ctr images pull " + name,
+			"image: " + name,
+			name,
+		}
 	}
 }
 
-// pullTag returns the usual command to get a tag.
-func pullTag(host string, t Tag) string { return commands(host, t.Kind, t.Repository, ":"+t.Name)[0] }
+// pullTag returns the most common command for pulling a tag.
+func pullTag(host string, tag Tag) string {
+	return commands(host, tag.Kind, tag.Repository, ":"+tag.Name)[0]
+}

@@ -2,20 +2,25 @@ package html
 
 import "net/http"
 
-// contentSecurityPolicy allows only this registry's own stylesheet, script and forms.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
-	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+// contentSecurityPolicy lets pages load resources from, and submit forms to, this registry only.
+const contentSecurityPolicy = "default-src 'none'; " +
+	"script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
+	"require-trusted-types-for 'script'; trusted-types 'none'"
 
-// Write answers with a page.
-func (rd *Renderer) Write(w http.ResponseWriter, r *http.Request, status int, p Page) {
-	h := w.Header()
-	h.Set("Content-Type", p.mediaType)
-	if p.attachment != "" {
-		h.Set("Content-Disposition", `attachment; filename="`+p.attachment+`"`)
+// Write sends a rendered page with the given HTTP status. It sets the security headers, forbids caching, and compresses
+// the body if the client supports that.
+func (rd *Renderer) Write(w http.ResponseWriter, r *http.Request, status int, page Page) {
+	header := w.Header()
+	header.Set("Content-Type", page.mediaType)
+	if page.attachment != "" {
+		header.Set("Content-Disposition", `attachment; filename="`+page.attachment+`"`)
 	}
-	h.Set("Content-Security-Policy", contentSecurityPolicy)
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Referrer-Policy", "same-origin")
-	h.Set("Cache-Control", "no-store")
-	rd.send(w, r, status, p.Body)
+
+	header.Set("Content-Security-Policy", contentSecurityPolicy)
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Referrer-Policy", "same-origin")
+	header.Set("Cache-Control", "no-store")
+
+	rd.send(w, r, status, page.Body)
 }

@@ -6,28 +6,32 @@ import (
 	"strings"
 )
 
-// CSV is a table to download.
+// CSV is a table that the browser downloads as a file with the given name.
 type CSV struct {
-	Name string // of the file
+	Name string
 	Rows [][]string
 }
 
 func (CSV) page() string { return "" }
 
-// encode returns the file. Spreadsheets would run a cell that begins like a formula, so encode puts a quote before it.
+// encode renders the table as a CSV file. It escapes the cells of table.Rows in place.
 func (table CSV) encode() (Page, error) {
 	var body bytes.Buffer
-	lines := csv.NewWriter(&body)
+	writer := csv.NewWriter(&body)
+
 	for _, row := range table.Rows {
 		for i, cell := range row {
+			// Spreadsheets would evaluate a cell that starts like a formula. A leading quote turns it into plain text.
 			if strings.IndexAny(cell, "=+-@\t\r") == 0 {
 				row[i] = "'" + cell
 			}
 		}
-		if err := lines.Write(row); err != nil {
+
+		if err := writer.Write(row); err != nil {
 			return Page{}, err
 		}
 	}
-	lines.Flush()
+	writer.Flush()
+
 	return Page{Body: body.Bytes(), mediaType: "text/csv; charset=utf-8", attachment: table.Name}, nil
 }

@@ -13,62 +13,100 @@ import (
 	"pier/internal/units"
 )
 
-// functions are what the templates of a language can call.
+// functions returns the functions that templates can call, with translations taken from the given locale.
 func (rd *Renderer) functions(l *locale) template.FuncMap {
-	say := l.translate
 	return template.FuncMap{
-		"t": say,
-		"count": func(n any, one, many string) string {
-			if s := fmt.Sprint(n); s != "1" {
-				return say(many, number(n))
-			}
-			return say(one)
-		},
+		// These functions produce text in the visitor's language.
+		"t":        l.translate,
+		"count":    l.count,
 		"finding":  l.translateFinding,
 		"describe": func(e Event) []string { return e.sentence(l) },
-		"notice":   func(line Line) string { return line.text(say) },
-		"number":   number,
-		"bytes":    func(n int64) string { return units.FormatSize(n) },
-		"ago":      func(t time.Time) string { return ago(say, time.Since(t)) },
-		"lasts":    func(d time.Duration) string { return lasts(say, d) },
-		"stamp":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
-		"short":    Short,
-		"path":     Path,
+		"notice":   func(line Line) string { return line.text(l) },
+		"ago":      func(t time.Time) string { return l.ago(time.Since(t)) },
+		"lasts":    l.duration,
+
+		// These functions format values the same way in every language.
+		"number":        number,
+		"bytes":         func(n int64) string { return units.FormatSize(n) },
+		"stamp":         func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
+		"short":         Short,
+		"architectures": architectures,
+		"sentence":      capitalize,
+		"clip":          clip,
+		"initial":       func(name string) string { return string([]rune(name)[:1]) },
+
+		// These functions split a text into pieces that get their own markup.
 		"parts":    parts,
 		"elements": func(path string) []string { return strings.SplitAfter(path, "/") },
+		"split":    splitCode,
+		"keyword":  splitKeyword,
+
+		// These functions build URLs and pull commands.
+		"path":     Path,
+		"asset":    func(name string) string { return Assets + name + "?v=" + rd.version },
 		"commands": commands,
 		"program":  func(command string) string { return strings.Fields(command)[0] },
 		"pullTag":  pullTag,
-		"asset":    func(name string) string { return Assets + name + "?v=" + rd.version },
-		"sub":      func(a, b int) int { return a - b },
-		"join":     strings.Join,
-		"list":     func(v ...string) []string { return v },
-		"split":    func(text string) []string { return strings.Split(text, "`") }, // every second part is a command
-		"isOdd":    func(i int) bool { return i%2 == 1 },
-		"architectures": func(platforms []string) string {
-			return strings.ReplaceAll(strings.Join(platforms, ", "), "linux/", "")
-		},
-		"sentence": func(text string) string { // the API's messages begin in lower case
-			_, size := utf8.DecodeRuneInString(text)
-			return strings.ToUpper(text[:size]) + text[size:]
-		},
+
+		// These functions compute the data for status indicators and diagrams.
 		"percentDone": percentDone,
 		"minutesLeft": minutesLeft,
 		"signedOf":    signedOf,
 		"shares":      shares,
-		"position":    func(i int) int { return 30 + 60*i }, // the x coordinate of node i in the picture of the cluster
-		"clip":        clip,
-		"initial":     func(name string) string { return string([]rune(name)[:1]) },
-		"keyword": func(command string) []string {
-			word, rest, _ := strings.Cut(command, " ")
-			if word == "" || strings.ToUpper(word) != word || strings.Trim(word, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
-				return []string{"", command}
-			}
-			return []string{word, " " + rest}
-		},
+		"position":    nodeCenter,
+
+		// These are basic operations that the template language lacks.
+		"sub":   func(a, b int) int { return a - b },
+		"isOdd": func(i int) bool { return i%2 == 1 },
+		"join":  strings.Join,
+		"list":  func(items ...string) []string { return items },
 	}
 }
 
+// count translates the singular text if n is 1. Otherwise it translates the plural text, and inserts n for its %s.
+func (l *locale) count(n any, singular, plural string) string {
+	if fmt.Sprint(n) == "1" {
+		return l.translate(singular)
+	}
+	return l.translate(plural, number(n))
+}
+
+// architectures joins platform names into a compact list by dropping the usual "linux/" prefix.
+func architectures(platforms []string) string {
+	return strings.ReplaceAll(strings.Join(platforms, ", "), "linux/", "")
+}
+
+// capitalize converts the first letter to upper case, so that an API message can be shown as a sentence.
+func capitalize(text string) string {
+	_, size := utf8.DecodeRuneInString(text)
+	return strings.ToUpper(text[:size]) + text[size:]
+}
+
+// splitCode splits a text at its backticks. The pieces at odd indexes are code, and the others are prose.
+func splitCode(text string) []string {
+	return strings.Split(text, "`")
+}
+
+// splitKeyword splits a build step into its Dockerfile keyword, such as RUN, and the rest. The first element is empty
+// if the step doesn't start with an upper-case word.
+func splitKeyword(step string) []string {
+	word, rest, _ := strings.Cut(step, " ")
+	isKeyword := word != "" && strings.Trim(word, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
+	if !isKeyword {
+		return []string{"", step}
+	}
+	return []string{word, " " + rest}
+}
+
+// nodeWidth is the horizontal space for each node in the cluster diagram, in SVG units.
+const nodeWidth = 60
+
+// nodeCenter returns the x coordinate of the node with the given index in the cluster diagram.
+func nodeCenter(index int) int {
+	return nodeWidth*index + nodeWidth/2
+}
+
+// number formats an integer with thousands separators.
 func number(n any) string {
 	switch n := n.(type) {
 	case int:
@@ -81,39 +119,50 @@ func number(n any) string {
 	return fmt.Sprint(n)
 }
 
-// ago says how long ago something was, in the largest unit that fits.
-func ago(say func(string, ...any) string, d time.Duration) string {
-	const day = 24 * time.Hour
-	for _, u := range []struct {
-		from, unit time.Duration
-		text       string
-	}{
-		{2 * 365 * day, 365 * day, "%d years ago"}, {60 * day, 30 * day, "%d months ago"},
-		{21 * day, 7 * day, "%d weeks ago"}, {2 * day, day, "%d days ago"},
-		{time.Hour, time.Hour, "%d h ago"}, {time.Minute, time.Minute, "%d min ago"},
-	} {
-		if d >= u.from {
-			return say(u.text, int(d/u.unit))
-		}
+const day = 24 * time.Hour
+
+// ago formats an age as a phrase such as "3 weeks ago", rounding down.
+func (l *locale) ago(age time.Duration) string {
+	const (
+		week  = 7 * day
+		month = 30 * day
+		year  = 365 * day
+	)
+
+	switch {
+	case age >= 2*year:
+		return l.translate("%d years ago", int(age/year))
+	case age >= 2*month:
+		return l.translate("%d months ago", int(age/month))
+	case age >= 3*week:
+		return l.translate("%d weeks ago", int(age/week))
+	case age >= 2*day:
+		return l.translate("%d days ago", int(age/day))
+	case age >= time.Hour:
+		return l.translate("%d h ago", int(age/time.Hour))
+	case age >= time.Minute:
+		return l.translate("%d min ago", int(age/time.Minute))
+	default:
+		return l.translate("just now")
 	}
-	return say("just now")
 }
 
-// lasts formats a duration in hours, or in days from 48 hours on.
-func lasts(say func(string, ...any) string, d time.Duration) string {
-	if d >= 48*time.Hour {
-		return say("%d days", int(d/(24*time.Hour)))
+// duration formats a duration in whole hours, or in whole days if it is at least two days long.
+func (l *locale) duration(d time.Duration) string {
+	if d >= 2*day {
+		return l.translate("%d days", int(d/day))
 	}
-	return say("%d hours", int(d/time.Hour))
+	return l.translate("%d hours", int(d/time.Hour))
 }
 
-// Short returns the first 12 hex digits of a digest.
+// Short abbreviates a digest of the form ALGORITHM:HEX to its first 12 hex digits.
 func Short(digest string) string {
 	_, hex, _ := strings.Cut(digest, ":")
 	return hex[:min(len(hex), 12)]
 }
 
-// clip shortens the name of a node. It keeps the end, in which the names of nodes often differ.
+// clip shortens a node name to nine characters. It cuts out the middle, because node names often differ only at the
+// end.
 func clip(name string) string {
 	if r := []rune(name); len(r) > 9 {
 		return string(r[:3]) + "…" + string(r[len(r)-5:])
@@ -121,38 +170,49 @@ func clip(name string) string {
 	return name
 }
 
-// part is a piece of a name. Class is its CSS class: found (matches the search), last (last path element) or soft.
+// part is a piece of a name with its own style. Class is "found" for text that matches the search, "last" for the last
+// path element, and "soft" for the rest.
 type part struct{ Class, Text string }
 
-// parts splits a repository's name around the search text, or else before its last path element.
+// parts splits a name for highlighting. It highlights the search text if the name contains it, and otherwise the last
+// path element.
 func parts(name, query string) []part {
 	query = strings.ToLower(query)
 	if i := strings.Index(strings.ToLower(name), query); i >= 0 && query != "" {
 		end := i + len(query)
 		return []part{{"soft", name[:i]}, {"found", name[i:end]}, {"soft", name[end:]}}
 	}
+
 	i := strings.LastIndexByte(name, '/') + 1
 	return []part{{"soft", name[:i]}, {"last", name[i:]}}
 }
 
-// share is a part of a bar, in percent.
+// share is one layer's segment of the bar that visualizes the size of an image.
 type share struct {
+	// Start and Width are percentages of the bar's length, such as "12.50%".
 	Start, Width string
-	Known        bool
+	// Known reports whether the previous image has this layer too.
+	Known bool
 }
 
-// shares returns how much of an image each layer takes.
-func shares(layers []Layer) (out []share) {
-	var total, start int64
-	for _, l := range layers {
-		total += l.Bytes
+// shares returns a bar segment for each non-empty layer, in proportion to the layer's size.
+func shares(layers []Layer) []share {
+	var total int64
+	for _, layer := range layers {
+		total += layer.Bytes
 	}
-	percent := func(n int64) string { return fmt.Sprintf("%.2f%%", 100*float64(n)/float64(total)) }
-	for _, l := range layers {
-		if l.Bytes > 0 {
-			out = append(out, share{percent(start), percent(l.Bytes), l.Known})
-			start += l.Bytes
+
+	percent := func(size int64) string {
+		return fmt.Sprintf("%.2f%%", 100*float64(size)/float64(total))
+	}
+
+	var segments []share
+	var start int64
+	for _, layer := range layers {
+		if layer.Bytes > 0 {
+			segments = append(segments, share{Start: percent(start), Width: percent(layer.Bytes), Known: layer.Known})
+			start += layer.Bytes
 		}
 	}
-	return out
+	return segments
 }

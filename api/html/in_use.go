@@ -2,24 +2,27 @@ package html
 
 import "time"
 
-// InUse shows the lists of images in use.
+// InUse is the page that shows which images clusters and hosts have reported as running.
 type InUse struct {
 	Lists     []InUseList
 	MayChange bool
 }
 
-// InUseList has the images that run in a cluster or on a host. Images and Missing have the first of them, and Count and
-// MissingCount their numbers. Old says that the last report is older than a day.
+// InUseList holds the images that one cluster or host has reported as running.
 type InUseList struct {
-	Name                string
-	Reported            time.Time
-	Old                 bool
+	Name     string
+	Reported time.Time
+	// Old is set if the last report is more than a day old.
+	Old bool
+
+	// Images lists the reported images that the registry has, and Missing lists those that it lacks. Both lists may be
+	// truncated, so Count and MissingCount give their full lengths.
 	Images              []UsedImage
 	Missing             []string
 	Count, MissingCount int
 }
 
-// UsedImage is an image of a list. Its Reference is :TAG or @DIGEST.
+// UsedImage names an image in an InUseList. Reference is ":TAG" or "@DIGEST".
 type UsedImage struct{ Repository, Reference string }
 
 func (InUse) page() string { return "in-use" }

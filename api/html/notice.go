@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Notice says what a form did. A cookie carries it to the next page, so that a link can't make a page claim a change.
+// Notice is a flash message that tells the visitor what a form has done. It reaches the next page in a cookie rather
+// than in the URL, so that a crafted link can't make a page report a change that never happened.
 type Notice []Line
 
 // Line is a sentence of a Notice. Text is one of the constants below, and Values has a value for each %s in it.
@@ -17,10 +18,12 @@ type Line struct {
 	Values []string
 }
 
-// Say returns a notice of one sentence.
-func Say(text string, values ...string) Notice { return Notice{{text, values}} }
+// Say returns a notice with a single sentence. The text must be one of the constants below, with one value for each %s.
+func Say(text string, values ...string) Notice {
+	return Notice{{Text: text, Values: values}}
+}
 
-// The sentences of notices.
+// These are the sentences that a notice can contain. Each of them must also be listed in noticeTexts.
 const (
 	RolledBack        = "Rolled back: %s points at %s again."
 	Restored          = "Restored %s."
@@ -45,6 +48,7 @@ const (
 	NotCopied         = "These repositories were pushed here, so they are not copied: %s."
 )
 
+// noticeTexts lists the sentences that TakeNotice accepts from a cookie.
 var noticeTexts = []string{
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
@@ -52,48 +56,71 @@ var noticeTexts = []string{
 }
 
 const (
-	noticeCookie   = "notice"
-	maxNoticeValue = 450 // bytes; a notice has up to four long values, and a cookie 4 KiB
+	noticeCookie = "notice"
+	// noticeMaxAge is how many seconds a browser keeps a notice that hasn't been shown yet.
+	noticeMaxAge = 60
+	// maxNoticeValue limits each value in a notice, in bytes. A notice has up to four long values, and must fit in a
+	// cookie of 4 KiB.
+	maxNoticeValue = 450
 )
 
-// SetNotice makes the next page show a notice.
-func SetNotice(w http.ResponseWriter, n Notice) {
-	for _, l := range n {
-		for i, v := range l.Values {
-			if len(v) > maxNoticeValue {
-				l.Values[i] = strings.ToValidUTF8(v[:maxNoticeValue], "") + "…"
+// SetNotice stores a notice in a cookie, so that the visitor's next page shows it. Values that are too long for the
+// cookie are truncated in place. Call it before writing the response header.
+func SetNotice(w http.ResponseWriter, notice Notice) {
+	for _, line := range notice {
+		for i, value := range line.Values {
+			if len(value) > maxNoticeValue {
+				line.Values[i] = strings.ToValidUTF8(value[:maxNoticeValue], "") + "…"
 			}
 		}
 	}
-	data, _ := json.Marshal(n) // it has only strings
-	setNoticeCookie(w, base64.RawURLEncoding.EncodeToString(data), 60)
+
+	// Marshaling can't fail, because a notice contains only strings.
+	data, _ := json.Marshal(notice)
+	setNoticeCookie(w, base64.RawURLEncoding.EncodeToString(data), noticeMaxAge)
 }
 
-func setNoticeCookie(w http.ResponseWriter, value string, seconds int) {
+func setNoticeCookie(w http.ResponseWriter, value string, maxAge int) {
 	http.SetCookie(w, &http.Cookie{
-		Name: noticeCookie, Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		Name:     noticeCookie,
+		Value:    value,
+		Path:     "/",
+		MaxAge:   maxAge,
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
 	})
 }
 
-// TakeNotice returns the notice for this page, if there is one, and removes it from the browser.
-func TakeNotice(w http.ResponseWriter, r *http.Request) (n Notice) {
+// TakeNotice returns the notice that SetNotice has stored, and deletes its cookie so that it is shown only once. It
+// returns nil if the cookie is missing or malformed.
+func TakeNotice(w http.ResponseWriter, r *http.Request) Notice {
 	cookie, err := r.Cookie(noticeCookie)
 	if err != nil {
 		return nil
 	}
 	setNoticeCookie(w, "", -1)
-	if data, err := base64.RawURLEncoding.DecodeString(cookie.Value); err != nil || json.Unmarshal(data, &n) != nil {
+
+	data, err := base64.RawURLEncoding.DecodeString(cookie.Value)
+	if err != nil {
 		return nil
 	}
-	return slices.DeleteFunc(n, func(l Line) bool {
-		return !slices.Contains(noticeTexts, l.Text) || strings.Count(l.Text, "%s") != len(l.Values)
+
+	var notice Notice
+	if err := json.Unmarshal(data, &notice); err != nil {
+		return nil
+	}
+
+	// The cookie is untrusted input, so accept only known sentences with the right number of values.
+	return slices.DeleteFunc(notice, func(line Line) bool {
+		return !slices.Contains(noticeTexts, line.Text) || strings.Count(line.Text, "%s") != len(line.Values)
 	})
 }
 
-func (l Line) text(say func(string, ...any) string) string {
-	values := make([]any, 0, len(l.Values))
-	for _, v := range l.Values {
-		values = append(values, v)
+// text translates the sentence and fills in its values.
+func (line Line) text(l *locale) string {
+	values := make([]any, len(line.Values))
+	for i, value := range line.Values {
+		values[i] = value
 	}
-	return say(l.Text, values...)
+	return l.translate(line.Text, values...)
 }

@@ -8,58 +8,79 @@ import (
 	"pier/api/client"
 )
 
-// Frame is what every page shows around its content.
+// Frame holds the data for the header, banners and footer that surround the content of every page.
 type Frame struct {
-	Host    string // host and port at which clients reach the registry
-	Node    string // the node that answers
+	// Host is the host and port at which clients reach the registry.
+	Host string
+	// Node is the name of the node that serves the page.
+	Node    string
 	Version string
-	// User is empty for anonymous visitors. Closed says that access control is on, so that visitors can log in.
-	User   string
+
+	// User is the visitor's name. It is empty for anonymous visitors.
+	User string
+	// Closed reports whether access control is on, which means that visitors can log in.
 	Closed bool
-	// Admin says that the visitor may see the pages about the cluster.
+	// Admin reports whether the visitor may see the administration pages.
 	Admin bool
-	// Monitor says that the visitor may see the page Cluster, and Account that it has the page Account.
-	Monitor, Account bool
-	// Stale says that there is no majority, so that the content may be old.
+	// Monitor reports whether the visitor may see the Cluster page.
+	Monitor bool
+	// Account reports whether the visitor has an Account page.
+	Account bool
+
+	// Stale reports that the node can't reach a quorum, so the content may be out of date.
 	Stale bool
-	// Problem is what is wrong with the cluster, and Notice what the last form did.
+	// Problem is shown as a warning banner unless it is empty.
 	Problem Problem
-	Notice  Notice
-	// Path is the local address to which a login or a form returns.
-	Path  string
+	// Notice reports the result of the form that the visitor has just submitted.
+	Notice Notice
+
+	// Path is the local URL to which the visitor returns after logging in or submitting a form.
+	Path string
+	// Query is the text in the search box.
 	Query string
+
 	Preferences
 }
 
-// Body is the content of a page.
-type Body interface{ page() string }
+// Body is the content of a page. Each page has its own type that implements Body.
+type Body interface {
+	// page returns the name of the page's template. It is empty for CSV and Raw, which need no template.
+	page() string
+}
 
-// Kind is what a tag points at. Its icon has the same name.
+// Kind is the kind of content that a tag points at. It is also the name of the icon for that content.
 type Kind string
 
 const (
 	KindImage Kind = "image"
 	KindChart Kind = "chart"
-	KindFile  Kind = "file" // all other content
+	KindFile  Kind = "file" // any artifact that is neither a container image nor a Helm chart
 )
 
-// Tag is a tag with its image.
+// Tag describes a tag and the image that it points at.
 type Tag struct {
 	Repository string
 	Name       string
 	Kind       Kind
-	Aliases    []string // other tags of the image
-	Digest     string
-	Platforms  []string
-	Attached   []string // kinds of what is attached to the image, such as signature
-	Signed     Signed
-	Bytes      int64
-	Moved      time.Time
-	By         string
-	Reports    *Reports // nil if the page shows none
+	// Aliases lists the other tags that point at the same image.
+	Aliases []string
+
+	Digest    string
+	Platforms []string
+	// Attached lists the kinds of artifacts that are attached to the image, such as signatures and SBOMs.
+	Attached []string
+	Signed   Signed
+	Bytes    int64
+
+	// Moved is when the tag was last changed, and By is the user who changed it.
+	Moved time.Time
+	By    string
+
+	// Reports is nil if the page doesn't show reports for this image.
+	Reports *Reports
 }
 
-// Repository is a line of Repositories. Newest is the newest tag, or nil if there are no tags.
+// Repository is a row on the Repositories page. Newest is the repository's newest tag, or nil if it has no tags.
 type Repository struct {
 	Name   string
 	Tags   uint64
@@ -68,128 +89,169 @@ type Repository struct {
 	Newest *Tag
 }
 
-// Repositories lists repositories, all or those that a search found. First and Last are the positions of the first and
-// the last one on this page, counted from 1.
+// Repositories is the page that lists repositories, or shows the results of a search.
 type Repositories struct {
-	Prefix         string // such as team/, if the page lists what is below a name
-	Total, Tags    int
-	Bytes          int64
-	First, Last    int
-	Previous, Next string // addresses of other pages, or empty
+	// Prefix is set if the page lists only the repositories under one name, such as "team/".
+	Prefix string
+
+	// Total counts the matching repositories on all pages. Tags and Bytes are their combined tag count and size.
+	Total, Tags int
+	Bytes       int64
+
+	// First and Last are the positions of this page's first and last rows in the whole list, counting from 1.
+	First, Last int
+	// Previous and Next are the URLs of the adjacent pages. Each is empty if there is no such page.
+	Previous, Next string
 	Repositories   []Repository
-	Found          []Tag // tags that the search found
-	More           bool  // there may be more tags than Found has
+
+	// Found lists the tags that match the search, and More reports that this list may be truncated.
+	Found []Tag
+	More  bool
 }
 
-// First is the page for visitors who see no repository. Repository is one that they may push to, or empty. CA says that
-// clients must trust the registry's own certificate authority.
+// First is the welcome page for visitors who can't see any repository. It explains how to push a first image.
 type First struct {
+	// Repository is the name to use in the example commands. It is empty if none was found that the visitor may push to.
 	Repository string
-	CA         bool
+	// CA reports whether clients have to trust the registry's own certificate authority.
+	CA bool
 }
 
-// Move is a change of a tag. Tag is another tag that the image has now, or empty. Without a digest the tag was deleted.
-// CanReturn shows the button "Roll back".
+// Move is one change in the history of a tag.
 type Move struct {
-	Tag, Digest string
-	Time        time.Time
-	By          string
-	CanReturn   bool
+	// Digest identifies the image that the tag was pointed at. It is empty if the tag was deleted.
+	Digest string
+	// Tag is another tag that currently points at that image, if there is one.
+	Tag  string
+	Time time.Time
+	By   string
+	// CanReturn makes the page offer a "Roll back" button for this entry.
+	CanReturn bool
 }
 
-// History has the last moves of a tag, the newest first.
+// History lists the most recent changes of a tag, newest first.
 type History struct {
 	Repository, Tag string
 	Moves           []Move
 }
 
-// Tags is the page of a repository.
+// Tags is the page that shows a repository and lists its tags.
 type Tags struct {
-	Name    string
-	Count   uint64
-	Bytes   int64
-	Pulled  time.Time
-	Filter  string
-	Tags    []Tag
-	Next    string
-	More    bool // more tags than Tags has may match the filter
-	History *History
-	Trash   []client.Deleted // that the visitor may restore
-	Policy  Policy
-	Origin  *Origin // nil unless the repository is a copy
-	// Sort is the order of the tags: version, name, size, or empty for the newest first.
-	Sort        string
+	Name        string
 	Description string
-	HasBelow    bool // other repositories have names below this one
-	MayDelete   bool // the visitor may delete tags, and rename or delete the repository
+	// Count is the total number of tags in the repository.
+	Count  uint64
+	Bytes  int64
+	Pulled time.Time
+
+	// Filter is the text by which the visitor has filtered the tags.
+	Filter string
+	// Sort is the order of the tags: "version", "name", "size", or empty for newest first.
+	Sort string
+	Tags []Tag
+	// Next is the URL of the next page of tags. It is empty on the last page.
+	Next string
+	// More reports that a filtered or sorted list may be truncated.
+	More bool
+
+	// History is the history of the "latest" tag, or nil if the page doesn't show it.
+	History *History
+	// Trash lists recently deleted tags that the visitor may restore.
+	Trash  []client.Deleted
+	Policy Policy
+	// Origin is nil unless the repository is mirrored from an upstream.
+	Origin *Origin
+
+	// HasBelow reports whether other repositories are nested under this one's name.
+	HasBelow bool
+	// MayDelete reports whether the visitor may delete tags, and rename or delete the repository.
+	MayDelete bool
 }
 
-// Confirmation asks before a form deletes the tags of some images, or purges one image.
+// Confirmation is the page that asks for confirmation before deleting the tags of some images, or purging one image.
 type Confirmation struct {
 	Repository string
 	Purge      bool
 	Images     []Selected
-	Back       string // the address of the page that follows
+	// Back is the URL to which the visitor returns after confirming or canceling.
+	Back string
 }
 
-// Selected is an image with its tags.
+// Selected is an image that the visitor has selected for deletion, with all of its tags.
 type Selected struct {
 	Digest string
 	Tags   []string
 }
 
-// Count returns the number of tags.
-func (c Confirmation) Count() (n int) {
+// Count returns the total number of tags on the selected images.
+func (c Confirmation) Count() int {
+	count := 0
 	for _, image := range c.Images {
-		n += len(image.Tags)
+		count += len(image.Tags)
 	}
-	return n
+	return count
 }
 
 // Raw is a JSON document, such as a manifest. It is sent unchanged.
 type Raw []byte
 
-// Layer is a step of an image's history. A step without a digest added no files. Known says that the previous image has
-// the layer too.
+// Layer is one step in the build history of an image.
 type Layer struct {
-	Command, Digest string
-	Bytes           int64
-	Known           bool
+	Command string
+	// Digest is empty if the step didn't add any files.
+	Digest string
+	Bytes  int64
+	// Known reports whether the previous image has this layer too.
+	Known bool
 }
 
-// Previous is the image that one of this image's tags pointed at before. Same is the size of the shared layers, and New
-// that of this image's other layers.
+// Previous compares an image with its predecessor, which is the image that one of its tags pointed at before.
 type Previous struct {
+	// Reference names the predecessor, as ":TAG" or "@DIGEST".
 	Reference string
+	// Same is the size in bytes of the layers that both images share, and New is the size of the layers that only the
+	// newer image has.
 	Same, New int64
 }
 
-// Attachment is a manifest that refers to an image.
+// Attachment is an artifact that refers to an image, such as a signature or an SBOM.
 type Attachment struct{ Kind, Type, Digest string }
 
-// Fact is a name with its value.
+// Fact is a name-value pair in a list of details, such as a label or an environment variable.
 type Fact struct{ Name, Value string }
 
-// Image is the page of an image. Platform is the platform that Layers and Configuration describe.
+// Image is the page that shows a single image or artifact.
 type Image struct {
 	Tag
-	Reference     string // what the visitor asked for: a tag or a digest
-	Type          string // media type, for content that has no platform
+	// Reference is the name by which the visitor requested the image: ":TAG" or "@DIGEST".
+	Reference string
+	// Type is the artifact type or media type. It is set only for content that has no platform.
+	Type string
+	// Subject is the reference of the image that this manifest is attached to, if any.
+	Subject string
+	// Artifact is nil for container images, which have Layers instead.
+	Artifact *Artifact
+
+	// Platform is the selected platform of the image. The other fields in this group describe only that platform.
 	Platform      string
-	Bytes         int64     // size of the image for Platform
-	Subject       string    // the reference of the image that this manifest is attached to, or empty
-	Artifact      *Artifact // nil for an image, which has Layers
+	Bytes         int64
 	Layers        []Layer
 	Configuration []Fact
 	Variables     []Fact
 	Labels        []Fact
 	Created       time.Time
-	Attachments   []Attachment
-	More          bool      // there are more attachments
-	Previous      *Previous // nil if there is none
-	History       *History
-	MayDelete     bool // the visitor may delete the tag
-	MayPurge      bool
+
+	Attachments []Attachment
+	// More reports that the image has more attachments than the page lists.
+	More bool
+
+	// Previous is nil if there is no earlier image to compare the layers with.
+	Previous *Previous
+	History  *History
+
+	// MayDelete lets the visitor delete the tag, and MayPurge lets the visitor remove the image permanently.
+	MayDelete bool
+	MayPurge  bool
 }
 
 // Node is a member of the cluster, as the Cluster page shows it.
@@ -217,19 +279,29 @@ func (n Node) Condition() string {
 // Runs reports whether the node is responding.
 func (n Node) Runs() bool { return n.State == "alive" }
 
-// Problem is what is wrong with the cluster. Only visitors that may see the page Cluster get the names of nodes.
+// Problem describes what is wrong with the cluster, for the warning banner. For visitors who may not see the Cluster
+// page, only NoPushes is set.
 type Problem struct {
-	NoPushes        bool
-	LacksLayers     bool // all holders of some layers may be down
+	// NoPushes reports that the cluster can't accept pushes.
+	NoPushes bool
+	// LacksLayers reports that all replicas of some layers may be on nodes that are down.
+	LacksLayers     bool
 	UnderReplicated bool
-	// These have the nodes that don't answer, can't write to their disks, and don't vote.
-	Down, Unwritable, NotVoting []string
+
+	// Down names the nodes that don't respond.
+	Down []string
+	// Unwritable names the nodes whose disks are full or faulty.
+	Unwritable []string
+	// NotVoting names the nodes that are running but currently can't vote.
+	NotVoting []string
 }
 
-// HasNodes reports whether the problem names a node.
-func (p Problem) HasNodes() bool { return len(p.Down)+len(p.Unwritable)+len(p.NotVoting) > 0 }
+// HasNodes reports whether any node is listed as down, unwritable or not voting.
+func (p Problem) HasNodes() bool {
+	return len(p.Down) > 0 || len(p.Unwritable) > 0 || len(p.NotVoting) > 0
+}
 
-// Cluster is the page about the nodes.
+// Cluster is the page that shows the health of the cluster and its nodes.
 type Cluster struct {
 	client.Status
 	// Self is the ID of the node that serves the page.
@@ -257,19 +329,27 @@ func (c Cluster) Members() []Node {
 	return members
 }
 
-// Login is the form to log in. Public says that anonymous visitors may see something.
+// Login is the page with the login form.
 type Login struct {
-	Failure   string
-	Public    bool
+	// Failure is an error message to show with the form, if any.
+	Failure string
+	// Public reports whether anonymous visitors can see anything without logging in.
+	Public bool
+	// Encrypted reports whether the visitor is connected over HTTPS.
 	Encrypted bool
-	Providers []string // of OpenID
+	// Providers names the OpenID Connect providers that visitors can log in with.
+	Providers []string
 }
 
-// Failure says why there is no page. Request is the ID to look for in the logs.
+// Failure is the error page.
 type Failure struct {
-	Missing          bool
-	Change           bool // a form failed
-	Message, Request string
+	// Missing makes the page say "There is no such image" instead of showing Message.
+	Missing bool
+	// Change reports that the failed request was a form submission.
+	Change  bool
+	Message string
+	// Request is the request ID, which an operator can search for in the logs.
+	Request string
 }
 
 func (Repositories) page() string { return "repositories" }
@@ -282,38 +362,44 @@ func (Cluster) page() string      { return "cluster" }
 func (Login) page() string        { return "login" }
 func (Failure) page() string      { return "failure" }
 
-// Up counts the nodes that answer.
-func (c Cluster) Up() (n int) {
+// Up returns the number of nodes that are responding.
+func (c Cluster) Up() int {
+	count := 0
 	for _, node := range c.Members() {
 		if node.Runs() {
-			n++
+			count++
 		}
 	}
-	return n
+	return count
 }
 
-// HasFault reports whether the disk of a node takes no writes.
+// HasFault reports whether any running node has a disk fault that prevents writes.
 func (c Cluster) HasFault() bool {
 	return slices.ContainsFunc(c.Members(), func(n Node) bool { return n.Condition() == "fault" })
 }
 
-// Width returns the width of the drawing of the nodes.
-func (c Cluster) Width() int { return 60 * len(c.Nodes) }
+// Width returns the width of the cluster diagram, in SVG units.
+func (c Cluster) Width() int { return nodeWidth * len(c.Nodes) }
 
-// reservedPaths lists the paths that the APIs use. If a repository has such a name, its pages are below /-/r/.
+// reservedPaths lists the URL paths that belong to the APIs. If a repository's name collides with one of them, its
+// pages are served under /-/r/ instead.
 var reservedPaths = []string{"v2", "api/v1", "token", "metrics", "healthz", "readyz"}
 
 // IsTaken reports whether a repository's name collides with the path of an API.
 func IsTaken(repository string) bool {
-	if host, rest, _ := strings.Cut(repository, "/"); strings.Contains(host, ".") && strings.HasPrefix(rest+"/", "v2/") {
-		return true // the path of a mirror
+	// Clients that use Pier as a registry mirror request paths such as /docker.io/v2/.
+	host, rest, _ := strings.Cut(repository, "/")
+	if strings.Contains(host, ".") && strings.HasPrefix(rest+"/", "v2/") {
+		return true
 	}
+
 	return slices.ContainsFunc(reservedPaths, func(name string) bool {
 		return repository == name || strings.HasPrefix(repository, name+"/")
 	})
 }
 
-// Path returns the address of a repository or, with :TAG or @DIGEST as reference, of an image.
+// Path returns the URL path of an image's page if reference is ":TAG" or "@DIGEST", or of the repository's page if
+// reference is empty.
 func Path(repository, reference string) string {
 	if IsTaken(repository) {
 		return "/-/r/" + repository + reference

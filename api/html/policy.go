@@ -6,32 +6,37 @@ import (
 	"pier/api/client"
 )
 
-// Policy has the rules of a repository. A tag is deleted unless one of the four Keep rules keeps it. If they
-// are all empty, no tag is deleted.
+// Policy holds the combined policy rules that apply to a repository. See client.Policy for the meaning of each rule.
 type Policy struct {
-	Immutable     []string // patterns of tags
-	KeepLast      int
-	KeepVersions  int
-	KeepUsed      time.Duration
-	KeepTags      []string // patterns
+	// Immutable holds the patterns of immutable tags.
+	Immutable []string
+
+	// These are the retention rules. If any of them is set, tags that no rule keeps are deleted. KeepTags holds patterns.
+	KeepLast     int
+	KeepVersions int
+	KeepUsed     time.Duration
+	KeepTags     []string
+
 	Quotas        []Quota
 	SparseIndexes bool
-	Signers       []string
-	SignedTags    []string // patterns
+
+	Signers []string
+	// SignedTags holds the patterns of tags that may only point at signed images.
+	SignedTags []string
 }
 
-// Quota bounds the bytes of all repositories of a pattern.
+// Quota limits the combined size of the repositories that match a pattern. Used and Limit are in bytes.
 type Quota struct {
 	Pattern     string
 	Used, Limit int64
 }
 
-// Deletes reports whether old tags are deleted.
+// Deletes reports whether the policy has a retention rule, and therefore deletes old tags.
 func (p Policy) Deletes() bool {
 	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed > 0 || len(p.KeepTags) > 0
 }
 
-// PolicyRow is the policy of a pattern.
+// PolicyRow is a row on the Policies page, with the rules that are set for one repository pattern.
 type PolicyRow struct {
 	Pattern string
 	Rules   []client.Rule
@@ -43,12 +48,15 @@ type Policies struct {
 	MayChange bool
 }
 
-// PolicyForm is the page that edits the policy of a pattern. Values has the text of each rule by its name.
+// PolicyForm is the page for editing the policy of a repository pattern.
 type PolicyForm struct {
 	Pattern string
-	Values  map[string]string
-	Failure string   // why there is no preview
-	Preview *Preview // nil until the visitor asks for it
+	// Values maps the name of each rule to the text in its form field.
+	Values map[string]string
+	// Failure is the error message if the values were rejected, in which case there is no preview.
+	Failure string
+	// Preview is nil until the visitor requests a preview.
+	Preview *Preview
 }
 
 // Preview shows what a change of a policy would do. Its Results hold only tags that would be deleted.

@@ -20,11 +20,14 @@ import (
 //go:embed files
 var files embed.FS
 
-// Assets is the path below which the stylesheet, the script and the icon are.
+// Assets is the URL path prefix under which the stylesheet, the script and the icon are served.
 const Assets = "/-/assets/"
 
+// assetTypes maps the name of each asset to its content type. Other embedded files are never served.
 var assetTypes = map[string]string{
-	"pier.css": "text/css; charset=utf-8", "pier.js": "text/javascript; charset=utf-8", "icon.svg": "image/svg+xml",
+	"pier.css": "text/css; charset=utf-8",
+	"pier.js":  "text/javascript; charset=utf-8",
+	"icon.svg": "image/svg+xml",
 }
 
 // Renderer renders pages. It is safe for concurrent use.
@@ -32,74 +35,104 @@ type Renderer struct {
 	// templates has a function for each language, which parses the templates on its first call. Parsing is the most
 	// expensive step of starting an empty node, and many nodes never serve a page.
 	templates map[string]func() (*template.Template, error)
-	version   string // changes with the assets
-	compress  func(http.Handler) http.HandlerFunc
+	// version is a hash of the assets. It is part of their URLs, so that browsers fetch them again when they change.
+	version  string
+	compress func(http.Handler) http.HandlerFunc
 }
 
-// New returns a Renderer.
+// New returns a Renderer. It fails only if an embedded asset is missing or compression can't be set up. Templates are
+// parsed on first use, so Render reports any errors in them.
 func New() (*Renderer, error) {
-	rd := &Renderer{templates: map[string]func() (*template.Template, error){}}
-	sum := sha256.New()
+	version, err := hashAssets()
+	if err != nil {
+		return nil, err
+	}
+
+	compress, err := gzhttp.NewWrapper()
+	if err != nil {
+		return nil, err
+	}
+
+	rd := &Renderer{
+		templates: map[string]func() (*template.Template, error){},
+		version:   version,
+		compress:  compress,
+	}
+	for _, language := range languages {
+		rd.templates[language] = sync.OnceValues(func() (*template.Template, error) {
+			return rd.parseTemplates(language)
+		})
+	}
+	return rd, nil
+}
+
+// hashAssets returns a short hash of the contents of all assets.
+func hashAssets() (string, error) {
+	hash := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(assetTypes)) {
 		body, err := files.ReadFile("files/" + name)
 		if err != nil {
-			return nil, err
+			return "", err
 		}
-		_, _ = sum.Write(body)
+		_, _ = hash.Write(body)
 	}
-	rd.version = hex.EncodeToString(sum.Sum(nil)[:8])
-	for _, language := range languages {
-		rd.templates[language] = sync.OnceValues(func() (*template.Template, error) {
-			l, err := loadLocale(language)
-			if err != nil {
-				return nil, err
-			}
+	return hex.EncodeToString(hash.Sum(nil)[:8]), nil
+}
 
-			return template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
-		})
+func (rd *Renderer) parseTemplates(language string) (*template.Template, error) {
+	l, err := loadLocale(language)
+	if err != nil {
+		return nil, err
 	}
-	wrap, err := gzhttp.NewWrapper()
-	rd.compress = wrap
-	return rd, err
+	return template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
 }
 
 // Page is a rendered page, or a file to download.
 type Page struct {
-	Body       []byte
-	mediaType  string
-	attachment string // the name of the file
+	Body      []byte
+	mediaType string
+	// attachment is the file name of a download. It is empty for content that the browser displays.
+	attachment string
 }
 
-// Render returns a page.
-func (rd *Renderer) Render(f Frame, b Body) (Page, error) {
-	if table, ok := b.(CSV); ok {
-		return table.encode()
-	}
-	if raw, ok := b.(Raw); ok {
-		return Page{Body: raw, mediaType: "application/json"}, nil
+// templateData is the value that a page's template is executed with.
+type templateData struct {
+	Frame
+	Body Body
+	// Page is the name of the template. The layout uses it to choose the title and highlight the current menu item.
+	Page string
+}
+
+// Render renders a page into memory, ready for Write. The frame's language must be a supported one, as returned by
+// PreferencesOf. CSV and Raw bodies are rendered without the frame.
+//
+// Render fails if a template can't be parsed or executed, or if the HTML would exceed 6 MiB.
+func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
+	switch body := body.(type) {
+	case CSV:
+		return body.encode()
+	case Raw:
+		return Page{Body: body, mediaType: "application/json"}, nil
 	}
 
-	templates, err := rd.templates[f.Language]()
+	templates, err := rd.templates[frame.Language]()
 	if err != nil {
 		return Page{}, fmt.Errorf("parse the page templates: %w", err)
 	}
 
-	var page pageBuffer
-	err = templates.ExecuteTemplate(&page, b.page(), struct {
-		Frame
-		Body Body
-		Page string
-	}{f, b, b.page()})
-	if err != nil {
-		err = fmt.Errorf("render the page %s: %w", b.page(), err)
+	var buffer pageBuffer
+	data := templateData{Frame: frame, Body: body, Page: body.page()}
+	if err := templates.ExecuteTemplate(&buffer, data.Page, data); err != nil {
+		return Page{}, fmt.Errorf("render the page %s: %w", data.Page, err)
 	}
-	return Page{Body: page.body.Bytes(), mediaType: "text/html; charset=utf-8"}, err
+	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, nil
 }
 
-// maxPage bounds a page, in bytes. A page shows an image's config, which may have long texts, and escaping makes some
-// characters five times as long.
+// maxPage is the maximum size of a rendered page, in bytes. An image's configuration can contain long texts, and HTML
+// escaping makes some characters five times as long.
 const maxPage = 6 << 20
 
+// pageBuffer is a buffer that refuses to grow beyond maxPage bytes.
 type pageBuffer struct{ body bytes.Buffer }
 
 func (b *pageBuffer) Write(p []byte) (int, error) {
@@ -109,27 +142,39 @@ func (b *pageBuffer) Write(p []byte) (int, error) {
 	return b.body.Write(p)
 }
 
-// ServeAsset answers with the file that the path names. Browsers may cache only the version that this node has: during
-// an upgrade, another node may answer with another version.
+// ServeAsset serves the stylesheet, script or icon that the URL names. It responds with 404 to any other path.
 func (rd *Renderer) ServeAsset(w http.ResponseWriter, r *http.Request) {
 	name := path.Base(r.URL.Path)
-	body, err := fs.ReadFile(files, "files/"+name)
-	if assetTypes[name] == "" || err != nil || r.URL.Path != Assets+name {
+	contentType, isAsset := assetTypes[name]
+	if !isAsset || r.URL.Path != Assets+name {
 		http.NotFound(w, r)
 		return
 	}
-	w.Header().Set("Content-Type", assetTypes[name])
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Cache-Control", "no-cache")
-	if r.URL.Query().Get("v") == rd.version {
-		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
+
+	body, err := fs.ReadFile(files, "files/"+name)
+	if err != nil {
+		http.NotFound(w, r)
+		return
 	}
+
+	// During a rolling upgrade, a page from another node may request a different version of the asset. Allow caching
+	// only if this node has the requested version.
+	cacheControl := "no-cache"
+	if r.URL.Query().Get("v") == rd.version {
+		cacheControl = "public, max-age=31536000, immutable"
+	}
+
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", cacheControl)
 	rd.send(w, r, http.StatusOK, body)
 }
 
+// send writes a response, and compresses it if the client supports that.
 func (rd *Renderer) send(w http.ResponseWriter, r *http.Request, status int, body []byte) {
-	rd.compress(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	write := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
 		_, _ = w.Write(body)
-	}))(w, r)
+	})
+	rd.compress(write).ServeHTTP(w, r)
 }

@@ -6,24 +6,28 @@ import (
 	"pier/api/client"
 )
 
-// Document is a scan report, an SBOM, provenance or a Helm chart. Digest is the manifest that has it. Pushed and By say
-// when that manifest was pushed, and by which user.
+// Document is the parsed content of a scan report, an SBOM, a provenance attestation or a Helm chart.
 type Document struct {
+	// Repository and Digest identify the manifest that contains the document.
 	Repository, Digest string
 	Format, Tool       string
-	Pushed             time.Time
-	By                 string
+	// Pushed is when the manifest was pushed, and By is the user who pushed it.
+	Pushed time.Time
+	By     string
 
-	Scanned  bool
-	Counts   []SeverityCount // the worst first, without zeros
+	// Scanned reports whether the document holds the result of a vulnerability scan, even one without findings.
+	Scanned bool
+	// Counts gives the number of findings per severity, most severe first. It omits severities without findings.
+	Counts   []SeverityCount
 	Findings Rows[Vulnerability]
 	Packages Rows[Package]
-	// Build has the builder, the source and the commit of provenance.
+
+	// Build lists the source, commit and builder that a provenance attestation names.
 	Build []Fact
 	Chart *Chart
 }
 
-// Rows is a part of a list with Total entries. Next is the address of the part that follows, or empty.
+// Rows is one page of a list that has Total entries. Next is the URL that shows more entries, or empty if none follow.
 type Rows[T any] struct {
 	Rows  []T
 	Total int
@@ -45,24 +49,28 @@ type Package struct{ Name, Version, License string }
 // Chart describes a Helm chart.
 type Chart struct{ Description, AppVersion, Readme, Values string }
 
-// Reports has the newest documents that are attached to an image. Each may be nil.
+// Reports holds the newest document of each kind that is attached to an image. Any of them may be nil.
 type Reports struct {
 	Scan, SBOM, Provenance *Document
-	// Pending says that a document isn't read yet. Invalid is the digest of an attachment that can't be read.
+	// Pending reports that an attached document hasn't been read yet.
 	Pending bool
+	// Invalid is the digest of an attachment that can't be read, if there is one.
 	Invalid string
 }
 
-// Artifact is the content of a manifest that isn't an image.
+// Artifact is the content of a manifest that isn't a container image.
 type Artifact struct {
-	Documents   []Document
-	Pending     bool   // a document isn't read yet
-	Failure     string // why a document can't be read
+	Documents []Document
+	// Pending reports that one of the artifact's documents hasn't been read yet.
+	Pending bool
+	// Failure is the error message if a document can't be read.
+	Failure string
+
 	Files       []File
 	Annotations []Fact
 }
 
-// File is a layer of an artifact. Address is where it can be downloaded.
+// File is a layer of an artifact. Address is its download URL.
 type File struct {
 	Name, Type, Address string
 	Bytes               int64

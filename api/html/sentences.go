@@ -8,15 +8,23 @@ import (
 	"strings"
 )
 
-// predicate is the part of a sentence on the Activity page that follows the subject.
+// predicate is the part of a sentence on the Activity page that follows the subject: a verb, in its base form and its
+// past tense, and an object.
 //
-// The object may have alternatives, separated by |, because the audit log has no target for a call that was refused
-// before its request was read. The first alternative for which the event has all values is used. The values are
-// `repository`, `image` (tags or a digest), `tags`, `digest`, `node`, `action`, and the words `1` to `3` of the target.
+// The object can contain placeholders in backticks: `repository`, `image` (tags or a digest), `tags`, `digest`, `node`,
+// `action`, and `1` to `3` for the words of the event's target.
+//
+// An event may lack some of these values. For example, the audit log has no target for a call that was refused before
+// its request was read. The object can therefore list alternatives, separated by "|". The first alternative whose
+// placeholders can all be filled is used.
 type predicate struct{ verb, past, object string }
 
-// predicates are by the action in the audit log, or by the path of an admin call. A word after the path selects the
-// events with that word at the end of their target. The keys without a method or a path are for refused requests.
+// predicates holds the English wording for each kind of event. A key has one of these forms:
+//
+//   - An action from the audit log, such as "PUT manifest".
+//   - The path of an admin call, such as "/cluster/drain".
+//   - A path and a word, such as "/cluster/drain end", for calls whose target ends with that word.
+//   - A single word, such as "push", for refused requests. The key "other" is the fallback for any event.
 var predicates = map[string]predicate{
 	"PUT manifest":     {"push", "pushed", "`image`"},
 	"DELETE manifest":  {"delete", "deleted", "`image`"},
@@ -118,65 +126,113 @@ var predicates = map[string]predicate{
 	"GET /api/v1/backup/state": {"copy", "copied", "the cluster's state"},
 }
 
-// predicateKey returns the key of the event in predicates, and the words of its target that the key doesn't cover.
+// predicateKey returns the key in predicates that describes the event. It also returns the words of the event's target,
+// except for a last word that the key already expresses.
 func (e Event) predicateKey() (string, []string) {
 	words := strings.Fields(e.Target)
-	method, object, _ := strings.Cut(e.Action, " ")
+	if e.Status == http.StatusUnauthorized {
+		return "login", words
+	}
+
 	key := strings.TrimPrefix(e.Action, "POST /api/v1")
-	_, end, _ := strings.Cut(e.Target, " ")
-	name, _, _ := strings.Cut(end, "=")
-	switch {
-	case e.Status == http.StatusUnauthorized:
-		key = "login"
-	case key == "/tag/set" && e.Digest != "" && len(e.Tags) == 0:
-		key += " untagged"
-	case end != "" && predicates[key+" "+end].verb != "":
-		key, words = key+" "+end, words[:max(len(words)-1, 0)]
-	case len(words) == 2 && predicates[key+" "+name+"="].verb != "":
-		key += " " + name + "="
-	case !e.Refused() || strings.HasPrefix(object, "/") || object == "ui" || e.Repository == "":
-	case method == http.MethodGet || method == http.MethodHead:
-		key = "pull"
-	case method == http.MethodDelete && object != "upload":
-		key = "delete"
-	default:
-		key = "push"
+	if key == "/tag/set" && e.Digest != "" && len(e.Tags) == 0 {
+		return "/tag/set untagged", words
+	}
+
+	// The end of the target may select a more specific wording, as in "alice disabled=true".
+	_, detail, _ := strings.Cut(e.Target, " ")
+	detailKey := key + " " + detail
+	if _, ok := predicates[detailKey]; ok {
+		return detailKey, words[:max(len(words)-1, 0)]
+	}
+
+	// Some wordings depend only on the name of a setting, whatever its value, as in "alice groups=dev,ops".
+	setting, _, _ := strings.Cut(detail, "=")
+	settingKey := key + " " + setting + "="
+	if _, ok := predicates[settingKey]; ok && len(words) == 2 {
+		return settingKey, words
+	}
+
+	method, route, _ := strings.Cut(e.Action, " ")
+	isRegistryRequest := e.Repository != "" && route != "ui" && !strings.HasPrefix(route, "/")
+	if isRegistryRequest && e.Refused() {
+		return operationOf(method, route), words
 	}
 	return key, words
 }
 
-// sentence returns what happened, as texts that alternate with the names of values. A word of the target comes as
-// "=WORD". Words of the target that the sentence doesn't use follow as "+WORDS".
+// operationOf classifies a request to the registry API as part of a pull, a deletion or a push.
+func operationOf(method, route string) string {
+	switch {
+	case method == http.MethodGet || method == http.MethodHead:
+		return "pull"
+	case method == http.MethodDelete && route != "upload":
+		return "delete"
+	default:
+		return "push"
+	}
+}
+
+// sentence describes the event in the given language, in pieces that the template marks up. The pieces at even indexes
+// are plain text. Each piece at an odd index is one of the following:
+//
+//   - The name of a placeholder for the template to fill, such as "repository".
+//   - "=WORD" for a word from the event's target.
+//   - "+WORDS" for the remaining words of the target, which follow the sentence in parentheses.
 func (e Event) sentence(l *locale) []string {
 	key, words := e.predicateKey()
-	has := map[string]bool{
-		"repository": e.Repository != "", "tags": len(e.Tags) > 0, "digest": e.Digest != "", "node": true, "action": true,
-		"image": len(e.Tags) > 0 || e.Digest != "", "1": len(words) > 0, "2": len(words) > 1, "3": len(words) > 2,
-	}
-	choice := slices.IndexFunc(strings.Split(predicates[key].object, "|"), func(object string) bool {
-		for i, name := range strings.Split(object, "`") {
-			if i%2 == 1 && !has[name] {
-				return false
-			}
-		}
-		return object != ""
+
+	alternatives := strings.Split(predicates[key].object, "|")
+	choice := slices.IndexFunc(alternatives, func(object string) bool {
+		return object != "" && e.canFill(object, words)
 	})
 	if choice < 0 {
-		key, choice = "other", 0
+		key = "other"
+		choice = 0
 	}
-	parts, used := strings.Split(e.conjugate(l, key, choice), "`"), 0
-	for i := 1; i < len(parts); i += 2 {
-		if n, err := strconv.Atoi(parts[i]); err == nil {
-			parts[i], used = "="+words[n-1], max(used, n)
+
+	pieces := strings.Split(e.conjugate(l, key, choice), "`")
+	usedWords := 0
+	for i := 1; i < len(pieces); i += 2 {
+		if position, err := strconv.Atoi(pieces[i]); err == nil {
+			pieces[i] = "=" + words[position-1]
+			usedWords = max(usedWords, position)
 		}
 	}
-	if used == 0 && has["1"] && words[0] == e.Repository {
-		used = 1
+
+	// A target often starts with the repository's name, which isn't worth repeating after the sentence.
+	if usedWords == 0 && len(words) > 0 && words[0] == e.Repository {
+		usedWords = 1
 	}
-	if rest := strings.Trim(strings.Join(words[used:], " "), "()"); rest != "" {
-		parts = append(parts, "+"+rest)
+
+	remaining := strings.Trim(strings.Join(words[usedWords:], " "), "()")
+	if remaining != "" {
+		pieces = append(pieces, "+"+remaining)
 	}
-	return parts
+	return pieces
+}
+
+// canFill reports whether the event and the words of its target provide a value for every placeholder in object.
+func (e Event) canFill(object string, words []string) bool {
+	available := map[string]bool{
+		"repository": e.Repository != "",
+		"image":      len(e.Tags) > 0 || e.Digest != "",
+		"tags":       len(e.Tags) > 0,
+		"digest":     e.Digest != "",
+		"node":       true,
+		"action":     true,
+		"1":          len(words) >= 1,
+		"2":          len(words) >= 2,
+		"3":          len(words) >= 3,
+	}
+
+	for i, piece := range strings.Split(object, "`") {
+		isPlaceholder := i%2 == 1
+		if isPlaceholder && !available[piece] {
+			return false
+		}
+	}
+	return true
 }
 
 // conjugate builds a whole sentence from the predicate with the given key, using the alternative at index choice.

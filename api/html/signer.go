@@ -2,11 +2,14 @@ package html
 
 import "pier/api/client"
 
-// Signed says which signers have signed an image. Only a verified signature gets a check mark.
+// Signed is the result of verifying an image's signatures. Pages show a check mark only for a verified signature.
 type Signed struct {
-	Signers    []string
-	UnknownKey bool // there is a signature that no signer has made
-	Unread     bool // a signature could not be read in time
+	// Signers names the configured signers whose signatures were verified.
+	Signers []string
+	// UnknownKey reports that the image has a signature that matches none of the configured signers.
+	UnknownKey bool
+	// Unread reports that a signature couldn't be read in time.
+	Unread bool
 }
 
 // Signers lists all signers.

@@ -5,18 +5,22 @@ import "pier/api/client"
 // TrashItem is a deleted tag, image or repository.
 type TrashItem struct {
 	client.Deleted
-	// MayRestore offers to restore it. Taken says that its name is in use again, so that it can be restored only under
-	// another name.
-	MayRestore, Taken bool
-	MayPurge          bool
+	// Taken reports that the item's name has been reused, so the item can only be restored under a different name.
+	Taken bool
+	// MayRestore and MayPurge make the page offer the Restore and Purge buttons.
+	MayRestore bool
+	MayPurge   bool
 }
 
-// Trash lists what was deleted in the repositories of a pattern. Next is the address of the next page, or empty.
+// Trash is the page that lists what was deleted from the repositories that match a pattern.
 type Trash struct {
-	Pattern  string
-	Items    []TrashItem
-	Next     string
-	MayEmpty bool // the pattern is one repository or empty, and the visitor has the right admin on that
+	Pattern string
+	Items   []TrashItem
+	// Next is the URL of the next page. It is empty on the last page.
+	Next string
+	// MayEmpty makes the page offer to empty the trash. It is set if the page covers a single repository or the whole
+	// registry, and the visitor has the admin permission there.
+	MayEmpty bool
 }
 
 func (Trash) page() string { return "trash" }

@@ -13,29 +13,31 @@ type Upstreams struct {
 	MayChange bool
 }
 
-// UpstreamPage describes one upstream. Removing says that the visitor is about to remove it.
+// UpstreamPage shows one upstream registry. If Removing is set, the page asks the visitor to confirm its removal.
 type UpstreamPage struct {
 	client.Upstream
 	MayChange, Removing bool
 }
 
-// UpstreamForm is the page that adds an upstream, or changes one. Values has the text of each setting by its name.
+// UpstreamForm is the page for adding or editing an upstream.
 type UpstreamForm struct {
-	Name    string
-	New     bool
-	Values  map[string]string
-	Failure string // why the last attempt changed nothing
+	Name string
+	New  bool
+	// Values maps the name of each setting to the text in its form field.
+	Values map[string]string
+	// Failure is the error message if the previous submission was rejected.
+	Failure string
 }
 
-// Field returns a text field of the form.
+// Field returns the text field for the named setting, filled in with its current value.
 func (f UpstreamForm) Field(name, label, hint string) Field {
-	return Field{name, f.Values[name], label, hint}
+	return Field{Name: name, Value: f.Values[name], Label: label, Hint: hint}
 }
 
 // Field is a text field with a label, and a hint below it.
 type Field struct{ Name, Value, Label, Hint string }
 
-// Origin says where a copy comes from: its upstream, and its name there.
+// Origin tells where a mirrored repository comes from. Home is the repository's name at the upstream registry.
 type Origin struct{ Upstream, Home string }
 
 func (Upstreams) page() string    { return "upstreams" }

@@ -5,25 +5,28 @@ import "pier/api/client"
 // Webhooks lists all webhooks.
 type Webhooks struct{ Rows []client.Webhook }
 
-// WebhookPage describes one webhook. Secret is set once, after the webhook was added. Removing says that the visitor is
-// about to remove it.
+// WebhookPage shows one webhook.
 type WebhookPage struct {
 	client.Webhook
-	Secret   string
+	// Secret is the webhook's generated secret. It is set only right after the webhook has been added.
+	Secret string
+	// Removing makes the page ask the visitor to confirm the webhook's removal.
 	Removing bool
 }
 
-// WebhookForm is the page that adds a webhook, or changes one. Values has the text of each field that isn't secret.
+// WebhookForm is the page for adding or editing a webhook.
 type WebhookForm struct {
-	Name    string
-	New     bool
-	Values  map[string]string
-	Failure string // why the last attempt changed nothing
+	Name string
+	New  bool
+	// Values maps the name of each form field to its text. It never includes the URL or the secret.
+	Values map[string]string
+	// Failure is the error message if the previous submission was rejected.
+	Failure string
 }
 
-// Field returns a text field of the form.
+// Field returns the text field for the named setting, filled in with its current value.
 func (f WebhookForm) Field(name, label, hint string) Field {
-	return Field{name, f.Values[name], label, hint}
+	return Field{Name: name, Value: f.Values[name], Label: label, Hint: hint}
 }
 
 func (Webhooks) page() string    { return "webhooks" }

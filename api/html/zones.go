@@ -6,18 +6,22 @@ import (
 	"pier/api/client"
 )
 
-// NodeGroup has the nodes of a zone, or those without one.
+// NodeGroup holds the nodes in one zone. Nodes that have no zone form a group with an empty name.
 type NodeGroup struct {
 	client.ZoneStatus
 	Nodes []Node
 }
 
-// Groups returns the nodes by zone. Those without a zone come first.
-func (c Cluster) Groups() (groups []NodeGroup) {
-	for _, z := range append([]client.ZoneStatus{{}}, c.Zones...) {
-		nodes := slices.DeleteFunc(c.Members(), func(n Node) bool { return n.Zone != z.Name })
+// Groups returns the nodes grouped by zone, starting with the nodes that have no zone. It omits empty groups.
+func (c Cluster) Groups() []NodeGroup {
+	var noZone client.ZoneStatus
+	zones := append([]client.ZoneStatus{noZone}, c.Zones...)
+
+	var groups []NodeGroup
+	for _, zone := range zones {
+		nodes := slices.DeleteFunc(c.Members(), func(node Node) bool { return node.Zone != zone.Name })
 		if len(nodes) > 0 {
-			groups = append(groups, NodeGroup{z, nodes})
+			groups = append(groups, NodeGroup{ZoneStatus: zone, Nodes: nodes})
 		}
 	}
 	return groups
