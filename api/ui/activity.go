@@ -47,7 +47,7 @@ func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 		before, err := time.Parse(time.RFC3339Nano, text)
 		if err != nil {
 			return req, apierr.New(http.StatusBadRequest, apierr.Invalid,
-				"invalid before: want a time such as 2026-12-18T17:40:00Z")
+				`the "before" parameter must be a time such as 2026-12-18T17:40:00Z`)
 		}
 		req.Before = before
 	}
