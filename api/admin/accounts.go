@@ -18,8 +18,8 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// usualTokenLife is the lifetime of a personal token if the user names none.
-	usualTokenLife = 90 * day
+	// defaultTokenLifetime is the lifetime of a personal token if the user names none.
+	defaultTokenLifetime = 90 * day
 )
 
 // accounts lets users change their own password and their personal tokens.
@@ -30,11 +30,11 @@ type accounts struct {
 
 func (a accounts) routes() []route {
 	return []route{
-		answer(client.GetAccount, asUser(latest(a.getAccount))),
-		answer(client.ChangePassword, asUser(a.changePassword)),
-		answer(client.AddToken, asUser(a.addToken)),
-		answer(client.RevokeToken, asUser(revokeOwnToken)),
-		answer(client.RevokeUserToken, revokeToken),
+		callRoute(client.GetAccount, asUser(latest(a.getAccount))),
+		callRoute(client.ChangePassword, asUser(a.changePassword)),
+		callRoute(client.AddToken, asUser(a.addToken)),
+		callRoute(client.RevokeToken, asUser(revokeOwnToken)),
+		callRoute(client.RevokeUserToken, revokeToken),
 	}
 }
 
@@ -80,7 +80,7 @@ func tokensOf(p fsm.Principal, now time.Time) (out []client.PersonalToken) {
 
 func describeToken(user string, t fsm.PersonalToken, now time.Time) client.PersonalToken {
 	end := fsm.FromMillis(t.Expires)
-	return client.PersonalToken{User: user, Name: t.Name, ReadOnly: t.ReadOnly, State: stateOf(end, now), Expires: end}
+	return client.PersonalToken{User: user, Name: t.Name, ReadOnly: t.ReadOnly, State: expiryState(end, now), Expires: end}
 }
 
 func (a accounts) changePassword(
@@ -108,7 +108,7 @@ func (a accounts) addToken(
 	}
 	c := s.Caller()
 	longest := now.Permissions.LongestToken(c)
-	life, err := lifetime("expires", in.TTL)
+	life, err := parseLifetime("expires", in.TTL)
 	if life > longest {
 		err = fmt.Errorf("expires %q: your tokens last at most %dd", in.TTL, longest/day)
 	}
@@ -119,7 +119,7 @@ func (a accounts) addToken(
 	token := fsm.PersonalToken{
 		ID: secret.ID, Name: in.Name, Hash: secret.Hash, ReadOnly: in.ReadOnly, Groups: now.Permissions.ProviderGroups(c),
 		ExternalName: c.ExternalName,
-		Expires:      a.now().Add(cmp.Or(life, min(usualTokenLife, longest))).UnixMilli(),
+		Expires:      a.now().Add(cmp.Or(life, min(defaultTokenLifetime, longest))).UnixMilli(),
 	}
 	switch _, err = s.Propose(ctx, fsm.PutToken{User: c.Name, Token: token}); {
 	case errors.Is(err, fsm.ErrDocumentExists):

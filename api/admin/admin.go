@@ -60,8 +60,8 @@ type Admin struct {
 	History      History
 
 	access *access.Control
-	rules  rules
-	turns  limits.Pool // calls that users may make without the right admin
+	guard  accessGuard
+	slots  limits.Pool // calls that users may make without the right admin
 	routes []route
 }
 
@@ -79,7 +79,7 @@ func New(
 	changes := images.NewRepositories(all, m)
 	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
 	signers := signers{state: state, images: all}
-	inUse := inUse{rules: rules{state: state, access: control}, mirror: m, images: all}
+	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
 	hooks := webhooks{all: o.Webhooks, state: state, registry: o.PublicURL}
 
 	a := &Admin{
@@ -100,8 +100,8 @@ func New(
 			remote:    new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,
-		rules:  rules{state: state, access: control},
-		turns:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
+		guard:  accessGuard{state: state, access: control},
+		slots:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
 	}
 
 	a.routes = slices.Concat(
@@ -113,29 +113,29 @@ func New(
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
 		backup{state: state, blobs: all.Blobs}.routes(),
-		collection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
-		grants{a.rules}.routes(),
+		garbageCollection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
+		grants{a.guard}.routes(),
 		names{state: state, catalog: all.Catalog, access: control}.routes(),
-		policies{rules: a.rules, pulls: pulls, images: all}.routes(),
+		policies{accessGuard: a.guard, pulls: pulls, images: all}.routes(),
 		signers.routes(),
 		inUse.routes(),
 		pulls.routes(),
-		robots{rules: a.rules, now: control.Now}.routes(),
+		robots{accessGuard: a.guard, now: control.Now}.routes(),
 		scrub{node: node, state: state, blobs: blobs}.routes(),
-		trustRules{a.rules}.routes(),
+		trustRules{a.guard}.routes(),
 		upstreams{m, o.URL}.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		hooks.routes(),
 		newEvents(state).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
-		providers{a.rules}.routes(),
+		providers{a.guard}.routes(),
 		[]route{openAPIRoute()},
 	)
 	return a
 }
 
-// route connects a path with the function that serves it. The functions answer, download and answerPeer return one.
+// route connects a path with the function that serves it. The functions answer, download and peerRoute return one.
 type route struct {
 	method, path string
 	peer         bool         // the route is for other nodes, and clients can't reach it

@@ -15,10 +15,11 @@ import (
 	"pier/internal/model"
 )
 
-// peerWait is how long to wait for another node's audit lines. If the node seems down, unreachableWait applies.
+// auditTimeout is how long to wait for another node's audit lines. If the node seems down, unreachableAuditTimeout
+// applies.
 const (
-	peerWait        = 5 * time.Second
-	unreachableWait = time.Second
+	auditTimeout            = 5 * time.Second
+	unreachableAuditTimeout = time.Second
 )
 
 // auditLog reads the audit logs of all nodes.
@@ -30,13 +31,13 @@ type auditLog struct {
 
 func (l auditLog) routes() []route {
 	return []route{
-		answer(client.ReadAudit, l.readAll),
-		answerPeer("/audit", l.readOwn),
+		callRoute(client.ReadAudit, l.readAll),
+		peerRoute("/audit", l.readOwn),
 	}
 }
 
 func (l auditLog) readOwn(r *http.Request) (page client.AuditPage, err error) {
-	data, err := read(r)
+	data, err := readRequest(r)
 	if err != nil {
 		return page, err
 	}
@@ -79,11 +80,11 @@ func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.Audi
 }
 
 func (l auditLog) readPeer(ctx context.Context, id model.NodeID, query url.Values, page *client.AuditPage) error {
-	wait := peerWait
+	wait := auditTimeout
 	if !l.node.Alive(id) {
-		wait = unreachableWait
+		wait = unreachableAuditTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	return askPeer(ctx, l.node, id, "/audit?"+query.Encode(), page)
+	return getFromPeer(ctx, l.node, id, "/audit?"+query.Encode(), page)
 }

@@ -25,10 +25,10 @@ type backup struct {
 
 func (b backup) routes() []route {
 	return []route{
-		answer(client.HoldImages, holdImages),
-		answer(client.FinishBackup, finishBackup),
-		download(client.PathState, b.getState),
-		download(client.PathBlobs+"{digest}", b.getBlob),
+		callRoute(client.HoldImages, holdImages),
+		callRoute(client.FinishBackup, finishBackup),
+		downloadRoute(client.PathState, b.getState),
+		downloadRoute(client.PathBlobs+"{digest}", b.getBlob),
 	}
 }
 
@@ -42,8 +42,8 @@ func finishBackup(ctx context.Context, s *access.Session, _ client.None) (client
 	return client.None{}, err
 }
 
-// download returns the route of a call that answers a backup with a file instead of JSON.
-func download(path string, send func(http.ResponseWriter, *http.Request) error) route {
+// downloadRoute returns the route of a call that answers a backup with a file instead of JSON.
+func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) error) route {
 	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
 		x := request.Of(w)
 		x.Object.Action = client.Prefix + path

@@ -15,5 +15,5 @@ func caRoutes(load func() (*certs.CA, error)) []route {
 		}
 		return client.CA{PEM: string(ca.PEM()), Fingerprint: ca.Fingerprint()}, nil
 	}
-	return []route{answer(client.GetCA, get(getCA))}
+	return []route{callRoute(client.GetCA, get(getCA))}
 }

@@ -27,8 +27,8 @@ const maxTarget = 32 << 10
 // handler answers a call. The session is the caller's; for a public call it allows nothing.
 type handler[In, Out any] func(ctx context.Context, s *access.Session, in In) (Out, error)
 
-// answer connects a declared call with its handler.
-func answer[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
+// callRoute connects a declared call with its handler.
+func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
 	e := route{method: http.MethodPost, path: call.Path, handle: handle, right: call.Right}
 	if call.Read {
 		e.method = http.MethodGet
@@ -67,7 +67,7 @@ func receive[In, Out any](
 		return out, err
 	}
 	defer memory.Release()
-	data, err := read(r)
+	data, err := readRequest(r)
 	if err != nil {
 		return out, err
 	}
@@ -87,7 +87,7 @@ func perform[In, Out any](
 	decode func() (In, error),
 ) (out Out, err error) {
 	if call.Right >= client.LoggedIn || call.Right == client.AdminUnlessOpen || call.Right == client.MayReadStatus {
-		turn, err := a.turns.Acquire(ctx, s.Request.Source, 1, nil)
+		turn, err := a.slots.Acquire(ctx, s.Request.Source, 1, nil)
 		if err != nil {
 			return out, err
 		}
@@ -116,7 +116,7 @@ func perform[In, Out any](
 	}
 	out, err = handle(ctx, s, in)
 	if err == nil && !call.Read && strings.HasPrefix(call.Path, "/access/") && call.Path != client.DisableAccess.Path {
-		a.rules.warnIfOpen(s)
+		a.guard.warnIfOpen(s)
 	}
 	return out, err
 }
@@ -194,9 +194,9 @@ func permission(r *http.Request, right client.Right) (access.Permission, error) 
 	return p, err
 }
 
-// read returns the JSON of a request: the body of a POST, else the query. It reads the whole body, which removes the
-// read deadline. A call such as a drain may take longer than that deadline.
-func read(r *http.Request) ([]byte, error) {
+// readRequest returns the JSON of a request: the body of a POST, else the query. It reads the whole body, which removes
+// the read deadline. A call such as a drain may take longer than that deadline.
+func readRequest(r *http.Request) ([]byte, error) {
 	data, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		return nil, fsm.ErrDocumentTooBig

@@ -6,8 +6,8 @@ import (
 	"pier/api/client"
 )
 
-// oldBackup is the age at which doctor warns of the last backup. Weekly backups stay below it.
-const oldBackup = 8 * 24 * time.Hour
+// maxBackupAge is the age at which doctor warns of the last backup. Weekly backups stay below it.
+const maxBackupAge = 8 * 24 * time.Hour
 
 // checkBackup returns nothing for a cluster that has never had a backup: it may be a mirror or a trial.
 func (d Doctor) checkBackup() []client.Finding {
@@ -15,7 +15,7 @@ func (d Doctor) checkBackup() []client.Finding {
 	switch {
 	case at.IsZero():
 		return nil
-	case time.Since(at) > oldBackup:
+	case time.Since(at) > maxBackupAge:
 		return []client.Finding{client.Warning("backup",
 			client.Textf("the last complete backup was made at %s", at.Format(time.RFC3339)),
 			"run `pier backup`, and see why its timer or job fails")}

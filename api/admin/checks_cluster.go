@@ -90,7 +90,7 @@ func checkSilentMembers(status client.Status, nodes []model.Node) []client.Findi
 			client.Textf("it joined but has not started since; the other nodes expect it at %s", m.Cluster),
 			client.Textf("check that they reach it there (cluster-advertise); `pier cluster remove %s` removes it",
 				m.ID))
-		out = append(out, findingsOf(cmp.Or(m.Name, m.ID), []client.Finding{f})...)
+		out = append(out, attributeTo(cmp.Or(m.Name, m.ID), []client.Finding{f})...)
 	}
 	return out
 }

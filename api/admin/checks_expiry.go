@@ -8,8 +8,8 @@ import (
 	"pier/api/identity"
 )
 
-// stateOf returns the state of credentials that end at a time. The zero time means never.
-func stateOf(end, now time.Time) string {
+// expiryState returns the state of credentials that end at a time. The zero time means never.
+func expiryState(end, now time.Time) string {
 	switch e := (auth.Expiry{At: end}); {
 	case e.IsPast(now):
 		return client.StateExpired
@@ -29,7 +29,7 @@ func (d Doctor) checkExpiry() (out []client.Finding) {
 	now := d.access.Now()
 	warnIfExpiring := func(what client.Text, end time.Time, remedy client.Text) {
 		at := end.UTC().Format(time.RFC3339)
-		switch stateOf(end, now) {
+		switch expiryState(end, now) {
 		case client.StateExpired:
 			out = append(out, client.Warning("expiry", client.Textf("%s expired at %s", what, at), remedy))
 		case client.StateExpiring:

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// upstreamWait bounds the test of an upstream, so that the node answers within doctorWait.
-	upstreamWait = 5 * time.Second
+	// upstreamTimeout bounds the test of an upstream, so that the node answers within doctorTimeout.
+	upstreamTimeout = 5 * time.Second
 	// recentFailure is how long a failed request is reported although the upstream passes the test. An upstream that
 	// limits pulls passes it.
 	recentFailure = 10 * time.Minute
@@ -20,7 +20,7 @@ const (
 
 // checkReach tests all upstreams from this node.
 func (us upstreams) checkReach(ctx context.Context) (out []client.Finding) {
-	ctx, cancel := context.WithTimeout(ctx, upstreamWait)
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	activity := us.mirror.Activity()
 	var mu sync.Mutex
@@ -56,8 +56,8 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last r
 			" upstream test %s`", u.Name))
 }
 
-// checkPasses warns if the last pass of an upstream has left images out.
-func (us upstreams) checkPasses(ctx context.Context) (out []client.Finding) {
+// checkSyncRuns warns if the last pass of an upstream has left images out.
+func (us upstreams) checkSyncRuns(ctx context.Context) (out []client.Finding) {
 	all, _ := us.list(ctx) // if the state can't be read, other checks say so
 	for _, u := range all {
 		if u.LastPass == nil {

@@ -6,8 +6,8 @@ import (
 	"pier/api/client"
 )
 
-// webhookPatience is how long a webhook may fail, or its events may wait, without a warning.
-const webhookPatience = 15 * time.Minute
+// webhookGracePeriod is how long a webhook may fail, or its events may wait, without a warning.
+const webhookGracePeriod = 15 * time.Minute
 
 // check returns a finding for each webhook.
 func (ws webhooks) check() (out []client.Finding) {
@@ -15,11 +15,11 @@ func (ws webhooks) check() (out []client.Finding) {
 	for _, w := range all {
 		f := client.Fine("webhook "+w.Name, "it delivers its events")
 		switch {
-		case w.Paused && w.Lag > webhookPatience:
+		case w.Paused && w.Lag > webhookGracePeriod:
 			f = client.Warning(f.Check,
 				client.Textf("the webhook %s is paused, and events wait", w.Name),
 				client.Textf("`pier webhook resume %s` sends them", w.Name))
-		case !w.Paused && w.Failure != "" && time.Since(w.FailsSince) > webhookPatience:
+		case !w.Paused && w.Failure != "" && time.Since(w.FailsSince) > webhookGracePeriod:
 			f = client.Warning(f.Check,
 				client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
 				client.Textf("its events wait; check the receiver, then run `pier webhook test %s`", w.Name))

@@ -23,7 +23,7 @@ func checkPlacement(s client.Status) []client.Finding {
 		if n.Zone == "" && len(s.Zones) > 0 {
 			f := client.Warning("zone", "it has no zone, so Pier assumes that it fails independently of all other nodes",
 				"restart it with --zone")
-			out = append(out, findingsOf(cmp.Or(n.Name, n.ID), []client.Finding{f})...)
+			out = append(out, attributeTo(cmp.Or(n.Name, n.ID), []client.Finding{f})...)
 		}
 	}
 	return out

@@ -40,16 +40,16 @@ type Cluster interface {
 
 func clusterRoutes(c Cluster) []route {
 	return []route{
-		answer(client.GetStatus, get(c.Status)),
-		answer(client.JoinCluster, do(c.Join)),
-		answer(client.LeaveCluster, run(c.Leave)),
-		answer(client.RemoveNode, run(c.Remove)),
-		answer(client.DrainNode, run(c.Drain)),
-		answer(client.CheckStop, do(c.CheckStop)),
-		answer(client.SetReplication, do(c.SetReplication)),
-		answer(client.TransferLeadership, run(c.Transfer)),
-		answer(client.GetSecretStatus, get(c.SecretStatus)),
-		answer(client.DropSecret, get(c.DropSecret)),
-		answer(client.RenewCertificates, do(c.RenewCertificates)),
+		callRoute(client.GetStatus, get(c.Status)),
+		callRoute(client.JoinCluster, do(c.Join)),
+		callRoute(client.LeaveCluster, run(c.Leave)),
+		callRoute(client.RemoveNode, run(c.Remove)),
+		callRoute(client.DrainNode, run(c.Drain)),
+		callRoute(client.CheckStop, do(c.CheckStop)),
+		callRoute(client.SetReplication, do(c.SetReplication)),
+		callRoute(client.TransferLeadership, run(c.Transfer)),
+		callRoute(client.GetSecretStatus, get(c.SecretStatus)),
+		callRoute(client.DropSecret, get(c.DropSecret)),
+		callRoute(client.RenewCertificates, do(c.RenewCertificates)),
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	doctorWait = 12 * time.Second // for the nodes' answers
+	doctorTimeout = 12 * time.Second // for the nodes' answers
 
 	// Clocks matter for audit lines, tokens and certificates. Tokens tolerate 30 seconds.
 	clockWarning = 5 * time.Second
@@ -53,8 +53,8 @@ type Doctor struct {
 
 func (d Doctor) routes() []route {
 	return []route{
-		answer(client.Diagnose, d.Findings),
-		answerPeer("/doctor", func(r *http.Request) (diagnosis, error) {
+		callRoute(client.Diagnose, d.Findings),
+		peerRoute("/doctor", func(r *http.Request) (diagnosis, error) {
 			d := d
 			d.unattended = r.URL.Query().Has("unattended")
 			return d.diagnose(r.Context()), nil
@@ -108,16 +108,16 @@ func (d Doctor) Unattended(ctx context.Context, leads bool) []client.Finding {
 			return found
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, doctorWait)
+	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
-	return findingsOf(d.node.Name, d.diagnose(ctx).Findings)
+	return attributeTo(d.node.Name, d.diagnose(ctx).Findings)
 }
 
 // findings is Findings for the request with an ID. It adds the findings of quorum.
 func (d Doctor) findings(
 	ctx context.Context, request string, quorum func(context.Context) []client.Finding,
 ) ([]client.Finding, error) {
-	ctx, cancel := context.WithTimeout(ctx, doctorWait)
+	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
 	nodes, err := d.state.Nodes()
 	if err != nil {
@@ -126,7 +126,7 @@ func (d Doctor) findings(
 	status, err := d.cluster.Status(ctx) // fails on a removed node
 	if err != nil || len(status.Nodes)+len(nodes) == 0 {
 		d.node.Logger.Warn("checking only this node, which knows no members", "request", request, "err", err)
-		return findingsOf(d.node.Name, d.diagnose(ctx).Findings), nil
+		return attributeTo(d.node.Name, d.diagnose(ctx).Findings), nil
 	}
 	found := make([][]client.Finding, len(nodes)+4)
 	own := found[len(nodes):]
@@ -139,7 +139,7 @@ func (d Doctor) findings(
 		own[2] = slices.Concat(d.checkRotation(ctx, request), checkSilentMembers(status, nodes), checkPlacement(status))
 	})
 	all.Go(func() {
-		own[3] = slices.Concat(d.upstreams.checkPasses(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
+		own[3] = slices.Concat(d.upstreams.checkSyncRuns(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
 	})
 	for i, n := range nodes {
 		if n.ID != d.node.ID {
@@ -147,7 +147,7 @@ func (d Doctor) findings(
 		}
 	}
 	all.Wait()
-	out := findingsOf(d.node.Name, slices.Concat(found...))
+	out := attributeTo(d.node.Name, slices.Concat(found...))
 	slices.SortStableFunc(out, func(x, y client.Finding) int { return cmp.Compare(x.Node, y.Node) })
 	return out, nil
 }
@@ -160,7 +160,7 @@ func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []c
 		path += "?unattended"
 	}
 	var peer diagnosis
-	if err := askPeer(ctx, d.node, n.ID, path, &peer); err != nil {
+	if err := getFromPeer(ctx, d.node, n.ID, path, &peer); err != nil {
 		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", request, "err", err)
 		peer.Findings = []client.Finding{client.Problem("reach",
 			client.Textf("it does not answer the node %s", d.node.Name),
@@ -170,7 +170,7 @@ func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []c
 		peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, asked, d.access.Now()))
 		peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
 	}
-	return findingsOf(n.Name, peer.Findings)
+	return attributeTo(n.Name, peer.Findings)
 }
 
 // compareSettings finds the shared settings that have other values on another node.
@@ -186,8 +186,8 @@ func (d Doctor) compareSettings(other map[string]string) (out []client.Finding) 
 	return out
 }
 
-// findingsOf sets the node of findings that have none.
-func findingsOf(node string, found []client.Finding) []client.Finding {
+// attributeTo sets the node of findings that have none.
+func attributeTo(node string, found []client.Finding) []client.Finding {
 	for i := range found {
 		found[i].Node = cmp.Or(found[i].Node, node)
 	}

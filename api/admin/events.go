@@ -24,12 +24,13 @@ import (
 )
 
 const (
-	// eventPage is how many events one answer looks at.
-	eventPage = 1000
+	// eventPageSize is how many events one answer looks at.
+	eventPageSize = 1000
 	// maxStreams limits the streams of a node. One client gets at most half of them.
 	maxStreams = 256
-	// A stream ends after streamTime, so that it doesn't outlive its token. It is never silent for longer than keepAlive.
-	streamTime, keepAlive = 5 * time.Minute, 15 * time.Second
+	// A stream ends after maxStreamDuration, so that it doesn't outlive its token. It is never silent for longer than
+	// keepAlive.
+	maxStreamDuration, keepAlive = 5 * time.Minute, 15 * time.Second
 )
 
 // events lists and streams the changes of tags and repositories.
@@ -44,7 +45,7 @@ func newEvents(state *fsm.State) events {
 
 func (es events) routes() []route {
 	return []route{
-		answer(client.ListEvents, latest(es.list)),
+		callRoute(client.ListEvents, latest(es.list)),
 		{method: http.MethodGet, path: client.PathEventStream, serve: es.serveStream},
 	}
 }
@@ -111,7 +112,7 @@ func (es events) open(ctx context.Context, s *access.Session, in client.EventsRe
 
 // next returns the next page.
 func (r *eventReader) next() (client.Events, error) {
-	all, kept, err := r.state.Events(r.after, eventPage)
+	all, kept, err := r.state.Events(r.after, eventPageSize)
 	if err == nil && kept.First > r.after+1 {
 		err = errGone("is too old", r.prefix, kept)
 	}
@@ -183,7 +184,7 @@ func (es events) serveStream(a *Admin, w http.ResponseWriter, r *http.Request) e
 // stream sends server-sent events.
 func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Session) error {
 	var in client.EventsRequest
-	data, err := read(r)
+	data, err := readRequest(r)
 	if err = cmp.Or(err, decode(data, &in)); err != nil {
 		return err
 	}
@@ -214,7 +215,7 @@ func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Sessio
 
 // send sends events until the stream's time is over, or the caller has lost its login.
 func (r *eventReader) send(ctx context.Context, w *request.Info) error {
-	end, tick := time.NewTimer(streamTime), time.NewTicker(keepAlive)
+	end, tick := time.NewTimer(maxStreamDuration), time.NewTicker(keepAlive)
 	defer end.Stop()
 	defer tick.Stop()
 	for sent := ""; ; {

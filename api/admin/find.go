@@ -15,7 +15,7 @@ import (
 type Finder struct{ images *images.Images }
 
 func (f Finder) routes() []route {
-	return []route{answer(client.Find, latest(f.Find))}
+	return []route{callRoute(client.Find, latest(f.Find))}
 }
 
 // Find returns one page of client.Find, from the repositories that the caller may pull. An invalid text or pattern

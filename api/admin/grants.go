@@ -15,16 +15,16 @@ import (
 )
 
 // grants lists, changes and explains permissions, and turns access control on and off.
-type grants struct{ rules }
+type grants struct{ accessGuard }
 
 func (gs grants) routes() []route {
 	return []route{
-		answer(client.ListAccess, latest(gs.listAccess)),
-		answer(client.AddGrant, enforced(gs.rules, gs.addGrant)),
-		answer(client.RevokeGrant, revokeGrant),
-		answer(client.ExplainAccess, latest(gs.explainAccess)),
-		answer(client.DisableAccess, disableAccess),
-		answer(client.EnableAccess, gs.enableAccess),
+		callRoute(client.ListAccess, latest(gs.listAccess)),
+		callRoute(client.AddGrant, enforced(gs.accessGuard, gs.addGrant)),
+		callRoute(client.RevokeGrant, revokeGrant),
+		callRoute(client.ExplainAccess, latest(gs.explainAccess)),
+		callRoute(client.DisableAccess, disableAccess),
+		callRoute(client.EnableAccess, gs.enableAccess),
 	}
 }
 
@@ -39,7 +39,7 @@ func (gs grants) listAccess(context.Context, *access.Session, client.None) (clie
 		to := client.Principal{
 			Name: p.Name, Kind: string(auth.KindUser), Groups: append([]string{}, p.Groups...), Disabled: p.Disabled,
 			Expires: fsm.FromMillis(p.Expires), Provider: p.Provider, Bound: p.ExternalID != "",
-			State: stateOf(fsm.FromMillis(p.Expires), gs.access.Now()), Tokens: tokensOf(p, gs.access.Now()),
+			State: expiryState(fsm.FromMillis(p.Expires), gs.access.Now()), Tokens: tokensOf(p, gs.access.Now()),
 		}
 		if p.Disabled {
 			to.State = client.StateDisabled

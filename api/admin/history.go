@@ -12,8 +12,8 @@ import (
 	"pier/internal/model"
 )
 
-// historyWait is how long a page waits for the other nodes' points.
-const historyWait = time.Second
+// historyTimeout is how long a page waits for the other nodes' points.
+const historyTimeout = time.Second
 
 // History collects what the nodes have recorded of the last day.
 type History struct {
@@ -23,12 +23,12 @@ type History struct {
 }
 
 func (h History) routes() []route {
-	return []route{answerPeer("/history", func(*http.Request) ([]history.Point, error) { return h.own.Points(), nil })}
+	return []route{peerRoute("/history", func(*http.Request) ([]history.Point, error) { return h.own.Points(), nil })}
 }
 
 // Day returns the last day of the nodes that answer.
 func (h History) Day(ctx context.Context) history.Day {
-	ctx, cancel := context.WithTimeout(ctx, historyWait)
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
 	nodes, _ := h.state.Nodes() // then the day has only this node
 	points := map[string][]history.Point{h.node.Name: h.own.Points()}
@@ -36,7 +36,7 @@ func (h History) Day(ctx context.Context) history.Day {
 	var asked sync.WaitGroup
 	ask := func(n model.Node) {
 		var answer []history.Point
-		if askPeer(ctx, h.node, n.ID, "/history", &answer) == nil {
+		if getFromPeer(ctx, h.node, n.ID, "/history", &answer) == nil {
 			mu.Lock()
 			defer mu.Unlock()
 			points[n.Name] = answer

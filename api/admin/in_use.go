@@ -15,16 +15,16 @@ import (
 
 // inUse stores and lists the reports of the images that run.
 type inUse struct {
-	rules
+	accessGuard
 	mirror *mirror.Mirror
 	images *images.Images
 }
 
 func (u inUse) routes() []route {
 	return []route{
-		answer(client.ListInUse, latest(get(u.list))),
-		answer(client.SetInUse, latest(u.set)),
-		answer(client.RemoveInUse, u.remove),
+		callRoute(client.ListInUse, latest(get(u.list))),
+		callRoute(client.SetInUse, latest(u.set)),
+		callRoute(client.RemoveInUse, u.remove),
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 	"pier/internal/model"
 )
 
-// externalInviteLife limits an invite if the cluster doesn't learn when its maker loses the right: a provider, a CI
-// system or a CA decides that.
-const externalInviteLife = 12 * time.Hour
+// maxExternalInviteLifetime limits an invite if the cluster doesn't learn when its maker loses the right: a provider, a
+// CI system or a CA decides that.
+const maxExternalInviteLifetime = 12 * time.Hour
 
 // invites makes, lists and revokes the invites for new nodes.
 type invites struct {
@@ -30,10 +30,10 @@ type invites struct {
 
 func (v invites) routes() []route {
 	return []route{
-		answer(client.CreateInvite, v.create),
-		answer(client.ListInvites, latest(v.list)),
-		answer(client.RevokeInvite, v.revoke),
-		answer(client.RotateSecret, v.rotateSecret),
+		callRoute(client.CreateInvite, v.create),
+		callRoute(client.ListInvites, latest(v.list)),
+		callRoute(client.RevokeInvite, v.revoke),
+		callRoute(client.RotateSecret, v.rotateSecret),
 	}
 }
 
@@ -53,7 +53,7 @@ func (v invites) create(ctx context.Context, s *access.Session, in client.Invite
 	c, life := s.Caller(), cmp.Or(life, time.Hour)
 	longest := life
 	if c.Provider != "" || c.Certificate {
-		longest = min(longest, externalInviteLife)
+		longest = min(longest, maxExternalInviteLifetime)
 	}
 	p, _ := now.Permissions.Find(c.Name)
 	ends := []time.Time{p.Expires}

@@ -23,8 +23,8 @@ type names struct {
 
 func (n names) routes() []route {
 	return []route{
-		answer(client.CompleteDigest, latest(n.completeDigest)),
-		answer(client.IsOwnHost, n.isOwnHost),
+		callRoute(client.CompleteDigest, latest(n.completeDigest)),
+		callRoute(client.IsOwnHost, n.isOwnHost),
 	}
 }
 

@@ -11,14 +11,14 @@ import (
 // openNotice begins what the calls about access say while access control is off.
 const openNotice = "access control is off, so every client can pull, push and delete"
 
-// rules guards the calls about access, so that none of them seems to protect an open registry.
-type rules struct {
+// accessGuard guards the calls about access, so that none of them seems to protect an open registry.
+type accessGuard struct {
 	state  *fsm.State
 	access *access.Control
 }
 
-// closingCommand returns the command that closes the registry, or "" if it is closed.
-func (r rules) closingCommand() (string, error) {
+// enableCommand returns the command that closes the registry, or "" if it is closed.
+func (r accessGuard) enableCommand() (string, error) {
 	s, err := r.access.Snapshot()
 	if err != nil || s.Permissions.On() {
 		return "", err
@@ -31,12 +31,12 @@ func (r rules) closingCommand() (string, error) {
 }
 
 // enforced returns a handler for a call that adds a rule. It refuses the call while access control is off.
-func enforced[In, Out any](r rules, handle handler[In, Out]) handler[In, Out] {
+func enforced[In, Out any](r accessGuard, handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (out Out, err error) {
 		if err := s.Wait(ctx, images.Latest); err != nil {
 			return out, err
 		}
-		command, err := r.closingCommand()
+		command, err := r.enableCommand()
 		if err != nil {
 			return out, err
 		}
@@ -49,8 +49,8 @@ func enforced[In, Out any](r rules, handle handler[In, Out]) handler[In, Out] {
 
 // warnIfOpen is for the calls about access that work in an open registry. They let an administrator repair users, and
 // take rights away, before access control is on again.
-func (r rules) warnIfOpen(s *access.Session) {
-	if command, _ := r.closingCommand(); command != "" {
+func (r accessGuard) warnIfOpen(s *access.Session) {
+	if command, _ := r.enableCommand(); command != "" {
 		s.Request.Warn(openNotice + "; " + command + " turns it on")
 	}
 }

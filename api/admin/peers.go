@@ -11,8 +11,8 @@ import (
 	"pier/internal/model"
 )
 
-// maxPeerAnswer is more than the largest page of the audit log.
-const maxPeerAnswer = 64 << 20
+// maxPeerResponse is more than the largest page of the audit log.
+const maxPeerResponse = 64 << 20
 
 // Peer answers other nodes, which ask for this node's part of a call, such as its audit log or its findings.
 func (a *Admin) Peer(w http.ResponseWriter, r *http.Request) error {
@@ -24,8 +24,8 @@ func (a *Admin) Peer(w http.ResponseWriter, r *http.Request) error {
 	return apierr.New(404, apierr.Unsupported, "no such endpoint")
 }
 
-// answerPeer returns a route for requests from other nodes.
-func answerPeer[Out any](path string, handle func(*http.Request) (Out, error)) route {
+// peerRoute returns a route for requests from other nodes.
+func peerRoute[Out any](path string, handle func(*http.Request) (Out, error)) route {
 	serve := func(_ *Admin, w http.ResponseWriter, r *http.Request) error {
 		out, err := handle(r)
 		if err != nil {
@@ -36,9 +36,9 @@ func answerPeer[Out any](path string, handle func(*http.Request) (Out, error)) r
 	return route{path: path, peer: true, serve: serve}
 }
 
-// askPeer gets path from the node id, and decodes the JSON into answer.
-func askPeer(ctx context.Context, self access.Node, id model.NodeID, path string, answer any) error {
-	body, err := self.Get(ctx, id, path, maxPeerAnswer)
+// getFromPeer gets path from the node id, and decodes the JSON into answer.
+func getFromPeer(ctx context.Context, self access.Node, id model.NodeID, path string, answer any) error {
+	body, err := self.Get(ctx, id, path, maxPeerResponse)
 	if err != nil {
 		return err
 	}

@@ -16,18 +16,18 @@ import (
 
 // policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
 type policies struct {
-	rules
+	accessGuard
 	pulls  Pulls
 	images *images.Images
 }
 
 func (ps policies) routes() []route {
 	return []route{
-		answer(client.ListPolicies, latest(ps.listPolicies)),
-		answer(client.SetPolicy, ps.setPolicy),
-		answer(client.RemovePolicy, ps.removePolicy),
-		answer(client.TestPolicy, ps.testPolicy),
-		answer(client.ExplainPolicy, latest(ps.explainPolicy)),
+		callRoute(client.ListPolicies, latest(ps.listPolicies)),
+		callRoute(client.SetPolicy, ps.setPolicy),
+		callRoute(client.RemovePolicy, ps.removePolicy),
+		callRoute(client.TestPolicy, ps.testPolicy),
+		callRoute(client.ExplainPolicy, latest(ps.explainPolicy)),
 	}
 }
 
@@ -74,7 +74,7 @@ func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	if len(in.Signers)+len(in.SignedTags) > 0 { // in an open registry everyone may push, and so pull unsigned images
-		return enforced(ps.rules, ps.putPolicy)(ctx, s, in)
+		return enforced(ps.accessGuard, ps.putPolicy)(ctx, s, in)
 	}
 	return ps.putPolicy(ctx, s, in)
 }

@@ -14,15 +14,15 @@ import (
 )
 
 // providers lists, changes and tests the providers of users.
-type providers struct{ rules }
+type providers struct{ accessGuard }
 
 func (p providers) routes() []route {
 	return []route{
-		answer(client.ListProviders, listProviders),
-		answer(client.AddProvider, enforced(p.rules, addProvider)),
-		answer(client.RemoveProvider, p.removeProvider),
-		answer(client.TestProvider, do(p.access.TryLogin)),
-		answer(client.StartLogin, do(p.access.StartLogin)),
+		callRoute(client.ListProviders, listProviders),
+		callRoute(client.AddProvider, enforced(p.accessGuard, addProvider)),
+		callRoute(client.RemoveProvider, p.removeProvider),
+		callRoute(client.TestProvider, do(p.access.TryLogin)),
+		callRoute(client.StartLogin, do(p.access.StartLogin)),
 	}
 }
 

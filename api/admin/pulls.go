@@ -11,8 +11,8 @@ import (
 	"pier/fsm"
 )
 
-// reportWait is how long a list waits for the pulls of the nodes. A slow node reports them later by itself.
-const reportWait = time.Second
+// pullReportTimeout is how long a list waits for the pulls of the nodes. A slow node reports them later by itself.
+const pullReportTimeout = time.Second
 
 // Pulls brings the times of pulls in the state up to date. By themselves, nodes report pulls only every ten minutes.
 type Pulls struct {
@@ -22,7 +22,7 @@ type Pulls struct {
 }
 
 func (p Pulls) routes() []route {
-	return []route{answerPeer("/pulls", func(r *http.Request) (client.None, error) {
+	return []route{peerRoute("/pulls", func(r *http.Request) (client.None, error) {
 		return client.None{}, p.report(r.Context())
 	})}
 }
@@ -30,13 +30,13 @@ func (p Pulls) routes() []route {
 // Gather asks all running nodes to report their pulls. Wait for the latest state afterwards. It ignores failures, since
 // a list with older times is better than none.
 func (p Pulls) Gather(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, reportWait)
+	ctx, cancel := context.WithTimeout(ctx, pullReportTimeout)
 	defer cancel()
 	nodes, _ := p.state.Nodes()
 	var all sync.WaitGroup
 	for _, n := range nodes {
 		if n.ID != p.node.ID && p.node.Alive(n.ID) {
-			all.Go(func() { _ = askPeer(ctx, p.node, n.ID, "/pulls", &client.None{}) })
+			all.Go(func() { _ = getFromPeer(ctx, p.node, n.ID, "/pulls", &client.None{}) })
 		}
 	}
 	_ = p.report(ctx)

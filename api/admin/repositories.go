@@ -30,15 +30,15 @@ type Repositories struct {
 
 func (rs Repositories) routes() []route {
 	return []route{
-		answer(client.ListRepositories, withPulls(rs.Pulls, rs.List)),
-		answer(client.ListTags, withPulls(rs.Pulls, rs.listTags)),
-		answer(client.TagHistory, latest(rs.tagHistory)),
-		answer(client.SetTags, latest(rs.setTags)),
-		answer(client.DeleteImages, rs.deleteImages),
-		answer(client.DeleteRepository, rs.deleteRepository),
-		answer(client.RenameRepository, rs.renameRepository),
-		answer(client.RestoreRepository, rs.restoreRepository),
-		answer(client.ListTrash, latest(rs.listTrash)),
+		callRoute(client.ListRepositories, withPulls(rs.Pulls, rs.List)),
+		callRoute(client.ListTags, withPulls(rs.Pulls, rs.listTags)),
+		callRoute(client.TagHistory, latest(rs.tagHistory)),
+		callRoute(client.SetTags, latest(rs.setTags)),
+		callRoute(client.DeleteImages, rs.deleteImages),
+		callRoute(client.DeleteRepository, rs.deleteRepository),
+		callRoute(client.RenameRepository, rs.renameRepository),
+		callRoute(client.RestoreRepository, rs.restoreRepository),
+		callRoute(client.ListTrash, latest(rs.listTrash)),
 	}
 }
 

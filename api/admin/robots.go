@@ -13,19 +13,19 @@ import (
 
 // robots adds robots and replaces their secrets. The calls in users.go change and remove robots too.
 type robots struct {
-	rules
+	accessGuard
 	now func() time.Time
 }
 
 func (r robots) routes() []route {
 	return []route{
-		answer(client.AddRobot, enforced(r.rules, r.addRobot)),
-		answer(client.RotateRobot, r.rotateRobot),
+		callRoute(client.AddRobot, enforced(r.accessGuard, r.addRobot)),
+		callRoute(client.RotateRobot, r.rotateRobot),
 	}
 }
 
 func (r robots) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
-	life, err := lifetime("expires", in.TTL)
+	life, err := parseLifetime("expires", in.TTL)
 	var grants []fsm.Grant
 	for _, g := range in.Grants {
 		g.Subject = in.Name
@@ -59,7 +59,7 @@ func (r robots) rotateRobot(
 	if in.Grace == "0" {
 		in.Grace = ""
 	}
-	grace, err := lifetime("grace", in.Grace)
+	grace, err := parseLifetime("grace", in.Grace)
 	if err != nil {
 		return client.RobotSecret{}, invalid(err)
 	}

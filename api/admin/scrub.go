@@ -22,10 +22,10 @@ type scrub struct {
 
 func (s scrub) routes() []route {
 	return []route{
-		answer(client.GetScrub, s.askAll("/scrub")),
-		answer(client.StartScrub, s.askAll("/scrub/now")),
-		answerPeer("/scrub", func(*http.Request) (client.Scrub, error) { return s.own(false), nil }),
-		answerPeer("/scrub/now", func(*http.Request) (client.Scrub, error) { return s.own(true), nil }),
+		callRoute(client.GetScrub, s.askAll("/scrub")),
+		callRoute(client.StartScrub, s.askAll("/scrub/now")),
+		peerRoute("/scrub", func(*http.Request) (client.Scrub, error) { return s.own(false), nil }),
+		peerRoute("/scrub/now", func(*http.Request) (client.Scrub, error) { return s.own(true), nil }),
 	}
 }
 
@@ -42,7 +42,7 @@ func (s scrub) askAll(path string) handler[client.None, []client.Scrub] {
 			all.Go(func() {
 				if n.ID == s.node.ID {
 					out[i] = s.own(path == "/scrub/now")
-				} else if err := askPeer(ctx, s.node, n.ID, path, &out[i]); err != nil {
+				} else if err := getFromPeer(ctx, s.node, n.ID, path, &out[i]); err != nil {
 					out[i].Error = err.Error()
 				}
 				out[i].Node = n.Name

@@ -20,11 +20,11 @@ type signers struct {
 
 func (ss signers) routes() []route {
 	return []route{
-		answer(client.ListSigners, latest(get(ss.list))),
-		answer(client.AddSigner, latest(saveSigner(ss.images.Signers.Add))),
-		answer(client.SetSigner, latest(saveSigner(ss.images.Signers.Replace))),
-		answer(client.RemoveSigner, latest(ss.remove)),
-		answer(client.Verify, latest(ss.verify)),
+		callRoute(client.ListSigners, latest(get(ss.list))),
+		callRoute(client.AddSigner, latest(saveSigner(ss.images.Signers.Add))),
+		callRoute(client.SetSigner, latest(saveSigner(ss.images.Signers.Replace))),
+		callRoute(client.RemoveSigner, latest(ss.remove)),
+		callRoute(client.Verify, latest(ss.verify)),
 	}
 }
 

@@ -19,14 +19,14 @@ import (
 const maxRules = 256
 
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
-type trustRules struct{ rules }
+type trustRules struct{ accessGuard }
 
 func (t trustRules) routes() []route {
 	return []route{
-		answer(client.ListTrustRules, listTrustRules),
-		answer(client.AddTrustRule, enforced(t.rules, addTrustRule)),
-		answer(client.RemoveTrustRule, removeDocument(fsm.KindTrust)),
-		answer(client.TestTrustRules, t.testTrustRules),
+		callRoute(client.ListTrustRules, listTrustRules),
+		callRoute(client.AddTrustRule, enforced(t.accessGuard, addTrustRule)),
+		callRoute(client.RemoveTrustRule, removeDocument(fsm.KindTrust)),
+		callRoute(client.TestTrustRules, t.testTrustRules),
 	}
 }
 

@@ -26,15 +26,15 @@ type upstreams struct {
 
 func (us upstreams) routes() []route {
 	return []route{
-		answer(client.ListUpstreams, latest(get(us.list))),
-		answer(client.GetUpstream, latest(do(us.describe))),
-		answer(client.AddUpstream, latest(us.put(true))),
-		answer(client.SetUpstream, latest(us.put(false))),
-		answer(client.PlanUpstream, latest(do(us.plan))),
-		answer(client.TestUpstream, latest(do(us.test))),
-		answer(client.SyncUpstream, us.sync),
-		answer(client.AcceptMove, latest(us.accept)),
-		answer(client.RemoveUpstream, us.remove),
+		callRoute(client.ListUpstreams, latest(get(us.list))),
+		callRoute(client.GetUpstream, latest(do(us.describe))),
+		callRoute(client.AddUpstream, latest(us.put(true))),
+		callRoute(client.SetUpstream, latest(us.put(false))),
+		callRoute(client.PlanUpstream, latest(do(us.plan))),
+		callRoute(client.TestUpstream, latest(do(us.test))),
+		callRoute(client.SyncUpstream, us.sync),
+		callRoute(client.AcceptMove, latest(us.accept)),
+		callRoute(client.RemoveUpstream, us.remove),
 	}
 }
 
@@ -55,17 +55,17 @@ func (us upstreams) list(ctx context.Context) ([]client.Upstream, error) {
 			u.RateLimit = &client.RateLimit{Remaining: s.RateLimit.Remaining, Limit: s.RateLimit.Limit}
 		}
 		if s.Copying != nil {
-			u.Copying = passOf(*s.Copying, time.Time{})
+			u.Copying = clientSyncRun(*s.Copying, time.Time{})
 		}
 		if !s.Sync.Ended.IsZero() && len(s.Ahead) > 0 {
-			u.LastPass = passOf(s.Sync.Last, s.Sync.Ended)
+			u.LastPass = clientSyncRun(s.Sync.Last, s.Sync.Ended)
 		}
 		out = append(out, u)
 	}
 	return out, err
 }
 
-func passOf(p mirror.Progress, ended time.Time) *client.Pass {
+func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 	out := &client.Pass{
 		Began: p.Began, Ended: ended, Repositories: p.Repositories, Tags: p.Tags, Done: p.Done, Changed: p.Changed,
 		Failed: p.Failed, Bytes: p.Bytes, Collisions: repoNames(p.Collisions), Error: p.Error,
@@ -177,7 +177,7 @@ func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (out client
 	u.Generation = 0 // the test must not change the state of the stored upstream
 	if out, err = us.inspect(ctx, u); err == nil && out.Failure == "" && len(u.Ahead) > 0 {
 		plan := us.mirror.Syncer.Plan(ctx, u)
-		out.Plan = passOf(plan, time.Now().UTC())
+		out.Plan = clientSyncRun(plan, time.Now().UTC())
 	}
 	return out, err
 }

@@ -25,9 +25,9 @@ type users struct {
 
 func (u users) routes() []route {
 	return []route{
-		answer(client.AddUser, u.addUser),
-		answer(client.ChangePrincipal, u.changePrincipal),
-		answer(client.RemovePrincipal, removePrincipal),
+		callRoute(client.AddUser, u.addUser),
+		callRoute(client.ChangePrincipal, u.changePrincipal),
+		callRoute(client.RemovePrincipal, removePrincipal),
 	}
 }
 
@@ -266,8 +266,8 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 	return client.None{}, err
 }
 
-// lifetime parses the duration of a field, such as 12h or 90d. Empty means zero.
-func lifetime(field, s string) (time.Duration, error) {
+// parseLifetime parses the duration of a field, such as 12h or 90d. Empty means zero.
+func parseLifetime(field, s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil
 	}

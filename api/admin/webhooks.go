@@ -26,14 +26,14 @@ type webhooks struct {
 
 func (ws webhooks) routes() []route {
 	return []route{
-		answer(client.ListWebhooks, latest(get(ws.list))),
-		answer(client.AddWebhook, ws.add),
-		answer(client.SetWebhook, ws.set),
-		answer(client.TestWebhook, ws.test),
-		answer(client.ReplayWebhook, latest(ws.replay)),
-		answer(client.PauseWebhook, ws.pause(true)),
-		answer(client.ResumeWebhook, ws.pause(false)),
-		answer(client.RemoveWebhook, ws.remove),
+		callRoute(client.ListWebhooks, latest(get(ws.list))),
+		callRoute(client.AddWebhook, ws.add),
+		callRoute(client.SetWebhook, ws.set),
+		callRoute(client.TestWebhook, ws.test),
+		callRoute(client.ReplayWebhook, latest(ws.replay)),
+		callRoute(client.PauseWebhook, ws.pause(true)),
+		callRoute(client.ResumeWebhook, ws.pause(false)),
+		callRoute(client.RemoveWebhook, ws.remove),
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"pier/internal/model"
 )
 
-// collection reports on garbage collection, and runs it on request.
-type collection struct {
+// garbageCollection reports on garbage collection, and runs it on request.
+type garbageCollection struct {
 	node    access.Node
 	state   *fsm.State
 	catalog *images.Catalog
@@ -23,19 +23,19 @@ type collection struct {
 	blobs   *blobsync.Sync
 }
 
-func (c collection) routes() []route {
+func (c garbageCollection) routes() []route {
 	return []route{
-		answer(client.GetCollection, latest(c.getCollection)),
-		answer(client.Collect, c.collect),
-		answer(client.Purge, latest(c.purge)),
-		answer(client.Why, latest(c.why)),
-		answerPeer("/collect", func(r *http.Request) (client.None, error) {
+		callRoute(client.GetCollection, latest(c.getCollection)),
+		callRoute(client.Collect, c.collect),
+		callRoute(client.Purge, latest(c.purge)),
+		callRoute(client.Why, latest(c.why)),
+		peerRoute("/collect", func(r *http.Request) (client.None, error) {
 			return client.None{}, c.removeFilesOn(r.Context(), c.node.ID)
 		}),
 	}
 }
 
-func (c collection) getCollection(ctx context.Context, s *access.Session, _ client.None) (client.Collection, error) {
+func (c garbageCollection) getCollection(ctx context.Context, s *access.Session, _ client.None) (client.Collection, error) {
 	past, err := c.state.Collection()
 	if err != nil {
 		return client.Collection{}, err
@@ -58,7 +58,7 @@ func (c collection) getCollection(ctx context.Context, s *access.Session, _ clie
 	}, nil
 }
 
-func (c collection) collect(
+func (c garbageCollection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
 	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash)
@@ -68,7 +68,7 @@ func (c collection) collect(
 	return c.finish(ctx, s, collected)
 }
 
-func (c collection) purge(ctx context.Context, s *access.Session, in client.PurgeRequest) (client.Collected, error) {
+func (c garbageCollection) purge(ctx context.Context, s *access.Session, in client.PurgeRequest) (client.Collected, error) {
 	d, err := fsm.ParseDigest(in.Digest)
 	if err != nil {
 		return client.Collected{}, err
@@ -82,7 +82,7 @@ func (c collection) purge(ctx context.Context, s *access.Session, in client.Purg
 }
 
 // finish has all nodes remove the files of the collected blobs, and builds the response.
-func (c collection) finish(ctx context.Context, s *access.Session, result images.Collected) (client.Collected, error) {
+func (c garbageCollection) finish(ctx context.Context, s *access.Session, result images.Collected) (client.Collected, error) {
 	nodes, err := c.state.Nodes()
 	if err != nil {
 		return client.Collected{}, err
@@ -103,7 +103,7 @@ func (c collection) finish(ctx context.Context, s *access.Session, result images
 }
 
 // removeFiles asks the nodes to remove the files of deleted blobs, and returns the sorted names of those that failed.
-func (c collection) removeFiles(ctx context.Context, nodes []model.Node) []string {
+func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node) []string {
 	errs := make([]error, len(nodes))
 	var requests sync.WaitGroup
 	for i, node := range nodes {
@@ -123,16 +123,16 @@ func (c collection) removeFiles(ctx context.Context, nodes []model.Node) []strin
 	return failed
 }
 
-func (c collection) removeFilesOn(ctx context.Context, id model.NodeID) error {
+func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID) error {
 	if id != c.node.ID {
-		return askPeer(ctx, c.node, id, "/collect", &client.None{})
+		return getFromPeer(ctx, c.node, id, "/collect", &client.None{})
 	}
 
 	_, err := c.blobs.Collect(ctx)
 	return err
 }
 
-func (c collection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
+func (c garbageCollection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
 	if in.Tag != "" {
 		reason, err := c.catalog.WhyTag(s, fsm.Repo(in.Repository), fsm.Tag(in.Tag))
 		return []client.Reason{clientReason(reason)}, err
