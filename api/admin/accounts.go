@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +17,7 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// defaultTokenLifetime is the lifetime of a personal token if the user names none.
+	// defaultTokenLifetime applies to personal tokens that are requested without a lifetime.
 	defaultTokenLifetime = 90 * day
 )
 
@@ -38,102 +37,148 @@ func (a accounts) routes() []route {
 	}
 }
 
-// asUser returns a handler that refuses the operator, which has no account.
+// asUser wraps a handler that acts on the caller's own account. It rejects requests that arrive on the node's local
+// socket, because those are made as the operator, who has no account.
 func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *access.Session, in In) (out Out, err error) {
+	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		if s.IsOperator() {
-			return out, invalid(errors.New("a node's socket has no account; run `pier login`, and use its --server"))
+			var zero Out
+			return zero, invalid(errors.New("a node's socket has no account; run `pier login`, and use its --server"))
 		}
 		return handle(ctx, s, in)
 	}
 }
 
 func (a accounts) getAccount(ctx context.Context, s *access.Session, _ client.None) (client.Account, error) {
-	now, err := s.Snapshot(ctx, images.SinceStart)
+	snapshot, err := s.Snapshot(ctx, images.SinceStart)
 	if err != nil {
 		return client.Account{}, err
 	}
-	c := s.Caller()
-	out := client.Account{
-		Name: c.Name, Provider: c.Provider, Groups: append([]string{}, c.Groups...), Grants: []client.Grant{},
-		Tokens: []client.PersonalToken{}, MaxTokenDays: int(now.Permissions.LongestToken(c) / day),
+
+	stored, err := a.state.Access()
+	if err != nil {
+		return client.Account{}, err
 	}
-	all, err := a.state.Access()
-	subjects := c.Subjects()
-	for _, g := range all.Grants {
-		if slices.Contains(subjects, g.Subject) {
-			out.Grants = append(out.Grants, client.Grant(g))
+
+	caller := s.Caller()
+	account := client.Account{
+		Name:         caller.Name,
+		Provider:     caller.Provider,
+		Groups:       append([]string{}, caller.Groups...),
+		Grants:       []client.Grant{},
+		Tokens:       []client.PersonalToken{},
+		MaxTokenDays: int(snapshot.Permissions.LongestToken(caller) / day),
+	}
+
+	subjects := caller.Subjects()
+	for _, grant := range stored.Grants {
+		if slices.Contains(subjects, grant.Subject) {
+			account.Grants = append(account.Grants, client.Grant(grant))
 		}
 	}
-	if i := slices.IndexFunc(all.Principals, func(p fsm.Principal) bool { return p.Name == c.Name }); i >= 0 {
-		out.Tokens = append(out.Tokens, tokensOf(all.Principals[i], a.now())...)
+
+	if user, found := findPrincipal(stored, caller.Name); found {
+		account.Tokens = append(account.Tokens, tokensOf(user, a.now())...)
 	}
-	return out, err
+	return account, nil
 }
 
-func tokensOf(p fsm.Principal, now time.Time) (out []client.PersonalToken) {
-	for _, t := range p.Tokens {
-		out = append(out, describeToken(p.Name, t, now))
+func tokensOf(user fsm.Principal, now time.Time) []client.PersonalToken {
+	var tokens []client.PersonalToken
+	for _, token := range user.Tokens {
+		tokens = append(tokens, describeToken(user.Name, token, now))
 	}
-	return out
+	return tokens
 }
 
-func describeToken(user string, t fsm.PersonalToken, now time.Time) client.PersonalToken {
-	end := fsm.FromMillis(t.Expires)
-	return client.PersonalToken{User: user, Name: t.Name, ReadOnly: t.ReadOnly, State: expiryState(end, now), Expires: end}
+func describeToken(user string, token fsm.PersonalToken, now time.Time) client.PersonalToken {
+	expires := fsm.FromMillis(token.Expires)
+	return client.PersonalToken{
+		User:     user,
+		Name:     token.Name,
+		ReadOnly: token.ReadOnly,
+		State:    expiryState(expires, now),
+		Expires:  expires,
+	}
 }
 
 func (a accounts) changePassword(
 	ctx context.Context, s *access.Session, in client.PasswordChange,
 ) (client.None, error) {
-	c := s.Caller()
-	if c.Provider != "" {
-		return client.None{}, invalid(errExternalPassword(c.Provider, c.Name))
+	caller := s.Caller()
+	if caller.Provider != "" {
+		return client.None{}, invalid(errExternalPassword(caller.Provider, caller.Name))
 	}
 	if err := s.CheckPassword(ctx, in.Current); err != nil {
 		return client.None{}, err
 	}
-	return client.None{}, editPrincipal(ctx, s, a.state, c.Name, func(p *fsm.Principal) (err error) {
-		p.Password, err = auth.HashPassword(in.New)
+
+	err := editPrincipal(ctx, s, a.state, caller.Name, func(user *fsm.Principal) (err error) {
+		user.Password, err = auth.HashPassword(in.New)
 		return err
 	})
+	return client.None{}, err
 }
 
+// addToken creates a personal token for the caller. Only a hash of the token is stored, so the response is the
+// caller's only chance to see the secret.
 func (a accounts) addToken(
 	ctx context.Context, s *access.Session, in client.TokenRequest,
-) (out client.PersonalToken, err error) {
-	now, err := s.Snapshot(ctx, images.SinceStart)
+) (client.PersonalToken, error) {
+	snapshot, err := s.Snapshot(ctx, images.SinceStart)
 	if err != nil {
-		return out, err
+		return client.PersonalToken{}, err
 	}
-	c := s.Caller()
-	longest := now.Permissions.LongestToken(c)
-	life, err := parseLifetime("expires", in.TTL)
-	if life > longest {
-		err = fmt.Errorf("expires %q: your tokens last at most %dd", in.TTL, longest/day)
+
+	caller := s.Caller()
+	lifetime, lifetimeErr := tokenLifetime(in.TTL, snapshot.Permissions.LongestToken(caller))
+	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr); err != nil {
+		return client.PersonalToken{}, invalid(err)
 	}
-	if err = errors.Join(auth.CheckName(in.Name), err); err != nil {
-		return out, invalid(err)
-	}
-	text, secret := auth.NewSecret()
+
+	plaintext, secret := auth.NewSecret()
 	token := fsm.PersonalToken{
-		ID: secret.ID, Name: in.Name, Hash: secret.Hash, ReadOnly: in.ReadOnly, Groups: now.Permissions.ProviderGroups(c),
-		ExternalName: c.ExternalName,
-		Expires:      a.now().Add(cmp.Or(life, min(defaultTokenLifetime, longest))).UnixMilli(),
+		ID:           secret.ID,
+		Name:         in.Name,
+		Hash:         secret.Hash,
+		ReadOnly:     in.ReadOnly,
+		Groups:       snapshot.Permissions.ProviderGroups(caller),
+		ExternalName: caller.ExternalName,
+		Expires:      a.now().Add(lifetime).UnixMilli(),
 	}
-	switch _, err = s.Propose(ctx, fsm.PutToken{User: c.Name, Token: token}); {
+
+	_, err = s.Propose(ctx, fsm.PutToken{User: caller.Name, Token: token})
+	switch {
 	case errors.Is(err, fsm.ErrDocumentExists):
-		return out, Conflict("you have a token %s; revoke it, or use another name", in.Name)
+		return client.PersonalToken{}, Conflict(
+			"you have a token %s; revoke it, or use another name", in.Name)
 	case errors.Is(err, fsm.ErrCommandInvalid):
-		return out, Conflict("you have %d tokens; revoke one first", fsm.MaxTokens)
+		return client.PersonalToken{}, Conflict("you have %d tokens; revoke one first", fsm.MaxTokens)
 	case errors.Is(err, fsm.ErrPrincipalUnknown):
-		return out, access.ErrLogin // the first login had no majority, so the next one adds the user
+		// The user wasn't recorded at their first login, because the cluster had no quorum. Logging in again fixes that.
+		return client.PersonalToken{}, access.ErrLogin
 	case err != nil:
-		return out, err
+		return client.PersonalToken{}, err
 	}
-	out = describeToken(c.Name, token, a.now())
-	out.Secret = text
-	return out, nil
+
+	response := describeToken(caller.Name, token, a.now())
+	response.Secret = plaintext
+	return response, nil
+}
+
+// tokenLifetime parses the requested lifetime of a personal token, and fails if it exceeds limit. An empty ttl selects
+// the default lifetime, or limit if that is shorter.
+func tokenLifetime(ttl string, limit time.Duration) (time.Duration, error) {
+	lifetime, err := parseLifetime("expires", ttl)
+	switch {
+	case err != nil:
+		return 0, err
+	case lifetime > limit:
+		return 0, fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/day)
+	case lifetime == 0:
+		return min(defaultTokenLifetime, limit), nil
+	}
+	return lifetime, nil
 }
 
 func revokeOwnToken(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {

@@ -24,34 +24,38 @@ import (
 )
 
 const (
-	// maxCalls limits concurrent calls that don't need the right admin, since each may take long. One client gets at
-	// most half of the slots.
-	maxCalls   = 8
+	// maxCalls limits how many of the calls that ordinary users can make run at once, since each may take a long time.
+	// A single client gets at most half of the slots.
+	maxCalls = 8
+	// maxWaiting is how many calls may queue for a slot.
 	maxWaiting = 4096
-	maxWait    = 30 * time.Second
+	// maxWait is how long a call may wait for a slot, or for a new cluster to get its ID.
+	maxWait = 30 * time.Second
 )
 
-// Options has the functions of the node that some calls use.
+// Options contains the settings and services of the node that individual calls depend on.
 type Options struct {
-	// CA returns the cluster's own CA, which signs the HTTPS certificates of --tls auto.
+	// CA returns the cluster's own certificate authority, which signs the HTTPS certificates with --tls auto.
 	CA func() (*certs.CA, error)
-	// URL is where clients reach the registry.
+	// URL is the address at which clients reach the registry.
 	URL string
-	// Exposure returns a warning if access from other machines is insecure.
+	// Exposure returns a warning if access from other machines is insecure, and "" otherwise.
 	Exposure func() string
-	// Doctor returns this node's findings about itself.
+	// Doctor runs the checks of `pier doctor` that concern only this node.
 	Doctor func(ctx context.Context) []client.Finding
-	// SharedSettings are the values of the settings that must be the same on all nodes, by name.
+	// SharedSettings returns this node's values of the settings that must be the same on all nodes, keyed by name.
 	SharedSettings func() map[string]string
-	Audit          *audit.Log
-	// Webhooks must be set. PublicURL is the registry's URL if the settings name one, and else empty.
-	Webhooks  *webhook.Webhooks
+	// Audit is this node's audit log.
+	Audit *audit.Log
+	// Webhooks manages the cluster's webhooks. It must not be nil.
+	Webhooks *webhook.Webhooks
+	// PublicURL is the registry's URL if the operator has configured one, and empty otherwise.
 	PublicURL string
-	// History has the last day of this node.
+	// History holds this node's statistics for the last 24 hours.
 	History *history.Recorder
 }
 
-// Admin answers the admin API.
+// Admin serves the admin API. It is safe for concurrent use.
 type Admin struct {
 	// Repositories, Finder, Doctor and History are exported for web pages that have already authorized their visitor.
 	Repositories Repositories
@@ -61,7 +65,7 @@ type Admin struct {
 
 	access *access.Control
 	guard  accessGuard
-	slots  limits.Pool // calls that users may make without the right admin
+	slots  limits.Pool // limits the concurrency of the calls that ordinary users can make
 	routes []route
 }
 
@@ -135,22 +139,29 @@ func New(
 	return a
 }
 
-// route connects a path with the function that serves it. The functions answer, download and peerRoute return one.
+// route connects a path to the function that serves it. Most routes are built by callRoute, downloadRoute or peerRoute.
 type route struct {
 	method, path string
-	peer         bool         // the route is for other nodes, and clients can't reach it
-	handle       any          // the handler of a declared call, for CallFromPage
-	right        client.Right // of a declared call, for the OpenAPI document
-	serve        func(a *Admin, w http.ResponseWriter, r *http.Request) error
+	// peer marks a route that only other nodes can reach.
+	peer bool
+	// handle is the typed handler that CallFromPage invokes. It is nil unless the route serves a client.Call.
+	handle any
+	// right is the permission that the client.Call requires. It is used to generate the OpenAPI document.
+	right client.Right
+	serve func(a *Admin, w http.ResponseWriter, r *http.Request) error
 }
 
-// Route adds the calls to a router for client.Prefix.
+// Route registers the client-facing endpoints on router, which must be mounted at client.Prefix. Requests from other
+// nodes are served by Peer instead.
 func (a *Admin) Route(router chi.Router) {
-	for _, e := range a.routes {
-		if !e.peer {
-			router.Method(e.method, e.path, request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-				return e.serve(a, w, r)
-			}))
+	for _, route := range a.routes {
+		if route.peer {
+			continue
 		}
+
+		serve := func(w http.ResponseWriter, r *http.Request) error {
+			return route.serve(a, w, r)
+		}
+		router.Method(route.method, route.path, request.Handle(serve))
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"pier/images"
 )
 
-// backup sends the state and the blobs to `pier backup`.
+// backup serves the calls that `pier backup` uses to download the replicated state and the blobs.
 type backup struct {
 	state *fsm.State
 	blobs *images.Blobs
@@ -37,45 +37,56 @@ func holdImages(ctx context.Context, s *access.Session, in client.HoldRequest) (
 	return client.None{}, err
 }
 
+// finishBackup records the current time as that of the last complete backup.
 func finishBackup(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
-	_, err := s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().UTC().Format(time.RFC3339)})
+	now := time.Now().UTC().Format(time.RFC3339)
+	_, err := s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingLastBackup, Value: now})
 	return client.None{}, err
 }
 
-// downloadRoute returns the route of a call that answers a backup with a file instead of JSON.
+// downloadRoute returns a route that responds with a file instead of JSON. It requires the backup permission.
 func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) error) route {
+	required := access.Permission{Need: access.Backup}
+
 	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
-		x := request.Of(w)
-		x.Object.Action = client.Prefix + path
-		p := access.Permission{Need: access.Backup}
-		s, err := a.access.Authorize(x, r, p)
-		if err == nil {
-			err = s.Wait(r.Context(), images.Latest)
+		info := request.Of(w)
+		info.Object.Action = client.Prefix + path
+
+		s, err := a.access.Authorize(info, r, required)
+		if err != nil {
+			return a.access.Challenge(r, err, required)
 		}
-		if err == nil {
-			w.Header().Set("Content-Type", "application/octet-stream")
-			w.Header().Set("X-Content-Type-Options", "nosniff") // a blob may be a page that calls this API
-			err = send(w, r)
+		if err := s.Wait(r.Context(), images.Latest); err != nil {
+			return a.access.Challenge(r, err, required)
 		}
-		return a.access.Challenge(r, err, p)
+
+		// Browsers must never render a blob, because it could be an HTML page whose scripts call this API.
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+
+		err = send(w, r)
+		return a.access.Challenge(r, err, required)
 	}
 	return route{method: http.MethodGet, path: path, serve: serve}
 }
 
-// getState sends a copy of the state, which is a snapshot as a follower gets it: a checksum, then the file.
+// getState sends a copy of the replicated state. It reads a Raft snapshot, which consists of a SHA-256 checksum
+// followed by the state file, and sends the checksum in a header and the file as the body.
 func (b backup) getState(w http.ResponseWriter, _ *http.Request) error {
-	_, from, err := b.state.Snapshots().Open("state")
+	_, snapshot, err := b.state.Snapshots().Open("state")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = from.Close() }()
-	sum := make([]byte, sha256.Size)
-	if _, err := io.ReadFull(from, sum); err != nil {
+	defer func() { _ = snapshot.Close() }()
+
+	checksum := make([]byte, sha256.Size)
+	if _, err := io.ReadFull(snapshot, checksum); err != nil {
 		return err
 	}
-	w.Header().Set(client.HeaderChecksum, hex.EncodeToString(sum))
+
+	w.Header().Set(client.HeaderChecksum, hex.EncodeToString(checksum))
 	w.WriteHeader(http.StatusOK)
-	_, err = io.Copy(w, from)
+	_, err = io.Copy(w, snapshot)
 	return err
 }
 
@@ -84,16 +95,19 @@ func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	blob, err := b.state.BlobByDigest(d)
 	if err != nil {
 		return err
 	}
-	from, err := b.blobs.OpenIfHeld(r.Context(), blob)
+
+	content, err := b.blobs.OpenIfHeld(r.Context(), blob)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = from.Close() }()
+	defer func() { _ = content.Close() }()
+
 	w.WriteHeader(http.StatusOK)
-	_, err = io.Copy(w, from)
+	_, err = io.Copy(w, content)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"pier/api/client"
 )
 
+// caRoutes returns the route that serves the certificate of the cluster's own certificate authority.
 func caRoutes(load func() (*certs.CA, error)) []route {
 	getCA := func(context.Context) (client.CA, error) {
 		ca, err := load()

@@ -18,195 +18,289 @@ import (
 	"pier/images"
 )
 
-// maxRequest is how many bytes a request may have. The settings of a provider or a trust rule may take half of that.
+// maxRequest is the maximum size of a request body, in bytes. The settings of an identity provider or a trust rule can
+// take up to half of that.
 const maxRequest = 512 << 10
 
-// maxTarget bounds the description of a change in the audit log. A line of that log has at most 64 KiB.
+// maxTarget is the maximum size of a change's description in the audit log, in bytes. It leaves space for the other
+// fields of an entry, which is limited to 64 KiB.
 const maxTarget = 32 << 10
 
-// handler answers a call. The session is the caller's; for a public call it allows nothing.
+// handler implements one admin call. The session identifies the caller, who has already been authorized. Public calls
+// get a session without any permissions.
 type handler[In, Out any] func(ctx context.Context, s *access.Session, in In) (Out, error)
 
-// callRoute connects a declared call with its handler.
+// callRoute returns the route for a call that package client declares. The route authorizes the caller, decodes the
+// request, runs the handler, and writes its response as JSON.
 func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
-	e := route{method: http.MethodPost, path: call.Path, handle: handle, right: call.Right}
+	method := http.MethodPost
 	if call.Read {
-		e.method = http.MethodGet
+		method = http.MethodGet
 	}
-	e.serve = func(a *Admin, w http.ResponseWriter, r *http.Request) error {
-		x := request.Of(w)
-		x.Object.Action = client.Prefix + call.Path
-		s := &access.Session{Request: x} // allows nothing
-		p, err := permission(r, call.Right)
-		if err == nil && call.Right != client.Public {
-			s, err = a.access.Authorize(x, r, p)
+
+	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
+		info := request.Of(w)
+		info.Object.Action = client.Prefix + call.Path
+
+		s, required, err := a.authorize(info, r, call.Right)
+		info.Object.Repository = string(required.Repo)
+		if err != nil {
+			return a.access.Challenge(r, err, required)
 		}
-		x.Object.Repository = string(p.Repo)
-		var out Out
-		if err == nil {
-			out, err = receive(a, r, s, call, handle, p.Repo)
+
+		response, err := receive(a, r, s, call, handle, required.Repo)
+		if err != nil {
+			return a.access.Challenge(r, err, required)
 		}
-		if err == nil {
-			return request.WriteJSON(w, out)
-		}
-		return a.access.Challenge(r, err, p)
+		return request.WriteJSON(w, response)
 	}
-	return e
+	return route{method: method, path: call.Path, handle: handle, right: call.Right, serve: serve}
 }
 
-// receive reads a request and performs the call. repo is the repository that the caller was authorized for.
+// authorize checks that the sender of r may make a call, and returns the sender's session. It returns the required
+// permission even if it fails, so that the response can tell the client which token to request.
+func (a *Admin) authorize(
+	info *request.Info, r *http.Request, right client.Right,
+) (*access.Session, access.Permission, error) {
+	required, err := permission(r, right)
+	if err != nil {
+		return nil, required, err
+	}
+
+	if right == client.Public {
+		return &access.Session{Request: info}, required, nil // This session has no permissions.
+	}
+
+	s, err := a.access.Authorize(info, r, required)
+	return s, required, err
+}
+
+// receive reserves memory for a request, reads it, and performs the call. repo is the repository that the caller was
+// authorized for; a request whose body names a different repository is rejected.
 func receive[In, Out any](
 	a *Admin, r *http.Request, s *access.Session, call client.Call[In, Out], handle handler[In, Out], repo fsm.Repo,
-) (out Out, err error) {
+) (Out, error) {
+	var zero Out
+
 	size := maxRequest
 	if r.ContentLength >= 0 {
 		size = int(min(r.ContentLength, maxRequest))
 	}
+
 	memory, err := s.Request.Hold(size)
 	if err != nil {
-		return out, err
+		return zero, err
 	}
 	defer memory.Release()
+
 	data, err := readRequest(r)
 	if err != nil {
-		return out, err
+		return zero, err
 	}
-	return perform(r.Context(), a, s, call, handle, func() (in In, err error) {
-		if err = decode(data, &in); err == nil && call.Repo != nil && call.Repo(in) != string(repo) {
-			err = apierr.New(400, apierr.Invalid, "the query and the body name different repositories")
+
+	decodeRequest := func() (In, error) {
+		var in In
+		if err := decode(data, &in); err != nil {
+			return in, err
 		}
-		return in, err
-	})
+		if call.Repo != nil && call.Repo(in) != string(repo) {
+			return in, apierr.New(400, apierr.Invalid, "the query and the body name different repositories")
+		}
+		return in, nil
+	}
+	return perform(r.Context(), a, s, call, handle, decodeRequest)
 }
 
-// perform waits until the local state is fresh enough, notes the call's target for the audit log, and calls handle. A
-// call that doesn't need the right admin first waits for a turn, so that one client can't delay all others. The request
-// is decoded after that wait, since decoding may take ten times its size in memory.
+// perform runs an authorized call. It records the call's target for the audit log, waits until the local state is
+// fresh enough, and invokes handle.
+//
+// Calls that ordinary users can make first wait for a slot, so that one client can't delay all the others. The request
+// is decoded only after that wait, because decoding can take ten times the request's size in memory.
 func perform[In, Out any](
 	ctx context.Context, a *Admin, s *access.Session, call client.Call[In, Out], handle handler[In, Out],
-	decode func() (In, error),
-) (out Out, err error) {
-	if call.Right >= client.LoggedIn || call.Right == client.AdminUnlessOpen || call.Right == client.MayReadStatus {
-		turn, err := a.slots.Acquire(ctx, s.Request.Source, 1, nil)
+	decodeRequest func() (In, error),
+) (Out, error) {
+	var zero Out
+
+	if needsSlot(call.Right) {
+		slot, err := a.slots.Acquire(ctx, s.Request.Source, 1, nil)
 		if err != nil {
-			return out, err
+			return zero, err
 		}
-		defer turn.Release()
+		defer slot.Release()
 	}
-	in, err := decode()
+
+	in, err := decodeRequest()
 	if err != nil {
-		return out, err
+		return zero, err
 	}
+
 	if call.Target != nil {
-		o := &s.Request.Object
-		if o.Target = apierr.Printable(call.Target(in)); len(o.Target) > maxTarget {
-			o.Target = o.Target[:maxTarget]
-			return out, apierr.New(413, apierr.Unsupported,
-				"the change is too large for a line of the audit log; split it into smaller changes")
+		if err := setAuditTarget(s, call.Target(in)); err != nil {
+			return zero, err
 		}
 	}
+
 	if call.Right != client.Public && !s.IsOperator() {
-		fresh := images.Latest // the state checks permissions again only for commands, not for cluster changes
+		// Changes must be authorized against the latest state. The state machine rechecks permissions when it applies a
+		// command, but changes to the cluster itself get no such second check.
+		freshness := images.Latest
 		if call.Read {
-			fresh = images.SinceStart
+			freshness = images.SinceStart
 		}
-		if err := s.Wait(ctx, fresh); err != nil {
-			return out, err
+		if err := s.Wait(ctx, freshness); err != nil {
+			return zero, err
 		}
 	}
-	out, err = handle(ctx, s, in)
-	if err == nil && !call.Read && strings.HasPrefix(call.Path, "/access/") && call.Path != client.DisableAccess.Path {
+
+	response, err := handle(ctx, s, in)
+	if err != nil {
+		return response, err
+	}
+
+	changesAccess := !call.Read && strings.HasPrefix(call.Path, "/access/")
+	if changesAccess && call.Path != client.DisableAccess.Path {
 		a.guard.warnIfOpen(s)
 	}
-	return out, err
+	return response, nil
 }
 
-// CallFromPage makes a call for the visitor of a web page, with the permission and the audit line of the call itself.
-// It returns access.ErrLogin if the visitor must log in first, and otherwise the errors of the call.
+// needsSlot reports whether calls that require the given permission count toward maxCalls.
+func needsSlot(right client.Right) bool {
+	return right >= client.LoggedIn || right == client.AdminUnlessOpen || right == client.MayReadStatus
+}
+
+// setAuditTarget records the description of a change for the audit log. If the description is too long, it is
+// truncated, and setAuditTarget returns an error with which to reject the change.
+func setAuditTarget(s *access.Session, target string) error {
+	target = apierr.Printable(target)
+	s.Request.Object.Target = target[:min(len(target), maxTarget)]
+
+	if len(target) > maxTarget {
+		return apierr.New(413, apierr.Unsupported,
+			"the change is too large for a line of the audit log; split it into smaller changes")
+	}
+	return nil
+}
+
+// CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it
+// had arrived through the API. CallFromPage returns access.ErrLogin if the visitor must log in first, and otherwise
+// the errors of the call.
 func CallFromPage[In, Out any](
-	a *Admin, x *request.Info, r *http.Request, call client.Call[In, Out], in In,
-) (out Out, err error) {
-	x.Object = request.Object{Action: client.Prefix + call.Path}
-	p := access.Permission{Need: needs[call.Right]}
-	if call.Repo != nil && call.Repo(in) == "" {
-		p.Need = access.Admin
-	} else if call.Repo != nil {
-		if p.Repo, err = fsm.ParseRepo(call.Repo(in)); err != nil {
-			return out, err
+	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
+) (Out, error) {
+	var zero Out
+	info.Object = request.Object{Action: client.Prefix + call.Path}
+
+	required := access.Permission{Need: needs[call.Right]}
+	if call.Repo != nil {
+		var err error
+		required, err = repositoryPermission(call.Right, call.Repo(in))
+		if err != nil {
+			return zero, err
 		}
-		x.Object.Repository = string(p.Repo)
+		info.Object.Repository = string(required.Repo)
 	}
-	s, err := a.access.AuthorizePage(x, r, p)
+
+	s, err := a.access.AuthorizePage(info, r, required)
 	if err != nil {
-		return out, err
+		return zero, err
 	}
-	i := slices.IndexFunc(a.routes, func(e route) bool { return !e.peer && e.path == call.Path })
+
+	i := slices.IndexFunc(a.routes, func(route route) bool { return !route.peer && route.path == call.Path })
 	handle := a.routes[i].handle.(handler[In, Out])
 	return perform(r.Context(), a, s, call, handle, func() (In, error) { return in, nil })
 }
 
-// latest returns a handler that first waits for the latest state. Without a quorum, it uses the local state.
+// latest wraps a handler so that it first waits for the local state to catch up with the cluster. If the cluster has
+// no quorum, the handler runs anyway, and may see stale data.
 func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *access.Session, in In) (out Out, err error) {
+	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		if err := s.Wait(ctx, images.LatestOrStale); err != nil {
-			return out, err
+			var zero Out
+			return zero, err
 		}
 		return handle(ctx, s, in)
 	}
 }
 
-// do, run and get turn functions that need no session into handlers.
+// do turns a function that needs no session into a handler.
 func do[In, Out any](f func(context.Context, In) (Out, error)) handler[In, Out] {
-	return func(ctx context.Context, _ *access.Session, in In) (Out, error) { return f(ctx, in) }
+	return func(ctx context.Context, _ *access.Session, in In) (Out, error) {
+		return f(ctx, in)
+	}
 }
 
+// run turns a function that needs no session and returns only an error into a handler.
 func run[In any](f func(context.Context, In) error) handler[In, client.None] {
 	return func(ctx context.Context, _ *access.Session, in In) (client.None, error) {
 		return client.None{}, f(ctx, in)
 	}
 }
 
+// get turns a function that needs neither a session nor a request into a handler.
 func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
-	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) { return f(ctx) }
-}
-
-// needs maps the right that a call declares to an access.Need.
-var needs = map[client.Right]access.Need{
-	client.Admin: access.Admin, client.AdminUnlessOpen: access.AdminUnlessOpen, client.Public: access.Admin,
-	client.LoggedIn: access.Catalog, client.MayPull: access.Pull, client.MayPush: access.Push,
-	client.MayDelete: access.Delete, client.MayAdmin: access.Purge, client.OwnAccount: access.Account,
-	client.MayReadStatus: access.Status, client.MayMonitor: access.Monitor, client.MayBackUp: access.Backup,
-}
-
-// permission returns the permission that a call requires. The repository comes from the query, so that the caller is
-// authorized before the body is read.
-func permission(r *http.Request, right client.Right) (access.Permission, error) {
-	p := access.Permission{Need: needs[right]}
-	if right < client.MayPull {
-		return p, nil
+	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) {
+		return f(ctx)
 	}
-	name := r.URL.Query().Get("repository")
+}
+
+// needs maps the permission that a call declares to the one that package access checks.
+var needs = map[client.Right]access.Need{
+	client.Admin:           access.Admin,
+	client.AdminUnlessOpen: access.AdminUnlessOpen,
+	client.Public:          access.Admin,
+	client.LoggedIn:        access.Catalog,
+	client.MayPull:         access.Pull,
+	client.MayPush:         access.Push,
+	client.MayDelete:       access.Delete,
+	client.MayAdmin:        access.Purge,
+	client.OwnAccount:      access.Account,
+	client.MayReadStatus:   access.Status,
+	client.MayMonitor:      access.Monitor,
+	client.MayBackUp:       access.Backup,
+}
+
+// permission returns the permission that a request requires. The repository is taken from the query string, so that
+// the caller can be authorized before the body is read.
+func permission(r *http.Request, right client.Right) (access.Permission, error) {
+	isPerRepository := right >= client.MayPull
+	if !isPerRepository {
+		return access.Permission{Need: needs[right]}, nil
+	}
+	return repositoryPermission(right, r.URL.Query().Get("repository"))
+}
+
+// repositoryPermission returns the permission that a call on the named repository requires. If the name is empty, the
+// call requires the admin permission on the whole registry.
+func repositoryPermission(right client.Right, name string) (access.Permission, error) {
 	if name == "" {
 		return access.Permission{Need: access.Admin}, nil
 	}
-	var err error
-	p.Repo, err = fsm.ParseRepo(name)
-	return p, err
+
+	repo, err := fsm.ParseRepo(name)
+	return access.Permission{Need: needs[right], Repo: repo}, err
 }
 
-// readRequest returns the JSON of a request: the body of a POST, else the query. It reads the whole body, which removes
-// the read deadline. A call such as a drain may take longer than that deadline.
+// readRequest returns the parameters of a request as JSON: the body of a POST, or the converted query string of a GET.
+// It always reads the body to its end, because that clears the connection's read deadline, which a slow call such as a
+// drain would otherwise exceed.
 func readRequest(r *http.Request) ([]byte, error) {
-	data, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return nil, fsm.ErrDocumentTooBig
 	}
-	if err == nil && r.Method == http.MethodGet {
+	if err != nil {
+		return nil, err
+	}
+
+	if r.Method == http.MethodGet {
 		return client.DecodeQuery(r.URL.Query())
 	}
-	return data, err
+	return body, nil
 }
 
+// decode unmarshals a JSON request into in. Malformed JSON and unknown fields cause an error with status 400.
 func decode(data []byte, in any) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
@@ -216,7 +310,10 @@ func decode(data []byte, in any) error {
 	return nil
 }
 
-func invalid(err error) error { return apierr.New(400, apierr.Invalid, "%v", err) }
+// invalid turns err into an API error with status 400.
+func invalid(err error) error {
+	return apierr.New(400, apierr.Invalid, "%v", err)
+}
 
 // convertAll converts each element of a list. The result is never nil, so that an empty list is [] in JSON.
 func convertAll[In, Out any](list []In, convert func(In) Out) []Out {

@@ -6,18 +6,20 @@ import (
 	"pier/api/client"
 )
 
-// maxBackupAge is the age at which doctor warns of the last backup. Weekly backups stay below it.
+// maxBackupAge is how old the last backup may be before doctor warns about it. It allows for weekly backups.
 const maxBackupAge = 8 * 24 * time.Hour
 
-// checkBackup returns nothing for a cluster that has never had a backup: it may be a mirror or a trial.
+// checkBackup warns if the last backup is too old. It reports nothing for a cluster that has never been backed up,
+// since that may be just a pull-through cache or a trial installation.
 func (d Doctor) checkBackup() []client.Finding {
-	at := d.state.LastBackup()
-	switch {
-	case at.IsZero():
+	lastBackup := d.state.LastBackup()
+	if lastBackup.IsZero() {
 		return nil
-	case time.Since(at) > maxBackupAge:
+	}
+
+	if time.Since(lastBackup) > maxBackupAge {
 		return []client.Finding{client.Warning("backup",
-			client.Textf("the last complete backup was made at %s", at.Format(time.RFC3339)),
+			client.Textf("the last complete backup was made at %s", lastBackup.Format(time.RFC3339)),
 			"run `pier backup`, and see why its timer or job fails")}
 	}
 	return []client.Finding{client.Fine("backup", "there is a recent backup")}

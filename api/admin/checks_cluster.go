@@ -15,24 +15,28 @@ import (
 	"pier/internal/model"
 )
 
-// compareClocks checks another node's clock. The time that it gave should be between asked and answered.
-func compareClocks(other string, given, asked, answered time.Time) client.Finding {
-	off := max(asked.Sub(given), given.Sub(answered), 0)
-	if off <= clockWarning {
-		return client.Fine("clock", "its clock agrees with that of "+other)
+// compareClocks checks a peer's clock against that of the local node. If the clocks agree, peerTime lies between the
+// local times at which the request was sent and the response was received.
+func compareClocks(localName string, peerTime, sent, received time.Time) client.Finding {
+	skew := max(sent.Sub(peerTime), peerTime.Sub(received), 0)
+	if skew <= clockWarning {
+		return client.Fine("clock", "its clock agrees with that of "+localName)
 	}
-	f := client.Warning("clock",
+
+	finding := client.Warning("clock",
 		client.Textf("its clock differs from that of %s by %s: tokens and certificates may be refused",
-			other, off.Round(time.Second)),
+			localName, skew.Round(time.Second)),
 		"synchronize both clocks (chrony, systemd-timesyncd)")
-	if off > clockProblem {
-		f.Level = client.LevelProblem
+	if skew > clockProblem {
+		finding.Level = client.LevelProblem
 	}
-	return f
+	return finding
 }
 
+// checkQuorum checks that this node can reach a majority of the cluster and catch up with it.
 func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
-	switch err := s.Wait(ctx, images.Latest); {
+	err := s.Wait(ctx, images.Latest)
+	switch {
 	case errors.Is(err, images.ErrBehind):
 		return client.Warning("quorum", "a majority answers, but this node lags behind it",
 			"see the findings about disks; a node that has just returned only needs time")
@@ -45,13 +49,16 @@ func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
 	return client.Fine("quorum", "a majority of the nodes agrees")
 }
 
+// checkVersions warns if the nodes run different versions of Pier.
 func checkVersions(nodes []model.Node) client.Finding {
 	var versions []string
 	for _, n := range nodes {
 		versions = append(versions, n.Version)
 	}
 	slices.Sort(versions)
-	if versions = slices.Compact(versions); len(versions) > 1 {
+	versions = slices.Compact(versions)
+
+	if len(versions) > 1 {
 		return client.Warning("versions",
 			client.Textf("the nodes run different versions: %s", apierr.OneLine(strings.Join(versions, ", "))),
 			"finish the upgrade; `pier cluster status` shows each node's version")
@@ -59,11 +66,12 @@ func checkVersions(nodes []model.Node) client.Finding {
 	return client.Fine("versions", "all nodes run the same version")
 }
 
-// checkRotation returns nothing if the rotation's state is unknown: then checkQuorum reports the cause.
-func (d Doctor) checkRotation(ctx context.Context, request string) []client.Finding {
+// checkRotation warns if a rotation of the cluster secret is waiting for some nodes. If the rotation's status is
+// unavailable, it returns no finding and leaves it to checkQuorum to report the cause.
+func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Finding {
 	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {
-		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", request, "err", err)
+		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", requestID, "err", err)
 		return nil
 	}
 	return []client.Finding{rotationFinding(status)}
@@ -79,18 +87,22 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 		"start those nodes or remove them; `pier cluster secret status` shows what each waits for")
 }
 
-// checkSilentMembers finds members that have not started since they joined. The state doesn't have them yet.
+// checkSilentMembers warns about members that have not started since they joined. They appear in the cluster's status,
+// but are not yet among the nodes recorded in the replicated state.
 func checkSilentMembers(status client.Status, nodes []model.Node) []client.Finding {
-	var out []client.Finding
-	for _, m := range status.Nodes {
-		if slices.ContainsFunc(nodes, func(n model.Node) bool { return string(n.ID) == m.ID }) {
+	var findings []client.Finding
+	for _, member := range status.Nodes {
+		hasStarted := slices.ContainsFunc(nodes, func(n model.Node) bool { return string(n.ID) == member.ID })
+		if hasStarted {
 			continue
 		}
-		f := client.Warning("reach",
-			client.Textf("it joined but has not started since; the other nodes expect it at %s", m.Cluster),
+
+		finding := client.Warning("reach",
+			client.Textf("it joined but has not started since; the other nodes expect it at %s", member.Cluster),
 			client.Textf("check that they reach it there (cluster-advertise); `pier cluster remove %s` removes it",
-				m.ID))
-		out = append(out, attributeTo(cmp.Or(m.Name, m.ID), []client.Finding{f})...)
+				member.ID))
+		finding.Node = cmp.Or(member.Name, member.ID)
+		findings = append(findings, finding)
 	}
-	return out
+	return findings
 }

@@ -8,51 +8,59 @@ import (
 	"pier/api/identity"
 )
 
-// expiryState returns the state of credentials that end at a time. The zero time means never.
-func expiryState(end, now time.Time) string {
-	switch e := (auth.Expiry{At: end}); {
-	case e.IsPast(now):
+// expiryState classifies credentials as active, expiring soon or expired. If expires is zero, they never expire.
+func expiryState(expires, now time.Time) string {
+	expiry := auth.Expiry{At: expires}
+	switch {
+	case expiry.IsPast(now):
 		return client.StateExpired
-	case e.IsNear(now):
+	case expiry.IsNear(now):
 		return client.StateExpiring
 	}
 	return client.StateActive
 }
 
-// checkExpiry finds the robots and the CAs of providers and trust rules that have expired or will soon, and the
-// personal tokens that will soon. An expired token is no finding: only its user knows whether anything still needs it.
-func (d Doctor) checkExpiry() (out []client.Finding) {
-	s, err := d.access.Snapshot()
+// checkExpiry warns about robots, personal tokens, and the CA certificates of providers and trust rules that expire
+// soon. It also warns about robots and certificates that have already expired. Expired personal tokens are not
+// reported, because only their owner knows whether they are still needed.
+func (d Doctor) checkExpiry() []client.Finding {
+	snapshot, err := d.access.Snapshot()
 	if err != nil {
 		return nil
 	}
+
+	var findings []client.Finding
 	now := d.access.Now()
-	warnIfExpiring := func(what client.Text, end time.Time, remedy client.Text) {
-		at := end.UTC().Format(time.RFC3339)
-		switch expiryState(end, now) {
+	warnIfExpiring := func(what client.Text, expires time.Time, remedy client.Text) {
+		at := expires.UTC().Format(time.RFC3339)
+		switch expiryState(expires, now) {
 		case client.StateExpired:
-			out = append(out, client.Warning("expiry", client.Textf("%s expired at %s", what, at), remedy))
+			findings = append(findings, client.Warning("expiry", client.Textf("%s expired at %s", what, at), remedy))
 		case client.StateExpiring:
-			out = append(out, client.Warning("expiry", client.Textf("%s expires at %s", what, at), remedy))
+			findings = append(findings, client.Warning("expiry", client.Textf("%s expires at %s", what, at), remedy))
 		}
 	}
-	robots, tokens := s.Permissions.Expiries()
-	for _, e := range robots {
-		warnIfExpiring(client.Textf("the robot %s", e.What), e.At,
-			client.Textf("`pier robot extend %s --expires 90d` extends it, and `pier robot rm` removes it", e.What))
+
+	robots, tokens := snapshot.Permissions.Expiries()
+	for _, robot := range robots {
+		warnIfExpiring(client.Textf("the robot %s", robot.What), robot.At,
+			client.Textf("`pier robot extend %s --expires 90d` extends it, and `pier robot rm` removes it", robot.What))
 	}
-	for _, e := range tokens {
-		if !e.IsPast(now) {
-			warnIfExpiring(client.Textf("the personal token %s", e.What), e.At,
+	for _, token := range tokens {
+		if !token.IsPast(now) {
+			warnIfExpiring(client.Textf("the personal token %s", token.What), token.At,
 				client.Textf("its user can make a new one with `pier token add`"))
 		}
 	}
-	newCA := client.Textf("add it again with --replace, and give --ca the next CA certificate")
-	for _, p := range s.Providers {
-		warnIfExpiring(client.Textf("the CA of the provider %s", p.Name), identity.LastExpiry(p.CA()), newCA)
+
+	replaceCA := client.Textf("add it again with --replace, and give --ca the next CA certificate")
+	for _, provider := range snapshot.Providers {
+		expires := identity.LastExpiry(provider.CA())
+		warnIfExpiring(client.Textf("the CA of the provider %s", provider.Name), expires, replaceCA)
 	}
-	for _, r := range s.Rules {
-		warnIfExpiring(client.Textf("the CA of the trust rule %s", r.Name), identity.LastExpiry(r.CA), newCA)
+	for _, rule := range snapshot.Rules {
+		expires := identity.LastExpiry(rule.CA)
+		warnIfExpiring(client.Textf("the CA of the trust rule %s", rule.Name), expires, replaceCA)
 	}
-	return out
+	return findings
 }

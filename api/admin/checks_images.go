@@ -12,7 +12,7 @@ import (
 func (ss signers) check(control *access.Control) []client.Finding {
 	snapshot, err := control.Snapshot()
 	isOpen := err == nil && !snapshot.Permissions.On()
-	policies, _ := ss.state.Policies() // Other checks report a state that can't be read.
+	policies, _ := ss.state.Policies() // If the state can't be read, other checks report it.
 
 	var findings []client.Finding
 	for _, policy := range policies {
@@ -42,7 +42,7 @@ func (ss signers) check(control *access.Control) []client.Finding {
 
 // check warns about lists of images in use that are no longer being reported.
 func (u inUse) check() []client.Finding {
-	lists, _ := images.InUseLists(u.state) // Other checks report a state that can't be read.
+	lists, _ := images.InUseLists(u.state) // If the state can't be read, other checks report it.
 
 	var findings []client.Finding
 	for _, list := range lists {

@@ -11,65 +11,82 @@ import (
 )
 
 const (
-	// upstreamTimeout bounds the test of an upstream, so that the node answers within doctorTimeout.
+	// upstreamTimeout limits the connection test of an upstream, so that this node can respond within doctorTimeout.
 	upstreamTimeout = 5 * time.Second
-	// recentFailure is how long a failed request is reported although the upstream passes the test. An upstream that
-	// limits pulls passes it.
+	// recentFailure is how long doctor keeps reporting a failed request to an upstream that passes the connection
+	// test. The test alone would miss an upstream that is rate-limiting pulls.
 	recentFailure = 10 * time.Minute
 )
 
-// checkReach tests all upstreams from this node.
-func (us upstreams) checkReach(ctx context.Context) (out []client.Finding) {
+// checkReach tests this node's connection to every upstream that isn't set to offline.
+func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
+
+	var (
+		tests    sync.WaitGroup
+		mu       sync.Mutex
+		findings []client.Finding
+	)
+
 	activity := us.mirror.Activity()
-	var mu sync.Mutex
-	var tests sync.WaitGroup
-	for _, u := range us.mirror.Upstreams() {
-		if u.Offline {
+	for _, upstream := range us.mirror.Upstreams() {
+		if upstream.Offline {
 			continue
 		}
+
 		tests.Go(func() {
-			f := us.checkUpstream(ctx, u, activity[u.Name].Contact)
+			finding := us.checkUpstream(ctx, upstream, activity[upstream.Name].Contact)
+
 			mu.Lock()
 			defer mu.Unlock()
-			out = append(out, f)
+			findings = append(findings, finding)
 		})
 	}
+
 	tests.Wait()
-	return out
+	return findings
 }
 
+// checkUpstream warns if an upstream fails the connection test, or if the last request to it failed recently.
 func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last remote.Contact) client.Finding {
-	u.Generation = 0 // a test of the stored upstream would end its rest
+	// Test the settings as if they weren't stored, so that a successful test doesn't reset the upstream's backoff.
+	u.Generation = 0
+
 	failure := us.ping(ctx, u).Failure
 	if failure == "" && time.Since(last.Time) < recentFailure {
 		failure = last.Failure
 	}
-	fine := client.Fine("upstream "+u.Name, "it answers this node")
+
+	check := "upstream " + u.Name
 	if failure == "" {
-		return fine
+		return client.Fine(check, "it answers this node")
 	}
-	return client.Warning(fine.Check,
+	return client.Warning(check,
 		client.Textf("the upstream %s fails: %s", u.Name, failure),
-		client.Textf("only images that are here can be pulled; check the network and the login, then run `pier"+
-			" upstream test %s`", u.Name))
+		client.Textf("only images that are here can be pulled; check the network and the login, "+
+			"then run `pier upstream test %s`", u.Name))
 }
 
-// checkSyncRuns warns if the last pass of an upstream has left images out.
-func (us upstreams) checkSyncRuns(ctx context.Context) (out []client.Finding) {
-	all, _ := us.list(ctx) // if the state can't be read, other checks say so
-	for _, u := range all {
-		if u.LastPass == nil {
+// checkSyncRuns warns about upstreams whose last sync run didn't copy all images.
+func (us upstreams) checkSyncRuns(ctx context.Context) []client.Finding {
+	all, _ := us.list(ctx) // If the state can't be read, other checks report it.
+
+	var findings []client.Finding
+	for _, upstream := range all {
+		if upstream.LastPass == nil {
 			continue
 		}
-		f := client.Fine("copy "+u.Name, "the last copy is complete")
-		if !u.LastPass.Complete() {
-			f = client.Warning(f.Check,
-				client.Textf("the last copy from the upstream %s is incomplete", u.Name),
-				client.Textf("`pier upstream ls %s` shows which images are missing, and why", u.Name))
+
+		check := "copy " + upstream.Name
+		if upstream.LastPass.Complete() {
+			findings = append(findings, client.Fine(check, "the last copy is complete"))
+			continue
 		}
-		out = append(out, f)
+
+		findings = append(findings, client.Warning(check,
+			client.Textf("the last copy from the upstream %s is incomplete", upstream.Name),
+			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream.Name)))
 	}
-	return out
+	return findings
 }

@@ -4,35 +4,39 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/images/webhook"
 )
 
-// webhookGracePeriod is how long a webhook may fail, or its events may wait, without a warning.
+// webhookGracePeriod is how long a webhook may keep failing, or hold back events while paused, before doctor warns.
 const webhookGracePeriod = 15 * time.Minute
 
-// check returns a finding for each webhook.
-func (ws webhooks) check() (out []client.Finding) {
-	all, _ := ws.all.Status() // if the state can't be read, other checks say so
-	for _, w := range all {
-		f := client.Fine("webhook "+w.Name, "it delivers its events")
-		switch {
-		case w.Paused && w.Lag > webhookGracePeriod:
-			f = client.Warning(f.Check,
-				client.Textf("the webhook %s is paused, and events wait", w.Name),
-				client.Textf("`pier webhook resume %s` sends them", w.Name))
-		case !w.Paused && w.Failure != "" && time.Since(w.FailsSince) > webhookGracePeriod:
-			f = client.Warning(f.Check,
-				client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
-				client.Textf("its events wait; check the receiver, then run `pier webhook test %s`", w.Name))
-		case w.Lost+w.Skipped > 0:
-			f = client.Warning(f.Check,
-				client.Textf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
-				client.Textf("`pier webhook replay %s` sends events again, and ends this warning", w.Name))
-		case w.Paused:
-			f = client.Fine(f.Check, "it is paused")
-		case w.Failure != "":
-			f = client.Fine(f.Check, "its last attempt has failed, and it tries again")
-		}
-		out = append(out, f)
+// check reports for each webhook whether its events are being delivered.
+func (ws webhooks) check() []client.Finding {
+	all, _ := ws.all.Status() // If the state can't be read, other checks report it.
+	return convertAll(all, webhookFinding)
+}
+
+func webhookFinding(w webhook.Status) client.Finding {
+	check := "webhook " + w.Name
+	isFailing := !w.Paused && w.Failure != ""
+
+	switch {
+	case w.Paused && w.Lag > webhookGracePeriod:
+		return client.Warning(check,
+			client.Textf("the webhook %s is paused, and events wait", w.Name),
+			client.Textf("`pier webhook resume %s` sends them", w.Name))
+	case isFailing && time.Since(w.FailsSince) > webhookGracePeriod:
+		return client.Warning(check,
+			client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
+			client.Textf("its events wait; check the receiver, then run `pier webhook test %s`", w.Name))
+	case w.Lost+w.Skipped > 0:
+		return client.Warning(check,
+			client.Textf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
+			client.Textf("`pier webhook replay %s` sends events again, and ends this warning", w.Name))
+	case w.Paused:
+		return client.Fine(check, "it is paused")
+	case isFailing:
+		return client.Fine(check, "its last attempt has failed, and it tries again")
 	}
-	return out
+	return client.Fine(check, "it delivers its events")
 }

@@ -8,28 +8,34 @@ import (
 	"pier/api/client"
 )
 
-// checkPlacement finds zones, capacities and replicas that give less than they seem to.
+// checkPlacement warns where the cluster's zones, capacities and replicas provide less fault tolerance than the
+// operator probably expects.
 func checkPlacement(s client.Status) []client.Finding {
-	out := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkZoneFailures(s))
-	for _, z := range s.Zones {
-		if z.Limits {
-			out = append(out, client.Warning("zone-capacity",
-				client.Textf("the capacity of zone %s limits the cluster: when it is full, new layers are in fewer "+
-					"zones", z.Name),
+	findings := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkZoneFailures(s))
+
+	for _, zone := range s.Zones {
+		if zone.Limits {
+			findings = append(findings, client.Warning("zone-capacity",
+				client.Textf("the capacity of zone %s limits the cluster: "+
+					"when it is full, new layers are in fewer zones", zone.Name),
 				"add nodes or disks to that zone, until the zones have about the same capacity"))
 		}
 	}
-	for _, n := range s.Nodes {
-		if n.Zone == "" && len(s.Zones) > 0 {
-			f := client.Warning("zone", "it has no zone, so Pier assumes that it fails independently of all other nodes",
+
+	usesZones := len(s.Zones) > 0
+	for _, node := range s.Nodes {
+		if usesZones && node.Zone == "" {
+			finding := client.Warning("zone",
+				"it has no zone, so Pier assumes that it fails independently of all other nodes",
 				"restart it with --zone")
-			out = append(out, attributeTo(cmp.Or(n.Name, n.ID), []client.Finding{f})...)
+			finding.Node = cmp.Or(node.Name, node.ID)
+			findings = append(findings, finding)
 		}
 	}
-	return out
+	return findings
 }
 
-// checkConfirmedReplicas finds layers that are less safe than the settings intend.
+// checkConfirmedReplicas reports whether all layers have as many confirmed replicas as the settings require.
 func checkConfirmedReplicas(s client.Status) []client.Finding {
 	const check = "redundancy"
 	const remedy = "stop no more nodes; `pier cluster status` shows which nodes are down, full or still copying"
@@ -49,8 +55,11 @@ func checkConfirmedReplicas(s client.Status) []client.Finding {
 	return []client.Finding{client.Fine(check, "the nodes have confirmed all replicas")}
 }
 
+// checkReplicas reports replication settings that need more storage nodes than the cluster has, or that don't protect
+// a push against the loss of a zone.
 func checkReplicas(s client.Status) []client.Finding {
 	const remedy = "add nodes with a capacity, or lower the setting with `pier cluster set --replicas`"
+
 	switch {
 	case s.RefusesPushes:
 		return []client.Finding{client.Problem("replicas",
@@ -68,31 +77,35 @@ func checkReplicas(s client.Status) []client.Finding {
 	return nil
 }
 
-// checkZoneFailures finds zones that the cluster can't lose although all its nodes work. Zones of caches and of nodes
-// that never vote don't count: the operator doesn't expect the cluster to go on there.
+// checkZoneFailures warns if a healthy multi-zone cluster would stop accepting pushes after losing a single zone. Zones
+// that contain only cache nodes or non-voting nodes don't make a cluster multi-zone, because the operator doesn't
+// expect it to fail over to them.
 func checkZoneFailures(s client.Status) []client.Finding {
 	zones := make(map[string]bool)
-	for _, n := range s.Nodes {
-		if n.Capacity > 0 && !n.NeverVotes {
-			zones[cmp.Or(n.Zone, n.ID)] = true
+	for _, node := range s.Nodes {
+		if node.Capacity > 0 && !node.NeverVotes {
+			zones[cmp.Or(node.Zone, node.ID)] = true
 		}
 	}
-	var needed []string
-	for _, z := range s.Zones {
-		if !z.PushesSurvive {
-			needed = append(needed, z.Name)
+
+	var critical []string
+	for _, zone := range s.Zones {
+		if !zone.PushesSurvive {
+			critical = append(critical, zone.Name)
 		}
 	}
-	if !s.Healthy || len(zones) < 2 || len(needed) == 0 {
+
+	if !s.Healthy || len(zones) < 2 || len(critical) == 0 {
 		return nil
 	}
+
+	names := strings.Join(critical, ", ")
 	if len(zones) == 2 {
 		return []client.Finding{client.Warning("zones",
-			client.Textf("two zones are not enough: pushes stop if one of these fails: %s",
-				strings.Join(needed, ", ")),
+			client.Textf("two zones are not enough: pushes stop if one of these fails: %s", names),
 			"add a node with a capacity in a third zone, or run the nodes of the second zone with --voter=false")}
 	}
 	return []client.Finding{client.Warning("zones",
-		client.Textf("pushes stop if one of these zones fails: %s", strings.Join(needed, ", ")),
+		client.Textf("pushes stop if one of these zones fails: %s", names),
 		"run `pier cluster set --replicas 3 --write-quorum 0`, and let at least three nodes vote (max-voters)")}
 }

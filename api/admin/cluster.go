@@ -7,34 +7,34 @@ import (
 	"pier/internal/model"
 )
 
-// Cluster changes the cluster and its members. It refuses a call with an *apierr.Error, and returns
-// model.ErrUnavailable if the cluster can't decide now.
+// Cluster is what the admin API needs to inspect and change the cluster and its members. Its methods return an
+// *apierr.Error if they reject a request, and model.ErrUnavailable if the cluster can't make decisions at the moment.
 type Cluster interface {
-	// Status describes all members.
+	// Status describes the cluster's health and all of its members.
 	Status(ctx context.Context) (client.Status, error)
-	// Invite makes an invite for one node.
+	// Invite creates a token with which one new node can join.
 	Invite(ctx context.Context, r client.InviteRequest, by model.Inviter) (client.Invite, error)
-	// Join makes this node a member of the cluster that an invite is for.
+	// Join makes this node a member of the cluster that issued an invite.
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	// Leave removes this node from its cluster.
 	Leave(ctx context.Context, r client.LeaveRequest) error
 	// Remove removes another node from the cluster.
 	Remove(ctx context.Context, r client.RemoveRequest) error
-	// Drain moves a node's blobs and leadership to other nodes, or ends that.
+	// Drain moves a node's blobs and leadership to other nodes. With r.End, it returns the node to service instead.
 	Drain(ctx context.Context, r client.DrainRequest) error
-	// CheckStop says whether nodes can be stopped now.
+	// CheckStop reports whether it is safe to stop the given nodes now.
 	CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error)
-	// SetReplication changes the cluster's replication settings.
+	// SetReplication changes the number of replicas, the write quorum, or both.
 	SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error)
 	// Transfer makes another node the leader.
 	Transfer(ctx context.Context, r client.TransferRequest) error
-	// SecretStatus describes the cluster's secrets and their rotation.
+	// SecretStatus describes the cluster's secrets and the progress of their rotation.
 	SecretStatus(ctx context.Context) (client.SecretStatus, error)
-	// RotateSecret starts a rotation, which continues after the call.
+	// RotateSecret starts replacing the cluster secret. The rotation continues in the background.
 	RotateSecret(ctx context.Context, r client.RotateSecretRequest) (client.SecretStatus, error)
-	// DropSecret makes the old secrets invalid as soon as their access tokens have expired.
+	// DropSecret invalidates the old cluster secrets as soon as the access tokens signed with them have expired.
 	DropSecret(ctx context.Context) (client.SecretStatus, error)
-	// RenewCertificates replaces certificates of the ACME server, and waits for the new ones.
+	// RenewCertificates requests new certificates from the ACME server, and waits until they are issued.
 	RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error)
 }
 

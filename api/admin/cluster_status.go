@@ -8,62 +8,113 @@ import (
 	"pier/cluster"
 )
 
-// describeCluster converts a status for clients.
+// describeCluster converts the cluster's status to its API representation, with the nodes sorted by zone.
 func describeCluster(s cluster.Status) client.Status {
-	out := client.Status{
-		ClusterID: s.ClusterID, Name: s.Name, Leader: string(s.Leader), Term: s.Term, Quorum: s.Quorum,
-		Healthy: s.Healthy, TakesPushes: s.Quorum && s.CanFail >= 0, CanFail: max(0, s.CanFail),
-		LacksLayers: s.PullsCanFail < 0, PullsCanFail: max(0, s.PullsCanFail),
-		Replicas: s.Replicas, WriteQuorum: s.WriteQuorum, Room: s.Room,
-		MissingNodes: s.MissingNodes, RefusesPushes: s.RefusesPushes, Copying: describeCopying(s.Nodes),
-		Nodes:    make([]client.NodeStatus, 0, len(s.Nodes)),
-		Problems: s.Problems, UnderReplicated: s.UnderReplicated, ReplicasUnknown: s.ReplicasUnknown,
+	nodes := convertAll(s.Nodes, describeNode)
+	slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int { return cmp.Compare(a.Zone, b.Zone) })
+
+	status := client.Status{
+		ClusterID:       s.ClusterID,
+		Name:            s.Name,
+		Leader:          string(s.Leader),
+		Term:            s.Term,
+		Quorum:          s.Quorum,
+		Healthy:         s.Healthy,
+		TakesPushes:     s.Quorum && s.CanFail >= 0,
+		CanFail:         max(0, s.CanFail),
+		LacksLayers:     s.PullsCanFail < 0,
+		PullsCanFail:    max(0, s.PullsCanFail),
+		Replicas:        s.Replicas,
+		WriteQuorum:     s.WriteQuorum,
+		Room:            s.Room,
+		MissingNodes:    s.MissingNodes,
+		RefusesPushes:   s.RefusesPushes,
+		Copying:         describeCopying(s.Nodes),
+		Nodes:           nodes,
+		Zones:           describeZones(s),
+		Problems:        s.Problems,
+		UnderReplicated: s.UnderReplicated,
+		ReplicasUnknown: s.ReplicasUnknown,
 	}
 	if s.SettingsDecided {
-		out.Settings = (*client.Replication)(&s.Settings)
+		status.Settings = (*client.Replication)(&s.Settings)
 	}
-
-	for _, n := range s.Nodes {
-		out.Nodes = append(out.Nodes, client.NodeStatus{
-			ID: string(n.ID), Name: n.Name, API: n.API, Cluster: n.Cluster, Role: n.Role, State: n.State,
-			Draining: n.Draining, NotVoting: n.NotVoting, WaitingFor: n.WaitingFor,
-			AppliedIndex: n.AppliedIndex, Blobs: n.Blobs, BlobsMissing: n.BlobsMissing, Bytes: n.Bytes,
-			DiskFree: n.DiskFree, DiskFull: n.Full, DiskFault: n.DiskFault, Version: n.Version, Started: n.Started,
-			Zone: n.Zone, Capacity: n.Capacity, NeverVotes: n.NonVoter,
-			MissingBytes: n.MissingBytes, Surplus: n.Surplus, Displaced: n.Displaced, CacheBytes: n.CacheBytes,
-		})
-	}
-	slices.SortStableFunc(out.Nodes, func(a, b client.NodeStatus) int { return cmp.Compare(a.Zone, b.Zone) })
-	for _, z := range s.Zones {
-		zone := client.ZoneStatus{
-			Name: z.Name, PushesSurvive: z.Pushes && s.Quorum, PullsSurvive: z.Pulls, Limits: z.Name == s.LimitingZone,
-		}
-		for _, n := range s.Nodes {
-			if n.Zone == z.Name {
-				zone.Nodes, zone.Capacity = zone.Nodes+1, zone.Capacity+n.Capacity
-			}
-		}
-		out.Zones = append(out.Zones, zone)
-	}
-	return out
+	return status
 }
 
-// describeCopying returns nil if all copies are in place.
-func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
-	var left client.Copying
-	var stored int64
-	for _, n := range nodes {
-		left.Missing += n.BlobsMissing
-		left.MissingBytes += n.MissingBytes
-		left.Surplus += n.Surplus - n.Displaced // a substitute keeps the replica of a full node for good
-		stored += n.Bytes
-	}
-	left.Surplus = max(0, left.Surplus)
+func describeNode(n cluster.NodeStatus) client.NodeStatus {
+	return client.NodeStatus{
+		ID:           string(n.ID),
+		Name:         n.Name,
+		API:          n.API,
+		Cluster:      n.Cluster,
+		Role:         n.Role,
+		State:        n.State,
+		Draining:     n.Draining,
+		NotVoting:    n.NotVoting,
+		WaitingFor:   n.WaitingFor,
+		AppliedIndex: n.AppliedIndex,
+		Version:      n.Version,
+		Started:      n.Started,
+		Zone:         n.Zone,
+		NeverVotes:   n.NonVoter,
 
-	silent := slices.ContainsFunc(nodes, func(n cluster.NodeStatus) bool { return n.Version == "" })
-	if left.Missing == 0 && (left.Surplus == 0 || silent) { // the surplus then waits for a node, and not for copying
+		Capacity:     n.Capacity,
+		Blobs:        n.Blobs,
+		BlobsMissing: n.BlobsMissing,
+		Bytes:        n.Bytes,
+		MissingBytes: n.MissingBytes,
+		Surplus:      n.Surplus,
+		Displaced:    n.Displaced,
+		CacheBytes:   n.CacheBytes,
+		DiskFree:     n.DiskFree,
+		DiskFull:     n.Full,
+		DiskFault:    n.DiskFault,
+	}
+}
+
+func describeZones(s cluster.Status) []client.ZoneStatus {
+	var zones []client.ZoneStatus
+	for _, z := range s.Zones {
+		zone := client.ZoneStatus{
+			Name:          z.Name,
+			PushesSurvive: z.Pushes && s.Quorum,
+			PullsSurvive:  z.Pulls,
+			Limits:        z.Name == s.LimitingZone,
+		}
+
+		for _, node := range s.Nodes {
+			if node.Zone == z.Name {
+				zone.Nodes++
+				zone.Capacity += node.Capacity
+			}
+		}
+		zones = append(zones, zone)
+	}
+	return zones
+}
+
+// describeCopying sums up the replication work that the nodes still have to do. It returns nil if there is none.
+func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
+	var remaining client.Copying
+	var storedBytes int64
+	for _, node := range nodes {
+		storedBytes += node.Bytes
+		remaining.Missing += node.BlobsMissing
+		remaining.MissingBytes += node.MissingBytes
+
+		// Replicas that were displaced from a full node stay where they are, so they aren't pending work.
+		remaining.Surplus += node.Surplus - node.Displaced
+	}
+	remaining.Surplus = max(0, remaining.Surplus)
+
+	// While a node is unreachable, surplus replicas are waiting for it to return, not for a transfer to finish.
+	anyUnreachable := slices.ContainsFunc(nodes, func(n cluster.NodeStatus) bool { return n.Version == "" })
+	isRebalancing := remaining.Surplus > 0 && !anyUnreachable
+	if remaining.Missing == 0 && !isRebalancing {
 		return nil
 	}
-	left.Percent = int(100 * stored / max(1, stored+left.MissingBytes))
-	return &left
+
+	remaining.Percent = int(100 * storedBytes / max(1, storedBytes+remaining.MissingBytes))
+	return &remaining
 }

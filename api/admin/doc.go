@@ -1,6 +1,12 @@
-// Package admin answers the admin API below /api/v1, with one file for each noun.
+// Package admin serves the admin API under /api/v1, which the pier command and the web UI use to manage a registry.
 //
-// Package client declares each call once: its path, its right, its request and answer, and its target in the audit
-// log. Here a call is one function in the file of its noun, and one line in that file's routes. The caller of a change
-// is authorized by the latest state before the function runs.
+// Package client declares each call once: its path, the permission that it requires, its request and response types,
+// and how it appears in the audit log. This package implements the calls, with one file for each kind of resource. A
+// call consists of a handler function and a line in the routes at the top of its file. The files named checks_*.go
+// contain the cluster-wide checks of `pier doctor`.
+//
+// Start reading at callRoute in calls.go, which takes a request through authorization, decoding and its handler. New
+// lists all groups of routes.
+//
+// A call that changes something is authorized against the latest replicated state before its handler runs.
 package admin

@@ -17,18 +17,20 @@ import (
 )
 
 const (
-	doctorTimeout = 12 * time.Second // for the nodes' answers
+	// doctorTimeout is how long doctor waits for the findings of all nodes.
+	doctorTimeout = 12 * time.Second
 
-	// Clocks matter for audit lines, tokens and certificates. Tokens tolerate 30 seconds.
+	// Clock skew between two nodes is a warning above clockWarning, and a problem above clockProblem. Skew affects the
+	// audit log, certificates and tokens. Tokens tolerate up to 30 seconds.
 	clockWarning = 5 * time.Second
 	clockProblem = 25 * time.Second
 )
 
-// remoteInterval is how often checks for the metrics log in at upstreams and providers. More logins could lock an
-// account with an outdated password.
+// remoteInterval is how often the background checks log in to upstreams and identity providers. If a stored password is
+// out of date, more frequent attempts could get the account locked.
 const remoteInterval = 15 * time.Minute
 
-// remoteFindings are the last findings about upstreams and providers.
+// remoteFindings caches the most recent findings about upstreams and identity providers.
 type remoteFindings struct {
 	at    time.Time
 	found []client.Finding
@@ -47,149 +49,194 @@ type Doctor struct {
 	checkSelf func(context.Context) []client.Finding
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
-	// unattended is set in the copy that checks for the metrics.
+
+	// unattended is true if the checks run in the background to update the metrics, rather than for a user. It is only
+	// ever set on a copy of the Doctor.
 	unattended bool
 }
 
 func (d Doctor) routes() []route {
 	return []route{
 		callRoute(client.Diagnose, d.Findings),
-		peerRoute("/doctor", func(r *http.Request) (diagnosis, error) {
-			d := d
-			d.unattended = r.URL.Query().Has("unattended")
-			return d.diagnose(r.Context()), nil
-		}),
+		peerRoute("/doctor", d.diagnoseForPeer),
 	}
 }
 
-// diagnosis is a node's answer to a peer that asks for its findings.
+func (d Doctor) diagnoseForPeer(r *http.Request) (diagnosis, error) {
+	d.unattended = r.URL.Query().Has("unattended")
+	return d.diagnose(r.Context()), nil
+}
+
+// diagnosis is a node's response to a peer that asks for its findings. It includes the node's time and shared settings,
+// which the peer compares with its own.
 type diagnosis struct {
 	Now      time.Time         `json:"now"`
 	Findings []client.Finding  `json:"findings"`
 	Settings map[string]string `json:"settings"`
 }
 
+// diagnose runs the checks that concern only this node.
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	remote := d.checkRemote(ctx)
 	findings := append(d.checkSelf(ctx), remote...)
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 
-// checkRemote checks that this node reaches the upstreams and providers.
+// checkRemote checks that this node can reach the upstreams and identity providers. Background checks reuse the
+// previous findings for remoteInterval.
 func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
-	if last := d.remote.Load(); d.unattended && last != nil && time.Since(last.at) < remoteInterval {
-		return last.found
+	cached := d.remote.Load()
+	isFresh := cached != nil && time.Since(cached.at) < remoteInterval
+	if d.unattended && isFresh {
+		return cached.found
 	}
-	var remote, upstreams []client.Finding
-	var both sync.WaitGroup
-	both.Go(func() { remote = d.access.Diagnose(ctx) })
-	both.Go(func() { upstreams = d.upstreams.checkReach(ctx) })
-	both.Wait()
-	remote = append(remote, upstreams...)
-	slices.SortFunc(remote, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
-	d.remote.Store(&remoteFindings{at: time.Now(), found: remote})
-	return remote
+
+	var providerFindings, upstreamFindings []client.Finding
+	var checks sync.WaitGroup
+	checks.Go(func() { providerFindings = d.access.Diagnose(ctx) })
+	checks.Go(func() { upstreamFindings = d.upstreams.checkReach(ctx) })
+	checks.Wait()
+
+	findings := slices.Concat(providerFindings, upstreamFindings)
+	slices.SortFunc(findings, func(x, y client.Finding) int { return cmp.Compare(x.Check, y.Check) })
+
+	d.remote.Store(&remoteFindings{at: time.Now(), found: findings})
+	return findings
 }
 
-// Findings collects the findings of all nodes, and adds the checks that compare nodes. A node that was removed or
-// has not joined yet returns only its own findings: to it, all others would seem to be down.
+// Findings runs the checks on every node, adds the cluster-wide checks, and returns the findings sorted by node name.
+// An unreachable node is reported as a finding; Findings fails only if the local state can't be read.
+//
+// A node that was removed from its cluster, or has not joined yet, checks only itself, because all other nodes would
+// appear to be down.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
 		return []client.Finding{checkQuorum(ctx, s)}
 	})
 }
 
-// Unattended returns findings for the metrics. All nodes check themselves, and the leader also compares them. It leaves
-// out the check of the quorum, since a cluster without one has no leader.
-func (d Doctor) Unattended(ctx context.Context, leads bool) []client.Finding {
+// Unattended runs the background checks whose findings are exported as metrics. A follower checks only itself, while
+// the leader checks the whole cluster. The quorum check is omitted, since a cluster without a quorum has no leader.
+func (d Doctor) Unattended(ctx context.Context, isLeader bool) []client.Finding {
 	d.unattended = true
-	if leads {
-		if found, err := d.findings(ctx, "", func(context.Context) []client.Finding { return nil }); err == nil {
-			return found
+
+	if isLeader {
+		skipQuorumCheck := func(context.Context) []client.Finding { return nil }
+		findings, err := d.findings(ctx, "", skipQuorumCheck)
+		if err == nil {
+			return findings
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
+
 	return attributeTo(d.node.Name, d.diagnose(ctx).Findings)
 }
 
-// findings is Findings for the request with an ID. It adds the findings of quorum.
+// findings checks the whole cluster for Findings and Unattended, which differ in their quorumCheck. requestID is only
+// used in log messages.
 func (d Doctor) findings(
-	ctx context.Context, request string, quorum func(context.Context) []client.Finding,
+	ctx context.Context, requestID string, quorumCheck func(context.Context) []client.Finding,
 ) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
+
 	nodes, err := d.state.Nodes()
 	if err != nil {
 		return nil, err
 	}
-	status, err := d.cluster.Status(ctx) // fails on a removed node
-	if err != nil || len(status.Nodes)+len(nodes) == 0 {
-		d.node.Logger.Warn("checking only this node, which knows no members", "request", request, "err", err)
+
+	status, err := d.cluster.Status(ctx) // Status fails on a node that was removed from its cluster.
+	knowsMembers := len(status.Nodes) > 0 || len(nodes) > 0
+	if err != nil || !knowsMembers {
+		d.node.Logger.Warn("checking only this node, which knows no members", "request", requestID, "err", err)
 		return attributeTo(d.node.Name, d.diagnose(ctx).Findings), nil
 	}
-	found := make([][]client.Finding, len(nodes)+4)
-	own := found[len(nodes):]
-	var all sync.WaitGroup
-	all.Go(func() { own[0] = d.diagnose(ctx).Findings })
-	all.Go(func() {
-		own[1] = append(slices.Concat(d.checkExpiry(), d.checkBackup(), quorum(ctx)), checkVersions(nodes))
-	})
-	all.Go(func() {
-		own[2] = slices.Concat(d.checkRotation(ctx, request), checkSilentMembers(status, nodes), checkPlacement(status))
-	})
-	all.Go(func() {
-		own[3] = slices.Concat(d.upstreams.checkSyncRuns(ctx), d.signers.check(d.access), d.inUse.check(), d.webhooks.check())
-	})
-	for i, n := range nodes {
-		if n.ID != d.node.ID {
-			all.Go(func() { found[i] = d.checkPeer(ctx, request, n) })
+
+	// The checks that may have to wait for the network run concurrently.
+	var checks sync.WaitGroup
+	var local, quorum, rotation, syncRuns []client.Finding
+	checks.Go(func() { local = d.diagnose(ctx).Findings })
+	checks.Go(func() { quorum = quorumCheck(ctx) })
+	checks.Go(func() { rotation = d.checkRotation(ctx, requestID) })
+	checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
+
+	peers := make([][]client.Finding, len(nodes))
+	for i, node := range nodes {
+		if node.ID != d.node.ID {
+			checks.Go(func() { peers[i] = d.checkPeer(ctx, requestID, node) })
 		}
 	}
-	all.Wait()
-	out := attributeTo(d.node.Name, slices.Concat(found...))
-	slices.SortStableFunc(out, func(x, y client.Finding) int { return cmp.Compare(x.Node, y.Node) })
-	return out, nil
+	checks.Wait()
+
+	findings := slices.Concat(
+		slices.Concat(peers...),
+		local,
+		d.checkExpiry(),
+		d.checkBackup(),
+		quorum,
+		[]client.Finding{checkVersions(nodes)},
+		rotation,
+		checkSilentMembers(status, nodes),
+		checkPlacement(status),
+		syncRuns,
+		d.signers.check(d.access),
+		d.inUse.check(),
+		d.webhooks.check(),
+	)
+
+	findings = attributeTo(d.node.Name, findings)
+	slices.SortStableFunc(findings, func(x, y client.Finding) int { return cmp.Compare(x.Node, y.Node) })
+	return findings, nil
 }
 
-// checkPeer gets the findings of another node and compares its clock.
-func (d Doctor) checkPeer(ctx context.Context, request string, n model.Node) []client.Finding {
-	asked := d.access.Now()
+// checkPeer fetches the findings of another node, and compares that node's clock and settings with the local ones.
+func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node) []client.Finding {
 	path := "/doctor"
 	if d.unattended {
 		path += "?unattended"
 	}
+
 	var peer diagnosis
-	if err := getFromPeer(ctx, d.node, n.ID, path, &peer); err != nil {
-		d.node.Logger.Warn("can't get a node's findings", "peer", n.ID, "request", request, "err", err)
-		peer.Findings = []client.Finding{client.Problem("reach",
+	sent := d.access.Now()
+	if err := getFromPeer(ctx, d.node, node.ID, path, &peer); err != nil {
+		d.node.Logger.Warn("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
+
+		unreachable := client.Problem("reach",
 			client.Textf("it does not answer the node %s", d.node.Name),
 			client.Textf("check that it runs, that the cluster port is open, and that %s leads to it "+
-				"(cluster-advertise); `pier cluster remove` removes a lost node", n.Cluster))}
-	} else {
-		peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, asked, d.access.Now()))
-		peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
+				"(cluster-advertise); `pier cluster remove` removes a lost node", node.Cluster))
+		return attributeTo(node.Name, []client.Finding{unreachable})
 	}
-	return attributeTo(n.Name, peer.Findings)
+
+	peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, sent, d.access.Now()))
+	peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
+	return attributeTo(node.Name, peer.Findings)
 }
 
-// compareSettings finds the shared settings that have other values on another node.
-func (d Doctor) compareSettings(other map[string]string) (out []client.Finding) {
-	own := d.shared()
-	for _, name := range slices.Sorted(maps.Keys(own)) {
-		if value, ok := other[name]; ok && value != own[name] {
-			out = append(out, client.Warning("settings",
-				client.Textf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, own[name]),
-				"give all nodes the same value, and restart them one at a time"))
+// compareSettings warns about settings that must be the same on all nodes, but have a different value on a peer.
+func (d Doctor) compareSettings(peer map[string]string) []client.Finding {
+	local := d.shared()
+
+	var findings []client.Finding
+	for _, name := range slices.Sorted(maps.Keys(local)) {
+		value, ok := peer[name]
+		if !ok || value == local[name] {
+			continue
 		}
+
+		findings = append(findings, client.Warning("settings",
+			client.Textf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, local[name]),
+			"give all nodes the same value, and restart them one at a time"))
 	}
-	return out
+	return findings
 }
 
-// attributeTo sets the node of findings that have none.
-func attributeTo(node string, found []client.Finding) []client.Finding {
-	for i := range found {
-		found[i].Node = cmp.Or(found[i].Node, node)
+// attributeTo fills in the given node name on all findings that don't name a node yet, and returns the same slice.
+func attributeTo(node string, findings []client.Finding) []client.Finding {
+	for i := range findings {
+		findings[i].Node = cmp.Or(findings[i].Node, node)
 	}
-	return found
+	return findings
 }

@@ -24,16 +24,17 @@ import (
 )
 
 const (
-	// eventPageSize is how many events one answer looks at.
+	// eventPageSize is how many events are read for one page. The page has fewer if some are filtered out.
 	eventPageSize = 1000
-	// maxStreams limits the streams of a node. One client gets at most half of them.
+	// maxStreams limits the number of open event streams on a node. A single client gets at most half of them.
 	maxStreams = 256
-	// A stream ends after maxStreamDuration, so that it doesn't outlive its token. It is never silent for longer than
-	// keepAlive.
-	maxStreamDuration, keepAlive = 5 * time.Minute, 15 * time.Second
+	// maxStreamDuration is how long an event stream stays open, so that it doesn't outlive the caller's token.
+	maxStreamDuration = 5 * time.Minute
+	// keepAlive is the interval at which a stream sends a comment line to keep its connection open.
+	keepAlive = 15 * time.Second
 )
 
-// events lists and streams the changes of tags and repositories.
+// events serves the log of changes to tags and repositories, either in pages or as a stream.
 type events struct {
 	state   *fsm.State
 	streams *limits.Pool
@@ -50,117 +51,173 @@ func (es events) routes() []route {
 	}
 }
 
-// eventsAfter returns the number of the event after which a request begins: by a cursor, or else by a time such as 2h.
+// eventsAfter returns the sequence number after which to start reading events. The position is given by cursor or, if
+// that is empty, by since, which is a duration such as "2h". If both are empty, reading starts at the oldest event.
 func eventsAfter(ctx context.Context, state *fsm.State, cursor, since string) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	prefix, prefixErr := state.EventPrefix(ctx)
-	_, kept, err := state.Events(0, 0)
-	if err := errors.Join(prefixErr, err); err != nil {
+
+	prefix, err := state.EventPrefix(ctx)
+	if err != nil {
 		return 0, err
 	}
+
+	_, retained, err := state.Events(0, 0)
+	if err != nil {
+		return 0, err
+	}
+
 	switch {
 	case cursor == client.CursorNow:
-		return kept.Last, nil
-	case cursor == "" && since == "":
-		return kept.First - 1, nil
-	case cursor == "":
-		d, err := units.ParsePositiveDuration(since)
-		if err != nil {
-			return 0, invalid(errors.New("--since: want a time such as 10m, 12h or 3d"))
-		}
-		return state.LastEventBefore(time.Now().Add(-d))
+		return retained.Last, nil
+	case cursor != "":
+		return parseEventCursor(cursor, prefix, retained)
+	case since == "":
+		return retained.First - 1, nil
 	}
-	at := strings.LastIndexByte(cursor, '-') + 1
-	n, err := strconv.ParseUint(cursor[at:], 10, 63)
+
+	age, err := units.ParsePositiveDuration(since)
+	if err != nil {
+		return 0, invalid(errors.New("--since: want a time such as 10m, 12h or 3d"))
+	}
+	return state.LastEventBefore(time.Now().Add(-age))
+}
+
+// parseEventCursor returns the sequence number in a cursor. A cursor is either a bare number, or an event ID, which
+// must begin with this cluster's prefix.
+func parseEventCursor(cursor, prefix string, retained fsm.EventRange) (uint64, error) {
+	prefixLen := strings.LastIndexByte(cursor, '-') + 1
+	sequence, err := strconv.ParseUint(cursor[prefixLen:], 10, 63)
 	if err != nil {
 		return 0, invalid(fmt.Errorf("%.40q is not the ID of an event", cursor))
 	}
-	if at > 0 && cursor[:at] != prefix {
-		return 0, errGone("is from another cluster, or from before a restore", prefix, kept)
+
+	if prefixLen > 0 && cursor[:prefixLen] != prefix {
+		return 0, errGone("is from another cluster, or from before a restore", prefix, retained)
 	}
-	return n, nil
+	return sequence, nil
 }
 
+// errGone returns the error for a cursor that can no longer be used. The message tells the client where to resume.
 func errGone(why, prefix string, kept fsm.EventRange) error {
 	return apierr.New(http.StatusGone, apierr.Invalid, "the cursor %s; the oldest events follow the cursor %s%d",
 		why, prefix, kept.First-1)
 }
 
-// eventReader reads the events that one caller may see.
+// eventReader pages through the events that match a filter and that one caller is allowed to see.
 type eventReader struct {
 	state  *fsm.State
 	caller *access.Session
 	filter fsm.EventFilter
-	prefix string
-	after  uint64
+	prefix string // the part of an event ID that identifies this cluster
+	after  uint64 // the sequence number of the last event that was read
 }
 
-func (es events) open(ctx context.Context, s *access.Session, in client.EventsRequest) (r *eventReader, err error) {
-	r = &eventReader{state: es.state, caller: s, filter: fsm.EventFilter{
-		Repositories: strings.Fields(in.Repositories), Tags: strings.Fields(in.Tags),
-		Types: webhook.ExpandEventTypes(strings.Fields(in.Types)),
-	}}
-	if err := r.filter.Check(); err != nil {
+// open validates a request, and returns a reader that starts at the requested position.
+func (es events) open(ctx context.Context, s *access.Session, in client.EventsRequest) (*eventReader, error) {
+	filter := fsm.EventFilter{
+		Repositories: strings.Fields(in.Repositories),
+		Tags:         strings.Fields(in.Tags),
+		Types:        webhook.ExpandEventTypes(strings.Fields(in.Types)),
+	}
+	if err := filter.Check(); err != nil {
 		return nil, invalid(err)
 	}
-	if r.after, err = eventsAfter(ctx, es.state, in.After, in.Since); err == nil {
-		r.prefix, err = es.state.EventPrefix(ctx)
+
+	after, err := eventsAfter(ctx, es.state, in.After, in.Since)
+	if err != nil {
+		return nil, err
 	}
-	return r, err
+
+	prefix, err := es.state.EventPrefix(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &eventReader{state: es.state, caller: s, filter: filter, prefix: prefix, after: after}, nil
 }
 
-// next returns the next page.
+// next returns the next page of events. It fails with status 410 if some of those events have already been discarded.
 func (r *eventReader) next() (client.Events, error) {
-	all, kept, err := r.state.Events(r.after, eventPageSize)
-	if err == nil && kept.First > r.after+1 {
-		err = errGone("is too old", r.prefix, kept)
+	batch, retained, err := r.state.Events(r.after, eventPageSize)
+	if err != nil {
+		return client.Events{}, err
 	}
-	out := client.Events{Events: []client.Event{}}
-	for _, e := range all {
-		r.after = e.Sequence
-		if e, visible := r.redact(e); visible && r.filter.Matches(e) {
-			out.Events = append(out.Events, client.Event{
-				ID: r.cursor(), Sequence: e.Sequence, Type: e.Type, Time: e.Time.UTC(), By: e.By, Repository: string(e.Repo),
-				To: string(e.To), Tag: string(e.Tag), Digest: string(e.Digest), Previous: string(e.Previous),
-				MediaType: e.MediaType, Size: e.Size, Subject: string(e.Subject), ArtifactType: e.ArtifactType,
-			})
+	if retained.First > r.after+1 {
+		return client.Events{}, errGone("is too old", r.prefix, retained)
+	}
+
+	matching := []client.Event{}
+	for _, event := range batch {
+		r.after = event.Sequence
+
+		redacted, visible := r.redact(event)
+		if visible && r.filter.Matches(redacted) {
+			matching = append(matching, clientEvent(r.cursor(), redacted))
 		}
 	}
-	out.Next, out.More = r.cursor(), r.after < kept.Last
-	return out, err
+	return client.Events{Events: matching, Next: r.cursor(), More: r.after < retained.Last}, nil
 }
 
-func (r *eventReader) cursor() string { return r.prefix + strconv.FormatUint(r.after, 10) }
+func clientEvent(id string, e fsm.Event) client.Event {
+	return client.Event{
+		ID:           id,
+		Sequence:     e.Sequence,
+		Type:         e.Type,
+		Time:         e.Time.UTC(),
+		By:           e.By,
+		Repository:   string(e.Repo),
+		To:           string(e.To),
+		Tag:          string(e.Tag),
+		Digest:       string(e.Digest),
+		Previous:     string(e.Previous),
+		MediaType:    e.MediaType,
+		Size:         e.Size,
+		Subject:      string(e.Subject),
+		ArtifactType: e.ArtifactType,
+	}
+}
 
-// redact removes what the caller may not know from an event, and reports whether anything is left. The digests of
-// replaced and deleted images need the right push, as a tag's history does: with a digest, a client can pull the image.
+// cursor returns the ID of the last event that was read, from which a client can resume.
+func (r *eventReader) cursor() string {
+	return r.prefix + strconv.FormatUint(r.after, 10)
+}
+
+// redact clears the fields of an event that the caller may not see, and reports whether to show the event at all.
+//
+// As in a tag's history, seeing the digests of replaced and deleted images requires the push permission, because a
+// client that knows the digest can still pull the image.
 func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	if e.To != "" && !r.caller.MayPull(e.To) {
 		e.To = ""
 	}
 	if !r.caller.MayPull(e.Repo) {
 		e.Repo = ""
-		return e, e.To != ""
+		return e, e.To != "" // A rename is still shown if the caller may see the new name.
 	}
+
 	if r.caller.MayPush(e.Repo) {
 		return e, true
 	}
+
 	e.Previous = ""
-	if inspect.IsAttachmentTag(e.Tag) && e.Type == fsm.EventTagDeleted {
-		return e, false
-	}
-	if e.Digest == "" {
-		return e, true
-	}
-	if e.Subject != "" && !r.state.IsTagged(e.Repo, e.Subject) {
-		return e, false
-	}
-	if e.Tag == "" { // a referrer
+	return e, !r.revealsOldDigest(e)
+}
+
+// revealsOldDigest reports whether an event could give away the digest of an image that was replaced or deleted.
+func (r *eventReader) revealsOldDigest(e fsm.Event) bool {
+	switch {
+	case inspect.IsAttachmentTag(e.Tag) && e.Type == fsm.EventTagDeleted:
+		return true // The name of an attachment's tag contains the digest of its image.
+	case e.Digest == "":
+		return false
+	case e.Subject != "" && !r.state.IsTagged(e.Repo, e.Subject):
+		return true
+	case e.Tag == "":
+		// The event is about a referrer, which has no tag and is visible for as long as it exists.
 		_, err := r.state.StatManifest(e.Repo, e.Digest)
-		return e, err == nil
+		return err != nil
 	}
-	return e, r.state.IsTagged(e.Repo, e.Digest)
+	return !r.state.IsTagged(e.Repo, e.Digest)
 }
 
 func (es events) list(ctx context.Context, s *access.Session, in client.EventsRequest) (client.Events, error) {
@@ -172,92 +229,159 @@ func (es events) list(ctx context.Context, s *access.Session, in client.EventsRe
 }
 
 func (es events) serveStream(a *Admin, w http.ResponseWriter, r *http.Request) error {
-	x, p := request.Of(w), access.Permission{Need: needs[client.LoggedIn]}
-	x.Object.Action = client.Prefix + client.PathEventStream
-	s, err := a.access.Authorize(x, r, p)
-	if err == nil {
-		err = es.stream(w, r, s)
+	info := request.Of(w)
+	info.Object.Action = client.Prefix + client.PathEventStream
+
+	required := access.Permission{Need: needs[client.LoggedIn]}
+	s, err := a.access.Authorize(info, r, required)
+	if err != nil {
+		return a.access.Challenge(r, err, required)
 	}
-	return a.access.Challenge(r, err, p)
+
+	err = es.stream(w, r, s)
+	return a.access.Challenge(r, err, required)
 }
 
-// stream sends server-sent events.
+// stream responds to an authorized request with a stream of server-sent events.
 func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Session) error {
-	var in client.EventsRequest
-	data, err := readRequest(r)
-	if err = cmp.Or(err, decode(data, &in)); err != nil {
-		return err
-	}
-	if in.After = cmp.Or(r.Header.Get("Last-Event-ID"), in.After); in.After+in.Since == "" {
-		in.After = client.CursorNow
-	}
-	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
-		return err
-	}
-	reader, err := es.open(r.Context(), s, in)
+	ctx := r.Context()
+	in, err := readStreamRequest(r)
 	if err != nil {
 		return err
 	}
-	place, err := es.streams.Acquire(r.Context(), s.Request.Source, 1, nil)
+
+	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+		return err
+	}
+
+	reader, err := es.open(ctx, s, in)
 	if err != nil {
 		return err
 	}
-	defer place.Release()
-	s.Request.Leave() // a stream would keep other requests waiting for minutes
+
+	slot, err := es.streams.Acquire(ctx, s.Request.Source, 1, nil)
+	if err != nil {
+		return err
+	}
+	defer slot.Release()
+
+	// Stop counting toward the limit on concurrent requests, or the stream would keep others waiting for minutes.
+	s.Request.Leave()
+
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no")
-	if err := reader.send(r.Context(), s.Request); !s.Request.Answered() {
-		return err
+
+	err = reader.send(ctx, s.Request)
+	if s.Request.Answered() {
+		return nil // It is too late to send an error. The client will get it when it reconnects.
 	}
-	return nil // the client learns the reason when it connects again
+	return err
 }
 
-// send sends events until the stream's time is over, or the caller has lost its login.
+// readStreamRequest decodes the request for an event stream. The Last-Event-ID header of a reconnecting client
+// overrides the position in the query. Without any position, the stream starts with the next new event.
+func readStreamRequest(r *http.Request) (client.EventsRequest, error) {
+	data, err := readRequest(r)
+	if err != nil {
+		return client.EventsRequest{}, err
+	}
+
+	var in client.EventsRequest
+	if err := decode(data, &in); err != nil {
+		return client.EventsRequest{}, err
+	}
+
+	in.After = cmp.Or(r.Header.Get("Last-Event-ID"), in.After)
+	if in.After == "" && in.Since == "" {
+		in.After = client.CursorNow
+	}
+	return in, nil
+}
+
+// send writes events to w as they happen. It returns when maxStreamDuration has passed, the caller is no longer
+// authorized, the client disconnects, or the node shuts down.
 func (r *eventReader) send(ctx context.Context, w *request.Info) error {
-	end, tick := time.NewTimer(maxStreamDuration), time.NewTicker(keepAlive)
-	defer end.Stop()
-	defer tick.Stop()
-	for sent := ""; ; {
-		changed := r.state.Changed()
+	ctx, cancel := context.WithTimeout(ctx, maxStreamDuration)
+	defer cancel()
+
+	keepAlives := time.NewTicker(keepAlive)
+	defer keepAlives.Stop()
+
+	lastID := ""
+	for {
+		changed := r.state.Changed() // Subscribe before reading, so that no event is missed.
 		if err := r.caller.Who().Rights.Recheck(); err != nil {
 			return err
 		}
+
 		page, err := r.next()
 		if err != nil {
 			return err
 		}
-		var text []byte
-		for _, e := range page.Events {
-			data, _ := json.Marshal(e) // strings, numbers and a time
-			text, sent = fmt.Appendf(text, "id: %s\ndata: %s\n\n", e.ID, data), e.ID
+
+		if err := writeAndFlush(w, encodeEvents(page, lastID)); err != nil {
+			return err
 		}
-		if sent != page.Next {
-			text, sent = fmt.Appendf(text, "id: %s\n\n", page.Next), page.Next
-		}
+		lastID = page.Next
+
 		if page.More {
-			changed = closedChannel()
+			changed = closedChannel() // Continue with the next page at once.
 		}
-		for waits := true; waits; text = []byte(": still here\n\n") {
-			if len(text) > 0 {
-				if _, err := w.Write(text); err != nil {
-					return err
-				}
-				w.Flush()
-			}
-			select {
-			case <-changed:
-				waits = false
-			case <-tick.C:
-			case <-end.C:
-				return nil
-			case <-request.Stopping(ctx):
-				return nil
-			case <-ctx.Done():
-				return nil
-			}
+
+		isOpen, err := awaitChange(ctx, w, changed, keepAlives.C)
+		if err != nil || !isOpen {
+			return err
 		}
 	}
+}
+
+// encodeEvents formats a page as server-sent events. lastID is the last ID that the client has received. If the page
+// ends at a position that the client wouldn't otherwise learn, a message with only an ID advances the client's cursor.
+func encodeEvents(page client.Events, lastID string) []byte {
+	var text []byte
+	for _, event := range page.Events {
+		data, _ := json.Marshal(event) // This can't fail: an event has only strings, numbers and a time.
+		text = fmt.Appendf(text, "id: %s\ndata: %s\n\n", event.ID, data)
+		lastID = event.ID
+	}
+
+	if lastID != page.Next {
+		text = fmt.Appendf(text, "id: %s\n\n", page.Next)
+	}
+	return text
+}
+
+// awaitChange sends keep-alive comments until changed is closed. It returns false if the stream must end first.
+func awaitChange(
+	ctx context.Context, w *request.Info, changed <-chan struct{}, keepAlives <-chan time.Time,
+) (isOpen bool, err error) {
+	for {
+		select {
+		case <-changed:
+			return true, nil
+		case <-keepAlives:
+			if err := writeAndFlush(w, []byte(": still here\n\n")); err != nil {
+				return false, err
+			}
+		case <-request.Stopping(ctx):
+			return false, nil
+		case <-ctx.Done():
+			return false, nil
+		}
+	}
+}
+
+func writeAndFlush(w *request.Info, text []byte) error {
+	if len(text) == 0 {
+		return nil
+	}
+
+	if _, err := w.Write(text); err != nil {
+		return err
+	}
+	w.Flush()
+	return nil
 }
 
 func closedChannel() <-chan struct{} {

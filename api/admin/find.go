@@ -11,15 +11,15 @@ import (
 	"pier/images/report"
 )
 
-// Finder searches the reports that are attached to images.
+// Finder searches the SBOMs and vulnerability reports that are attached to images.
 type Finder struct{ images *images.Images }
 
 func (f Finder) routes() []route {
 	return []route{callRoute(client.Find, latest(f.Find))}
 }
 
-// Find returns one page of client.Find, from the repositories that the caller may pull. An invalid text or pattern
-// gets an *apierr.Error with status 400.
+// Find returns one page of the packages and vulnerabilities that match in.Text, from the repositories that the caller
+// may pull. It returns an *apierr.Error with status 400 if the search text or the repository pattern is invalid.
 func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindRequest) (client.Found, error) {
 	selected, err := access.ParsePattern(in.Pattern)
 	if err != nil {

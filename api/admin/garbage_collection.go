@@ -14,7 +14,7 @@ import (
 	"pier/internal/model"
 )
 
-// garbageCollection reports on garbage collection, and runs it on request.
+// garbageCollection serves the calls that run garbage collection, report its statistics, and explain what it keeps.
 type garbageCollection struct {
 	node    access.Node
 	state   *fsm.State
@@ -35,7 +35,9 @@ func (c garbageCollection) routes() []route {
 	}
 }
 
-func (c garbageCollection) getCollection(ctx context.Context, s *access.Session, _ client.None) (client.Collection, error) {
+func (c garbageCollection) getCollection(
+	ctx context.Context, s *access.Session, _ client.None,
+) (client.Collection, error) {
 	past, err := c.state.Collection()
 	if err != nil {
 		return client.Collection{}, err
@@ -68,7 +70,9 @@ func (c garbageCollection) collect(
 	return c.finish(ctx, s, collected)
 }
 
-func (c garbageCollection) purge(ctx context.Context, s *access.Session, in client.PurgeRequest) (client.Collected, error) {
+func (c garbageCollection) purge(
+	ctx context.Context, s *access.Session, in client.PurgeRequest,
+) (client.Collected, error) {
 	d, err := fsm.ParseDigest(in.Digest)
 	if err != nil {
 		return client.Collected{}, err
@@ -82,7 +86,9 @@ func (c garbageCollection) purge(ctx context.Context, s *access.Session, in clie
 }
 
 // finish has all nodes remove the files of the collected blobs, and builds the response.
-func (c garbageCollection) finish(ctx context.Context, s *access.Session, result images.Collected) (client.Collected, error) {
+func (c garbageCollection) finish(
+	ctx context.Context, s *access.Session, result images.Collected,
+) (client.Collected, error) {
 	nodes, err := c.state.Nodes()
 	if err != nil {
 		return client.Collected{}, err
@@ -94,7 +100,7 @@ func (c garbageCollection) finish(ctx context.Context, s *access.Session, result
 		Waiting: c.removeFiles(ctx, nodes),
 	}
 
-	// These values reveal whether other repositories have the same blobs.
+	// These values reveal whether other repositories have the same blobs, so they require access to all repositories.
 	if s.MayPullAll() {
 		response.Freed = result.Freed
 		response.Shared = toStrings(result.Shared)

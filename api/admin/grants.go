@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -29,41 +28,57 @@ func (gs grants) routes() []route {
 }
 
 func (gs grants) listAccess(context.Context, *access.Session, client.None) (client.Access, error) {
-	out := client.Access{Principals: []client.Principal{}, Grants: []client.Grant{}}
-	all, err := gs.state.Access()
+	stored, err := gs.state.Access()
 	if err != nil {
-		return out, err
+		return client.Access{}, err
 	}
-	out.On = gs.access.IsClosed(all)
-	for _, p := range all.Principals {
-		to := client.Principal{
-			Name: p.Name, Kind: string(auth.KindUser), Groups: append([]string{}, p.Groups...), Disabled: p.Disabled,
-			Expires: fsm.FromMillis(p.Expires), Provider: p.Provider, Bound: p.ExternalID != "",
-			State: expiryState(fsm.FromMillis(p.Expires), gs.access.Now()), Tokens: tokensOf(p, gs.access.Now()),
-		}
-		if p.Disabled {
-			to.State = client.StateDisabled
-		}
-		if p.Robot {
-			to.Kind = string(auth.KindRobot)
-		}
-		for _, secret := range p.Secrets {
-			to.Secrets = append(to.Secrets, client.Secret{ID: secret.ID, Expires: fsm.FromMillis(secret.Expires)})
-		}
-		out.Principals = append(out.Principals, to)
-	}
-	for _, g := range all.Grants {
-		out.Grants = append(out.Grants, client.Grant(g))
-	}
-	return out, nil
+
+	return client.Access{
+		On:         gs.access.IsClosed(stored),
+		Principals: convertAll(stored.Principals, gs.describePrincipal),
+		Grants:     convertAll(stored.Grants, func(g fsm.Grant) client.Grant { return client.Grant(g) }),
+	}, nil
 }
 
+// describePrincipal converts a user or robot to its API representation, which omits all password and secret hashes.
+func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
+	now := gs.access.Now()
+	expires := fsm.FromMillis(p.Expires)
+
+	principal := client.Principal{
+		Name:     p.Name,
+		Kind:     string(auth.KindUser),
+		Groups:   append([]string{}, p.Groups...),
+		Disabled: p.Disabled,
+		Expires:  expires,
+		Provider: p.Provider,
+		Bound:    p.ExternalID != "",
+		State:    expiryState(expires, now),
+		Tokens:   tokensOf(p, now),
+	}
+	if p.Disabled {
+		principal.State = client.StateDisabled
+	}
+	if p.Robot {
+		principal.Kind = string(auth.KindRobot)
+	}
+
+	for _, secret := range p.Secrets {
+		described := client.Secret{ID: secret.ID, Expires: fsm.FromMillis(secret.Expires)}
+		principal.Secrets = append(principal.Secrets, described)
+	}
+	return principal
+}
+
+// parseGrant validates a grant, and converts it to its stored form.
 func parseGrant(g client.Grant) (fsm.Grant, error) {
 	right, err := auth.ParseRight(g.Right)
-	if err == nil {
-		err = auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern}.Validate()
+	if err != nil {
+		return fsm.Grant{}, err
 	}
-	return fsm.Grant(g), err
+
+	grant := auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern}
+	return fsm.Grant(g), grant.Validate()
 }
 
 func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
@@ -71,6 +86,7 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 	if err != nil {
 		return client.None{}, invalid(err)
 	}
+
 	_, err = s.Propose(ctx, fsm.PutGrant{Grant: g})
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
 		err = errNoPrincipal(gs.state, g.Subject)
@@ -83,52 +99,84 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 	return client.None{}, err
 }
 
+// explainAccess reports whether a subject has a permission on a repository, and why.
 func (gs grants) explainAccess(
 	ctx context.Context, _ *access.Session, in client.ExplainRequest,
-) (out client.Explanation, err error) {
+) (client.Explanation, error) {
 	right, err := auth.ParseRight(in.Right)
 	if err != nil {
-		return out, invalid(err)
+		return client.Explanation{}, invalid(err)
 	}
-	if right > auth.Admin { // these rights are granted only on **, so any repository gives the same answer
-		in.Repository = "any"
+
+	if isClusterWide(right) {
+		in.Repository = "any" // The result is the same for every repository.
 	}
 	repo, err := fsm.ParseRepo(in.Repository)
 	if err != nil {
-		return out, err
+		return client.Explanation{}, err
 	}
-	now, err := gs.access.Snapshot()
+
+	snapshot, err := gs.access.Snapshot()
 	if err != nil {
-		return out, err
+		return client.Explanation{}, err
 	}
-	c := auth.AnonymousCaller()
-	if group, ok := strings.CutPrefix(in.Subject, fsm.SubjectGroup); ok {
-		c = auth.Caller{Kind: auth.KindUser, Groups: []string{group}}
-	} else if in.Subject == auth.Authenticated {
-		c = auth.Caller{Kind: auth.KindUser}
-	} else if in.Subject != auth.Anonymous {
-		var ok bool
-		if c, ok, err = gs.access.Lookup(ctx, now, in.Subject); err != nil {
-			return out, err
-		} else if !ok {
-			return client.Explanation{Reason: whyInactive(now.Permissions, in.Subject, gs.access.Now())}, nil
-		}
+
+	caller, isActive, err := gs.callerFor(ctx, snapshot, in.Subject)
+	if err != nil {
+		return client.Explanation{}, err
 	}
-	g, ok := now.Permissions.Decide(c, right, string(repo))
-	ok = ok && (right <= auth.Admin || now.Permissions.HasOnCluster(c, right))
-	switch {
-	case !ok && right == auth.Delete && now.Permissions.LacksPull(c, right, string(repo)):
-		return client.Explanation{Reason: "deleting needs the right to pull too"}, nil
-	case !ok:
-		return client.Explanation{Reason: "no grant allows it"}, nil
-	case g == auth.Grant{}:
-		return client.Explanation{Allowed: true, Reason: "access control is off"}, nil
+	if !isActive {
+		return client.Explanation{Reason: whyInactive(snapshot.Permissions, in.Subject, gs.access.Now())}, nil
 	}
-	grant := &client.Grant{Subject: g.Subject, Right: g.Right.String(), Pattern: g.Pattern}
-	return client.Explanation{Allowed: true, Grant: grant, Reason: g.String()}, nil
+	return explainDecision(snapshot.Permissions, caller, right, string(repo)), nil
 }
 
-// whyInactive returns why a name can't log in now.
+// isClusterWide reports whether a permission can be granted only on the whole registry, that is, on the pattern **.
+func isClusterWide(right auth.Right) bool {
+	return right > auth.Admin
+}
+
+// callerFor returns a caller that stands for the subject of a grant. isActive is false if the subject names a user or
+// robot that can't log in.
+func (gs grants) callerFor(
+	ctx context.Context, snapshot *access.Snapshot, subject string,
+) (caller auth.Caller, isActive bool, err error) {
+	group, isGroup := strings.CutPrefix(subject, fsm.SubjectGroup)
+	switch {
+	case isGroup:
+		return auth.Caller{Kind: auth.KindUser, Groups: []string{group}}, true, nil
+	case subject == auth.Authenticated:
+		return auth.Caller{Kind: auth.KindUser}, true, nil
+	case subject == auth.Anonymous:
+		return auth.AnonymousCaller(), true, nil
+	}
+	return gs.access.Lookup(ctx, snapshot, subject)
+}
+
+// explainDecision names the grant that gives a caller a permission on a repository, or the reason for denying it.
+func explainDecision(perms *auth.Permissions, caller auth.Caller, right auth.Right, repo string) client.Explanation {
+	grant, allowed := perms.Decide(caller, right, repo)
+	if allowed && isClusterWide(right) {
+		allowed = perms.HasOnCluster(caller, right)
+	}
+
+	switch {
+	case !allowed && right == auth.Delete && perms.LacksPull(caller, right, repo):
+		return client.Explanation{Reason: "deleting needs the right to pull too"}
+	case !allowed:
+		return client.Explanation{Reason: "no grant allows it"}
+	case grant == auth.Grant{}:
+		return client.Explanation{Allowed: true, Reason: "access control is off"}
+	}
+
+	return client.Explanation{
+		Allowed: true,
+		Grant:   &client.Grant{Subject: grant.Subject, Right: grant.Right.String(), Pattern: grant.Pattern},
+		Reason:  grant.String(),
+	}
+}
+
+// whyInactive explains why the named user or robot can't log in.
 func whyInactive(perms *auth.Permissions, name string, now time.Time) string {
 	p, known := perms.Find(name)
 	switch {
@@ -147,19 +195,22 @@ func disableAccess(ctx context.Context, s *access.Session, _ client.None) (clien
 	return client.None{}, err
 }
 
-// enableAccess turns access control on again. It fails if there has never been a user. Adding the first user turns
-// access control on and makes that user an administrator.
+// enableAccess turns access control back on. It fails if the registry has never had a user: in a new registry, access
+// control is turned on by adding the first user, who becomes an administrator.
 func (gs grants) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.None{}, err
 	}
-	all, err := gs.state.Access()
-	if err == nil && all.Mode == fsm.AccessNew {
-		err = apierr.New(409, apierr.Conflict,
+
+	stored, err := gs.state.Access()
+	if err != nil {
+		return client.None{}, err
+	}
+	if stored.Mode == fsm.AccessNew {
+		return client.None{}, Conflict(
 			"there is no user yet; `pier user add NAME` adds an administrator and turns access control on")
 	}
-	if err == nil {
-		_, err = s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingAccess, Value: fsm.AccessOn})
-	}
+
+	_, err = s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingAccess, Value: fsm.AccessOn})
 	return client.None{}, err
 }

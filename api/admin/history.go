@@ -9,13 +9,12 @@ import (
 	"pier/api/access"
 	"pier/api/history"
 	"pier/fsm"
-	"pier/internal/model"
 )
 
-// historyTimeout is how long a page waits for the other nodes' points.
+// historyTimeout is how long the Cluster page waits for the statistics of other nodes.
 const historyTimeout = time.Second
 
-// History collects what the nodes have recorded of the last day.
+// History collects the statistics that the nodes have recorded over the last 24 hours, for the Cluster page.
 type History struct {
 	node  access.Node
 	state *fsm.State
@@ -23,30 +22,40 @@ type History struct {
 }
 
 func (h History) routes() []route {
-	return []route{peerRoute("/history", func(*http.Request) ([]history.Point, error) { return h.own.Points(), nil })}
+	ownPoints := func(*http.Request) ([]history.Point, error) {
+		return h.own.Points(), nil
+	}
+	return []route{peerRoute("/history", ownPoints)}
 }
 
-// Day returns the last day of the nodes that answer.
+// Day returns the merged statistics of all nodes for the last 24 hours. Nodes that are down, or don't respond within a
+// second, are left out.
 func (h History) Day(ctx context.Context) history.Day {
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	nodes, _ := h.state.Nodes() // then the day has only this node
-	points := map[string][]history.Point{h.node.Name: h.own.Points()}
+
+	nodes, _ := h.state.Nodes() // If the state can't be read, the result covers only this node.
+	pointsByNode := map[string][]history.Point{h.node.Name: h.own.Points()}
+
 	var mu sync.Mutex
-	var asked sync.WaitGroup
-	ask := func(n model.Node) {
-		var answer []history.Point
-		if getFromPeer(ctx, h.node, n.ID, "/history", &answer) == nil {
+	var requests sync.WaitGroup
+	for _, node := range nodes {
+		if node.ID == h.node.ID || !h.node.Alive(node.ID) {
+			continue
+		}
+
+		requests.Go(func() {
+			var points []history.Point
+			if err := getFromPeer(ctx, h.node, node.ID, "/history", &points); err != nil {
+				return
+			}
+
 			mu.Lock()
 			defer mu.Unlock()
-			points[n.Name] = answer
-		}
+			pointsByNode[node.Name] = points
+		})
 	}
-	for _, n := range nodes {
-		if n.ID != h.node.ID && h.node.Alive(n.ID) {
-			asked.Go(func() { ask(n) })
-		}
-	}
-	asked.Wait()
-	return history.Merge(time.Now(), points)
+	requests.Wait()
+
+	return history.Merge(time.Now(), pointsByNode)
 }

@@ -13,7 +13,8 @@ import (
 	"pier/images/mirror"
 )
 
-// inUse stores and lists the reports of the images that run.
+// inUse serves the calls that manage in-use lists. Clients use these lists to report which images they are running, so
+// that retention policies and garbage collection keep those images.
 type inUse struct {
 	accessGuard
 	mirror *mirror.Mirror
@@ -30,11 +31,7 @@ func (u inUse) routes() []route {
 
 func (u inUse) list(context.Context) ([]client.InUseList, error) {
 	lists, err := images.InUseLists(u.state)
-	out := []client.InUseList{}
-	for _, l := range lists {
-		out = append(out, u.describe(l))
-	}
-	return out, err
+	return convertAll(lists, u.describe), err
 }
 
 func (u inUse) describe(list images.InUseList) client.InUseList {
@@ -54,35 +51,42 @@ func (u inUse) describe(list images.InUseList) client.InUseList {
 	return described
 }
 
-func clientUses(lists []*images.InUseList) (out []client.InUse) {
-	for _, l := range lists {
-		out = append(out, client.InUse{Name: l.Name, Reported: l.Reported})
+func clientUses(lists []*images.InUseList) []client.InUse {
+	var uses []client.InUse
+	for _, list := range lists {
+		uses = append(uses, client.InUse{Name: list.Name, Reported: list.Reported})
 	}
-	return out
+	return uses
 }
 
-// listName returns the name of the list that a caller may replace. In an open registry, everyone may replace any list.
-func (u inUse) listName(s *access.Session, asked string) (string, error) {
-	now, err := u.access.Snapshot()
+// listName returns the name of the in-use list that a request replaces, which defaults to the caller's own name. Only
+// administrators may request a different name, unless access control is off.
+func (u inUse) listName(s *access.Session, requested string) (string, error) {
+	snapshot, err := u.access.Snapshot()
 	if err != nil {
 		return "", err
 	}
-	own, mayChoose := "", s.IsAdmin() || !now.Permissions.On()
+
+	own := ""
 	if s.Caller().IsLoggedIn() {
 		own = s.Caller().Name
 	}
-	switch name := cmp.Or(asked, own); {
+
+	name := cmp.Or(requested, own)
+	mayChoose := s.IsAdmin() || !snapshot.Permissions.On()
+
+	switch {
 	case !mayChoose && own == "":
 		return "", access.ErrLogin
 	case !mayChoose && name != own:
-		return "", apierr.New(403, apierr.Denied, "only administrators may replace another list than their own, %s", own)
+		return "", apierr.New(403, apierr.Denied,
+			"only administrators may replace another list than their own, %s", own)
 	case name == "":
 		return "", invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
 	case name != own:
 		return name, images.CheckListName(name)
-	default:
-		return name, nil
 	}
+	return name, nil
 }
 
 func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseRequest) (client.InUseList, error) {

@@ -17,11 +17,11 @@ import (
 	"pier/internal/model"
 )
 
-// maxExternalInviteLifetime limits an invite if the cluster doesn't learn when its maker loses the right: a provider, a
-// CI system or a CA decides that.
+// maxExternalInviteLifetime limits the invites of callers who were authenticated by an identity provider, a CI system
+// or a client certificate. The cluster isn't told when such a caller loses access, so it can't revoke their invites.
 const maxExternalInviteLifetime = 12 * time.Hour
 
-// invites makes, lists and revokes the invites for new nodes.
+// invites serves the calls that create, list and revoke the invites with which new nodes join the cluster.
 type invites struct {
 	state   *fsm.State
 	cluster Cluster
@@ -37,96 +37,147 @@ func (v invites) routes() []route {
 	}
 }
 
-// create shortens the invite, so that it doesn't outlive its maker's login.
+// create issues an invite. If necessary, it shortens the invite's lifetime so that the invite doesn't outlive the
+// caller's credentials.
 func (v invites) create(ctx context.Context, s *access.Session, in client.InviteRequest) (client.Invite, error) {
 	if s.IsOperator() {
 		return v.cluster.Invite(ctx, in, model.Inviter{})
 	}
-	life, err := in.Lifetime()
+
+	requested, err := in.Lifetime()
 	if err != nil {
 		return client.Invite{}, invalid(err)
 	}
-	now, err := s.Snapshot(ctx, images.Latest)
+	requested = cmp.Or(requested, time.Hour)
+
+	snapshot, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return client.Invite{}, err
 	}
-	c, life := s.Caller(), cmp.Or(life, time.Hour)
-	longest := life
-	if c.Provider != "" || c.Certificate {
-		longest = min(longest, maxExternalInviteLifetime)
-	}
-	p, _ := now.Permissions.Find(c.Name)
-	ends := []time.Time{p.Expires}
-	for _, secret := range p.Secrets { // the caller may have used a secret that is being replaced
-		ends = append(ends, secret.Expires)
-	}
-	for _, end := range ends {
-		if left := end.Sub(v.now()); left > 0 {
-			longest = min(longest, max(left.Truncate(time.Second), time.Second))
-		}
-	}
-	if longest < life {
-		in.TTL = longest.String()
+
+	caller := s.Caller()
+	allowed := v.capLifetime(requested, caller, snapshot.Permissions)
+	if allowed < requested {
+		in.TTL = allowed.String()
 		s.Request.Warn("the invite lasts only " + in.TTL + ", since your login may end by then")
 	}
+
 	return v.cluster.Invite(ctx, in, model.Inviter{
-		Name: c.Name, Generation: c.Generation, Groups: c.Groups, Provider: c.Provider,
-		ProviderGeneration: c.ProviderGeneration,
+		Name:               caller.Name,
+		Generation:         caller.Generation,
+		Groups:             caller.Groups,
+		Provider:           caller.Provider,
+		ProviderGeneration: caller.ProviderGeneration,
 	})
 }
 
-// inviteID returns a name for an invite that doesn't help to use it.
-func inviteID(i fsm.Invite) string { return hex.EncodeToString(i.Hash[:min(len(i.Hash), 6)]) }
+// capLifetime limits the lifetime of an invite to the time for which the caller's credentials remain valid.
+func (v invites) capLifetime(lifetime time.Duration, caller auth.Caller, perms *auth.Permissions) time.Duration {
+	if caller.Provider != "" || caller.Certificate {
+		lifetime = min(lifetime, maxExternalInviteLifetime)
+	}
 
-func (v invites) list(context.Context, *access.Session, client.None) ([]client.OpenInvite, error) {
-	all, err := v.state.Invites()
-	out := []client.OpenInvite{}
-	for _, i := range all {
-		if expires := fsm.FromMillis(int64(i.Created + i.Lifetime)); v.now().Before(expires) {
-			out = append(out, client.OpenInvite{
-				ID: inviteID(i), By: cmp.Or(i.By.Name, auth.Operator().Name), Created: fsm.FromMillis(int64(i.Created)),
-				Expires: expires,
-			})
+	// Every secret counts, because the caller may have logged in with one that is being rotated out.
+	principal, _ := perms.Find(caller.Name)
+	expiries := []time.Time{principal.Expires}
+	for _, secret := range principal.Secrets {
+		expiries = append(expiries, secret.Expires)
+	}
+
+	for _, expires := range expiries {
+		remaining := expires.Sub(v.now())
+		if remaining > 0 {
+			wholeSeconds := max(remaining.Truncate(time.Second), time.Second)
+			lifetime = min(lifetime, wholeSeconds)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b client.OpenInvite) int { return a.Created.Compare(b.Created) })
-	return out, err
+	return lifetime
+}
+
+// inviteID returns a short identifier for an invite. It is safe to display, because it can't be used to join.
+func inviteID(invite fsm.Invite) string {
+	return hex.EncodeToString(invite.Hash[:min(len(invite.Hash), 6)])
+}
+
+// list returns the invites that haven't expired, oldest first.
+func (v invites) list(context.Context, *access.Session, client.None) ([]client.OpenInvite, error) {
+	all, err := v.state.Invites()
+	if err != nil {
+		return nil, err
+	}
+
+	open := []client.OpenInvite{}
+	for _, invite := range all {
+		expires := fsm.FromMillis(int64(invite.Created + invite.Lifetime))
+		if !v.now().Before(expires) {
+			continue
+		}
+
+		open = append(open, client.OpenInvite{
+			ID:      inviteID(invite),
+			By:      cmp.Or(invite.By.Name, auth.Operator().Name),
+			Created: fsm.FromMillis(int64(invite.Created)),
+			Expires: expires,
+		})
+	}
+
+	slices.SortStableFunc(open, func(a, b client.OpenInvite) int { return a.Created.Compare(b.Created) })
+	return open, nil
 }
 
 func (v invites) revoke(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
-	found, err := v.end(ctx, s, func(i fsm.Invite) bool { return inviteID(i) == in.Name })
-	if err == nil && !found {
-		err = apierr.New(404, apierr.NameUnknown, "no such invite; `pier cluster invite ls` lists the invites")
+	found, err := v.revokeMatching(ctx, s, func(invite fsm.Invite) bool { return inviteID(invite) == in.Name })
+	if err != nil {
+		return client.None{}, err
 	}
-	return client.None{}, err
+
+	if !found {
+		return client.None{}, apierr.New(404, apierr.NameUnknown,
+			"no such invite; `pier cluster invite ls` lists the invites")
+	}
+	return client.None{}, nil
 }
 
-// end removes the invites that match, and reports whether one of them could still be used.
-func (v invites) end(ctx context.Context, s *access.Session, matches func(fsm.Invite) bool) (found bool, err error) {
+// revokeMatching revokes the matching invites by redeeming them. It reports whether any of them was still valid.
+func (v invites) revokeMatching(ctx context.Context, s *access.Session, matches func(fsm.Invite) bool) (bool, error) {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return false, err
 	}
+
 	all, err := v.state.Invites()
-	for _, i := range all {
-		if !matches(i) {
+	if err != nil {
+		return false, err
+	}
+
+	found := false
+	for _, invite := range all {
+		if !matches(invite) {
 			continue
 		}
-		_, err := s.Propose(ctx, fsm.RedeemInvite{Hash: i.Hash})
-		if err != nil && !errors.Is(err, fsm.ErrInviteUnknown) && !errors.Is(err, fsm.ErrInviteExpired) {
+
+		_, err := s.Propose(ctx, fsm.RedeemInvite{Hash: invite.Hash})
+		if errors.Is(err, fsm.ErrInviteUnknown) || errors.Is(err, fsm.ErrInviteExpired) {
+			continue
+		}
+		if err != nil {
 			return found, err
 		}
-		found = found || err == nil
+		found = true
 	}
-	return found, err
+	return found, nil
 }
 
-// rotateSecret starts a rotation. That makes all invites useless, so it takes them off the list.
+// rotateSecret starts a rotation of the cluster secret. Existing invites don't work with the new secret, so it also
+// revokes them, which removes them from the list of open invites.
 func (v invites) rotateSecret(
 	ctx context.Context, s *access.Session, in client.RotateSecretRequest,
 ) (client.SecretStatus, error) {
 	status, err := v.cluster.RotateSecret(ctx, in)
-	if err == nil {
-		_, _ = v.end(ctx, s, func(fsm.Invite) bool { return true }) // the rotation has started in any case
+	if err != nil {
+		return status, err
 	}
-	return status, err
+
+	// The rotation has already started, so the call succeeds even if this cleanup fails.
+	_, _ = v.revokeMatching(ctx, s, func(fsm.Invite) bool { return true })
+	return status, nil
 }

@@ -14,7 +14,8 @@ import (
 	"pier/internal/model"
 )
 
-// names lets commands accept the names that people copy: short digests, and images with the registry's host.
+// names serves the calls that help the pier command resolve what users paste: abbreviated digests, and image references
+// that begin with the registry's host name.
 type names struct {
 	state   *fsm.State
 	catalog *images.Catalog
@@ -33,7 +34,7 @@ func (n names) completeDigest(_ context.Context, s *access.Session, in client.Di
 	return d.String(), err
 }
 
-// expandDigest returns the one digest in a repository that begins with text.
+// expandDigest resolves an abbreviated digest. It fails unless exactly one digest in the repository begins with text.
 func expandDigest(catalog *images.Catalog, s *access.Session, repo fsm.Repo, text string) (digest.Digest, error) {
 	short, err := parseShortDigest(text)
 	if err != nil {
@@ -50,9 +51,16 @@ func parseShortDigest(text string) (fsm.ShortDigest, error) {
 	return short, err
 }
 
+// isOwnHost reports whether a host name refers to this registry or to one of its nodes.
 func (n names) isOwnHost(_ context.Context, _ *access.Session, in client.HostRequest) (bool, error) {
-	host := access.HostName(in.Host)
 	nodes, err := n.state.Nodes()
-	isNode := func(node model.Node) bool { return node.Name == host || access.HostName(node.API) == host }
-	return n.access.IsOwnName(host) || slices.ContainsFunc(nodes, isNode), err
+	if err != nil {
+		return false, err
+	}
+
+	host := access.HostName(in.Host)
+	isNode := slices.ContainsFunc(nodes, func(node model.Node) bool {
+		return node.Name == host || access.HostName(node.API) == host
+	})
+	return isNode || n.access.IsOwnName(host), nil
 }

@@ -8,49 +8,58 @@ import (
 	"pier/images"
 )
 
-// openNotice begins what the calls about access say while access control is off.
+// openNotice is the first part of the errors and warnings about changing permissions while access control is off.
 const openNotice = "access control is off, so every client can pull, push and delete"
 
-// accessGuard guards the calls about access, so that none of them seems to protect an open registry.
+// accessGuard rejects or warns about changes to permissions while access control is off. Otherwise a successful change
+// could make an administrator believe that the registry is protected.
 type accessGuard struct {
 	state  *fsm.State
 	access *access.Control
 }
 
-// enableCommand returns the command that closes the registry, or "" if it is closed.
-func (r accessGuard) enableCommand() (string, error) {
-	s, err := r.access.Snapshot()
-	if err != nil || s.Permissions.On() {
+// enableCommand returns the pier command that would turn access control on, or "" if it is already on.
+func (g accessGuard) enableCommand() (string, error) {
+	snapshot, err := g.access.Snapshot()
+	if err != nil {
 		return "", err
 	}
-	mode, err := r.state.Setting(fsm.SettingAccess)
+	if snapshot.Permissions.On() {
+		return "", nil
+	}
+
+	mode, err := g.state.Setting(fsm.SettingAccess)
 	if mode == fsm.AccessNew {
 		return "`pier user add NAME`", err
 	}
 	return "`pier access enable`", err
 }
 
-// enforced returns a handler for a call that adds a rule. It refuses the call while access control is off.
-func enforced[In, Out any](r accessGuard, handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *access.Session, in In) (out Out, err error) {
+// enforced wraps a handler that adds an access rule, such as a grant. It rejects the call while access control is off,
+// because the rule would not be enforced.
+func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
+	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
+		var zero Out
 		if err := s.Wait(ctx, images.Latest); err != nil {
-			return out, err
+			return zero, err
 		}
-		command, err := r.enableCommand()
+
+		command, err := guard.enableCommand()
 		if err != nil {
-			return out, err
+			return zero, err
 		}
 		if command != "" {
-			return out, Conflict("%s, and this would have no effect; run %s first", openNotice, command)
+			return zero, Conflict("%s, and this would have no effect; run %s first", openNotice, command)
 		}
+
 		return handle(ctx, s, in)
 	}
 }
 
-// warnIfOpen is for the calls about access that work in an open registry. They let an administrator repair users, and
-// take rights away, before access control is on again.
-func (r accessGuard) warnIfOpen(s *access.Session) {
-	if command, _ := r.enableCommand(); command != "" {
+// warnIfOpen adds a warning to the response if access control is off. Some changes are allowed in that state, so that
+// an administrator can repair accounts and revoke permissions before turning access control back on.
+func (g accessGuard) warnIfOpen(s *access.Session) {
+	if command, _ := g.enableCommand(); command != "" {
 		s.Request.Warn(openNotice + "; " + command + " turns it on")
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"pier/api/request"
 )
 
-// OpenAPI describes the admin API in OpenAPI 3.1. `go test ./api/admin -run OpenAPI -update` writes it from the routes
-// and from the declarations in package client.
+// OpenAPI is the OpenAPI 3.1 description of the admin API, in JSON. It is generated from the routes and from the
+// declarations in package client by `go test ./api/admin -run OpenAPI -update`.
 //
 //go:embed openapi.json
 var OpenAPI string
 
-// openAPIRoute serves OpenAPI without a login, since it says nothing about this registry.
+// openAPIRoute serves the OpenAPI document. It needs no authentication, since it reveals nothing about this registry.
 func openAPIRoute() route {
 	serve := func(_ *Admin, w http.ResponseWriter, _ *http.Request) error {
 		request.Of(w).Object.Action = client.Prefix + client.PathOpenAPI

@@ -11,20 +11,22 @@ import (
 	"pier/internal/model"
 )
 
-// maxPeerResponse is more than the largest page of the audit log.
+// maxPeerResponse limits a response from another node, in bytes. It is enough for the largest page of the audit log.
 const maxPeerResponse = 64 << 20
 
-// Peer answers other nodes, which ask for this node's part of a call, such as its audit log or its findings.
+// Peer serves requests from other nodes for this node's share of a cluster-wide call, such as its audit log or its
+// doctor findings. It does no authorization, so it must only be reachable through the cluster port. It returns the
+// handler's error, or an *apierr.Error with status 404 for an unknown path.
 func (a *Admin) Peer(w http.ResponseWriter, r *http.Request) error {
-	for _, e := range a.routes {
-		if e.peer && e.path == r.URL.Path {
-			return e.serve(a, w, r)
+	for _, route := range a.routes {
+		if route.peer && route.path == r.URL.Path {
+			return route.serve(a, w, r)
 		}
 	}
 	return apierr.New(404, apierr.Unsupported, "no such endpoint")
 }
 
-// peerRoute returns a route for requests from other nodes.
+// peerRoute returns a route that serves requests from other nodes, and sends the result of handle as JSON.
 func peerRoute[Out any](path string, handle func(*http.Request) (Out, error)) route {
 	serve := func(_ *Admin, w http.ResponseWriter, r *http.Request) error {
 		out, err := handle(r)
@@ -36,11 +38,11 @@ func peerRoute[Out any](path string, handle func(*http.Request) (Out, error)) ro
 	return route{path: path, peer: true, serve: serve}
 }
 
-// getFromPeer gets path from the node id, and decodes the JSON into answer.
-func getFromPeer(ctx context.Context, self access.Node, id model.NodeID, path string, answer any) error {
+// getFromPeer requests path from the node with the given ID, and decodes the JSON body into response.
+func getFromPeer(ctx context.Context, self access.Node, id model.NodeID, path string, response any) error {
 	body, err := self.Get(ctx, id, path, maxPeerResponse)
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(body, answer)
+	return json.Unmarshal(body, response)
 }

@@ -2,13 +2,11 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
@@ -31,35 +29,55 @@ func (ps policies) routes() []route {
 	}
 }
 
-// policyCommand converts a request to change a policy.
-func policyCommand(in client.Policy) (out fsm.PutPolicy, err error) {
+// policyCommand converts a request to change a policy into a command for the state machine.
+func policyCommand(in client.Policy) (fsm.PutPolicy, error) {
 	for _, name := range in.Unset {
 		if !slices.Contains(client.RuleNames, name) {
-			return out, invalid(fmt.Errorf("no rule %.40q; the rules are %s", name, strings.Join(client.RuleNames, ", ")))
+			known := strings.Join(client.RuleNames, ", ")
+			return fsm.PutPolicy{}, invalid(fmt.Errorf("no rule %.40q; the rules are %s", name, known))
 		}
 	}
-	p := fsm.Policy{
-		Pattern: in.Pattern, Immutable: in.Immutable, Quota: in.Quota, KeepLast: in.KeepLast,
-		KeepVersions: in.KeepVersions, KeepTags: in.KeepTags, SparseIndexes: in.SparseIndexes,
-		Signers: in.Signers, SignedTags: in.SignedTags,
-	}
-	p.Undo, p.KeepUsed, err = in.Hours()
+
+	undo, keepUsed, err := in.Hours()
 	if err != nil {
-		return out, invalid(err)
+		return fsm.PutPolicy{}, invalid(err)
 	}
-	return fsm.PutPolicy{Policy: p, Unset: in.Unset}, nil
+
+	policy := fsm.Policy{
+		Pattern:       in.Pattern,
+		Undo:          undo,
+		Immutable:     in.Immutable,
+		Quota:         in.Quota,
+		KeepLast:      in.KeepLast,
+		KeepVersions:  in.KeepVersions,
+		KeepUsed:      keepUsed,
+		KeepTags:      in.KeepTags,
+		SparseIndexes: in.SparseIndexes,
+		Signers:       in.Signers,
+		SignedTags:    in.SignedTags,
+	}
+	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
 }
 
 func clientPolicies(list []fsm.PolicyUse) []client.Policy {
-	out := make([]client.Policy, 0, len(list))
-	for _, p := range list {
-		out = append(out, client.Policy{
-			Pattern: p.Pattern, Undo: client.FormatHours(p.Undo), Immutable: p.Immutable, Quota: p.Quota, KeepLast: p.KeepLast,
-			KeepVersions: p.KeepVersions, KeepUsed: client.FormatHours(p.KeepUsed), KeepTags: p.KeepTags,
-			SparseIndexes: p.SparseIndexes, Signers: p.Signers, SignedTags: p.SignedTags, Used: p.Used,
-		})
+	return convertAll(list, clientPolicy)
+}
+
+func clientPolicy(p fsm.PolicyUse) client.Policy {
+	return client.Policy{
+		Pattern:       p.Pattern,
+		Undo:          client.FormatHours(p.Undo),
+		Immutable:     p.Immutable,
+		Quota:         p.Quota,
+		KeepLast:      p.KeepLast,
+		KeepVersions:  p.KeepVersions,
+		KeepUsed:      client.FormatHours(p.KeepUsed),
+		KeepTags:      p.KeepTags,
+		SparseIndexes: p.SparseIndexes,
+		Signers:       p.Signers,
+		SignedTags:    p.SignedTags,
+		Used:          p.Used,
 	}
-	return out
 }
 
 func (ps policies) listPolicies(context.Context, *access.Session, client.None) ([]client.Policy, error) {
@@ -73,7 +91,9 @@ func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client
 }
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	if len(in.Signers)+len(in.SignedTags) > 0 { // in an open registry everyone may push, and so pull unsigned images
+	// Clients that may push can also pull unsigned images, so requiring signatures has no effect without access control.
+	requiresSignatures := len(in.Signers) > 0 || len(in.SignedTags) > 0
+	if requiresSignatures {
 		return enforced(ps.accessGuard, ps.putPolicy)(ctx, s, in)
 	}
 	return ps.putPolicy(ctx, s, in)
@@ -81,46 +101,54 @@ func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.P
 
 func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	cmd, err := policyCommand(in)
-	if err == nil {
-		err = ps.images.Signers.CheckPolicy(cmd)
-	}
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	answer, err := s.Propose(ctx, cmd)
+	if err := ps.images.Signers.CheckPolicy(cmd); err != nil {
+		return client.PolicyEffect{}, err
+	}
+
+	result, err := s.Propose(ctx, cmd)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	return ps.effect(ctx, s, answer.(fsm.PolicyAnswer), false)
+	return ps.effect(ctx, s, result.(fsm.PolicyAnswer), false)
 }
 
 func (ps policies) removePolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	answer, err := s.Propose(ctx, fsm.DeletePolicy{Pattern: in.Pattern})
+	result, err := s.Propose(ctx, fsm.DeletePolicy{Pattern: in.Pattern})
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	change := answer.(fsm.PolicyAnswer)
-	removed := apierr.Printable(clientPolicies([]fsm.PolicyUse{{Policy: change.Was}})[0].Describe())
-	s.Request.Object.Target = removed[:min(len(removed), maxTarget)]
+	change := result.(fsm.PolicyAnswer)
+
+	// Record the removed rules in the audit log. The policy is already gone, so a truncated description has to do.
+	removed := clientPolicy(fsm.PolicyUse{Policy: change.Was})
+	_ = setAuditTarget(s, removed.Describe())
+
 	return ps.effect(ctx, s, change, false)
 }
 
+// testPolicy is a dry run: it reports what a policy change would do, without storing the change.
 func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	cmd, err := policyCommand(in)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
+
 	ps.pulls.Gather(ctx)
 	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
 		return client.PolicyEffect{}, err
 	}
+
 	change, err := ps.state.TryPolicy(cmd)
-	if err == nil {
-		err = ps.images.Signers.CheckPolicy(cmd)
-	}
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
+	if err := ps.images.Signers.CheckPolicy(cmd); err != nil {
+		return client.PolicyEffect{}, err
+	}
+
 	return ps.effect(ctx, s, change, true)
 }
 
@@ -185,9 +213,16 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 	}
 }
 
-// rulesAfterRename returns how a new name changes the rules for a repository.
+// rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name.
 func (rs Repositories) rulesAfterRename(in client.RepositoryRequest) (client.RuleChange, error) {
-	was, _, wasErr := rs.state.PoliciesOf(fsm.Repo(in.Repository))
-	now, _, err := rs.state.PoliciesOf(fsm.Repo(in.To))
-	return client.CompareRules(clientPolicies(was), clientPolicies(now)), errors.Join(wasErr, err)
+	before, _, err := rs.state.PoliciesOf(fsm.Repo(in.Repository))
+	if err != nil {
+		return client.RuleChange{}, err
+	}
+
+	after, _, err := rs.state.PoliciesOf(fsm.Repo(in.To))
+	if err != nil {
+		return client.RuleChange{}, err
+	}
+	return client.CompareRules(clientPolicies(before), clientPolicies(after)), nil
 }

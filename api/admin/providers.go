@@ -13,7 +13,7 @@ import (
 	"pier/images"
 )
 
-// providers lists, changes and tests the providers of users.
+// providers serves the calls that manage and test identity providers (OpenID Connect and LDAP).
 type providers struct{ accessGuard }
 
 func (p providers) routes() []route {
@@ -26,65 +26,81 @@ func (p providers) routes() []route {
 	}
 }
 
-// removeProvider also removes the provider's users that have nothing but their name, so that the next provider can use
-// the names. It keeps users with grants or groups, and disabled ones.
+// removeProvider removes an identity provider and its users, so that another provider can reuse their names. It keeps
+// the users that are disabled, or have grants or groups.
 func (p providers) removeProvider(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
 	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
 		return client.None{}, err
 	}
-	all, err := p.state.Access()
-	for _, user := range all.Principals {
-		if user.Provider != in.Name || user.Disabled || len(user.Groups) > 0 ||
-			slices.ContainsFunc(all.Grants, func(g fsm.Grant) bool { return g.Subject == user.Name }) {
+
+	stored, err := p.state.Access()
+	if err != nil {
+		return client.None{}, err
+	}
+
+	for _, user := range stored.Principals {
+		if user.Provider != in.Name {
 			continue
 		}
+
+		hasGrants := slices.ContainsFunc(stored.Grants, func(g fsm.Grant) bool { return g.Subject == user.Name })
+		if user.Disabled || len(user.Groups) > 0 || hasGrants {
+			continue
+		}
+
 		_, err := s.Propose(ctx, fsm.DeletePrincipal{Name: user.Name})
-		if errors.Is(err, access.ErrLogin) { // the caller was a user of this provider
-			break
+		if errors.Is(err, access.ErrLogin) {
+			break // The caller had logged in through the removed provider, and can make no further changes.
 		}
 		if err != nil && !errors.Is(err, fsm.ErrPrincipalUnknown) {
 			return client.None{}, err
 		}
 	}
-	return client.None{}, err
+	return client.None{}, nil
 }
 
-// listProviders returns the providers without their secrets.
+// listProviders returns the settings of all identity providers, without their secrets.
 func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]client.Provider, error) {
-	now, err := s.Snapshot(ctx, images.LatestOrStale)
+	snapshot, err := s.Snapshot(ctx, images.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}
-	out := []client.Provider{}
-	for _, p := range now.Providers {
-		out = append(out, p.Shown())
+
+	list := []client.Provider{}
+	for _, provider := range snapshot.Providers {
+		list = append(list, provider.Shown())
 	}
-	return out, nil
+	return list, nil
 }
 
 func addProvider(ctx context.Context, s *access.Session, in client.ProviderRequest) (client.None, error) {
 	if err := identity.Check(in.Provider); err != nil {
 		return client.None{}, invalid(err)
 	}
-	err := putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace)
-	if err == nil && in.Replace {
+
+	if err := putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace); err != nil {
+		return client.None{}, err
+	}
+
+	if in.Replace {
 		s.Request.Warn("the users of " + in.Provider.Name + " must log in again, and make new personal tokens")
 	}
-	return client.None{}, err
+	return client.None{}, nil
 }
 
-// putDocument stores a provider or a trust rule.
+// putDocument stores the settings of an identity provider or a trust rule in the replicated state, as JSON.
 func putDocument(ctx context.Context, s *access.Session, kind, name string, settings any, replace bool) error {
 	body, err := json.Marshal(settings)
 	if err != nil {
 		return err
 	}
+
 	document := fsm.Document{Kind: kind, Name: name, Body: body}
 	_, err = s.Propose(ctx, fsm.PutDocument{Document: document, Overwrite: replace})
 	return err
 }
 
-// removeDocument removes a provider or a trust rule.
+// removeDocument returns a handler that deletes a document of the given kind, such as a trust rule, by its name.
 func removeDocument(kind string) handler[client.NameRequest, client.None] {
 	return func(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
 		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: kind, Name: in.Name})

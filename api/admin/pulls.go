@@ -11,10 +11,12 @@ import (
 	"pier/fsm"
 )
 
-// pullReportTimeout is how long a list waits for the pulls of the nodes. A slow node reports them later by itself.
+// pullReportTimeout is how long a listing waits for the nodes to report their recent pulls. A node that is too slow
+// includes them in its next periodic report.
 const pullReportTimeout = time.Second
 
-// Pulls brings the times of pulls in the state up to date. By themselves, nodes report pulls only every ten minutes.
+// Pulls updates the last-pulled times in the replicated state on demand. Otherwise, the nodes report their pulls only
+// every ten minutes.
 type Pulls struct {
 	node   access.Node
 	state  *fsm.State
@@ -27,23 +29,27 @@ func (p Pulls) routes() []route {
 	})}
 }
 
-// Gather asks all running nodes to report their pulls. Wait for the latest state afterwards. It ignores failures, since
-// a list with older times is better than none.
+// Gather asks all running nodes to report their recent pulls, and gives them a second to do so. To see the result, the
+// caller must then wait for the latest state. Failures are ignored, since outdated times are better than no listing.
 func (p Pulls) Gather(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pullReportTimeout)
 	defer cancel()
+
 	nodes, _ := p.state.Nodes()
-	var all sync.WaitGroup
-	for _, n := range nodes {
-		if n.ID != p.node.ID && p.node.Alive(n.ID) {
-			all.Go(func() { _ = getFromPeer(ctx, p.node, n.ID, "/pulls", &client.None{}) })
+
+	var requests sync.WaitGroup
+	for _, node := range nodes {
+		if node.ID != p.node.ID && p.node.Alive(node.ID) {
+			requests.Go(func() { _ = getFromPeer(ctx, p.node, node.ID, "/pulls", &client.None{}) })
 		}
 	}
+
 	_ = p.report(ctx)
-	all.Wait()
+	requests.Wait()
 }
 
-// withPulls is like latest for a list that shows the times of pulls. Its first page waits for the pulls of all nodes.
+// withPulls wraps the handler of a listing that shows last-pulled times. It gathers the recent pulls of all nodes
+// before the first page, and waits for the latest state before every page.
 func withPulls[Out any](p Pulls, handle handler[client.ListRequest, Out]) handler[client.ListRequest, Out] {
 	return func(ctx context.Context, s *access.Session, in client.ListRequest) (Out, error) {
 		if in.After == "" {

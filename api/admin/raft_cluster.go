@@ -18,53 +18,59 @@ import (
 	"pier/internal/model"
 )
 
-// RaftCluster implements Cluster with this node's part of the cluster. Its methods return the errors that the interface
-// describes, see ClusterError.
+// RaftCluster implements the Cluster interface on top of package cluster, and translates that package's errors with
+// ClusterError. Requests may identify a node by its name or its ID. An unknown node causes an error with status 404,
+// and an ambiguous name one with status 409.
 type RaftCluster struct {
 	Cluster *cluster.Cluster
 	Certs   *certs.Set
 	Lifecycle
 }
 
-// Lifecycle has the calls that stop this node, or start it again.
+// Lifecycle contains the methods of Cluster that have to stop or restart this node.
 type Lifecycle interface {
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	Leave(ctx context.Context, r client.LeaveRequest) error
 }
 
-// refuse returns an error that the client sees with this status and code.
+// refuse turns err into an API error with the given HTTP status and error code.
 func refuse(status int, code string, err error) error {
 	return apierr.New(status, code, "%s", err.Error())
 }
 
-// Conflict returns an error for a call that doesn't fit the state of the node or the cluster.
+// Conflict returns an *apierr.Error with status 409 and a formatted message. Use it for a valid request that the
+// current state of the node or the cluster doesn't allow.
 func Conflict(format string, args ...any) error {
 	return apierr.New(http.StatusConflict, apierr.Conflict, format, args...)
 }
 
-// Status describes all members.
+// Status describes the cluster's health and all of its members. It fails with status 409 if this node was removed.
 func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	s, err := c.Cluster.Status(ctx)
 	if err != nil {
 		return client.Status{}, err
 	}
-	if c.Cluster.MembershipError() != nil { // the others refuse this node, so they would look dead
+
+	// The other nodes reject a removed node, so its status would wrongly show them all as down.
+	if c.Cluster.MembershipError() != nil {
 		return client.Status{}, Conflict("this node was removed from its cluster; to use it again, %s", cluster.StartAnew)
 	}
 	return describeCluster(s), nil
 }
 
-// Invite makes an invite for one node.
+// Invite creates a token with which one new node can join. It fails with status 400 if the lifetime is invalid.
 func (c RaftCluster) Invite(ctx context.Context, r client.InviteRequest, by model.Inviter) (client.Invite, error) {
 	ttl, err := r.Lifetime()
 	if err != nil {
-		return client.Invite{}, refuse(http.StatusBadRequest, apierr.Invalid, err)
+		return client.Invite{}, invalid(err)
 	}
+
 	token, expires, err := c.Cluster.Invite(ctx, ttl, by)
 	return client.Invite{Token: token, Expires: expires}, ClusterError(err)
 }
 
-// Remove removes another node from the cluster.
+// Remove removes another node from the cluster. Unless r.Force is set, it fails with status 409 if the cluster can't
+// safely do without the node.
 func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
 	id, err := c.findNode(r.Node)
 	if err != nil {
@@ -73,19 +79,22 @@ func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
 	return ClusterError(c.Cluster.Remove(ctx, id, r.Force))
 }
 
-// Drain moves a node's blobs and leadership to others, or ends that.
+// Drain moves a node's blobs and leadership to other nodes. Unless r.Force is set, it fails with status 409 if the
+// cluster can't safely do without the node. With r.End, Drain returns a drained node to service instead.
 func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
 	id, err := c.findNode(r.Node)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case r.End:
+	}
+
+	if r.End {
 		return ClusterError(c.Cluster.Undrain(ctx, id))
 	}
 	return ClusterError(c.Cluster.Drain(ctx, id, r.Force))
 }
 
-// CheckStop says whether nodes can be stopped now.
+// CheckStop reports whether it is safe to stop all nodes in the comma-separated list r.Nodes, and if not, why. It fails
+// with status 400 if the list is empty, and with status 404 if a node is unknown.
 func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error) {
 	if r.Nodes == "" {
 		return client.StopVerdict{}, invalid(errors.New("name at least one node"))
@@ -108,7 +117,8 @@ func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (clien
 	return client.StopVerdict{OK: len(reasons) == 0, Reasons: reasons}, nil
 }
 
-// SetReplication changes the cluster's replication settings.
+// SetReplication changes the number of replicas, the write quorum, or both, and returns the resulting settings. It
+// fails with status 400 if the values are invalid, and with status 409 if the change is unsafe and r.Force isn't set.
 func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error) {
 	if r.Replicas == nil && r.WriteQuorum == nil {
 		return client.Replication{}, invalid(errors.New("give the replicas, the write quorum, or both"))
@@ -123,59 +133,70 @@ func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationReq
 	}
 
 	settings, err := c.Cluster.SetReplication(ctx, options, r.Force)
-	if cluster.IsUnsafe(err) { // the web UI and `pier apply` have no --force of their own
+	if cluster.IsUnsafe(err) {
+		// The message spells out the command, because the web UI and `pier apply` have no --force of their own.
 		return client.Replication{}, Conflict("%v; repair or add a node first, or use `pier cluster set --force`", err)
 	}
 
 	return client.Replication(settings), ClusterError(err)
 }
 
-// Transfer makes another node the leader.
+// Transfer makes r.Node the leader, or lets the cluster choose a new leader if r.Node is empty. It fails with status
+// 409 if the node can't become the leader.
 func (c RaftCluster) Transfer(ctx context.Context, r client.TransferRequest) error {
-	id := model.NodeID("")
-	if r.Node != "" {
-		var err error
-		if id, err = c.findNode(r.Node); err != nil {
-			return err
-		}
+	if r.Node == "" {
+		return ClusterError(c.Cluster.Transfer(ctx, ""))
+	}
+
+	id, err := c.findNode(r.Node)
+	if err != nil {
+		return err
 	}
 	return ClusterError(c.Cluster.Transfer(ctx, id))
 }
 
-// findNode returns the ID of a node by its name or ID. It fails if two nodes have the name.
+// findNode resolves a node's name or ID to its ID. It fails if no member matches, or if several share the name.
 func (c RaftCluster) findNode(nameOrID string) (model.NodeID, error) {
-	var found []model.NodeID
-	for _, m := range c.Cluster.Members() {
-		if string(m.ID) == nameOrID {
-			return m.ID, nil
+	var matches []model.NodeID
+	for _, member := range c.Cluster.Members() {
+		if string(member.ID) == nameOrID {
+			return member.ID, nil
 		}
-		if m.Name == nameOrID {
-			found = append(found, m.ID)
+		if member.Name == nameOrID {
+			matches = append(matches, member.ID)
 		}
 	}
-	switch len(found) {
-	case 1:
-		return found[0], nil
+
+	switch len(matches) {
 	case 0:
-		return "", ClusterError(fmt.Errorf("%w: %q; `pier cluster status` lists the nodes", cluster.ErrNodeUnknown,
-			nameOrID))
+		err := fmt.Errorf("%w: %q; `pier cluster status` lists the nodes", cluster.ErrNodeUnknown, nameOrID)
+		return "", ClusterError(err)
+	case 1:
+		return matches[0], nil
+	default:
+		return "", apierr.New(http.StatusConflict, "AMBIGUOUS",
+			"%d nodes have the name %q; use one of the IDs %v", len(matches), nameOrID, matches)
 	}
-	return "", apierr.New(http.StatusConflict, "AMBIGUOUS",
-		"%d nodes have the name %q; use one of the IDs %v", len(found), nameOrID, found)
 }
 
-// ClusterError translates an error of package cluster to an *apierr.Error or a *model.UnavailableError, if it is one
-// that clients can act on.
+// ClusterError translates the errors of package cluster that a client can act on into an *apierr.Error, or into a
+// *model.UnavailableError if a retry may succeed. It returns nil and all other errors unchanged.
 func ClusterError(err error) error {
 	switch {
-	case errors.Is(err, cluster.ErrTokenInvalid), errors.Is(err, cluster.ErrTokenExpired),
-		errors.Is(err, cluster.ErrTokenUsed), errors.Is(err, cluster.ErrOwnInvite):
+	case errors.Is(err, cluster.ErrTokenInvalid),
+		errors.Is(err, cluster.ErrTokenExpired),
+		errors.Is(err, cluster.ErrTokenUsed),
+		errors.Is(err, cluster.ErrOwnInvite):
 		return refuse(http.StatusBadRequest, "TOKEN_INVALID", err)
 	case errors.Is(err, cluster.ErrNodeUnknown):
 		return refuse(http.StatusNotFound, "NODE_UNKNOWN", err)
-	case errors.Is(err, rotation.ErrRotating), errors.Is(err, rotation.ErrNotReady),
-		errors.Is(err, rotation.ErrSecretAlone), errors.Is(err, cluster.ErrDeparting),
-		errors.Is(err, cluster.ErrCantLead), errors.Is(err, cluster.ErrLastVoter), errors.Is(err, cluster.ErrUndrained):
+	case errors.Is(err, rotation.ErrRotating),
+		errors.Is(err, rotation.ErrNotReady),
+		errors.Is(err, rotation.ErrSecretAlone),
+		errors.Is(err, cluster.ErrDeparting),
+		errors.Is(err, cluster.ErrCantLead),
+		errors.Is(err, cluster.ErrLastVoter),
+		errors.Is(err, cluster.ErrUndrained):
 		return refuse(http.StatusConflict, apierr.Conflict, err)
 	case errors.Is(err, cluster.ErrBadSetting):
 		return invalid(err)
@@ -188,48 +209,68 @@ func ClusterError(err error) error {
 	return cluster.AsUnavailable(err)
 }
 
-// SecretStatus describes the cluster's secrets and their rotation.
+// SecretStatus returns the fingerprints of the cluster's secrets, and each node's progress in rotating them. It fails
+// only if the local state can't be read.
 func (c RaftCluster) SecretStatus(ctx context.Context) (client.SecretStatus, error) {
-	s, err := c.Cluster.Rotator().Status(ctx)
+	progress, err := c.Cluster.Rotator().Status(ctx)
 	if err != nil {
 		return client.SecretStatus{}, err
 	}
-	out := client.SecretStatus{
-		Step: s.Step, Begun: fsm.FromMillis(s.Begun),
-		Secrets: []client.ClusterSecret{}, Waiting: []string{}, Nodes: []client.SecretNode{},
+
+	status := client.SecretStatus{
+		Step:    progress.Step,
+		Begun:   fsm.FromMillis(progress.Begun),
+		Secrets: []client.ClusterSecret{},
+		Waiting: []string{},
+		Nodes:   []client.SecretNode{},
 	}
-	for _, w := range s.Secrets {
-		out.Secrets = append(out.Secrets, client.ClusterSecret{
-			Fingerprint: w.Fingerprint, Until: fsm.FromMillis(w.Until),
+
+	for _, secret := range progress.Secrets {
+		status.Secrets = append(status.Secrets, client.ClusterSecret{
+			Fingerprint: secret.Fingerprint,
+			Until:       fsm.FromMillis(secret.Until),
 		})
 	}
-	for _, m := range s.Nodes {
-		name := cmp.Or(m.Name, string(m.ID))
-		if s.Waits && !m.Done {
-			out.Waiting = append(out.Waiting, name)
+
+	for _, node := range progress.Nodes {
+		name := cmp.Or(node.Name, string(node.ID))
+		if progress.Waits && !node.Done {
+			status.Waiting = append(status.Waiting, name)
 		}
-		out.Nodes = append(out.Nodes, client.SecretNode{ID: string(m.ID), Name: name, Done: m.Done,
-			Secrets: append([]string{}, m.Secrets...), Fault: m.Fault})
+
+		status.Nodes = append(status.Nodes, client.SecretNode{
+			ID:      string(node.ID),
+			Name:    name,
+			Done:    node.Done,
+			Secrets: append([]string{}, node.Secrets...),
+			Fault:   node.Fault,
+		})
 	}
-	if ca, err := c.Certs.CA(); err == nil && c.Certs.UsesCA() {
-		out.CA = ca.Fingerprint()
+
+	ca, err := c.Certs.CA()
+	if err == nil && c.Certs.UsesCA() {
+		status.CA = ca.Fingerprint()
 	}
-	return out, nil
+	return status, nil
 }
 
-// RotateSecret starts a rotation. It continues after the call.
+// RotateSecret starts replacing the cluster secret, and returns while the rotation continues in the background. It
+// fails with status 400 if the grace period is invalid, and with status 409 if another rotation is in progress or the
+// cluster isn't ready.
 func (c RaftCluster) RotateSecret(ctx context.Context, r client.RotateSecretRequest) (client.SecretStatus, error) {
 	grace, err := r.GracePeriod()
 	if err != nil {
-		return client.SecretStatus{}, refuse(http.StatusBadRequest, apierr.Invalid, err)
+		return client.SecretStatus{}, invalid(err)
 	}
+
 	if err := c.Cluster.Rotator().Rotate(ctx, grace); err != nil {
 		return client.SecretStatus{}, ClusterError(err)
 	}
 	return c.SecretStatus(ctx)
 }
 
-// DropSecret makes the old secrets invalid as soon as their access tokens have expired.
+// DropSecret invalidates the old cluster secrets as soon as the access tokens signed with them have expired. It fails
+// with status 409 if there are no old secrets.
 func (c RaftCluster) DropSecret(ctx context.Context) (client.SecretStatus, error) {
 	if err := c.Cluster.Rotator().Drop(ctx); err != nil {
 		return client.SecretStatus{}, ClusterError(err)
@@ -237,12 +278,15 @@ func (c RaftCluster) DropSecret(ctx context.Context) (client.SecretStatus, error
 	return c.SecretStatus(ctx)
 }
 
-// RenewCertificates replaces certificates of the ACME server before they are due, and waits for the new ones.
+// RenewCertificates requests new certificates from the ACME server ahead of schedule, waits for them, and returns their
+// expiry times. It fails with status 409 if this node doesn't use ACME, 404 if a name is unknown, and 502 if the server
+// doesn't issue a certificate.
 func (c RaftCluster) RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error) {
 	manager := c.Certs.ACME()
 	if manager == nil {
 		return client.Renewed{}, Conflict("this node gets no certificates from an ACME server: its setting tls isn't acme")
 	}
+
 	expiries, err := manager.Renew(ctx, r.Names)
 	switch {
 	case errors.Is(err, acme.ErrUnknownName):

@@ -144,6 +144,7 @@ func (rs Repositories) restoreRepository(
 	return rs.rulesAfterRename(in)
 }
 
+// warnIfStranded warns the caller about formerly mirrored images whose missing layers can no longer be fetched.
 func warnIfStranded(s *access.Session, stranded images.Stranded) {
 	if len(stranded) == 0 {
 		return

@@ -11,7 +11,8 @@ import (
 	"pier/fsm"
 )
 
-// robots adds robots and replaces their secrets. The calls in users.go change and remove robots too.
+// robots serves the calls that create robot accounts and rotate their secrets. Robots are changed and removed by the
+// same calls as users; see users.go.
 type robots struct {
 	accessGuard
 	now func() time.Time
@@ -25,34 +26,48 @@ func (r robots) routes() []route {
 }
 
 func (r robots) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
-	life, err := parseLifetime("expires", in.TTL)
-	var grants []fsm.Grant
-	for _, g := range in.Grants {
-		g.Subject = in.Name
-		grant, grantErr := parseGrant(g)
-		grants, err = append(grants, grant), errors.Join(err, grantErr)
-	}
-	if err = errors.Join(auth.CheckName(in.Name), err); err != nil {
+	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
+	grants, grantsErr := parseRobotGrants(in)
+	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
 		return client.RobotSecret{}, invalid(err)
 	}
-	robot, text := fsm.Principal{Name: in.Name, Robot: true}, ""
+
+	robot := fsm.Principal{Name: in.Name, Robot: true}
+	if lifetime > 0 {
+		robot.Expires = r.now().Add(lifetime).UnixMilli()
+	}
+
+	response := client.RobotSecret{Name: in.Name, Expires: fsm.FromMillis(robot.Expires)}
 	if !in.NoSecret {
-		var secret auth.Secret
-		text, secret = auth.NewSecret()
+		plaintext, secret := auth.NewSecret()
 		robot.Secrets = []fsm.RobotSecret{{ID: secret.ID, Hash: secret.Hash}}
+		response.Secret = plaintext
 	}
-	if life > 0 {
-		robot.Expires = r.now().Add(life).UnixMilli()
-	}
+
 	if _, err := s.Propose(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants}); err != nil {
 		return client.RobotSecret{}, err
 	}
-	return client.RobotSecret{Name: in.Name, Secret: text, Expires: fsm.FromMillis(robot.Expires)}, nil
+	return response, nil
+}
+
+// parseRobotGrants returns the grants that were requested for a new robot. The error describes every invalid grant.
+func parseRobotGrants(in client.RobotRequest) ([]fsm.Grant, error) {
+	var grants []fsm.Grant
+	var errs []error
+	for _, requested := range in.Grants {
+		requested.Subject = in.Name
+
+		grant, err := parseGrant(requested)
+		grants = append(grants, grant)
+		errs = append(errs, err)
+	}
+	return grants, errors.Join(errs...)
 }
 
 // maxSecrets is how many valid secrets a robot may have: the newest one, and two older ones until they expire.
 const maxSecrets = 3
 
+// rotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
 func (r robots) rotateRobot(
 	ctx context.Context, s *access.Session, in client.RotateRequest,
 ) (client.RobotSecret, error) {
@@ -63,30 +78,47 @@ func (r robots) rotateRobot(
 	if err != nil {
 		return client.RobotSecret{}, invalid(err)
 	}
-	text, next := auth.NewSecret()
-	now, expires := r.now(), time.Time{}
+
+	plaintext, secret := auth.NewSecret()
+	now := r.now()
+
+	var expires time.Time
 	err = editPrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
 			return errors.New("this is a user, which has a password; use `pier user password`")
 		}
+
 		expires = fsm.FromMillis(p.Expires)
-		secrets := []fsm.RobotSecret{{ID: next.ID, Hash: next.Hash}}
-		for _, old := range p.Secrets {
-			if end := now.Add(grace).UnixMilli(); old.Expires == 0 || old.Expires > end {
-				old.Expires = end
-			}
-			if old.Expires > now.UnixMilli() && len(secrets) < maxSecrets {
-				secrets = append(secrets, old)
-			}
-		}
-		p.Secrets = secrets
-		if grace > 0 { // a push in progress can keep using its token
-			p.Former = p.Generation
+		p.Secrets = rotateSecrets(p.Secrets, secret, now, grace)
+		if grace > 0 {
+			p.Former = p.Generation // Keep existing bearer tokens valid, so that a push in progress can finish.
 		}
 		return nil
 	})
-	if e := (auth.Principal{Name: in.Name, Expires: expires}).Expiry(); err == nil && e.IsNear(now) {
-		s.Request.Warn("a new secret doesn't extend a robot: " + e.Notice(now))
+	if err != nil {
+		return client.RobotSecret{}, err
 	}
-	return client.RobotSecret{Name: in.Name, Secret: text, Expires: expires}, err
+
+	expiry := auth.Principal{Name: in.Name, Expires: expires}.Expiry()
+	if expiry.IsNear(now) {
+		s.Request.Warn("a new secret doesn't extend a robot: " + expiry.Notice(now))
+	}
+	return client.RobotSecret{Name: in.Name, Secret: plaintext, Expires: expires}, nil
+}
+
+// rotateSecrets returns a robot's secrets after a rotation, newest first. The previous secrets expire by the end of the
+// grace period, and are dropped if they have already expired or exceed maxSecrets.
+func rotateSecrets(previous []fsm.RobotSecret, next auth.Secret, now time.Time, grace time.Duration) []fsm.RobotSecret {
+	secrets := []fsm.RobotSecret{{ID: next.ID, Hash: next.Hash}}
+	deadline := now.Add(grace).UnixMilli()
+
+	for _, old := range previous {
+		if old.Expires == 0 || old.Expires > deadline {
+			old.Expires = deadline
+		}
+		if old.Expires > now.UnixMilli() && len(secrets) < maxSecrets {
+			secrets = append(secrets, old)
+		}
+	}
+	return secrets
 }

@@ -11,9 +11,10 @@ import (
 	"pier/api/client"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
-// scrub starts the check of all files on each node, and reports its progress.
+// scrub serves the calls that start a scrub and report its progress. In a scrub, each node verifies all its blob files.
 type scrub struct {
 	node  access.Node
 	state *fsm.State
@@ -29,34 +30,45 @@ func (s scrub) routes() []route {
 	}
 }
 
-// askAll returns a handler that gets path from each node. For a node that doesn't answer, Error is set.
+// askAll returns a handler that requests path from every node, and returns their progress sorted by node name. If a
+// node doesn't respond, its entry has the Error field set.
 func (s scrub) askAll(path string) handler[client.None, []client.Scrub] {
 	return func(ctx context.Context, _ *access.Session, _ client.None) ([]client.Scrub, error) {
 		nodes, err := s.state.Nodes()
 		if err != nil {
 			return nil, err
 		}
-		out := make([]client.Scrub, len(nodes))
-		var all sync.WaitGroup
-		for i, n := range nodes {
-			all.Go(func() {
-				if n.ID == s.node.ID {
-					out[i] = s.own(path == "/scrub/now")
-				} else if err := getFromPeer(ctx, s.node, n.ID, path, &out[i]); err != nil {
-					out[i].Error = err.Error()
-				}
-				out[i].Node = n.Name
+
+		results := make([]client.Scrub, len(nodes))
+		var requests sync.WaitGroup
+		for i, node := range nodes {
+			requests.Go(func() {
+				results[i] = s.askNode(ctx, node.ID, path)
+				results[i].Node = node.Name
 			})
 		}
-		all.Wait()
-		slices.SortFunc(out, func(x, y client.Scrub) int { return cmp.Compare(x.Node, y.Node) })
-		return out, nil
+		requests.Wait()
+
+		slices.SortFunc(results, func(x, y client.Scrub) int { return cmp.Compare(x.Node, y.Node) })
+		return results, nil
 	}
 }
 
-// own returns the progress of this node's scrub. If now is true, it first starts a new scrub.
-func (s scrub) own(now bool) client.Scrub {
-	progress := s.blobs.Scrub(now)
+func (s scrub) askNode(ctx context.Context, id model.NodeID, path string) client.Scrub {
+	if id == s.node.ID {
+		return s.own(path == "/scrub/now")
+	}
+
+	var result client.Scrub
+	if err := getFromPeer(ctx, s.node, id, path, &result); err != nil {
+		result.Error = err.Error()
+	}
+	return result
+}
+
+// own returns the progress of this node's scrub. If start is true, it first starts a new scrub.
+func (s scrub) own(start bool) client.Scrub {
+	progress := s.blobs.Scrub(start)
 	return client.Scrub{
 		Done:    progress.Done,
 		Checked: progress.Checked,

@@ -15,7 +15,7 @@ import (
 	"pier/images"
 )
 
-// maxRules bounds the trust rules, since a token may have to be checked with all of them.
+// maxRules limits the number of trust rules, since an ID token may have to be checked against all of them.
 const maxRules = 256
 
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
@@ -31,58 +31,65 @@ func (t trustRules) routes() []route {
 }
 
 func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]client.TrustRule, error) {
-	now, err := s.Snapshot(ctx, images.LatestOrStale)
+	snapshot, err := s.Snapshot(ctx, images.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}
-	out := []client.TrustRule{}
-	for _, rule := range now.Rules {
-		out = append(out, rule.TrustRule)
-	}
-	return out, nil
+	return convertAll(snapshot.Rules, func(rule identity.Rule) client.TrustRule { return rule.TrustRule }), nil
 }
 
 func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest) (client.None, error) {
-	_, err := identity.ParseRule(in.Rule, 0)
-	if err = errors.Join(auth.CheckName(in.Rule.Name), auth.CheckName(in.Rule.Robot), err); err != nil {
+	rule := in.Rule
+	_, parseErr := identity.ParseRule(rule, 0)
+	if err := errors.Join(auth.CheckName(rule.Name), auth.CheckName(rule.Robot), parseErr); err != nil {
 		return client.None{}, invalid(err)
 	}
-	now, err := s.Snapshot(ctx, images.Latest)
+
+	snapshot, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return client.None{}, err
 	}
-	if p, ok := now.Permissions.Find(in.Rule.Robot); !ok || p.Kind != auth.KindRobot {
+
+	principal, found := snapshot.Permissions.Find(rule.Robot)
+	if !found || principal.Kind != auth.KindRobot {
 		return client.None{}, apierr.New(400, apierr.Invalid,
-			"no robot %s; `pier robot add %s --no-secret` adds it", in.Rule.Robot, in.Rule.Robot)
+			"no robot %s; `pier robot add %s --no-secret` adds it", rule.Robot, rule.Robot)
 	}
-	exists := slices.ContainsFunc(now.Rules, func(r identity.Rule) bool { return r.Name == in.Rule.Name })
-	if len(now.Rules) >= maxRules && !exists {
-		return client.None{}, invalid(fmt.Errorf("there are already %d trust rules; remove one first", len(now.Rules)))
+
+	count := len(snapshot.Rules)
+	exists := slices.ContainsFunc(snapshot.Rules, func(r identity.Rule) bool { return r.Name == rule.Name })
+	if count >= maxRules && !exists {
+		return client.None{}, invalid(fmt.Errorf("there are already %d trust rules; remove one first", count))
 	}
-	return client.None{}, putDocument(ctx, s, fsm.KindTrust, in.Rule.Name, in.Rule, in.Replace)
+
+	return client.None{}, putDocument(ctx, s, fsm.KindTrust, rule.Name, rule, in.Replace)
 }
 
+// testTrustRules checks an ID token against each trust rule for its issuer, and reports why any of them rejects it.
 func (t trustRules) testTrustRules(
 	ctx context.Context, _ *access.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {
-	now, err := t.access.Snapshot()
+	snapshot, err := t.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
+
 	issuer, ok := identity.IssuerOf(in.Token)
 	if !ok {
 		return nil, invalid(errors.New("this is not an ID token: it names no issuer"))
 	}
-	out := []client.TrustResult{}
-	for _, result := range t.access.CheckRules(ctx, now, "", in.Token) {
-		to := client.TrustResult{Rule: result.Rule.Name, Robot: result.Rule.Robot, Admits: result.Err == nil}
-		if result.Err != nil {
-			to.Reason = result.Err.Error()
+
+	var results []client.TrustResult
+	for _, checked := range t.access.CheckRules(ctx, snapshot, "", in.Token) {
+		result := client.TrustResult{Rule: checked.Rule.Name, Robot: checked.Rule.Robot, Admits: checked.Err == nil}
+		if checked.Err != nil {
+			result.Reason = checked.Err.Error()
 		}
-		out = append(out, to)
+		results = append(results, result)
 	}
-	if len(out) == 0 {
+
+	if len(results) == 0 {
 		return nil, invalid(fmt.Errorf("no trust rule matches the issuer %s", issuer))
 	}
-	return out, nil
+	return results, nil
 }

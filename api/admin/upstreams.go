@@ -16,9 +16,10 @@ import (
 	"pier/images/remote"
 )
 
+// maxCollisions limits how many local repositories a response lists whose names collide with those of an upstream.
 const maxCollisions = 100
 
-// upstreams lists, changes and tests the registries that repositories are copied from.
+// upstreams serves the calls that manage and test upstreams, which are the registries that Pier mirrors.
 type upstreams struct {
 	mirror   *mirror.Mirror
 	registry string // see Options.URL
@@ -38,42 +39,65 @@ func (us upstreams) routes() []route {
 	}
 }
 
-// upstreamName returns the stored form of a name that may have a scheme or capitals.
-func upstreamName(typed string) string { return mirror.NewUpstream(typed).Name }
+// upstreamName normalizes an upstream's name as a user typed it, possibly with a URL scheme or upper-case letters.
+func upstreamName(typed string) string {
+	return mirror.NewUpstream(typed).Name
+}
 
 func (us upstreams) list(ctx context.Context) ([]client.Upstream, error) {
 	all, err := us.mirror.Status(ctx)
-	out := []client.Upstream{}
-	for _, s := range all {
-		u := client.Upstream{
-			Name: s.Name, Settings: s.Settings(), Repositories: s.Repositories, Tags: s.Images, Bytes: s.Bytes,
-			Hits: s.Hits, Misses: s.Misses, HitBytes: s.HitBytes, FetchedBytes: s.FetchedBytes,
-			Asked: s.Contact.Time, Failure: s.Contact.Failure, FailsSince: s.Contact.Since,
-			Due: s.Sync.Due, Waiting: s.Waiting,
-		}
-		if s.RateLimit.Applies() {
-			u.RateLimit = &client.RateLimit{Remaining: s.RateLimit.Remaining, Limit: s.RateLimit.Limit}
-		}
-		if s.Copying != nil {
-			u.Copying = clientSyncRun(*s.Copying, time.Time{})
-		}
-		if !s.Sync.Ended.IsZero() && len(s.Ahead) > 0 {
-			u.LastPass = clientSyncRun(s.Sync.Last, s.Sync.Ended)
-		}
-		out = append(out, u)
-	}
-	return out, err
+	return convertAll(all, clientUpstream), err
 }
 
+func clientUpstream(s mirror.Status) client.Upstream {
+	upstream := client.Upstream{
+		Name:         s.Name,
+		Settings:     s.Settings(),
+		Repositories: s.Repositories,
+		Tags:         s.Images,
+		Bytes:        s.Bytes,
+		Hits:         s.Hits,
+		Misses:       s.Misses,
+		HitBytes:     s.HitBytes,
+		FetchedBytes: s.FetchedBytes,
+		Asked:        s.Contact.Time,
+		Failure:      s.Contact.Failure,
+		FailsSince:   s.Contact.Since,
+		Due:          s.Sync.Due,
+		Waiting:      s.Waiting,
+	}
+
+	if s.RateLimit.Applies() {
+		upstream.RateLimit = &client.RateLimit{Remaining: s.RateLimit.Remaining, Limit: s.RateLimit.Limit}
+	}
+	if s.Copying != nil {
+		upstream.Copying = clientSyncRun(*s.Copying, time.Time{})
+	}
+	if !s.Sync.Ended.IsZero() && len(s.Ahead) > 0 {
+		upstream.LastPass = clientSyncRun(s.Sync.Last, s.Sync.Ended)
+	}
+	return upstream
+}
+
+// clientSyncRun converts the progress of a sync run to its API representation. ended is zero if it is still running.
 func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
-	out := &client.Pass{
-		Began: p.Began, Ended: ended, Repositories: p.Repositories, Tags: p.Tags, Done: p.Done, Changed: p.Changed,
-		Failed: p.Failed, Bytes: p.Bytes, Collisions: repoNames(p.Collisions), Error: p.Error,
+	syncRun := &client.Pass{
+		Began:        p.Began,
+		Ended:        ended,
+		Repositories: p.Repositories,
+		Tags:         p.Tags,
+		Done:         p.Done,
+		Changed:      p.Changed,
+		Failed:       p.Failed,
+		Bytes:        p.Bytes,
+		Collisions:   repoNames(p.Collisions),
+		Error:        p.Error,
 	}
-	for _, f := range p.Failures {
-		out.Failures = append(out.Failures, client.PassFailure(f))
+
+	for _, failure := range p.Failures {
+		syncRun.Failures = append(syncRun.Failures, client.PassFailure(failure))
 	}
-	return out
+	return syncRun
 }
 
 func repoNames(repos []fsm.Repo) (names []string) {
@@ -83,84 +107,108 @@ func repoNames(repos []fsm.Repo) (names []string) {
 	return names
 }
 
+// describe returns the status of one upstream, including the tag updates that are waiting for its delay to pass.
 func (us upstreams) describe(ctx context.Context, in client.NameRequest) (client.Upstream, error) {
 	all, err := us.list(ctx)
 	if err != nil {
 		return client.Upstream{}, err
 	}
-	i := slices.IndexFunc(all, func(u client.Upstream) bool { return u.Name == upstreamName(in.Name) })
+
+	name := upstreamName(in.Name)
+	i := slices.IndexFunc(all, func(u client.Upstream) bool { return u.Name == name })
 	if i < 0 {
 		return client.Upstream{}, mirror.ErrUnknown
 	}
-	u := all[i]
-	moves, err := us.mirror.Updates.List(u.Name)
-	for _, move := range moves[:min(len(moves), pageSize)] {
-		u.Moves = append(u.Moves, us.waitingMove(move))
+	upstream := all[i]
+
+	updates, err := us.mirror.Updates.List(name)
+	if err != nil {
+		return upstream, err
 	}
-	return u, err
+
+	for _, update := range updates[:min(len(updates), pageSize)] {
+		upstream.Moves = append(upstream.Moves, us.describeUpdate(update))
+	}
+	return upstream, nil
 }
 
-func (us upstreams) waitingMove(m mirror.PendingUpdate) client.WaitingMove {
-	u, _ := us.mirror.Upstreams().Named(m.Upstream)
+func (us upstreams) describeUpdate(update mirror.PendingUpdate) client.WaitingMove {
+	upstream, _ := us.mirror.Upstreams().Named(update.Upstream)
 	return client.WaitingMove{
-		Repository: string(m.Repo), Tag: string(m.Tag), Digest: m.To.String(), Since: m.Since, Until: m.Since.Add(u.Delay),
+		Repository: string(update.Repo),
+		Tag:        string(update.Tag),
+		Digest:     update.To.String(),
+		Since:      update.Since,
+		Until:      update.Since.Add(upstream.Delay),
 	}
 }
 
-// prepare returns the valid upstream that a request asks for.
+// prepare applies the settings in a request to a new or an existing upstream, and validates the result without storing
+// it.
 func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNew bool) (mirror.Upstream, error) {
 	old, exists := us.mirror.Upstreams().Named(upstreamName(in.Name))
 	switch {
 	case isNew && exists:
-		return old, apierr.New(409, apierr.Conflict, "%s is an upstream already; `pier upstream set` changes it", old.Name)
+		return mirror.Upstream{}, Conflict("%s is an upstream already; `pier upstream set` changes it", old.Name)
 	case isNew:
 		old = mirror.NewUpstream(in.Name)
 	case !exists:
-		return old, mirror.ErrUnknown
+		return mirror.Upstream{}, mirror.ErrUnknown
 	}
-	u, err := old.WithSettings(in.Name, in.Settings, in.Password)
+
+	upstream, err := old.WithSettings(in.Name, in.Settings, in.Password)
 	if err != nil {
-		return u, err
+		return mirror.Upstream{}, err
 	}
-	if isNew || u.URL != old.URL || u.Offline {
-		if u, err = us.mirror.Complete(ctx, u); err != nil {
-			return u, err
-		}
-	}
-	return u, us.mirror.Check(u)
-}
 
-// put returns the handler that adds an upstream, or the one that changes it.
-func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.UpstreamChange] {
-	return func(ctx context.Context, s *access.Session, in client.UpstreamRequest) (out client.UpstreamChange, err error) {
-		u, err := us.prepare(ctx, in, isNew)
-		if err == nil {
-			err = us.mirror.Put(ctx, s.Who(), u)
-		}
+	if isNew || upstream.URL != old.URL || upstream.Offline {
+		upstream, err = us.mirror.Complete(ctx, upstream)
 		if err != nil {
-			return out, err
+			return mirror.Upstream{}, err
 		}
-		if stored, ok := us.mirror.Upstreams().Named(u.Name); ok {
-			u = stored // its generation makes the result of the test the upstream's state
+	}
+	return upstream, us.mirror.Check(upstream)
+}
+
+// put returns a handler that adds an upstream if isNew is true, and changes an existing upstream otherwise.
+func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.UpstreamChange] {
+	return func(ctx context.Context, s *access.Session, in client.UpstreamRequest) (client.UpstreamChange, error) {
+		upstream, err := us.prepare(ctx, in, isNew)
+		if err != nil {
+			return client.UpstreamChange{}, err
 		}
-		return us.inspect(ctx, u)
+
+		if err := us.mirror.Put(ctx, s.Who(), upstream); err != nil {
+			return client.UpstreamChange{}, err
+		}
+
+		// Test the stored version, which has the new generation, so that the result is recorded as the upstream's health.
+		if stored, ok := us.mirror.Upstreams().Named(upstream.Name); ok {
+			upstream = stored
+		}
+		return us.inspect(ctx, upstream)
 	}
 }
 
-// inspect tests an upstream and looks for collisions.
+// inspect tests the connection to an upstream, and lists the local repositories whose names collide with the
+// upstream's.
 func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.UpstreamChange, error) {
-	out := client.UpstreamChange{Name: u.Name, Settings: u.Settings(), Registry: us.registry}
+	response := client.UpstreamChange{Name: u.Name, Settings: u.Settings(), Registry: us.registry}
 	if !u.Offline {
-		out.Failure = us.ping(ctx, u).Failure
+		response.Failure = us.ping(ctx, u).Failure
 	}
-	if out.Failure != "" && u.As == "" { // only the upstream knows which names collide
-		return out, nil
+
+	// If an upstream is mirrored without a prefix, finding collisions requires a working connection to it.
+	if response.Failure != "" && u.As == "" {
+		return response, nil
 	}
+
 	collisions, err := us.mirror.Collisions(ctx, u, maxCollisions)
-	out.Collisions = repoNames(collisions)
-	return out, err
+	response.Collisions = repoNames(collisions)
+	return response, err
 }
 
+// ping tests whether an upstream is reachable and accepts the configured credentials.
 func (us upstreams) ping(ctx context.Context, u mirror.Upstream) client.UpstreamTest {
 	took, err := us.mirror.Test(ctx, u)
 	if failure, ok := errors.AsType[*remote.Error](err); ok {
@@ -169,17 +217,27 @@ func (us upstreams) ping(ctx context.Context, u mirror.Upstream) client.Upstream
 	return client.UpstreamTest{Milliseconds: took.Milliseconds()}
 }
 
-func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (out client.UpstreamChange, err error) {
-	u, err := us.prepare(ctx, in.UpstreamRequest, in.New)
+// plan is a dry run of adding or changing an upstream. It tests the settings, and reports what a sync would copy.
+func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (client.UpstreamChange, error) {
+	upstream, err := us.prepare(ctx, in.UpstreamRequest, in.New)
 	if err != nil {
-		return out, err
+		return client.UpstreamChange{}, err
 	}
-	u.Generation = 0 // the test must not change the state of the stored upstream
-	if out, err = us.inspect(ctx, u); err == nil && out.Failure == "" && len(u.Ahead) > 0 {
-		plan := us.mirror.Syncer.Plan(ctx, u)
-		out.Plan = clientSyncRun(plan, time.Now().UTC())
+
+	// Clear the generation, so that the test doesn't affect the recorded health of the stored upstream.
+	upstream.Generation = 0
+
+	response, err := us.inspect(ctx, upstream)
+	if err != nil {
+		return response, err
 	}
-	return out, err
+
+	hasScheduledSync := len(upstream.Ahead) > 0
+	if hasScheduledSync && response.Failure == "" {
+		plan := us.mirror.Syncer.Plan(ctx, upstream)
+		response.Plan = clientSyncRun(plan, time.Now().UTC())
+	}
+	return response, nil
 }
 
 func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.UpstreamTest, error) {
@@ -197,15 +255,18 @@ func (us upstreams) sync(ctx context.Context, s *access.Session, in client.Upstr
 	return client.None{}, us.mirror.Syncer.Request(ctx, s.Who(), upstreamName(in.Name))
 }
 
+// accept applies a pending update of a mirrored tag now, without waiting for the upstream's delay to pass.
 func (us upstreams) accept(ctx context.Context, s *access.Session, in client.MoveRequest) (client.WaitingMove, error) {
 	repo, err := fsm.ParseRepo(in.Repository)
 	if err != nil {
 		return client.WaitingMove{}, err
 	}
 	repo, _ = us.mirror.Upstreams().Resolve("", repo)
-	move, err := us.mirror.Updates.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
-	s.Request.Object.Repository, s.Request.Object.Digest = string(repo), move.To.String()
-	return us.waitingMove(move), err
+
+	update, err := us.mirror.Updates.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
+	s.Request.Object.Repository = string(repo)
+	s.Request.Object.Digest = update.To.String()
+	return us.describeUpdate(update), err
 }
 
 func (us upstreams) remove(ctx context.Context, s *access.Session, in client.UpstreamName) (client.None, error) {

@@ -16,7 +16,7 @@ import (
 	"pier/internal/units"
 )
 
-// users adds users, and changes and removes users and robots.
+// users serves the calls that add users, and those that change or remove principals. A principal is a user or a robot.
 type users struct {
 	state    *fsm.State
 	exposure func() string
@@ -32,80 +32,102 @@ func (u users) routes() []route {
 }
 
 func (u users) addUser(ctx context.Context, s *access.Session, in client.UserRequest) (client.UserAdded, error) {
-	p := fsm.Principal{Name: in.Name, Groups: in.Groups, Provider: in.Provider}
-	err := errors.Join(auth.CheckName(in.Name), checkNames(in.Groups))
-	var passwordErr error
-	switch {
-	case in.Provider != "":
-		passwordErr = checkProviderUser(in)
-	case in.Hash != "" && in.Password != "":
-		passwordErr = errors.New("set a password or a hash, not both")
-	case in.Hash != "":
+	isExternal := in.Provider != ""
+	isImport := !isExternal && in.Hash != "" && in.Password == ""
+	if isImport {
 		if err := u.checkImport(ctx, s); err != nil {
 			return client.UserAdded{}, err
 		}
-		p.Password = []byte(in.Hash)
-		passwordErr = auth.CheckHash(p.Password)
-	default:
-		p.Password, passwordErr = auth.HashPassword(in.Password)
 	}
-	if err = errors.Join(err, passwordErr); err != nil {
+
+	user, err := parseUser(in)
+	if err != nil {
 		return client.UserAdded{}, invalid(err)
 	}
-	if in.Provider != "" {
+
+	if isExternal {
 		if err := u.checkProvider(ctx, s, in.Provider); err != nil {
 			return client.UserAdded{}, err
 		}
 	}
-	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p})
-	if errors.Is(err, fsm.ErrPrincipalExists) && in.Provider != "" {
+
+	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: user})
+	if isExternal && errors.Is(err, fsm.ErrPrincipalExists) {
 		return client.UserAdded{}, u.adopt(ctx, s, in)
 	}
 	if err != nil {
 		return client.UserAdded{}, err
 	}
+
 	added, _ := result.(fsm.PrincipalAnswer)
-	out := client.UserAdded{First: added.First}
 	if added.First {
-		out.Warning = u.exposure()
+		return client.UserAdded{First: true, Warning: u.exposure()}, nil
 	}
-	return out, nil
+	return client.UserAdded{}, nil
 }
 
-// adopt adds a user that its first login has already recorded. It gives no groups, since a stranger may have taken the
-// name first. It returns fsm.ErrPrincipalExists for any other user.
+// parseUser validates a request to add a user, and returns the record to store. The error describes every invalid
+// field.
+func parseUser(in client.UserRequest) (fsm.Principal, error) {
+	user := fsm.Principal{Name: in.Name, Groups: in.Groups, Provider: in.Provider}
+
+	var credentialsErr error
+	switch {
+	case in.Provider != "":
+		credentialsErr = checkProviderUser(in)
+	case in.Hash != "" && in.Password != "":
+		credentialsErr = errors.New("set a password or a hash, not both")
+	case in.Hash != "":
+		user.Password = []byte(in.Hash)
+		credentialsErr = auth.CheckHash(user.Password)
+	default:
+		user.Password, credentialsErr = auth.HashPassword(in.Password)
+	}
+
+	return user, errors.Join(auth.CheckName(in.Name), checkNames(in.Groups), credentialsErr)
+}
+
+// adopt handles a request to add a provider's user who already exists because they have logged in before. It refuses to
+// assign groups, since someone other than the intended person may have claimed the name. If the existing user has not
+// logged in through that provider, adopt returns fsm.ErrPrincipalExists.
 func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
-	now, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return err
 	}
-	if p, _ := now.Permissions.Find(in.Name); p.Provider != in.Provider || p.ExternalID == "" {
+
+	existing, _ := snapshot.Permissions.Find(in.Name)
+	if existing.Provider != in.Provider || existing.ExternalID == "" {
 		return fsm.ErrPrincipalExists
 	}
 	if len(in.Groups) > 0 {
-		return apierr.New(409, apierr.Conflict, "%s has logged in before; if that was the right person, use "+
+		return Conflict("%s has logged in before; if that was the right person, use "+
 			"`pier user groups`, else `pier user unbind` first", in.Name)
 	}
+
 	s.Request.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
 	return editPrincipal(ctx, s, u.state, in.Name, func(*fsm.Principal) error { return nil })
 }
 
-// checkImport refuses a user with a password hash in a new registry. The first user becomes the administrator, and an
-// import must not choose that user by accident.
+// checkImport refuses to import users into a registry that has never had one. The first user becomes the administrator,
+// and an import must not make that choice by accident.
 func (u users) checkImport(ctx context.Context, s *access.Session) error {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
-	all, err := u.state.Access()
-	if err == nil && all.Mode == fsm.AccessNew {
-		err = apierr.New(409, apierr.Conflict,
-			"add the administrator first, with `pier user add NAME`; then import the other users")
+
+	stored, err := u.state.Access()
+	if err != nil {
+		return err
 	}
-	return err
+	if stored.Mode == fsm.AccessNew {
+		return Conflict("add the administrator first, with `pier user add NAME`; then import the other users")
+	}
+	return nil
 }
 
-// checkProviderUser checks a request to add a user of a provider. The name must equal the one that a login at the
-// provider returns, which is in lower case.
+// checkProviderUser validates a request to add a user who logs in through an identity provider. The name must be in
+// lower case, or it would never match the name that such a login produces.
 func checkProviderUser(in client.UserRequest) error {
 	var err error
 	if in.Hash != "" || in.Password != "" {
@@ -117,53 +139,71 @@ func checkProviderUser(in client.UserRequest) error {
 	return err
 }
 
+// checkProvider returns an error unless the named identity provider exists.
 func (u users) checkProvider(ctx context.Context, s *access.Session, name string) error {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
+
 	_, found, err := u.state.Document(fsm.KindProvider, name)
-	if err == nil && !found {
-		err = invalid(fmt.Errorf("no provider %.80q; `pier provider ls` lists the providers", name))
+	if err != nil {
+		return err
 	}
-	return err
+	if !found {
+		return invalid(fmt.Errorf("no provider %.80q; `pier provider ls` lists the providers", name))
+	}
+	return nil
 }
 
 func checkNames(names []string) error {
-	var faults []error
-	for _, n := range names {
-		faults = append(faults, auth.CheckName(n))
+	var errs []error
+	for _, name := range names {
+		errs = append(errs, auth.CheckName(name))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// editPrincipal changes a user or a robot. It fails if another request changes the same one at the same time.
+// editPrincipal reads a user or robot, applies change to it, and stores the result. This invalidates the account's
+// bearer tokens, unless change sets Former. An error from change is reported with status 400. editPrincipal also fails
+// if another request modifies the account concurrently.
 func editPrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
 	}
-	all, err := state.Access()
+
+	stored, err := state.Access()
 	if err != nil {
 		return err
 	}
-	for _, p := range all.Principals {
-		if p.Name != name {
-			continue
-		}
-		was := p.Generation
-		p.Former = 0
-		if err := change(&p); err != nil {
-			return invalid(err)
-		}
-		_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: p, Expected: was})
-		return err
+
+	principal, found := findPrincipal(stored, name)
+	if !found {
+		return errNoPrincipal(state, name)
 	}
-	return errNoPrincipal(state, name)
+
+	generation := principal.Generation
+	principal.Former = 0
+	if err := change(&principal); err != nil {
+		return invalid(err)
+	}
+
+	_, err = s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: generation})
+	return err
 }
 
-// errNoPrincipal returns the error for an unknown user or robot. If there are providers, it says how to add their
-// users.
+func findPrincipal(stored fsm.Access, name string) (fsm.Principal, bool) {
+	for _, principal := range stored.Principals {
+		if principal.Name == name {
+			return principal, true
+		}
+	}
+	return fsm.Principal{}, false
+}
+
+// errNoPrincipal returns the error for an unknown user or robot. If the registry has identity providers, the message
+// explains how to add one of their users.
 func errNoPrincipal(state *fsm.State, name string) error {
 	providers, err := state.Documents(fsm.KindProvider)
 	if err != nil {
@@ -179,101 +219,134 @@ func errNoPrincipal(state *fsm.State, name string) error {
 func (u users) changePrincipal(
 	ctx context.Context, s *access.Session, in client.PrincipalChange,
 ) (client.None, error) {
-	return client.None{}, editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
-		if in.Disabled != nil && *in.Disabled && p.Name == s.Caller().Name {
-			return errors.New("this would lock you out; ask another administrator, or run the command on a node")
-		} else if in.Disabled != nil {
-			p.Disabled = *in.Disabled
-		}
-		if in.Groups != nil {
-			p.Groups = *in.Groups
-			if err := checkNames(p.Groups); err != nil {
-				return err
-			}
-		}
-		if in.TTL != nil {
-			if err := u.extend(p, *in.TTL); err != nil {
-				return err
-			}
-			if in == (client.PrincipalChange{Name: in.Name, TTL: in.TTL}) {
-				p.Former = p.Generation // a push in progress can keep using its token
-			}
-		}
-		if in.Unbind && p.Provider == "" {
-			return fmt.Errorf("%s is no user of a provider, so it isn't bound to an account", p.Name)
-		} else if in.Unbind {
-			p.ExternalID = ""
-		}
-		if in.Password == nil {
-			return nil
-		}
-		if p.Robot {
-			return errors.New("a robot has secrets, not a password; use `pier robot rotate`")
-		}
-		if p.Provider != "" {
-			return errExternalPassword(p.Provider, p.Name)
-		}
-		hash, err := auth.HashPassword(*in.Password)
-		p.Password = hash
-		return err
+	err := editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+		return u.applyChange(p, in, s.Caller())
 	})
+	return client.None{}, err
+}
+
+// applyChange validates the fields that are set in a request, and applies them to p.
+func (u users) applyChange(p *fsm.Principal, in client.PrincipalChange, caller auth.Caller) error {
+	if in.Disabled != nil {
+		if *in.Disabled && p.Name == caller.Name {
+			return errors.New("this would lock you out; ask another administrator, or run the command on a node")
+		}
+		p.Disabled = *in.Disabled
+	}
+
+	if in.Groups != nil {
+		if err := checkNames(*in.Groups); err != nil {
+			return err
+		}
+		p.Groups = *in.Groups
+	}
+
+	if in.TTL != nil {
+		if err := u.extend(p, *in.TTL); err != nil {
+			return err
+		}
+
+		changesOnlyLifetime := in == client.PrincipalChange{Name: in.Name, TTL: in.TTL}
+		if changesOnlyLifetime {
+			p.Former = p.Generation // Keep existing bearer tokens valid, so that a push in progress can finish.
+		}
+	}
+
+	if in.Unbind {
+		if p.Provider == "" {
+			return fmt.Errorf("%s is no user of a provider, so it isn't bound to an account", p.Name)
+		}
+		p.ExternalID = ""
+	}
+
+	if in.Password != nil {
+		return setPassword(p, *in.Password)
+	}
+	return nil
+}
+
+func setPassword(p *fsm.Principal, password string) error {
+	if p.Robot {
+		return errors.New("a robot has secrets, not a password; use `pier robot rotate`")
+	}
+	if p.Provider != "" {
+		return errExternalPassword(p.Provider, p.Name)
+	}
+
+	hash, err := auth.HashPassword(password)
+	if err != nil {
+		return err
+	}
+	p.Password = hash
+	return nil
 }
 
 func errExternalPassword(provider, user string) error {
 	return fmt.Errorf("the provider %s checks the password of %s; change it there", provider, user)
 }
 
-// extend gives a robot a new lifetime from now on. It keeps its secrets.
+// extend makes a robot expire after ttl, counted from now, or not at all if ttl is "never". The robot keeps its
+// secrets.
 func (u users) extend(p *fsm.Principal, ttl string) error {
 	if !p.Robot {
 		return errors.New("only robots expire; use `pier user disable` for a user")
 	}
+
 	if ttl == "never" {
 		p.Expires = 0
 		return nil
 	}
-	life, err := units.ParsePositiveDuration(ttl)
+
+	lifetime, err := units.ParsePositiveDuration(ttl)
 	if err != nil {
 		return fmt.Errorf("expires %w, or never", err)
 	}
-	p.Expires = u.now().Add(life).UnixMilli()
+	p.Expires = u.now().Add(lifetime).UnixMilli()
 	return nil
 }
 
 func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRequest) (client.None, error) {
-	now, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
 		return client.None{}, err
 	}
-	if p, ok := now.Permissions.Find(in.Name); ok && in.Kind != "" && in.Kind != string(p.Kind) {
-		return client.None{}, apierr.New(409, apierr.Conflict,
-			"%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
-	} else if ok && p.Disabled && p.Provider != "" {
-		return client.None{}, apierr.New(409, apierr.Conflict,
-			"%s is disabled, and could log in again at the provider %s if removed; to allow that, run `pier user enable %s` first",
-			p.Name, p.Provider, p.Name)
+
+	if p, found := snapshot.Permissions.Find(in.Name); found {
+		if in.Kind != "" && in.Kind != string(p.Kind) {
+			return client.None{}, Conflict("%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
+		}
+		if p.Disabled && p.Provider != "" {
+			return client.None{}, Conflict("%s is disabled, and could log in again at the provider %s if removed; "+
+				"to allow that, run `pier user enable %s` first", p.Name, p.Provider, p.Name)
+		}
 	}
-	for _, rule := range now.Rules { // these rules must not apply to a later robot with this name
+
+	// Delete a robot's trust rules too, or they would apply to a future robot with the same name.
+	for _, rule := range snapshot.Rules {
 		if rule.Robot != in.Name {
 			continue
 		}
+
 		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindTrust, Name: rule.Name})
 		if err != nil && !errors.Is(err, fsm.ErrDocumentUnknown) {
 			return client.None{}, err
 		}
 	}
+
 	_, err = s.Propose(ctx, fsm.DeletePrincipal{Name: in.Name})
 	return client.None{}, err
 }
 
-// parseLifetime parses the duration of a field, such as 12h or 90d. Empty means zero.
-func parseLifetime(field, s string) (time.Duration, error) {
-	if s == "" {
+// parseLifetime parses a positive duration such as "12h" or "90d", and returns zero if text is empty. field names the
+// setting in error messages.
+func parseLifetime(field, text string) (time.Duration, error) {
+	if text == "" {
 		return 0, nil
 	}
-	d, err := units.ParsePositiveDuration(s)
+
+	lifetime, err := units.ParsePositiveDuration(text)
 	if err != nil {
-		err = fmt.Errorf("%s %w", field, err)
+		return 0, fmt.Errorf("%s %w", field, err)
 	}
-	return d, err
+	return lifetime, nil
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -11,13 +10,12 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/webhook"
 )
 
-// webhooks lists, changes and tests the URLs that events are sent to.
+// webhooks serves the calls that manage and test webhooks, which send the registry's events to other services.
 type webhooks struct {
 	all      *webhook.Webhooks
 	state    *fsm.State
@@ -42,27 +40,48 @@ func (ws webhooks) list(context.Context) ([]client.Webhook, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	waiting, err := ws.all.Waiting(all)
-	out := []client.Webhook{}
-	for i, w := range all {
-		out = append(out, client.Webhook{
-			Name: w.Name, Host: w.Host(), Format: w.Format, Registry: w.Registry, CA: w.CA,
-			Headers: slices.Sorted(maps.Keys(w.Headers)), Repositories: w.Repositories, Tags: w.Tags, Types: w.Types,
-			Paused: w.Paused, Waiting: waiting[i], Delivered: w.Delivered, DeliveredAt: w.DeliveredAt, Failure: w.Failure,
-			FailsSince: w.FailsSince, NextTry: w.NextTry, Skipped: w.Skipped, Rejection: w.Rejection, Lost: w.Lost,
-		})
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+
+	list := make([]client.Webhook, len(all))
+	for i, w := range all {
+		list[i] = client.Webhook{
+			Name:         w.Name,
+			Host:         w.Host(),
+			Format:       w.Format,
+			Registry:     w.Registry,
+			CA:           w.CA,
+			Headers:      slices.Sorted(maps.Keys(w.Headers)),
+			Repositories: w.Repositories,
+			Tags:         w.Tags,
+			Types:        w.Types,
+
+			Paused:      w.Paused,
+			Waiting:     waiting[i],
+			Delivered:   w.Delivered,
+			DeliveredAt: w.DeliveredAt,
+			Failure:     w.Failure,
+			FailsSince:  w.FailsSince,
+			NextTry:     w.NextTry,
+			Skipped:     w.Skipped,
+			Rejection:   w.Rejection,
+			Lost:        w.Lost,
+		}
+	}
+	return list, nil
 }
 
-// replace sets a field, unless the request leaves it out.
+// replace overwrites a field with an optional value from a request. It does nothing if value is nil.
 func replace[T any](field, value *T) {
 	if value != nil {
 		*field = *value
 	}
 }
 
-// changed returns a webhook with the changes of a request.
+// changed returns a copy of w with the settings from a request applied, and with defaults for those that are empty.
 func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.Webhook {
 	replace(&w.URL, in.URL)
 	replace(&w.Secret, in.Secret)
@@ -77,69 +96,110 @@ func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.
 	return w.WithDefaults(ws.registry)
 }
 
+// add creates a webhook. If the request doesn't specify a signing secret, the response contains the generated one.
 func (ws webhooks) add(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.WebhookAdded, error) {
-	w := ws.changed(webhook.NewWebhook(in.Name), in)
-	err := ws.all.Put(ctx, s.Who(), w)
+	hook := ws.changed(webhook.NewWebhook(in.Name), in)
+
+	err := ws.all.Put(ctx, s.Who(), hook)
 	if errors.Is(err, fsm.ErrDocumentExists) {
-		err = apierr.New(409, apierr.Conflict, "%s is a webhook already; `pier webhook set` changes it", in.Name)
+		return client.WebhookAdded{}, Conflict("%s is a webhook already; `pier webhook set` changes it", in.Name)
 	}
-	if err != nil || in.Secret != nil {
+	if err != nil {
 		return client.WebhookAdded{}, err
 	}
-	return client.WebhookAdded{Secret: w.Secret}, nil
+
+	if in.Secret != nil {
+		return client.WebhookAdded{}, nil
+	}
+	return client.WebhookAdded{Secret: hook.Secret}, nil
 }
 
 func (ws webhooks) set(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.None, error) {
-	w, err := ws.all.Get(ctx, s.Who(), in.Name)
-	if err == nil {
-		err = ws.all.Put(ctx, s.Who(), ws.changed(w, in))
+	hook, err := ws.all.Get(ctx, s.Who(), in.Name)
+	if err != nil {
+		return client.None{}, err
 	}
-	return client.None{}, err
+	return client.None{}, ws.all.Put(ctx, s.Who(), ws.changed(hook, in))
 }
 
+// test sends a sample event to a webhook, and reports how the receiver responded.
 func (ws webhooks) test(
 	ctx context.Context, s *access.Session, in client.WebhookTestRequest,
-) (out client.WebhookTest, err error) {
-	w, err := ws.all.Get(ctx, s.Who(), in.Name)
+) (client.WebhookTest, error) {
+	hook, err := ws.all.Get(ctx, s.Who(), in.Name)
 	if err != nil {
-		return out, err
+		return client.WebhookTest{}, err
 	}
-	e := fsm.Event{
-		Type: fsm.EventPushed, Time: time.Now(), By: s.Who().Name, Repo: "pier/test", Tag: "test",
-		Digest: digest.FromString("test"), MediaType: fsm.TypeOCIManifest,
+
+	event, err := ws.sampleEvent(s.Who().Name, in)
+	if err != nil {
+		return client.WebhookTest{}, err
 	}
-	if in.Repository != "" {
-		e.Repo, e.Tag = fsm.Repo(in.Repository), fsm.Tag(in.Tag)
-		if e.Digest, err = ws.state.ResolveTag(e.Repo, e.Tag); err != nil {
-			return out, err
-		}
-		m, err := ws.state.StatManifest(e.Repo, e.Digest)
-		if err != nil {
-			return out, err
-		}
-		e.MediaType, e.Size = m.MediaType, m.ImageSize
-	}
-	r := ws.all.Test(ctx, w, e)
-	out = client.WebhookTest{Host: w.Host(), Status: r.Status, Failure: r.Failure, Milliseconds: r.Took.Milliseconds()}
-	return out, nil
+
+	result := ws.all.Test(ctx, hook, event)
+	return client.WebhookTest{
+		Host:         hook.Host(),
+		Status:       result.Status,
+		Failure:      result.Failure,
+		Milliseconds: result.Took.Milliseconds(),
+	}, nil
 }
 
+// sampleEvent returns a push event for the image in a test request, or for a made-up image if the request has none.
+func (ws webhooks) sampleEvent(user string, in client.WebhookTestRequest) (fsm.Event, error) {
+	event := fsm.Event{Type: fsm.EventPushed, Time: time.Now(), By: user}
+	if in.Repository == "" {
+		event.Repo = "pier/test"
+		event.Tag = "test"
+		event.Digest = digest.FromString("test")
+		event.MediaType = fsm.TypeOCIManifest
+		return event, nil
+	}
+
+	event.Repo = fsm.Repo(in.Repository)
+	event.Tag = fsm.Tag(in.Tag)
+
+	d, err := ws.state.ResolveTag(event.Repo, event.Tag)
+	if err != nil {
+		return fsm.Event{}, err
+	}
+
+	manifest, err := ws.state.StatManifest(event.Repo, d)
+	if err != nil {
+		return fsm.Event{}, err
+	}
+
+	event.Digest = d
+	event.MediaType = manifest.MediaType
+	event.Size = manifest.ImageSize
+	return event, nil
+}
+
+// replay makes a webhook deliver events again from the requested position, and returns the webhook's new status.
 func (ws webhooks) replay(ctx context.Context, s *access.Session, in client.ReplayRequest) (client.Webhook, error) {
-	if (in.Since == "") == (in.After == "") {
+	hasExactlyOneStart := (in.Since != "") != (in.After != "")
+	if !hasExactlyOneStart {
 		return client.Webhook{}, invalid(errors.New("say where to begin, with --since or with --after"))
 	}
+
 	after, err := eventsAfter(ctx, ws.state, in.After, in.Since)
-	if err == nil {
-		err = ws.all.Replay(ctx, s.Who(), in.Name, after)
-	}
 	if err != nil {
 		return client.Webhook{}, err
 	}
-	all, err := ws.list(ctx)
-	if i := slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == in.Name }); i >= 0 {
-		return all[i], err
+	if err := ws.all.Replay(ctx, s.Who(), in.Name, after); err != nil {
+		return client.Webhook{}, err
 	}
-	return client.Webhook{}, cmp.Or(err, webhook.ErrUnknown)
+
+	all, err := ws.list(ctx)
+	if err != nil {
+		return client.Webhook{}, err
+	}
+
+	i := slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == in.Name })
+	if i < 0 {
+		return client.Webhook{}, webhook.ErrUnknown
+	}
+	return all[i], nil
 }
 
 func (ws webhooks) pause(pause bool) handler[client.WebhookName, client.None] {
