@@ -43,7 +43,8 @@ func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		if s.IsOperator() {
 			var zero Out
-			return zero, invalid(errors.New("a node's socket has no account; run `pier login`, and use its --server"))
+			return zero, invalid(errors.New("requests on a node's local socket have no user account; " +
+				"run `pier login`, then pass the same server to --server"))
 		}
 		return handle(ctx, s, in)
 	}
@@ -151,9 +152,10 @@ func (a accounts) addToken(
 	switch {
 	case errors.Is(err, fsm.ErrDocumentExists):
 		return client.PersonalToken{}, Conflict(
-			"you have a token %s; revoke it, or use another name", in.Name)
+			"you already have a token named %s; revoke it, or use another name", in.Name)
 	case errors.Is(err, fsm.ErrCommandInvalid):
-		return client.PersonalToken{}, Conflict("you have %d tokens; revoke one first", fsm.MaxTokens)
+		return client.PersonalToken{}, Conflict(
+			"you have reached the limit of %d tokens; revoke one first", fsm.MaxTokens)
 	case errors.Is(err, fsm.ErrPrincipalUnknown):
 		// The user wasn't recorded at their first login, because the cluster had no quorum. Logging in again fixes that.
 		return client.PersonalToken{}, access.ErrLogin

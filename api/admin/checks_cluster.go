@@ -20,11 +20,11 @@ import (
 func compareClocks(localName string, peerTime, sent, received time.Time) client.Finding {
 	skew := max(sent.Sub(peerTime), peerTime.Sub(received), 0)
 	if skew <= clockWarning {
-		return client.Fine("clock", "its clock agrees with that of "+localName)
+		return client.Fine("clock", "this node's clock agrees with that of "+localName)
 	}
 
 	finding := client.Warning("clock",
-		client.Textf("its clock differs from that of %s by %s: tokens and certificates may be refused",
+		client.Textf("this node's clock differs from that of %s by %s: tokens and certificates may be rejected",
 			localName, skew.Round(time.Second)),
 		"synchronize both clocks (chrony, systemd-timesyncd)")
 	if skew > clockProblem {
@@ -38,15 +38,15 @@ func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
 	err := s.Wait(ctx, images.Latest)
 	switch {
 	case errors.Is(err, images.ErrBehind):
-		return client.Warning("quorum", "a majority answers, but this node lags behind it",
-			"see the findings about disks; a node that has just returned only needs time")
+		return client.Warning("quorum", "the cluster has a quorum, but this node lags behind",
+			"check the findings about disks; a node that has just come back only needs time to catch up")
 	case err != nil:
 		return client.Problem("quorum",
-			client.Textf("no majority answers: pushes wait, and tags may be old (%s)",
+			client.Textf("no majority of the nodes is reachable: pushes are blocked, and tags may be stale (%s)",
 				apierr.OneLine(err.Error())),
 			model.MajorityRemedy)
 	}
-	return client.Fine("quorum", "a majority of the nodes agrees")
+	return client.Fine("quorum", "a majority of the nodes is reachable")
 }
 
 // checkVersions warns if the nodes run different versions of Pier.
@@ -71,7 +71,7 @@ func checkVersions(nodes []model.Node) client.Finding {
 func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Finding {
 	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {
-		d.node.Logger.Warn("can't get the state of the secret's rotation", "request", requestID, "err", err)
+		d.node.Logger.Warn("can't get the status of the secret rotation", "request", requestID, "err", err)
 		return nil
 	}
 	return []client.Finding{rotationFinding(status)}
@@ -79,12 +79,12 @@ func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Fi
 
 func rotationFinding(s client.SecretStatus) client.Finding {
 	if len(s.Waiting) == 0 {
-		return client.Fine("secret-rotation", "no rotation of the cluster's secret waits for a node")
+		return client.Fine("secret-rotation", "no node is holding up a rotation of the cluster secret")
 	}
 	return client.Warning("secret-rotation",
-		client.Textf("the secret's rotation (step %s) waits for %s",
+		client.Textf("the rotation of the cluster secret (step %s) is waiting for %s",
 			s.Step, apierr.OneLine(strings.Join(s.Waiting, ", "))),
-		"start those nodes or remove them; `pier cluster secret status` shows what each waits for")
+		"start those nodes or remove them; `pier cluster secret status` shows what is blocking each node")
 }
 
 // checkSilentMembers warns about members that have not started since they joined. They appear in the cluster's status,
@@ -98,8 +98,9 @@ func checkSilentMembers(status client.Status, nodes []model.Node) []client.Findi
 		}
 
 		finding := client.Warning("reach",
-			client.Textf("it joined but has not started since; the other nodes expect it at %s", member.Cluster),
-			client.Textf("check that they reach it there (cluster-advertise); `pier cluster remove %s` removes it",
+			client.Textf("this node joined but has not started since; the other nodes expect it at %s", member.Cluster),
+			client.Textf("check that the node is reachable at its cluster-advertise address, "+
+				"or remove it with `pier cluster remove %s`",
 				member.ID))
 		finding.Node = cmp.Or(member.Name, member.ID)
 		findings = append(findings, finding)

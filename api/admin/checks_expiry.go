@@ -44,16 +44,18 @@ func (d Doctor) checkExpiry() []client.Finding {
 	robots, tokens := snapshot.Permissions.Expiries()
 	for _, robot := range robots {
 		warnIfExpiring(client.Textf("the robot %s", robot.What), robot.At,
-			client.Textf("`pier robot extend %s --expires 90d` extends it, and `pier robot rm` removes it", robot.What))
+			client.Textf("renew the robot with `pier robot extend %s --expires 90d`, "+
+				"or remove it with `pier robot rm`", robot.What))
 	}
 	for _, token := range tokens {
 		if !token.IsPast(now) {
 			warnIfExpiring(client.Textf("the personal token %s", token.What), token.At,
-				client.Textf("its user can make a new one with `pier token add`"))
+				client.Textf("the token's owner can create a new one with `pier token add`"))
 		}
 	}
 
-	replaceCA := client.Textf("add it again with --replace, and give --ca the next CA certificate")
+	replaceCA := client.Textf("add the provider or trust rule again with --replace, " +
+		"and pass the new CA certificate to --ca")
 	for _, provider := range snapshot.Providers {
 		expires := identity.LastExpiry(provider.CA())
 		warnIfExpiring(client.Textf("the CA of the provider %s", provider.Name), expires, replaceCA)

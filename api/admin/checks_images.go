@@ -31,7 +31,8 @@ func (ss signers) check(control *access.Control) []client.Finding {
 				"add the signer with `pier signer add`, or change the policy"))
 		case isOpen:
 			findings = append(findings, client.Warning(check,
-				client.Textf("the policy of %s refuses no unsigned image, since everyone may push", policy.Pattern),
+				client.Textf("the policy of %s doesn't block unsigned images, "+
+					"since everyone may push, and clients that may push are exempt", policy.Pattern),
 				"turn access control on with `pier access enable`"))
 		default:
 			findings = append(findings, client.Fine(check, "all signers of the policy exist"))
@@ -48,7 +49,7 @@ func (u inUse) check() []client.Finding {
 	for _, list := range lists {
 		check := "in-use " + list.Name
 		if !list.IsOld(u.access.Now()) {
-			findings = append(findings, client.Fine(check, "its images were reported within a day"))
+			findings = append(findings, client.Fine(check, "the list was updated within the last day"))
 			continue
 		}
 

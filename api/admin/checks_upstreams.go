@@ -60,12 +60,12 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last r
 
 	check := "upstream " + u.Name
 	if failure == "" {
-		return client.Fine(check, "it answers this node")
+		return client.Fine(check, "the upstream is reachable from this node")
 	}
 	return client.Warning(check,
 		client.Textf("the upstream %s fails: %s", u.Name, failure),
-		client.Textf("only images that are here can be pulled; check the network and the login, "+
-			"then run `pier upstream test %s`", u.Name))
+		client.Textf("only cached images can be pulled; "+
+			"check the network and the credentials, then run `pier upstream test %s`", u.Name))
 }
 
 // checkSyncRuns warns about upstreams whose last sync run didn't copy all images.
@@ -80,12 +80,12 @@ func (us upstreams) checkSyncRuns(ctx context.Context) []client.Finding {
 
 		check := "copy " + upstream.Name
 		if upstream.LastPass.Complete() {
-			findings = append(findings, client.Fine(check, "the last copy is complete"))
+			findings = append(findings, client.Fine(check, "the last sync is complete"))
 			continue
 		}
 
 		findings = append(findings, client.Warning(check,
-			client.Textf("the last copy from the upstream %s is incomplete", upstream.Name),
+			client.Textf("the last sync from the upstream %s is incomplete", upstream.Name),
 			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream.Name)))
 	}
 	return findings

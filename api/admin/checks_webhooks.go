@@ -23,20 +23,21 @@ func webhookFinding(w webhook.Status) client.Finding {
 	switch {
 	case w.Paused && w.Lag > webhookGracePeriod:
 		return client.Warning(check,
-			client.Textf("the webhook %s is paused, and events wait", w.Name),
-			client.Textf("`pier webhook resume %s` sends them", w.Name))
+			client.Textf("the webhook %s is paused, and has undelivered events", w.Name),
+			client.Textf("run `pier webhook resume %s` to deliver the events", w.Name))
 	case isFailing && time.Since(w.FailsSince) > webhookGracePeriod:
 		return client.Warning(check,
 			client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
-			client.Textf("its events wait; check the receiver, then run `pier webhook test %s`", w.Name))
+			client.Textf("events stay queued in the meantime; "+
+				"check the receiver, then run `pier webhook test %s`", w.Name))
 	case w.Lost+w.Skipped > 0:
 		return client.Warning(check,
 			client.Textf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),
-			client.Textf("`pier webhook replay %s` sends events again, and ends this warning", w.Name))
+			client.Textf("run `pier webhook replay %s` to resend events and clear this warning", w.Name))
 	case w.Paused:
-		return client.Fine(check, "it is paused")
+		return client.Fine(check, "the webhook is paused")
 	case isFailing:
-		return client.Fine(check, "its last attempt has failed, and it tries again")
+		return client.Fine(check, "the last delivery failed, and will be retried")
 	}
-	return client.Fine(check, "it delivers its events")
+	return client.Fine(check, "the webhook delivers its events")
 }

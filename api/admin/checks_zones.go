@@ -17,7 +17,7 @@ func checkPlacement(s client.Status) []client.Finding {
 		if zone.Limits {
 			findings = append(findings, client.Warning("zone-capacity",
 				client.Textf("the capacity of zone %s limits the cluster: "+
-					"when it is full, new layers are in fewer zones", zone.Name),
+					"once that zone is full, new layers are replicated to fewer zones", zone.Name),
 				"add nodes or disks to that zone, until the zones have about the same capacity"))
 		}
 	}
@@ -26,8 +26,8 @@ func checkPlacement(s client.Status) []client.Finding {
 	for _, node := range s.Nodes {
 		if usesZones && node.Zone == "" {
 			finding := client.Warning("zone",
-				"it has no zone, so Pier assumes that it fails independently of all other nodes",
-				"restart it with --zone")
+				"this node has no zone, so Pier assumes that it fails independently of all other nodes",
+				"restart the node with --zone")
 			finding.Node = cmp.Or(node.Name, node.ID)
 			findings = append(findings, finding)
 		}
@@ -44,7 +44,7 @@ func checkConfirmedReplicas(s client.Status) []client.Finding {
 	case len(s.Nodes) == 0:
 		return nil
 	case s.LacksLayers:
-		return []client.Finding{client.Problem(check, "some layers may have no replica on the nodes that answer", remedy)}
+		return []client.Finding{client.Problem(check, "some layers may have no replica on any reachable node", remedy)}
 	case s.UnderReplicated:
 		return []client.Finding{client.Warning(check,
 			"some layers have too few replicas, or have all of them in one zone", remedy)}
@@ -58,20 +58,21 @@ func checkConfirmedReplicas(s client.Status) []client.Finding {
 // checkReplicas reports replication settings that need more storage nodes than the cluster has, or that don't protect
 // a push against the loss of a zone.
 func checkReplicas(s client.Status) []client.Finding {
-	const remedy = "add nodes with a capacity, or lower the setting with `pier cluster set --replicas`"
+	const remedy = "add storage nodes, or lower the number of replicas with `pier cluster set --replicas`"
 
 	switch {
 	case s.RefusesPushes:
 		return []client.Finding{client.Problem("replicas",
-			client.Textf("pushes are refused, since too few nodes have a capacity; nodes needed: %d more", s.MissingNodes),
+			client.Textf("pushes are refused, since there are too few storage nodes; "+
+				"nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.MissingNodes > 0 && len(s.Nodes) > 0:
 		return []client.Finding{client.Warning("replicas",
-			client.Textf("layers have fewer copies than the setting replicas asks for; nodes needed: %d more", s.MissingNodes),
+			client.Textf("layers have fewer replicas than configured; nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.HasOneCopy() && len(s.Zones) > 0:
 		return []client.Finding{client.Warning("replicas",
-			"a push waits for only one copy, so an acknowledged push may not survive the loss of a zone",
+			"a push waits for only one replica, so an acknowledged push may not survive the loss of a zone",
 			"raise the replicas and the write quorum to 2 or more with `pier cluster set`")}
 	}
 	return nil
@@ -103,7 +104,7 @@ func checkZoneFailures(s client.Status) []client.Finding {
 	if len(zones) == 2 {
 		return []client.Finding{client.Warning("zones",
 			client.Textf("two zones are not enough: pushes stop if one of these fails: %s", names),
-			"add a node with a capacity in a third zone, or run the nodes of the second zone with --voter=false")}
+			"add a storage node in a third zone, or run the nodes of the second zone with --voter=false")}
 	}
 	return []client.Finding{client.Warning("zones",
 		client.Textf("pushes stop if one of these zones fails: %s", names),

@@ -204,9 +204,10 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 		d.node.Logger.Warn("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
 
 		unreachable := client.Problem("reach",
-			client.Textf("it does not answer the node %s", d.node.Name),
-			client.Textf("check that it runs, that the cluster port is open, and that %s leads to it "+
-				"(cluster-advertise); `pier cluster remove` removes a lost node", node.Cluster))
+			client.Textf("this node does not answer requests from %s", d.node.Name),
+			client.Textf("check that the node is running, that its cluster port is open, "+
+				"and that its cluster-advertise address %s is correct; "+
+				"`pier cluster remove` removes a lost node", node.Cluster))
 		return attributeTo(node.Name, []client.Finding{unreachable})
 	}
 
@@ -227,7 +228,8 @@ func (d Doctor) compareSettings(peer map[string]string) []client.Finding {
 		}
 
 		findings = append(findings, client.Warning("settings",
-			client.Textf("its setting %s is %s, and that of %s is %s", name, value, d.node.Name, local[name]),
+			client.Textf("the setting %s is %s on this node, but on %s it is %s",
+				name, value, d.node.Name, local[name]),
 			"give all nodes the same value, and restart them one at a time"))
 	}
 	return findings

@@ -78,7 +78,7 @@ func eventsAfter(ctx context.Context, state *fsm.State, cursor, since string) (u
 
 	age, err := units.ParsePositiveDuration(since)
 	if err != nil {
-		return 0, invalid(errors.New("--since: want a time such as 10m, 12h or 3d"))
+		return 0, invalid(errors.New("--since: want a duration such as 10m, 12h or 3d"))
 	}
 	return state.LastEventBefore(time.Now().Add(-age))
 }
@@ -100,8 +100,8 @@ func parseEventCursor(cursor, prefix string, retained fsm.EventRange) (uint64, e
 
 // errGone returns the error for a cursor that can no longer be used. The message tells the client where to resume.
 func errGone(why, prefix string, kept fsm.EventRange) error {
-	return apierr.New(http.StatusGone, apierr.Invalid, "the cursor %s; the oldest events follow the cursor %s%d",
-		why, prefix, kept.First-1)
+	return apierr.New(http.StatusGone, apierr.Invalid,
+		"the cursor %s; to start at the oldest retained event, use the cursor %s%d", why, prefix, kept.First-1)
 }
 
 // eventReader pages through the events that match a filter and that one caller is allowed to see.

@@ -162,7 +162,7 @@ func explainDecision(perms *auth.Permissions, caller auth.Caller, right auth.Rig
 
 	switch {
 	case !allowed && right == auth.Delete && perms.LacksPull(caller, right, repo):
-		return client.Explanation{Reason: "deleting needs the right to pull too"}
+		return client.Explanation{Reason: "deleting also needs the pull permission"}
 	case !allowed:
 		return client.Explanation{Reason: "no grant allows it"}
 	case grant == auth.Grant{}:

@@ -80,7 +80,7 @@ func (u inUse) listName(s *access.Session, requested string) (string, error) {
 		return "", access.ErrLogin
 	case !mayChoose && name != own:
 		return "", apierr.New(403, apierr.Denied,
-			"only administrators may replace another list than their own, %s", own)
+			"only administrators may replace other in-use lists; your own list is named %s", own)
 	case name == "":
 		return "", invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
 	case name != own:

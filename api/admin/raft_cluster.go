@@ -121,7 +121,7 @@ func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (clien
 // fails with status 400 if the values are invalid, and with status 409 if the change is unsafe and r.Force isn't set.
 func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error) {
 	if r.Replicas == nil && r.WriteQuorum == nil {
-		return client.Replication{}, invalid(errors.New("give the replicas, the write quorum, or both"))
+		return client.Replication{}, invalid(errors.New("specify the number of replicas, the write quorum, or both"))
 	}
 
 	var options model.ReplicationOptions
@@ -201,10 +201,10 @@ func ClusterError(err error) error {
 	case errors.Is(err, cluster.ErrBadSetting):
 		return invalid(err)
 	case errors.Is(err, cluster.ErrLastCopy):
-		return Conflict("%v; start the node if it is down, and let `pier cluster drain` copy them first; "+
-			"or use --force to go on without them", err)
+		return Conflict("%v; start the node if it is down, and let `pier cluster drain` copy its blobs first; "+
+			"or use --force to continue without them", err)
 	case cluster.IsUnsafe(err):
-		return Conflict("%v; repair or add a node first, or use --force to go on anyway", err)
+		return Conflict("%v; repair or add a node first, or use --force to continue anyway", err)
 	}
 	return cluster.AsUnavailable(err)
 }
@@ -284,7 +284,8 @@ func (c RaftCluster) DropSecret(ctx context.Context) (client.SecretStatus, error
 func (c RaftCluster) RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error) {
 	manager := c.Certs.ACME()
 	if manager == nil {
-		return client.Renewed{}, Conflict("this node gets no certificates from an ACME server: its setting tls isn't acme")
+		return client.Renewed{}, Conflict("this node gets no certificates from an ACME server, " +
+			"because it doesn't run with --tls acme")
 	}
 
 	expiries, err := manager.Renew(ctx, r.Names)

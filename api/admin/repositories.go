@@ -172,7 +172,8 @@ func authorizeRename(s *access.Session, in client.RepositoryRequest) error {
 	}
 
 	if s.MayAdmin(to) && !s.MayAdmin(from) {
-		return apierr.New(403, apierr.Denied, "you have the right admin on %s, so this needs it on %s too", to, from)
+		return apierr.New(403, apierr.Denied, "the new name %s would give you the admin permission on these images, "+
+			"so you need that permission on %s too", to, from)
 	}
 	return nil
 }

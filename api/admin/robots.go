@@ -85,7 +85,7 @@ func (r robots) rotateRobot(
 	var expires time.Time
 	err = editPrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
-			return errors.New("this is a user, which has a password; use `pier user password`")
+			return errors.New("this account is a user, not a robot; change its password with `pier user password`")
 		}
 
 		expires = fsm.FromMillis(p.Expires)
@@ -101,7 +101,7 @@ func (r robots) rotateRobot(
 
 	expiry := auth.Principal{Name: in.Name, Expires: expires}.Expiry()
 	if expiry.IsNear(now) {
-		s.Request.Warn("a new secret doesn't extend a robot: " + expiry.Notice(now))
+		s.Request.Warn("a new secret doesn't extend a robot's lifetime: " + expiry.Notice(now))
 	}
 	return client.RobotSecret{Name: in.Name, Secret: plaintext, Expires: expires}, nil
 }

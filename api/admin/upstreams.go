@@ -246,7 +246,8 @@ func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.Up
 	case !ok:
 		return client.UpstreamTest{}, mirror.ErrUnknown
 	case u.Offline:
-		return client.UpstreamTest{}, apierr.New(400, apierr.Invalid, "%s is offline, so Pier never asks it", u.Name)
+		return client.UpstreamTest{}, apierr.New(400, apierr.Invalid,
+			"the upstream %s is offline according to its settings, so Pier never contacts it", u.Name)
 	}
 	return us.ping(ctx, u), nil
 }

@@ -101,8 +101,8 @@ func (u users) adopt(ctx context.Context, s *access.Session, in client.UserReque
 		return fsm.ErrPrincipalExists
 	}
 	if len(in.Groups) > 0 {
-		return Conflict("%s has logged in before; if that was the right person, use "+
-			"`pier user groups`, else `pier user unbind` first", in.Name)
+		return Conflict("%s has logged in before; if that was the right person, "+
+			"assign groups with `pier user groups`; otherwise run `pier user unbind` first", in.Name)
 	}
 
 	s.Request.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
@@ -254,7 +254,7 @@ func (u users) applyChange(p *fsm.Principal, in client.PrincipalChange, caller a
 
 	if in.Unbind {
 		if p.Provider == "" {
-			return fmt.Errorf("%s is no user of a provider, so it isn't bound to an account", p.Name)
+			return fmt.Errorf("%s doesn't log in through a provider, so there is no account to unbind", p.Name)
 		}
 		p.ExternalID = ""
 	}

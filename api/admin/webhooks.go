@@ -179,7 +179,7 @@ func (ws webhooks) sampleEvent(user string, in client.WebhookTestRequest) (fsm.E
 func (ws webhooks) replay(ctx context.Context, s *access.Session, in client.ReplayRequest) (client.Webhook, error) {
 	hasExactlyOneStart := (in.Since != "") != (in.After != "")
 	if !hasExactlyOneStart {
-		return client.Webhook{}, invalid(errors.New("say where to begin, with --since or with --after"))
+		return client.Webhook{}, invalid(errors.New("specify where the replay starts, with either --since or --after"))
 	}
 
 	after, err := eventsAfter(ctx, ws.state, in.After, in.Since)

@@ -160,7 +160,7 @@ func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
 			messages += f.Node + ": " + f.Message + "\n"
 		}
 		for _, want := range []string{
-			"3 nodes vote", "the node was started with --replicas 2", "its setting max-voters is 1",
+			"3 nodes vote", "the node was started with --replicas 2", "the setting max-voters is 1",
 		} {
 			if !strings.Contains(messages, x.Name+": "+want) {
 				t.Errorf("no %q in\n%s", want, messages)
