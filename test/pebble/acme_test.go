@@ -43,11 +43,17 @@ func TestMain(m *testing.M) {
 // start runs n nodes that get certificates for the names. The server's challenge requests reach each node in turn.
 func start(t *testing.T, server *Server, n int, names ...string) *harness.Cluster {
 	t.Helper()
+	return startWithTargets(t, server, n, server.TLS.AddTarget, names...)
+}
+
+// startWithTargets is like start, but passes the TLS address of each node to addTarget.
+func startWithTargets(t *testing.T, server *Server, n int, addTarget func(string), names ...string) *harness.Cluster {
+	t.Helper()
 	httpListen := map[string]string{}
 	return harness.StartWith(t, n, harness.Options{Loopback: true, Configure: func(x *harness.Node, cfg *config.Config) {
 		if httpListen[x.Name] == "" {
 			httpListen[x.Name] = ports.Address(t)
-			server.TLS.AddTarget(cfg.Listen)
+			addTarget(cfg.Listen)
 			server.HTTP.AddTarget(httpListen[x.Name])
 		}
 		cfg.Access.TLS, cfg.Access.Hostnames, cfg.Access.HTTPListen = "acme", names, httpListen[x.Name]
@@ -392,8 +398,9 @@ func TestNodeDiesDuringOrder(t *testing.T) {
 	}
 	defer func() { _ = silent.Close() }()
 	server.TLS.AddTarget(silent.Addr().String())
-	c := start(t, server, 3, host)
-	server.TLS.SetTargets(silent.Addr().String())
+
+	// The order can begin before all nodes are ready, so no challenge may reach a node even during the start.
+	c := startWithTargets(t, server, 3, func(string) {}, host)
 	c.Eventually("the server starts the challenge", func() bool { return len(server.TLS.Used()) > 0 })
 	var left []*harness.Node
 	for _, x := range c.Nodes {
