@@ -23,7 +23,7 @@ const maxTextBytes = 64 << 20
 // that has the media type of a signature.
 func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error) {
 	m, mediaType, err := c.readManifest(ctx, d)
-	if err != nil || (m.Subject.Digest == "" && !c.hasAttachingTag(d)) {
+	if err != nil || (m.Subject.Digest == "" && !c.hasAttachmentTag(d)) {
 		return false, ignoreUnknown(err)
 	}
 	if mediaType != fsm.TypeOCIIndex {
@@ -43,8 +43,8 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 	return true, nil
 }
 
-// hasAttachingTag reports whether a manifest has a tag such as sha256-….sig.
-func (c *check) hasAttachingTag(d digest.Digest) bool {
+// hasAttachmentTag reports whether a manifest has a tag such as sha256-….sig.
+func (c *check) hasAttachmentTag(d digest.Digest) bool {
 	tags, _ := c.state.TagsOf(c.repo, d, MaxSignatures) // without them, the manifest needs a signature
 	return slices.ContainsFunc(tags, inspect.IsAttachmentTag)
 }
@@ -64,7 +64,7 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (inert bool, err
 		return false, ignoreUnknown(err)
 	}
 	if mediaType == fsm.TypeOCIManifest { // Podman takes each configuration in Docker's format for that of an image
-		inert, err = c.isOtherConfig(ctx, m.Config)
+		inert, err = c.isNonImageConfig(ctx, m.Config)
 	}
 	if !inert && err == nil {
 		inert, err = c.areJSON(ctx, m.Layers)
@@ -80,8 +80,8 @@ var imageConfigTypes = []string{
 	"application/vnd.oci.image.config.v1+json", "application/octet-stream", "application/json", "text/html", "",
 }
 
-// isOtherConfig reports whether neither the media type nor the content of a configuration is that of an image.
-func (c *check) isOtherConfig(ctx context.Context, config fsm.Descriptor) (bool, error) {
+// isNonImageConfig reports whether neither the media type nor the content of a configuration is that of an image.
+func (c *check) isNonImageConfig(ctx context.Context, config fsm.Descriptor) (bool, error) {
 	if slices.Contains(imageConfigTypes, config.MediaType) || strings.Contains(config.MediaType, "vnd.docker.") {
 		return false, nil
 	}

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// holderWait is how long Confirm and Mount wait for a node that has the blob.
-	holderWait  = 3 * time.Second
-	holderPause = 100 * time.Millisecond
+	// holderTimeout is how long Confirm and Mount wait for a node that has the blob.
+	holderTimeout      = 3 * time.Second
+	holderPollInterval = 100 * time.Millisecond
 )
 
 // Blobs stores, finds and deletes the blobs of repositories. Besides the errors that they name, its methods return
@@ -32,16 +32,16 @@ type Blobs struct {
 }
 
 // Stat returns a blob of a repository, or fsm.ErrBlobUnknown. It needs a quorum only if the local state lacks the blob.
-func (b *Blobs) Stat(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
-	return lookUp(ctx, b.log, who, func() (model.Blob, error) { return b.state.Blob(repo, d) })
+func (b *Blobs) Stat(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
+	return lookUp(ctx, b.log, caller, func() (model.Blob, error) { return b.state.Blob(repo, d) })
 }
 
 // Confirm is Stat for a caller that will rely on the blob instead of uploading it. It renews the blob's lease. If no
 // node that has the blob can be reached, the error is fsm.ErrBlobUnknown: the caller then uploads it again, which
 // repairs it. An unknown blob gets that error even without a majority: the caller then begins an upload, and learns
 // there what is wrong.
-func (b *Blobs) Confirm(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
-	blob, err := b.Stat(ctx, who, repo, d)
+func (b *Blobs) Confirm(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
+	blob, err := b.Stat(ctx, caller, repo, d)
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
 		err = fsm.ErrBlobUnknown
 	}
@@ -49,15 +49,15 @@ func (b *Blobs) Confirm(ctx context.Context, who Caller, repo fsm.Repo, d digest
 		err = b.waitForHolder(ctx, blob)
 	}
 	if err == nil {
-		err = b.leases.renew(ctx, who, fsm.Use{Repo: repo, Digest: d, Blob: true})
+		err = b.leases.renew(ctx, caller, fsm.Use{Repo: repo, Digest: d, Blob: true})
 	}
 	return blob, err
 }
 
-// waitForHolder waits until a node that has the blob can be reached, at most holderWait. If there are no other nodes,
-// it doesn't wait. If none is reached, the error is fsm.ErrBlobUnknown.
+// waitForHolder waits until a node that has the blob can be reached, at most holderTimeout. If there are no other
+// nodes, it doesn't wait. If none is reached, the error is fsm.ErrBlobUnknown.
 func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
-	for deadline := time.Now().Add(holderWait); !b.sync.Reachable(ctx, blob); {
+	for deadline := time.Now().Add(holderTimeout); !b.sync.Reachable(ctx, blob); {
 		nodes, err := b.state.Nodes()
 		if err := cmp.Or(ctx.Err(), err); err != nil {
 			return err
@@ -66,7 +66,7 @@ func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
 		if !hasPeers || time.Now().After(deadline) {
 			return fsm.ErrBlobUnknown
 		}
-		if err := wait.Sleep(ctx, holderPause); err != nil {
+		if err := wait.Sleep(ctx, holderPollInterval); err != nil {
 			return err
 		}
 	}
@@ -85,26 +85,26 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsy
 
 // Put stores a whole blob, and links it to a repository. The errors are fsm.ErrDigestInvalid, and those of StartUpload
 // and Upload.Commit.
-func (b *Blobs) Put(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest, content io.Reader) error {
+func (b *Blobs) Put(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, content io.Reader) error {
 	if _, err := fsm.ParseDigest(string(d)); err != nil {
 		return err
 	}
-	up, err := b.newUpload(ctx, who, repo, d.Algorithm())
+	up, err := b.newUpload(ctx, caller, repo, d.Algorithm())
 	if err != nil {
 		return err
 	}
 	defer func() { _ = up.Cancel() }() // does nothing after Commit
-	return up.Commit(ctx, who, d, Chunk{At: AtEnd, Content: content})
+	return up.Commit(ctx, caller, d, Chunk{At: AtEnd, Content: content})
 }
 
 // Mount links a blob of the repository from to the repository to. An empty from means any repository. After
 // fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace
 // and blobsync.ErrNodesFull.
-func (b *Blobs) Mount(ctx context.Context, who Caller, to, from fsm.Repo, d digest.Digest) error {
-	if err := b.CheckMajority(who); err != nil {
+func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d digest.Digest) error {
+	if err := b.CheckMajority(caller); err != nil {
 		return err
 	}
-	blob, err := lookUp(ctx, b.log, who, func() (model.Blob, error) {
+	blob, err := lookUp(ctx, b.log, caller, func() (model.Blob, error) {
 		if from == "" {
 			return b.state.BlobByDigest(d)
 		}
@@ -119,22 +119,22 @@ func (b *Blobs) Mount(ctx context.Context, who Caller, to, from fsm.Repo, d dige
 	if err := b.waitForHolder(ctx, blob); err != nil {
 		return err
 	}
-	return b.link(ctx, who, fsm.MountBlob{Repo: to, From: from, Digest: d})
+	return b.link(ctx, caller, fsm.MountBlob{Repo: to, From: from, Digest: d})
 }
 
 // link makes a change that links a blob to a repository. The state grows with each link, so most nodes must have space.
 // Otherwise links could use up the disk space that deletions need.
-func (b *Blobs) link(ctx context.Context, who Caller, cmd fsm.Command) error {
+func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.Command) error {
 	if err := b.sync.EnsureSpace(ctx, 0); err != nil {
 		return err
 	}
-	return b.propose(ctx, who, 0, cmd)
+	return b.propose(ctx, caller, 0, cmd)
 }
 
 // Delete removes a blob from a repository. The errors are fsm.ErrBlobUnknown, and an *fsm.ReferencedError while a
 // manifest references the blob.
-func (b *Blobs) Delete(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) error {
-	return b.propose(ctx, who, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
+func (b *Blobs) Delete(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) error {
+	return b.propose(ctx, caller, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
 }
 
 // OpenIfHeld opens a blob from this node or another one. Unlike Open, it returns fsm.ErrBlobUnknown if no reachable

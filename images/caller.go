@@ -43,11 +43,11 @@ type Request interface {
 }
 
 // Internal returns a caller with all rights. The name should have a space, unlike the names of users.
-func Internal(name string) Caller { return Caller{Name: name, Source: name, Rights: allRights{}} }
+func Internal(name string) Caller { return Caller{Name: name, Source: name, Rights: allPermissions{}} }
 
-type allRights struct{}
+type allPermissions struct{}
 
-func (allRights) Version() (uint64, error) { return fsm.AnyAccess, nil }
-func (allRights) Recheck() error           { return nil }
-func (allRights) MayPush(fsm.Repo) bool    { return true }
-func (allRights) MayAdmin(fsm.Repo) bool   { return true }
+func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
+func (allPermissions) Recheck() error           { return nil }
+func (allPermissions) MayPush(fsm.Repo) bool    { return true }
+func (allPermissions) MayAdmin(fsm.Repo) bool   { return true }

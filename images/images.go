@@ -19,10 +19,10 @@ import (
 const (
 	// maxWaiting is how many calls may wait in each queue.
 	maxWaiting = 4096
-	// uploadPatience is how long an upload may wait for its next request before another upload can take its place.
-	uploadPatience = 10 * time.Second
-	// parsedAtOnce is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
-	parsedAtOnce = 8 << 20
+	// uploadIdleTimeout is how long an upload may wait for its next request before another upload can take its place.
+	uploadIdleTimeout = 10 * time.Second
+	// maxParsingBytes is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
+	maxParsingBytes = 8 << 20
 	// changeCost is the minimum cost of a change in the pool shared.changes, in bytes. This limits one client to 32
 	// changes in the Raft log's queue, where the changes of other clients wait behind them.
 	changeCost = 128 << 10
@@ -82,14 +82,14 @@ func New(cfg Config) *Images {
 		leases:  &Leases{state: cfg.State, log: cfg.Log, reporting: make(chan struct{}, 1)},
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
-	parsing := &limits.Pool{Size: parsedAtOnce, Queue: maxWaiting, Wait: limits.QueueWait}
+	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest}
 	results, _ := lru.New[resultKey, bool](maxCached) // fails only for a size below 1
 	manifests.signatures = &Signatures{shared: s, manifests: manifests, results: results}
 
 	blobs := &Blobs{
 		shared: s,
-		open:   limits.Pool{Size: maxUploads, Patience: uploadPatience, Queue: maxWaiting, Wait: limits.QueueWait},
+		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 
@@ -119,24 +119,24 @@ func (i *Images) Run(ctx context.Context) error {
 
 // ApplyRetention deletes the tags that retention policies don't keep, which Run does once an hour on the leader. It
 // returns model.ErrUnavailable if the cluster can't make changes, and only logs the failures of single repositories.
-func (i *Images) ApplyRetention(ctx context.Context) error { return i.collector.retain(ctx) }
+func (i *Images) ApplyRetention(ctx context.Context) error { return i.collector.applyRetention(ctx) }
 
 // CheckMajority returns ErrNoMajority if a push couldn't be finished. Each push checks that. A caller can ask earlier,
 // before it receives the bytes.
-func (s *shared) CheckMajority(who Caller) error {
-	if !who.Relayed && s.log.log.Leaderless() >= outage {
+func (s *shared) CheckMajority(caller Caller) error {
+	if !caller.Relayed && s.log.log.Leaderless() >= maxLeaderless {
 		return ErrNoMajority
 	}
 	return nil
 }
 
-// outage is how long a node may be without a leader before it refuses pushes. Until then pushes wait, since most
+// maxLeaderless is how long a node may be without a leader before it refuses pushes. Until then pushes wait, since most
 // outages are shorter.
-const outage = 10 * time.Second
+const maxLeaderless = 10 * time.Second
 
 // waitTurn waits until the caller may make a change, which counts as cost bytes until the lease is released.
-func (s *shared) waitTurn(ctx context.Context, who Caller, cost int64) (*limits.Permit, error) {
-	return s.changes.Acquire(ctx, who.Source, max(cost, changeCost), nil)
+func (s *shared) waitTurn(ctx context.Context, caller Caller, cost int64) (*limits.Permit, error) {
+	return s.changes.Acquire(ctx, caller.Source, max(cost, changeCost), nil)
 }
 
 // propose waits for the caller's turn, and then proposes a command.

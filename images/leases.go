@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	pullStep  = time.Minute // a pull this soon after the recorded one isn't reported
-	maxPulls  = 100_000     // that wait to be reported
-	pullBatch = 1000        // in one command
+	pullResolution = time.Minute // a pull this soon after the recorded one isn't reported
+	maxPulls       = 100_000     // that wait to be reported
+	pullBatch      = 1000        // in one command
 )
 
 // Leases tells the state what is in use, so that sweeps and retention policies keep it. That needs no permission, since
@@ -21,7 +21,7 @@ const (
 type Leases struct {
 	state *fsm.State
 	log   Log
-	pulls pulls
+	pulls pendingPulls
 	// reporting is a lock. A report waits for the one before it, which may have taken the pulls that it is meant for.
 	reporting chan struct{}
 }
@@ -47,9 +47,9 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 // renew postpones the removal of a blob or manifest that no image references. It is called before a client learns that
 // the content exists, since the client then doesn't upload it again. For the same content, it proposes a command at
 // most twice a day.
-func (l *Leases) renew(ctx context.Context, who Caller, use fsm.Use) error {
+func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
 	soon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
-	if err != nil || !soon || !who.Rights.MayPush(use.Repo) {
+	if err != nil || !soon || !caller.Rights.MayPush(use.Repo) {
 		return err
 	}
 	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
@@ -64,15 +64,15 @@ func (l *Leases) renew(ctx context.Context, who Caller, use fsm.Use) error {
 	return err
 }
 
-// pulls are the pulls that the state doesn't know yet. They are reported in batches, since a command for each pull
-// would cost too much.
-type pulls struct {
+// pendingPulls are the pulls that the state doesn't know yet. They are reported in batches, since a command for each
+// pull would cost too much.
+type pendingPulls struct {
 	mu      sync.Mutex
 	waiting map[fsm.Use]struct{}
 }
 
-func (p *pulls) note(repo fsm.Repo, m fsm.ManifestInfo) {
-	if time.Since(m.Pulled).Abs() < pullStep { // a leader with a wrong clock may have set Pulled far ahead
+func (p *pendingPulls) record(repo fsm.Repo, m fsm.ManifestInfo) {
+	if time.Since(m.Pulled).Abs() < pullResolution { // a leader with a wrong clock may have set Pulled far ahead
 		return
 	}
 	p.mu.Lock()
@@ -86,7 +86,7 @@ func (p *pulls) note(repo fsm.Repo, m fsm.ManifestInfo) {
 }
 
 // take returns some of the pulls, and forgets them.
-func (p *pulls) take() (out []fsm.Use) {
+func (p *pendingPulls) take() (out []fsm.Use) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for use := range p.waiting {
@@ -99,7 +99,7 @@ func (p *pulls) take() (out []fsm.Use) {
 	return out
 }
 
-func (p *pulls) putBack(uses []fsm.Use) {
+func (p *pendingPulls) putBack(uses []fsm.Use) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, use := range uses {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// quorumWait bounds the wait for a quorum.
-	quorumWait = 5 * time.Second
-	// catchUpWait bounds the wait for a slow disk while a majority can be reached.
-	catchUpWait  = 30 * time.Second
-	catchUpPause = 100 * time.Millisecond
-	// retryTime limits how long a change is repeated while permissions keep changing.
-	retryTime = 10 * time.Second
+	// quorumTimeout bounds the wait for a quorum.
+	quorumTimeout = 5 * time.Second
+	// catchUpTimeout bounds the wait for a slow disk while a majority can be reached.
+	catchUpTimeout  = 30 * time.Second
+	catchUpInterval = 100 * time.Millisecond
+	// retryTimeout limits how long a change is repeated while permissions keep changing.
+	retryTimeout = 10 * time.Second
 )
 
 // Log is the replicated log. Proposer implements it with Raft.
@@ -71,9 +71,9 @@ func NewGuardedLog(log Log) *GuardedLog { return &GuardedLog{log: log} }
 // Wait returns once the local state is fresh enough. If it accepts a state that may be old, stale is the reason. err is
 // model.ErrUnavailable if there is no quorum for Latest, cluster.ErrNotMember if this node was removed, or the error of
 // Rights.Recheck.
-func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, err error) {
+func (g *GuardedLog) Wait(ctx context.Context, caller Caller, f Freshness) (stale, err error) {
 	if f == SinceStart && g.caughtUp.Load() {
-		return nil, who.Rights.Recheck()
+		return nil, caller.Rights.Recheck()
 	}
 	// A node doesn't wait long for its disk if the leader can answer a pull in its place.
 	err = g.catchUp(ctx, func(b *BehindError) bool { return f != LatestOrStale && f != SinceStart && b.Leader == "" })
@@ -85,38 +85,38 @@ func (g *GuardedLog) Wait(ctx context.Context, who Caller, f Freshness) (stale, 
 		return nil, err
 	}
 	g.caughtUp.Store(true)
-	return nil, who.Rights.Recheck()
+	return nil, caller.Rights.Recheck()
 }
 
 // waitLatest is Wait with Latest for a change, which no other node can make in this node's place.
-func (g *GuardedLog) waitLatest(ctx context.Context, who Caller) error {
+func (g *GuardedLog) waitLatest(ctx context.Context, caller Caller) error {
 	patient := func(b *BehindError) bool { return b.Leader == "" || !errors.Is(b, disk.ErrHangs) }
 	if err := g.catchUp(ctx, patient); err != nil {
 		return err
 	}
 	g.caughtUp.Store(true)
-	return who.Rights.Recheck()
+	return caller.Rights.Recheck()
 }
 
-// catchUp calls current. It repeats the call for catchUpWait while a slow disk is the only obstacle, and patient
+// catchUp calls current. It repeats the call for catchUpTimeout while a slow disk is the only obstacle, and patient
 // returns true.
 func (g *GuardedLog) catchUp(ctx context.Context, patient func(*BehindError) bool) error {
 	for began := time.Now(); ; {
 		err := g.current(ctx)
 		behind, ok := errors.AsType[*BehindError](err)
 		if !ok || disk.IsRefused(err) && (behind.Leader != "" || g.log.Leading()) || !patient(behind) ||
-			time.Since(began) >= catchUpWait {
+			time.Since(began) >= catchUpTimeout {
 			return err
 		}
-		if err := wait.Sleep(ctx, catchUpPause); err != nil {
+		if err := wait.Sleep(ctx, catchUpInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// current is Log.Current, for at most quorumWait.
+// current is Log.Current, for at most quorumTimeout.
 func (g *GuardedLog) current(ctx context.Context) error {
-	bounded, cancel := context.WithTimeout(ctx, quorumWait)
+	bounded, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	err := g.log.Current(bounded)
 	switch {
@@ -131,18 +131,18 @@ func (g *GuardedLog) current(ctx context.Context) error {
 // Propose makes a change, and continues if ctx ends. The state refuses the change if permissions have changed since the
 // caller was authorized; this node then waits for the new ones and decides again. So a node with outdated permissions
 // can't use them. The errors are those of Log.Propose and of Rights, and fsm.ErrAccessChanged.
-func (g *GuardedLog) Propose(ctx context.Context, who Caller, cmd fsm.Command) (fsm.Answer, error) {
+func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Answer, error) {
 	ctx = context.WithoutCancel(ctx) // the audit log needs the result
-	for deadline := time.Now().Add(retryTime); ; {
-		version, err := who.Rights.Version()
+	for deadline := time.Now().Add(retryTimeout); ; {
+		version, err := caller.Rights.Version()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: who.Name, Command: cmd})
-		if !errors.Is(err, fsm.ErrAccessChanged) || who.Relayed || time.Now().After(deadline) {
+		answer, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: caller.Name, Command: cmd})
+		if !errors.Is(err, fsm.ErrAccessChanged) || caller.Relayed || time.Now().After(deadline) {
 			return answer, err
 		}
-		if err := g.waitLatest(ctx, who); err != nil {
+		if err := g.waitLatest(ctx, caller); err != nil {
 			return nil, err
 		}
 	}
@@ -150,9 +150,9 @@ func (g *GuardedLog) Propose(ctx context.Context, who Caller, cmd fsm.Command) (
 
 // lookUp returns what look finds in the local state. If it finds nothing, it looks again in the latest state. If there
 // is no quorum for that, the error is model.ErrUnavailable.
-func lookUp[T any](ctx context.Context, log *GuardedLog, who Caller, look func() (T, error)) (found T, err error) {
+func lookUp[T any](ctx context.Context, log *GuardedLog, caller Caller, look func() (T, error)) (found T, err error) {
 	for _, f := range []Freshness{SinceStart, Latest} {
-		if _, err := log.Wait(ctx, who, f); err != nil {
+		if _, err := log.Wait(ctx, caller, f); err != nil {
 			return found, err
 		}
 		if found, err = look(); !IsUnknown(err) {

@@ -67,22 +67,22 @@ type Resolved struct {
 }
 
 // Resolve is Find and Admit: it answers a pull from an ordinary repository.
-func (m *Manifests) Resolve(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
-	found, err := m.Find(ctx, who, ref)
+func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
+	found, err := m.Find(ctx, caller, ref)
 	if err != nil {
 		return Resolved{}, err
 	}
-	return m.Admit(ctx, who, ref, found, nil)
+	return m.Admit(ctx, caller, ref, found, nil)
 }
 
 // Find finds a manifest. A tag is resolved by the latest state, or without a quorum by the local one. A digest needs a
 // quorum only if the local state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't
 // exist, and ErrBehind if this node lags behind a majority that it reaches.
-func (m *Manifests) Find(ctx context.Context, who Caller, ref Reference) (out Resolved, err error) {
+func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (out Resolved, err error) {
 	if ref.Tag != "" {
-		out, err = m.resolveTag(ctx, who, ref)
+		out, err = m.resolveTag(ctx, caller, ref)
 	} else {
-		out.ManifestInfo, err = lookUp(ctx, m.log, who, func() (fsm.ManifestInfo, error) {
+		out.ManifestInfo, err = lookUp(ctx, m.log, caller, func() (fsm.ManifestInfo, error) {
 			return m.state.StatManifest(ref.Repo, ref.Digest)
 		})
 	}
@@ -96,20 +96,20 @@ func (m *Manifests) Find(ctx context.Context, who Caller, ref Reference) (out Re
 // clients that already have the image ask no more than this. upstream is nil unless the repository is a copy. The
 // errors are an *UnsignedError, ErrBehind, and model.ErrUnavailable if a signature may exist but can't be read now.
 func (m *Manifests) Admit(
-	ctx context.Context, who Caller, ref Reference, found Resolved, upstream Upstream,
+	ctx context.Context, caller Caller, ref Reference, found Resolved, upstream Upstream,
 ) (_ Resolved, err error) {
-	if found.Unsigned, err = m.signatures.admit(ctx, who, ref, found.Digest, upstream); err != nil {
+	if found.Unsigned, err = m.signatures.admit(ctx, caller, ref, found.Digest, upstream); err != nil {
 		return Resolved{}, err
 	}
-	m.leases.pulls.note(ref.Repo, found.ManifestInfo)
+	m.leases.pulls.record(ref.Repo, found.ManifestInfo)
 	if ref.Tag == "" {
-		err = m.leases.renew(ctx, who, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
+		err = m.leases.renew(ctx, caller, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
 	}
 	return found, err
 }
 
-func (m *Manifests) resolveTag(ctx context.Context, who Caller, ref Reference) (Resolved, error) {
-	stale, err := m.log.Wait(ctx, who, LatestUnlessCutOff)
+func (m *Manifests) resolveTag(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
+	stale, err := m.log.Wait(ctx, caller, LatestUnlessCutOff)
 	if err != nil {
 		return Resolved{}, err
 	}
@@ -136,9 +136,9 @@ func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error
 
 // Read returns the bytes of a manifest that Resolve has found, as they were pushed. It repairs a damaged copy first.
 // The errors are fsm.ErrManifestUnknown, and an *fsm.DamagedManifestError if no node sent a good copy.
-func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
+func (m *Manifests) Read(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
 	body, err := m.state.ManifestBody(repo, d)
-	if m.Repair(ctx, who, err) {
+	if m.Repair(ctx, caller, err) {
 		return m.state.ManifestBody(repo, d)
 	}
 	return body, err
@@ -146,14 +146,14 @@ func (m *Manifests) Read(ctx context.Context, who Caller, repo fsm.Repo, d diges
 
 // Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrManifestUnknown,
 // fsm.ErrTooManyTags, fsm.ErrDeletesImmutable, and an *fsm.ReferencedError while an index references the manifest.
-func (m *Manifests) Delete(ctx context.Context, who Caller, ref Reference) error {
+func (m *Manifests) Delete(ctx context.Context, caller Caller, ref Reference) error {
 	// Without a quorum, refuse at once. Otherwise each deletion would wait until the one before it has timed out.
-	if err := m.log.waitLatest(ctx, who); err != nil {
+	if err := m.log.waitLatest(ctx, caller); err != nil {
 		return err
 	}
-	force := who.Rights.MayAdmin(ref.Repo)
+	force := caller.Rights.MayAdmin(ref.Repo)
 	if ref.Tag != "" {
-		return m.propose(ctx, who, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}, Force: force})
+		return m.propose(ctx, caller, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}, Force: force})
 	}
-	return m.propose(ctx, who, bulkCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
+	return m.propose(ctx, caller, bulkCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
 }

@@ -69,14 +69,14 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, er
 	if err != nil {
 		return nil, err
 	}
-	if changesLocalAnswers(cmd) {
+	if affectsLocalReads(cmd) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, at)
 	}
 	return answer, nil
 }
 
-// changesLocalAnswers reports whether a command changes what nodes answer without waiting for the latest state.
-func changesLocalAnswers(cmd fsm.Command) bool {
+// affectsLocalReads reports whether a command changes what nodes answer without waiting for the latest state.
+func affectsLocalReads(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
 		return true

@@ -27,8 +27,8 @@ const (
 	// manifestWrites is how many bytes are written to the disk for each byte of a manifest: in the Raft log, in the state,
 	// and in the copies of pages in both files.
 	manifestWrites = 4
-	// quorumEvery is how often a push that waits for copies checks that there is still a quorum.
-	quorumEvery = 2 * time.Second
+	// quorumCheckInterval is how often a push that waits for copies checks that there is still a quorum.
+	quorumCheckInterval = 2 * time.Second
 )
 
 // Push is a manifest to store.
@@ -51,26 +51,26 @@ type Push struct {
 // Rules refuse with an *UnsignedError, fsm.ErrConditionFailed,
 // fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
 // *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
-func (m *Manifests) Put(ctx context.Context, who Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
-	if err := m.CheckMajority(who); err != nil {
+func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
+	if err := m.CheckMajority(caller); err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
-	cmd, parsed, err := m.parse(ctx, who, ref, push)
+	cmd, parsed, err := m.parse(ctx, caller, ref, push)
 	if err == nil && push.If != nil {
-		cmd.If, err = m.condition(ctx, who, ref, push.If)
+		cmd.If, err = m.checkPrecondition(ctx, caller, ref, push.If)
 	}
 	if err == nil {
-		err = m.signatures.CheckTags(ctx, who, cmd.Repo, cmd.Digest, cmd.Tags)
+		err = m.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
 	}
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
-	return m.countAndStore(ctx, who, cmd, parsed)
+	return m.replicateAndStore(ctx, caller, cmd, parsed)
 }
 
 // parse returns the command for a push, and the parsed manifest.
 func (m *Manifests) parse(
-	ctx context.Context, who Caller, ref Reference, push Push,
+	ctx context.Context, caller Caller, ref Reference, push Push,
 ) (cmd fsm.PutManifest, parsed fsm.Parsed, err error) {
 	cmd = fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: push.Tags, Body: push.Body}
 	if !push.Pushed.IsZero() {
@@ -83,7 +83,7 @@ func (m *Manifests) parse(
 	} else if actual := ref.Digest.Algorithm().FromBytes(push.Body); actual != ref.Digest {
 		return cmd, parsed, &DigestError{Actual: actual}
 	}
-	turn, err := m.parsing.Acquire(ctx, who.Source, int64(len(push.Body)), nil)
+	turn, err := m.parsing.Acquire(ctx, caller.Source, int64(len(push.Body)), nil)
 	if err != nil {
 		return cmd, parsed, err
 	}
@@ -93,12 +93,12 @@ func (m *Manifests) parse(
 	return cmd, parsed, err
 }
 
-// condition checks the condition of a push by the latest state. The state checks the result again when it applies the
-// push.
-func (m *Manifests) condition(
-	ctx context.Context, who Caller, ref Reference, holds func(digest.Digest) bool,
+// checkPrecondition checks the condition of a push by the latest state. The state checks the result again when it
+// applies the push.
+func (m *Manifests) checkPrecondition(
+	ctx context.Context, caller Caller, ref Reference, holds func(digest.Digest) bool,
 ) (fsm.Condition, error) {
-	err := m.log.waitLatest(ctx, who)
+	err := m.log.waitLatest(ctx, caller)
 	if err != nil {
 		return fsm.Condition{}, err
 	}
@@ -119,24 +119,24 @@ func (m *Manifests) condition(
 	return fsm.Condition{Absent: current == "", Digest: current}, nil
 }
 
-// countAndStore stores a manifest once enough nodes have what it references. If one of its blobs was deleted and
+// replicateAndStore stores a manifest once enough nodes have what it references. If one of its blobs was deleted and
 // uploaded again meanwhile, the copies that were counted may be gone, so they are counted once more.
-func (m *Manifests) countAndStore(
-	ctx context.Context, who Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
+func (m *Manifests) replicateAndStore(
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
 ) (answer fsm.PutManifestAnswer, err error) {
 	for range 2 {
 		var blobs []model.Blob
-		if blobs, cmd.Counted, err = m.references(ctx, who, cmd.Repo, parsed); err == nil {
-			err = m.ensureCopies(ctx, who, blobs)
+		if blobs, cmd.Counted, err = m.referencedBlobs(ctx, caller, cmd.Repo, parsed); err == nil {
+			err = m.waitForReplicas(ctx, caller, blobs)
 		}
 		if err != nil {
 			return answer, err
 		}
-		answer, err = m.store(ctx, who, cmd, len(parsed.Needs))
+		answer, err = m.store(ctx, caller, cmd, len(parsed.Needs))
 		if !errors.Is(err, fsm.ErrBlobReplaced) {
 			break
 		}
-		if err := m.log.waitLatest(ctx, who); err != nil {
+		if err := m.log.waitLatest(ctx, caller); err != nil {
 			return answer, err
 		}
 	}
@@ -146,16 +146,16 @@ func (m *Manifests) countAndStore(
 	return answer, err
 }
 
-// references returns the blobs that a manifest references, as the state knew them at the log index at. It refuses early
-// what the state would refuse.
-func (m *Manifests) references(
-	ctx context.Context, who Caller, repo fsm.Repo, p fsm.Parsed,
+// referencedBlobs returns the blobs that a manifest references, as the state knew them at the log index at. It refuses
+// early what the state would refuse.
+func (m *Manifests) referencedBlobs(
+	ctx context.Context, caller Caller, repo fsm.Repo, p fsm.Parsed,
 ) (blobs []model.Blob, at uint64, err error) {
 	at = m.state.AppliedIndex()
 	found, err := m.state.References(repo, p)
 	// What is missing may have been pushed through another node.
 	if err != nil || found.Partial {
-		if err = m.log.waitLatest(ctx, who); err == nil {
+		if err = m.log.waitLatest(ctx, caller); err == nil {
 			at = m.state.AppliedIndex()
 			found, err = m.state.References(repo, p)
 		}
@@ -163,9 +163,9 @@ func (m *Manifests) references(
 	return found.Blobs, at, err
 }
 
-// ensureCopies waits until enough nodes have the blobs. It stops when there is no quorum, without which the push
+// waitForReplicas waits until enough nodes have the blobs. It stops when there is no quorum, without which the push
 // would fail. Copies of large layers take minutes, so a limits.Pool can end a long wait when other requests need room.
-func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.Blob) error {
+func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []model.Blob) error {
 	if len(blobs) == 0 {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.
 	done := make(chan error, 1)
 	go func() { done <- m.sync.Ensure(copying, blobs) }()
 	long := time.After(limits.QueueWait / 2) // other calls give up after limits.QueueWait
-	tick := time.NewTicker(quorumEvery)
+	tick := time.NewTicker(quorumCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -184,11 +184,11 @@ func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.
 			}
 			return err
 		case <-long:
-			if who.Request != nil {
-				defer who.Request.Yield(cancel)()
+			if caller.Request != nil {
+				defer caller.Request.Yield(cancel)()
 			}
 		case <-tick.C:
-			err := cmp.Or(m.log.current(ctx), who.Rights.Recheck())
+			err := cmp.Or(m.log.current(ctx), caller.Rights.Recheck())
 			if err != nil && !errors.Is(err, ErrBehind) {
 				cancel()
 				<-done
@@ -200,11 +200,11 @@ func (m *Manifests) ensureCopies(ctx context.Context, who Caller, blobs []model.
 
 // store proposes a manifest if the disk has space for it and for all others that are being stored now.
 func (m *Manifests) store(
-	ctx context.Context, who Caller, cmd fsm.PutManifest, references int,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, references int,
 ) (fsm.PutManifestAnswer, error) {
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
-	got, err := m.proposeIfSpace(ctx, who, cost, size, cmd)
+	got, err := m.proposeIfSpace(ctx, caller, cost, size, cmd)
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}

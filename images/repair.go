@@ -9,14 +9,14 @@ import (
 	"pier/fsm"
 )
 
-// repairTime bounds the search for a good copy of a manifest.
-const repairTime = time.Minute
+// repairTimeout bounds the search for a good copy of a manifest.
+const repairTimeout = time.Minute
 
 // Repair replaces a manifest of the local state by another node's copy, if err is an *fsm.DamagedManifestError. It
 // reports whether the read that returned err may succeed now.
-func (m *Manifests) Repair(ctx context.Context, who Caller, err error) bool {
+func (m *Manifests) Repair(ctx context.Context, caller Caller, err error) bool {
 	damaged, ok := errors.AsType[*fsm.DamagedManifestError](err)
-	return ok && !who.Relayed && m.replace(ctx, damaged)
+	return ok && !caller.Relayed && m.replace(ctx, damaged)
 }
 
 // Check reads all manifests of the local state, and replaces damaged ones by other nodes' copies. It returns how many
@@ -41,7 +41,7 @@ func (m *Manifests) replace(ctx context.Context, damaged *fsm.DamagedManifestErr
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, repairTime)
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	for _, n := range nodes {
 		if n.ID == m.id {

@@ -12,8 +12,9 @@ import (
 // retentionBatch is how many tags are looked at, and deleted, at a time.
 const retentionBatch = 1000
 
-// retain deletes the tags that policies don't keep. If that fails in one repository, it logs the error and goes on.
-func (c *collector) retain(ctx context.Context) error {
+// applyRetention deletes the tags that policies don't keep. If that fails in one repository, it logs the error and goes
+// on.
+func (c *collector) applyRetention(ctx context.Context) error {
 	policies, err := c.state.Policies()
 	if err != nil || !slices.ContainsFunc(policies, func(u fsm.PolicyUse) bool { return u.HasRetention() }) {
 		return err
@@ -29,7 +30,7 @@ func (c *collector) retain(ctx context.Context) error {
 		}
 		for _, name := range repos {
 			after = string(name)
-			switch err := c.retainIn(ctx, name, usage); {
+			switch err := c.applyRetentionTo(ctx, name, usage); {
 			case errors.Is(err, model.ErrUnavailable):
 				return err // the other repositories would fail too, each after a long wait
 			case !IsUnknown(err):
@@ -40,7 +41,7 @@ func (c *collector) retain(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (c *collector) retainIn(ctx context.Context, repo fsm.Repo, usage Usage) error {
+func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage) error {
 	_, rules, err := c.state.PoliciesOf(repo)
 	if err != nil || !rules.HasRetention() {
 		return err

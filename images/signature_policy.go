@@ -37,9 +37,9 @@ func (s *Signatures) Refused() int64 { return s.refused.Load() }
 // admit decides about a pull of the manifest d, which the caller has named with ref. A caller that may push gets an
 // unsigned image with a warning: cosign reads an image before it signs it.
 func (s *Signatures) admit(
-	ctx context.Context, who Caller, ref Reference, d digest.Digest, upstream Upstream,
+	ctx context.Context, caller Caller, ref Reference, d digest.Digest, upstream Upstream,
 ) (warning *UnsignedError, err error) {
-	unsigned, err := s.newCheck(who, ref.Repo, upstream).judgePull(ctx, ref, d)
+	unsigned, err := s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
 	if unsigned == nil {
 		return nil, err
 	}
@@ -47,14 +47,14 @@ func (s *Signatures) admit(
 	if upstream != nil {
 		unasked = upstream.FetchSignatures(ctx, d)
 	}
-	mayPush := who.Rights.MayPush(ref.Repo)
+	mayPush := caller.Rights.MayPush(ref.Repo)
 	if !mayPush { // the image may just have been signed through another node
-		if _, err := s.log.Wait(ctx, who, Latest); err != nil {
+		if _, err := s.log.Wait(ctx, caller, Latest); err != nil {
 			return nil, err
 		}
 	}
 	if !mayPush || upstream != nil {
-		unsigned, err = s.newCheck(who, ref.Repo, upstream).judgePull(ctx, ref, d)
+		unsigned, err = s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
 	}
 	switch {
 	case unsigned == nil:
@@ -68,14 +68,14 @@ func (s *Signatures) admit(
 	return nil, unsigned
 }
 
-// judgePull returns why the local state doesn't allow a pull, or nil. If it returns an error too, it could not read all
-// that might allow the pull.
-func (c *check) judgePull(ctx context.Context, ref Reference, d digest.Digest) (*UnsignedError, error) {
+// evaluatePull returns why the local state doesn't allow a pull, or nil. If it returns an error too, it could not read
+// all that might allow the pull.
+func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest) (*UnsignedError, error) {
 	rule, err := c.state.SignerRule(ref.Repo)
 	if err != nil || len(rule.Signers) == 0 {
 		return nil, err
 	}
-	missing, err := c.missing(ctx, d, rule)
+	missing, err := c.missingSigners(ctx, d, rule)
 	if len(missing) == 0 {
 		return nil, nil
 	}
@@ -89,8 +89,9 @@ func (c *check) judgePull(ctx context.Context, ref Reference, d digest.Digest) (
 	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern}, err
 }
 
-// missing returns the signers of a rule that have not signed a manifest. A signer that doesn't exist is one of them.
-func (c *check) missing(ctx context.Context, d digest.Digest, rule fsm.SignerRule) ([]string, error) {
+// missingSigners returns the signers of a rule that have not signed a manifest. A signer that doesn't exist is one of
+// them.
+func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.SignerRule) ([]string, error) {
 	var signers []fsm.Document
 	for _, name := range rule.Signers {
 		signer, found, err := c.state.Document(fsm.KindSigner, name)
@@ -107,14 +108,14 @@ func (c *check) missing(ctx context.Context, d digest.Digest, rule fsm.SignerRul
 
 // CheckTags returns an *UnsignedError if a policy forbids pointing one of the tags at the manifest d. The repository
 // need not have the manifest.
-func (s *Signatures) CheckTags(ctx context.Context, who Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag) error {
+func (s *Signatures) CheckTags(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag) error {
 	judge := func() error {
 		rule, err := s.state.SignerRule(repo)
 		i := slices.IndexFunc(tags, rule.Protects)
 		if err != nil || i < 0 {
 			return err
 		}
-		missing, err := s.newCheck(who, repo, nil).missing(ctx, d, rule)
+		missing, err := s.newCheck(caller, repo, nil).missingSigners(ctx, d, rule)
 		if len(missing) == 0 {
 			return nil
 		}
@@ -124,7 +125,7 @@ func (s *Signatures) CheckTags(ctx context.Context, who Caller, repo fsm.Repo, d
 	if len(tags) == 0 || judge() == nil {
 		return nil
 	}
-	if err := s.log.waitLatest(ctx, who); err != nil {
+	if err := s.log.waitLatest(ctx, caller); err != nil {
 		return err
 	}
 	return judge()

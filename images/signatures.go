@@ -87,14 +87,14 @@ func (s *Signatures) Verify(ctx context.Context, repo fsm.Repo, d digest.Digest)
 // check is one look at the signatures in a repository.
 type check struct {
 	*Signatures
-	who      Caller
+	caller   Caller
 	repo     fsm.Repo
 	upstream Upstream // nil unless the repository is a copy
 	reads    int
 }
 
-func (s *Signatures) newCheck(who Caller, repo fsm.Repo, upstream Upstream) *check {
-	return &check{Signatures: s, who: who, repo: repo, upstream: upstream}
+func (s *Signatures) newCheck(caller Caller, repo fsm.Repo, upstream Upstream) *check {
+	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream}
 }
 
 // verify finds the signers of a manifest. With untilAll it stops once all have signed, and ignores errors then.
@@ -190,11 +190,11 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (m inspect.Ma
 	if err != nil || info.Size > signature.MaxSize || !slices.Contains(known, info.MediaType) {
 		return m, "", err
 	}
-	body, err := c.manifests.Read(ctx, c.who, c.repo, d)
+	body, err := c.manifests.Read(ctx, c.caller, c.repo, d)
 	if err != nil {
 		return m, "", err
 	}
-	turn, err := c.manifests.parsing.Acquire(ctx, c.who.Source, info.Size, nil)
+	turn, err := c.manifests.parsing.Acquire(ctx, c.caller.Source, info.Size, nil)
 	if err != nil {
 		return m, "", err
 	}

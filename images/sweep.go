@@ -45,7 +45,7 @@ func (c *collector) run(ctx context.Context) {
 			err = c.sweep(ctx, hour, next)
 		}
 		if !c.failed(ctx, "can't remove deleted images from the state", err) && next {
-			c.failed(ctx, "can't apply the retention policies", c.retain(ctx))
+			c.failed(ctx, "can't apply the retention policies", c.applyRetention(ctx))
 		}
 	})
 }

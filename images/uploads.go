@@ -17,10 +17,10 @@ import (
 const (
 	// maxUploads is how many uploads may be open on a node. Beyond that, new ones end those that are idle.
 	maxUploads = 2048
-	// busyWait is how long a call waits while another one writes to the same upload. Usually that is an earlier request
-	// of the same client, which lost its connection and is now retrying. Some clients, such as regctl, don't retry after
-	// an error.
-	busyWait = 5 * time.Second
+	// uploadLockTimeout is how long a call waits while another one writes to the same upload. Usually that is an earlier
+	// request of the same client, which lost its connection and is now retrying. Some clients, such as regctl, don't retry
+	// after an error.
+	uploadLockTimeout = 5 * time.Second
 )
 
 // Upload is a blob that arrives in several calls. It belongs to the node that started it, and survives a restart.
@@ -42,23 +42,23 @@ const AtEnd = -1
 // StartUpload starts an upload to a repository. Its bytes are hashed with the algorithm as they arrive; an empty one
 // means sha256. The errors are ErrNoMajority, an *ElsewhereError, disk.ErrNoSpace, disk.ErrFaulty, and
 // limits.ErrBusy or limits.ErrFlood if too many uploads are open.
-func (b *Blobs) StartUpload(ctx context.Context, who Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
-	up, err := b.newUpload(ctx, who, repo, alg)
+func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
+	up, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
 		return Upload{}, err
 	}
-	if _, err := b.open.Acquire(ctx, who.Source, 1, openUpload{up.file}); err != nil {
+	if _, err := b.open.Acquire(ctx, caller.Source, 1, openUpload{up.file}); err != nil {
 		_ = up.Cancel()
 		return Upload{}, err
 	}
 	return up, nil
 }
 
-func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
-	if err := b.CheckMajority(who); err != nil {
+func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
+	if err := b.CheckMajority(caller); err != nil {
 		return Upload{}, err
 	}
-	if !who.Relayed && b.sync.LacksRoom() {
+	if !caller.Relayed && b.sync.LacksRoom() {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
 		}
@@ -68,7 +68,7 @@ func (b *Blobs) newUpload(ctx context.Context, who Caller, repo fsm.Repo, alg di
 	if err == nil {
 		file, err = b.sync.Uploads.New(string(repo), alg)
 	}
-	if (disk.IsRefused(err) || errors.Is(err, disk.ErrHangs)) && !who.Relayed {
+	if (disk.IsRefused(err) || errors.Is(err, disk.ErrHangs)) && !caller.Relayed {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: err}
 		}
@@ -108,7 +108,7 @@ func (u Upload) Cancel() error { return u.file.Cancel() }
 // chunk doesn't begin at the upload's end, blobsync.ErrUploadBusy, blobsync.ErrUploadUnknown, disk.ErrNoSpace, and
 // fsm.ErrQuota, which cancels the upload.
 func (u Upload) Append(ctx context.Context, c Chunk) error {
-	if err := u.file.Lock(ctx, busyWait); err != nil {
+	if err := u.file.Lock(ctx, uploadLockTimeout); err != nil {
 		return err
 	}
 	defer u.file.Unlock()
@@ -129,7 +129,7 @@ func (u Upload) append(c Chunk) error {
 // can repeat the call. Therefore Commit ignores the end of ctx once all bytes are here: otherwise the repeated bytes
 // would be appended again. The errors are those of Append, blobsync.ErrDigestMismatch, blobsync.ErrLost and
 // blobsync.ErrNodesFull.
-func (u Upload) Commit(ctx context.Context, who Caller, d digest.Digest, last Chunk) error {
+func (u Upload) Commit(ctx context.Context, caller Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
 	}
@@ -137,7 +137,7 @@ func (u Upload) Commit(ctx context.Context, who Caller, d digest.Digest, last Ch
 		_, _ = io.Copy(io.Discard, last.Content) // a repeated chunk wasn't read
 	}
 	cmd := fsm.LinkBlob{Repo: u.repo, Digest: d, Size: u.Size(), Origin: u.blobs.id}
-	err := u.blobs.link(context.WithoutCancel(ctx), who, cmd)
+	err := u.blobs.link(context.WithoutCancel(ctx), caller, cmd)
 	if err == nil || errors.Is(err, fsm.ErrQuota) { // a refused blob counts in no quota, so its file must not be protected
 		u.file.Linked()
 	}
@@ -149,7 +149,7 @@ func (u Upload) Commit(ctx context.Context, who Caller, d digest.Digest, last Ch
 
 // store appends the last chunk, and makes the upload a blob on this disk.
 func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
-	if err := u.file.Lock(ctx, busyWait); err != nil {
+	if err := u.file.Lock(ctx, uploadLockTimeout); err != nil {
 		return err
 	}
 	defer u.file.Unlock()

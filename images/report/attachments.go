@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxParts     = 32 // manifests of an index
+	maxPlatforms = 32 // manifests of an index
 	maxDocuments = 20 // attachments and documents that are read for one manifest
 	// These bound the work for one image with all its platforms, since a list has many images.
 	maxManifestBytes = 512 << 10
@@ -67,8 +67,8 @@ func isDocument(artifactType string, layer fsm.Descriptor) bool {
 // walk reads the attachments of one image. bytes and referrers are how much it may still read.
 type walk struct {
 	*Reader
-	repo             fsm.Repo
-	bytes, referrers int64
+	repo                     fsm.Repo
+	bytesLeft, referrersLeft int64
 }
 
 // Cached is Summarize for lists: it waits for no document, and leaves those that aren't cached to Run.
@@ -82,7 +82,7 @@ func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 // documents among the referrers, under cosign's tags, and in BuildKit's attestation manifests. Once ctx has ended, it
 // uses only cached documents.
 func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) []Summary {
-	w := &walk{Reader: r, repo: repo, bytes: maxManifestBytes, referrers: maxReferrers}
+	w := &walk{Reader: r, repo: repo, bytesLeft: maxManifestBytes, referrersLeft: maxReferrers}
 	summaries := []Summary{w.summarize(ctx, w.attachments(d, nil))}
 
 	info, err := r.state.StatManifest(repo, d)
@@ -96,7 +96,7 @@ func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) 
 		if image := entry.Attests(); image != "" && len(attestations[image]) < maxDocuments {
 			attestations[image] = append(attestations[image], entry.Digest)
 		}
-		if entry.IsPlatform() && len(platforms) < maxParts && r.inspector.Has(repo, entry.Digest) {
+		if entry.IsPlatform() && len(platforms) < maxPlatforms && r.inspector.Has(repo, entry.Digest) {
 			platforms = append(platforms, entry)
 		}
 	}
@@ -135,7 +135,7 @@ func (w *walk) attachments(d digest.Digest, attestations []digest.Digest) []atta
 		}
 	}
 
-	if canListReferrers && w.referrers > 0 {
+	if canListReferrers && w.referrersLeft > 0 {
 		for _, referrer := range w.documentReferrers(d) {
 			add(referrer.Digest, referrer.format)
 		}
@@ -156,18 +156,18 @@ func (w *walk) documentReferrers(d digest.Digest) []attachment {
 			found = append(found, attachment{ManifestInfo: fsm.ManifestInfo{Digest: referrer.Digest}, format: format})
 		}
 
-		w.referrers--
-		return w.referrers > 0
+		w.referrersLeft--
+		return w.referrersLeft > 0
 	})
 	return found
 }
 
 // spend reports whether a manifest may still be read, and counts it if so.
 func (w *walk) spend(info fsm.ManifestInfo) bool {
-	if info.Size > w.bytes {
+	if info.Size > w.bytesLeft {
 		return false
 	}
-	w.bytes -= info.Size
+	w.bytesLeft -= info.Size
 	return true
 }
 

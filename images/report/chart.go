@@ -35,7 +35,7 @@ func ParseChart(data []byte) (*Report, error) {
 		err = yaml.Unmarshal([]byte(files["chart.yaml"]), &about)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s", ErrInvalid, line(err.Error()))
+		return nil, fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
 	return &Report{Format: "Helm", Chart: &Chart{
 		Description: field(about, "description"), AppVersion: field(about, "appVersion"),
@@ -48,7 +48,7 @@ func field(document yaml.Node, key string) string {
 	for _, top := range document.Content {
 		for pair := range slices.Chunk(top.Content, 2) {
 			if top.Kind == yaml.MappingNode && pair[0].Value == key {
-				return line(pair[1].Value)
+				return shortLine(pair[1].Value)
 			}
 		}
 	}

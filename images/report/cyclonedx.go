@@ -82,7 +82,7 @@ func (d cycloneDX) tool() string {
 		return ""
 	}
 	last := tools.Components[len(tools.Components)-1]
-	return line(last.Name + " " + last.Version)
+	return shortLine(last.Name + " " + last.Version)
 }
 
 func (c *component) describe() Package {
@@ -91,14 +91,14 @@ func (c *component) describe() Package {
 		licenses = append(licenses, cmp.Or(l.Expression, l.License.ID, l.License.Name))
 	}
 	return Package{
-		Name: line(strings.TrimPrefix(c.Group+"/"+c.Name, "/")), Version: line(c.Version),
-		License: line(strings.Join(licenses, ", ")),
+		Name: shortLine(strings.TrimPrefix(c.Group+"/"+c.Name, "/")), Version: shortLine(c.Version),
+		License: shortLine(strings.Join(licenses, ", ")),
 	}
 }
 
 // findings returns a Finding for each affected package, or a single one if the vulnerability names no package.
 func (v *vulnerability) findings(byRef map[string]Package) (out []Finding) {
-	f := Finding{ID: line(v.ID), Title: line(v.Description)}
+	f := Finding{ID: shortLine(v.ID), Title: shortLine(v.Description)}
 	for _, rating := range v.Ratings {
 		f.Severity = max(f.Severity, parseSeverity(rating.Severity))
 	}
@@ -113,7 +113,7 @@ func (v *vulnerability) findings(byRef map[string]Package) (out []Finding) {
 			}
 		}
 		p := byRef[a.Ref]
-		f.Package, f.Version, f.Fixed = cmp.Or(p.Name, line(a.Ref)), p.Version, line(strings.Join(fixed, ", "))
+		f.Package, f.Version, f.Fixed = cmp.Or(p.Name, shortLine(a.Ref)), p.Version, shortLine(strings.Join(fixed, ", "))
 		out = append(out, f)
 	}
 	return out

@@ -76,7 +76,7 @@ func decode(data []byte, into any) error {
 		return errTooMany
 	}
 	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("%w: %s", ErrInvalid, line(err.Error()))
+		return fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
 	return nil
 }

@@ -56,8 +56,8 @@ func parseProvenance(predicate []byte) (*Report, error) {
 		}
 	}
 	return &Report{Format: "SLSA", Provenance: &Provenance{
-		Builder: line(cmp.Or(d.Builder.ID, d.RunDetails.Builder.ID)), Source: line(strings.TrimPrefix(source, "git+")),
-		Commit: line(commit),
+		Builder: shortLine(cmp.Or(d.Builder.ID, d.RunDetails.Builder.ID)), Source: shortLine(strings.TrimPrefix(source, "git+")),
+		Commit: shortLine(commit),
 	}}, nil
 }
 

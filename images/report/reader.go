@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// parsers is how many documents are parsed at a time. Each may take several times MaxSize in memory.
-	parsers = 2
+	// maxParsers is how many documents are parsed at a time. Each may take several times MaxSize in memory.
+	maxParsers = 2
 	// maxQueued is how many documents may wait for Run. Further ones are queued again when a list next needs them.
 	maxQueued = 1024
-	// readTime is how long reading a document from another node may take.
-	readTime = 20 * time.Second
+	// readTimeout is how long reading a document from another node may take.
+	readTimeout = 20 * time.Second
 )
 
 // ErrPending says that a document isn't parsed yet, or that its blob can't be read now.
@@ -27,12 +27,12 @@ var ErrPending = errors.New("the document is not read yet")
 
 // Reader finds and reads the documents of images. Its callers check the right to pull. It is safe for concurrent use.
 type Reader struct {
-	state     *fsm.State
-	inspector *inspect.Reader
-	open      func(context.Context, model.Blob) (io.ReadCloser, error)
-	cache     *cache.LRU[cacheKey, parsed]
-	turns     chan struct{}
-	queue     chan source
+	state       *fsm.State
+	inspector   *inspect.Reader
+	open        func(context.Context, model.Blob) (io.ReadCloser, error)
+	cache       *cache.LRU[cacheKey, parsed]
+	parserSlots chan struct{}
+	queue       chan source
 }
 
 // source is a blob to parse.
@@ -46,12 +46,12 @@ func (s source) key() cacheKey { return cacheKey{s.blob.Digest, s.chart} }
 // NewReader returns a Reader that opens blobs with open.
 func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
 	return &Reader{
-		state:     state,
-		inspector: inspect.NewReader(state, open),
-		open:      open,
-		cache:     cache.New[cacheKey, parsed](cacheSize),
-		turns:     make(chan struct{}, parsers),
-		queue:     make(chan source, maxQueued),
+		state:       state,
+		inspector:   inspect.NewReader(state, open),
+		open:        open,
+		cache:       cache.New[cacheKey, parsed](cacheSize),
+		parserSlots: make(chan struct{}, maxParsers),
+		queue:       make(chan source, maxQueued),
 	}
 }
 
@@ -99,8 +99,8 @@ func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
 	select {
 	case <-ctx.Done():
 		return nil, ErrPending
-	case r.turns <- struct{}{}:
-		defer func() { <-r.turns }()
+	case r.parserSlots <- struct{}{}:
+		defer func() { <-r.parserSlots }()
 	}
 	result, ok := r.cache.Get(s.key()) // another caller may have parsed it meanwhile
 	if ok {
@@ -123,7 +123,7 @@ func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
 }
 
 func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTime)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	from, err := r.open(ctx, blob)
 	if err != nil {

@@ -129,8 +129,8 @@ func (r *Report) Search(text string) (found []Finding) {
 	return found
 }
 
-// line returns a copy of a text from a document as one line of about maxText bytes at most.
-func line(text string) string {
+// shortLine returns a copy of a text from a document as one line of about maxText bytes at most.
+func shortLine(text string) string {
 	if len(text) > maxText {
 		text = strings.ToValidUTF8(text[:maxText], "") + "…"
 	}

@@ -48,7 +48,7 @@ func (d sarif) report() (*Report, error) {
 		if len(driver.Rules) > maxEntries || len(r.Findings)+len(run.Results) > maxEntries {
 			return nil, errTooMany
 		}
-		r.Tool = cmp.Or(r.Tool, line(driver.Name+" "+driver.Version))
+		r.Tool = cmp.Or(r.Tool, shortLine(driver.Name+" "+driver.Version))
 		rules := map[string]Finding{}
 		for _, rule := range driver.Rules {
 			if rule != nil {
@@ -58,9 +58,9 @@ func (d sarif) report() (*Report, error) {
 		for _, result := range run.Results {
 			f := rules[result.RuleID]
 			if f.ID == "" { // the rule doesn't describe a vulnerability, so the level counts
-				f.ID, f.Severity = line(result.RuleID), cmp.Or(f.Severity, levels[result.Level])
+				f.ID, f.Severity = shortLine(result.RuleID), cmp.Or(f.Severity, levels[result.Level])
 			}
-			f.Title = cmp.Or(f.Title, line(result.Message.Text))
+			f.Title = cmp.Or(f.Title, shortLine(result.Message.Text))
 			result.Message.fill(&f)
 			r.Findings = append(r.Findings, f)
 		}
@@ -69,7 +69,7 @@ func (d sarif) report() (*Report, error) {
 }
 
 func (rule *sarifRule) finding() Finding {
-	f := Finding{Title: line(rule.Description.Text)}
+	f := Finding{Title: shortLine(rule.Description.Text)}
 	switch score, _ := strconv.ParseFloat(strings.Trim(string(rule.Properties.Score), `"`), 64); {
 	case score >= 9:
 		f.Severity = Critical
@@ -89,17 +89,17 @@ func (rule *sarifRule) finding() Finding {
 func (t sarifText) fill(f *Finding) {
 	for text := range strings.Lines(t.Text) {
 		if id, ok := strings.CutPrefix(text, "Vulnerability "); ok {
-			f.ID = line(id)
+			f.ID = shortLine(id)
 		}
 		switch name, value, _ := strings.Cut(text, ":"); name {
 		case "Severity":
-			f.Severity = parseSeverity(line(value))
+			f.Severity = parseSeverity(shortLine(value))
 		case "Package":
-			f.Package = line(value)
+			f.Package = shortLine(value)
 		case "Version", "Installed Version":
-			f.Version = line(value)
+			f.Version = shortLine(value)
 		case "Fix Version", "Fixed Version":
-			f.Fixed = line(value)
+			f.Fixed = shortLine(value)
 		}
 	}
 }

@@ -21,17 +21,17 @@ func (d spdx) report() *Report {
 	r := &Report{Format: "SPDX"}
 	for _, creator := range d.CreationInfo.Creators {
 		if tool, ok := strings.CutPrefix(creator, "Tool:"); ok && r.Tool == "" {
-			r.Tool = line(tool)
+			r.Tool = shortLine(tool)
 		}
 	}
 	for _, p := range d.Packages {
 		if p.Purpose == "CONTAINER" || p.Purpose == "FILE" { // the image or the directory itself
 			continue
 		}
-		out := Package{Name: line(p.Name), Version: line(p.Version)}
+		out := Package{Name: shortLine(p.Name), Version: shortLine(p.Version)}
 		for _, license := range []string{p.Declared, p.Concluded} {
 			if license != "" && license != "NOASSERTION" {
-				out.License = line(license)
+				out.License = shortLine(license)
 			}
 		}
 		r.Packages = append(r.Packages, out)

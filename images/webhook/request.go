@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// requestTime is long, since Watchtower and Portainer answer only after their update.
-	requestTime = time.Minute
+	// requestTimeout is long, since Watchtower and Portainer answer only after their update.
+	requestTimeout = time.Minute
 	// maxRetryAfter bounds the pause that a receiver can ask for.
 	maxRetryAfter = time.Hour
 	// maxExcerpt is how much of a failed answer is kept.
@@ -64,7 +64,7 @@ func newReceiver(w Webhook, cfg Config) *receiver {
 
 // send makes one attempt to deliver an event.
 func (r *receiver) send(ctx context.Context, id string, e fsm.Event) (out Result) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	began := time.Now()
 	mediaType, body := r.body(id, e)
@@ -135,7 +135,7 @@ func retryAfter(h http.Header) time.Duration {
 // reasonOf returns the cause of a failed request. The outer errors have the URL.
 func reasonOf(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Sprintf("no answer within %d s", requestTime/time.Second)
+		return fmt.Sprintf("no answer within %d s", requestTimeout/time.Second)
 	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// stepPause is the time between two looks at the webhooks and at this node's role.
-	stepPause = 250 * time.Millisecond
-	// savePause is the time between two saves of the positions.
-	savePause = time.Second
-	// The pause after a failed attempt doubles from firstRetry to longestRetry.
-	firstRetry, longestRetry = time.Second, 5 * time.Minute
+	// pollInterval is the time between two looks at the webhooks and at this node's role.
+	pollInterval = 250 * time.Millisecond
+	// saveInterval is the time between two saves of the positions.
+	saveInterval = time.Second
+	// The pause after a failed attempt doubles from minBackoff to maxBackoff.
+	minBackoff, maxBackoff = time.Second, 5 * time.Minute
 	// maxRejections is how often a receiver may reject an event before it is skipped.
 	maxRejections = 3
 )
@@ -42,7 +42,7 @@ type Sender struct {
 	savedAt    time.Time
 
 	mu       sync.Mutex
-	now      positions
+	current  positions
 	attempts map[Attempt]int64
 }
 
@@ -79,7 +79,7 @@ func (s *Sender) Run(ctx context.Context) error {
 			case <-ctx.Done():
 			}
 		}
-		if wait.Sleep(ctx, stepPause) != nil {
+		if wait.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
 	}
@@ -98,7 +98,7 @@ func (s *Sender) takeOver(ctx context.Context) {
 	s.running, s.saved, s.generation = make(map[string]*delivery), saved, generation
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.now = maps.Clone(saved)
+	s.current = maps.Clone(saved)
 }
 
 func (s *Sender) stopAll() {
@@ -120,7 +120,7 @@ func (s *Sender) reconcile(ctx context.Context, hooks []Webhook) {
 	defer s.mu.Unlock()
 	now := make(positions, len(hooks))
 	for _, w := range hooks {
-		if now[w.Name] = s.now.of(w); s.running[w.Name] == nil && !w.Paused {
+		if now[w.Name] = s.current.of(w); s.running[w.Name] == nil && !w.Paused {
 			ctx, cancel := context.WithCancel(ctx)
 			var work sync.WaitGroup
 			from := now[w.Name]
@@ -128,16 +128,16 @@ func (s *Sender) reconcile(ctx context.Context, hooks []Webhook) {
 			s.running[w.Name] = &delivery{w.Generation, func() { cancel(); work.Wait() }}
 		}
 	}
-	s.now = now
+	s.current = now
 }
 
 // save stores the positions if they have changed. It expects the generation that this leader knows, so a deposed leader
 // can't move them back.
 func (s *Sender) save(ctx context.Context) {
 	s.mu.Lock()
-	now := maps.Clone(s.now)
+	now := maps.Clone(s.current)
 	s.mu.Unlock()
-	if maps.Equal(now, s.saved) || time.Since(s.savedAt) < savePause {
+	if maps.Equal(now, s.saved) || time.Since(s.savedAt) < saveInterval {
 		return
 	}
 	s.savedAt = time.Now()
@@ -151,11 +151,11 @@ func (s *Sender) save(ctx context.Context) {
 	}
 }
 
-// note records the position of a webhook, and counts an attempt unless result is empty.
-func (s *Sender) note(name string, p Position, result string) {
+// record records the position of a webhook, and counts an attempt unless result is empty.
+func (s *Sender) record(name string, p Position, result string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.now[name] = p; result == "" {
+	if s.current[name] = p; result == "" {
 		return
 	}
 	if s.attempts == nil {
@@ -177,7 +177,7 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, p Position) {
 				return
 			}
 			p.After, p.Failure, p.FailsSince, p.NextTry = e.Sequence, "", time.Time{}, time.Time{}
-			s.note(r.Name, p, "")
+			s.record(r.Name, p, "")
 		}
 		if len(events) == 0 {
 			select {
@@ -192,7 +192,7 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, p Position) {
 // first.
 func (s *Sender) deliver(ctx context.Context, r *receiver, id string, e fsm.Event, p *Position) bool {
 	rejections := 0
-	for pause := firstRetry; ; pause = min(2*pause, longestRetry) {
+	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
 		if !s.awaitActive(ctx, r.Webhook) {
 			return false
 		}
@@ -204,21 +204,21 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, e fsm.Even
 		switch {
 		case result.Failure == "":
 			p.Delivered, p.DeliveredAt = e.Sequence, now
-			s.note(r.Name, *p, "delivered")
+			s.record(r.Name, *p, "delivered")
 			return true
 		case ctx.Err() != nil:
 			return false
 		case rejections == maxRejections:
 			s.cfg.Logger.Warn("skipping an event that a webhook rejects", "webhook", r.Name, "event", id, "err", result.Failure)
 			p.Skipped, p.Rejection = p.Skipped+1, result.Failure
-			s.note(r.Name, *p, "skipped")
+			s.record(r.Name, *p, "skipped")
 			return true
 		case p.Failure == "":
 			s.cfg.Logger.Warn("a webhook fails; trying again", "webhook", r.Name, "event", id, "err", result.Failure)
 		}
 		rest := max(pause, result.retryAfter)
 		p.Failure, p.FailsSince, p.NextTry = result.Failure, cmp.Or(p.FailsSince, now), now.Add(rest)
-		if s.note(r.Name, *p, "failed"); wait.Sleep(ctx, rest) != nil {
+		if s.record(r.Name, *p, "failed"); wait.Sleep(ctx, rest) != nil {
 			return false
 		}
 	}

@@ -59,16 +59,16 @@ func list(state *fsm.State) (all []Webhook, err error) {
 	return all, err
 }
 
-func (ws *Webhooks) latest(ctx context.Context, who images.Caller) ([]Webhook, error) {
-	if _, err := ws.cfg.Guarded.Wait(ctx, who, images.Latest); err != nil {
+func (ws *Webhooks) latest(ctx context.Context, caller images.Caller) ([]Webhook, error) {
+	if _, err := ws.cfg.Guarded.Wait(ctx, caller, images.Latest); err != nil {
 		return nil, err
 	}
 	return list(ws.cfg.State)
 }
 
 // Get returns a webhook of the latest state, or ErrUnknown.
-func (ws *Webhooks) Get(ctx context.Context, who images.Caller, name string) (Webhook, error) {
-	all, err := ws.latest(ctx, who)
+func (ws *Webhooks) Get(ctx context.Context, caller images.Caller, name string) (Webhook, error) {
+	all, err := ws.latest(ctx, caller)
 	if i := slices.IndexFunc(all, func(w Webhook) bool { return w.Name == name }); i >= 0 {
 		return all[i], err
 	}
@@ -81,7 +81,7 @@ func (ws *Webhooks) Get(ctx context.Context, who images.Caller, name string) (We
 // Put adds a webhook if its Generation is 0, and otherwise replaces that generation. A new webhook gets the events from
 // now on, and a changed one keeps its position. The error can be a *model.SettingError, fsm.ErrDocumentExists or
 // fsm.ErrDocumentChanged.
-func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error {
+func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, w Webhook) error {
 	if err := w.Check(); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error
 		return err
 	}
 	if w.Generation == 0 {
-		all, err := ws.latest(ctx, who)
+		all, err := ws.latest(ctx, caller)
 		if err != nil {
 			return err
 		}
@@ -107,13 +107,13 @@ func (ws *Webhooks) Put(ctx context.Context, who images.Caller, w Webhook) error
 	}
 	body, _ := json.Marshal(w) // strings and numbers
 	document := fsm.Document{Kind: fsm.KindWebhook, Name: w.Name, Body: body}
-	_, err := ws.cfg.Guarded.Propose(ctx, who, fsm.PutDocument{Document: document, Expected: w.Generation})
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: w.Generation})
 	return err
 }
 
 // Replay sends the events after a number again. It never skips events that wait. The error can be ErrUnknown.
-func (ws *Webhooks) Replay(ctx context.Context, who images.Caller, name string, after uint64) error {
-	w, err := ws.Get(ctx, who, name)
+func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, name string, after uint64) error {
+	w, err := ws.Get(ctx, caller, name)
 	if err != nil {
 		return err
 	}
@@ -122,12 +122,12 @@ func (ws *Webhooks) Replay(ctx context.Context, who images.Caller, name string, 
 		return err
 	}
 	w.From, w.Epoch = min(after, saved.of(w).After), rand.Text()
-	return ws.Put(ctx, who, w)
+	return ws.Put(ctx, caller, w)
 }
 
 // Pause pauses a webhook, or resumes it. Its events wait meanwhile. It returns ErrUnknown for a wrong name.
-func (ws *Webhooks) Pause(ctx context.Context, who images.Caller, name string, pause bool) error {
-	w, err := ws.Get(ctx, who, name)
+func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, name string, pause bool) error {
+	w, err := ws.Get(ctx, caller, name)
 	if err != nil || w.Paused == pause {
 		return err
 	}
@@ -135,13 +135,13 @@ func (ws *Webhooks) Pause(ctx context.Context, who images.Caller, name string, p
 	if pause {
 		cmd = fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindPaused, Name: name}, Overwrite: true}
 	}
-	_, err = ws.cfg.Guarded.Propose(ctx, who, cmd)
+	_, err = ws.cfg.Guarded.Propose(ctx, caller, cmd)
 	return err
 }
 
 // Remove removes a webhook, or returns ErrUnknown.
-func (ws *Webhooks) Remove(ctx context.Context, who images.Caller, name string) error {
-	_, err := ws.cfg.Guarded.Propose(ctx, who, fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: name})
+func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, name string) error {
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: name})
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		return ErrUnknown
 	}

@@ -28,7 +28,7 @@ var bugs = []bug{
 		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, replicas[b.Digest])", "return false"},
 	}},
 	{"tag-is-read-without-read-index", []edit{
-		{"images/manifests.go", "m.log.Wait(ctx, who, LatestUnlessCutOff)", "error(nil), error(nil)"},
+		{"images/manifests.go", "m.log.Wait(ctx, caller, LatestUnlessCutOff)", "error(nil), error(nil)"},
 	}},
 	{"status-trusts-the-placement", []edit{
 		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
