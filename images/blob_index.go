@@ -17,7 +17,7 @@ type BlobIndex struct {
 	Log
 }
 
-// Blob returns a blob, or blobsync.ErrUnwanted if no repository has it.
+// Blob looks up a blob by its digest. It returns blobsync.ErrUnwanted if no repository contains the blob.
 func (x BlobIndex) Blob(d digest.Digest) (model.Blob, error) {
 	b, err := x.BlobByDigest(d)
 	if errors.Is(err, fsm.ErrBlobUnknown) {
@@ -26,17 +26,21 @@ func (x BlobIndex) Blob(d digest.Digest) (model.Blob, error) {
 	return b, err
 }
 
-// Drop unlinks a lost blob from the repositories where no manifest references it. For the others it returns an
-// *fsm.ReferencedError. That includes mirrored repositories: a node that rejoins later may bring the blob back.
-func (x BlobIndex) Drop(ctx context.Context, b model.Blob) error {
-	reasons, err := x.Why(b.Digest)
-	for _, r := range reasons {
-		if len(r.Path) > 0 {
-			err = errors.Join(err, &fsm.ReferencedError{Manifests: r.Path[:1]})
-		} else if len(r.Tags) == 0 {
-			_, failed := x.Propose(ctx, fsm.DeleteBlob{Repo: r.Repo, Digest: b.Digest, Since: b.Since})
-			err = errors.Join(err, failed)
+// Drop unlinks a lost blob from every repository in which no manifest references it. Where a manifest does, the link
+// stays and the returned error includes an *fsm.ReferencedError. This applies to mirrored repositories too, because a
+// node that rejoins later may bring the blob back.
+func (x BlobIndex) Drop(ctx context.Context, blob model.Blob) error {
+	reasons, err := x.Why(blob.Digest)
+	errs := []error{err}
+
+	for _, reason := range reasons {
+		switch {
+		case len(reason.Path) > 0:
+			errs = append(errs, &fsm.ReferencedError{Manifests: reason.Path[:1]})
+		case len(reason.Tags) == 0:
+			_, err := x.Propose(ctx, fsm.DeleteBlob{Repo: reason.Repo, Digest: blob.Digest, Since: blob.Since})
+			errs = append(errs, err)
 		}
 	}
-	return err
+	return errors.Join(errs...)
 }

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,53 +18,66 @@ import (
 )
 
 const (
-	// holderTimeout is how long Confirm and Mount wait for a node that has the blob.
+	// holderTimeout is how long Confirm and Mount wait for a node that holds the blob to become reachable.
 	holderTimeout      = 3 * time.Second
 	holderPollInterval = 100 * time.Millisecond
 )
 
-// Blobs stores, finds and deletes the blobs of repositories. Besides the errors that they name, its methods return
-// those of GuardedLog.
+// Blobs uploads, finds and deletes the blobs of repositories. In addition to the errors that they document, its methods
+// can return the errors of GuardedLog. It is safe for concurrent use.
 type Blobs struct {
 	*shared
-	open limits.Pool // uploads that were started here
+	open limits.Pool // limits the number of unfinished uploads on this node
 }
 
-// Stat returns a blob of a repository, or fsm.ErrBlobUnknown. It needs a quorum only if the local state lacks the blob.
+// Stat returns the metadata of a blob, or fsm.ErrBlobUnknown if the repository doesn't contain it. It needs a quorum
+// only if the blob is missing from the local state.
 func (b *Blobs) Stat(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
 	return lookUp(ctx, b.log, caller, func() (model.Blob, error) { return b.state.Blob(repo, d) })
 }
 
-// Confirm is Stat for a caller that will rely on the blob instead of uploading it. It renews the blob's lease. If no
-// node that has the blob can be reached, the error is fsm.ErrBlobUnknown: the caller then uploads it again, which
-// repairs it. An unknown blob gets that error even without a majority: the caller then begins an upload, and learns
-// there what is wrong.
+// Confirm is like Stat, for a client that will skip its upload if the blob exists. It renews the blob's lease, so that
+// garbage collection doesn't remove the blob before the manifest arrives.
+//
+// It also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
+// again, which repairs it.
 func (b *Blobs) Confirm(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
 	blob, err := b.Stat(ctx, caller, repo, d)
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
-		err = fsm.ErrBlobUnknown
+		// There is no majority. Let the client start an upload, which fails with an error that explains the outage.
+		return blob, fsm.ErrBlobUnknown
 	}
-	if err == nil {
-		err = b.waitForHolder(ctx, blob)
+	if err != nil {
+		return blob, err
 	}
-	if err == nil {
-		err = b.leases.renew(ctx, caller, fsm.Use{Repo: repo, Digest: d, Blob: true})
+
+	if err := b.waitForHolder(ctx, blob); err != nil {
+		return blob, err
 	}
-	return blob, err
+
+	return blob, b.leases.renew(ctx, caller, fsm.Use{Repo: repo, Digest: d, Blob: true})
 }
 
-// waitForHolder waits until a node that has the blob can be reached, at most holderTimeout. If there are no other
-// nodes, it doesn't wait. If none is reached, the error is fsm.ErrBlobUnknown.
+// waitForHolder waits until a node that holds the blob is reachable. It returns fsm.ErrBlobUnknown after holderTimeout,
+// or immediately if there are no other nodes to wait for.
 func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
-	for deadline := time.Now().Add(holderTimeout); !b.sync.Reachable(ctx, blob); {
-		nodes, err := b.state.Nodes()
-		if err := cmp.Or(ctx.Err(), err); err != nil {
+	deadline := time.Now().Add(holderTimeout)
+
+	for !b.sync.Reachable(ctx, blob) {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
+
+		nodes, err := b.state.Nodes()
+		if err != nil {
+			return err
+		}
+
 		hasPeers := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID != b.id && !n.Away })
 		if !hasPeers || time.Now().After(deadline) {
 			return fsm.ErrBlobUnknown
 		}
+
 		if err := wait.Sleep(ctx, holderPollInterval); err != nil {
 			return err
 		}
@@ -73,8 +85,9 @@ func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
 	return nil
 }
 
-// Open opens a blob that Stat has returned, from this disk or from another node. Set ranges if only parts will be read:
-// this node then doesn't download the whole blob. The error is blobsync.ErrNoHolder if no node that has it answers.
+// Open opens a blob that Stat has returned, reading from the local disk or from another node. Set ranges if only parts
+// of the blob will be read, so that this node doesn't download all of it. Open returns blobsync.ErrNoHolder if no node
+// that holds the blob responds. The caller must close the reader.
 func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, error) {
 	r, err := b.sync.Open(ctx, blob, ranges)
 	if err != nil {
@@ -83,27 +96,32 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsy
 	return r, nil
 }
 
-// Put stores a whole blob, and links it to a repository. The errors are fsm.ErrDigestInvalid, and those of StartUpload
-// and Upload.Commit.
+// Put uploads a whole blob in one call, and links it to a repository. It returns fsm.ErrDigestInvalid for a malformed
+// digest, and the errors of StartUpload and Upload.Commit.
 func (b *Blobs) Put(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, content io.Reader) error {
 	if _, err := fsm.ParseDigest(string(d)); err != nil {
 		return err
 	}
-	up, err := b.newUpload(ctx, caller, repo, d.Algorithm())
+
+	upload, err := b.newUpload(ctx, caller, repo, d.Algorithm())
 	if err != nil {
 		return err
 	}
-	defer func() { _ = up.Cancel() }() // does nothing after Commit
-	return up.Commit(ctx, caller, d, Chunk{At: AtEnd, Content: content})
+	defer func() { _ = upload.Cancel() }() // Cancel has no effect after a successful Commit.
+
+	return upload.Commit(ctx, caller, d, Chunk{At: AtEnd, Content: content})
 }
 
-// Mount links a blob of the repository from to the repository to. An empty from means any repository. After
-// fsm.ErrBlobUnknown the caller can upload the blob. Other errors are ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace
-// and blobsync.ErrNodesFull.
+// Mount links a blob from one repository into another, so that the client doesn't have to upload it. If from is empty,
+// the blob may come from any repository.
+//
+// It returns fsm.ErrBlobUnknown if the blob can't be found or reached, in which case the client should upload it. It
+// can also return ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d digest.Digest) error {
 	if err := b.CheckMajority(caller); err != nil {
 		return err
 	}
+
 	blob, err := lookUp(ctx, b.log, caller, func() (model.Blob, error) {
 		if from == "" {
 			return b.state.BlobByDigest(d)
@@ -116,14 +134,16 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d d
 	if err != nil {
 		return err
 	}
+
 	if err := b.waitForHolder(ctx, blob); err != nil {
 		return err
 	}
+
 	return b.link(ctx, caller, fsm.MountBlob{Repo: to, From: from, Digest: d})
 }
 
-// link makes a change that links a blob to a repository. The state grows with each link, so most nodes must have space.
-// Otherwise links could use up the disk space that deletions need.
+// link proposes a command that links a blob to a repository, provided that most nodes have free space. Every link grows
+// the state, so without this check links could use up the disk space that deletions need.
 func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.Command) error {
 	if err := b.sync.EnsureSpace(ctx, 0); err != nil {
 		return err
@@ -131,8 +151,8 @@ func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.Command) error 
 	return b.propose(ctx, caller, 0, cmd)
 }
 
-// Delete removes a blob from a repository. The errors are fsm.ErrBlobUnknown, and an *fsm.ReferencedError while a
-// manifest references the blob.
+// Delete removes a blob from a repository. It returns fsm.ErrBlobUnknown if the repository doesn't contain the blob,
+// and an *fsm.ReferencedError if a manifest still references it.
 func (b *Blobs) Delete(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) error {
 	return b.propose(ctx, caller, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
 }

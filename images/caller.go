@@ -6,44 +6,50 @@ import (
 	"pier/fsm"
 )
 
-// Caller says who is asking. Package api/access makes one for each authorized request, and Internal makes one for
-// Pier's own work.
+// Caller identifies the client on whose behalf an operation runs. Package api/access creates a Caller for each
+// authorized request, and Internal creates one for Pier's own work.
 type Caller struct {
 	// Name is recorded with each change, for example in the history of a tag.
 	Name string
-	// Source is the caller's key in queues and limits, such as its address. Callers with one Source get one share.
+	// Source identifies the caller in queues and limits, for example by its address. Callers with the same Source
+	// share one allowance.
 	Source string
-	// Rights must not be nil.
+	// Rights gives access to the caller's permissions. It must not be nil.
 	Rights Rights
-	// Relayed says that another node has authorized the call and passed it on. That node checks for a majority, looks
-	// for room and for intact manifests elsewhere, and repeats a change after fsm.ErrAccessChanged.
+	// Relayed is set if another node has authorized the request and forwarded it here. The forwarding node is then
+	// responsible for checking for a majority, for turning to other nodes if a disk is full or a manifest is damaged,
+	// and for retrying after fsm.ErrAccessChanged.
 	Relayed bool
-	// Request may be nil.
+	// Request lets a slow operation give up the resources of its request. It may be nil.
 	Request Request
 }
 
-// Rights keeps the decision current that allowed a call.
+// Rights describes what a caller may do, and can repeat its authorization after permissions have changed.
 type Rights interface {
-	// Version returns the version of the permissions that allowed the caller to make changes, or fsm.AnyAccess. It
-	// returns an error if the caller may only read.
+	// Version returns the version of the permissions under which the caller was authorized to make changes, or
+	// fsm.AnyAccess. It returns an error if the caller may only read.
 	Version() (uint64, error)
-	// Recheck decides again with the permissions that the local state has now. It returns an error if they refuse.
+	// Recheck authorizes the request again, using the permissions that are now in the local state. It returns an error
+	// if the request is no longer allowed.
 	Recheck() error
 	// MayPush reports whether the caller may push to a repository.
 	MayPush(repo fsm.Repo) bool
-	// MayAdmin reports whether the caller has the right admin on a repository.
+	// MayAdmin reports whether the caller has the admin permission on a repository.
 	MayAdmin(repo fsm.Repo) bool
 }
 
-// Request holds resources for a call, such as memory or a connection.
+// Request is a client request that holds limited resources, such as memory or a connection.
 type Request interface {
-	// Yield says that the call waits for something that may take minutes. Until stop is called, the request may call
-	// cancel if others need its resources.
+	// Yield announces a wait that may take minutes. Until stop is called, the implementation may abort the wait with
+	// cancel if other requests need the resources.
 	Yield(cancel context.CancelFunc) (stop func())
 }
 
-// Internal returns a caller with all rights. The name should have a space, unlike the names of users.
-func Internal(name string) Caller { return Caller{Name: name, Source: name, Rights: allPermissions{}} }
+// Internal returns a Caller with all permissions, for work that Pier does on its own. The name should contain a space,
+// so that it can't be mistaken for a user name.
+func Internal(name string) Caller {
+	return Caller{Name: name, Source: name, Rights: allPermissions{}}
+}
 
 type allPermissions struct{}
 

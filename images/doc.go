@@ -1,16 +1,18 @@
-// Package images is what Pier does with images, as plain Go calls: put a blob, put a manifest, resolve, open, delete.
-// It counts the copies that a push needs, enforces quotas, renews leases and repairs damaged manifests. It also does
-// the leader's regular work: sweeps and retention.
+// Package images implements the registry's operations as plain Go calls: uploading blobs, and pushing, pulling and
+// deleting manifests. It waits for the replicas that a push needs, enforces quotas and signature policies, renews
+// leases, and repairs damaged manifests. On the leader, it also runs garbage collection and applies retention policies.
+// It knows nothing about HTTP; the packages under api translate requests into these calls.
 //
-// Start with Manifests.Put and Manifests.Resolve. Repositories changes tags and repositories that are already stored,
-// Signers manages public keys, and Catalog answers the queries behind lists and pages.
+// To follow a push, read Blobs.StartUpload, Upload.Commit and Manifests.Put. To follow a pull, read Manifests.Resolve
+// and Blobs.Open. Repositories changes tags and repositories that are already stored, Signers manages public keys, and
+// Catalog answers the queries behind lists and web pages.
 //
-// Pushes, pulls and changes take a Caller. The package doesn't decide what a caller may do: the code that makes the
-// Caller has done that. But it keeps the decision current, so a node with outdated permissions changes nothing.
+// Pushes, pulls and changes take a Caller, which has already been authorized by the code that created it. GuardedLog
+// repeats the authorization when permissions change, so a node can't make a change based on outdated permissions.
 //
-// Invariants: a manifest enters the log only after enough nodes have synced its blobs. A change that was proposed
-// continues if its caller goes away, so that its outcome is known. Without a majority, something unknown is
-// model.ErrUnavailable, never "not found".
-//
-// The package speaks no HTTP. The packages below api turn requests into these calls.
+// Invariants:
+//   - A manifest enters the Raft log only after enough nodes have synced its blobs to disk.
+//   - A proposed change continues even if its caller disconnects, so that its outcome is known.
+//   - Without a quorum, pulling something that this node doesn't know fails with model.ErrUnavailable, never with "not
+//     found", because it may have been pushed through another node.
 package images

@@ -11,18 +11,18 @@ import (
 	"pier/internal/model"
 )
 
-// ErrNoMajority refuses a push while this node has known no leader for ten seconds.
+// ErrNoMajority is returned for a push if this node has been without a leader for at least ten seconds.
 var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " + model.MajorityRemedy)
 
-// ErrBehind says that this node reaches a majority, but hasn't applied all that was acknowledged. The leader can answer
-// a read in its place.
+// ErrBehind means that this node can reach a majority, but hasn't applied all acknowledged changes yet. A read that
+// fails with this error can be forwarded to the leader.
 var ErrBehind = cluster.ErrBehind
 
-// BehindError matches ErrBehind, and names the leader.
+// BehindError is the concrete type of errors that match ErrBehind. It identifies the leader to forward a read to.
 type BehindError = cluster.BehindError
 
-// ElsewhereError says that this node's disk can't take an upload, but the disk of the node Other can. No byte of the
-// blob was read. Err is the reason.
+// ElsewhereError means that this node's disk can't accept an upload, for the reason in Err, but the node Other can. The
+// content of the blob hasn't been read yet, so the request can still be forwarded.
 type ElsewhereError struct {
 	Other model.NodeID
 	Err   error
@@ -32,10 +32,10 @@ func (e *ElsewhereError) Error() string {
 	return fmt.Sprintf("upload the blob to node %s: %v", e.Other, e.Err)
 }
 
-// Unwrap returns Err.
+// Unwrap returns the error of this node's disk.
 func (e *ElsewhereError) Unwrap() error { return e.Err }
 
-// DigestError says that a manifest doesn't have the digest that it was pushed under.
+// DigestError means that the content of a manifest doesn't match the digest under which it was pushed.
 type DigestError struct{ Actual digest.Digest }
 
 func (e *DigestError) Error() string {

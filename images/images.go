@@ -17,54 +17,59 @@ import (
 )
 
 const (
-	// maxWaiting is how many calls may wait in each queue.
+	// maxWaiting is how many calls may wait in the queue of each limits.Pool.
 	maxWaiting = 4096
-	// uploadIdleTimeout is how long an upload may wait for its next request before another upload can take its place.
+
+	// uploadIdleTimeout is how long an upload may be idle before it can be canceled to make way for a new upload.
 	uploadIdleTimeout = 10 * time.Second
-	// maxParsingBytes is how many bytes of manifests are parsed at a time. Parsing takes up to forty times their size.
+
+	// maxParsingBytes limits the total size of the manifests that are parsed concurrently. Parsing a manifest takes up
+	// to forty times its size in memory.
 	maxParsingBytes = 8 << 20
-	// changeCost is the minimum cost of a change in the pool shared.changes, in bytes. This limits one client to 32
-	// changes in the Raft log's queue, where the changes of other clients wait behind them.
+
+	// changeCost is the minimum number of bytes that a change reserves in the shared.changes pool. It limits each
+	// client to 32 changes in the Raft queue, so that one client can't delay the others for long.
 	changeCost = 128 << 10
 )
 
-// Config has the parts of a node that Images uses. All fields but AuditRetention must be set.
+// Config holds the dependencies of Images. All fields except AuditRetention are required.
 type Config struct {
-	ID    model.NodeID // of this node
+	ID    model.NodeID // the ID of this node
 	State *fsm.State
 	Blobs *blobsync.Sync
 	Log   Log
-	// FetchManifest returns another node's copy of a manifest. Images checks its digest.
+	// FetchManifest downloads a manifest from another node, to repair a damaged one. It need not verify the digest.
 	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
-	// AuditRetention records the tags that a retention policy has deleted.
+	// AuditRetention writes the tags that a retention policy has deleted to the audit log.
 	AuditRetention func(repo string, tags []string)
 	Logger         *slog.Logger
 }
 
-// Images is the cluster's images, as one node serves them. It is safe for concurrent use.
+// Images groups the services through which a node reads and changes the cluster's images. It is safe for concurrent
+// use.
 type Images struct {
 	Blobs     *Blobs
 	Manifests *Manifests
 	Leases    *Leases
-	// Signatures verifies signatures. Manifests asks it about each pull and each tag.
+	// Signatures enforces signature policies. Manifests consults it for every pull, and before it sets a tag.
 	Signatures *Signatures
 	// Signers manages the public keys that policies can require signatures from.
 	Signers *Signers
-	// Catalog answers the queries behind lists and pages.
+	// Catalog answers the queries behind lists and web pages.
 	Catalog *Catalog
 	// Inspector reads the platforms, configurations and attachments of images.
 	Inspector *inspect.Reader
-	// Reports reads what is attached to images.
+	// Reports reads the scan reports, SBOMs and provenance that are attached to images.
 	Reports *report.Reader
-	// Log reads and changes the rest of the state for a Caller, such as users and policies.
+	// Log lets other packages change the rest of the state, such as users and policies, on behalf of a Caller.
 	Log *GuardedLog
-	// Parsing limits how many bytes are parsed at a time. Other work that keeps a core busy can share it.
+	// Parsing limits how many bytes are parsed concurrently. Other CPU-intensive work can share this pool.
 	Parsing *limits.Pool
 
 	collector collector
 }
 
-// shared is what the parts of Images have in common.
+// shared holds the dependencies that Blobs, Manifests and the other services have in common.
 type shared struct {
 	id      model.NodeID
 	state   *fsm.State
@@ -72,23 +77,29 @@ type shared struct {
 	log     *GuardedLog
 	leases  *Leases
 	logger  *slog.Logger
-	changes limits.Pool // bytes of changes on their way into the Raft log
+	changes limits.Pool // limits the total cost, in bytes, of the changes that are being proposed
 }
 
-// New returns the images of a node. Only Run starts goroutines.
+// New creates the image services of a node. It starts no goroutines; call Run for the background work.
 func New(cfg Config) *Images {
-	s := &shared{
-		id: cfg.ID, state: cfg.State, sync: cfg.Blobs, log: NewGuardedLog(cfg.Log), logger: cfg.Logger,
+	common := &shared{
+		id:      cfg.ID,
+		state:   cfg.State,
+		sync:    cfg.Blobs,
+		log:     NewGuardedLog(cfg.Log),
+		logger:  cfg.Logger,
 		leases:  &Leases{state: cfg.State, log: cfg.Log, reporting: make(chan struct{}, 1)},
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
+
 	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
-	manifests := &Manifests{shared: s, parsing: parsing, fetch: cfg.FetchManifest}
-	results, _ := lru.New[resultKey, bool](maxCached) // fails only for a size below 1
-	manifests.signatures = &Signatures{shared: s, manifests: manifests, results: results}
+	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
+
+	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
+	manifests.signatures = &Signatures{shared: common, manifests: manifests, results: results}
 
 	blobs := &Blobs{
-		shared: s,
+		shared: common,
 		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
@@ -96,33 +107,40 @@ func New(cfg Config) *Images {
 	return &Images{
 		Blobs:      blobs,
 		Manifests:  manifests,
-		Leases:     s.leases,
+		Leases:     common.leases,
 		Signatures: manifests.signatures,
-		Signers:    &Signers{shared: s},
+		Signers:    &Signers{shared: common},
 		Catalog:    &Catalog{state: cfg.State, inspector: inspector},
 		Inspector:  inspector,
 		Reports:    report.NewReader(cfg.State, blobs.OpenIfHeld),
-		Log:        s.log,
+		Log:        common.log,
 		Parsing:    parsing,
 		collector: collector{
-			state: cfg.State, log: cfg.Log, leases: s.leases, audit: cfg.AuditRetention, logger: cfg.Logger,
+			state:  cfg.State,
+			log:    cfg.Log,
+			leases: common.leases,
+			audit:  cfg.AuditRetention,
+			logger: cfg.Logger,
 		},
 	}
 }
 
-// Run reports pulls until ctx ends. While this node leads, it also sweeps and applies retention policies. It logs
-// failures, tries again later, and returns nil.
+// Run does the background work until ctx ends. Every node records which images were pulled, and the leader also runs
+// garbage collection and applies retention policies. Failures are logged and retried later, so Run always returns nil.
 func (i *Images) Run(ctx context.Context) error {
 	i.collector.run(ctx)
 	return nil
 }
 
-// ApplyRetention deletes the tags that retention policies don't keep, which Run does once an hour on the leader. It
-// returns model.ErrUnavailable if the cluster can't make changes, and only logs the failures of single repositories.
-func (i *Images) ApplyRetention(ctx context.Context) error { return i.collector.applyRetention(ctx) }
+// ApplyRetention deletes the tags that retention policies don't keep. On the leader, Run does the same once an hour.
+// It returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository are only
+// logged.
+func (i *Images) ApplyRetention(ctx context.Context) error {
+	return i.collector.applyRetention(ctx)
+}
 
-// CheckMajority returns ErrNoMajority if a push couldn't be finished. Each push checks that. A caller can ask earlier,
-// before it receives the bytes.
+// CheckMajority returns ErrNoMajority if this node has been without a leader for so long that a push is unlikely to
+// succeed. Every push makes this check, but a handler can call it earlier to fail before it reads the request body.
 func (s *shared) CheckMajority(caller Caller) error {
 	if !caller.Relayed && s.log.log.Leaderless() >= maxLeaderless {
 		return ErrNoMajority
@@ -130,11 +148,12 @@ func (s *shared) CheckMajority(caller Caller) error {
 	return nil
 }
 
-// maxLeaderless is how long a node may be without a leader before it refuses pushes. Until then pushes wait, since most
-// outages are shorter.
+// maxLeaderless is how long a node may be without a leader before it rejects pushes. Until then, pushes wait for a new
+// leader, because most outages are shorter.
 const maxLeaderless = 10 * time.Second
 
-// waitTurn waits until the caller may make a change, which counts as cost bytes until the lease is released.
+// waitTurn waits until the caller may propose a change. The change occupies cost bytes of the changes pool, and at
+// least changeCost, until the permit is released.
 func (s *shared) waitTurn(ctx context.Context, caller Caller, cost int64) (*limits.Permit, error) {
 	return s.changes.Acquire(ctx, caller.Source, max(cost, changeCost), nil)
 }

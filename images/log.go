@@ -14,152 +14,210 @@ import (
 )
 
 const (
-	// quorumTimeout bounds the wait for a quorum.
+	// quorumTimeout limits each attempt to confirm with a quorum that the local state is up to date.
 	quorumTimeout = 5 * time.Second
-	// catchUpTimeout bounds the wait for a slow disk while a majority can be reached.
+
+	// catchUpTimeout limits how long a node that can reach a majority waits for its own slow disk to catch up.
+	// catchUpInterval is the delay between attempts.
 	catchUpTimeout  = 30 * time.Second
 	catchUpInterval = 100 * time.Millisecond
-	// retryTimeout limits how long a change is repeated while permissions keep changing.
+
+	// retryTimeout limits how long a proposal is retried while permissions keep changing.
 	retryTimeout = 10 * time.Second
 )
 
-// Log is the replicated log. Proposer implements it with Raft.
+// Log is the replicated log through which all changes to the state are made. Proposer implements it with Raft.
 type Log interface {
-	// Propose returns the state's answer once a majority has the command. It also waits a few seconds until the local
-	// state has the command, except for the layers and manifests of a push. The state refuses a command with the errors
-	// of fsm. If no leader decides in time, the error is model.ErrUnavailable.
+	// Propose appends a command to the log, and returns its result once a majority has stored it. Except for the layers
+	// and manifests of a push, it also waits up to a few seconds for this node to apply the command. It returns an error
+	// from package fsm if the command is rejected, and model.ErrUnavailable if no leader commits it in time.
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
-	// Current returns nil once the local state has everything that was acknowledged before the call. Without a majority
-	// the error is model.ErrUnavailable. If this node reaches a majority but lags behind, it also matches ErrBehind.
+
+	// Current waits until the local state includes every change that was acknowledged before the call, or else returns
+	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches ErrBehind.
 	Current(ctx context.Context) error
+
 	// CheckLevel returns the error of model.NeedsUpgrade unless every member runs a version with at least the given
 	// command level.
 	CheckLevel(ctx context.Context, level int) error
+
 	// Leading reports whether this node is the leader.
 	Leading() bool
-	// Leaderless returns for how long this node has known no leader, or 0 if it knows one.
+
+	// Leaderless returns how long this node has been without a leader, or 0 if it has a leader.
 	Leaderless() time.Duration
 }
 
-// Freshness says how recent the local state must be.
+// Freshness is the consistency level of a read: it says how up to date the local state must be.
 type Freshness int
 
 const (
-	// Latest needs everything that was acknowledged before the call.
+	// Latest requires every change that was acknowledged before the call, which makes the read linearizable.
 	Latest Freshness = iota
-	// LatestOrStale is Latest, but accepts the local state if there is no quorum, or if this node needs too long to catch
-	// up.
+
+	// LatestOrStale is like Latest, but falls back to the local state if there is no quorum, or if this node takes too
+	// long to catch up.
 	LatestOrStale
-	// LatestUnlessCutOff is Latest, but accepts the local state if no node can be asked for a newer one: there is no
-	// quorum, or this node leads and its disk takes no writes. Answers about tags use it.
+
+	// LatestUnlessCutOff is like Latest, but falls back to the local state if no other node could give a newer answer:
+	// either there is no quorum, or this node is the leader and its disk rejects writes. Tags are read at this level.
 	LatestUnlessCutOff
-	// SinceStart needs everything that was acknowledged before this node started, since it may have missed deletions
-	// while it was down. It accepts the local state if there is no quorum.
+
+	// SinceStart requires every change that was acknowledged before this node started, because the node may have missed
+	// deletions while it was down. It falls back to the local state in the same cases as LatestOrStale.
 	SinceStart
 )
 
-// GuardedLog is a Log for callers. It checks a caller's rights again whenever the permissions may have changed. It is
-// safe for concurrent use.
+// GuardedLog accesses a Log on behalf of a Caller, and authorizes the caller again whenever permissions may have
+// changed. It is safe for concurrent use.
 type GuardedLog struct {
 	log      Log
-	caughtUp atomic.Bool // this node has had the latest state once since it started
+	caughtUp atomic.Bool // whether the local state has been up to date at least once since the node started
 }
 
 // NewGuardedLog returns a GuardedLog for log.
 func NewGuardedLog(log Log) *GuardedLog { return &GuardedLog{log: log} }
 
-// Wait returns once the local state is fresh enough. If it accepts a state that may be old, stale is the reason. err is
-// model.ErrUnavailable if there is no quorum for Latest, cluster.ErrNotMember if this node was removed, or the error of
-// Rights.Recheck.
-func (g *GuardedLog) Wait(ctx context.Context, caller Caller, f Freshness) (stale, err error) {
-	if f == SinceStart && g.caughtUp.Load() {
+// Wait blocks until the local state is as up to date as freshness requires, and then authorizes the caller again. If it
+// falls back to a state that may be outdated, it returns the reason in stale, and err is nil.
+//
+// err is model.ErrUnavailable if the node can't catch up and freshness allows no fallback, cluster.ErrNotMember if this
+// node was removed from the cluster, or the error of Rights.Recheck.
+func (g *GuardedLog) Wait(ctx context.Context, caller Caller, freshness Freshness) (stale, err error) {
+	if freshness == SinceStart && g.caughtUp.Load() {
 		return nil, caller.Rights.Recheck()
 	}
-	// A node doesn't wait long for its disk if the leader can answer a pull in its place.
-	err = g.catchUp(ctx, func(b *BehindError) bool { return f != LatestOrStale && f != SinceStart && b.Leader == "" })
-	lags := errors.Is(err, ErrBehind) && !(disk.IsRefused(err) && g.log.Leading())
-	if errors.Is(err, model.ErrUnavailable) && f != Latest && !(f == LatestUnlessCutOff && lags) {
-		return err, nil
-	}
-	if err != nil {
+
+	// Waiting for a slow disk is worthwhile only if the read must be current and can't be forwarded to the leader.
+	acceptsLag := freshness == LatestOrStale || freshness == SinceStart
+	shouldRetry := func(behind *BehindError) bool { return !acceptsLag && behind.Leader == "" }
+
+	if err := g.catchUp(ctx, shouldRetry); err != nil {
+		if g.allowsStaleRead(freshness, err) {
+			return err, nil
+		}
 		return nil, err
 	}
+
 	g.caughtUp.Store(true)
 	return nil, caller.Rights.Recheck()
 }
 
-// waitLatest is Wait with Latest for a change, which no other node can make in this node's place.
+// allowsStaleRead reports whether a read may use the local state, although catching up has failed with err.
+func (g *GuardedLog) allowsStaleRead(freshness Freshness, err error) bool {
+	if freshness == Latest || !errors.Is(err, model.ErrUnavailable) {
+		return false
+	}
+
+	if freshness == LatestUnlessCutOff && errors.Is(err, ErrBehind) {
+		// A leader whose disk rejects writes can neither catch up nor forward the read.
+		return disk.IsRefused(err) && g.log.Leading()
+	}
+	return true
+}
+
+// waitLatest is like Wait with Latest, for use before a change. It waits for a slow disk even if there is a leader,
+// because a change, unlike a pull, isn't handed over to the leader when this node lags.
 func (g *GuardedLog) waitLatest(ctx context.Context, caller Caller) error {
-	patient := func(b *BehindError) bool { return b.Leader == "" || !errors.Is(b, disk.ErrHangs) }
-	if err := g.catchUp(ctx, patient); err != nil {
+	shouldRetry := func(behind *BehindError) bool {
+		return behind.Leader == "" || !errors.Is(behind, disk.ErrHangs)
+	}
+	if err := g.catchUp(ctx, shouldRetry); err != nil {
 		return err
 	}
+
 	g.caughtUp.Store(true)
 	return caller.Rights.Recheck()
 }
 
-// catchUp calls current. It repeats the call for catchUpTimeout while a slow disk is the only obstacle, and patient
-// returns true.
-func (g *GuardedLog) catchUp(ctx context.Context, patient func(*BehindError) bool) error {
-	for began := time.Now(); ; {
+// catchUp brings the local state up to date. If this node can reach a majority but lags behind, catchUp keeps trying
+// for up to catchUpTimeout, as long as shouldRetry returns true.
+func (g *GuardedLog) catchUp(ctx context.Context, shouldRetry func(*BehindError) bool) error {
+	start := time.Now()
+
+	for {
 		err := g.current(ctx)
-		behind, ok := errors.AsType[*BehindError](err)
-		if !ok || disk.IsRefused(err) && (behind.Leader != "" || g.log.Leading()) || !patient(behind) ||
-			time.Since(began) >= catchUpTimeout {
+		behind, isBehind := errors.AsType[*BehindError](err)
+		if !isBehind {
 			return err
 		}
+
+		// A disk that rejects writes won't catch up, so the only thing worth waiting for is the election of a leader.
+		isFutile := disk.IsRefused(err) && (behind.Leader != "" || g.log.Leading())
+		if isFutile || !shouldRetry(behind) || time.Since(start) >= catchUpTimeout {
+			return err
+		}
+
 		if err := wait.Sleep(ctx, catchUpInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// current is Log.Current, for at most quorumTimeout.
+// current calls Log.Current, and gives up with model.ErrUnavailable after quorumTimeout.
 func (g *GuardedLog) current(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
+
 	err := g.log.Current(bounded)
 	switch {
-	case err != nil && ctx.Err() != nil:
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
 		return ctx.Err()
-	case err != nil && bounded.Err() != nil && !errors.Is(err, model.ErrUnavailable):
+	case bounded.Err() != nil && !errors.Is(err, model.ErrUnavailable):
 		return &model.UnavailableError{Reason: "no quorum answered in time", Err: err}
+	default:
+		return err
 	}
-	return err
 }
 
-// Propose makes a change, and continues if ctx ends. The state refuses the change if permissions have changed since the
-// caller was authorized; this node then waits for the new ones and decides again. So a node with outdated permissions
-// can't use them. The errors are those of Log.Propose and of Rights, and fsm.ErrAccessChanged.
+// Propose makes a change on behalf of the caller and returns its result. It continues even if ctx is canceled.
+//
+// The state machine rejects the change if permissions have changed since the caller was authorized, so that outdated
+// permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.
+//
+// It returns the errors of Log.Propose and Rights. It returns fsm.ErrAccessChanged if permissions keep changing for ten
+// seconds, or without retrying if the request was relayed.
 func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Answer, error) {
-	ctx = context.WithoutCancel(ctx) // the audit log needs the result
-	for deadline := time.Now().Add(retryTimeout); ; {
+	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
+	deadline := time.Now().Add(retryTimeout)
+
+	for {
 		version, err := caller.Rights.Version()
 		if err != nil {
 			return nil, err
 		}
-		answer, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: caller.Name, Command: cmd})
+
+		result, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: caller.Name, Command: cmd})
 		if !errors.Is(err, fsm.ErrAccessChanged) || caller.Relayed || time.Now().After(deadline) {
-			return answer, err
+			return result, err
 		}
+
 		if err := g.waitLatest(ctx, caller); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// lookUp returns what look finds in the local state. If it finds nothing, it looks again in the latest state. If there
-// is no quorum for that, the error is model.ErrUnavailable.
-func lookUp[T any](ctx context.Context, log *GuardedLog, caller Caller, look func() (T, error)) (found T, err error) {
-	for _, f := range []Freshness{SinceStart, Latest} {
-		if _, err := log.Wait(ctx, caller, f); err != nil {
-			return found, err
-		}
-		if found, err = look(); !IsUnknown(err) {
-			return found, err
-		}
+// lookUp runs a query against the local state. If the query finds nothing, the item may have just been pushed through
+// another node, so lookUp waits for the latest state and runs the query again. Without a quorum, that wait fails with
+// model.ErrUnavailable.
+func lookUp[T any](ctx context.Context, log *GuardedLog, caller Caller, query func() (T, error)) (T, error) {
+	if _, err := log.Wait(ctx, caller, SinceStart); err != nil {
+		var zero T
+		return zero, err
 	}
-	return found, err
+
+	found, err := query()
+	if !IsUnknown(err) {
+		return found, err
+	}
+
+	if _, err := log.Wait(ctx, caller, Latest); err != nil {
+		return found, err
+	}
+	return query()
 }
 
 // CheckPatterns returns the error of model.NeedsUpgrade if a member still runs version 0.1.0 and would misread one of

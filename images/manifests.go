@@ -13,19 +13,19 @@ import (
 	"pier/internal/model"
 )
 
-// bulkCost is the cost in the pool shared.changes of a command that may touch thousands of tags or layers, such as the
-// deletion of a manifest. It is a client's whole share, so each client has one such command in the Raft queue at a
-// time.
+// bulkCost is what a command reserves in the shared.changes pool if it may touch thousands of tags or layers, as
+// deleting a manifest can. It equals a client's whole share of the pool, so each client has at most one such command in
+// the Raft queue.
 const bulkCost = fsm.MaxManifest
 
-// Manifests stores, resolves and deletes manifests and tags. Besides the errors that they name, its methods return
-// those of GuardedLog.
+// Manifests stores, resolves and deletes manifests and tags. In addition to the errors that they document, its methods
+// can return the errors of GuardedLog. It is safe for concurrent use.
 type Manifests struct {
 	*shared
 	parsing    *limits.Pool
 	signatures *Signatures
 	fetch      func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
-	storing    atomic.Int64 // bytes of manifests on their way into the Raft log; the disk must have space for all
+	storing    atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
 }
 
 // Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.
@@ -57,16 +57,17 @@ func parseReference(text string) (Reference, error) {
 	return Reference{Repo: repo, Tag: tag}, errors.Join(repoErr, tagErr)
 }
 
-// Resolved describes the manifest that a Reference names.
+// Resolved describes the manifest that a Reference points to.
 type Resolved struct {
 	fsm.ManifestInfo
-	// Stale is set if a tag was resolved without a quorum, and may have moved. It holds the reason.
+	// Stale is non-nil if the tag was resolved from a state that may be outdated. It says why the node couldn't catch up.
 	Stale error
-	// Unsigned is set if the caller gets the manifest only because it may push.
+	// Unsigned is non-nil if the image lacks a required signature, and is served only because the caller may push.
 	Unsigned *UnsignedError
 }
 
-// Resolve is Find and Admit: it answers a pull from an ordinary repository.
+// Resolve handles a manifest pull from a repository that isn't mirrored. It looks up the manifest with Find, checks it
+// with Admit, and returns their errors. Use Read to get the manifest's content.
 func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
 	found, err := m.Find(ctx, caller, ref)
 	if err != nil {
@@ -75,67 +76,87 @@ func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (
 	return m.Admit(ctx, caller, ref, found, nil)
 }
 
-// Find finds a manifest. A tag is resolved by the latest state, or without a quorum by the local one. A digest needs a
-// quorum only if the local state lacks it. It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't
-// exist, and ErrBehind if this node lags behind a majority that it reaches.
-func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (out Resolved, err error) {
+// Find looks up a manifest without checking signatures or recording a pull. A tag is resolved in the latest state, or
+// in the local state if there is no quorum. A digest needs a quorum only if it is missing from the local state.
+//
+// It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and ErrBehind if this node can
+// reach a majority but lags behind it.
+func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
 	if ref.Tag != "" {
-		out, err = m.resolveTag(ctx, caller, ref)
-	} else {
-		out.ManifestInfo, err = lookUp(ctx, m.log, caller, func() (fsm.ManifestInfo, error) {
-			return m.state.StatManifest(ref.Repo, ref.Digest)
-		})
+		return m.resolveTag(ctx, caller, ref)
 	}
+
+	info, err := lookUp(ctx, m.log, caller, func() (fsm.ManifestInfo, error) {
+		return m.state.StatManifest(ref.Repo, ref.Digest)
+	})
 	if err != nil {
 		return Resolved{}, err
 	}
-	return out, nil
+	return Resolved{ManifestInfo: info}, nil
 }
 
-// Admit checks the signatures of the manifest that was found for ref, if a policy demands that. Then it counts a pull:
-// clients that already have the image ask no more than this. upstream is nil unless the repository is a copy. The
-// errors are an *UnsignedError, ErrBehind, and model.ErrUnavailable if a signature may exist but can't be read now.
+// Admit enforces the signature policy on the manifest that was found for ref, and then records a pull. Pulls are
+// recorded here because a client that already has the image makes no further requests. upstream is nil unless the
+// repository is mirrored.
+//
+// It returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
+// can't be read now, or ErrBehind.
 func (m *Manifests) Admit(
 	ctx context.Context, caller Caller, ref Reference, found Resolved, upstream Upstream,
-) (_ Resolved, err error) {
-	if found.Unsigned, err = m.signatures.admit(ctx, caller, ref, found.Digest, upstream); err != nil {
+) (Resolved, error) {
+	warning, err := m.signatures.admit(ctx, caller, ref, found.Digest, upstream)
+	if err != nil {
 		return Resolved{}, err
 	}
+	found.Unsigned = warning
+
 	m.leases.pulls.record(ref.Repo, found.ManifestInfo)
-	if ref.Tag == "" {
-		err = m.leases.renew(ctx, caller, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
+
+	if ref.Tag != "" {
+		return found, nil // A tagged manifest is safe from garbage collection, so it needs no lease.
 	}
-	return found, err
+	return found, m.leases.renew(ctx, caller, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
 }
 
+// resolveTag brings the local state up to date if possible, and then looks up the manifest that a tag points to.
 func (m *Manifests) resolveTag(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
 	stale, err := m.log.Wait(ctx, caller, LatestUnlessCutOff)
 	if err != nil {
 		return Resolved{}, err
 	}
+
 	info, err := m.statTag(ref.Repo, ref.Tag)
 	if stale != nil && IsUnknown(err) {
-		err = stale
+		return Resolved{}, stale // An outdated state can't prove that the tag doesn't exist.
 	}
-	return Resolved{ManifestInfo: info, Stale: stale}, err
+	if err != nil {
+		return Resolved{}, err
+	}
+
+	return Resolved{ManifestInfo: info, Stale: stale}, nil
 }
 
-// statTag resolves a tag. It tries twice, since the tag may move and its old manifest be deleted in between.
+// statTag looks up the manifest of a tag in the local state. It retries once if the manifest is missing, because the
+// tag may have moved, and its old manifest been deleted, between the two reads.
 func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error) {
-	for try := 0; ; try++ {
+	const maxAttempts = 2
+
+	for attempt := 1; ; attempt++ {
 		d, err := m.state.ResolveTag(repo, tag)
 		if err != nil {
 			return fsm.ManifestInfo{}, err
 		}
+
 		info, err := m.state.StatManifest(repo, d)
-		if try > 0 || !IsUnknown(err) {
+		if !IsUnknown(err) || attempt == maxAttempts {
 			return info, err
 		}
 	}
 }
 
-// Read returns the bytes of a manifest that Resolve has found, as they were pushed. It repairs a damaged copy first.
-// The errors are fsm.ErrManifestUnknown, and an *fsm.DamagedManifestError if no node sent a good copy.
+// Read returns the content of a manifest that Resolve has found, exactly as it was pushed. If the local copy is
+// damaged, Read first repairs it from another node. It returns fsm.ErrManifestUnknown if the manifest no longer exists,
+// and an *fsm.DamagedManifestError if the repair fails.
 func (m *Manifests) Read(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
 	body, err := m.state.ManifestBody(repo, d)
 	if m.Repair(ctx, caller, err) {
@@ -144,16 +165,21 @@ func (m *Manifests) Read(ctx context.Context, caller Caller, repo fsm.Repo, d di
 	return body, err
 }
 
-// Delete moves a tag, or a manifest with all its tags, to the trash. The errors are fsm.ErrManifestUnknown,
-// fsm.ErrTooManyTags, fsm.ErrDeletesImmutable, and an *fsm.ReferencedError while an index references the manifest.
+// Delete moves a tag to the trash or, if ref is a digest, a manifest together with all its tags. It returns
+// fsm.ErrManifestUnknown, fsm.ErrTooManyTags, an *fsm.ReferencedError if an index still references the manifest, or
+// fsm.ErrDeletesImmutable if a tag is immutable and the caller lacks the admin permission.
 func (m *Manifests) Delete(ctx context.Context, caller Caller, ref Reference) error {
-	// Without a quorum, refuse at once. Otherwise each deletion would wait until the one before it has timed out.
+	// Check for a quorum before queueing. During an outage, each deletion would otherwise wait for the previous one to
+	// time out.
 	if err := m.log.waitLatest(ctx, caller); err != nil {
 		return err
 	}
+
 	force := caller.Rights.MayAdmin(ref.Repo)
 	if ref.Tag != "" {
-		return m.propose(ctx, caller, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: []fsm.TagAt{{Tag: ref.Tag}}, Force: force})
+		tags := []fsm.TagAt{{Tag: ref.Tag}}
+		return m.propose(ctx, caller, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: tags, Force: force})
 	}
+
 	return m.propose(ctx, caller, bulkCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
 }

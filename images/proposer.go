@@ -16,66 +16,85 @@ import (
 	"pier/internal/wait"
 )
 
-// Proposer implements Log with Raft. It numbers the commands since the node's start, so that the state recognizes a
-// repeated command and returns its first answer. It is safe for concurrent use.
+// Proposer implements Log with Raft. It gives each command a sequence number, counted from the start of the node, so
+// that the state machine can recognize a retried command and return its original result. It is safe for concurrent use.
 type Proposer struct {
 	// Cluster and State must be set before the first call.
 	Cluster *cluster.Cluster
 	State   *fsm.State
 
 	mu     sync.Mutex
-	next   uint64              // the highest number in use
-	open   map[uint64]struct{} // numbers without an answer
-	done   uint64              // all numbers up to this one have an answer
-	paused bool                // refuse commands: the state is about to be dropped
+	next   uint64              // the highest sequence number assigned so far
+	open   map[uint64]struct{} // the sequence numbers of the commands in flight
+	done   uint64              // all commands up to this sequence number have finished
+	paused bool                // whether new commands are rejected because the state is about to be discarded
 }
 
-// Propose appends cmd to the log and returns its answer once this node has applied it. After a delete it also waits a
-// limited time until all live nodes have applied it, because every node answers reads by digest from its own state.
-// After a push it doesn't wait: a node that doesn't find a layer or a manifest first waits for the latest state.
-// The errors are those of fsm, and model.ErrUnavailable.
+// Propose appends cmd to the Raft log and returns its result. How long it waits depends on the command:
+//   - For most commands, it waits until this node has applied the command.
+//   - For a deletion, it also waits a limited time for all live nodes, because each node serves reads by digest from
+//     its own state.
+//   - For a push, it waits only for the commit, because a node that can't find a layer or manifest catches up before it
+//     responds.
+//
+// It returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be committed.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
 	if err := p.CheckLevel(ctx, fsm.LevelOf(cmd)); err != nil {
 		return nil, err
 	}
-	var id fsm.CommandID
-	// BootNode has a nonce instead of a number: a restored disk would repeat the numbers of its earlier starts.
-	if _, boot := cmd.(fsm.BootNode); !boot {
-		epoch, err := p.Cluster.Epoch(ctx)
-		if err != nil {
-			return nil, cluster.AsUnavailable(err)
-		}
-		if id, err = p.begin(epoch); err != nil {
-			return nil, err
-		}
-		defer p.end(id.Seq)
+
+	// BootNode carries a nonce instead of an ID, because a node with a restored disk would reuse its earlier IDs.
+	if _, isBoot := cmd.(fsm.BootNode); isBoot {
+		return p.submit(ctx, fsm.CommandID{}, cmd)
 	}
+
+	epoch, err := p.Cluster.Epoch(ctx)
+	if err != nil {
+		return nil, cluster.AsUnavailable(err)
+	}
+
+	id, err := p.begin(epoch)
+	if err != nil {
+		return nil, err
+	}
+	defer p.end(id.Seq)
+
+	return p.submit(ctx, id, cmd)
+}
+
+// submit encodes a command, sends it to the leader, and waits as described for Propose.
+func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command) (fsm.Answer, error) {
 	data, err := fsm.Encode(id, cmd)
 	if err != nil {
 		return nil, fmt.Errorf("encode the command: %w", err)
 	}
+
 	if guarded, ok := cmd.(fsm.Guarded); ok {
 		cmd = guarded.Command
 	}
+
 	propose := p.Cluster.Propose
 	if fsm.IsPush(cmd) {
 		propose = p.Cluster.Append
 	}
-	raw, at, err := propose(ctx, data)
+
+	encodedResult, index, err := propose(ctx, data)
 	if err != nil {
 		return nil, cluster.AsUnavailable(err)
 	}
-	answer, err := fsm.DecodeAnswer(raw)
+
+	result, err := fsm.DecodeAnswer(encodedResult)
 	if err != nil {
 		return nil, err
 	}
+
 	if affectsLocalReads(cmd) {
-		_ = p.Cluster.WaitAppliedEverywhere(ctx, at)
+		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
-	return answer, nil
+	return result, nil
 }
 
-// affectsLocalReads reports whether a command changes what nodes answer without waiting for the latest state.
+// affectsLocalReads reports whether a command changes the result of reads that nodes serve without catching up first.
 func affectsLocalReads(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
@@ -88,39 +107,49 @@ func affectsLocalReads(cmd fsm.Command) bool {
 	return false
 }
 
-// CheckLevel returns an error unless all members can apply commands of a level. A member stops at a command that it
-// doesn't know. A member that hasn't recorded its start yet may run any version.
+// CheckLevel returns the error of model.NeedsUpgrade unless every member can apply commands of the given level. This
+// matters during upgrades, because a node stops when it meets an unknown command. A member that hasn't recorded its
+// level yet counts as too old. Without a quorum, CheckLevel returns model.ErrUnavailable for levels above 1.
 func (p *Proposer) CheckLevel(ctx context.Context, level int) error {
 	if level == 1 {
 		return nil
 	}
-	if err := p.Cluster.ReadIndex(ctx); err != nil { // a node may have joined a moment ago
+
+	// Catch up first, because a node may have joined a moment ago.
+	if err := p.Cluster.ReadIndex(ctx); err != nil {
 		return cluster.AsUnavailable(err)
 	}
+
 	nodes, err := p.State.Nodes()
 	if err != nil {
 		return err
 	}
-	for _, m := range p.Cluster.Members() {
-		if !slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == m.ID && n.Level >= level }) {
-			return model.NeedsUpgrade(cmp.Or(m.Name, string(m.ID)))
+
+	for _, member := range p.Cluster.Members() {
+		supportsLevel := slices.ContainsFunc(nodes, func(node model.Node) bool {
+			return node.ID == member.ID && node.Level >= level
+		})
+		if !supportsLevel {
+			return model.NeedsUpgrade(cmp.Or(member.Name, string(member.ID)))
 		}
 	}
 	return nil
 }
 
-// Current waits until the local state has everything that was acknowledged before the call. The errors are
-// model.ErrUnavailable and cluster.ErrNotMember.
-func (p *Proposer) Current(ctx context.Context) error { return readError(p.Cluster.ReadIndex(ctx)) }
+// Current waits until the local state includes every change that was acknowledged before the call. It returns
+// model.ErrUnavailable if this node can't catch up, and cluster.ErrNotMember if it was removed from the cluster.
+func (p *Proposer) Current(ctx context.Context) error {
+	return readError(p.Cluster.ReadIndex(ctx))
+}
 
 // Leading reports whether this node is the leader.
 func (p *Proposer) Leading() bool { return p.Cluster.Role() == "leader" }
 
-// Leaderless returns for how long this node has known no leader, or 0 if it knows one.
+// Leaderless returns how long this node has been without a leader, or 0 if it has a leader.
 func (p *Proposer) Leaderless() time.Duration { return p.Cluster.Leaderless() }
 
-// readError translates an error of cluster.ReadIndex. After model.ErrUnavailable, a read may use the local state. A
-// node that was removed must not do that, so cluster.ErrNotMember stays as it is.
+// readError converts the errors of cluster.ReadIndex to model.ErrUnavailable, which lets some reads fall back to the
+// local state. A removed node must not serve its outdated state, so cluster.ErrNotMember is returned unchanged.
 func readError(err error) error {
 	switch {
 	case disk.IsRefused(err), errors.Is(err, disk.ErrHangs):
@@ -134,44 +163,53 @@ func readError(err error) error {
 	return err
 }
 
-// Pause refuses further commands with model.ErrUnavailable, and waits for those that were proposed. A node pauses its
-// proposer before it joins another cluster. The error is that of ctx.
+// Pause makes Propose reject new commands with model.ErrUnavailable, and waits for the commands in flight. A node calls
+// it before joining another cluster. It fails only if ctx ends first.
 func (p *Proposer) Pause(ctx context.Context) error {
 	return wait.Retry(ctx, 10*time.Millisecond, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
+
 		p.paused = true
 		return len(p.open) == 0
 	})
 }
 
-// Resume undoes Pause.
+// Resume makes Propose accept commands again after Pause.
 func (p *Proposer) Resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.paused = false
 }
 
+// begin assigns the next command ID, and marks it as in flight until end is called.
 func (p *Proposer) begin(epoch uint64) (fsm.CommandID, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.paused {
 		return fsm.CommandID{}, &model.UnavailableError{Reason: "this node is joining another cluster"}
 	}
+
 	if p.open == nil {
 		p.open = make(map[uint64]struct{})
 	}
 	p.next++
 	p.open[p.next] = struct{}{}
+
 	return fsm.CommandID{Node: p.Cluster.ID(), Epoch: epoch, Seq: p.next, Done: p.done}, nil
 }
 
+// end marks a command as finished, and advances p.done to just before the oldest command that is still in flight.
 func (p *Proposer) end(seq uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	delete(p.open, seq)
+
 	for p.done < p.next {
-		if _, waiting := p.open[p.done+1]; waiting {
+		if _, inFlight := p.open[p.done+1]; inFlight {
 			return
 		}
 		p.done++

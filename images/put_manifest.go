@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,167 +14,234 @@ import (
 	"pier/internal/model"
 )
 
-// MaxTags is how many tags one request may set. All other changes wait while the tags are being set.
+// MaxTags is how many tags one request may set. It is limited because all other changes wait while the tags are set.
 const MaxTags = 100
 
 const (
-	// tagCost is the cost of each tag of a push in the pool shared.changes, in bytes. Setting a tag takes about as long
-	// as storing that many bytes.
+	// tagCost is how many bytes a push reserves in the shared.changes pool for each tag. Setting a tag takes about as
+	// long as storing that many bytes.
 	tagCost = 64 << 10
-	// referenceCost is the same for a layer that a manifest references: each can be on another page of the state's file.
+
+	// referenceCost is how many bytes a push reserves for each layer that its manifest references, because each layer's
+	// record can be on a different page of the state file.
 	referenceCost = 4 << 10
-	// manifestWrites is how many bytes are written to the disk for each byte of a manifest: in the Raft log, in the state,
-	// and in the copies of pages in both files.
+
+	// manifestWrites is the write amplification of a manifest. Each byte is written to the Raft log, to the state, and
+	// to the copied pages of both files.
 	manifestWrites = 4
-	// quorumCheckInterval is how often a push that waits for copies checks that there is still a quorum.
+
+	// quorumCheckInterval is how often a push that is waiting for replicas checks that there is still a quorum.
 	quorumCheckInterval = 2 * time.Second
 )
 
-// Push is a manifest to store.
+// Push holds a manifest and the options for storing it.
 type Push struct {
-	// MediaType may be empty or generic, see fsm.ParseManifest.
+	// MediaType is the type that the client has declared. It may be empty or generic; see fsm.ParseManifest.
 	MediaType string
 	Body      []byte
-	// Tags are set besides the tag of the reference.
+	// Tags lists tags to set in addition to the tag in the Reference.
 	Tags []fsm.Tag
-	// If is a condition, or nil. It gets the digest that the reference resolves to now, or "" if there is none.
+	// If is an optional precondition for the push. It is called with the digest that the reference currently resolves
+	// to, or with "" if the reference doesn't exist yet.
 	If func(current digest.Digest) bool
-	// Pushed is the original time of the tags, or zero for now. See fsm.PutManifest.
+	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
 }
 
-// Put stores a manifest once enough nodes have synced the blobs that it references. That can take minutes.
+// Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
+// which can take minutes for large layers.
 //
-// A bad manifest gets fsm.ErrManifestTooBig, an *fsm.ManifestError, a *DigestError, an *fsm.SizeError, or an
-// *fsm.MissingError if the repository lacks something that it references, or no node has its bytes.
-// Rules refuse with an *UnsignedError, fsm.ErrConditionFailed,
-// fsm.ErrTagImmutable, fsm.ErrMediaType or fsm.ErrQuota. The caller can try again after ErrNoMajority, a
-// *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
+// Its errors fall into four groups:
+//   - The manifest is invalid: fsm.ErrManifestTooBig, *fsm.ManifestError, *DigestError or *fsm.SizeError.
+//   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
+//   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType or
+//     fsm.ErrQuota.
+//   - A later retry may succeed: ErrNoMajority, *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
 	if err := m.CheckMajority(caller); err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
-	cmd, parsed, err := m.parse(ctx, caller, ref, push)
-	if err == nil && push.If != nil {
-		cmd.If, err = m.checkPrecondition(ctx, caller, ref, push.If)
-	}
-	if err == nil {
-		err = m.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
-	}
+
+	cmd, err := push.command(ref)
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
+
+	parsed, err := m.parse(ctx, caller, push)
+	if err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	cmd.MediaType = parsed.MediaType
+
+	if push.If != nil {
+		cmd.If, err = m.checkPrecondition(ctx, caller, ref, push.If)
+		if err != nil {
+			return fsm.PutManifestAnswer{}, err
+		}
+	}
+
+	if err := m.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags); err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+
 	return m.replicateAndStore(ctx, caller, cmd, parsed)
 }
 
-// parse returns the command for a push, and the parsed manifest.
-func (m *Manifests) parse(
-	ctx context.Context, caller Caller, ref Reference, push Push,
-) (cmd fsm.PutManifest, parsed fsm.Parsed, err error) {
-	cmd = fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: push.Tags, Body: push.Body}
-	if !push.Pushed.IsZero() {
-		cmd.Pushed = uint64(max(push.Pushed.UnixMilli(), 1))
+// command builds the command that stores the manifest under ref. It computes the digest for a push by tag, and verifies
+// the digest for a push by digest.
+func (p Push) command(ref Reference) (fsm.PutManifest, error) {
+	cmd := fsm.PutManifest{Repo: ref.Repo, Digest: ref.Digest, Tags: p.Tags, Body: p.Body}
+	if !p.Pushed.IsZero() {
+		cmd.Pushed = uint64(max(p.Pushed.UnixMilli(), 1))
 	}
+
 	if ref.Tag != "" {
-		cmd.Digest, cmd.Tags = digest.FromBytes(push.Body), append([]fsm.Tag{ref.Tag}, push.Tags...)
-	} else if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {
-		return cmd, parsed, err
-	} else if actual := ref.Digest.Algorithm().FromBytes(push.Body); actual != ref.Digest {
-		return cmd, parsed, &DigestError{Actual: actual}
+		cmd.Digest = digest.FromBytes(p.Body)
+		cmd.Tags = append([]fsm.Tag{ref.Tag}, p.Tags...)
+		return cmd, nil
 	}
-	turn, err := m.parsing.Acquire(ctx, caller.Source, int64(len(push.Body)), nil)
-	if err != nil {
-		return cmd, parsed, err
+
+	if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {
+		return fsm.PutManifest{}, err
 	}
-	defer turn.Release()
-	parsed, err = fsm.ParseManifest(push.MediaType, push.Body)
-	cmd.MediaType, parsed.Annotations = parsed.MediaType, nil // annotations may be large, and are not needed here
-	return cmd, parsed, err
+
+	actual := ref.Digest.Algorithm().FromBytes(p.Body)
+	if actual != ref.Digest {
+		return fsm.PutManifest{}, &DigestError{Actual: actual}
+	}
+	return cmd, nil
 }
 
-// checkPrecondition checks the condition of a push by the latest state. The state checks the result again when it
-// applies the push.
+// parse parses and validates the pushed manifest, once the parsing pool has capacity for it.
+func (m *Manifests) parse(ctx context.Context, caller Caller, push Push) (fsm.Parsed, error) {
+	permit, err := m.parsing.Acquire(ctx, caller.Source, int64(len(push.Body)), nil)
+	if err != nil {
+		return fsm.Parsed{}, err
+	}
+	defer permit.Release()
+
+	parsed, err := fsm.ParseManifest(push.MediaType, push.Body)
+	if err != nil {
+		return fsm.Parsed{}, err
+	}
+
+	parsed.Annotations = nil // Annotations can be large, and the rest of the push doesn't need them.
+	return parsed, nil
+}
+
+// checkPrecondition evaluates the precondition of a push against the latest state. It returns a condition with which
+// the state machine verifies that the tag hasn't moved by the time the push is applied.
 func (m *Manifests) checkPrecondition(
 	ctx context.Context, caller Caller, ref Reference, holds func(digest.Digest) bool,
 ) (fsm.Condition, error) {
-	err := m.log.waitLatest(ctx, caller)
+	if err := m.log.waitLatest(ctx, caller); err != nil {
+		return fsm.Condition{}, err
+	}
+
+	current, err := m.currentDigest(ref)
 	if err != nil {
 		return fsm.Condition{}, err
 	}
-	var current digest.Digest
-	if ref.Tag != "" {
-		current, err = m.state.ResolveTag(ref.Repo, ref.Tag)
-	} else if _, err = m.state.StatManifest(ref.Repo, ref.Digest); err == nil {
-		current = ref.Digest
-	}
-	switch {
-	case err != nil && !IsUnknown(err):
-		return fsm.Condition{}, err
-	case !holds(current):
+	if !holds(current) {
 		return fsm.Condition{}, fsm.ErrConditionFailed
-	case ref.Tag == "":
-		return fsm.Condition{}, nil // content under a digest doesn't change
+	}
+
+	if ref.Tag == "" {
+		return fsm.Condition{}, nil // The content under a digest can't change, so there is nothing to verify later.
 	}
 	return fsm.Condition{Absent: current == "", Digest: current}, nil
 }
 
-// replicateAndStore stores a manifest once enough nodes have what it references. If one of its blobs was deleted and
-// uploaded again meanwhile, the copies that were counted may be gone, so they are counted once more.
+// currentDigest returns the digest that ref resolves to in the local state, or "" if ref doesn't exist.
+func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
+	if ref.Tag != "" {
+		d, err := m.state.ResolveTag(ref.Repo, ref.Tag)
+		return d, ignoreUnknown(err)
+	}
+
+	if _, err := m.state.StatManifest(ref.Repo, ref.Digest); err != nil {
+		return "", ignoreUnknown(err)
+	}
+	return ref.Digest, nil
+}
+
+// replicateAndStore waits until the manifest's blobs have enough replicas, and then stores the manifest. If a blob was
+// deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
+// and both steps are repeated once.
 func (m *Manifests) replicateAndStore(
 	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
-) (answer fsm.PutManifestAnswer, err error) {
-	for range 2 {
-		var blobs []model.Blob
-		if blobs, cmd.Counted, err = m.referencedBlobs(ctx, caller, cmd.Repo, parsed); err == nil {
-			err = m.waitForReplicas(ctx, caller, blobs)
+) (fsm.PutManifestAnswer, error) {
+	const maxAttempts = 2
+
+	for attempt := 1; ; attempt++ {
+		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Repo, parsed)
+		if err != nil {
+			return fsm.PutManifestAnswer{}, err
+		}
+		cmd.Counted = index
+
+		if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
+			return fsm.PutManifestAnswer{}, err
+		}
+
+		result, err := m.store(ctx, caller, cmd, len(parsed.Needs))
+		if errors.Is(err, fsm.ErrBlobReplaced) {
+			if err := m.log.waitLatest(ctx, caller); err != nil {
+				return fsm.PutManifestAnswer{}, err
+			}
+			if attempt < maxAttempts {
+				continue
+			}
 		}
 		if err != nil {
-			return answer, err
+			return result, fmt.Errorf("store the manifest: %w", err)
 		}
-		answer, err = m.store(ctx, caller, cmd, len(parsed.Needs))
-		if !errors.Is(err, fsm.ErrBlobReplaced) {
-			break
-		}
-		if err := m.log.waitLatest(ctx, caller); err != nil {
-			return answer, err
-		}
+
+		return result, nil
 	}
-	if err != nil {
-		err = fmt.Errorf("store the manifest: %w", err)
-	}
-	return answer, err
 }
 
-// referencedBlobs returns the blobs that a manifest references, as the state knew them at the log index at. It refuses
-// early what the state would refuse.
+// referencedBlobs returns the blobs that a manifest references, and the log index at which they were looked up. It
+// fails early on references that the state machine would reject.
 func (m *Manifests) referencedBlobs(
-	ctx context.Context, caller Caller, repo fsm.Repo, p fsm.Parsed,
-) (blobs []model.Blob, at uint64, err error) {
-	at = m.state.AppliedIndex()
-	found, err := m.state.References(repo, p)
-	// What is missing may have been pushed through another node.
-	if err != nil || found.Partial {
-		if err = m.log.waitLatest(ctx, caller); err == nil {
-			at = m.state.AppliedIndex()
-			found, err = m.state.References(repo, p)
-		}
+	ctx context.Context, caller Caller, repo fsm.Repo, parsed fsm.Parsed,
+) ([]model.Blob, uint64, error) {
+	index := m.state.AppliedIndex()
+	found, err := m.state.References(repo, parsed)
+	if err == nil && !found.Partial {
+		return found.Blobs, index, nil
 	}
-	return found.Blobs, at, err
+
+	// The missing content may have been pushed through another node, so catch up and look again.
+	if err := m.log.waitLatest(ctx, caller); err != nil {
+		return nil, 0, err
+	}
+
+	index = m.state.AppliedIndex()
+	found, err = m.state.References(repo, parsed)
+	return found.Blobs, index, err
 }
 
-// waitForReplicas waits until enough nodes have the blobs. It stops when there is no quorum, without which the push
-// would fail. Copies of large layers take minutes, so a limits.Pool can end a long wait when other requests need room.
+// waitForReplicas waits until enough nodes hold each blob. It gives up if the quorum is lost or the caller's permission
+// is revoked, because the push would fail anyway.
 func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []model.Blob) error {
 	if len(blobs) == 0 {
 		return nil
 	}
+
 	copying, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- m.sync.Ensure(copying, blobs) }()
-	long := time.After(limits.QueueWait / 2) // other calls give up after limits.QueueWait
-	tick := time.NewTicker(quorumCheckInterval)
-	defer tick.Stop()
+
+	// Replicating large layers takes minutes, but requests that are queued behind this one time out after
+	// limits.QueueWait. Well before that, allow this request to be canceled if they need its resources.
+	timeToYield := time.After(limits.QueueWait / 2)
+
+	quorumCheck := time.NewTicker(quorumCheckInterval)
+	defer quorumCheck.Stop()
+
 	for {
 		select {
 		case err := <-done:
@@ -183,13 +249,15 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []
 				return &fsm.MissingError{Digests: lost.Digests}
 			}
 			return err
-		case <-long:
+
+		case <-timeToYield:
 			if caller.Request != nil {
-				defer caller.Request.Yield(cancel)()
+				stopYielding := caller.Request.Yield(cancel)
+				defer stopYielding()
 			}
-		case <-tick.C:
-			err := cmp.Or(m.log.current(ctx), caller.Rights.Recheck())
-			if err != nil && !errors.Is(err, ErrBehind) {
+
+		case <-quorumCheck.C:
+			if err := m.checkPushCanFinish(ctx, caller); err != nil {
 				cancel()
 				<-done
 				return err
@@ -198,26 +266,44 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []
 	}
 }
 
-// store proposes a manifest if the disk has space for it and for all others that are being stored now.
+// checkPushCanFinish returns an error if the quorum is lost or the caller is no longer authorized. A node that merely
+// lags behind can still finish the push.
+func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error {
+	quorumErr := m.log.current(ctx)
+	permissionErr := caller.Rights.Recheck()
+
+	switch {
+	case errors.Is(quorumErr, ErrBehind):
+		return nil
+	case quorumErr != nil:
+		return quorumErr
+	default:
+		return permissionErr
+	}
+}
+
+// store proposes the command that stores a manifest. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
 	ctx context.Context, caller Caller, cmd fsm.PutManifest, references int,
 ) (fsm.PutManifestAnswer, error) {
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
-	got, err := m.proposeIfSpace(ctx, caller, cost, size, cmd)
+
+	result, err := m.proposeIfSpace(ctx, caller, cost, size, cmd)
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
-	answer, ok := got.(fsm.PutManifestAnswer)
+
+	stored, ok := result.(fsm.PutManifestAnswer)
 	if !ok {
-		return answer, fmt.Errorf("unexpected answer of the state: %T", got)
+		return fsm.PutManifestAnswer{}, fmt.Errorf("unexpected answer of the state: %T", result)
 	}
-	// A manifest that was there before may be damaged in this node's file.
-	_, err = m.state.ManifestBody(cmd.Repo, cmd.Digest)
-	if isDamaged(err) {
-		return answer, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
+
+	// If the manifest already existed and this node's copy is damaged, the pushed content can repair it.
+	if _, err := m.state.ManifestBody(cmd.Repo, cmd.Digest); isDamaged(err) {
+		return stored, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
 	}
-	return answer, nil
+	return stored, nil
 }
 
 // proposeIfSpace proposes a command that sets tags or stores a manifest of size bytes. It first checks that the disks

@@ -7,12 +7,14 @@ import (
 	"pier/fsm"
 )
 
-// checkQuota cancels the upload if the uploads on this node exceed a quota. Otherwise its bytes would still count, and
-// other uploads would fail too.
+// checkQuota returns fsm.ErrQuota if the uploads on this node would exceed a quota. It then also cancels this upload,
+// whose bytes would otherwise keep counting and make other uploads fail.
 func (u Upload) checkQuota() error {
-	err := u.blobs.state.CheckQuota(u.repo, func(to func(fsm.Repo) bool) int64 {
-		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return to(fsm.Repo(label)) })
-	})
+	uploadedBytes := func(covers func(fsm.Repo) bool) int64 {
+		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(fsm.Repo(label)) })
+	}
+
+	err := u.blobs.state.CheckQuota(u.repo, uploadedBytes)
 	if errors.Is(err, fsm.ErrQuota) {
 		_ = u.Cancel()
 	}
@@ -22,12 +24,12 @@ func (u Upload) checkQuota() error {
 // quotaStep is how many bytes of an upload arrive between two checks of the quota.
 const quotaStep = 512 << 10
 
-// quotaReader is the content of a chunk. It fails when the uploads on this node would exceed a quota: a blob counts
-// only once it is linked, and until then uploads could fill the disk.
+// quotaReader checks the quota periodically while a chunk is being read. The state machine counts a blob only once it
+// is linked to a repository, so without these checks unfinished uploads could fill the disk.
 type quotaReader struct {
 	io.Reader
 	check func() error
-	left  int // until the next check
+	left  int // the number of bytes to read before the next check
 }
 
 func (q *quotaReader) Read(p []byte) (int, error) {
@@ -37,6 +39,7 @@ func (q *quotaReader) Read(p []byte) (int, error) {
 		}
 		q.left = quotaStep
 	}
+
 	n, err := q.Reader.Read(p)
 	q.left -= n
 	return n, err

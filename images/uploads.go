@@ -15,84 +15,103 @@ import (
 )
 
 const (
-	// maxUploads is how many uploads may be open on a node. Beyond that, new ones end those that are idle.
+	// maxUploads is how many uploads may be open on a node. At this limit, idle uploads are canceled to admit new ones.
 	maxUploads = 2048
-	// uploadLockTimeout is how long a call waits while another one writes to the same upload. Usually that is an earlier
-	// request of the same client, which lost its connection and is now retrying. Some clients, such as regctl, don't retry
-	// after an error.
+
+	// uploadLockTimeout is how long a request waits while another request writes to the same upload. This usually
+	// happens when a client retries after losing its connection. Waiting is better than failing, because some clients,
+	// such as regctl, give up after an error response.
 	uploadLockTimeout = 5 * time.Second
 )
 
-// Upload is a blob that arrives in several calls. It belongs to the node that started it, and survives a restart.
+// Upload is an upload session, in which a blob arrives in one or more chunks. It belongs to the node that started it,
+// and survives a restart of that node.
 type Upload struct {
 	blobs *Blobs
 	repo  fsm.Repo
 	file  *blobsync.Upload
 }
 
-// Chunk is a part of an upload.
+// Chunk is a contiguous part of a blob that is being uploaded.
 type Chunk struct {
-	At      int64     // offset of the first byte, or AtEnd
-	Content io.Reader // nil: no bytes
+	At      int64     // the offset of the chunk's first byte in the blob, or AtEnd
+	Content io.Reader // nil for an empty chunk
 }
 
-// AtEnd is the offset of a chunk that follows the bytes that the upload has.
+// AtEnd is a value for Chunk.At that appends the chunk to whatever the upload has received so far.
 const AtEnd = -1
 
-// StartUpload starts an upload to a repository. Its bytes are hashed with the algorithm as they arrive; an empty one
-// means sha256. The errors are ErrNoMajority, an *ElsewhereError, disk.ErrNoSpace, disk.ErrFaulty, and
-// limits.ErrBusy or limits.ErrFlood if too many uploads are open.
+// StartUpload starts an upload to a repository. The content is hashed with alg as it arrives, or with SHA-256 if alg is
+// empty.
+//
+// If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can, or
+// else disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if too many uploads are open,
+// and ErrNoMajority during an outage.
 func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
-	up, err := b.newUpload(ctx, caller, repo, alg)
+	upload, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
 		return Upload{}, err
 	}
-	if _, err := b.open.Acquire(ctx, caller.Source, 1, openUpload{up.file}); err != nil {
-		_ = up.Cancel()
+
+	if _, err := b.open.Acquire(ctx, caller.Source, 1, openUpload{upload.file}); err != nil {
+		_ = upload.Cancel()
 		return Upload{}, err
 	}
-	return up, nil
+	return upload, nil
 }
 
+// newUpload creates an upload on this node, or returns an *ElsewhereError if another node should receive the blob.
 func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
 	if err := b.CheckMajority(caller); err != nil {
 		return Upload{}, err
 	}
-	if !caller.Relayed && b.sync.LacksRoom() {
+
+	mayForward := !caller.Relayed
+	if mayForward && b.sync.LacksRoom() {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
 		}
 	}
-	var file *blobsync.Upload
-	err := b.sync.Fault()
-	if err == nil {
-		file, err = b.sync.Uploads.New(string(repo), alg)
-	}
-	if (disk.IsRefused(err) || errors.Is(err, disk.ErrHangs)) && !caller.Relayed {
+
+	file, err := b.createIfHealthy(repo, alg)
+	diskHangs := errors.Is(err, disk.ErrHangs)
+	if mayForward && (diskHangs || disk.IsRefused(err)) {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: err}
 		}
 	}
-	if errors.Is(err, disk.ErrHangs) { // no other node takes it, so the upload waits
+
+	if diskHangs {
+		// No other node can take the upload, so it has to wait for this node's disk.
 		file, err = b.sync.Uploads.New(string(repo), alg)
 	}
 	if err != nil {
 		return Upload{}, fmt.Errorf("start an upload: %w", err)
 	}
-	return Upload{b, repo, file}, nil
+
+	return Upload{blobs: b, repo: repo, file: file}, nil
 }
 
-// openUpload is an upload as a limits.Holder. Its lease is never released: a finished upload reports limits.Ended, so
-// the pool takes the lease back when another upload needs it.
+// createIfHealthy creates the file for an upload. If the disk has a known fault, it returns that fault instead.
+func (b *Blobs) createIfHealthy(repo fsm.Repo, alg digest.Algorithm) (*blobsync.Upload, error) {
+	if err := b.sync.Fault(); err != nil {
+		return nil, err
+	}
+	return b.sync.Uploads.New(string(repo), alg)
+}
+
+// openUpload adapts an upload to limits.Holder. Its permit is never released explicitly: a finished upload reports
+// limits.Ended, and the pool reclaims the permit when another upload needs it.
 type openUpload struct{ *blobsync.Upload }
 
 // End cancels the upload. Its client gets blobsync.ErrUploadUnknown and starts the blob again.
 func (u openUpload) End() { _ = u.Cancel() }
 
-// FindUpload returns an upload of this node to a repository, or blobsync.ErrUploadUnknown.
+// FindUpload returns the upload with the given ID. It returns blobsync.ErrUploadUnknown if this node has no such upload
+// for the repository.
 func (b *Blobs) FindUpload(repo fsm.Repo, id string) (Upload, error) {
 	file, err := b.sync.Uploads.Find(string(repo), id)
-	return Upload{b, repo, file}, err
+	return Upload{blobs: b, repo: repo, file: file}, err
 }
 
 // ID returns the upload's ID on this node.
@@ -101,71 +120,90 @@ func (u Upload) ID() string { return u.file.ID() }
 // Size returns the number of bytes received.
 func (u Upload) Size() int64 { return u.file.Size() }
 
-// Cancel ends the upload and removes its bytes. The error is blobsync.ErrUploadUnknown if it has ended already.
+// Cancel aborts the upload and deletes its data. It returns blobsync.ErrUploadUnknown if the upload has already ended.
 func (u Upload) Cancel() error { return u.file.Cancel() }
 
-// Append adds a chunk. If reading it fails, the upload keeps what was read. The errors are blobsync.ErrOffset if the
-// chunk doesn't begin at the upload's end, blobsync.ErrUploadBusy, blobsync.ErrUploadUnknown, disk.ErrNoSpace, and
-// fsm.ErrQuota, which cancels the upload.
-func (u Upload) Append(ctx context.Context, c Chunk) error {
+// Append adds a chunk to the upload. If reading the chunk fails, the upload keeps the bytes that were read.
+//
+// It returns blobsync.ErrOffset if the chunk doesn't start where the upload ends, blobsync.ErrUploadBusy if another
+// request is still writing, blobsync.ErrUploadUnknown if the upload has ended, or disk.ErrNoSpace. If a quota is
+// exceeded, it cancels the upload and returns fsm.ErrQuota.
+func (u Upload) Append(ctx context.Context, chunk Chunk) error {
 	if err := u.file.Lock(ctx, uploadLockTimeout); err != nil {
 		return err
 	}
 	defer u.file.Unlock()
-	return u.append(c)
+
+	return u.append(chunk)
 }
 
-func (u Upload) append(c Chunk) error {
-	if c.Content == nil {
+// append writes a chunk to the upload's file. The caller must hold the file's lock.
+func (u Upload) append(chunk Chunk) error {
+	if chunk.Content == nil {
 		return nil
 	}
-	if _, err := u.file.Append(c.At, &quotaReader{Reader: c.Content, check: u.checkQuota}); err != nil {
+
+	content := &quotaReader{Reader: chunk.Content, check: u.checkQuota}
+	if _, err := u.file.Append(chunk.At, content); err != nil {
 		return fmt.Errorf("append to an upload: %w", err)
 	}
 	return nil
 }
 
-// Commit adds the last chunk, makes the upload a blob, and links that to the repository. A caller that lost the answer
-// can repeat the call. Therefore Commit ignores the end of ctx once all bytes are here: otherwise the repeated bytes
-// would be appended again. The errors are those of Append, blobsync.ErrDigestMismatch, blobsync.ErrLost and
-// blobsync.ErrNodesFull.
+// Commit appends the last chunk, verifies the digest, and links the finished blob to the repository.
+//
+// A client that didn't receive the response can safely retry. For that reason, Commit ignores the cancellation of ctx
+// once all bytes have arrived; otherwise the retry would append the same bytes again.
+//
+// It returns the errors of Append, blobsync.ErrDigestMismatch, blobsync.ErrLost or blobsync.ErrNodesFull.
 func (u Upload) Commit(ctx context.Context, caller Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
 	}
+
+	// On a retry, store doesn't read the chunk, so drain it here.
 	if last.Content != nil {
-		_, _ = io.Copy(io.Discard, last.Content) // a repeated chunk wasn't read
+		_, _ = io.Copy(io.Discard, last.Content)
 	}
+
 	cmd := fsm.LinkBlob{Repo: u.repo, Digest: d, Size: u.Size(), Origin: u.blobs.id}
 	err := u.blobs.link(context.WithoutCancel(ctx), caller, cmd)
-	if err == nil || errors.Is(err, fsm.ErrQuota) { // a refused blob counts in no quota, so its file must not be protected
+
+	// Linked ends the file's protection from garbage collection. A blob that a quota has rejected must lose that
+	// protection too, because it occupies disk space without counting toward any quota.
+	if err == nil || errors.Is(err, fsm.ErrQuota) {
 		u.file.Linked()
 	}
+
 	if err != nil {
 		return fmt.Errorf("link %s: %w", d, err)
 	}
 	return nil
 }
 
-// store appends the last chunk, and makes the upload a blob on this disk.
+// store appends the last chunk, and turns the upload into a blob on the local disk.
 func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 	if err := u.file.Lock(ctx, uploadLockTimeout); err != nil {
 		return err
 	}
 	defer u.file.Unlock()
+
+	// A chunk with the wrong offset may be a retry. In that case the upload is already complete and matches the digest.
 	err := u.append(last)
-	// A chunk at another offset may be a repeated one. Then the upload's bytes already match the digest.
-	misplaced := errors.Is(err, blobsync.ErrOffset)
-	if err != nil && !misplaced {
+	wrongOffset := errors.Is(err, blobsync.ErrOffset)
+	if err != nil && !wrongOffset {
 		return err
 	}
+
+	// The state machine also checks the quota for a new blob, but by then the file has already been stored.
 	if _, err := u.blobs.state.Blob(u.repo, d); IsUnknown(err) {
-		if err := u.checkQuota(); err != nil { // the state checks it too, but only after the file was stored
+		if err := u.checkQuota(); err != nil {
 			return err
 		}
 	}
+
 	err = u.file.Commit(d)
-	if misplaced && errors.Is(err, blobsync.ErrDigestMismatch) {
+	if wrongOffset && errors.Is(err, blobsync.ErrDigestMismatch) {
 		return blobsync.ErrOffset
 	}
 	return err
