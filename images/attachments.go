@@ -13,30 +13,38 @@ import (
 	"pier/images/inspect"
 )
 
-// maxTextBytes bounds the layers that are read to learn that a manifest can't run.
+// maxTextBytes limits the total size of the layers that are scanned to prove that a manifest isn't a runnable image.
 const maxTextBytes = 64 << 20
 
-// isAttachment reports whether a manifest is attached to another one, and can't run. Clients need signatures and other
-// attachments to verify an image, and those are not signed themselves.
+// isAttachment reports whether a manifest is attached to another manifest and can't be run as a container. Such
+// manifests are exempt from signature policies: clients need signatures and other attachments to verify an image, and
+// these aren't signed themselves.
 //
-// Names and media types prove nothing: Docker and Podman run an image that has a subject, and Podman unpacks a layer
-// that has the media type of a signature.
+// The content has to be inspected, because names and media types prove nothing. Docker and Podman run an image even if
+// it has a subject, and Podman unpacks a layer even if it has the media type of a signature.
 func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error) {
-	m, mediaType, err := c.readManifest(ctx, d)
-	if err != nil || (m.Subject.Digest == "" && !c.hasAttachmentTag(d)) {
+	manifest, mediaType, err := c.readManifest(ctx, d)
+	if err != nil {
 		return false, ignoreUnknown(err)
 	}
+	if manifest.Subject.Digest == "" && !c.hasAttachmentTag(d) {
+		return false, nil
+	}
+
 	if mediaType != fsm.TypeOCIIndex {
 		return c.cannotRun(ctx, d)
 	}
-	// Some clients list the referrers of an image in an index. An index of images must not pass as such a list.
-	for _, part := range m.Manifests {
-		_, err := c.state.StatManifest(c.repo, part.Digest)
-		elsewhere := part.Data != "" || len(part.URLs) > 0 // a client can get it without asking this registry
-		if IsUnknown(err) && c.upstream == nil && !elsewhere {
-			continue // a deleted referrer
+
+	// Some clients list the referrers of an image in an index. Check every entry, so that an index of runnable images
+	// can't pass as such a list.
+	for _, entry := range manifest.Manifests {
+		_, err := c.state.StatManifest(c.repo, entry.Digest)
+		availableElsewhere := c.upstream != nil || entry.Data != "" || len(entry.URLs) > 0
+		if IsUnknown(err) && !availableElsewhere {
+			continue // The referrer was deleted, and a client has no other way to get it.
 		}
-		if inert, err := c.cannotRun(ctx, part.Digest); !inert {
+
+		if inert, err := c.cannotRun(ctx, entry.Digest); !inert {
 			return false, err
 		}
 	}
@@ -45,34 +53,55 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 
 // hasAttachmentTag reports whether a manifest has a tag such as sha256-….sig.
 func (c *check) hasAttachmentTag(d digest.Digest) bool {
-	tags, _ := c.state.TagsOf(c.repo, d, MaxSignatures) // without them, the manifest needs a signature
+	tags, _ := c.state.TagsOf(c.repo, d, MaxSignatures) // After an error, the manifest just isn't exempt.
 	return slices.ContainsFunc(tags, inspect.IsAttachmentTag)
 }
 
-// cannotRun reports whether a manifest lacks the configuration of an image, or has only JSON in its layers. Cosign 2
-// gives its signatures such a configuration.
-func (c *check) cannotRun(ctx context.Context, d digest.Digest) (inert bool, err error) {
+// cannotRun reports whether a manifest is certain not to be a runnable image. It caches the result, and reports false
+// once the check has used up its maxReads.
+func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 	key := resultKey{manifest: d}
 	if inert, ok := c.results.Get(key); ok {
 		return inert, nil
 	}
-	if c.reads++; c.reads > maxReads {
+
+	c.reads++
+	if c.reads > maxReads {
 		return false, nil
 	}
-	m, mediaType, err := c.readManifest(ctx, d)
-	if err != nil || mediaType != fsm.TypeOCIManifest && mediaType != fsm.TypeDockerManifest {
+
+	manifest, mediaType, err := c.readManifest(ctx, d)
+	if err != nil {
 		return false, ignoreUnknown(err)
 	}
-	if mediaType == fsm.TypeOCIManifest { // Podman takes each configuration in Docker's format for that of an image
-		inert, err = c.isNonImageConfig(ctx, m.Config)
+	if mediaType != fsm.TypeOCIManifest && mediaType != fsm.TypeDockerManifest {
+		return false, nil
 	}
-	if !inert && err == nil {
-		inert, err = c.areJSON(ctx, m.Layers)
+
+	inert, err := c.hasInertContent(ctx, manifest, mediaType)
+	if err != nil {
+		return false, ignoreUnknown(err)
 	}
-	if err == nil {
-		c.results.Add(key, inert)
+
+	c.results.Add(key, inert)
+	return inert, nil
+}
+
+// hasInertContent reports whether a manifest has no image configuration, or has only JSON in its layers. The second
+// test is needed because cosign 2 gives its signatures an image configuration.
+func (c *check) hasInertContent(ctx context.Context, manifest inspect.Manifest, mediaType string) (bool, error) {
+	// In a Docker manifest, Podman treats any configuration as an image configuration, so only the layers count there.
+	if mediaType == fsm.TypeOCIManifest {
+		notAnImage, err := c.isNonImageConfig(ctx, manifest.Config)
+		if err != nil {
+			return false, err
+		}
+		if notAnImage {
+			return true, nil
+		}
 	}
-	return inert, ignoreUnknown(err)
+
+	return c.areJSON(ctx, manifest.Layers)
 }
 
 // imageConfigTypes are the media types that Docker accepts for the configuration of an image, besides its own.
@@ -80,11 +109,12 @@ var imageConfigTypes = []string{
 	"application/vnd.oci.image.config.v1+json", "application/octet-stream", "application/json", "text/html", "",
 }
 
-// isNonImageConfig reports whether neither the media type nor the content of a configuration is that of an image.
+// isNonImageConfig reports whether both the media type and the content of a configuration rule out a container image.
 func (c *check) isNonImageConfig(ctx context.Context, config fsm.Descriptor) (bool, error) {
 	if slices.Contains(imageConfigTypes, config.MediaType) || strings.Contains(config.MediaType, "vnd.docker.") {
 		return false, nil
 	}
+
 	data, err := c.readBlob(ctx, config.Digest)
 	if err != nil {
 		return false, err
@@ -92,38 +122,53 @@ func (c *check) isNonImageConfig(ctx context.Context, config fsm.Descriptor) (bo
 	return !inspect.HasRootFS(data), nil
 }
 
-// areJSON reports whether all layers look like JSON objects.
+// areJSON reports whether all layers look like JSON objects. It reads at most maxTextBytes in total.
 func (c *check) areJSON(ctx context.Context, layers []fsm.Descriptor) (bool, error) {
 	if len(layers) > maxBundles {
 		return false, nil
 	}
-	left := int64(maxTextBytes)
-	for _, l := range layers {
-		r, err := c.openBlob(ctx, l.Digest, left)
+
+	bytesLeft := int64(maxTextBytes)
+	for _, layer := range layers {
+		content, err := c.openBlob(ctx, layer.Digest, bytesLeft)
 		if err != nil {
 			return false, err
 		}
-		size, ok, err := scanJSON(r)
-		if _ = r.Close(); err != nil {
-			return false, unreadable(l.Digest, err)
+
+		size, isJSON, err := scanJSON(content)
+		_ = content.Close()
+		if err != nil {
+			return false, unreadable(layer.Digest, err)
 		}
-		if left -= size; !ok {
+		if !isJSON {
 			return false, nil
 		}
+
+		bytesLeft -= size
 	}
 	return true, nil
 }
 
-// scanJSON reports whether a layer begins with a brace and has no control characters but white space. Such a layer is
-// not compressed, and has no program. Unlike a parser, the scan needs no memory for long strings.
+// scanJSON reports whether a layer begins with a brace and contains no control characters other than white space. Such
+// a layer isn't compressed and holds no executable. Unlike a JSON parser, the scan needs no memory for long strings.
 func scanJSON(layer io.Reader) (size int64, ok bool, err error) {
-	for r := bufio.NewReader(layer); ; size++ {
-		b, err := r.ReadByte()
+	reader := bufio.NewReader(layer)
+
+	for {
+		b, err := reader.ReadByte()
 		if err == io.EOF {
 			return size, true, nil
 		}
-		if err != nil || size == 0 && b != '{' || b < ' ' && b != '\t' && b != '\n' && b != '\r' {
+		if err != nil {
 			return size, false, err
 		}
+
+		isWrongStart := size == 0 && b != '{'
+		isControl := b < ' ' && b != '\t' && b != '\n' && b != '\r'
+		if isWrongStart || isControl {
+			return size, false, nil
+		}
+
+		size++
 	}
 }

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,17 +12,19 @@ import (
 	"pier/images/inspect"
 )
 
-// UnsignedError says that a policy demands signatures that an image lacks.
+// UnsignedError means that an image lacks signatures that a policy requires.
 type UnsignedError struct {
 	Image   Reference
-	Missing []string // signers
-	Policy  string   // its pattern
-	// Tagging says that Image.Tag was to be pointed at the image. Otherwise the image was to be pulled.
+	Missing []string // the names of the signers whose signatures are missing
+	Policy  string   // the repository pattern of the policy
+	// Tagging is true if the request tried to point Image.Tag at the image, and false if it tried to pull the image.
 	Tagging bool
 }
 
 func (e *UnsignedError) Error() string {
-	name, signers := e.Image.String(), strings.Join(e.Missing, " and ")
+	name := e.Image.String()
+	signers := strings.Join(e.Missing, " and ")
+
 	if e.Tagging {
 		return fmt.Sprintf("%s may only point at an image that is signed by %s (policy %s); push the image by digest "+
 			"or to another tag, sign it, then tag it", name, signers, e.Policy)
@@ -31,11 +32,11 @@ func (e *UnsignedError) Error() string {
 	return fmt.Sprintf("%s is not signed by %s (policy %s); sign it with `cosign sign`", name, signers, e.Policy)
 }
 
-// Refused counts the requests for manifests that this node has refused with an *UnsignedError.
+// Refused returns how many manifest pulls this node has rejected with an *UnsignedError since it started.
 func (s *Signatures) Refused() int64 { return s.refused.Load() }
 
-// admit decides about a pull of the manifest d, which the caller has named with ref. A caller that may push gets an
-// unsigned image with a warning: cosign reads an image before it signs it.
+// admit enforces the signature policy on a pull of the manifest d, which the caller has requested as ref. A caller that
+// may push gets a warning instead of an error, because cosign has to read an image before it can sign it.
 func (s *Signatures) admit(
 	ctx context.Context, caller Caller, ref Reference, d digest.Digest, upstream Upstream,
 ) (warning *UnsignedError, err error) {
@@ -43,54 +44,73 @@ func (s *Signatures) admit(
 	if unsigned == nil {
 		return nil, err
 	}
-	var unasked error
+
+	// The upstream may have signatures that haven't been mirrored yet.
+	var upstreamErr error
 	if upstream != nil {
-		unasked = upstream.FetchSignatures(ctx, d)
+		upstreamErr = upstream.FetchSignatures(ctx, d)
 	}
+
+	// Catch up before rejecting the pull, because the image may have just been signed through another node.
 	mayPush := caller.Rights.MayPush(ref.Repo)
-	if !mayPush { // the image may just have been signed through another node
+	if !mayPush {
 		if _, err := s.log.Wait(ctx, caller, Latest); err != nil {
 			return nil, err
 		}
 	}
-	if !mayPush || upstream != nil {
+
+	mayHaveNewSignatures := upstream != nil || !mayPush
+	if mayHaveNewSignatures {
 		unsigned, err = s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
 	}
+
 	switch {
 	case unsigned == nil:
 		return nil, err
 	case mayPush:
 		return unsigned, nil
-	case err != nil || unasked != nil:
-		return nil, cmp.Or(err, unasked)
+	case err != nil:
+		return nil, err
+	case upstreamErr != nil:
+		return nil, upstreamErr
 	}
+
 	s.refused.Add(1)
 	return nil, unsigned
 }
 
-// evaluatePull returns why the local state doesn't allow a pull, or nil. If it returns an error too, it could not read
-// all that might allow the pull.
+// evaluatePull checks a pull against the local state, and returns an *UnsignedError if the policy forbids it. If an
+// error is returned as well, the result is uncertain, because content that might allow the pull couldn't be read.
 func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest) (*UnsignedError, error) {
 	rule, err := c.state.SignerRule(ref.Repo)
-	if err != nil || len(rule.Signers) == 0 {
+	if err != nil {
 		return nil, err
 	}
-	missing, err := c.missingSigners(ctx, d, rule)
+	if len(rule.Signers) == 0 {
+		return nil, nil
+	}
+
+	missing, readErr := c.missingSigners(ctx, d, rule)
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	if inspect.IsAttachmentTag(ref.Tag) || ref.Tag == "" {
-		attached, failed := c.isAttachment(ctx, d)
-		if attached {
+
+	mayBeAttachment := ref.Tag == "" || inspect.IsAttachmentTag(ref.Tag)
+	if mayBeAttachment {
+		isExempt, err := c.isAttachment(ctx, d)
+		if isExempt {
 			return nil, nil
 		}
-		err = cmp.Or(err, failed)
+		if readErr == nil {
+			readErr = err
+		}
 	}
-	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern}, err
+
+	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern}, readErr
 }
 
-// missingSigners returns the signers of a rule that have not signed a manifest. A signer that doesn't exist is one of
-// them.
+// missingSigners returns the signers that the rule requires but that haven't signed the manifest d. A signer counts as
+// missing if it doesn't exist, or if an error prevents its signature from being verified.
 func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.SignerRule) ([]string, error) {
 	var signers []fsm.Document
 	for _, name := range rule.Signers {
@@ -102,31 +122,57 @@ func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.Si
 			signers = append(signers, signer)
 		}
 	}
-	v, err := c.verify(ctx, d, signers, true)
-	return v.Missing(rule), err
+
+	verdict, err := c.verify(ctx, d, signers, true)
+	return verdict.Missing(rule), err
 }
 
-// CheckTags returns an *UnsignedError if a policy forbids pointing one of the tags at the manifest d. The repository
-// need not have the manifest.
-func (s *Signatures) CheckTags(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag) error {
-	judge := func() error {
-		rule, err := s.state.SignerRule(repo)
-		i := slices.IndexFunc(tags, rule.Protects)
-		if err != nil || i < 0 {
-			return err
-		}
-		missing, err := s.newCheck(caller, repo, nil).missingSigners(ctx, d, rule)
-		if len(missing) == 0 {
-			return nil
-		}
-		ref := Reference{Repo: repo, Tag: tags[i], Digest: d}
-		return cmp.Or[error](err, &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern, Tagging: true})
-	}
-	if len(tags) == 0 || judge() == nil {
+// CheckTags returns an *UnsignedError if a policy reserves one of the tags for signed images, and the manifest d lacks
+// a required signature. The manifest need not be stored yet. CheckTags returns model.ErrUnavailable if a signature may
+// exist but can't be read now.
+func (s *Signatures) CheckTags(
+	ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag,
+) error {
+	if len(tags) == 0 {
 		return nil
 	}
+	if err := s.evaluateTags(ctx, caller, repo, d, tags); err == nil {
+		return nil
+	}
+
+	// Catch up before rejecting the tags, because the image may have just been signed through another node.
 	if err := s.log.waitLatest(ctx, caller); err != nil {
 		return err
 	}
-	return judge()
+	return s.evaluateTags(ctx, caller, repo, d, tags)
+}
+
+// evaluateTags is like CheckTags, but uses the local state without catching up.
+func (s *Signatures) evaluateTags(
+	ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag,
+) error {
+	rule, err := s.state.SignerRule(repo)
+	if err != nil {
+		return err
+	}
+
+	protected := slices.IndexFunc(tags, rule.Protects)
+	if protected < 0 {
+		return nil
+	}
+
+	missing, err := s.newCheck(caller, repo, nil).missingSigners(ctx, d, rule)
+	if len(missing) == 0 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	return &UnsignedError{
+		Image:   Reference{Repo: repo, Tag: tags[protected], Digest: d},
+		Missing: missing,
+		Policy:  rule.Pattern,
+		Tagging: true,
+	}
 }

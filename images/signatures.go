@@ -21,23 +21,24 @@ import (
 )
 
 const (
-	// MaxSignatures is how many signatures of a manifest are read in each of the two formats.
+	// MaxSignatures is how many signatures of a manifest are read in each format, that of cosign 2 and that of cosign 3.
 	MaxSignatures = 100
-	// maxReads bounds the layers that one check reads, for a manifest and for all its indexes.
+	// maxReads limits how many layers one check reads, for a manifest and all its parent indexes together.
 	maxReads = 4 * MaxSignatures
-	// maxBundles bounds the referrers among which signatures are looked for. Attestations have the same type.
+	// maxBundles limits how many Sigstore bundles are examined per manifest. It exceeds MaxSignatures because
+	// attestations have the same artifact type as signatures.
 	maxBundles = 1000
-	// maxIndexes bounds the indexes that are searched for a manifest's signatures.
+	// maxIndexes limits how many parent indexes of a manifest are searched for signatures.
 	maxIndexes = 100
-	// maxCached is how many results a node remembers. Each takes about 300 bytes.
+	// maxCached is how many verification results a node caches. Each takes about 300 bytes.
 	maxCached = 32 << 10
 )
 
-// Signatures verifies the signatures of images, and enforces the policies that demand them. A signer is a document of
-// the kind fsm.KindSigner. The body has its public keys in PEM format.
+// Signatures verifies the signatures of images, and enforces the policies that require them. Each signer is stored as
+// an fsm.KindSigner document whose body holds public keys in PEM format. Signatures is safe for concurrent use.
 //
-// No result is replicated. Each check lists the signatures and reads the signers again, so a deleted signature or key
-// counts no more at the next pull.
+// Results aren't replicated. Every check lists the signatures and reads the signers again, so deleting a signature or a
+// key takes effect at the next pull.
 type Signatures struct {
 	*shared
 	manifests *Manifests
@@ -45,81 +46,113 @@ type Signatures struct {
 	refused   atomic.Int64
 }
 
-// resultKey names a fact that never changes. With a subject and a signer's generation: the manifest has a signature of
-// that signer for the subject. With only a subject: it has one of any key. With neither: the manifest can't run.
+// resultKey identifies a cached fact about a manifest. These facts never change, so the cache needs no invalidation.
+// The fields that are set determine the question:
+//   - All three: does the manifest hold a signature for the subject by the signer with this generation?
+//   - manifest and subject: does the manifest hold a signature for the subject by any key?
+//   - Only manifest: is the manifest impossible to run?
 type resultKey struct {
 	manifest, subject digest.Digest
 	generation        uint64
 }
 
-// Upstream adds to a copy what a check needs.
+// Upstream fetches the content that a signature check needs into a mirrored repository.
 type Upstream interface {
-	// FetchSignatures stores the manifests of the signatures that the upstream has for a manifest.
+	// FetchSignatures downloads and stores the signature manifests that the upstream has for the manifest d.
 	FetchSignatures(ctx context.Context, d digest.Digest) error
-	// FetchBlob stores a blob. It returns fsm.ErrBlobUnknown if the upstream has none of at most limit bytes.
+	// FetchBlob downloads and stores a blob. It returns fsm.ErrBlobUnknown if the upstream doesn't have the blob, or if
+	// the blob is larger than limit bytes.
 	FetchBlob(ctx context.Context, d digest.Digest, limit int64) (model.Blob, error)
 }
 
-// Verdict names the signers of a manifest, or of an index that lists it.
+// Verdict is the result of verifying the signatures of a manifest.
 type Verdict struct {
+	// Signers holds the sorted names of the signers that have signed the manifest, or an index that contains it.
 	Signers []string
-	// UnknownKey says that there is a signature that none of the signers has made.
+	// UnknownKey reports that there is a signature whose key belongs to no known signer.
 	UnknownKey bool
 }
 
-// Missing returns the signers of a rule that have not signed.
+// Missing returns the signers that the rule requires but that haven't signed the manifest.
 func (v Verdict) Missing(rule fsm.SignerRule) []string {
 	hasSigned := func(name string) bool { return slices.Contains(v.Signers, name) }
 	return slices.DeleteFunc(slices.Clone(rule.Signers), hasSigned)
 }
 
-// Verify checks the signatures that are in the local state with the keys of all signers. If a signature can't be read
-// now, it returns the result of the others, and an error.
+// Verify checks the signatures of the manifest d against the keys of all signers, using the local state. If a signature
+// can't be read now, it returns an error together with the verdict from the remaining signatures.
 func (s *Signatures) Verify(ctx context.Context, repo fsm.Repo, d digest.Digest) (Verdict, error) {
 	signers, err := s.state.Documents(fsm.KindSigner)
 	if err != nil {
 		return Verdict{}, err
 	}
+
 	c := s.newCheck(Internal("a check of signatures"), repo, nil)
 	return c.verify(ctx, d, signers, false)
 }
 
-// check is one look at the signatures in a repository.
+// check holds the state of a single signature check in one repository.
 type check struct {
 	*Signatures
 	caller   Caller
 	repo     fsm.Repo
-	upstream Upstream // nil unless the repository is a copy
-	reads    int
+	upstream Upstream // nil unless the repository is mirrored
+	reads    int      // the number of reads so far, which maxReads limits
 }
 
 func (s *Signatures) newCheck(caller Caller, repo fsm.Repo, upstream Upstream) *check {
 	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream}
 }
 
-// verify finds the signers of a manifest. With untilAll it stops once all have signed, and ignores errors then.
-func (c *check) verify(
-	ctx context.Context, d digest.Digest, signers []fsm.Document, untilAll bool,
-) (v Verdict, failed error) {
-	subjects := []digest.Digest{d}
-	for i := 0; i < len(subjects); i++ {
-		attached, err := c.signaturesOf(subjects[i])
-		failed = cmp.Or(failed, err)
-		for _, manifest := range attached {
-			names, signed, err := c.signersOf(ctx, manifest, subjects[i], signers)
-			failed = cmp.Or(failed, err)
-			v.Signers = slices.Compact(slices.Sorted(slices.Values(append(v.Signers, names...))))
-			v.UnknownKey = v.UnknownKey || signed && len(names) == 0
-			if untilAll && len(v.Signers) == len(signers) {
-				return v, nil
+// verify determines which of the signers have signed the manifest d. It continues past unreadable signatures, and
+// returns the first error together with the verdict. If stopEarly is set, it returns without an error as soon as it has
+// found a signature from every signer.
+func (c *check) verify(ctx context.Context, d digest.Digest, signers []fsm.Document, stopEarly bool) (Verdict, error) {
+	var verdict Verdict
+	var firstErr error
+
+	// addSignersOf adds the signers of one subject to the verdict, and reports whether the search can stop.
+	addSignersOf := func(subject digest.Digest) bool {
+		manifests, err := c.signaturesOf(subject)
+		firstErr = cmp.Or(firstErr, err)
+
+		for _, manifest := range manifests {
+			names, signed, err := c.signersOf(ctx, manifest, subject, signers)
+			firstErr = cmp.Or(firstErr, err)
+
+			verdict.add(names, signed)
+			if stopEarly && len(verdict.Signers) == len(signers) {
+				return true
 			}
 		}
-		if i == 0 { // cosign signs only the index of an image with several platforms
-			indexes, err := c.state.IndexesOf(c.repo, d, maxIndexes)
-			subjects, failed = append(subjects, indexes...), cmp.Or(failed, err)
+		return false
+	}
+
+	if addSignersOf(d) {
+		return verdict, nil
+	}
+
+	// For a multi-platform image, cosign signs only the index.
+	indexes, err := c.state.IndexesOf(c.repo, d, maxIndexes)
+	firstErr = cmp.Or(firstErr, err)
+
+	for _, index := range indexes {
+		if addSignersOf(index) {
+			return verdict, nil
 		}
 	}
-	return v, failed
+	return verdict, firstErr
+}
+
+// add merges the result of signersOf for one signature manifest into the verdict.
+func (v *Verdict) add(names []string, signed bool) {
+	if signed && len(names) == 0 {
+		v.UnknownKey = true
+	}
+
+	v.Signers = append(v.Signers, names...)
+	slices.Sort(v.Signers)
+	v.Signers = slices.Compact(v.Signers)
 }
 
 // SignatureTag returns the tag under which cosign 2 stores the signatures of a manifest.
@@ -127,111 +160,168 @@ func SignatureTag(d digest.Digest) fsm.Tag {
 	return fsm.Tag(strings.Replace(string(d), ":", "-", 1) + signature.TagSuffix)
 }
 
-// signaturesOf lists the manifests that may have signatures for a subject.
-func (c *check) signaturesOf(subject digest.Digest) (out []digest.Digest, err error) {
-	if d, err := c.state.ResolveTag(c.repo, SignatureTag(subject)); err == nil {
-		out = append(out, d)
-	} else if !IsUnknown(err) {
+// signaturesOf lists the manifests that may hold signatures for a subject: the manifest under the signature tag of
+// cosign 2, and the referrers that cosign 3 creates.
+func (c *check) signaturesOf(subject digest.Digest) ([]digest.Digest, error) {
+	var manifests []digest.Digest
+
+	tagged, err := c.state.ResolveTag(c.repo, SignatureTag(subject))
+	switch {
+	case err == nil:
+		manifests = append(manifests, tagged)
+	case !IsUnknown(err):
 		return nil, err
 	}
-	seen, room := 0, len(out)+MaxSignatures
+
+	limit := len(manifests) + MaxSignatures
+	examined := 0
 	query := fsm.ReferrerQuery{ArtifactType: signature.BundleType, Brief: true}
-	err = c.state.Referrers(c.repo, subject, query, func(d fsm.Descriptor) bool {
-		if seen++; !signature.IsAttestation(d.Annotations) {
-			out = append(out, d.Digest)
+
+	err = c.state.Referrers(c.repo, subject, query, func(referrer fsm.Descriptor) bool {
+		examined++
+		if !signature.IsAttestation(referrer.Annotations) {
+			manifests = append(manifests, referrer.Digest)
 		}
-		return len(out) < room && seen < maxBundles
+		return len(manifests) < limit && examined < maxBundles
 	})
-	return out, err
+	return manifests, err
 }
 
-// signersOf returns the signers that have a signature for the subject in a manifest. signed reports whether the
-// manifest has such a signature of any key.
+// signersOf returns the names of the signers whose signature for subject is in the given signature manifest. signed
+// reports whether the manifest holds a signature for subject at all, even one by an unknown key.
 func (c *check) signersOf(
 	ctx context.Context, manifest, subject digest.Digest, signers []fsm.Document,
 ) (names []string, signed bool, err error) {
-	var found []signature.Signature
-	read, whole := false, false
-	result := func(generation uint64, compute func() bool) bool {
-		key := resultKey{manifest, subject, generation}
-		if value, ok := c.results.Get(key); ok {
-			return value
+	// The signatures are read at most once, and only if a result is missing from the cache.
+	var (
+		signatures        []signature.Signature
+		wasRead, complete bool
+		readErr           error
+	)
+
+	cached := func(generation uint64, compute func() bool) bool {
+		key := resultKey{manifest: manifest, subject: subject, generation: generation}
+		if result, ok := c.results.Get(key); ok {
+			return result
 		}
-		if !read {
-			found, whole, err = c.readSignatures(ctx, manifest, subject)
-			read = true
+
+		if !wasRead {
+			signatures, complete, readErr = c.readSignatures(ctx, manifest, subject)
+			wasRead = true
 		}
-		value := compute()
-		if value || whole {
-			c.results.Add(key, value)
+
+		// A negative result is final only if all signatures could be read.
+		result := compute()
+		if result || complete {
+			c.results.Add(key, result)
 		}
-		return value
+		return result
 	}
-	if !result(0, func() bool { return len(found) > 0 }) {
-		return nil, false, err
+
+	const anySigner = 0
+	if !cached(anySigner, func() bool { return len(signatures) > 0 }) {
+		return nil, false, readErr
 	}
+
 	for _, signer := range signers {
-		if result(signer.Generation, func() bool { return isSignedBy(signer, found) }) {
+		hasSigned := cached(signer.Generation, func() bool { return isSignedBy(signer, signatures) })
+		if hasSigned {
 			names = append(names, signer.Name)
 		}
 	}
-	return names, true, err
+	return names, true, readErr
 }
 
-func isSignedBy(signer fsm.Document, found []signature.Signature) bool {
-	keys, _ := signature.ParseKeys(string(signer.Body)) // a signer without valid keys has signed nothing
-	return slices.ContainsFunc(keys, func(k signature.Key) bool { return slices.ContainsFunc(found, k.Verifies) })
-}
-
-// readManifest returns an empty manifest for one that is too large to be a signature or another attachment.
-func (c *check) readManifest(ctx context.Context, d digest.Digest) (m inspect.Manifest, mediaType string, err error) {
-	info, err := c.state.StatManifest(c.repo, d)
-	known := []string{fsm.TypeOCIManifest, fsm.TypeDockerManifest, fsm.TypeOCIIndex}
-	if err != nil || info.Size > signature.MaxSize || !slices.Contains(known, info.MediaType) {
-		return m, "", err
+// isSignedBy reports whether any of the signatures was made with one of the signer's keys.
+func isSignedBy(signer fsm.Document, signatures []signature.Signature) bool {
+	keys, err := signature.ParseKeys(string(signer.Body))
+	if err != nil {
+		return false
 	}
+
+	for _, key := range keys {
+		if slices.ContainsFunc(signatures, key.Verifies) {
+			return true
+		}
+	}
+	return false
+}
+
+// readManifest returns a decoded manifest and its media type. Both are empty if the manifest's size or type rules out
+// a signature or another attachment.
+func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Manifest, string, error) {
+	info, err := c.state.StatManifest(c.repo, d)
+	if err != nil {
+		return inspect.Manifest{}, "", err
+	}
+
+	attachmentTypes := []string{fsm.TypeOCIManifest, fsm.TypeDockerManifest, fsm.TypeOCIIndex}
+	if info.Size > signature.MaxSize || !slices.Contains(attachmentTypes, info.MediaType) {
+		return inspect.Manifest{}, "", nil
+	}
+
 	body, err := c.manifests.Read(ctx, c.caller, c.repo, d)
 	if err != nil {
-		return m, "", err
+		return inspect.Manifest{}, "", err
 	}
-	turn, err := c.manifests.parsing.Acquire(ctx, c.caller.Source, info.Size, nil)
+
+	permit, err := c.manifests.parsing.Acquire(ctx, c.caller.Source, info.Size, nil)
 	if err != nil {
-		return m, "", err
+		return inspect.Manifest{}, "", err
 	}
-	defer turn.Release()
+	defer permit.Release()
 
 	return inspect.DecodeManifest(body), info.MediaType, nil
 }
 
-// readSignatures returns the signatures for a subject in the last layers of a manifest, where cosign adds new ones.
-// whole reports whether another check would find no more.
+// readSignatures returns the signatures for subject in the manifest d. It reads the last MaxSignatures layers, because
+// cosign appends new signatures. complete is false if a later check might find more, because a layer couldn't be read
+// or maxReads was reached.
 func (c *check) readSignatures(
-	ctx context.Context, manifest, subject digest.Digest,
-) (found []signature.Signature, whole bool, failed error) {
-	if c.reads++; c.reads > maxReads {
+	ctx context.Context, d, subject digest.Digest,
+) (found []signature.Signature, complete bool, firstErr error) {
+	c.reads++
+	if c.reads > maxReads {
 		return nil, false, nil
 	}
-	m, _, err := c.readManifest(ctx, manifest)
+
+	manifest, _, err := c.readManifest(ctx, d)
 	if err != nil {
 		return nil, false, ignoreUnknown(err)
 	}
-	whole = true
-	for i, l := range slices.Backward(m.Layers[max(len(m.Layers)-MaxSignatures, 0):]) {
-		foreign := strings.Contains(l.MediaType, ".foreign.") || strings.Contains(l.MediaType, ".nondistributable.")
-		if l.Size > signature.MaxSize || foreign || len(l.URLs) > 0 { // the repository need not have such a layer
+
+	complete = true
+	lastLayers := manifest.Layers[max(len(manifest.Layers)-MaxSignatures, 0):]
+
+	for i, layer := range slices.Backward(lastLayers) {
+		if layer.Size > signature.MaxSize || isForeign(layer) {
 			continue
 		}
-		if i > 0 { // the first layer was counted with its manifest
+
+		// The manifest and its first layer count as a single read.
+		if i > 0 {
 			c.reads++
 		}
 		if c.reads > maxReads {
-			return found, false, failed
+			return found, false, firstErr
 		}
-		layer, err := c.readBlob(ctx, l.Digest)
-		whole, failed = whole && err == nil, cmp.Or(failed, ignoreUnknown(err))
-		found = append(found, signature.Read(subject, layer, l.Annotations)...)
+
+		content, err := c.readBlob(ctx, layer.Digest)
+		if err != nil {
+			complete = false
+			firstErr = cmp.Or(firstErr, ignoreUnknown(err))
+			continue
+		}
+		found = append(found, signature.Read(subject, content, layer.Annotations)...)
 	}
-	return found, whole, failed
+	return found, complete, firstErr
+}
+
+// isForeign reports whether a layer may be stored outside the registry, so that the repository need not contain it.
+func isForeign(layer fsm.Descriptor) bool {
+	return len(layer.URLs) > 0 ||
+		strings.Contains(layer.MediaType, ".foreign.") ||
+		strings.Contains(layer.MediaType, ".nondistributable.")
 }
 
 func ignoreUnknown(err error) error {
@@ -241,40 +331,45 @@ func ignoreUnknown(err error) error {
 	return err
 }
 
-// readBlob returns a blob of at most the size of a signature, or fsm.ErrBlobUnknown.
+// readBlob reads a blob and verifies its digest. It returns fsm.ErrBlobUnknown if the blob is missing or larger than
+// signature.MaxSize.
 func (c *check) readBlob(ctx context.Context, d digest.Digest) ([]byte, error) {
-	r, err := c.openBlob(ctx, d, signature.MaxSize)
+	content, err := c.openBlob(ctx, d, signature.MaxSize)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = r.Close() }()
-	data, err := io.ReadAll(r)
-	if err == nil && d.Algorithm().FromBytes(data) != d {
-		err = errors.New("its file is damaged")
-	}
+	defer func() { _ = content.Close() }()
+
+	data, err := io.ReadAll(content)
 	if err != nil {
 		return nil, unreadable(d, err)
+	}
+
+	if d.Algorithm().FromBytes(data) != d {
+		return nil, unreadable(d, errors.New("its file is damaged"))
 	}
 	return data, nil
 }
 
-// openBlob opens a blob of at most limit bytes, or returns fsm.ErrBlobUnknown.
+// openBlob opens a blob, fetching it from the upstream if necessary. It returns fsm.ErrBlobUnknown if the blob is
+// missing or larger than limit bytes.
 func (c *check) openBlob(ctx context.Context, d digest.Digest, limit int64) (*blobsync.Reader, error) {
-	b, err := c.state.Blob(c.repo, d)
+	blob, err := c.state.Blob(c.repo, d)
 	if IsUnknown(err) && c.upstream != nil {
-		b, err = c.upstream.FetchBlob(ctx, d, limit)
+		blob, err = c.upstream.FetchBlob(ctx, d, limit)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if b.Size > limit {
+	if blob.Size > limit {
 		return nil, fsm.ErrBlobUnknown
 	}
-	r, err := c.sync.Open(ctx, b, false)
+
+	content, err := c.sync.Open(ctx, blob, false)
 	if err != nil {
 		return nil, unreadable(d, err)
 	}
-	return r, nil
+	return content, nil
 }
 
 func unreadable(d digest.Digest, err error) error {

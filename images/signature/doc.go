@@ -1,6 +1,7 @@
-// Package signature reads the signatures of cosign, and verifies them with public keys. It uses neither the network nor
-// the state.
+// Package signature parses cosign signatures and verifies them against public keys. It uses neither the network nor
+// the replicated state. Start with Read, which extracts the signatures from a layer, and Key.Verifies.
 //
-// Only the signed bytes say what is signed. Annotations, media types and the subject of a manifest are not signed, so
-// nothing here relies on them. The repository's name in the signed bytes is ignored, so that copies stay valid.
+// Only the signed payload determines which image a signature is for. Annotations, media types and the subject of a
+// manifest aren't signed, so this package doesn't trust them. The repository name in the payload is ignored, so that a
+// signature stays valid when its image is copied or mirrored.
 package signature

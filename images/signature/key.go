@@ -18,27 +18,43 @@ type Key struct {
 	der    []byte
 }
 
-// ParseKeys reads one or more public keys in PEM format. Its errors quote nothing of the text, which may be a secret.
-func ParseKeys(text string) (keys []Key, err error) {
+// ParseKeys parses one or more ECDSA P-256 public keys in PEM format, and fails for any other kind of key. Its errors
+// never quote the text, which may be a private key by mistake.
+func ParseKeys(text string) ([]Key, error) {
+	var keys []Key
+
 	block, rest := pem.Decode([]byte(text))
-	for ; block != nil; block, rest = pem.Decode(rest) {
-		if strings.Contains(block.Type, "PRIVATE") {
-			return nil, errors.New("this is a private key; use the public key, such as cosign.pub")
+	for block != nil {
+		key, err := parseKey(block)
+		if err != nil {
+			return nil, err
 		}
-		parsed, err := x509.ParsePKIXPublicKey(block.Bytes)
-		public, ok := parsed.(*ecdsa.PublicKey)
-		if err != nil || !ok || public.Curve != elliptic.P256() {
-			return nil, errors.New("want a public key for ECDSA P-256, as `cosign generate-key-pair` writes it")
-		}
-		keys = append(keys, Key{public, block.Bytes})
+		keys = append(keys, key)
+
+		block, rest = pem.Decode(rest)
 	}
+
 	if len(keys) == 0 || len(bytes.TrimSpace(rest)) > 0 {
 		return nil, errors.New("want a public key in PEM format, such as cosign.pub")
 	}
 	return keys, nil
 }
 
-// PEM returns the key as cosign writes it.
+func parseKey(block *pem.Block) (Key, error) {
+	if strings.Contains(block.Type, "PRIVATE") {
+		return Key{}, errors.New("this is a private key; use the public key, such as cosign.pub")
+	}
+
+	parsed, err := x509.ParsePKIXPublicKey(block.Bytes)
+	public, isECDSA := parsed.(*ecdsa.PublicKey)
+	if err != nil || !isECDSA || public.Curve != elliptic.P256() {
+		return Key{}, errors.New("want a public key for ECDSA P-256, as `cosign generate-key-pair` writes it")
+	}
+
+	return Key{public: public, der: block.Bytes}, nil
+}
+
+// PEM returns the key in PEM format, as cosign writes it to cosign.pub.
 func (k Key) PEM() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: k.der}))
 }
@@ -49,5 +65,7 @@ func (k Key) Fingerprint() string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Verifies reports whether the signature was made with this key.
-func (k Key) Verifies(s Signature) bool { return ecdsa.VerifyASN1(k.public, s.hash[:], s.value) }
+// Verifies reports whether the signature was made with the private key that belongs to k.
+func (k Key) Verifies(s Signature) bool {
+	return ecdsa.VerifyASN1(k.public, s.hash[:], s.value)
+}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// MaxSize is the size of the largest layer with a signature, in bytes.
+	// MaxSize is the maximum size of a signature layer, in bytes. Larger layers are ignored.
 	MaxSize = 1 << 20
-	// TagSuffix ends the tag under which cosign 2 and Podman store the signatures of an image, one in each layer.
+	// TagSuffix is the suffix of the tag under which cosign 2 and Podman store an image's signatures, one per layer.
 	TagSuffix = ".sig"
 	// BundleType is the artifact type of the referrers in which cosign 3 stores signatures and attestations.
 	BundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
@@ -24,42 +24,46 @@ const (
 	statementType       = "application/vnd.in-toto+json"
 	signPredicate       = "https://sigstore.dev/cosign/sign/v1"
 
-	// maxElements bounds each list in a bundle. Cosign writes one signature and one subject. The lists are arrays, since
-	// the decoder then drops further elements.
+	// maxElements limits how many signatures and subjects are read from a bundle; cosign writes one of each. The
+	// lists are decoded into fixed-size arrays, so that encoding/json discards any further elements.
 	maxElements = 4
 	// maxValue is the length of the longest signature for P-256, in bytes.
 	maxValue = 72
 )
 
-// Signature is a signature of an image by a key that is not known yet.
+// Signature is an image signature that hasn't been verified yet. Use Key.Verifies to find out which key made it.
 type Signature struct {
-	hash  [sha256.Size]byte // of the signed bytes
-	value []byte            // ASN.1
+	hash  [sha256.Size]byte // the hash of the signed payload
+	value []byte            // the ECDSA signature in ASN.1 encoding
 }
 
-// Read returns the signatures that a layer has for an image, in either format. It returns none if the layer is damaged,
-// is an attestation, or is about another image.
+// Read extracts the signatures for an image from a layer, which may be a "simple signing" payload or a Sigstore bundle.
+// The result is empty if the layer is malformed, is an attestation, or signs a different image.
 func Read(image digest.Digest, layer []byte, annotations map[string]string) []Signature {
 	if len(layer) > MaxSize {
 		return nil
 	}
-	var all []Signature
+
+	var signatures []Signature
 	if value, ok := annotations[valueAnnotation]; ok {
-		all = readSimple(image, layer, value)
+		signatures = readSimple(image, layer, value)
 	} else {
-		all = readBundle(image, layer)
+		signatures = readBundle(image, layer)
 	}
-	return slices.DeleteFunc(all, func(s Signature) bool { return len(s.value) == 0 || len(s.value) > maxValue })
+
+	hasInvalidLength := func(s Signature) bool { return len(s.value) == 0 || len(s.value) > maxValue }
+	return slices.DeleteFunc(signatures, hasInvalidLength)
 }
 
-// IsAttestation reports whether the annotations of a bundle's manifest say that it is no signature. Such a bundle need
-// not be read. The opposite result proves nothing.
+// IsAttestation reports whether the annotations of a bundle's manifest mark it as an attestation, so that a search for
+// signatures can skip it. Annotations aren't signed, so a false result doesn't prove that the bundle is a signature.
 func IsAttestation(annotations map[string]string) bool {
 	predicate := annotations[predicateAnnotation]
 	return predicate != "" && predicate != signPredicate
 }
 
-// readSimple reads the format "simple signing" (cosign's specs/SIGNATURE_SPEC.md). The layer is the signed bytes.
+// readSimple parses the "simple signing" format (cosign's specs/SIGNATURE_SPEC.md). The layer is the signed payload,
+// and encoded is the signature in base64.
 func readSimple(image digest.Digest, layer []byte, encoded string) []Signature {
 	var payload struct {
 		Critical struct {
@@ -69,16 +73,24 @@ func readSimple(image digest.Digest, layer []byte, encoded string) []Signature {
 			} `json:"image"`
 		} `json:"critical"`
 	}
+
 	value, err := base64.StdEncoding.DecodeString(encoded)
-	if err != nil || json.Unmarshal(layer, &payload) != nil || payload.Critical.Type != simpleType ||
-		payload.Critical.Image.Digest != image {
+	if err != nil {
 		return nil
 	}
-	return []Signature{{sha256.Sum256(layer), value}}
+
+	if err := json.Unmarshal(layer, &payload); err != nil {
+		return nil
+	}
+	if payload.Critical.Type != simpleType || payload.Critical.Image.Digest != image {
+		return nil
+	}
+
+	return []Signature{{hash: sha256.Sum256(layer), value: value}}
 }
 
-// readBundle reads a Sigstore bundle with a DSSE envelope (cosign's specs/BUNDLE_SPEC.md).
-func readBundle(image digest.Digest, layer []byte) (out []Signature) {
+// readBundle parses a Sigstore bundle with a DSSE envelope (cosign's specs/BUNDLE_SPEC.md).
+func readBundle(image digest.Digest, layer []byte) []Signature {
 	var bundle struct {
 		Envelope struct {
 			Payload    []byte `json:"payload"`
@@ -88,20 +100,29 @@ func readBundle(image digest.Digest, layer []byte) (out []Signature) {
 			} `json:"signatures"`
 		} `json:"dsseEnvelope"`
 	}
-	e := &bundle.Envelope
-	if json.Unmarshal(layer, &bundle) != nil || e.Type != statementType || !signs(e.Payload, image) {
+	if err := json.Unmarshal(layer, &bundle); err != nil {
 		return nil
 	}
-	// This is the "pre-authentication encoding" of DSSE.
-	hash := sha256.Sum256(fmt.Appendf(nil, "DSSEv1 %d %s %d %s", len(e.Type), e.Type, len(e.Payload), e.Payload))
-	for _, s := range e.Signatures {
-		out = append(out, Signature{hash, s.Value})
+
+	envelope := bundle.Envelope
+	if envelope.Type != statementType || !signs(envelope.Payload, image) {
+		return nil
 	}
-	return out
+
+	// DSSE signs the payload together with its type, in the "pre-authentication encoding".
+	signed := fmt.Appendf(nil, "DSSEv1 %d %s %d %s",
+		len(envelope.Type), envelope.Type, len(envelope.Payload), envelope.Payload)
+	hash := sha256.Sum256(signed)
+
+	var signatures []Signature
+	for _, s := range envelope.Signatures {
+		signatures = append(signatures, Signature{hash: hash, value: s.Value})
+	}
+	return signatures
 }
 
-// signs reports whether an in-toto statement signs an image. An SBOM or a failed test that was attested with the same
-// key differs only in its predicate.
+// signs reports whether an in-toto statement is a signature of the image. The predicate type must be checked, or any
+// attestation by the same key, such as an SBOM or a failed test, would count as a signature.
 func signs(payload []byte, image digest.Digest) bool {
 	var statement struct {
 		Predicate string `json:"predicateType"`
@@ -112,9 +133,14 @@ func signs(payload []byte, image digest.Digest) bool {
 			} `json:"digest"`
 		} `json:"subject"`
 	}
-	if json.Unmarshal(payload, &statement) != nil || statement.Predicate != signPredicate {
+	if err := json.Unmarshal(payload, &statement); err != nil {
 		return false
 	}
+
+	if statement.Predicate != signPredicate {
+		return false
+	}
+
 	for _, s := range statement.Subjects {
 		if string(image) == "sha256:"+s.Digest.SHA256 || string(image) == "sha512:"+s.Digest.SHA512 {
 			return true
