@@ -18,7 +18,7 @@ import (
 	"pier/internal/units"
 )
 
-// Config has the settings of a node, one field for each.
+// Config holds the settings of a node, with one field for each setting. Sections gives their names and meanings.
 type Config struct {
 	Name              string
 	DataDir           string
@@ -54,16 +54,17 @@ type Config struct {
 	UI                bool
 	Access            Access
 
-	// Overrides has the values of the file that Load didn't apply.
+	// Overrides lists the values in the configuration file that a flag or an environment variable replaced.
 	Overrides []Override
 
-	file string // that Load has read, or ""
+	// file is the path of the configuration file that Load read. It is empty if there was none.
+	file string
 
-	// These tell an explicit 0 from a setting that was left out.
+	// replicasGiven and writeQuorumGiven distinguish an explicit 0 from a setting that the user left out.
 	replicasGiven, writeQuorumGiven bool
 }
 
-// ReplicationFlags returns the settings replicas and write-quorum, and whether each was given.
+// ReplicationFlags returns the values of --replicas and --write-quorum, and whether the user specified each of them.
 func (c Config) ReplicationFlags() model.ReplicationOptions {
 	return model.ReplicationOptions{
 		Replicas:    model.OptionalInt{Value: c.Replicas, Given: c.replicasGiven || c.Replicas != 0},
@@ -71,7 +72,7 @@ func (c Config) ReplicationFlags() model.ReplicationOptions {
 	}
 }
 
-// optionalInt is the field of a Setting that also notes whether it was given.
+// optionalInt points to an integer setting, and to the field that records whether the user specified it.
 type optionalInt struct {
 	value *int
 	given *bool
@@ -79,13 +80,15 @@ type optionalInt struct {
 
 func (o optionalInt) String() string { return strconv.Itoa(*o.value) }
 
-// Override says that a variable or a flag has replaced a value of the settings file.
+// Override records that a flag or an environment variable replaced a value from the configuration file.
 type Override struct {
-	Key, Ignored string // the place in the file, and its value
-	By, Value    string
+	Key     string // where the file sets the value, as "FILE:LINE: KEY"
+	Ignored string // the value in the file
+	By      string // the name of the flag or variable that took precedence
+	Value   string // the value that is in effect
 }
 
-// Access has the settings for HTTPS and logins.
+// Access holds the settings for HTTPS and authentication.
 type Access struct {
 	TLS               string
 	TLSCert, TLSKey   string
@@ -106,32 +109,33 @@ type Access struct {
 	CORSOrigins       []string
 }
 
-// LetsEncrypt is the default of the setting acme-directory.
+// LetsEncrypt is the URL of Let's Encrypt's production directory, which is the default for --acme-directory.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
-// Section is a group of settings in the help and in the reference.
+// Section is a group of related settings, which appear under one heading in the help and in docs/configuration.md.
 type Section struct {
 	Title    string
 	Settings []Setting
-	Note     string // in the reference only
+	// Note is additional Markdown text for docs/configuration.md. The help doesn't show it.
+	Note string
 }
 
-// Setting is one setting of a Config. Its name is the key in the configuration file.
+// Setting describes one setting, and reads and writes its value in a Config.
 type Setting struct {
-	Name  string
-	field any // pointer to the value
+	Name  string // the key in the configuration file, such as "data-dir"
+	field any    // a pointer to the field of the Config, or an optionalInt
 	Help  string
 }
 
-// Flag returns the setting on the command line.
+// Flag returns the setting's command-line flag, such as "--data-dir".
 func (s Setting) Flag() string { return "--" + s.Name }
 
-// variable returns the setting's name in the environment.
+// variable returns the name of the setting's environment variable, such as "PIER_DATA_DIR".
 func (s Setting) variable() string {
 	return "PIER_" + strings.ToUpper(strings.ReplaceAll(s.Name, "-", "_"))
 }
 
-// Type names the type of the value in the help.
+// Type returns the name that the help shows for the setting's type, such as "int", "duration" or "strings".
 func (s Setting) Type() string {
 	switch s.field.(type) {
 	case *[]string:
@@ -143,40 +147,50 @@ func (s Setting) Type() string {
 	case encoding.TextUnmarshaler:
 		return "size"
 	}
+
 	return strings.TrimPrefix(fmt.Sprintf("%T", s.field), "*")
 }
 
-// Set parses a value. Its error says what to write instead.
+// Set parses value and stores it in the Config. The items of a list are separated by commas or white space. If the
+// value is malformed, the error describes the expected format.
 func (s Setting) Set(value string) error {
 	var err error
-	want := ""
+
 	switch field := s.field.(type) {
 	case *string:
 		*field = value
+
 	case *[]string:
 		*field = strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+
 	case *bool:
 		*field, err = strconv.ParseBool(value)
-		want = "true or false"
+		if err != nil {
+			return errors.New("want true or false")
+		}
+
 	case *int:
 		*field, err = strconv.Atoi(value)
-		want = "a whole number"
+		if err != nil {
+			return errors.New("want a whole number")
+		}
+
 	case optionalInt:
 		*field.given = true
 		return Setting{field: field.value}.Set(value)
+
 	case *time.Duration:
 		*field, err = units.ParseDuration(value)
 		return err
+
 	case encoding.TextUnmarshaler:
 		return field.UnmarshalText([]byte(value))
 	}
-	if err != nil {
-		return errors.New("want " + want)
-	}
+
 	return nil
 }
 
-// String returns the value as Set accepts it.
+// String returns the setting's current value, in the format that Set accepts.
 func (s Setting) String() string {
 	switch field := s.field.(type) {
 	case *[]string:
@@ -184,33 +198,42 @@ func (s Setting) String() string {
 	case fmt.Stringer:
 		return field.String()
 	}
+
 	return fmt.Sprint(reflect.ValueOf(s.field).Elem())
 }
 
 // Size is a number of bytes.
 type Size int64
 
+// String formats the size with a unit.
 func (s *Size) String() string { return units.FormatSize(int64(*s)) }
 
-// UnmarshalText parses a size such as 50MiB.
+// UnmarshalText parses a size such as "50MiB". It returns the errors of units.ParseSize.
 func (s *Size) UnmarshalText(text []byte) error {
 	n, err := units.ParseSize(string(text))
 	if err != nil {
 		return err
 	}
+
 	*s = Size(n)
 	return nil
 }
 
-// Capacity is the value of the setting capacity. The zero value stands for the disk's size less the reserve.
+// Capacity is the value of --capacity: the node's weight when blobs are placed. The zero value means "auto", which is
+// the size of the disk minus the reserve. An explicit capacity of 0 bytes makes the node a cache node.
 type Capacity struct {
 	Bytes    int64
 	Explicit bool
 }
 
+// minCapacity is the smallest capacity other than 0, in bytes. A smaller number probably lacks its unit, and would
+// leave the node with almost no blobs.
+const minCapacity = 1_000_000
+
 // IsCache reports whether the node holds no share of the blobs.
 func (c Capacity) IsCache() bool { return c.Explicit && c.Bytes == 0 }
 
+// String returns "auto", or the explicit capacity with a unit.
 func (c *Capacity) String() string {
 	if !c.Explicit {
 		return "auto"
@@ -218,24 +241,27 @@ func (c *Capacity) String() string {
 	return units.FormatSize(c.Bytes)
 }
 
-// UnmarshalText parses auto, 0, or a size such as 2TiB.
+// UnmarshalText parses "auto", "0" or a size such as "2TiB". It fails for other text, and for nonzero sizes below 1 MB.
 func (c *Capacity) UnmarshalText(text []byte) error {
 	if string(text) == "auto" {
 		*c = Capacity{}
 		return nil
 	}
-	var size Size
-	// A small number probably lacks its unit, and would give the node almost no blobs.
-	if size.UnmarshalText(text) != nil || size > 0 && size < 1e6 {
+
+	size, err := units.ParseSize(string(text))
+	tooSmall := size > 0 && size < minCapacity
+	if err != nil || tooSmall {
 		return errors.New("want auto, 0 for a cache, or a size of at least 1MB, such as 2TiB")
 	}
-	*c = Capacity{Bytes: int64(size), Explicit: true}
+
+	*c = Capacity{Bytes: size, Explicit: true}
 	return nil
 }
 
-// Reserve is the value of the setting disk-reserve.
+// Reserve is the value of --disk-reserve: the space to keep free, either in bytes or as a fraction of the disk.
 type Reserve disk.Reserve
 
+// String formats the reserve as a size or as a percentage, whichever was specified.
 func (r *Reserve) String() string {
 	if r.Bytes > 0 {
 		return units.FormatSize(r.Bytes)
@@ -243,42 +269,61 @@ func (r *Reserve) String() string {
 	return strconv.FormatFloat(r.Share*100, 'g', 6, 64) + "%"
 }
 
-// UnmarshalText parses a percentage such as 5% or a size such as 10GiB.
+// UnmarshalText parses a percentage such as "5%" or a size such as "10GiB". It fails for other text, and for
+// percentages above 90.
 func (r *Reserve) UnmarshalText(text []byte) error {
-	if share, ok := strings.CutSuffix(string(text), "%"); ok {
-		n, err := strconv.ParseFloat(share, 64)
-		if err != nil || !(n >= 0 && n <= 90) { // false for NaN, too
+	if number, ok := strings.CutSuffix(string(text), "%"); ok {
+		percent, err := strconv.ParseFloat(number, 64)
+		inRange := percent >= 0 && percent <= 90 // This also excludes NaN, which ParseFloat accepts.
+		if err != nil || !inRange {
 			return errors.New("want a percentage from 0% to 90%")
 		}
-		*r = Reserve{Share: n / 100}
+
+		*r = Reserve{Share: percent / 100}
 		return nil
 	}
-	var size Size
-	if size.UnmarshalText(text) != nil {
+
+	size, err := units.ParseSize(string(text))
+	if err != nil {
 		return errors.New("want a percentage such as 5% or a size such as 10GiB")
 	}
-	*r = Reserve{Bytes: int64(size)}
+
+	*r = Reserve{Bytes: size}
 	return nil
 }
 
-// FilesInDataDir returns the names in the data directory of the files that settings refer to, or of their folders.
+// FilesInDataDir returns the top-level entries of the data directory that the settings refer to, so that the node
+// doesn't mistake them for another program's files. For example, it returns "tls" for --tls-cert DATA/tls/cert.pem.
 func (c Config) FilesInDataDir() []string {
-	var names []string
-	dir, _ := filepath.Abs(c.DataDir) // without a working directory, no relative path works
-	for _, file := range []string{
+	files := []string{
 		c.BlobDir, c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey,
 		c.Access.TLSClientCA, c.Access.ACMECAFile, c.Access.AdminPasswordFile, c.InitialSecretFile, c.file,
-	} {
-		path, _ := filepath.Abs(file)
-		if below, err := filepath.Rel(dir, path); file != "" && err == nil && filepath.IsLocal(below) {
-			name, _, _ := strings.Cut(below, string(filepath.Separator))
-			names = append(names, name)
-		}
 	}
+
+	// Abs fails only if there is no working directory, and then relative paths are unusable anyway.
+	dataDir, _ := filepath.Abs(c.DataDir)
+
+	var names []string
+	for _, file := range files {
+		if file == "" {
+			continue
+		}
+
+		path, _ := filepath.Abs(file)
+		relative, err := filepath.Rel(dataDir, path)
+		if err != nil || !filepath.IsLocal(relative) {
+			continue
+		}
+
+		name, _, _ := strings.Cut(relative, string(filepath.Separator))
+		names = append(names, name)
+	}
+
 	return names
 }
 
-// SecretFile returns the path of the cluster's secret.
+// SecretFile returns the path of the file that holds the cluster secret. The file is in the data directory unless
+// --cluster-secret-file is set.
 func (c Config) SecretFile() string {
 	return cmp.Or(c.ClusterSecretFile, filepath.Join(c.DataDir, datadir.SecretFile))
 }

@@ -1,4 +1,6 @@
-// Package config defines the settings of a node. Flags, variables, keys of the configuration file, help and
-// docs/configuration.md are derived from one definition (Config.Sections). Load reports all invalid settings at once,
-// each under the name that the user wrote.
+// Package config defines, loads and validates the settings of a node.
+//
+// Start with Config.Sections, which defines each setting once. The flags, the environment variables, the keys of the
+// configuration file, the help and docs/configuration.md are all derived from that definition. Load merges the sources
+// and reports all invalid settings at once, each under the name that the user wrote.
 package config

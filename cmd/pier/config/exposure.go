@@ -7,23 +7,30 @@ func (c Config) IsReachable() bool {
 	return !c.ListensOnLoopback() || c.Access.PublicURL != "" || len(c.Access.TrustedProxies) > 0
 }
 
-// ListensOnLoopback reports whether only this machine can connect to the ports for clients.
+// ListensOnLoopback reports whether the registry port, and the mirror port if there is one, accept connections only
+// from this machine.
 func (c Config) ListensOnLoopback() bool {
 	return IsLoopback(c.Listen) && (c.MirrorListen == "" || IsLoopback(c.MirrorListen))
 }
 
-// StartsClosed reports whether clients must log in even before the registry has its first user. A node starts empty
-// if its disk isn't mounted, and must not be open to all clients then. Settings for logins close it too.
+// StartsClosed reports whether the node requires authentication even before the registry has its first user.
+//
+// That is the case if authentication is configured, or if other machines can reach the node and --open isn't set. A
+// node whose disk isn't mounted starts without any users, and it must not let everyone in because of that.
 func (c Config) StartsClosed() bool {
-	return c.Access.AdminUser != "" || c.Access.TLSClientCA != "" || c.IsReachable() && !c.Access.Open
+	if c.Access.AdminUser != "" || c.Access.TLSClientCA != "" {
+		return true
+	}
+
+	return c.IsReachable() && !c.Access.Open
 }
 
-// IsLoopback reports whether only this machine can connect to the address.
+// IsLoopback reports whether the host of a HOST:PORT address is "localhost" or a loopback IP address.
 func IsLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return false
 	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

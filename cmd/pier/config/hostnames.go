@@ -6,22 +6,25 @@ import (
 	"slices"
 )
 
-// CertificateNames returns the names and addresses for the certificate of --tls auto: those of the setting
-// hostnames, and those of this machine.
+// CertificateNames returns the host names and IP addresses that the node's certificate covers with --tls auto: the
+// values of --hostnames, plus the names and addresses of this machine. The result is sorted and has no duplicates.
 func (c Config) CertificateNames() []string {
-	out := append([]string{"localhost"}, c.Access.Hostnames...)
+	names := append([]string{"localhost"}, c.Access.Hostnames...)
 	if name, err := os.Hostname(); err == nil {
-		out = append(out, name)
+		names = append(names, name)
 	}
 	if host, _, err := net.SplitHostPort(c.ClusterAdvertise); err == nil && host != "" {
-		out = append(out, host)
+		names = append(names, host)
 	}
+
 	addresses, _ := net.InterfaceAddrs()
-	for _, a := range addresses {
-		if ip, ok := a.(*net.IPNet); ok && !ip.IP.IsLinkLocalUnicast() {
-			out = append(out, ip.IP.String())
+	for _, address := range addresses {
+		network, ok := address.(*net.IPNet)
+		if ok && !network.IP.IsLinkLocalUnicast() {
+			names = append(names, network.IP.String())
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+
+	slices.Sort(names)
+	return slices.Compact(names)
 }

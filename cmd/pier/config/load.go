@@ -17,17 +17,19 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// FileFlag is the flag for the configuration file.
+// FileFlag is the name of the flag that gives the path of the configuration file.
 const FileFlag = "config"
 
-// AddFlags adds a flag for each setting.
+// AddFlags registers --config and one flag for each setting. Pass the flag set to Load after parsing it.
 func AddFlags(flags *pflag.FlagSet) {
-	defaults := Default()
 	flags.String(FileFlag, "", "YAML file with settings")
-	for _, s := range defaults.Settings() {
-		f := flags.VarPF(&flagValue{text: s.String(), kind: s.Type()}, s.Name, "", s.Help)
-		if s.Type() == "bool" {
-			f.NoOptDefVal = "true"
+
+	defaults := Default()
+	for _, setting := range defaults.Settings() {
+		value := &flagValue{text: setting.String(), kind: setting.Type()}
+		flag := flags.VarPF(value, setting.Name, "", setting.Help)
+		if setting.Type() == "bool" {
+			flag.NoOptDefVal = "true"
 		}
 	}
 }
@@ -40,98 +42,104 @@ type flagValue struct {
 
 func (f *flagValue) String() string { return f.text }
 func (f *flagValue) Type() string   { return f.kind }
+
+// Set stores the text of the flag, and never fails. Repeating a flag that takes a list appends to the list.
 func (f *flagValue) Set(text string) error {
 	if f.set && f.kind == "strings" {
 		text = f.text + "," + text
 	}
-	f.text, f.set = text, true
+
+	f.text = text
+	f.set = true
 	return nil
 }
 
-// Load returns the settings. Flags override variables, variables override the file, and the file overrides the
-// defaults. The error lists all problems, each under the name that the user wrote.
+// Load reads and validates the settings. Flags override environment variables, variables override the configuration
+// file, and the file overrides the defaults. The environment has the format of os.Environ.
+//
+// The error lists every invalid or unknown setting under the name that the user wrote. Even then, the returned Config
+// contains the valid settings.
 func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
 	l := &loader{cfg: Default(), source: make(map[string]string), invalid: make(map[string]bool)}
-	env := make(map[string]string)
-	for _, e := range environment {
-		if name, value, ok := strings.Cut(e, "="); ok && strings.HasPrefix(name, "PIER_") {
-			env[name] = value
-		}
-	}
-	path := env["PIER_CONFIG"]
-	if f := flags.Lookup(FileFlag); f != nil && f.Changed {
-		path = f.Value.String()
+	variables := pierVariables(environment)
+
+	path := variables["PIER_CONFIG"]
+	if flags.Changed(FileFlag) {
+		path = flags.Lookup(FileFlag).Value.String()
 	}
 	if path != "" {
 		l.cfg.file = path
-		l.file(path)
+		l.applyFile(path)
 	}
-	known := []string{"PIER_CONFIG", "PIER_SERVER", "PIER_TOKEN"}
-	for _, s := range l.cfg.Settings() {
-		known = append(known, s.variable())
-		key, inFile := l.source[s.Name], s.String()
-		if v, ok := env[s.variable()]; ok {
-			l.set(s, s.variable(), v)
-		}
-		if f := flags.Lookup(s.Name); f != nil && f.Changed {
-			l.set(s, s.Flag(), f.Value.String())
-		}
-		if key != "" && s.String() != inFile {
-			l.cfg.Overrides = append(l.cfg.Overrides, Override{key, inFile, l.source[s.Name], s.String()})
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(env)) {
-		foreign := strings.HasPrefix(name, "PIER_TEST_") || serviceLink.MatchString(name+"="+env[name])
-		if !slices.Contains(known, name) && !foreign {
-			l.report(name, unknownSetting(name, known))
-		}
-	}
+
+	l.applyVariablesAndFlags(variables, flags)
+	l.reportUnknownVariables(variables)
+
 	for _, p := range l.cfg.problems() {
 		if !l.invalid[p.setting] {
 			l.report(cmp.Or(l.source[p.setting], p.setting), p.err)
 		}
 	}
+
 	return l.cfg, errors.Join(l.errs...)
 }
 
-// FromEnvironment returns the settings of variables and of the file that PIER_CONFIG names, for commands that need only
-// a node's directories. It leaves invalid settings out: `pier serve` reports them.
+// pierVariables returns the environment variables whose names begin with PIER_, keyed by name.
+func pierVariables(environment []string) map[string]string {
+	variables := make(map[string]string)
+	for _, entry := range environment {
+		name, value, ok := strings.Cut(entry, "=")
+		if ok && strings.HasPrefix(name, "PIER_") {
+			variables[name] = value
+		}
+	}
+
+	return variables
+}
+
+// FromEnvironment loads the settings from environment variables and from the file that PIER_CONFIG names. It is meant
+// for commands that only need to find a node's directories, so it ignores invalid settings. `pier serve` reports them.
 func FromEnvironment(environment []string) Config {
 	cfg, _ := Load(new(pflag.FlagSet), environment)
 	cfg.DataDir = cmp.Or(cfg.DataDir, Default().DataDir)
 	return cfg
 }
 
-// ServiceFile has the settings of the systemd unit.
+// ServiceFile is the configuration file that Pier's systemd unit uses.
 const ServiceFile = "/etc/pier/pier.yaml"
 
-// ServiceDataDir returns the data directory that a file of settings names. It returns "" if the file names none, or if
-// the environment has PIER_DATA_DIR or PIER_CONFIG, even empty.
+// ServiceDataDir returns the data directory that a configuration file specifies. It returns "" if the file doesn't
+// specify an absolute path, or if the environment sets PIER_DATA_DIR or PIER_CONFIG, even to an empty value.
 func ServiceDataDir(file string, environment []string) string {
-	if slices.ContainsFunc(environment, func(e string) bool {
-		return strings.HasPrefix(e, "PIER_DATA_DIR=") || strings.HasPrefix(e, "PIER_CONFIG=")
-	}) {
+	for _, entry := range environment {
+		if strings.HasPrefix(entry, "PIER_DATA_DIR=") || strings.HasPrefix(entry, "PIER_CONFIG=") {
+			return ""
+		}
+	}
+
+	dir := FromEnvironment([]string{"PIER_CONFIG=" + file}).DataDir
+	if !filepath.IsAbs(dir) {
 		return ""
 	}
-	if dir := FromEnvironment([]string{"PIER_CONFIG=" + file}).DataDir; filepath.IsAbs(dir) {
-		return dir
-	}
-	return ""
+
+	return dir
 }
 
-// serviceLink matches variables that Kubernetes sets for services called pier or pier-something, as NAME=VALUE. It
-// doesn't match PIER_PORT=5000, which a user may take for a setting.
+// serviceLink matches the NAME=VALUE pairs that Kubernetes injects into pods for a Service named "pier" or "pier-*".
+// It deliberately doesn't match PIER_PORT=5000, because a user who writes that should learn that it isn't a setting.
 var serviceLink = regexp.MustCompile(`^PIER_(\w+_)?(SERVICE_(HOST|PORT)[_=]|PORT_\d|PORT=\w+://)`)
 
 func unknownSetting(name string, known []string) error {
 	return errors.New("unknown setting" + DidYouMean(name, known))
 }
 
-// loader collects settings and their problems.
+// loader builds a Config from its sources, and collects the errors that it finds along the way.
 type loader struct {
-	cfg     Config
-	source  map[string]string // for each setting, the flag, variable or key that set it
-	invalid map[string]bool   // settings whose value couldn't be parsed
+	cfg Config
+	// source maps the name of a setting to the flag, variable or line of the file that set it last.
+	source map[string]string
+	// invalid marks the settings whose values couldn't be parsed, so that validation doesn't report them again.
+	invalid map[string]bool
 	errs    []error
 }
 
@@ -139,57 +147,118 @@ func (l *loader) report(name string, err error) {
 	l.errs = append(l.errs, fmt.Errorf("%s: %w", name, err))
 }
 
-func (l *loader) set(s Setting, name, value string) {
-	err := s.Set(value)
-	l.source[s.Name], l.invalid[s.Name] = name, err != nil
+// set parses and stores the value of a setting. source names the flag, variable or line that the value came from.
+func (l *loader) set(setting Setting, source, value string) {
+	err := setting.Set(value)
 	if err != nil {
-		l.report(name, err)
+		l.report(source, err)
+	}
+
+	l.source[setting.Name] = source
+	l.invalid[setting.Name] = err != nil
+}
+
+// applyVariablesAndFlags applies the environment variables and then the flags. It records each value from the
+// configuration file that they change.
+func (l *loader) applyVariablesAndFlags(variables map[string]string, flags *pflag.FlagSet) {
+	for _, setting := range l.cfg.Settings() {
+		fileKey := l.source[setting.Name]
+		fileValue := setting.String()
+
+		if value, ok := variables[setting.variable()]; ok {
+			l.set(setting, setting.variable(), value)
+		}
+		if flags.Changed(setting.Name) {
+			l.set(setting, setting.Flag(), flags.Lookup(setting.Name).Value.String())
+		}
+
+		if fileKey != "" && setting.String() != fileValue {
+			l.cfg.Overrides = append(l.cfg.Overrides, Override{
+				Key:     fileKey,
+				Ignored: fileValue,
+				By:      l.source[setting.Name],
+				Value:   setting.String(),
+			})
+		}
 	}
 }
 
-func (l *loader) file(path string) {
+// reportUnknownVariables reports the PIER_ variables that aren't settings, since they are probably misspelled. It
+// ignores the variables that belong to client commands, to tests and to Kubernetes.
+func (l *loader) reportUnknownVariables(variables map[string]string) {
+	known := []string{"PIER_CONFIG", "PIER_SERVER", "PIER_TOKEN"}
+	for _, setting := range l.cfg.Settings() {
+		known = append(known, setting.variable())
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		ignored := strings.HasPrefix(name, "PIER_TEST_") || serviceLink.MatchString(name+"="+variables[name])
+		if !ignored && !slices.Contains(known, name) {
+			l.report(name, unknownSetting(name, known))
+		}
+	}
+}
+
+// applyFile applies the settings in a YAML configuration file. It reports their errors in the order of their lines.
+func (l *loader) applyFile(path string) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		l.report("read the configuration", err)
 		return
 	}
+
 	var values map[string]yaml.Node
-	documents := yaml.NewDecoder(bytes.NewReader(data))
-	if err := documents.Decode(&values); err != nil && !errors.Is(err, io.EOF) {
+	decoder := yaml.NewDecoder(bytes.NewReader(data))
+	if err := decoder.Decode(&values); err != nil && !errors.Is(err, io.EOF) {
 		l.report(path, err)
 		return
 	}
-	for err == nil {
-		var more any
-		if err = documents.Decode(&more); more != nil || err != nil && !errors.Is(err, io.EOF) {
-			l.report(path, errors.New("want one YAML document; remove the line --- between the settings"))
-			break
-		}
+	if hasMoreDocuments(decoder) {
+		l.report(path, errors.New("want one YAML document; remove the line --- between the settings"))
 	}
+
 	settings := make(map[string]Setting)
-	for _, s := range l.cfg.Settings() {
-		settings[s.Name] = s
+	for _, setting := range l.cfg.Settings() {
+		settings[setting.Name] = setting
 	}
-	keys := slices.SortedFunc(maps.Keys(values),
-		func(a, b string) int { return cmp.Compare(values[a].Line, values[b].Line) })
-	for _, key := range keys {
-		name := fmt.Sprintf("%s:%d: %s", path, values[key].Line, key)
+
+	byLine := func(a, b string) int { return cmp.Compare(values[a].Line, values[b].Line) }
+	for _, key := range slices.SortedFunc(maps.Keys(values), byLine) {
+		source := fmt.Sprintf("%s:%d: %s", path, values[key].Line, key)
+
 		setting, ok := settings[key]
 		if !ok {
-			l.report(name, unknownSetting(key, slices.Collect(maps.Keys(settings))))
+			l.report(source, unknownSetting(key, slices.Collect(maps.Keys(settings))))
 			continue
 		}
+
 		text, err := flagText(values[key], setting.Type() == "strings")
 		if err != nil {
 			l.invalid[key] = true
-			l.report(name, err)
+			l.report(source, err)
 			continue
 		}
-		l.set(setting, name, text)
+
+		l.set(setting, source, text)
 	}
 }
 
-// flagText returns a value of the file as it would be written on the command line.
+// hasMoreDocuments reports whether the rest of a YAML stream contains anything but empty documents.
+func hasMoreDocuments(decoder *yaml.Decoder) bool {
+	for {
+		var document any
+		err := decoder.Decode(&document)
+		if errors.Is(err, io.EOF) {
+			return false
+		}
+		if err != nil || document != nil {
+			return true
+		}
+	}
+}
+
+// flagText converts a YAML value to the text that the equivalent flag would have. It accepts a sequence only if the
+// setting is a list.
 func flagText(value yaml.Node, list bool) (string, error) {
 	switch {
 	case value.Kind == yaml.SequenceNode && list:
@@ -201,40 +270,55 @@ func flagText(value yaml.Node, list bool) (string, error) {
 	case value.Tag == "!!null":
 		return "", errors.New("want a value")
 	}
+
 	return value.Value, nil
 }
 
-// DidYouMean returns a question with the most similar one of the known names, or "" if none is similar.
+// DidYouMean suggests a correction for a misspelled name. It returns "; did you mean X?", to be appended to an error
+// message, where X is the most similar of the known names. It returns "" if no known name is similar enough.
 func DidYouMean(name string, known []string) string {
-	best, least := "", 1+len(name)/3
-	for _, k := range known {
-		if d := editDistance(name, k); d < least || d == least && (best == "" || k < best) {
-			best, least = k, d
+	best := ""
+	bestDistance := 1 + len(name)/3
+
+	for _, candidate := range known {
+		distance := editDistance(name, candidate)
+		winsTie := distance == bestDistance && (best == "" || candidate < best)
+		if distance < bestDistance || winsTie {
+			best = candidate
+			bestDistance = distance
 		}
 	}
+
 	if best == "" {
 		return ""
 	}
+
 	return "; did you mean " + best + "?"
 }
 
-// editDistance returns how many letters to insert, delete or replace to turn a into b.
+// editDistance returns the Levenshtein distance between a and b: the number of bytes that must be inserted, deleted or
+// replaced to turn one into the other. It uses the Wagner-Fischer algorithm, and keeps only one row of the matrix.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0] = i + 1
+
 		for j := range len(b) {
 			replace := diagonal
 			if a[i] != b[j] {
 				replace++
 			}
-			diagonal = row[j+1]
-			row[j+1] = min(replace, row[j]+1, diagonal+1)
+
+			above := row[j+1]
+			row[j+1] = min(replace, row[j]+1, above+1)
+			diagonal = above
 		}
 	}
+
 	return row[len(b)]
 }

@@ -17,10 +17,11 @@ import (
 	"pier/api/certs/acme"
 )
 
-// zoneName matches the values of a Kubernetes label, such as topology.kubernetes.io/zone.
+// zoneName matches valid zone names. They have the syntax of Kubernetes label values, so that a zone can be taken from
+// the topology.kubernetes.io/zone label.
 var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
-// problem is an invalid value of a setting.
+// problem says why the value of a setting is invalid.
 type problem struct {
 	setting string
 	err     error
@@ -29,118 +30,187 @@ type problem struct {
 // problems collects invalid settings.
 type problems []problem
 
-// require adds a problem unless ok.
+// require records a problem with the given setting and message if ok is false.
 func (p *problems) require(ok bool, setting, format string, args ...any) {
 	if !ok {
 		*p = append(*p, problem{setting, fmt.Errorf(format, args...)})
 	}
 }
 
-// Validate returns all problems of the settings.
+// Validate checks each setting, and how the settings are combined. The error has one line for each problem, beginning
+// with the name of the setting.
 func (c Config) Validate() error {
-	var out []error
+	var errs []error
 	for _, p := range c.problems() {
-		out = append(out, fmt.Errorf("%s: %w", p.setting, p.err))
+		errs = append(errs, fmt.Errorf("%s: %w", p.setting, p.err))
 	}
-	return errors.Join(out...)
+
+	return errors.Join(errs...)
 }
 
+// problems returns everything that is wrong with the settings.
 func (c Config) problems() problems {
 	var p problems
 	p.require(c.Name != "" && len(c.Name) <= 100, "name", "want 1 to 100 characters")
 	p.require(c.DataDir != "", "data-dir", "want a directory")
-	p.require(isListenAddress(c.Listen), "listen", "%q is not HOST:PORT", c.Listen)
-	p.require(c.MetricsListen == "" || isListenAddress(c.MetricsListen), "metrics-listen",
-		"%q is not HOST:PORT", c.MetricsListen)
-	p.require(c.MirrorListen == "" || isListenAddress(c.MirrorListen), "mirror-listen",
-		"%q is not HOST:PORT", c.MirrorListen)
-	p.require(isListenAddress(c.ClusterListen), "cluster-listen", "%q is not HOST:PORT", c.ClusterListen)
-	p.require(c.ClusterAdvertise == "" || isAddress(c.ClusterAdvertise), "cluster-advertise",
-		"%q is not HOST:PORT", c.ClusterAdvertise)
-	for _, a := range c.Join {
-		p.require(isAddress(a), "join", "%q is not HOST:PORT", a)
-	}
-	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
-	p.require(c.BootstrapExpect <= 1 || len(c.Join) > 0, "bootstrap-expect",
-		"%d nodes need the setting join to find each other", c.BootstrapExpect)
-	p.require(c.InitialSecretFile == "" || c.ClusterSecretFile == "", "initial-secret-file",
-		"use either initial-secret-file or cluster-secret-file")
-	p.require(c.Zone == "" || zoneName.MatchString(c.Zone), "zone",
-		"%q is not a name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
-	p.require(c.Replicas >= 0, "replicas", "want 0 or more")
-	p.require(c.WriteQuorum >= 0, "write-quorum", "want 0 or more")
-	p.require(c.Replicas <= 0 || c.WriteQuorum <= c.Replicas, "write-quorum", "want at most replicas (%d)", c.Replicas)
-	p.require(slices.Contains([]string{"text", "json"}, c.LogFormat), "log-format", "want text or json, not %q",
-		c.LogFormat)
+
+	p.checkAddresses(c)
+	p.checkCluster(c)
+
+	p.require(slices.Contains([]string{"text", "json"}, c.LogFormat), "log-format",
+		"want text or json, not %q", c.LogFormat)
 	p.require(slices.Contains([]string{"debug", "info", "warn", "error"}, c.LogLevel), "log-level",
 		"want debug, info, warn or error, not %q", c.LogLevel)
+
 	p.require(c.RaftTimeout >= 50*time.Millisecond && c.RaftTimeout <= time.Minute, "raft-timeout", "want 50ms to 1m")
 	p.require(c.RepairDelay > 0, "repair-delay", "want more than 0")
 	p.require(c.MaxVoters >= 1 && c.MaxVoters <= 9, "max-voters", "want 1 to 9")
+
 	p.require(c.UploadTTL > 0, "upload-ttl", "want more than 0")
 	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity", "needs blob-source")
 	p.require(c.MaxInFlight >= 0, "max-in-flight", "want 0 or more")
+
 	return append(p, c.Access.problems()...)
 }
 
+// checkAddresses checks the addresses that the node listens on, advertises and connects to.
+func (p *problems) checkAddresses(c Config) {
+	const malformed = "%q is not HOST:PORT"
+
+	p.require(isListenAddress(c.Listen), "listen", malformed, c.Listen)
+	if c.MetricsListen != "" {
+		p.require(isListenAddress(c.MetricsListen), "metrics-listen", malformed, c.MetricsListen)
+	}
+	if c.MirrorListen != "" {
+		p.require(isListenAddress(c.MirrorListen), "mirror-listen", malformed, c.MirrorListen)
+	}
+
+	p.require(isListenAddress(c.ClusterListen), "cluster-listen", malformed, c.ClusterListen)
+	if c.ClusterAdvertise != "" {
+		p.require(isAddress(c.ClusterAdvertise), "cluster-advertise", malformed, c.ClusterAdvertise)
+	}
+	for _, address := range c.Join {
+		p.require(isAddress(address), "join", malformed, address)
+	}
+}
+
+// checkCluster checks the settings for forming a cluster and for placing replicas.
+func (p *problems) checkCluster(c Config) {
+	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
+	if c.BootstrapExpect > 1 {
+		p.require(len(c.Join) > 0, "bootstrap-expect",
+			"%d nodes need the setting join to find each other", c.BootstrapExpect)
+	}
+
+	p.require(c.InitialSecretFile == "" || c.ClusterSecretFile == "", "initial-secret-file",
+		"use either initial-secret-file or cluster-secret-file")
+
+	if c.Zone != "" {
+		p.require(zoneName.MatchString(c.Zone), "zone",
+			"%q is not a name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
+	}
+
+	p.require(c.Replicas >= 0, "replicas", "want 0 or more")
+	p.require(c.WriteQuorum >= 0, "write-quorum", "want 0 or more")
+	if c.Replicas > 0 {
+		p.require(c.WriteQuorum <= c.Replicas, "write-quorum", "want at most replicas (%d)", c.Replicas)
+	}
+}
+
+// problems returns everything that is wrong with the settings for HTTPS and authentication.
 func (a Access) problems() problems {
 	var p problems
 	p.require(slices.Contains([]string{"", certs.ModeAuto, certs.ModeACME}, a.TLS), "tls",
 		"want auto or acme, not %q", a.TLS)
 	p.require(a.TLS == "" || a.TLSCert == "", "tls", "use either tls or tls-cert")
 	p.require((a.TLSCert == "") == (a.TLSKey == ""), "tls-key", "use tls-cert and tls-key together")
-	p.require(a.TLSClientCA == "" || a.Secure(), "tls-client-ca", "needs HTTPS: set tls or tls-cert")
+	if a.TLSClientCA != "" {
+		p.require(a.Secure(), "tls-client-ca", "needs HTTPS: set tls or tls-cert")
+	}
+
 	for _, network := range a.TrustedProxies {
 		_, err := netip.ParsePrefix(network)
 		p.require(err == nil, "trusted-proxies", "%q is not a network such as 10.0.0.0/8", network)
 	}
-	p.require(a.PublicURL == "" || IsOrigin(a.PublicURL), "public-url",
-		"want a URL without a path, such as https://registry.lan; clients need the registry at the root of its host")
-	p.require(a.HTTPListen == "" || isListenAddress(a.HTTPListen), "http-listen", "%q is not HOST:PORT", a.HTTPListen)
-	p.require(a.HTTPListen == "" || a.Secure(), "http-listen", "needs HTTPS: set tls or tls-cert")
+
+	if a.PublicURL != "" {
+		p.require(IsOrigin(a.PublicURL), "public-url",
+			"want a URL without a path, such as https://registry.lan; "+
+				"clients need the registry at the root of its host")
+	}
+
+	if a.HTTPListen != "" {
+		p.require(isListenAddress(a.HTTPListen), "http-listen", "%q is not HOST:PORT", a.HTTPListen)
+		p.require(a.Secure(), "http-listen", "needs HTTPS: set tls or tls-cert")
+	}
+
 	if a.TLS == certs.ModeACME {
-		p.require(len(a.Hostnames) > 0, "hostnames", "tls acme needs at least one name")
-		for _, name := range a.Hostnames {
-			p.require(acme.IsHostname(name), "hostnames",
-				"ACME servers give no certificate for %q; want a name such as registry.example.org", name)
-		}
-		p.require(isURL(a.ACMEDirectory, "https"), "acme-directory", "%q is not a URL such as %s", a.ACMEDirectory,
-			LetsEncrypt)
-		email, err := mail.ParseAddress(a.ACMEEmail)
-		p.require(a.ACMEEmail == "" || err == nil && email.Address == a.ACMEEmail, "acme-email",
-			"%q is not an address such as ops@example.org", a.ACMEEmail)
+		p.checkWithACME(a)
 	} else {
-		const unused = "has no effect without tls acme; set that, or remove this setting"
-		p.require(a.ACMEDirectory == "" || a.ACMEDirectory == LetsEncrypt, "acme-directory", unused)
-		p.require(a.ACMEEmail == "", "acme-email", unused)
-		p.require(a.ACMECAFile == "", "acme-ca-file", unused)
-		for _, name := range a.Hostnames {
-			p.require(!strings.ContainsAny(name, ":/@") || net.ParseIP(name) != nil, "hostnames",
-				"%q is not a name or an address; leave out the scheme, the port and the path", name)
-		}
+		p.checkWithoutACME(a)
 	}
-	p.require(a.TokenTTL == 0 || a.TokenTTL >= time.Minute && a.TokenTTL <= 24*time.Hour, "token-ttl", "want 1m to 24h")
+
+	if a.TokenTTL != 0 {
+		p.require(a.TokenTTL >= time.Minute && a.TokenTTL <= 24*time.Hour, "token-ttl", "want 1m to 24h")
+	}
+
 	for _, origin := range a.CORSOrigins {
-		p.require(origin == "*" || IsOrigin(origin) && !strings.Contains(origin, "*"), "cors-origins",
-			"%q is not an origin such as https://ui.lan, or *", origin)
+		isExact := IsOrigin(origin) && !strings.Contains(origin, "*")
+		p.require(isExact || origin == "*", "cors-origins", "%q is not an origin such as https://ui.lan, or *", origin)
 	}
+
 	p.require((a.AdminUser == "") == (a.AdminPasswordFile == ""), "admin-password-file",
 		"use admin-user and admin-password-file together")
+
 	return p
 }
 
-// Secure reports whether clients use HTTPS.
+// checkWithACME checks the host names and the ACME settings of a node that runs with --tls acme.
+func (p *problems) checkWithACME(a Access) {
+	p.require(len(a.Hostnames) > 0, "hostnames", "tls acme needs at least one name")
+	for _, name := range a.Hostnames {
+		p.require(acme.IsHostname(name), "hostnames",
+			"ACME servers give no certificate for %q; want a name such as registry.example.org", name)
+	}
+
+	p.require(isURL(a.ACMEDirectory, "https"), "acme-directory",
+		"%q is not a URL such as %s", a.ACMEDirectory, LetsEncrypt)
+
+	if a.ACMEEmail != "" {
+		email, err := mail.ParseAddress(a.ACMEEmail)
+		isBareAddress := err == nil && email.Address == a.ACMEEmail
+		p.require(isBareAddress, "acme-email", "%q is not an address such as ops@example.org", a.ACMEEmail)
+	}
+}
+
+// checkWithoutACME checks the host names of a node that doesn't use ACME. It also rejects the ACME settings, which
+// would otherwise be silently ignored.
+func (p *problems) checkWithoutACME(a Access) {
+	const unused = "has no effect without tls acme; set that, or remove this setting"
+	p.require(a.ACMEDirectory == "" || a.ACMEDirectory == LetsEncrypt, "acme-directory", unused)
+	p.require(a.ACMEEmail == "", "acme-email", unused)
+	p.require(a.ACMECAFile == "", "acme-ca-file", unused)
+
+	for _, name := range a.Hostnames {
+		isBareHost := !strings.ContainsAny(name, ":/@") || net.ParseIP(name) != nil
+		p.require(isBareHost, "hostnames",
+			"%q is not a name or an address; leave out the scheme, the port and the path", name)
+	}
+}
+
+// Secure reports whether the node serves its clients over HTTPS.
 func (a Access) Secure() bool { return a.TLS != "" || a.TLSCert != "" }
 
-// Proxies returns the networks of the setting trusted-proxies.
+// Proxies returns the networks in --trusted-proxies. It skips malformed entries, which Config.Validate reports.
 func (a Access) Proxies() []netip.Prefix {
-	var out []netip.Prefix
-	for _, s := range a.TrustedProxies {
-		if p, err := netip.ParsePrefix(s); err == nil { // validated with the settings
-			out = append(out, p)
+	var networks []netip.Prefix
+	for _, text := range a.TrustedProxies {
+		if network, err := netip.ParsePrefix(text); err == nil {
+			networks = append(networks, network)
 		}
 	}
-	return out
+
+	return networks
 }
 
 // IsOrigin reports whether s is an HTTP or HTTPS URL with nothing but a scheme, a host and a port.
@@ -149,6 +219,7 @@ func IsOrigin(s string) bool {
 	return isURL(s, "http", "https") && !strings.ContainsAny(host, "/?#")
 }
 
+// isURL reports whether s is a URL with one of the given schemes, with a host and without credentials.
 func isURL(s string, schemes ...string) bool {
 	u, err := url.Parse(s)
 	return err == nil && slices.Contains(schemes, u.Scheme) && u.Host != "" && u.User == nil
@@ -160,11 +231,12 @@ func isListenAddress(s string) bool {
 	if err != nil {
 		return false
 	}
+
 	_, err = strconv.ParseUint(port, 10, 16)
 	return err == nil
 }
 
-// isAddress reports whether s is an address to connect to.
+// isAddress reports whether s is an address that can be dialed, which takes both a host and a nonzero port.
 func isAddress(s string) bool {
 	host, port, _ := net.SplitHostPort(s)
 	return isListenAddress(s) && host != "" && port != "0"
