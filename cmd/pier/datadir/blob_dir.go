@@ -13,106 +13,154 @@ import (
 	"pier/internal/disk"
 )
 
-// A data directory and its blob directory belong together: a node removes the blobs that its state doesn't know. So
-// both have a file with the same random ID, and a node doesn't start if one of the two disks isn't mounted.
+// A node deletes the blobs that its state doesn't list, so it must never run with a blob directory that belongs to a
+// different data directory. The two directories are therefore paired by a random ID, which each of them stores in a
+// file. This also keeps a node from starting while one of its two disks isn't mounted.
 const (
-	// blobDirFile is in the data directory. It has the ID, and on a second line the path of the blob directory.
+	// blobDirFile is stored in the data directory. Its two lines are the pairing ID and the blob directory's path.
 	blobDirFile = "blob-dir"
-	// ownerFile is in the blob directory. It has the ID.
+	// ownerFile is stored in the blob directory, and contains the pairing ID.
 	ownerFile = "owner"
 )
 
-// BlobDir returns where the node of a data directory has kept its blobs so far.
+// BlobDir returns the blob directory that is paired with dataDir. It returns dataDir itself if there is no separate
+// blob directory, or if the pairing can't be read.
 func BlobDir(dataDir string) string {
 	_, path, _ := readBlobDir(dataDir)
 	return path
 }
 
-// readBlobDir returns an empty ID and dataDir if the blobs are in the data directory.
+// readBlobDir returns the pairing ID and the blob directory that dataDir has recorded. If there is no record, because
+// the blobs are in the data directory, it returns an empty ID and dataDir.
 func readBlobDir(dataDir string) (id, path string, err error) {
 	text, err := readOptional(filepath.Join(dataDir, blobDirFile))
-	if id, path, _ = strings.Cut(text, "\n"); path == "" {
+
+	id, path, _ = strings.Cut(text, "\n")
+	if path == "" {
 		return "", dataDir, err
 	}
+
 	return id, path, err
 }
 
+// readOptional returns the contents of a text file without the final newline, or "" if the file doesn't exist.
 func readOptional(path string) (string, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
+
 	return strings.TrimSuffix(string(data), "\n"), err
 }
 
-// ClaimBlobDir makes dir the blob directory of a data directory, and returns its path. An empty dir means the data
-// directory itself. It refuses a directory that belongs to another node, and any while blobs are elsewhere.
+// ClaimBlobDir pairs the blob directory dir with dataDir, and returns the path under which the node stores its blobs.
+// An empty dir stands for the data directory itself.
+//
+// It fails if dir belongs to another node, or if the node's blobs haven't been moved to dir from their previous
+// location. It returns a *disk.ForeignError if dir is new to Pier and already contains other files.
 func ClaimBlobDir(dataDir, dir string) (string, error) {
-	id, former, err := readBlobDir(dataDir)
+	id, previous, err := readBlobDir(dataDir)
 	if err != nil {
 		return "", err
 	}
+
+	if dir != "" && !isSame(dir, dataDir) {
+		return claimSeparateBlobDir(dataDir, dir, id, previous)
+	}
+	if id == "" {
+		return dataDir, nil
+	}
+
+	// The node used to have a separate blob directory. If that directory lacks its marker file, it may look empty only
+	// because its disk isn't mounted.
 	record := filepath.Join(dataDir, blobDirFile)
-	if dir == "" || isSame(dir, dataDir) {
-		if id == "" {
-			return dataDir, nil
-		}
-		if !store.HasBlobs(dataDir) || store.HasBlobs(former) || !disk.StoreMark.IsIn(former) {
-			return "", fmt.Errorf("this node keeps its blobs in %s; start it with --blob-dir %[1]s, or move all blobs from "+
-				"there to %s; to start without what is there, delete %s", former, dataDir, record)
-		}
-		return dataDir, os.Remove(record)
+	movedBack := store.HasBlobs(dataDir) && !store.HasBlobs(previous) && disk.StoreMark.IsIn(previous)
+	if !movedBack {
+		return "", fmt.Errorf("this node keeps its blobs in %s; start it with --blob-dir %[1]s, "+
+			"or move all blobs from there to %s; to start without what is there, delete %s", previous, dataDir, record)
 	}
-	if dir, err = filepath.Abs(dir); err != nil {
-		return "", err
-	}
-	owner, err := readOptional(filepath.Join(dir, ownerFile))
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("can't use the blob directory: %w", err)
-	case owner != "" && owner == id && dir == former:
-		return dir, nil
-	case owner != "" && owner != id:
-		return "", fmt.Errorf("the blob directory %s belongs to another data directory than %s; check that the disk of the "+
-			"data directory is mounted, or give this node a blob directory of its own; to let this node take it over and "+
-			"remove the blobs that its cluster doesn't need, delete %s", dir, dataDir, filepath.Join(dir, ownerFile))
-	case !isSame(former, dir) && store.HasBlobs(former):
-		return "", fmt.Errorf("%s still has blobs of this node; move its folders blobs, unsynced, aside and quarantine to "+
-			"the blob directory %s, and leave no copy behind", former, dir)
-	case owner != "" || store.HasBlobs(dir): // the operator has moved the blobs
-	case id != "" && dir == former:
-		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; to start without them, delete %s",
-			dir, record)
-	case id != "":
-		return "", fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; mount that disk, or "+
-			"move its contents; to start without these blobs, delete %s", dir, former, record)
-	}
-	return dir, pair(record, dir)
+
+	return dataDir, os.Remove(record)
 }
 
-// pair marks a blob directory, and stores a new ID in it and in the file record.
-func pair(record, dir string) error {
-	if err := disk.Claim(dir, disk.StoreMark, append(store.Names(), ownerFile)...); err != nil {
+// claimSeparateBlobDir implements ClaimBlobDir for a blob directory other than the data directory. id and previous are
+// the pairing ID and the blob directory that the data directory has recorded so far.
+func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return "", err
+	}
+
+	record := filepath.Join(dataDir, blobDirFile)
+	ownerPath := filepath.Join(dir, ownerFile)
+	owner, err := readOptional(ownerPath)
+	if err != nil {
+		return "", fmt.Errorf("can't use the blob directory: %w", err)
+	}
+
+	switch {
+	case owner != "" && owner == id && dir == previous:
+		return dir, nil
+
+	case owner != "" && owner != id:
+		return "", fmt.Errorf("the blob directory %s belongs to another data directory than %s; "+
+			"check that the disk of the data directory is mounted, or give this node a blob directory of its own; "+
+			"to let this node take it over and remove the blobs that its cluster doesn't need, delete %s",
+			dir, dataDir, ownerPath)
+
+	case !isSame(previous, dir) && store.HasBlobs(previous):
+		return "", fmt.Errorf("%s still has blobs of this node; move its folders blobs, unsynced, aside and "+
+			"quarantine to the blob directory %s, and leave no copy behind", previous, dir)
+
+	case owner != "" || store.HasBlobs(dir):
+		// The operator has moved the blobs to dir, so only the pairing needs to be updated.
+
+	case id != "" && dir == previous:
+		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; "+
+			"to start without them, delete %s", dir, record)
+
+	case id != "":
+		return "", fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; "+
+			"mount that disk, or move its contents; to start without these blobs, delete %s", dir, previous, record)
+	}
+
+	return dir, pair(dataDir, dir)
+}
+
+// pair marks blobDir as a blob directory, and writes the pairing ID into both directories. It generates an ID if the
+// data directory doesn't have one yet.
+func pair(dataDir, blobDir string) error {
+	allowed := append(store.Names(), ownerFile)
+	if err := disk.Claim(blobDir, disk.StoreMark, allowed...); err != nil {
 		return fmt.Errorf("can't use the blob directory: %w", err)
 	}
-	write := func(path, text string) error {
-		return disk.WriteFile(path, func(f *os.File) error { _, err := fmt.Fprintln(f, text); return err })
+
+	id, _, err := readBlobDir(dataDir)
+	if err != nil {
+		return err
 	}
-	id, _, err := readBlobDir(filepath.Dir(record))
 	if id == "" {
 		id = rand.Text()
 	}
-	if err == nil {
-		err = write(record, id+"\n"+dir)
+
+	if err := writeText(filepath.Join(dataDir, blobDirFile), id+"\n"+blobDir); err != nil {
+		return err
 	}
-	if err == nil {
-		err = write(filepath.Join(dir, ownerFile), id)
-	}
-	return err
+
+	return writeText(filepath.Join(blobDir, ownerFile), id)
 }
 
+// writeText atomically replaces the contents of a file with text and a final newline.
+func writeText(path, text string) error {
+	return disk.WriteFile(path, func(f *os.File) error {
+		_, err := fmt.Fprintln(f, text)
+		return err
+	})
+}
+
+// isSame reports whether two paths exist and lead to the same file or directory.
 func isSame(a, b string) bool {
-	x, err := os.Stat(a)
-	y, other := os.Stat(b)
-	return err == nil && other == nil && os.SameFile(x, y)
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }

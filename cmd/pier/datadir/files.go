@@ -10,34 +10,37 @@ import (
 )
 
 const (
-	// StateFile is the replicated state.
+	// StateFile is the database that holds the replicated state.
 	StateFile = "state.db"
 	// FormerFile is the state that a node had before `pier cluster rejoin`. It is kept until the node has received a
 	// cluster's state. If no other node has its images, `pier cluster recover` can restore them from this file.
 	FormerFile = "state.former"
-	// SecretFile has the cluster's secrets, unless a setting names another file.
+	// SecretFile holds the cluster secrets, unless --cluster-secret-file names another file.
 	SecretFile = "cluster.secret"
-	// HistoryFile has the node's last day, for the charts of the web UI.
+	// HistoryFile holds the node's statistics for the last 24 hours, which the web UI shows as charts.
 	HistoryFile = "history.json"
 )
 
-// LostState is the advice for a node that can't read its state.
+// LostState is appended to error messages to tell the operator what to do when a node can't read its state file.
 const LostState = cluster.Repair + "; if that fails, restore a backup"
 
-// HasFormer reports whether a data directory has a FormerFile.
+// HasFormer reports whether a data directory still holds the state from before `pier cluster rejoin`. See FormerFile.
 func HasFormer(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, FormerFile))
 	return err == nil
 }
 
-// earlyFiles may be in a data directory before a node's first start: the cluster's secret, settings, certificates and
-// keys. The image sets TMPDIR to the data directory, so temporary folders of other commands may be there too.
+// earlyFiles matches the files that a data directory may contain before the node's first start: the cluster secret,
+// configuration files, certificates and keys. The container image sets TMPDIR to the data directory, so the temporary
+// directories of other pier commands are allowed too.
 var earlyFiles = []string{
 	SecretFile, "*.yaml", "*.yml", "*.pem", "*.crt", "*.key", "pier-backup-*", "pier-restore-*", "pier-dev-*",
 }
 
-// Claim makes and marks a data directory. It returns a *disk.ForeignError if the directory has no mark, and
-// has other files than earlyFiles and those in allowed.
+// Claim creates a data directory if necessary, and writes the marker file that identifies it as Pier's.
+//
+// It returns a *disk.ForeignError if an unmarked directory contains files that may belong to something else. The
+// cluster secret, configuration files, certificates and the names in allowed are accepted.
 func Claim(dir string, allowed ...string) error {
 	if err := disk.Claim(dir, disk.DataMark, append(allowed, earlyFiles...)...); err != nil {
 		return fmt.Errorf("can't use the data directory: %w", err)

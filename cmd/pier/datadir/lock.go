@@ -10,13 +10,14 @@ import (
 	"pier/internal/disk"
 )
 
-// Lock fails if another process uses a data directory or a blob directory. The lock ends with unlock or with the
-// process.
+// Lock takes an exclusive lock on a data directory or a blob directory, and fails at once if another process holds it.
+// The lock is released when unlock is called or the process exits. It is safe to call unlock more than once.
 func Lock(dir string) (unlock func() error, err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
+
 	if err := disk.Lock(f); err != nil {
 		_ = f.Close()
 		if errors.Is(err, disk.ErrLocked) {
@@ -24,36 +25,59 @@ func Lock(dir string) (unlock func() error, err error) {
 		}
 		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
-	return sync.OnceValue(func() error { return errors.Join(disk.Unlock(f), f.Close()) }), nil
+
+	return sync.OnceValue(func() error {
+		return errors.Join(disk.Unlock(f), f.Close())
+	}), nil
 }
 
-// LockStopped locks the data directory of a stopped node for a command. It returns fs.ErrNotExist if no node has run
-// there. It returns a *disk.ForeignError if the directory has other files and no mark.
+// LockStopped locks the existing data directory of a stopped node, so that a command can work on its files.
+//
+// It returns fs.ErrNotExist if no node has ever run in dir, and fails if dir holds backups instead of a node's data.
+// Otherwise it behaves like Open.
 func LockStopped(dir string) (unlock func() error, err error) {
-	if _, err := os.Stat(filepath.Join(dir, "blobs")); err != nil && !disk.DataMark.IsIn(dir) {
+	_, err = os.Stat(filepath.Join(dir, "blobs"))
+	if err != nil && !disk.DataMark.IsIn(dir) {
 		return nil, fmt.Errorf("no node has run with the data directory %s: %w", dir, err)
 	}
+
 	if disk.BackupMark.IsIn(dir) {
 		return nil, fmt.Errorf(
 			"%s has backups, not a node's data; run `pier restore` to create a data directory from them", dir)
 	}
+
 	return Open(dir, BlobDir(dir))
 }
 
-// Open claims and locks a data directory, see Claim. If root calls it, unlock also gives the new files in both
-// directories to their owners, since the node may run as another user. blobDir may be empty.
+// Open claims and locks a data directory, and returns the errors of Claim and Lock. blobDir is empty if the node has no
+// separate blob directory.
+//
+// If the process runs as root, unlock also hands the new files in both directories over to the directories' owners,
+// because the node may run as another user.
 func Open(dir, blobDir string, allowed ...string) (unlock func() error, err error) {
-	finish := disk.KeepOwner(dir)
-	if data := finish; blobDir != "" && blobDir != dir {
-		blobs := disk.KeepOwner(blobDir)
-		finish = func() error { return errors.Join(data(), blobs()) }
-	}
+	restoreOwners := keepOwners(dir, blobDir)
+
 	if err := Claim(dir, allowed...); err != nil {
-		return nil, errors.Join(err, finish())
+		return nil, errors.Join(err, restoreOwners())
 	}
+
 	release, err := Lock(dir)
 	if err != nil {
-		return nil, errors.Join(err, finish())
+		return nil, errors.Join(err, restoreOwners())
 	}
-	return sync.OnceValue(func() error { return errors.Join(finish(), release()) }), nil
+
+	return sync.OnceValue(func() error {
+		return errors.Join(restoreOwners(), release())
+	}), nil
+}
+
+// keepOwners applies disk.KeepOwner to the data directory, and to the blob directory if that is a separate one.
+func keepOwners(dataDir, blobDir string) (restore func() error) {
+	restoreData := disk.KeepOwner(dataDir)
+	if blobDir == "" || blobDir == dataDir {
+		return restoreData
+	}
+
+	restoreBlobs := disk.KeepOwner(blobDir)
+	return func() error { return errors.Join(restoreData(), restoreBlobs()) }
 }

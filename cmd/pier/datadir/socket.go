@@ -9,21 +9,31 @@ import (
 )
 
 const (
-	// SocketFile is the socket that the admin API listens on.
+	// SocketFile is the control socket: the Unix socket on which the node serves the admin API to local commands.
 	SocketFile = "pier.sock"
-	// SocketPathFile has the path of that socket if it can't be in the data directory: many network shares have no
-	// sockets, and a socket's path may have only about 100 bytes.
+	// SocketPathFile holds the path of the control socket when the socket can't be in the data directory. Many network
+	// file systems don't support sockets, and a socket's path is limited to about 100 bytes.
 	SocketPathFile = "pier.sock.path"
 )
 
-// Socket returns the path of the control socket of a data directory's node. It ignores a SocketPathFile that leads to
-// a stranger's socket: after a crash, any user can take the name in the directory for temporary files.
+// Socket returns the path of the control socket for the node whose data directory is dir.
+//
+// It ignores a SocketPathFile that points into a directory owned by an untrusted user. After a crash, any user could
+// recreate that path under the system's temporary directory and impersonate the node.
 func Socket(dir string) string {
+	defaultPath := filepath.Join(dir, SocketFile)
 	pathFile := filepath.Join(dir, SocketPathFile)
+
 	path, err := os.ReadFile(pathFile)
-	trusted := []int{0, os.Geteuid(), disk.Owner(pathFile)}
-	if err == nil && slices.Contains(trusted, disk.Owner(filepath.Dir(string(path)))) {
-		return string(path)
+	if err != nil {
+		return defaultPath
 	}
-	return filepath.Join(dir, SocketFile)
+
+	owner := disk.Owner(filepath.Dir(string(path)))
+	trustedUsers := []int{0, os.Geteuid(), disk.Owner(pathFile)}
+	if !slices.Contains(trustedUsers, owner) {
+		return defaultPath
+	}
+
+	return string(path)
 }
