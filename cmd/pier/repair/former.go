@@ -11,57 +11,74 @@ import (
 	"pier/fsm"
 )
 
-// Contents says what a state has that would be lost with it.
+// Contents says which kinds of data a replicated state holds, and therefore what would be lost if it were discarded.
 type Contents struct {
 	Images, Users, Policies bool
 	ClusterID               string
 }
 
-// Empty reports whether nothing would be lost.
+// Empty reports whether the state has no images, users or policies.
 func (c Contents) Empty() bool { return !c.Images && !c.Users && !c.Policies }
 
-// ContentsOf describes a state. The user named except doesn't count. Providers and trust rules count as users.
-func ContentsOf(state *fsm.State, except string) (Contents, error) {
+// ContentsOf reports which kinds of data a state holds. Identity providers and trust rules count as users, and the user
+// named ignoredUser doesn't count.
+//
+// If parts of the state are unreadable, it returns the first error together with what it found in the other parts.
+func ContentsOf(state *fsm.State, ignoredUser string) (Contents, error) {
 	counts, countErr := state.Counts()
 	access, accessErr := state.Access()
-	id, idErr := state.Setting(fsm.SettingClusterID)
-	users := slices.ContainsFunc(access.Principals, func(p fsm.Principal) bool { return p.Name != except })
+	clusterID, idErr := state.Setting(fsm.SettingClusterID)
 	policies, policyErr := state.Policies()
-	return Contents{
-		Images: counts.Repositories > 0, Users: users || len(access.Providers)+len(access.Trusts) > 0,
+
+	hasUsers := slices.ContainsFunc(access.Principals, func(p fsm.Principal) bool { return p.Name != ignoredUser })
+	contents := Contents{
+		Images:    counts.Repositories > 0,
+		Users:     hasUsers || len(access.Providers) > 0 || len(access.Trusts) > 0,
 		Policies:  len(policies) > 0,
-		ClusterID: id,
-	}, cmp.Or(countErr, accessErr, idErr, policyErr)
+		ClusterID: clusterID,
+	}
+
+	return contents, cmp.Or(countErr, accessErr, idErr, policyErr)
 }
 
-// Former describes the state that a node had before Rejoin. If there is none, or it can't be read, it has nothing.
+// Former reports which kinds of data the node held before Rejoin reset it. The result is empty if the data directory
+// has no former state, or if that state can't be opened.
 func Former(dir string) Contents {
 	if !datadir.HasFormer(dir) {
 		return Contents{}
 	}
-	former, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)})
+
+	state, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)})
 	if err != nil {
 		return Contents{}
 	}
-	defer func() { _ = former.Close() }()
-	had, _ := ContentsOf(former, "")
-	return had
+	defer func() { _ = state.Close() }()
+
+	contents, _ := ContentsOf(state, "")
+	return contents
 }
 
-// DropFormer removes the state from before Rejoin, which the latest state of a cluster has replaced. It returns
-// cluster.ErrNewCluster if the former state has images or users, but the node has joined a different cluster that has
-// none. The former state may then be their only copy.
+// DropFormer deletes the state that Rejoin set aside, once the node has received the latest state of its cluster.
+//
+// It keeps the file and returns cluster.ErrNewCluster if the former state has images or users, but the node has joined
+// a different cluster that has none. The former state may then be their only copy.
 func DropFormer(dir string, latest *fsm.State) error {
-	has, err := ContentsOf(latest, "")
+	current, err := ContentsOf(latest, "")
 	if err != nil {
 		return err
 	}
-	if !has.Images || !has.Users {
-		had := Former(dir)
-		same := had.ClusterID != "" && had.ClusterID == has.ClusterID // a cluster gets its ID a moment after it forms
-		if !same && (had.Images && !has.Images || had.Users && !has.Users) {
+
+	if !current.Images || !current.Users {
+		former := Former(dir)
+		losesImages := former.Images && !current.Images
+		losesUsers := former.Users && !current.Users
+
+		// A cluster gets its ID shortly after it forms, so two empty IDs don't prove that it is the same cluster.
+		sameCluster := former.ClusterID != "" && former.ClusterID == current.ClusterID
+		if !sameCluster && (losesImages || losesUsers) {
 			return cluster.ErrNewCluster
 		}
 	}
+
 	return os.Remove(filepath.Join(dir, datadir.FormerFile))
 }

@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -11,21 +10,35 @@ import (
 	"pier/fsm"
 )
 
-// Dissolve calls cluster.Dissolve for a node that is about to start. It returns cluster.ErrFoundedAlone if the node
-// has a repository, a user or a policy. The user adminUser doesn't count, since the settings add it to each registry.
-// The caller has locked the data directory.
+// Dissolve discards the empty single-node cluster that a node formed on its own, so that the node can join another
+// cluster. See cluster.Dissolve. Call it before the node starts, with the data directory locked.
+//
+// It returns cluster.ErrFoundedAlone if the node has a repository, a user or a policy, which would be lost. The user
+// named adminUser doesn't count, because --admin-user creates that user in every new registry.
 func Dissolve(dir, adminUser string) error {
-	var fatal error
-	state, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.StateFile), Fatal: func(err error) { fatal = err }})
+	var fatalErr error
+	state, err := fsm.Open(fsm.Config{
+		Path:  filepath.Join(dir, datadir.StateFile),
+		Fatal: func(err error) { fatalErr = err },
+	})
 	if err != nil {
 		return fmt.Errorf("open the state: %w", err)
 	}
-	err = cluster.Dissolve(dir, state, func() error {
-		has, err := ContentsOf(state, adminUser)
-		if err == nil && !has.Empty() {
-			err = fmt.Errorf("%s: %w", dir, cluster.ErrFoundedAlone)
+
+	checkEmpty := func() error {
+		contents, err := ContentsOf(state, adminUser)
+		switch {
+		case fatalErr != nil:
+			return fatalErr
+		case err != nil:
+			return err
+		case !contents.Empty():
+			return fmt.Errorf("%s: %w", dir, cluster.ErrFoundedAlone)
 		}
-		return cmp.Or(fatal, err)
-	})
+
+		return nil
+	}
+
+	err = cluster.Dissolve(dir, state, checkEmpty)
 	return errors.Join(err, state.Close())
 }

@@ -21,112 +21,150 @@ type Survivor struct {
 	Entry uint64    `json:"entry"` // index of the last log entry
 	Time  time.Time `json:"time"`
 	fsm.Counts
-	// Cache and NonVoter say that the node ran with --capacity 0 and --voter=false. A node that is alone refuses both.
+	// Cache and NonVoter report whether the node ran with --capacity 0 and --voter=false, respectively. The only
+	// member of a cluster can't start with either flag.
 	Cache    bool `json:"cache,omitempty"`
 	NonVoter bool `json:"non_voter,omitempty"`
-	// LeftOut has an error for each change in the log that Recover couldn't apply.
+	// LeftOut holds an error message for each entry of the Raft log that Recover couldn't apply.
 	LeftOut []string `json:"left_out,omitempty"`
 }
 
-// Examine describes the state on a stopped node's disk, to find the node with the newest state. The node can be started
-// in its cluster afterwards. Examine returns the same errors as Recover.
+// Examine describes the state on a stopped node's disk, so that the operator can choose the best node to recover from.
+// Unlike after Recover, the node is still a member of its cluster afterwards. It returns the same errors as Recover.
 func Examine(dir string) (Survivor, error) {
 	return withState(dir, func(string, *fsm.State) error { return nil })
 }
 
-// Recover makes a stopped node the only member of a new cluster, with all that its disk has. If the node hasn't joined
-// a cluster since Rejoin, Recover undoes Rejoin. It returns the errors of datadir.LockStopped, and a
-// *boltfile.DamagedError if the state is damaged and can't be rebuilt from the log.
+// Recover makes a stopped node the only member of a new cluster, and keeps all the data on its disk. If Rejoin has
+// reset the node and it hasn't joined a cluster since, Recover brings back the state from before the reset.
+//
+// It returns the errors of datadir.LockStopped, and a *boltfile.DamagedError if the state is damaged and can't be
+// rebuilt from the Raft log.
 func Recover(dir string) (Survivor, error) {
 	return withState(dir, func(dir string, state *fsm.State) error {
 		if !datadir.HasFormer(dir) {
 			return cluster.Recover(dir, state)
 		}
-		err := cluster.Forget(dir) // the log doesn't belong to this state
-		if err == nil {
-			err = cluster.Recover(dir, state)
+
+		// The Raft log on disk doesn't belong to the former state, so it must not be applied to it.
+		if err := cluster.Forget(dir); err != nil {
+			return err
 		}
-		if err == nil {
-			err = disk.Rename(filepath.Join(dir, datadir.FormerFile), filepath.Join(dir, datadir.StateFile))
+		if err := cluster.Recover(dir, state); err != nil {
+			return err
 		}
-		return err
+
+		return disk.Rename(filepath.Join(dir, datadir.FormerFile), filepath.Join(dir, datadir.StateFile))
 	})
 }
 
+// changeFunc modifies an open state, which belongs to the data directory dir.
 type changeFunc func(dir string, state *fsm.State) error
 
-// withState locks a data directory and changes its state.
-func withState(dir string, change changeFunc) (out Survivor, err error) {
+// withState locks a data directory and calls change with the node's state. It prefers the state that Rejoin set aside,
+// if there is one. If the state file is missing or damaged, it tries to rebuild the state from the Raft log.
+func withState(dir string, change changeFunc) (_ Survivor, err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {
-		return out, err
+		return Survivor{}, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
+
 	if !datadir.HasFormer(dir) {
-		state := filepath.Join(dir, datadir.StateFile)
-		if _, err = os.Stat(state); err == nil {
-			out, err = changeState(dir, state, change)
+		survivor, stateErr := changeCurrentState(dir, change)
+		if stateErr == nil {
+			return survivor, nil
 		}
-		if err == nil {
-			return out, nil
-		}
-		if err := rebuildState(dir, err); err != nil {
-			return out, err
+
+		if err := rebuildState(dir, stateErr); err != nil {
+			return survivor, err
 		}
 	}
+
 	return changeState(dir, filepath.Join(dir, datadir.FormerFile), change)
 }
 
-// rebuildState makes datadir.FormerFile from the Raft log if err says that the state is damaged or missing. This needs
-// a log with all changes ever made, which only a small registry has. Otherwise it returns an error.
-func rebuildState(dir string, err error) error {
-	if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged && !errors.Is(err, os.ErrNotExist) {
-		return err
+// rebuildState replays the Raft log into a new state, which it saves as datadir.FormerFile. This works only if the log
+// still contains every change ever made, which is the case only in small registries.
+//
+// cause is the error from using the state file. Unless it says that the file is damaged or missing, rebuildState does
+// nothing and returns cause.
+func rebuildState(dir string, cause error) error {
+	_, damaged := errors.AsType[*boltfile.DamagedError](cause)
+	if !damaged && !errors.Is(cause, os.ErrNotExist) {
+		return cause
 	}
-	fresh := filepath.Join(dir, datadir.StateFile+".rebuilt")
-	defer func() { _ = os.Remove(fresh) }()
-	_ = os.Remove(fresh) // an interrupted call may have left it
-	_, failed := changeState(dir, fresh, func(dir string, state *fsm.State) error {
-		err := cluster.Replay(dir, state)
-		if err == nil && state.AppliedIndex() == 0 {
-			err = errors.New("the raft log is missing, damaged or empty")
+
+	tempPath := filepath.Join(dir, datadir.StateFile+".rebuilt")
+	_ = os.Remove(tempPath) // An interrupted attempt may have left this file behind.
+	defer func() { _ = os.Remove(tempPath) }()
+
+	_, err := changeState(dir, tempPath, func(dir string, state *fsm.State) error {
+		if err := cluster.Replay(dir, state); err != nil {
+			return err
 		}
-		return err
+		if state.AppliedIndex() == 0 {
+			return errors.New("the raft log is missing, damaged or empty")
+		}
+		return nil
 	})
-	if failed != nil {
-		return fmt.Errorf("%w, and can't be rebuilt: %w; use another survivor or a backup", err, failed)
+	if err != nil {
+		return fmt.Errorf("%w, and can't be rebuilt: %w; use another survivor or a backup", cause, err)
 	}
-	return disk.Rename(fresh, filepath.Join(dir, datadir.FormerFile))
+
+	return disk.Rename(tempPath, filepath.Join(dir, datadir.FormerFile))
 }
 
-func changeState(dir, path string, change changeFunc) (out Survivor, err error) {
-	var fatal error
+// changeCurrentState calls changeState for datadir.StateFile. It returns os.ErrNotExist instead of creating the file.
+func changeCurrentState(dir string, change changeFunc) (Survivor, error) {
+	path := filepath.Join(dir, datadir.StateFile)
+	if _, err := os.Stat(path); err != nil {
+		return Survivor{}, err
+	}
+
+	return changeState(dir, path, change)
+}
+
+// changeState opens or creates the state file at path, calls change, and describes the resulting state.
+func changeState(dir, path string, change changeFunc) (_ Survivor, err error) {
+	var fatalErr error
 	var leftOut []string
 	state, err := fsm.Open(fsm.Config{
-		Path: path, Fatal: func(err error) { fatal = err },
+		Path:     path,
+		Fatal:    func(err error) { fatalErr = err },
 		LeaveOut: func(err error) { leftOut = append(leftOut, err.Error()) },
 	})
 	if err != nil {
-		return out, err
+		return Survivor{}, err
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
-	id := cluster.StoredID(dir) // before the change, which may replace the ID and the records
-	nodes, _ := state.Nodes()   // damaged records must not prevent a recovery
+
+	// Read the node's ID and the member records first, because the change may replace them. The error is ignored so
+	// that damaged records don't prevent a recovery.
+	id := cluster.StoredID(dir)
+	nodes, _ := state.Nodes()
+
 	if err := change(dir, state); err != nil {
-		return out, errors.Join(err, fatal)
+		return Survivor{}, errors.Join(err, fatalErr)
 	}
+
 	term, entryErr := state.Term()
 	entry := state.AppliedIndex()
-	if filepath.Base(path) == datadir.StateFile { // the log doesn't belong to any other state
+	if filepath.Base(path) == datadir.StateFile {
+		// The Raft log may have newer entries, but they count only for the current state file, not for a former one.
 		term, entry, entryErr = cluster.LastEntry(dir, state)
 	}
+
 	counts, countErr := state.Counts()
-	last, timeErr := state.Time()
-	out = Survivor{Term: term, Entry: entry, Time: last, Counts: counts, LeftOut: leftOut}
+	lastChange, timeErr := state.Time()
+
+	survivor := Survivor{Term: term, Entry: entry, Time: lastChange, Counts: counts, LeftOut: leftOut}
 	for _, n := range nodes {
 		if n.ID == id {
-			out.Cache, out.NonVoter = n.Capacity == 0, n.NonVoter
+			survivor.Cache = n.Capacity == 0
+			survivor.NonVoter = n.NonVoter
 		}
 	}
-	return out, errors.Join(entryErr, countErr, timeErr)
+
+	return survivor, errors.Join(entryErr, countErr, timeErr)
 }

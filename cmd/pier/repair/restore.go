@@ -16,38 +16,56 @@ import (
 	"pier/internal/disk"
 )
 
-// Restore fills an empty data directory, so that a node can start there as the only member of a new cluster. It calls
-// write, which must write the state to the path state, and each blob to the path that blob returns. After an
-// interruption, call it again. It returns a *disk.ForeignError if the directory has other files and no mark. An
-// empty blobDir means dir.
-func Restore(dir, blobDir string, write func(state string, blob func(digest.Digest) string) error) (err error) {
+// Restore fills an empty data directory from a backup, so that a node can start there as the only member of a new
+// cluster. An empty blobDir puts the blobs into the data directory. An interrupted Restore can be run again.
+//
+// The caller supplies the data through write, which must write the state file to statePath, and each blob to the path
+// that blobPath returns.
+//
+// Restore fails if dir already holds a node's state, and returns a *disk.ForeignError if it holds unrelated files.
+func Restore(dir, blobDir string, write func(statePath string, blobPath func(digest.Digest) string) error) (err error) {
 	unlock, err := datadir.Open(dir, blobDir)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	state := filepath.Join(dir, datadir.StateFile)
-	if _, err := os.Stat(state); err == nil || datadir.HasFormer(dir) {
+
+	statePath := filepath.Join(dir, datadir.StateFile)
+	if _, err := os.Stat(statePath); err == nil || datadir.HasFormer(dir) {
 		return fmt.Errorf("%s has a node's data; restore into an empty directory", dir)
 	}
-	if err := cluster.Forget(dir); err != nil { // an interrupted restore may have left files
+
+	// An interrupted restore may have left Raft files behind.
+	if err := cluster.Forget(dir); err != nil {
 		return err
 	}
-	if blobDir, err = datadir.ClaimBlobDir(dir, blobDir); err != nil {
+
+	blobDir, err = datadir.ClaimBlobDir(dir, blobDir)
+	if err != nil {
 		return err
 	}
-	fresh := state + ".restored" // renamed at the end, when the restore is complete
-	if err := write(fresh, func(d digest.Digest) string { return store.Path(blobDir, d) }); err != nil {
+
+	// The state file gets its final name last, so its presence means that the restore is complete.
+	tempPath := statePath + ".restored"
+	blobPath := func(d digest.Digest) string { return store.Path(blobDir, d) }
+	if err := write(tempPath, blobPath); err != nil {
 		return err
 	}
-	_, err = changeState(dir, fresh, func(dir string, state *fsm.State) error {
-		// A rotation in the backup doesn't apply: this node's secret is new, or may be newer than the backup.
-		// The webhooks are paused, so that a rehearsal deploys nothing.
-		return errors.Join(state.ForgetRotation(), state.PauseWebhooks(), cluster.Recover(dir, state))
+
+	_, err = changeState(dir, tempPath, func(dir string, state *fsm.State) error {
+		return errors.Join(
+			// A secret rotation recorded in the backup no longer applies, since this node's secret may be newer.
+			state.ForgetRotation(),
+			// Webhooks are paused so that a test restore doesn't trigger real deployments.
+			state.PauseWebhooks(),
+			cluster.Recover(dir, state),
+		)
 	})
-	if err == nil {
-		syscall.Sync() // makes the names of all other files durable
-		err = disk.Rename(fresh, state)
+	if err != nil {
+		return err
 	}
-	return err
+
+	// Make the directory entries of all other files durable before the state file appears.
+	syscall.Sync()
+	return disk.Rename(tempPath, statePath)
 }
