@@ -19,81 +19,104 @@ import (
 const ServiceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 const (
-	pageTime = time.Minute
-	maxPages = 10_000
+	pageTimeout = time.Minute
+	maxPages    = 10_000
 )
 
-// resources are the objects that name images. Those images run now, after a rollback, or at a later time.
+// resources lists the API paths of the Kubernetes objects that refer to images. Besides the images that run now, they
+// cover those that a rollback or a scheduled job would need.
 var resources = []string{
 	"/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/apps/v1/controllerrevisions", "/apis/batch/v1/cronjobs",
 }
 
-// Cluster is the API server of a Kubernetes cluster.
+// Cluster says how a pod reaches the API server of its Kubernetes cluster.
 type Cluster struct {
-	Host, Port string // from KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT
-	AccountDir string // see ServiceAccountDir
+	// Host and Port are the values of KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT.
+	Host, Port string
+	// AccountDir holds the service account's token and CA certificate. It is normally ServiceAccountDir.
+	AccountDir string
 }
 
-// Read returns the images of all namespaces.
+// Read returns the images that the workloads in all namespaces refer to. It fails outside a Kubernetes pod, and if it
+// can't list all Pods, ReplicaSets, ControllerRevisions and CronJobs.
 func (c Cluster) Read(ctx context.Context) (Images, error) {
 	if c.Host == "" || c.Port == "" {
 		return nil, errors.New("this is no pod of Kubernetes: KUBERNETES_SERVICE_HOST or its port is not set")
 	}
+
 	ca, caErr := os.ReadFile(filepath.Join(c.AccountDir, "ca.crt"))
-	token, err := os.ReadFile(filepath.Join(c.AccountDir, "token"))
-	if err = errors.Join(caErr, err); err != nil {
+	token, tokenErr := os.ReadFile(filepath.Join(c.AccountDir, "token"))
+	if err := errors.Join(caErr, tokenErr); err != nil {
 		return nil, fmt.Errorf("the pod needs the token of a service account: %w", err)
 	}
+
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca) // without a certificate, the request fails
+	roots.AppendCertsFromPEM(ca) // If the file has no valid certificate, the TLS handshake reports the error.
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 	defer transport.CloseIdleConnections()
+
 	server := apiServer{
-		client: &http.Client{Transport: transport, Timeout: pageTime},
-		url:    "https://" + net.JoinHostPort(c.Host, c.Port), token: strings.TrimSpace(string(token)),
+		client: &http.Client{Transport: transport, Timeout: pageTimeout},
+		url:    "https://" + net.JoinHostPort(c.Host, c.Port),
+		token:  strings.TrimSpace(string(token)),
 	}
-	all := Images{}
+
+	images := Images{}
 	for _, path := range resources {
-		if err := server.list(ctx, path, all); err != nil {
+		if err := server.list(ctx, path, images); err != nil {
 			return nil, fmt.Errorf("list %s: %w", path, err)
 		}
 	}
-	return all, nil
+
+	return images, nil
 }
 
+// apiServer is a minimal client for the Kubernetes API.
 type apiServer struct {
 	client     *http.Client
 	url, token string
 }
 
-func (s apiServer) list(ctx context.Context, path string, into Images) (err error) {
-	next := ""
+// list reads all pages of the resource at path, and adds the images that they mention to images.
+func (s apiServer) list(ctx context.Context, path string, images Images) error {
+	continueToken := ""
 	for range maxPages {
-		if next, err = s.page(ctx, path, next, into); err != nil || next == "" {
+		next, err := s.page(ctx, path, continueToken, images)
+		if err != nil {
 			return err
 		}
+		if next == "" {
+			return nil
+		}
+
+		continueToken = next
 	}
+
 	return fmt.Errorf("there are more than %d pages", maxPages)
 }
 
-func (s apiServer) page(ctx context.Context, path, from string, into Images) (next string, err error) {
-	query := url.Values{"limit": {"500"}, "continue": {from}}
+// page reads one page of a resource into images. It returns the continue token of the next page, or "" after the last.
+func (s apiServer) page(ctx context.Context, path, continueToken string, images Images) (next string, err error) {
+	query := url.Values{"limit": {"500"}, "continue": {continueToken}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return "", err
 	}
 	req.Header.Set("Authorization", "Bearer "+s.token)
 	req.Header.Set("Accept", "application/json")
+
 	resp, err := s.client.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	switch resp.StatusCode {
 	case http.StatusOK:
-		return into.readJSON(resp.Body)
+		return images.readJSON(resp.Body)
 	case http.StatusForbidden:
 		return "", errors.New("the service account needs a ClusterRole with the verb list on this resource")
+	default:
+		return "", fmt.Errorf("the API server answers %s", resp.Status)
 	}
-	return "", fmt.Errorf("the API server answers %s", resp.Status)
 }

@@ -1,4 +1,6 @@
-// Package workloads finds the images that run: in the JSON of kubectl, in plain lines, or at the API server of the
-// Kubernetes cluster that the program runs in. It returns an error for a list that it can't read completely, since a
-// part of a list would leave images unprotected.
+// Package workloads finds out which images are in use, so that retention policies and garbage collection keep them.
+//
+// Start with Read, which parses the JSON output of kubectl or a plain list of image references. Cluster.Read instead
+// queries the API server of the Kubernetes cluster in which Pier runs. Both fail if they can't read the whole list,
+// because a partial list would leave some images unprotected.
 package workloads

@@ -12,159 +12,224 @@ import (
 )
 
 const (
-	maxImages = 100_000 // of all registries
-	maxName   = 600     // bytes of a host, a repository, a tag and a digest
-	maxDepth  = 200
-	maxToken  = 4 << 20 // Kubernetes stores no larger object
+	// maxImages limits the number of images in a list, counting those of all registries.
+	maxImages = 100_000
+	// maxName limits the length in bytes of an image reference, including its host, tag and digest.
+	maxName = 600
+	// maxDepth limits how deeply JSON objects and arrays may be nested.
+	maxDepth = 200
+	// maxToken limits the size in bytes of one JSON token. Kubernetes doesn't store objects larger than this.
+	maxToken = 4 << 20
 )
 
-// Image is a tag or a digest in a repository of a registry.
+// Image identifies an image in a registry, either by tag or by digest.
 type Image struct {
-	Host string // with its port
+	Host string // the registry, as HOST or HOST:PORT
 	Name string // REPOSITORY:TAG or REPOSITORY@DIGEST
 }
 
 // Images is a set of images.
 type Images map[Image]bool
 
-// add adds the tag and the digest of a name such as registry.lan/team/app:1@sha256:…. It ignores names without a host,
-// which are those of Docker Hub, and the bare IDs of images.
-func (all Images) add(text string) error {
-	if _, rest, ok := strings.Cut(text, "://"); ok { // Docker's runtime reports docker-pullable://NAME@DIGEST
-		text = rest
+// add parses a reference such as registry.lan/team/app:1@sha256:…, and adds one entry for its tag and one for its
+// digest. It ignores bare image IDs, and references without a host, which refer to Docker Hub.
+func (images Images) add(reference string) error {
+	// The Docker runtime reports images as docker-pullable://NAME@DIGEST.
+	if _, rest, ok := strings.Cut(reference, "://"); ok {
+		reference = rest
 	}
-	host, path, ok := strings.Cut(text, "/")
-	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" || len(text) > maxName {
+
+	host, path, hasSlash := strings.Cut(reference, "/")
+	hasHost := hasSlash && (strings.ContainsAny(host, ".:") || host == "localhost")
+	if !hasHost || len(reference) > maxName {
 		return nil
 	}
+
 	name, digest, hasDigest := strings.Cut(path, "@")
 	repo, _, hasTag := strings.Cut(name, ":")
 	if hasDigest {
-		all[Image{host, repo + "@" + digest}] = true
+		images[Image{host, repo + "@" + digest}] = true
 	}
 	if hasTag {
-		all[Image{host, name}] = true
-	} else if !hasDigest {
-		all[Image{host, name + ":latest"}] = true
+		images[Image{host, name}] = true
 	}
-	if len(all) > maxImages {
+	if !hasTag && !hasDigest {
+		images[Image{host, name + ":latest"}] = true
+	}
+
+	if len(images) > maxImages {
 		return fmt.Errorf("the list has more than %d images", maxImages)
 	}
+
 	return nil
 }
 
-// Read returns the images in JSON of Kubernetes, or in a text with names that white space separates. In JSON it takes
-// every value of the keys image and imageID, so it needs to know no kind of object.
+// Read returns the images that r mentions. The input is either Kubernetes objects as JSON, or image references
+// separated by white space. In JSON, Read collects every "image" and "imageID" value, so any kind of object works.
+//
+// It fails if the input is malformed, is incomplete, or has more than 100,000 images.
 func Read(r io.Reader) (Images, error) {
-	all, in := Images{}, bufio.NewReader(r)
-	start, err := in.Peek(in.Size())
+	input := bufio.NewReader(r)
+	start, err := input.Peek(input.Size())
 	if err != nil && err != io.EOF {
 		return nil, fmt.Errorf("read the list: %w", err)
 	}
-	if start = bytes.TrimLeftFunc(start, unicode.IsSpace); len(start) == 0 || start[0] != '{' && start[0] != '[' {
-		return all, all.readWords(in)
+
+	images := Images{}
+	if !looksLikeJSON(start) {
+		return images, images.readWords(input)
 	}
-	next, err := all.readJSON(in)
-	if err == nil && next != "" {
-		err = errors.New("the list is only the first page of a longer one; let `kubectl get -o json` fetch all pages")
+
+	continueToken, err := images.readJSON(input)
+	if err != nil {
+		return images, err
 	}
-	return all, err
+	if continueToken != "" {
+		return images, errors.New(
+			"the list is only the first page of a longer one; let `kubectl get -o json` fetch all pages")
+	}
+
+	return images, nil
 }
 
-func (all Images) readWords(r io.Reader) error {
+// looksLikeJSON reports whether data begins like a JSON object or array.
+func looksLikeJSON(data []byte) bool {
+	data = bytes.TrimLeftFunc(data, unicode.IsSpace)
+	return len(data) > 0 && (data[0] == '{' || data[0] == '[')
+}
+
+// readWords adds the images in a list of references that are separated by white space.
+func (images Images) readWords(r io.Reader) error {
 	words := bufio.NewScanner(r)
 	words.Split(bufio.ScanWords)
+
 	for words.Scan() {
 		word := words.Text()
 		if strings.HasSuffix(word, ":") || strings.ContainsAny(word, `{}"`) {
-			return errors.New("want names of images, or the output of `kubectl get -o json`; this looks like YAML or a message")
+			return errors.New(
+				"want names of images, or the output of `kubectl get -o json`; this looks like YAML or a message")
 		}
-		if err := all.add(word); err != nil {
+
+		if err := images.add(word); err != nil {
 			return err
 		}
 	}
 	if err := words.Err(); err != nil {
 		return fmt.Errorf("read the list: %w", err)
 	}
+
 	return nil
 }
 
-// jsonReader reads JSON token by token, since the pods of a large cluster take hundreds of megabytes.
+// jsonReader collects images from JSON. It streams the input token by token, because the pod list of a large cluster
+// can be hundreds of megabytes long.
 type jsonReader struct {
-	all     Images
+	images  Images
 	input   *io.LimitedReader
 	decoder *json.Decoder
-	next    string // the token for the next page
+	// continueToken is the list's metadata.continue field, which Kubernetes sets if there is another page.
+	continueToken string
 }
 
-// readJSON adds the images in one or more JSON values. If a list has further pages, it returns the token for the next.
-func (all Images) readJSON(r io.Reader) (next string, err error) {
-	j := jsonReader{all: all, input: &io.LimitedReader{R: r}}
+// readJSON adds the images in a sequence of one or more JSON values. If the input is a page of a longer list, it
+// returns the token with which to request the next page.
+func (images Images) readJSON(r io.Reader) (continueToken string, err error) {
+	j := jsonReader{images: images, input: &io.LimitedReader{R: r}}
 	j.decoder = json.NewDecoder(j.input)
 	j.decoder.UseNumber()
-	for values := 0; ; values++ {
-		first, err := j.token()
-		if err == io.EOF && values > 0 {
-			return j.next, nil
-		}
-		if err == nil {
-			err = j.value(first, "", "", 0)
-		}
-		if err == io.EOF || err == io.ErrUnexpectedEOF {
-			return "", errors.New("the JSON of the list is incomplete")
+
+	err = j.readAll()
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return "", errors.New("the JSON of the list is incomplete")
+	}
+	if err != nil {
+		return "", fmt.Errorf("read the list: %w", err)
+	}
+
+	return j.continueToken, nil
+}
+
+// readAll reads top-level values until the input ends. It returns io.EOF or io.ErrUnexpectedEOF if the input is empty
+// or ends inside a value.
+func (j *jsonReader) readAll() error {
+	for count := 0; ; count++ {
+		first, err := j.readToken()
+		if err == io.EOF && count > 0 {
+			return nil
 		}
 		if err != nil {
-			return "", fmt.Errorf("read the list: %w", err)
+			return err
+		}
+
+		if err := j.readValue(first, "", "", 0); err != nil {
+			return err
 		}
 	}
 }
 
-func (j *jsonReader) token() (json.Token, error) {
+// readToken returns the next JSON token. It fails if that takes more than maxToken bytes of input.
+func (j *jsonReader) readToken() (json.Token, error) {
 	j.input.N = maxToken
-	t, err := j.decoder.Token()
+
+	token, err := j.decoder.Token()
 	if err != nil && j.input.N == 0 {
-		err = fmt.Errorf("a value has more than %d bytes", maxToken)
+		return nil, fmt.Errorf("a value has more than %d bytes", maxToken)
 	}
-	return t, err
+
+	return token, err
 }
 
-// value reads the value that begins with the token first. It has the key key, in an object with the key parent.
-func (j *jsonReader) value(first json.Token, parent, key string, depth int) error {
-	switch t := first.(type) {
+// readValue reads a JSON value whose first token has already been consumed. key is the value's own key, and parentKey
+// is the key of the object that contains it.
+func (j *jsonReader) readValue(first json.Token, parentKey, key string, depth int) error {
+	switch token := first.(type) {
 	case string:
-		if key == "image" || key == "imageID" || parent == "image" && key == "reference" { // the last is a volume
-			return j.all.add(t)
+		isImageVolume := parentKey == "image" && key == "reference"
+		if key == "image" || key == "imageID" || isImageVolume {
+			return j.images.add(token)
 		}
-		if depth == 2 && parent == "metadata" && key == "continue" && t != "" {
-			j.next = t
+
+		isContinueToken := depth == 2 && parentKey == "metadata" && key == "continue"
+		if isContinueToken && token != "" {
+			j.continueToken = token
 		}
+
 	case json.Delim:
 		if depth == maxDepth {
 			return fmt.Errorf("it is nested more than %d times", maxDepth)
 		}
-		return j.elements(t == '{', key, depth+1)
+		return j.readElements(token == '{', key, depth+1)
 	}
+
 	return nil
 }
 
-// elements reads the rest of an object or an array.
-func (j *jsonReader) elements(isObject bool, parent string, depth int) error {
+// readElements reads the contents of an object or an array, up to and including the closing delimiter.
+func (j *jsonReader) readElements(isObject bool, parentKey string, depth int) error {
 	for {
-		t, err := j.token()
-		if err != nil || t == json.Delim('}') || t == json.Delim(']') {
+		token, err := j.readToken()
+		if err != nil {
 			return err
 		}
+		if token == json.Delim('}') || token == json.Delim(']') {
+			return nil
+		}
+
 		key := ""
 		if isObject {
-			key, _ = t.(string)
-			if len(key) > maxName { // each level holds its key
+			// Every level of nesting keeps its key in memory, so drop keys that are too long to be of interest.
+			key, _ = token.(string)
+			if len(key) > maxName {
 				key = ""
 			}
-			if t, err = j.token(); err != nil {
+
+			token, err = j.readToken()
+			if err != nil {
 				return err
 			}
 		}
-		if err := j.value(t, parent, key, depth); err != nil {
+
+		if err := j.readValue(token, parentKey, key, depth); err != nil {
 			return err
 		}
 	}
