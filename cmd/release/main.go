@@ -15,14 +15,14 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// release describes one run.
+// release holds the parameters of the release that is being built.
 type release struct {
-	version    string // without the leading v
-	time       time.Time
-	maintainer string
-	caCerts    string // a pattern of PEM files
-	dist       string // the output directory
-	work       string // a temporary directory
+	version    string    // the version without its leading "v", such as "1.2.3"
+	time       time.Time // the timestamp that all packaged files get
+	maintainer string    // the maintainer of the deb and rpm packages
+	caCerts    string    // a glob pattern for the CA certificates that go into the image
+	dist       string    // the output directory
+	work       string    // a temporary directory for intermediate files
 }
 
 func main() {
@@ -32,6 +32,7 @@ func main() {
 	}
 }
 
+// run parses the flags, writes all release artifacts in parallel, and finally writes their checksums.
 func run() (err error) {
 	var r release
 	version := flag.String("version", "", "version, such as v0.1.0")
@@ -40,47 +41,61 @@ func run() (err error) {
 	flag.StringVar(&r.caCerts, "ca-certs", "", "`pattern` of the PEM files that the image trusts")
 	flag.StringVar(&r.dist, "dist", "dist", "output directory, which must not exist")
 	flag.Parse()
-	if !regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`).MatchString(*version) {
+
+	semanticVersion := regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
+	if !semanticVersion.MatchString(*version) {
 		return fmt.Errorf("%q is no version; run make release VERSION=v1.2.3", *version)
 	}
-	r.version, r.time = (*version)[1:], time.Unix(*seconds, 0).UTC()
-	if r.work, err = os.MkdirTemp("", "pier-release"); err != nil {
+	r.version = strings.TrimPrefix(*version, "v")
+	r.time = time.Unix(*seconds, 0).UTC()
+
+	r.work, err = os.MkdirTemp("", "pier-release")
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.work)) }()
+
 	if err := os.Mkdir(r.dist, 0o755); err != nil {
 		return err
 	}
+
 	var steps errgroup.Group
-	for _, step := range []func() error{r.writeImage, r.writeArchives, r.writePackages, r.writeChart} {
-		steps.Go(step)
-	}
+	steps.Go(r.writeImage)
+	steps.Go(r.writeArchives)
+	steps.Go(r.writePackages)
+	steps.Go(r.writeChart)
 	if err := steps.Wait(); err != nil {
 		return err
 	}
+
 	return r.writeChecksums()
 }
 
-// binary returns the path that `make cross` writes for a platform.
+// binary returns the path of the binary that `make cross` builds for a platform.
 func binary(system, arch string) string { return "bin/pier-" + system + "-" + arch }
 
-// output runs a program and returns its standard output.
+// output runs a program and returns its standard output. If env is nil, the program inherits the environment.
 func output(env []string, name string, args ...string) ([]byte, error) {
-	cmd := exec.Command(name, args...)
 	var stderr strings.Builder
-	cmd.Env, cmd.Stderr = env, &stderr
-	out, err := cmd.Output()
+	cmd := exec.Command(name, args...)
+	cmd.Env = env
+	cmd.Stderr = &stderr
+
+	stdout, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, out, &stderr)
+		return nil, fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, stdout, &stderr)
 	}
-	return out, nil
+
+	return stdout, nil
 }
 
+// writeChecksums writes SHA256SUMS, which lists every file in the output directory in the format of sha256sum.
 func (r release) writeChecksums() error {
 	entries, err := os.ReadDir(r.dist)
 	if err != nil {
 		return err
 	}
+
 	var sums []byte
 	for _, e := range entries {
 		data, err := os.ReadFile(filepath.Join(r.dist, e.Name()))
@@ -89,5 +104,6 @@ func (r release) writeChecksums() error {
 		}
 		sums = fmt.Appendf(sums, "%x  %s\n", sha256.Sum256(data), e.Name())
 	}
+
 	return os.WriteFile(filepath.Join(r.dist, "SHA256SUMS"), sums, 0o644)
 }
