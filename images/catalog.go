@@ -58,7 +58,7 @@ func (c *Catalog) CompleteDigest(viewer Viewer, repo fsm.Repo, short fsm.ShortDi
 	return found[0], nil
 }
 
-// Lookup returns the digest of the manifest that ref names. IsUnknown is true for the error if there is none.
+// Lookup returns the digest of the manifest that ref names. If it doesn't exist, the error satisfies IsUnknown.
 func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 	if ref.Tag != "" {
 		return c.state.ResolveTag(ref.Repo, ref.Tag)

@@ -23,6 +23,7 @@ type registry struct {
 	viewer viewer
 }
 
+// withRegistry starts a single node in a synctest bubble, and runs the test against it.
 func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)

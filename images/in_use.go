@@ -14,24 +14,27 @@ import (
 	"pier/fsm"
 )
 
-// maxUsedIndexes bounds the indexes that are kept for one listed digest.
+// maxUsedIndexes limits how many parent indexes are protected for each digest that is in use.
 const maxUsedIndexes = 10_000
 
-// InUseList has the images that run in one cluster or on one host. It is a document of the kind fsm.KindInUse. It never
-// expires, so nothing is deleted when its reporter stops.
+// InUseList lists the images that run in one cluster or on one host, and protects them from retention and garbage
+// collection. It is stored as an fsm.KindInUse document. A list never expires, so its images stay safe if the reports
+// stop.
 type InUseList struct {
 	Name     string    `json:"-"`
 	Reported time.Time `json:"reported"`
-	// Tags and Digests are by repository. The repository need not have them.
+	// Tags and Digests hold the reported images of each repository. They may include images that don't exist here.
 	Tags    map[fsm.Repo][]fsm.Tag       `json:"tags,omitempty"`
 	Digests map[fsm.Repo][]digest.Digest `json:"digests,omitempty"`
 }
 
-// Add adds an image, unless the list has it.
+// Add adds the tag and the digest of ref to the list, unless they are empty or already listed.
 func (l *InUseList) Add(ref Reference) {
 	if l.Tags == nil {
-		l.Tags, l.Digests = map[fsm.Repo][]fsm.Tag{}, map[fsm.Repo][]digest.Digest{}
+		l.Tags = make(map[fsm.Repo][]fsm.Tag)
+		l.Digests = make(map[fsm.Repo][]digest.Digest)
 	}
+
 	if ref.Tag != "" && !slices.Contains(l.Tags[ref.Repo], ref.Tag) {
 		l.Tags[ref.Repo] = append(l.Tags[ref.Repo], ref.Tag)
 	}
@@ -40,70 +43,91 @@ func (l *InUseList) Add(ref Reference) {
 	}
 }
 
-// References returns the tags and then the digests, each by repository.
-func (l InUseList) References() (out []Reference) {
+// References returns all listed tags followed by all listed digests. Both groups are sorted by repository.
+func (l InUseList) References() []Reference {
+	var refs []Reference
+
 	for _, repo := range slices.Sorted(maps.Keys(l.Tags)) {
-		for _, t := range l.Tags[repo] {
-			out = append(out, Reference{Repo: repo, Tag: t})
+		for _, tag := range l.Tags[repo] {
+			refs = append(refs, Reference{Repo: repo, Tag: tag})
 		}
 	}
+
 	for _, repo := range slices.Sorted(maps.Keys(l.Digests)) {
 		for _, d := range l.Digests[repo] {
-			out = append(out, Reference{Repo: repo, Digest: d})
+			refs = append(refs, Reference{Repo: repo, Digest: d})
 		}
 	}
-	return out
+	return refs
 }
 
-// InUseLists returns all lists, by name.
+// InUseLists returns all lists of images in use, sorted by name. It fails if a list can't be read or decoded.
 func InUseLists(state *fsm.State) ([]InUseList, error) {
-	all, err := state.Documents(fsm.KindInUse)
-	lists := make([]InUseList, len(all))
-	for i, d := range all {
-		lists[i].Name = d.Name
-		if err := json.Unmarshal(d.Body, &lists[i]); err != nil {
-			return nil, fmt.Errorf("read the images in use in %s: %w", d.Name, err)
+	documents, err := state.Documents(fsm.KindInUse)
+	if err != nil {
+		return nil, err
+	}
+
+	lists := make([]InUseList, len(documents))
+	for i, document := range documents {
+		lists[i].Name = document.Name
+		if err := json.Unmarshal(document.Body, &lists[i]); err != nil {
+			return nil, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
 		}
 	}
-	return lists, err
+	return lists, nil
 }
 
-// renewInUse renews the leases of the listed digests, which keeps them also without a tag. Their indexes stay too,
-// since those have the signatures.
+// renewInUse renews the leases of all digests that are in use, so that garbage collection keeps them even without a
+// tag. Their parent indexes are renewed too, because signatures are attached to the index.
 func (l *Leases) renewInUse(ctx context.Context) error {
 	lists, err := InUseLists(l.state)
 	if err != nil {
 		return err
 	}
-	due := map[fsm.Use]bool{}
+
+	expiring := make(map[fsm.Use]bool)
 	for _, list := range lists {
 		for _, ref := range list.References() {
 			if ref.Digest == "" {
 				continue
 			}
-			indexes, err := indexesInUse(l.state, ref)
-			if err != nil {
+			if err := l.addExpiring(expiring, ref); err != nil {
 				return err
-			}
-			for _, d := range append(indexes, ref.Digest) {
-				if soon, err := l.state.EndsSoon(ref.Repo, d, false); err != nil {
-					return err
-				} else if soon {
-					due[fsm.Use{Repo: ref.Repo, Digest: d}] = true
-				}
 			}
 		}
 	}
-	for uses := range slices.Chunk(slices.Collect(maps.Keys(due)), pullBatch) {
-		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: uses}); err != nil {
+
+	uses := slices.Collect(maps.Keys(expiring))
+	for batch := range slices.Chunk(uses, pullBatch) {
+		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: batch}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// indexesInUse returns the indexes that lead to a listed digest. It returns none for a layer, which can be in thousands
-// of manifests.
+// addExpiring adds the manifest ref and each of its parent indexes to the set, if its lease expires soon.
+func (l *Leases) addExpiring(expiring map[fsm.Use]bool, ref Reference) error {
+	indexes, err := indexesInUse(l.state, ref)
+	if err != nil {
+		return err
+	}
+
+	for _, d := range append(indexes, ref.Digest) {
+		expiresSoon, err := l.state.EndsSoon(ref.Repo, d, false)
+		if err != nil {
+			return err
+		}
+		if expiresSoon {
+			expiring[fsm.Use{Repo: ref.Repo, Digest: d}] = true
+		}
+	}
+	return nil
+}
+
+// indexesInUse returns the indexes that contain a listed digest, directly or indirectly. It returns nothing if the
+// digest isn't a manifest, because a layer can be part of thousands of images.
 func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
 		return nil, ignoreUnknown(err)
@@ -111,94 +135,140 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	return state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
 }
 
-// Usage says which images are in use, as of the call of ReadUsage. The zero value says that none is.
+// Usage is a snapshot of the images that are in use, created by ReadUsage. In the zero value, no image is in use.
 type Usage struct {
-	// listed has the listed tags and digests, and the indexes that lead to those digests. tagged has the digests that the
-	// listed tags point at.
-	listed, tagged map[Reference][]*InUseList
-	lists          []InUseList
+	// listed maps each reported tag or digest, and each parent index of such a digest, to the lists that report it.
+	listed map[Reference][]*InUseList
+	// tagged maps the digest that a reported tag points to, to the lists that report the tag.
+	tagged map[Reference][]*InUseList
+	lists  []InUseList
 }
 
-// ReadUsage reads all lists. That takes some milliseconds for each list, so use the result for many images.
+// ReadUsage reads all lists of images in use. This takes a few milliseconds per list, so reuse the result when checking
+// many images. It fails if the state can't be read or a list can't be decoded.
 func ReadUsage(state *fsm.State) (Usage, error) {
 	lists, err := InUseLists(state)
-	u := Usage{lists: lists, listed: map[Reference][]*InUseList{}, tagged: map[Reference][]*InUseList{}}
+	if err != nil {
+		return Usage{}, err
+	}
+
+	usage := Usage{
+		listed: make(map[Reference][]*InUseList),
+		tagged: make(map[Reference][]*InUseList),
+		lists:  lists,
+	}
+
 	for i := range lists {
 		for _, ref := range lists[i].References() {
-			if err := u.add(state, ref, &lists[i]); err != nil {
+			if err := usage.add(state, ref, &lists[i]); err != nil {
 				return Usage{}, err
 			}
 		}
 	}
-	return u, err
+	return usage, nil
 }
 
+// add records that a list reports ref. It also records the target of a tag, or the parent indexes of a digest.
 func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
-	note := func(in map[Reference][]*InUseList, ref Reference) { in[ref] = slices.Compact(append(in[ref], list)) }
-	note(u.listed, ref)
+	record := func(in map[Reference][]*InUseList, ref Reference) {
+		in[ref] = slices.Compact(append(in[ref], list))
+	}
+	record(u.listed, ref)
+
 	if ref.Tag != "" {
 		d, err := state.ResolveTag(ref.Repo, ref.Tag)
-		if err == nil {
-			note(u.tagged, Reference{Repo: ref.Repo, Digest: d})
+		if err != nil {
+			return ignoreUnknown(err)
 		}
-		return ignoreUnknown(err)
+
+		record(u.tagged, Reference{Repo: ref.Repo, Digest: d})
+		return nil
 	}
+
 	indexes, err := indexesInUse(state, ref)
-	for _, d := range indexes {
-		note(u.listed, Reference{Repo: ref.Repo, Digest: d})
+	if err != nil {
+		return err
 	}
-	return err
+
+	for _, d := range indexes {
+		record(u.listed, Reference{Repo: ref.Repo, Digest: d})
+	}
+	return nil
 }
 
-// Of returns the lists that have an image in use. With a tag, which points at d, it asks about that tag: the tag is
-// listed, or leads to a listed digest. With an empty tag it asks about the manifest d, under any of its tags.
+// Of returns the lists that report the image d as in use. A list counts if it names d, a manifest inside the index d,
+// or the given tag, which must point to d. If tag is empty, any tag that points to d counts.
 func (u Usage) Of(repo fsm.Repo, tag fsm.Tag, d digest.Digest) []*InUseList {
 	image := Reference{Repo: repo, Digest: d}
-	others := u.tagged[image]
+
+	byTag := u.tagged[image]
 	if tag != "" {
-		others = u.listed[Reference{Repo: repo, Tag: tag}]
+		byTag = u.listed[Reference{Repo: repo, Tag: tag}]
 	}
-	out := slices.Clone(u.listed[image])
-	for _, list := range others {
-		if !slices.Contains(out, list) {
-			out = append(out, list)
+
+	lists := slices.Clone(u.listed[image])
+	for _, list := range byTag {
+		if !slices.Contains(lists, list) {
+			lists = append(lists, list)
 		}
 	}
-	return out
+	return lists
 }
 
-// Untagged returns the listed manifests of a repository that no tag leads to, ordered by digest. An empty repository
-// stands for all.
-func (u Usage) Untagged(state *fsm.State, repo fsm.Repo) (out []Reference, err error) {
-	hasTags := func(r fsm.Reason) bool { return len(r.Tags) > 0 }
+// Untagged returns the manifests that are in use but not reachable from any tag, sorted by repository and digest. An
+// empty repo selects all repositories. It fails only if the state can't be read.
+func (u Usage) Untagged(state *fsm.State, repo fsm.Repo) ([]Reference, error) {
+	var untagged []Reference
+
 	for _, list := range u.lists {
 		for name, digests := range list.Digests {
-			for i := 0; i < len(digests) && (repo == "" || name == repo); i++ {
-				reasons, err := state.WhyIn(name, digests[i])
-				if err != nil {
-					return nil, err
-				}
-				if len(reasons) > 0 && !slices.ContainsFunc(reasons, hasTags) {
-					out = append(out, Reference{Repo: name, Digest: digests[i]})
-				}
+			if repo != "" && name != repo {
+				continue
 			}
+
+			found, err := untaggedAmong(state, name, digests)
+			if err != nil {
+				return nil, err
+			}
+			untagged = append(untagged, found...)
 		}
 	}
-	slices.SortFunc(out, func(a, b Reference) int { return cmp.Compare(a.String(), b.String()) })
-	return slices.Compact(out), nil
+
+	slices.SortFunc(untagged, func(a, b Reference) int { return cmp.Compare(a.String(), b.String()) })
+	return slices.Compact(untagged), nil
 }
 
-// Retention is fsm.State.Retention, but also keeps the tags that are in use.
+// untaggedAmong returns the digests that exist in the repository, but aren't reachable from any tag.
+func untaggedAmong(state *fsm.State, repo fsm.Repo, digests []digest.Digest) ([]Reference, error) {
+	hasTags := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 }
+
+	var untagged []Reference
+	for _, d := range digests {
+		reasons, err := state.WhyIn(repo, d)
+		if err != nil {
+			return nil, err
+		}
+
+		if len(reasons) > 0 && !slices.ContainsFunc(reasons, hasTags) {
+			untagged = append(untagged, Reference{Repo: repo, Digest: d})
+		}
+	}
+	return untagged, nil
+}
+
+// Retention prepares the retention rules for a repository, extended so that they also keep every tag that is in use.
+// It returns the errors of fsm.State.Retention.
 func (u Usage) Retention(state *fsm.State, repo fsm.Repo, rules fsm.Policy) (*fsm.Retention, error) {
-	r, err := state.Retention(repo, rules)
+	retention, err := state.Retention(repo, rules)
 	if err != nil {
 		return nil, err
 	}
-	r.UsedIn = func(t fsm.TagInfo) string {
-		if lists := u.Of(repo, t.Tag, t.Digest); len(lists) > 0 {
+
+	retention.UsedIn = func(tag fsm.TagInfo) string {
+		if lists := u.Of(repo, tag.Tag, tag.Digest); len(lists) > 0 {
 			return lists[0].Name
 		}
 		return ""
 	}
-	return r, nil
+	return retention, nil
 }

@@ -11,23 +11,29 @@ import (
 )
 
 const (
-	pullResolution = time.Minute // a pull this soon after the recorded one isn't reported
-	maxPulls       = 100_000     // that wait to be reported
-	pullBatch      = 1000        // in one command
+	// pullResolution is the precision of a manifest's last pull time. A pull this soon after the stored one is ignored.
+	pullResolution = time.Minute
+	// maxPulls limits how many pulls wait in memory to be reported. Further pulls are dropped.
+	maxPulls = 100_000
+	// pullBatch limits how many entries one fsm.Renew command contains.
+	pullBatch = 1000
 )
 
-// Leases tells the state what is in use, so that sweeps and retention policies keep it. That needs no permission, since
-// it neither removes nor reveals anything.
+// Leases records in the replicated state which content is being used, so that garbage collection and retention policies
+// keep it. Renewing a lease needs no permission, because it neither removes nor reveals anything. Leases is safe for
+// concurrent use.
 type Leases struct {
 	state *fsm.State
 	log   Log
 	pulls pendingPulls
-	// reporting is a lock. A report waits for the one before it, which may have taken the pulls that it is meant for.
+	// reporting is a lock that serializes ReportPulls. Without it, a call could return while a concurrent call is still
+	// proposing the pulls that it has taken from the set.
 	reporting chan struct{}
 }
 
-// ReportPulls tells the state which manifests were pulled. Images.Run calls it regularly, the admin API before it shows
-// the times of pulls, and a node before it stops. After an error, the next call reports the same pulls.
+// ReportPulls writes this node's recent pulls to the replicated state. It is called periodically by Images.Run, before
+// the admin API shows pull times, and before the node stops. It returns the errors of Log.Propose and ctx, and then
+// keeps the unreported pulls for the next call.
 func (l *Leases) ReportPulls(ctx context.Context) error {
 	select {
 	case l.reporting <- struct{}{}:
@@ -35,73 +41,95 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for uses := l.pulls.take(); len(uses) > 0; uses = l.pulls.take() {
-		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: uses}); err != nil {
-			l.pulls.putBack(uses)
+
+	for {
+		batch := l.pulls.take()
+		if len(batch) == 0 {
+			return nil
+		}
+
+		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: batch}); err != nil {
+			l.pulls.putBack(batch)
 			return err
 		}
 	}
-	return nil
 }
 
-// renew postpones the removal of a blob or manifest that no image references. It is called before a client learns that
-// the content exists, since the client then doesn't upload it again. For the same content, it proposes a command at
-// most twice a day.
+// renew postpones the garbage collection of an unreferenced blob or manifest. Call it before telling a client that the
+// content exists, because the client will then skip its upload. It proposes a command at most twice a day for the same
+// content, and only for callers that may push.
 func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
-	soon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
-	if err != nil || !soon || !caller.Rights.MayPush(use.Repo) {
+	expiresSoon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
+	if err != nil {
 		return err
 	}
-	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
-	switch {
-	case errors.Is(err, model.ErrUnavailable): // without a quorum, the client can't finish its push anyway
+	if !expiresSoon || !caller.Rights.MayPush(use.Repo) {
 		return nil
-	case err == nil && use.Blob: // the latest state may not have it anymore
+	}
+
+	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
+	if errors.Is(err, model.ErrUnavailable) {
+		return nil // Without a quorum, the client can't finish its push anyway.
+	}
+	if err != nil {
+		return err
+	}
+
+	// The content may have been removed just before the renewal, so check that it still exists.
+	if use.Blob {
 		_, err = l.state.Blob(use.Repo, use.Digest)
-	case err == nil:
+	} else {
 		_, err = l.state.StatManifest(use.Repo, use.Digest)
 	}
 	return err
 }
 
-// pendingPulls are the pulls that the state doesn't know yet. They are reported in batches, since a command for each
-// pull would cost too much.
+// pendingPulls is the set of pulls that haven't been written to the replicated state yet. They are reported in batches,
+// because a Raft command for every pull would be too expensive.
 type pendingPulls struct {
 	mu      sync.Mutex
 	waiting map[fsm.Use]struct{}
 }
 
-func (p *pendingPulls) record(repo fsm.Repo, m fsm.ManifestInfo) {
-	if time.Since(m.Pulled).Abs() < pullResolution { // a leader with a wrong clock may have set Pulled far ahead
+// record adds a pull to the set, unless the manifest's stored pull time is recent or the set is full.
+func (p *pendingPulls) record(repo fsm.Repo, manifest fsm.ManifestInfo) {
+	// Use the absolute difference, because a leader with a wrong clock may have stored a time far in the future.
+	if time.Since(manifest.Pulled).Abs() < pullResolution {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.waiting == nil {
 		p.waiting = make(map[fsm.Use]struct{})
 	}
 	if len(p.waiting) < maxPulls {
-		p.waiting[fsm.Use{Repo: repo, Digest: m.Digest, Pull: true}] = struct{}{}
+		p.waiting[fsm.Use{Repo: repo, Digest: manifest.Digest, Pull: true}] = struct{}{}
 	}
 }
 
-// take returns some of the pulls, and forgets them.
-func (p *pendingPulls) take() (out []fsm.Use) {
+// take removes up to pullBatch pulls from the set and returns them.
+func (p *pendingPulls) take() []fsm.Use {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	var batch []fsm.Use
 	for use := range p.waiting {
-		if len(out) == pullBatch {
+		if len(batch) == pullBatch {
 			break
 		}
-		out = append(out, use)
+
+		batch = append(batch, use)
 		delete(p.waiting, use)
 	}
-	return out
+	return batch
 }
 
 func (p *pendingPulls) putBack(uses []fsm.Use) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, use := range uses {
 		p.waiting[use] = struct{}{}
 	}

@@ -9,83 +9,135 @@ import (
 	"pier/internal/model"
 )
 
-// retentionBatch is how many tags are looked at, and deleted, at a time.
+// retentionBatch is how many repositories or tags retention examines at a time.
 const retentionBatch = 1000
 
-// applyRetention deletes the tags that policies don't keep. If that fails in one repository, it logs the error and goes
-// on.
+// applyRetention deletes the tags that retention policies don't keep. A failure in one repository is logged, and
+// doesn't stop the others.
 func (c *collector) applyRetention(ctx context.Context) error {
 	policies, err := c.state.Policies()
-	if err != nil || !slices.ContainsFunc(policies, func(u fsm.PolicyUse) bool { return u.HasRetention() }) {
-		return err
-	}
-	for after, more := "", true; more && ctx.Err() == nil; {
-		var repos []fsm.Repo
-		if repos, more, err = c.state.Repositories("", after, retentionBatch); err != nil {
-			return err
-		}
-		usage, err := ReadUsage(c.state)
-		if err != nil {
-			return err
-		}
-		for _, name := range repos {
-			after = string(name)
-			switch err := c.applyRetentionTo(ctx, name, usage); {
-			case errors.Is(err, model.ErrUnavailable):
-				return err // the other repositories would fail too, each after a long wait
-			case !IsUnknown(err):
-				c.failed(ctx, "can't apply the retention policy of a repository", err, "repository", name)
-			}
-		}
-	}
-	return ctx.Err()
-}
-
-func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage) error {
-	_, rules, err := c.state.PoliciesOf(repo)
-	if err != nil || !rules.HasRetention() {
-		return err
-	}
-	keep, err := usage.Retention(c.state, repo, rules)
 	if err != nil {
 		return err
 	}
-	for after := ""; ctx.Err() == nil; {
-		tags, next, err := c.state.TagsByTime(repo, after, retentionBatch)
+
+	hasRetention := func(policy fsm.PolicyUse) bool { return policy.HasRetention() }
+	if !slices.ContainsFunc(policies, hasRetention) {
+		return nil
+	}
+
+	after := ""
+	for ctx.Err() == nil {
+		repos, more, err := c.state.Repositories("", after, retentionBatch)
 		if err != nil {
 			return err
 		}
-		old := fsm.DeleteTags{Repo: repo}
-		for _, t := range tags {
-			if kept, _ := keep.Keeps(t); !kept {
-				old.Tags = append(old.Tags, fsm.TagAt{Tag: t.Tag, Digest: t.Digest})
-			}
-		}
-		if len(old.Tags) > 0 {
-			err = c.deleteTags(ctx, old)
-		}
-		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) || next == "" {
+
+		if err := c.applyRetentionToBatch(ctx, repos); err != nil {
 			return err
 		}
-		after = next
+
+		if !more {
+			break
+		}
+		after = string(repos[len(repos)-1])
 	}
 	return ctx.Err()
 }
 
-// deleteTags deletes tags in the name of a policy, and reports them to the audit log.
-func (c *collector) deleteTags(ctx context.Context, old fsm.DeleteTags) error {
-	c.logger.Info("deleting tags that the policy does not keep", "repository", old.Repo, "tags", len(old.Tags))
-	answer, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: old})
-	if err != nil || c.audit == nil {
+// applyRetentionToBatch applies retention to several repositories. The images in use are read once per batch, so that a
+// long run notices new reports without reading them for every repository.
+func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo) error {
+	usage, err := ReadUsage(c.state)
+	if err != nil {
 		return err
 	}
-	all := answer.(fsm.DeleteTagsAnswer).Deleted == len(old.Tags)
-	var deleted []string
-	for _, t := range old.Tags {
-		if _, err := c.state.ResolveTag(old.Repo, t.Tag); all || err != nil { // a tag that was moved meanwhile stays
-			deleted = append(deleted, string(t.Tag))
+
+	for _, repo := range repos {
+		err := c.applyRetentionTo(ctx, repo, usage)
+		if errors.Is(err, model.ErrUnavailable) {
+			return err // The other repositories would fail too, each after a long wait.
+		}
+		if err != nil && !IsUnknown(err) {
+			c.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
 		}
 	}
-	c.audit(string(old.Repo), deleted)
+	return nil
+}
+
+// applyRetentionTo applies retention to one repository. It proposes at most one deletion for each page of tags.
+func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage) error {
+	_, rules, err := c.state.PoliciesOf(repo)
+	if err != nil {
+		return err
+	}
+	if !rules.HasRetention() {
+		return nil
+	}
+
+	retention, err := usage.Retention(c.state, repo, rules)
+	if err != nil {
+		return err
+	}
+
+	cursor := ""
+	for ctx.Err() == nil {
+		tags, next, err := c.state.TagsByTime(repo, cursor, retentionBatch)
+		if err != nil {
+			return err
+		}
+
+		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
+		err = c.deleteTags(ctx, repo, expiredTags(tags, retention))
+		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
+			return err
+		}
+
+		if next == "" {
+			return nil
+		}
+		cursor = next
+	}
+	return ctx.Err()
+}
+
+// expiredTags returns the tags that the retention rules don't keep.
+func expiredTags(tags []fsm.TagInfo, retention *fsm.Retention) []fsm.TagAt {
+	var expired []fsm.TagAt
+	for _, tag := range tags {
+		if keep, _ := retention.Keeps(tag); !keep {
+			expired = append(expired, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
+		}
+	}
+	return expired
+}
+
+// deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.
+func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.TagAt) error {
+	if len(tags) == 0 {
+		return nil
+	}
+
+	c.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(tags))
+
+	deletion := fsm.DeleteTags{Repo: repo, Tags: tags}
+	result, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: deletion})
+	if err != nil {
+		return err
+	}
+	if c.audit == nil {
+		return nil
+	}
+
+	// The state machine skips tags that were moved in the meantime, so these must be left out of the audit log.
+	allDeleted := result.(fsm.DeleteTagsAnswer).Deleted == len(tags)
+	var deleted []string
+	for _, tag := range tags {
+		_, err := c.state.ResolveTag(repo, tag.Tag)
+		if allDeleted || err != nil {
+			deleted = append(deleted, string(tag.Tag))
+		}
+	}
+
+	c.audit(string(repo), deleted)
 	return nil
 }

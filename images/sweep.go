@@ -9,72 +9,128 @@ import (
 	"pier/internal/wait"
 )
 
-// collector does the regular work. On the leader, it counts the hours that the cluster has run, removes unreferenced
-// manifests and blobs from the state, and applies retention policies. Each node then removes the files by itself, see
-// package blobsync.
+// collector does the periodic background work. Every node reports its pulls. The leader also advances the cluster hour,
+// by which leases expire, removes unreferenced manifests and blobs from the state, and applies retention policies. Each
+// node then deletes the files of removed blobs on its own; see package blobsync.
 type collector struct {
 	state  *fsm.State
 	log    Log
 	leases *Leases
-	audit  func(repo string, tags []string) // see Config.AuditRetention
+	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger *slog.Logger
+
+	// Only the goroutine of run uses the following fields.
+	hour      uint32    // the cluster hour that this node last saw
+	hourStart time.Time // when this node first saw that hour
 }
 
-// run works once a minute until ctx ends.
+// run does the collector's work once a minute, until ctx ends.
 func (c *collector) run(ctx context.Context) {
-	var hour uint32
-	began := time.Now() // when this node saw the hour begin
+	const minutesPerPullReport = 10
+
+	c.hourStart = time.Now()
 	minute := 0
+
 	wait.Every(ctx, time.Minute, func() {
-		// A leader that can't report its pulls doesn't sweep: the sweep could remove what was pulled.
-		if minute++; minute%10 == 0 && c.failed(ctx, "can't record which images were pulled", c.leases.ReportPulls(ctx)) {
-			return
+		minute++
+		if minute%minutesPerPullReport == 0 {
+			if err := c.leases.ReportPulls(ctx); err != nil {
+				c.logFailure(ctx, "can't record which images were pulled", err)
+				return // Garbage collection could remove the images whose pulls weren't recorded.
+			}
 		}
-		now, err := c.state.Hour()
-		if err == nil && now != hour {
-			hour, began = now, time.Now()
-		}
-		if !c.log.Leading() {
-			return
-		}
-		next := time.Since(began) >= time.Hour
-		if err == nil && next { // leases end only when an hour begins
-			err = c.leases.renewInUse(ctx)
-		}
-		if err == nil {
-			err = c.sweep(ctx, hour, next)
-		}
-		if !c.failed(ctx, "can't remove deleted images from the state", err) && next {
-			c.failed(ctx, "can't apply the retention policies", c.applyRetention(ctx))
+
+		if err := c.collect(ctx); err != nil {
+			c.logFailure(ctx, "can't remove deleted images from the state", err)
 		}
 	})
 }
 
-// failed reports whether err is an error. It logs a warning, unless the node is stopping.
-func (c *collector) failed(ctx context.Context, message string, err error, args ...any) bool {
-	if err != nil && ctx.Err() == nil {
-		c.logger.Warn(message+"; will try again later", append(args, "err", err)...)
+// collect keeps track of the cluster hour, and runs garbage collection if this node is the leader. When an hour has
+// passed, the leader also starts the next cluster hour and applies the retention policies.
+func (c *collector) collect(ctx context.Context) error {
+	// Followers track the hour too, so that a change of leader doesn't restart it.
+	err := c.observeHour()
+	if !c.log.Leading() {
+		return nil
 	}
-	return err != nil
+	if err != nil {
+		return err
+	}
+
+	if time.Since(c.hourStart) < time.Hour {
+		return c.sweep(ctx, false)
+	}
+
+	// Leases expire only when a new hour starts, so the images in use have to be renewed just before that.
+	if err := c.leases.renewInUse(ctx); err != nil {
+		return err
+	}
+	if err := c.sweep(ctx, true); err != nil {
+		return err
+	}
+
+	if err := c.applyRetention(ctx); err != nil {
+		c.logFailure(ctx, "can't apply the retention policies", err)
+	}
+	return nil
 }
 
-// sweep removes unreferenced manifests and blobs after the end of their lease, see fsm.Sweep. If next is set, it begins
-// the next hour.
-func (c *collector) sweep(ctx context.Context, hour uint32, next bool) error {
-	due, err := c.state.IsSweepDue()
-	if next {
-		hour++
+// observeHour reads the cluster hour from the state, and records the time if the hour has changed.
+func (c *collector) observeHour() error {
+	hour, err := c.state.Hour()
+	if err != nil {
+		return err
 	}
-	removed, freed := 0, int64(0)
-	for more := next || due; more && err == nil; {
-		var answer fsm.Answer
-		if answer, err = c.log.Propose(ctx, fsm.Sweep{Hour: hour}); err == nil {
-			done := answer.(fsm.SweepAnswer)
-			removed, freed, more = removed+done.Removed, freed+done.Freed, done.More
+
+	if hour != c.hour {
+		c.hour = hour
+		c.hourStart = time.Now()
+	}
+	return nil
+}
+
+// logFailure logs a warning about work that will be retried, unless the node is shutting down.
+func (c *collector) logFailure(ctx context.Context, message string, err error, args ...any) {
+	if ctx.Err() == nil {
+		c.logger.Warn(message+"; will try again later", append(args, "err", err)...)
+	}
+}
+
+// sweep removes the unreferenced manifests and blobs whose leases have expired; see fsm.Sweep. If startNextHour is set,
+// it also advances the cluster hour.
+func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
+	isDue, err := c.state.IsSweepDue()
+	if err != nil {
+		return err
+	}
+	if !isDue && !startNextHour {
+		return nil
+	}
+
+	cmd := fsm.Sweep{Hour: c.hour}
+	if startNextHour {
+		cmd.Hour++
+	}
+
+	var total Collected
+	defer func() {
+		if total.Removed > 0 {
+			c.logger.Info("removed manifests and blobs that no tag needs", "things", total.Removed, "bytes", total.Freed)
+		}
+	}()
+
+	for {
+		result, err := c.log.Propose(ctx, cmd)
+		if err != nil {
+			return err
+		}
+
+		batch := result.(fsm.SweepAnswer)
+		total.Removed += batch.Removed
+		total.Freed += batch.Freed
+		if !batch.More {
+			return nil
 		}
 	}
-	if removed > 0 {
-		c.logger.Info("removed manifests and blobs that no tag needs", "things", removed, "bytes", freed)
-	}
-	return err
 }

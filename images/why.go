@@ -12,7 +12,7 @@ import (
 // Reason is one reason why a repository keeps a blob or a manifest.
 type Reason struct {
 	fsm.Reason
-	// InUse has the lists that report the content as in use, or else a manifest that leads to it.
+	// InUse holds the lists that report the content as in use, either directly or through a manifest that contains it.
 	InUse []*InUseList
 }
 
@@ -35,8 +35,9 @@ func (c *Catalog) WhyTag(viewer Viewer, repo fsm.Repo, tag fsm.Tag) (Reason, err
 	return Reason{Reason: fsm.Reason{Repo: repo, Tags: []fsm.Tag{tag}}, InUse: usage.Of(repo, tag, d)}, nil
 }
 
-// Why returns the reasons why the repositories that match a pattern keep a blob or a manifest, as far as the viewer
-// may see them. It starts no further repository once it has n reasons. It returns the errors of Viewer.EachRepository.
+// Why explains why a blob or manifest is still stored. It searches the repositories that match pattern, and returns the
+// reasons that the viewer may see. The search stops after the repository that brings the total to n reasons. Why
+// returns the errors of Viewer.EachRepository.
 func (c *Catalog) Why(
 	ctx context.Context, viewer Viewer, pattern string, short fsm.ShortDigest, n int,
 ) ([]Reason, error) {
