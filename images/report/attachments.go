@@ -14,9 +14,13 @@ import (
 )
 
 const (
-	maxPlatforms = 32 // manifests of an index
-	maxDocuments = 20 // attachments and documents that are read for one manifest
-	// These bound the work for one image with all its platforms, since a list has many images.
+	// maxPlatforms limits how many platforms of an index are summarized.
+	maxPlatforms = 32
+	// maxDocuments limits how many documents are read for one manifest.
+	maxDocuments = 20
+
+	// maxManifestBytes and maxReferrers limit the work for one image, including all its platforms, because a single
+	// page can list many images.
 	maxManifestBytes = 512 << 10
 	maxReferrers     = 4000
 )
@@ -24,20 +28,21 @@ const (
 // Attached is a document that is attached to an image.
 type Attached struct {
 	*Report
-	// Manifest is the manifest that has the document. Pushed and By say when it was pushed, and by which user.
+	// Manifest is the manifest that contains the document. Pushed and By say when it was pushed, and by which user.
 	Manifest digest.Digest
 	Pushed   time.Time
 	By       string
 }
 
-// Summary has the newest documents of one manifest. Each may be nil, and one document may be both Scan and SBOM.
+// Summary holds the newest document of each kind that is attached to one manifest.
 type Summary struct {
-	// Platform is set for a manifest in an index, such as linux/arm64.
-	Platform               string
+	// Platform is set for a manifest in an index, for example to "linux/arm64".
+	Platform string
+	// Scan, SBOM and Provenance are nil if there is no such document. One document may serve as both Scan and SBOM.
 	Scan, SBOM, Provenance *Attached
-	// Pending says that a document which may be newer isn't read yet.
+	// Pending reports that the summary may be outdated, because a document hasn't been read yet.
 	Pending bool
-	// Invalid is an attachment which may be newer, and is malformed or too large. It is empty if there is none.
+	// Invalid is the digest of a malformed or oversized attachment that may hold a newer document, or else empty.
 	Invalid digest.Digest
 }
 
@@ -47,10 +52,12 @@ type attachment struct {
 	format string
 }
 
-// formats are the words that mark the types of documents. The specific ones come before those of wrappers.
+// formats lists the keywords by which documents are recognized in media types. Specific formats come first, so that
+// they take precedence over wrappers such as in-toto.
 var formats = []string{"cyclonedx", "spdx", "sarif", "slsa", "sbom", "in-toto", "dsse", "sigstore.bundle"}
 
-// formatOf returns the first of formats that a media type, artifact type or predicate type contains, or "".
+// formatOf returns the first keyword in formats that occurs in a media type, artifact type or predicate type. It
+// returns "" if no keyword occurs.
 func formatOf(types string) string {
 	types = strings.ToLower(types[:min(len(types), 1024)])
 	if i := slices.IndexFunc(formats, func(word string) bool { return strings.Contains(types, word) }); i >= 0 {
@@ -59,19 +66,21 @@ func formatOf(types string) string {
 	return ""
 }
 
-// isDocument reports whether a layer of an artifact is worth reading. The content decides what it is.
+// isDocument reports whether the types of an artifact and its layer suggest a document. The actual format is detected
+// later, from the content.
 func isDocument(artifactType string, layer fsm.Descriptor) bool {
 	return layer.MediaType == ChartType || formatOf(artifactType) != "" || formatOf(layer.MediaType) != ""
 }
 
-// walk reads the attachments of one image. bytes and referrers are how much it may still read.
+// walk reads the attachments of one image, and tracks how many more manifest bytes and referrers it may read.
 type walk struct {
 	*Reader
 	repo                     fsm.Repo
 	bytesLeft, referrersLeft int64
 }
 
-// Cached is Summarize for lists: it waits for no document, and leaves those that aren't cached to Run.
+// Cached is like Summarize, but never waits for a document, which suits pages that list many images. Documents that
+// aren't cached are reported as pending, and queued for Run.
 func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -162,7 +171,7 @@ func (w *walk) documentReferrers(d digest.Digest) []attachment {
 	return found
 }
 
-// spend reports whether a manifest may still be read, and counts it if so.
+// spend deducts the size of a manifest from the remaining byte limit. It reports false if the manifest doesn't fit.
 func (w *walk) spend(info fsm.ManifestInfo) bool {
 	if info.Size > w.bytesLeft {
 		return false
@@ -179,52 +188,66 @@ func (w *walk) manifest(info fsm.ManifestInfo) inspect.Manifest {
 	return w.inspector.Manifest(w.repo, info.Digest, info.Size)
 }
 
-func (w *walk) summarize(ctx context.Context, attachments []attachment) (s Summary) {
-	left := maxDocuments
+// summarize builds a Summary from attachments that are sorted newest first. If it reaches maxDocuments, it marks the
+// unread attachment as invalid, so that the summary doesn't look complete.
+func (w *walk) summarize(ctx context.Context, attachments []attachment) Summary {
+	var summary Summary
+	documentsLeft := maxDocuments
+
 	for _, a := range attachments {
-		if !s.lacks(a.format) {
+		if !summary.lacks(a.format) {
 			continue
 		}
-		if left == 0 { // the summary must not look complete
-			s.add(a, nil, ErrInvalid)
+		if documentsLeft == 0 {
+			summary.addFailure(a, ErrInvalid)
 			break
 		}
+
 		layers := w.manifest(a.ManifestInfo).Layers
 		if len(layers) == 0 {
-			left--
-			s.add(a, nil, ErrInvalid)
+			documentsLeft--
+			summary.addFailure(a, ErrInvalid)
 		}
-		for _, layer := range slices.Backward(layers) { // cosign appends new attestations
-			if left == 0 {
-				s.add(a, nil, ErrInvalid)
+
+		// Start with the last layer, because cosign appends new attestations.
+		for _, layer := range slices.Backward(layers) {
+			if documentsLeft == 0 {
+				summary.addFailure(a, ErrInvalid)
 				break
 			}
-			left--
+			documentsLeft--
+
 			report, err := w.Read(ctx, w.repo, layer)
-			s.add(a, report, err)
+			if err != nil {
+				summary.addFailure(a, err)
+				continue
+			}
+			summary.add(a, report)
 		}
 	}
-	return s
+	return summary
 }
 
-// IsScanned reports whether the summaries of an image have a scan of the whole image, or one of each platform.
-func IsScanned(all []Summary) bool {
-	platforms, scanned := 0, 0
-	for _, s := range all {
+// IsScanned reports whether the summaries of an image include a scan of the whole image, or a scan of every platform.
+func IsScanned(summaries []Summary) bool {
+	var platforms, scanned int
+
+	for _, summary := range summaries {
 		switch {
-		case s.Platform == "" && s.Scan != nil:
+		case summary.Platform == "" && summary.Scan != nil:
 			return true
-		case s.Scan != nil:
-			platforms, scanned = platforms+1, scanned+1
-		case s.Platform != "":
+		case summary.Scan != nil:
+			platforms++
+			scanned++
+		case summary.Platform != "":
 			platforms++
 		}
 	}
 	return scanned > 0 && scanned == platforms
 }
 
-// lacks reports whether an older document of a format could add to the summary. Thus the reports of a daily scan are
-// not all read, and don't hide an older SBOM.
+// lacks reports whether a document of the given format could fill a gap in the summary. Skipping all other documents
+// keeps daily scan reports from using up maxDocuments and hiding an older SBOM.
 func (s *Summary) lacks(format string) bool {
 	switch format {
 	case "sarif":
@@ -239,24 +262,32 @@ func (s *Summary) lacks(format string) bool {
 	return true
 }
 
-// add takes from a document what no newer one had.
-func (s *Summary) add(a attachment, r *Report, err error) {
-	if err != nil {
-		matters := s.Scan == nil || s.SBOM == nil
-		s.Pending = s.Pending || matters && errors.Is(err, ErrPending)
-		if matters && s.Invalid == "" && errors.Is(err, ErrInvalid) {
-			s.Invalid = a.Digest
-		}
+// add uses a document for each part of the summary that it covers, unless a newer document has already filled that
+// part.
+func (s *Summary) add(a attachment, report *Report) {
+	document := &Attached{Report: report, Manifest: a.Digest, Pushed: a.Created, By: a.By}
+
+	if s.Scan == nil && report.Scanned {
+		s.Scan = document
+	}
+	if s.SBOM == nil && len(report.Packages) > 0 {
+		s.SBOM = document
+	}
+	if s.Provenance == nil && report.Provenance != nil {
+		s.Provenance = document
+	}
+}
+
+// addFailure records that a document couldn't be read, unless the summary already has a newer scan and a newer SBOM.
+func (s *Summary) addFailure(a attachment, err error) {
+	if s.Scan != nil && s.SBOM != nil {
 		return
 	}
-	found := &Attached{Report: r, Manifest: a.Digest, Pushed: a.Created, By: a.By}
-	if s.Scan == nil && r.Scanned {
-		s.Scan = found
+
+	if errors.Is(err, ErrPending) {
+		s.Pending = true
 	}
-	if s.SBOM == nil && len(r.Packages) > 0 {
-		s.SBOM = found
-	}
-	if s.Provenance == nil && r.Provenance != nil {
-		s.Provenance = found
+	if s.Invalid == "" && errors.Is(err, ErrInvalid) {
+		s.Invalid = a.Digest
 	}
 }

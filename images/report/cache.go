@@ -5,7 +5,8 @@ import "github.com/opencontainers/go-digest"
 // cacheSize is how many bytes the cached reports may take.
 const cacheSize = 64 << 20
 
-// cacheKey has the kind of parser too. Otherwise a wrong media type in one repository could hide a report in another.
+// cacheKey identifies a blob and the parser that was used for it. If the key were only the digest, pushing the same
+// blob with a wrong media type to one repository could hide its report in another.
 type cacheKey struct {
 	digest digest.Digest
 	chart  bool
@@ -17,21 +18,27 @@ type parsed struct {
 	err    error
 }
 
-// size estimates the memory of a cached result, in bytes.
+// size estimates how much memory a cached result uses, in bytes.
 func (p parsed) size() int {
-	const perResult, perPackage, perFinding = 1024, 64, 112
+	const (
+		perResult  = 1024
+		perPackage = 64
+		perFinding = 112
+	)
+
 	if p.report == nil {
 		return perResult
 	}
-	n := perResult
-	for _, p := range p.report.Packages {
-		n += perPackage + len(p.Name) + len(p.Version) + len(p.License)
+
+	size := perResult
+	for _, pkg := range p.report.Packages {
+		size += perPackage + len(pkg.Name) + len(pkg.Version) + len(pkg.License)
 	}
 	for _, f := range p.report.Findings {
-		n += perFinding + len(f.ID) + len(f.Package) + len(f.Version) + len(f.Fixed) + len(f.Title)
+		size += perFinding + len(f.ID) + len(f.Package) + len(f.Version) + len(f.Fixed) + len(f.Title)
 	}
-	if c := p.report.Chart; c != nil {
-		n += len(c.Readme) + len(c.Values)
+	if chart := p.report.Chart; chart != nil {
+		size += len(chart.Readme) + len(chart.Values)
 	}
-	return n
+	return size
 }

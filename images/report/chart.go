@@ -14,36 +14,55 @@ import (
 )
 
 const (
-	// ChartType is the media type of the layer that has a Helm chart.
+	// ChartType is the media type of the layer that contains a Helm chart.
 	ChartType = "application/vnd.cncf.helm.chart.content.v1.tar+gzip"
-	// maxChartFile is how many bytes of a file in a chart are read.
+	// maxChartFile is the size in bytes at which a file from a chart is truncated.
 	maxChartFile = 256 << 10
 )
 
-// Chart describes a Helm chart. Readme and Values are texts. If one was cut, it ends with an ellipsis.
-type Chart struct{ Description, AppVersion, Readme, Values string }
+// Chart describes a Helm chart. A field that was truncated ends with an ellipsis.
+type Chart struct {
+	Description string
+	AppVersion  string
+	Readme      string // the content of README.md
+	Values      string // the content of values.yaml
+}
 
-// ParseChart reads the archive of a Helm chart. It leaves out the charts that this one depends on. The error is
-// ErrInvalid.
+// ParseChart parses a packaged Helm chart (a .tgz archive), ignoring its dependencies. It returns ErrInvalid if the
+// archive is malformed or has no Chart.yaml.
 func ParseChart(data []byte) (*Report, error) {
-	files, err := chartFiles(data)
-	var about yaml.Node // for a struct or a map, yaml v3 compares all pairs of keys and keeps an error for each duplicate
-	if err == nil && files["chart.yaml"] == "" {
-		err = errors.New("the archive has no Chart.yaml")
-	}
-	if err == nil {
-		err = yaml.Unmarshal([]byte(files["chart.yaml"]), &about)
-	}
+	chart, err := readChart(data)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
-	return &Report{Format: "Helm", Chart: &Chart{
-		Description: field(about, "description"), AppVersion: field(about, "appVersion"),
-		Readme: files["readme.md"], Values: files["values.yaml"],
-	}}, nil
+	return &Report{Format: "Helm", Chart: chart}, nil
 }
 
-// field returns the text under a top-level key of a YAML document, or "".
+func readChart(data []byte) (*Chart, error) {
+	files, err := chartFiles(data)
+	if err != nil {
+		return nil, err
+	}
+	if files["chart.yaml"] == "" {
+		return nil, errors.New("the archive has no Chart.yaml")
+	}
+
+	// Decode into a yaml.Node. For a struct or a map, yaml v3 compares all pairs of keys and keeps an error for each
+	// duplicate, which a hostile chart could exploit.
+	var metadata yaml.Node
+	if err := yaml.Unmarshal([]byte(files["chart.yaml"]), &metadata); err != nil {
+		return nil, err
+	}
+
+	return &Chart{
+		Description: field(metadata, "description"),
+		AppVersion:  field(metadata, "appVersion"),
+		Readme:      files["readme.md"],
+		Values:      files["values.yaml"],
+	}, nil
+}
+
+// field returns the value of a top-level key in a YAML document, or "" if the key is missing.
 func field(document yaml.Node, key string) string {
 	for _, top := range document.Content {
 		for pair := range slices.Chunk(top.Content, 2) {
@@ -55,29 +74,40 @@ func field(document yaml.Node, key string) string {
 	return ""
 }
 
-// chartFiles returns the files that ParseChart needs, by their names in lower case.
+// chartFiles extracts Chart.yaml, README.md and values.yaml from a chart archive. The map's keys are in lower case.
 func chartFiles(data []byte) (map[string]string, error) {
 	unpacked, err := gzip.NewReader(bytes.NewReader(data))
 	if err != nil {
 		return nil, err
 	}
-	files := map[string]string{}
-	for archive := tar.NewReader(io.LimitReader(unpacked, MaxSize)); ; {
+
+	archive := tar.NewReader(io.LimitReader(unpacked, MaxSize))
+	files := make(map[string]string)
+
+	for {
 		header, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			return files, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
+
+		// All files are inside a directory that is named after the chart.
 		_, name, _ := strings.Cut(strings.ToLower(header.Name), "/")
-		if _, seen := files[name]; seen || name != "chart.yaml" && name != "readme.md" && name != "values.yaml" {
+		_, seen := files[name]
+		isWanted := name == "chart.yaml" || name == "readme.md" || name == "values.yaml"
+		if seen || !isWanted {
 			continue
 		}
+
 		text, err := io.ReadAll(io.LimitReader(archive, maxChartFile))
 		if err != nil {
 			return nil, err
 		}
-		if files[name] = strings.ToValidUTF8(string(text), "?"); header.Size > maxChartFile {
+
+		files[name] = strings.ToValidUTF8(string(text), "?")
+		if header.Size > maxChartFile {
 			files[name] += "…"
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// cycloneDX is a document of CycloneDX 1.4 or later (ECMA-424).
+// cycloneDX holds the fields that Pier reads from a CycloneDX document, version 1.4 or later (ECMA-424).
 type cycloneDX struct {
 	BOMFormat string `json:"bomFormat"`
 	Metadata  struct {
@@ -39,48 +39,73 @@ type vulnerability struct {
 	} `json:"affects"`
 }
 
+// report converts the document to a Report. It returns errTooMany if the document exceeds maxEntries.
 func (d cycloneDX) report() (*Report, error) {
-	r := &Report{Format: "CycloneDX", Tool: d.tool()}
-	// Trivy writes an empty list of vulnerabilities also when it hasn't scanned. grype always scans.
-	r.Scanned = len(d.Vulnerabilities) > 0 || strings.HasPrefix(r.Tool, "grype")
-	byRef := map[string]Package{}
-	for queue := d.Components; len(queue) > 0; queue = queue[1:] {
-		c := queue[0]
-		if c == nil {
-			continue
-		}
-		if len(byRef) > maxEntries || len(r.Packages) > maxEntries {
-			return nil, errTooMany
-		}
-		queue = append(queue, c.Components...)
-		if c.Type != "file" {
-			byRef[c.Ref] = c.describe()
-			r.Packages = append(r.Packages, byRef[c.Ref])
-		}
+	packages, byRef, err := d.packages()
+	if err != nil {
+		return nil, err
 	}
+
+	report := &Report{Format: "CycloneDX", Tool: d.tool(), Packages: packages}
+
+	// An empty list of vulnerabilities proves a clean scan only for Grype. Trivy writes one even if it hasn't scanned.
+	report.Scanned = len(d.Vulnerabilities) > 0 || strings.HasPrefix(report.Tool, "grype")
+
 	for _, v := range d.Vulnerabilities {
 		if v == nil {
 			continue
 		}
-		if len(r.Findings)+len(v.Affects) > maxEntries {
+		if len(report.Findings)+len(v.Affects) > maxEntries {
 			return nil, errTooMany
 		}
-		r.Findings = append(r.Findings, v.findings(byRef)...)
+
+		report.Findings = append(report.Findings, v.findings(byRef)...)
 	}
-	return r, nil
+	return report, nil
 }
 
-// tool returns the last tool, since a scanner adds itself after the tool that wrote the SBOM.
+// packages flattens the tree of components, leaving out files. It also indexes the packages by their bom-ref, which is
+// how vulnerabilities refer to them.
+func (d cycloneDX) packages() ([]Package, map[string]Package, error) {
+	var packages []Package
+	byRef := make(map[string]Package)
+
+	queue := d.Components
+	for len(queue) > 0 {
+		c := queue[0]
+		queue = queue[1:]
+
+		if c == nil {
+			continue
+		}
+		if len(packages) > maxEntries {
+			return nil, nil, errTooMany
+		}
+
+		queue = append(queue, c.Components...)
+		if c.Type != "file" {
+			pkg := c.describe()
+			byRef[c.Ref] = pkg
+			packages = append(packages, pkg)
+		}
+	}
+	return packages, byRef, nil
+}
+
+// tool returns the name and version of the tool that produced the document, or "" if it is unknown. It picks the last
+// tool in the list, because a scanner adds itself after the tool that wrote the SBOM.
 func (d cycloneDX) tool() string {
 	var tools struct {
 		Components []struct{ Name, Version string } `json:"components"`
 	}
-	if json.Unmarshal(d.Metadata.Tools, &tools) != nil {
-		_ = json.Unmarshal(d.Metadata.Tools, &tools.Components) // before CycloneDX 1.5; the tool is optional
+	if err := json.Unmarshal(d.Metadata.Tools, &tools); err != nil {
+		// Before CycloneDX 1.5, the tools are a plain array. They are optional, so another error is ignored.
+		_ = json.Unmarshal(d.Metadata.Tools, &tools.Components)
 	}
 	if len(tools.Components) == 0 {
 		return ""
 	}
+
 	last := tools.Components[len(tools.Components)-1]
 	return shortLine(last.Name + " " + last.Version)
 }
@@ -90,36 +115,45 @@ func (c *component) describe() Package {
 	for _, l := range c.Licenses {
 		licenses = append(licenses, cmp.Or(l.Expression, l.License.ID, l.License.Name))
 	}
+
 	return Package{
-		Name: shortLine(strings.TrimPrefix(c.Group+"/"+c.Name, "/")), Version: shortLine(c.Version),
+		Name:    shortLine(strings.TrimPrefix(c.Group+"/"+c.Name, "/")),
+		Version: shortLine(c.Version),
 		License: shortLine(strings.Join(licenses, ", ")),
 	}
 }
 
-// findings returns a Finding for each affected package, or a single one if the vulnerability names no package.
-func (v *vulnerability) findings(byRef map[string]Package) (out []Finding) {
-	f := Finding{ID: shortLine(v.ID), Title: shortLine(v.Description)}
+// findings returns a Finding for each affected package, or a single Finding if the vulnerability names no package.
+func (v *vulnerability) findings(byRef map[string]Package) []Finding {
+	common := Finding{ID: shortLine(v.ID), Title: shortLine(v.Description)}
 	for _, rating := range v.Ratings {
-		f.Severity = max(f.Severity, parseSeverity(rating.Severity))
+		common.Severity = max(common.Severity, parseSeverity(rating.Severity))
 	}
+
 	if len(v.Affects) == 0 {
-		return []Finding{f}
+		return []Finding{common}
 	}
-	for _, a := range v.Affects {
+
+	var findings []Finding
+	for _, affected := range v.Affects {
 		var fixed []string
-		for _, version := range a.Versions {
+		for _, version := range affected.Versions {
 			if version.Status == "unaffected" {
 				fixed = append(fixed, cmp.Or(version.Version, firstVersion(version.Range)))
 			}
 		}
-		p := byRef[a.Ref]
-		f.Package, f.Version, f.Fixed = cmp.Or(p.Name, shortLine(a.Ref)), p.Version, shortLine(strings.Join(fixed, ", "))
-		out = append(out, f)
+
+		pkg := byRef[affected.Ref]
+		finding := common
+		finding.Package = cmp.Or(pkg.Name, shortLine(affected.Ref))
+		finding.Version = pkg.Version
+		finding.Fixed = shortLine(strings.Join(fixed, ", "))
+		findings = append(findings, finding)
 	}
-	return out
+	return findings
 }
 
-// firstVersion returns 1.2 for a range such as vers:pypi/>=1.2|<2.
+// firstVersion returns the first version in a version range, for example "1.2" for "vers:pypi/>=1.2|<2".
 func firstVersion(versions string) string {
 	versions, _, _ = strings.Cut(versions, "|")
 	return strings.TrimPrefix(versions[strings.IndexByte(versions, '/')+1:], ">=")

@@ -1,12 +1,14 @@
-// Package report reads what is attached to images: scan reports, SBOMs and provenance. It also reads Helm charts.
+// Package report reads the documents that are attached to images: vulnerability scans, SBOMs and provenance. It also
+// reads Helm charts.
 //
-// Parse and ParseChart are pure. A Reader finds the attachments of an image in the state, and caches the results.
-// A Search looks for a package or a vulnerability in the documents of many images.
+// Start with Parse and ParseChart, which turn a document into a Report without any I/O. A Reader finds the documents of
+// an image in the state, and caches the parsed results. A Search looks for a package or a vulnerability in the
+// documents of many images.
 //
 // Invariants:
-//   - Everyone that may push can attach a document, so its size, its number of entries and each text are bounded.
-//   - Nothing here is verified, and nothing here decides about a pull.
-//   - The state has no index of reports. A node can drop its cache at any time.
-//   - A document is read only if the repository has its blob, also when the cache has it.
+//   - Anyone who may push can attach a document, so its size, its number of entries and each string in it are limited.
+//   - Documents aren't verified, and never decide whether a pull is allowed.
+//   - The state has no index of reports, and a node can drop its cache at any time.
+//   - A document is returned only if the repository contains its blob, even if it is already cached.
 //   - Reader.Cached never reads a blob.
 package report

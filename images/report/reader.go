@@ -14,18 +14,21 @@ import (
 )
 
 const (
-	// maxParsers is how many documents are parsed at a time. Each may take several times MaxSize in memory.
+	// maxParsers is how many documents are parsed concurrently. Each may take several times MaxSize in memory.
 	maxParsers = 2
-	// maxQueued is how many documents may wait for Run. Further ones are queued again when a list next needs them.
+	// maxQueued is how many documents may wait to be parsed in the background. If the queue is full, a document is
+	// dropped, and is queued the next time that it is requested.
 	maxQueued = 1024
-	// readTimeout is how long reading a document from another node may take.
+	// readTimeout limits how long it may take to read a document, which may come from another node.
 	readTimeout = 20 * time.Second
 )
 
-// ErrPending says that a document isn't parsed yet, or that its blob can't be read now.
+// ErrPending means that a document hasn't been parsed yet, or that its blob can't be read now. A later call may
+// succeed.
 var ErrPending = errors.New("the document is not read yet")
 
-// Reader finds and reads the documents of images. Its callers check the right to pull. It is safe for concurrent use.
+// Reader finds, parses and caches the documents that are attached to images. Callers must check the client's pull
+// permission themselves. A Reader is safe for concurrent use.
 type Reader struct {
 	state       *fsm.State
 	inspector   *inspect.Reader
@@ -41,9 +44,19 @@ type source struct {
 	chart bool
 }
 
-func (s source) key() cacheKey { return cacheKey{s.blob.Digest, s.chart} }
+func (s source) key() cacheKey {
+	return cacheKey{digest: s.blob.Digest, chart: s.chart}
+}
 
-// NewReader returns a Reader that opens blobs with open.
+// parse parses the content of the blob, either as a Helm chart or as a JSON document.
+func (s source) parse(data []byte) (*Report, error) {
+	if s.chart {
+		return ParseChart(data)
+	}
+	return Parse(data)
+}
+
+// NewReader returns a Reader that uses the function open to read blobs. Call Run to enable parsing in the background.
 func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
 	return &Reader{
 		state:       state,
@@ -55,86 +68,95 @@ func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.Read
 	}
 }
 
-// Run parses the documents that callers didn't wait for, until ctx ends. It returns nil.
+// Run parses queued documents in the background until ctx ends. A document is queued when its caller doesn't wait for
+// it. Run always returns nil.
 func (r *Reader) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case s := <-r.queue:
-			_, _ = r.load(ctx, s) // the next caller gets the result from the cache, or queues the document again
+			_, _ = r.load(ctx, s) // The next caller gets the result from the cache, or queues the document again.
 		}
 	}
 }
 
-// Read returns the document in a layer of a repository. If ctx ends first, it leaves the document to Run. The errors
-// are ErrFormat, ErrInvalid and ErrPending.
+// Read returns the parsed document in a layer. If ctx ends first, it queues the document for Run. It returns ErrPending
+// if the document isn't available yet, ErrFormat if its format is unknown, and ErrInvalid if it is malformed.
 func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) (*Report, error) {
-	blob, err := r.state.Blob(repo, layer.Digest) // a manifest can name a blob of another repository
+	// Check the repository before the cache, because a manifest can name a blob that belongs to another repository.
+	blob, err := r.state.Blob(repo, layer.Digest)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrPending, err)
 	}
 	if blob.Size > MaxSize {
 		return nil, errTooLarge
 	}
-	s := source{blob, layer.MediaType == ChartType}
-	report, err := r.load(ctx, s)
+
+	src := source{blob: blob, chart: layer.MediaType == ChartType}
+	report, err := r.load(ctx, src)
 	if errors.Is(err, ErrPending) && ctx.Err() != nil {
 		select {
-		case r.queue <- s:
+		case r.queue <- src:
 		default:
 		}
 	}
 	return report, err
 }
 
-// load returns a document from the cache, or else parses it unless ctx has ended.
-func (r *Reader) load(ctx context.Context, s source) (*Report, error) {
-	if result, ok := r.cache.Get(s.key()); ok {
+// load returns a document from the cache, or else parses and caches it. Once ctx has ended, it only consults the cache.
+func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
+	if result, ok := r.cache.Get(src.key()); ok {
 		return result.report, result.err
 	}
 	if ctx.Err() != nil {
 		return nil, ErrPending
 	}
+
 	select {
 	case <-ctx.Done():
 		return nil, ErrPending
 	case r.parserSlots <- struct{}{}:
 		defer func() { <-r.parserSlots }()
 	}
-	result, ok := r.cache.Get(s.key()) // another caller may have parsed it meanwhile
-	if ok {
+
+	// Another caller may have parsed the document while this one waited for a slot.
+	if result, ok := r.cache.Get(src.key()); ok {
 		return result.report, result.err
 	}
-	data, err := r.content(ctx, s.blob)
+
+	data, err := r.content(ctx, src.blob)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrPending, err)
 	}
-	if s.chart {
-		result.report, result.err = ParseChart(data)
-	} else {
-		result.report, result.err = Parse(data)
+
+	var result parsed
+	result.report, result.err = src.parse(data)
+	if result.size() > cacheSize/4 {
+		result = parsed{err: errTooMany} // A report of this size would evict too many others from the cache.
 	}
-	if result.size() > cacheSize/4 { // it would push all others out of the cache
-		result = parsed{err: errTooMany}
-	}
-	r.cache.Add(s.key(), result, result.size())
+
+	r.cache.Add(src.key(), result, result.size())
 	return result.report, result.err
 }
 
+// content reads a whole blob. It verifies the digest, so that the result of parsing a damaged replica is never cached.
 func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	from, err := r.open(ctx, blob)
+
+	reader, err := r.open(ctx, blob)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = from.Close() }()
+	defer func() { _ = reader.Close() }()
+
 	data := make([]byte, blob.Size)
-	if _, err := io.ReadFull(from, data); err != nil {
+	if _, err := io.ReadFull(reader, data); err != nil {
 		return nil, err
 	}
-	if blob.Digest.Algorithm().FromBytes(data) != blob.Digest { // the cache would keep the result of a damaged copy
+
+	if blob.Digest.Algorithm().FromBytes(data) != blob.Digest {
 		return nil, fsm.ErrDigestInvalid
 	}
 	return data, nil

@@ -9,33 +9,35 @@ import (
 )
 
 const (
-	// MaxSize is the size of the largest document that is read, in bytes. A chart may have this size after unpacking.
+	// MaxSize is the maximum size of a document in bytes. For a Helm chart, it also limits the uncompressed size.
 	MaxSize = 32 << 20
-	// maxEntries is how many packages and findings a Report may have together.
+	// maxEntries limits the total number of packages and findings in a Report.
 	maxEntries = 100_000
-	// maxText is the length of the longest name, version or title, in bytes. Longer ones are cut.
+	// maxText is the length in bytes at which names, versions and titles are truncated.
 	maxText = 200
 )
 
 var (
-	// ErrFormat says that a document has none of the formats that this package reads.
+	// ErrFormat is returned for a document in a format that this package doesn't support.
 	ErrFormat = errors.New("unknown format")
-	// ErrInvalid says that a document is malformed or too large.
+	// ErrInvalid is returned for a document that is malformed or too large.
 	ErrInvalid = errors.New("invalid document")
 
 	errTooLarge = fmt.Errorf("%w: it has more than %d MiB", ErrInvalid, MaxSize>>20)
 	errTooMany  = fmt.Errorf("%w: it has too many entries", ErrInvalid)
 )
 
-// Report is what Pier shows of a document. Reports are shared, so callers must not change them.
+// Report holds the parts of a document that Pier displays. Reports are cached and shared, so callers must not modify
+// them.
 type Report struct {
 	Format string // CycloneDX, SPDX, SARIF, SLSA or Helm
-	Tool   string // the program that wrote the document, if it says so
-	// Scanned says that the document is the result of a scan. Otherwise the lack of findings means nothing.
+	Tool   string // the tool that produced the document, if known
+	// Scanned reports whether the document comes from a vulnerability scan. If not, an empty Findings doesn't mean that
+	// the image is clean.
 	Scanned    bool
-	Findings   []Finding // the worst first
+	Findings   []Finding // sorted by severity, the most severe first
 	Counts     Counts
-	Packages   []Package // by name
+	Packages   []Package // sorted by name
 	Provenance *Provenance
 	Chart      *Chart
 }
@@ -43,12 +45,14 @@ type Report struct {
 // Package is a piece of software in an image.
 type Package struct{ Name, Version, License string }
 
-// Finding is a vulnerability of one package. Fixed has the versions that fix it, or is empty.
+// Finding is a vulnerability in one package.
 type Finding struct {
-	ID                      string
-	Severity                Severity
-	Package, Version, Fixed string
-	Title                   string
+	ID       string
+	Severity Severity
+	Package  string
+	Version  string
+	Fixed    string // the versions that fix the vulnerability, or empty if no fix is known
+	Title    string
 }
 
 // Severity says how bad a finding is. A higher value is worse.
@@ -67,15 +71,20 @@ var severityNames = []string{"unknown", "low", "medium", "high", "critical"}
 
 func (s Severity) String() string { return severityNames[s] }
 
+// parseSeverity converts a scanner's name for a severity. It returns Unknown for names that it doesn't recognize.
 func parseSeverity(name string) Severity {
-	switch name = strings.ToLower(name); name {
-	case "negligible", "info", "none":
+	name = strings.ToLower(name)
+	if name == "negligible" || name == "info" || name == "none" {
 		return Low
 	}
-	return Severity(max(slices.Index(severityNames, name), 0))
+
+	if i := slices.Index(severityNames, name); i >= 0 {
+		return Severity(i)
+	}
+	return Unknown
 }
 
-// Counts has the number of findings of each Severity.
+// Counts holds the number of findings, indexed by Severity.
 type Counts [Critical + 1]int
 
 // Compare returns a positive number if c is worse than other. The highest severity with different counts decides.
@@ -90,46 +99,57 @@ func (r *Report) finish() error {
 	if len(r.Packages)+len(r.Findings) > maxEntries {
 		return errTooMany
 	}
+
 	r.Packages = slices.DeleteFunc(r.Packages, func(p Package) bool { return p.Name == "" })
 	slices.SortFunc(r.Packages, func(a, b Package) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Version, b.Version), cmp.Compare(a.License, b.License))
 	})
+
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
 		return cmp.Or(
-			cmp.Compare(b.Severity, a.Severity), cmp.Compare(a.Package, b.Package), cmp.Compare(a.ID, b.ID),
+			cmp.Compare(b.Severity, a.Severity),
+			cmp.Compare(a.Package, b.Package),
+			cmp.Compare(a.ID, b.ID),
 			cmp.Compare(a.Version, b.Version),
 		)
 	})
-	// The copies have no spare capacity, which the cache would keep without counting it.
+
+	// Copy the slices to drop their spare capacity, which the cache would hold on to without accounting for it.
 	r.Packages = append([]Package(nil), slices.Compact(r.Packages)...)
 	r.Findings = append([]Finding(nil), slices.Compact(r.Findings)...)
+
 	for _, f := range r.Findings {
 		r.Counts[f.Severity]++
 	}
 	return nil
 }
 
-// Search returns the findings with text as their ID, and the packages with text in their name. Case doesn't matter. A
-// package is returned as a Finding without an ID. If the report lists no packages, those of its findings are searched.
-func (r *Report) Search(text string) (found []Finding) {
+// Search returns the findings whose ID equals text, and the packages whose name contains text, ignoring case. A package
+// is returned as a Finding without an ID. If the report has no package list, the packages of its findings are searched.
+func (r *Report) Search(text string) []Finding {
 	text = strings.ToLower(text)
 	matches := func(name string) bool { return strings.Contains(strings.ToLower(name), text) }
-	for _, f := range r.Findings {
-		if strings.EqualFold(f.ID, text) {
-			found = append(found, f)
-		} else if len(r.Packages) == 0 && matches(f.Package) {
-			found = append(found, Finding{Package: f.Package, Version: f.Version})
+
+	var found []Finding
+	for _, finding := range r.Findings {
+		switch {
+		case strings.EqualFold(finding.ID, text):
+			found = append(found, finding)
+		case len(r.Packages) == 0 && matches(finding.Package):
+			found = append(found, Finding{Package: finding.Package, Version: finding.Version})
 		}
 	}
-	for _, p := range r.Packages {
-		if matches(p.Name) {
-			found = append(found, Finding{Package: p.Name, Version: p.Version})
+
+	for _, pkg := range r.Packages {
+		if matches(pkg.Name) {
+			found = append(found, Finding{Package: pkg.Name, Version: pkg.Version})
 		}
 	}
 	return found
 }
 
-// shortLine returns a copy of a text from a document as one line of about maxText bytes at most.
+// shortLine truncates text to about maxText bytes and collapses its white space. It returns a copy, so that a cached
+// report doesn't keep the longer original in memory.
 func shortLine(text string) string {
 	if len(text) > maxText {
 		text = strings.ToValidUTF8(text[:maxText], "") + "…"

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// sarif is a log of SARIF 2.1.
+// sarif holds the fields that Pier reads from a SARIF 2.1 log.
 type sarif struct {
 	Runs []struct {
 		Tool struct {
@@ -38,39 +38,50 @@ type sarifText struct {
 	Text string `json:"text"`
 }
 
-// levels has the severities of results that have no other.
+// levels maps SARIF result levels to severities, for results whose rule doesn't give a severity.
 var levels = map[string]Severity{"error": High, "warning": Medium, "note": Low}
 
+// report converts the log to a Report. It returns errTooMany if the log exceeds maxEntries.
 func (d sarif) report() (*Report, error) {
-	r := &Report{Format: "SARIF", Scanned: true}
+	report := &Report{Format: "SARIF", Scanned: true}
+
 	for _, run := range d.Runs {
 		driver := run.Tool.Driver
-		if len(driver.Rules) > maxEntries || len(r.Findings)+len(run.Results) > maxEntries {
+		if len(driver.Rules) > maxEntries || len(report.Findings)+len(run.Results) > maxEntries {
 			return nil, errTooMany
 		}
-		r.Tool = cmp.Or(r.Tool, shortLine(driver.Name+" "+driver.Version))
-		rules := map[string]Finding{}
+		report.Tool = cmp.Or(report.Tool, shortLine(driver.Name+" "+driver.Version))
+
+		byRule := make(map[string]Finding)
 		for _, rule := range driver.Rules {
 			if rule != nil {
-				rules[rule.ID] = rule.finding()
+				byRule[rule.ID] = rule.finding()
 			}
 		}
+
 		for _, result := range run.Results {
-			f := rules[result.RuleID]
-			if f.ID == "" { // the rule doesn't describe a vulnerability, so the level counts
-				f.ID, f.Severity = shortLine(result.RuleID), cmp.Or(f.Severity, levels[result.Level])
+			finding := byRule[result.RuleID]
+			if finding.ID == "" {
+				// The rule names no vulnerability, so fall back to the rule's ID and the result's level.
+				finding.ID = shortLine(result.RuleID)
+				finding.Severity = cmp.Or(finding.Severity, levels[result.Level])
 			}
-			f.Title = cmp.Or(f.Title, shortLine(result.Message.Text))
-			result.Message.fill(&f)
-			r.Findings = append(r.Findings, f)
+
+			finding.Title = cmp.Or(finding.Title, shortLine(result.Message.Text))
+			result.Message.fill(&finding)
+			report.Findings = append(report.Findings, finding)
 		}
 	}
-	return r, nil
+	return report, nil
 }
 
+// finding returns a Finding with the fields that all results of this rule share.
 func (rule *sarifRule) finding() Finding {
 	f := Finding{Title: shortLine(rule.Description.Text)}
-	switch score, _ := strconv.ParseFloat(strings.Trim(string(rule.Properties.Score), `"`), 64); {
+
+	// The thresholds are those of the CVSS rating scale. A missing score leaves the severity unknown.
+	score, _ := strconv.ParseFloat(strings.Trim(string(rule.Properties.Score), `"`), 64)
+	switch {
 	case score >= 9:
 		f.Severity = Critical
 	case score >= 7:
@@ -80,18 +91,21 @@ func (rule *sarifRule) finding() Finding {
 	case score > 0:
 		f.Severity = Low
 	}
+
 	rule.Help.fill(&f)
 	return f
 }
 
-// fill sets the fields of f that the text has. SARIF has no fields for packages, so grype and Trivy write lines such as
-// "Package: openssl" in the help of a rule. Trivy also writes them in the message of each result.
+// fill copies the details that it finds in the text into f. SARIF has no fields for packages, so Grype and Trivy write
+// lines such as "Package: openssl" in the help text of a rule. Trivy also writes them in the message of each result.
 func (t sarifText) fill(f *Finding) {
 	for text := range strings.Lines(t.Text) {
 		if id, ok := strings.CutPrefix(text, "Vulnerability "); ok {
 			f.ID = shortLine(id)
 		}
-		switch name, value, _ := strings.Cut(text, ":"); name {
+
+		name, value, _ := strings.Cut(text, ":")
+		switch name {
 		case "Severity":
 			f.Severity = parseSeverity(shortLine(value))
 		case "Package":

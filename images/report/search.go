@@ -19,7 +19,7 @@ const (
 	maxImageTags    = 10  // how many tags are listed for one image
 	maxPageMatches  = 500 // a page ends after the image that brings it to this many matches
 
-	// searchTime is how long a page keeps starting on further images. Each image may take this long too.
+	// searchTime is the time after which a page of results is ended early. It is also the timeout for each image.
 	searchTime = 4 * time.Second
 )
 

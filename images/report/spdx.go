@@ -2,7 +2,7 @@ package report
 
 import "strings"
 
-// spdx is a document of SPDX 2.
+// spdx holds the fields that Pier reads from an SPDX 2 document.
 type spdx struct {
 	SPDXVersion  string `json:"spdxVersion"`
 	CreationInfo struct {
@@ -18,23 +18,28 @@ type spdx struct {
 }
 
 func (d spdx) report() *Report {
-	r := &Report{Format: "SPDX"}
+	report := &Report{Format: "SPDX"}
+
 	for _, creator := range d.CreationInfo.Creators {
-		if tool, ok := strings.CutPrefix(creator, "Tool:"); ok && r.Tool == "" {
-			r.Tool = shortLine(tool)
+		if tool, ok := strings.CutPrefix(creator, "Tool:"); ok && report.Tool == "" {
+			report.Tool = shortLine(tool)
 		}
 	}
-	for _, p := range d.Packages {
-		if p.Purpose == "CONTAINER" || p.Purpose == "FILE" { // the image or the directory itself
-			continue
+
+	for _, entry := range d.Packages {
+		if entry.Purpose == "CONTAINER" || entry.Purpose == "FILE" {
+			continue // This entry describes the scanned image or directory itself.
 		}
-		out := Package{Name: shortLine(p.Name), Version: shortLine(p.Version)}
-		for _, license := range []string{p.Declared, p.Concluded} {
+
+		pkg := Package{Name: shortLine(entry.Name), Version: shortLine(entry.Version)}
+
+		// The concluded license takes precedence over the declared license.
+		for _, license := range []string{entry.Declared, entry.Concluded} {
 			if license != "" && license != "NOASSERTION" {
-				out.License = shortLine(license)
+				pkg.License = shortLine(license)
 			}
 		}
-		r.Packages = append(r.Packages, out)
+		report.Packages = append(report.Packages, pkg)
 	}
-	return r
+	return report
 }
