@@ -1,7 +1,12 @@
-// Package webhook sends the events of the replicated state to URLs. A webhook is a URL with a position in the list of
-// events. The leader sends one request at a time for each webhook, and saves the positions about once a second.
+// Package webhook delivers the registry's events, such as pushes and deletions, to HTTP endpoints.
 //
-// Invariants: a position passes an event only after the receiver has accepted it, or has rejected it three times. So
-// each event arrives at least once, and first deliveries are in order. No push waits for a receiver. No error and no
-// log line has a URL's path, a secret or a header.
+// Events form a numbered list in the replicated state, and each webhook has a Position in that list. The leader sends
+// one request at a time for each webhook, and saves the positions about once a second. Start with Sender.Run for
+// delivery, and with Webhooks for adding and changing webhooks.
+//
+// Invariants:
+//   - A position advances past a stored event that the webhook selects only after the receiver has accepted it, or has
+//     rejected it three times. Delivery is therefore at least once, and first deliveries are in order.
+//   - A push never waits for a receiver.
+//   - Errors and log lines never contain a webhook's secret, its headers or the path of its URL.
 package webhook

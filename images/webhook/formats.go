@@ -13,30 +13,34 @@ import (
 	"pier/fsm"
 )
 
-// The formats of a request's body.
+// These are the formats in which a webhook can send events.
 const (
 	FormatCloudEvents = "cloudevents" // CloudEvents 1.0, in the structured mode
 	FormatHarbor      = "harbor"      // Harbor's PUSH_ARTIFACT, which Argo CD, Flux, Kargo and Keel read
-	FormatSlack       = "slack"       // one line for Slack or Mattermost
+	FormatSlack       = "slack"       // a one-line chat message for Slack or Mattermost
 )
 
-// Formats has all formats.
+// Formats lists the valid values of Webhook.Format.
 var Formats = []string{FormatCloudEvents, FormatHarbor, FormatSlack}
 
-// body returns the content of the request for an event with an ID.
+// body encodes an event in the webhook's format, and returns the media type and the body for the request.
 func (w Webhook) body(id string, e fsm.Event) (mediaType string, body []byte) {
 	_, host, _ := strings.Cut(w.Registry, "://")
+	mediaType = "application/json"
+
 	var content any
-	switch mediaType = "application/json"; w.Format {
+	switch w.Format {
 	case FormatHarbor:
 		content = harborEvent(host, e)
 	case FormatSlack:
 		escape := strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 		content = map[string]string{"text": escape.Replace(sentence(host, e))}
 	default:
-		mediaType, content = "application/cloudevents+json", cloudEvent(w.Registry, id, e)
+		mediaType = "application/cloudevents+json"
+		content = cloudEvent(w.Registry, id, e)
 	}
-	body, _ = json.Marshal(content) // strings, numbers and a time
+
+	body, _ = json.Marshal(content) // Encoding these strings, numbers and times can't fail.
 	return mediaType, body
 }
 
@@ -51,6 +55,7 @@ func nameOf(e fsm.Event) string {
 	return string(e.Repo)
 }
 
+// cloudEvent returns the payload for FormatCloudEvents. source is the URL of this registry.
 func cloudEvent(source, id string, e fsm.Event) any {
 	type data struct {
 		Sequence     uint64        `json:"sequence"`
@@ -65,7 +70,8 @@ func cloudEvent(source, id string, e fsm.Event) any {
 		ArtifactType string        `json:"artifact_type,omitempty"`
 		By           string        `json:"by,omitempty"`
 	}
-	return struct {
+
+	type envelope struct {
 		Version string    `json:"specversion"`
 		ID      string    `json:"id"`
 		Source  string    `json:"source"`
@@ -73,19 +79,45 @@ func cloudEvent(source, id string, e fsm.Event) any {
 		Subject string    `json:"subject"`
 		Time    time.Time `json:"time"`
 		Data    data      `json:"data"`
-	}{"1.0", id, source, "pier." + e.Type, nameOf(e), e.Time.UTC(), data{
-		e.Sequence, e.Repo, e.To, e.Tag, e.Digest, e.Previous, e.MediaType, e.Size, e.Subject, e.ArtifactType, e.By,
-	}}
+	}
+
+	return envelope{
+		Version: "1.0",
+		ID:      id,
+		Source:  source,
+		Type:    "pier." + e.Type,
+		Subject: nameOf(e),
+		Time:    e.Time.UTC(),
+		Data: data{
+			Sequence:     e.Sequence,
+			Repository:   e.Repo,
+			To:           e.To,
+			Tag:          e.Tag,
+			Digest:       e.Digest,
+			Previous:     e.Previous,
+			MediaType:    e.MediaType,
+			Size:         e.Size,
+			Subject:      e.Subject,
+			ArtifactType: e.ArtifactType,
+			By:           e.By,
+		},
+	}
 }
 
+// harborEvent returns the payload for FormatHarbor. The first component of a nested repository name is its namespace.
 func harborEvent(host string, e fsm.Event) any {
 	type object = map[string]any
+
 	namespace, name, nested := strings.Cut(string(e.Repo), "/")
 	if !nested {
-		namespace, name = "", namespace
+		namespace = ""
+		name = string(e.Repo)
 	}
+
 	return object{
-		"type": "PUSH_ARTIFACT", "occur_at": e.Time.Unix(), "operator": e.By,
+		"type":     "PUSH_ARTIFACT",
+		"occur_at": e.Time.Unix(),
+		"operator": e.By,
 		"event_data": object{
 			"resources":  []object{{"digest": e.Digest, "tag": e.Tag, "resource_url": path.Join(host, nameOf(e))}},
 			"repository": object{"name": name, "namespace": namespace, "repo_full_name": e.Repo},
@@ -93,8 +125,11 @@ func harborEvent(host string, e fsm.Event) any {
 	}
 }
 
+// sentence describes an event in one line of English, for chat messages.
 func sentence(host string, e fsm.Event) string {
-	by, name := cmp.Or(e.By, "anonymous"), host+"/"+nameOf(e)
+	by := cmp.Or(e.By, "anonymous")
+	name := host + "/" + nameOf(e)
+
 	switch e.Type {
 	case fsm.EventPushed:
 		return fmt.Sprintf("%s pushed %s (%.19s)", by, name, e.Digest)

@@ -7,45 +7,67 @@ import (
 	"pier/fsm"
 )
 
-// Position says how far a webhook has got since it was added or replayed.
+// Position records a webhook's progress through the events since it was added or last replayed.
 type Position struct {
-	For   string `json:"for"`   // the Epoch of the webhook
-	After uint64 `json:"after"` // the last event that it is done with
-	// Delivered is the last event that the receiver has accepted, at the time DeliveredAt.
+	For   string `json:"for"`   // the Webhook.Epoch for which this position is valid
+	After uint64 `json:"after"` // the sequence number of the last processed event
+
+	// Delivered is the sequence number of the last event that the receiver has accepted, and DeliveredAt says when.
 	Delivered   uint64    `json:"delivered,omitempty"`
 	DeliveredAt time.Time `json:"deliveredAt,omitzero"`
-	// Failure is the result of the last attempt if that failed. All attempts have failed from FailsSince on.
+
+	// While delivery is failing, Failure describes the latest error, and FailsSince is the time of the first error.
 	Failure    string    `json:"failure,omitempty"`
 	FailsSince time.Time `json:"failsSince,omitzero"`
 	NextTry    time.Time `json:"nextTry,omitzero"`
-	// Skipped counts the events that the receiver has rejected. Rejection is its last answer to one.
+
+	// Skipped counts the events that were skipped because the receiver rejected them. Rejection is the latest reason.
 	Skipped   uint64 `json:"skipped,omitempty"`
 	Rejection string `json:"rejection,omitempty"`
-	// Lost counts the events that left the state before the webhook reached them. Its filter may have selected fewer.
+
+	// Lost counts the events that were discarded from the state before the webhook reached them. It includes events
+	// that the webhook's filter would have ignored.
 	Lost uint64 `json:"lost,omitempty"`
 }
 
-// skipLost moves the position to the oldest event if it lies before that.
-func (p *Position) skipLost(events fsm.EventRange) {
-	if events.First > p.After+1 {
-		p.Lost, p.After = p.Lost+events.First-1-p.After, events.First-1
+// skipLost advances the position past the events that are no longer stored, and counts them as lost.
+func (p *Position) skipLost(stored fsm.EventRange) {
+	if stored.First <= p.After+1 {
+		return
 	}
+
+	lastLost := stored.First - 1
+	p.Lost += lastLost - p.After
+	p.After = lastLost
 }
 
-// positions has the positions by the names of the webhooks. The state stores them as one document.
+// advancePast marks an event as processed, and clears the record of failed attempts to deliver it.
+func (p *Position) advancePast(event fsm.Event) {
+	p.After = event.Sequence
+	p.Failure = ""
+	p.FailsSince = time.Time{}
+	p.NextTry = time.Time{}
+}
+
+// positions maps the name of each webhook to its position. The whole map is stored as one document in the state.
 type positions map[string]Position
 
 const positionsName = "positions"
 
-func readPositions(state *fsm.State) (all positions, generation uint64, err error) {
-	all = positions{}
-	d, found, err := state.Document(fsm.KindDelivery, positionsName)
-	if found {
-		err = json.Unmarshal(d.Body, &all)
+// readPositions returns the saved positions, and the generation of their document, which is 0 before the first save.
+func readPositions(state *fsm.State) (positions, uint64, error) {
+	saved := positions{}
+
+	document, found, err := state.Document(fsm.KindDelivery, positionsName)
+	if !found {
+		return saved, 0, err
 	}
-	return all, d.Generation, err
+
+	err = json.Unmarshal(document.Body, &saved)
+	return saved, document.Generation, err
 }
 
+// of returns the position of a webhook. A webhook that is new, or was just replayed, gets its starting position.
 func (all positions) of(w Webhook) Position {
 	if p := all[w.Name]; p.For == w.Epoch {
 		return p

@@ -15,89 +15,109 @@ import (
 )
 
 const (
-	// pollInterval is the time between two looks at the webhooks and at this node's role.
+	// pollInterval is how often the Sender checks whether the webhooks or the leader have changed.
 	pollInterval = 250 * time.Millisecond
-	// saveInterval is the time between two saves of the positions.
+	// saveInterval is the minimum time between two writes of the positions to the replicated state.
 	saveInterval = time.Second
-	// The pause after a failed attempt doubles from minBackoff to maxBackoff.
-	minBackoff, maxBackoff = time.Second, 5 * time.Minute
-	// maxRejections is how often a receiver may reject an event before it is skipped.
+
+	// The delay after a failed attempt starts at minBackoff, and doubles up to maxBackoff.
+	minBackoff = time.Second
+	maxBackoff = 5 * time.Minute
+
+	// maxRejections is how many times a receiver may reject an event before the event is skipped.
 	maxRejections = 3
 )
 
-// Attempt is a kind of request that a node has made.
+// Attempt is the key under which delivery attempts are counted: the name of the webhook, and the outcome.
 type Attempt struct {
 	Webhook string
 	Result  string // delivered, failed or skipped
 }
 
-// Sender delivers events while its node leads.
+// Sender delivers events to all webhooks while this node is the leader.
 type Sender struct {
 	cfg Config
 
-	// Only Run uses these.
-	running    map[string]*delivery // nil while the node doesn't send
-	saved      positions
-	generation uint64 // of the document with saved
+	// Only the goroutine of Run uses these fields.
+	running    map[string]*delivery // keyed by webhook name; nil while this node isn't sending
+	saved      positions            // the positions as they are stored in the replicated state
+	generation uint64               // the generation of the document that stores the positions
 	savedAt    time.Time
 
 	mu       sync.Mutex
-	current  positions
+	current  positions // the positions including progress that hasn't been saved yet
 	attempts map[Attempt]int64
 }
 
-// delivery is the goroutine of one webhook.
+// delivery is a handle to the goroutine that sends the events of one webhook.
 type delivery struct {
-	generation uint64 // of the webhook
-	stop       func() // also waits for its end
+	generation uint64 // the generation of the webhook settings that the goroutine uses
+	stop       func() // cancels the goroutine and waits for it to exit
 }
 
-// Attempts counts the requests of this node since it started.
+// Attempts returns how many delivery attempts this node has made since it started, by webhook and outcome. It is safe
+// to call concurrently with Run.
 func (s *Sender) Attempts() map[Attempt]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	return maps.Clone(s.attempts)
 }
 
-// Run sends events until ctx ends. It logs failures, tries again later, and returns nil.
+// Run delivers events whenever this node is the leader, until ctx ends. Failures are logged and retried later, so Run
+// always returns nil.
 func (s *Sender) Run(ctx context.Context) error {
 	defer s.stopAll()
+
 	for {
 		changed := s.cfg.State.Changed()
 		hooks, err := list(s.cfg.State)
-		if err != nil || len(hooks) == 0 || !s.cfg.Log.Leading() {
+		shouldSend := err == nil && len(hooks) > 0 && s.cfg.Log.Leading()
+
+		switch {
+		case !shouldSend:
 			s.stopAll()
-		} else if s.running == nil {
+		case s.running == nil:
 			s.takeOver(ctx)
-		} else {
+		default:
 			s.reconcile(ctx, hooks)
 			s.save(ctx)
 		}
-		if len(hooks) == 0 { // only a change of the state can bring work
+
+		// Without webhooks, there is nothing to poll for until the state changes.
+		if len(hooks) == 0 {
 			select {
 			case <-changed:
 			case <-ctx.Done():
 			}
 		}
+
 		if wait.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
 	}
 }
 
-// takeOver continues at the positions that the last leader has saved.
+// takeOver prepares this node for sending by loading the positions that the previous leader has saved. If that fails,
+// s.running stays nil, and Run tries again.
 func (s *Sender) takeOver(ctx context.Context) {
-	if s.cfg.Log.Current(ctx) != nil {
+	if err := s.cfg.Log.Current(ctx); err != nil {
 		return
 	}
+
 	saved, generation, err := readPositions(s.cfg.State)
 	if err != nil {
 		s.cfg.Logger.Error("can't read the positions of the webhooks", "err", err)
 		return
 	}
-	s.running, s.saved, s.generation = make(map[string]*delivery), saved, generation
+
+	s.running = make(map[string]*delivery)
+	s.saved = saved
+	s.generation = generation
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.current = maps.Clone(saved)
 }
 
@@ -108,77 +128,120 @@ func (s *Sender) stopAll() {
 	s.running = nil
 }
 
-// reconcile makes sure that exactly the webhooks that aren't paused have a delivery with their settings.
+// reconcile stops the deliveries of webhooks that were changed, paused or removed, and starts a delivery for every
+// active webhook that lacks one.
 func (s *Sender) reconcile(ctx context.Context, hooks []Webhook) {
 	for name, d := range s.running {
-		if !slices.ContainsFunc(hooks, func(w Webhook) bool { return w.Generation == d.generation && !w.Paused }) {
+		isStillWanted := slices.ContainsFunc(hooks, func(hook Webhook) bool {
+			return hook.Generation == d.generation && !hook.Paused
+		})
+		if !isStillWanted {
 			d.stop()
 			delete(s.running, name)
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := make(positions, len(hooks))
-	for _, w := range hooks {
-		if now[w.Name] = s.current.of(w); s.running[w.Name] == nil && !w.Paused {
-			ctx, cancel := context.WithCancel(ctx)
-			var work sync.WaitGroup
-			from := now[w.Name]
-			work.Go(func() { s.deliverAll(ctx, newReceiver(w, s.cfg), from) })
-			s.running[w.Name] = &delivery{w.Generation, func() { cancel(); work.Wait() }}
+
+	// Building a new map drops the positions of removed webhooks.
+	current := make(positions, len(hooks))
+	for _, hook := range hooks {
+		position := s.current.of(hook)
+		current[hook.Name] = position
+
+		if s.running[hook.Name] == nil && !hook.Paused {
+			s.running[hook.Name] = s.startDelivery(ctx, hook, position)
 		}
 	}
-	s.current = now
+	s.current = current
 }
 
-// save stores the positions if they have changed. It expects the generation that this leader knows, so a deposed leader
-// can't move them back.
+// startDelivery starts the goroutine that sends a webhook's events, beginning at the given position.
+func (s *Sender) startDelivery(ctx context.Context, hook Webhook, from Position) *delivery {
+	ctx, cancel := context.WithCancel(ctx)
+
+	var wg sync.WaitGroup
+	wg.Go(func() { s.deliverAll(ctx, newReceiver(hook, s.cfg), from) })
+
+	stop := func() {
+		cancel()
+		wg.Wait()
+	}
+	return &delivery{generation: hook.Generation, stop: stop}
+}
+
+// save writes the positions to the replicated state if they have changed, at most once per saveInterval. The write is
+// conditional on the document's generation, so that a deposed leader can't move the positions back.
 func (s *Sender) save(ctx context.Context) {
 	s.mu.Lock()
-	now := maps.Clone(s.current)
+	current := maps.Clone(s.current)
 	s.mu.Unlock()
-	if maps.Equal(now, s.saved) || time.Since(s.savedAt) < saveInterval {
+
+	if maps.Equal(current, s.saved) || time.Since(s.savedAt) < saveInterval {
 		return
 	}
 	s.savedAt = time.Now()
-	body, _ := json.Marshal(now) // strings, numbers and times
+
+	body, _ := json.Marshal(current) // Encoding these strings, numbers and times can't fail.
 	document := fsm.Document{Kind: fsm.KindDelivery, Name: positionsName, Body: body}
-	answer, err := s.cfg.Log.Propose(ctx, fsm.PutDocument{Document: document, Expected: s.generation})
-	if stored, ok := answer.(fsm.DocumentAnswer); ok && err == nil {
-		s.saved, s.generation = now, stored.Generation
-	} else if fsm.IsDocumentConflict(err) {
-		s.stopAll() // another node has saved; takeOver reads that
+
+	result, err := s.cfg.Log.Propose(ctx, fsm.PutDocument{Document: document, Expected: s.generation})
+	if fsm.IsDocumentConflict(err) {
+		s.stopAll() // Another node has saved positions. Stopping makes Run load them with takeOver.
+		return
+	}
+	if err != nil {
+		return // Run calls save again shortly.
+	}
+
+	if stored, ok := result.(fsm.DocumentAnswer); ok {
+		s.saved = current
+		s.generation = stored.Generation
 	}
 }
 
-// record records the position of a webhook, and counts an attempt unless result is empty.
-func (s *Sender) record(name string, p Position, result string) {
+// record updates the position of a webhook in memory. Unless result is empty, it also counts an attempt.
+func (s *Sender) record(name string, position Position, result string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.current[name] = p; result == "" {
+
+	s.current[name] = position
+	if result == "" {
 		return
 	}
+
 	if s.attempts == nil {
 		s.attempts = make(map[Attempt]int64)
 	}
-	s.attempts[Attempt{name, result}]++
+	s.attempts[Attempt{Webhook: name, Result: result}]++
 }
 
-// deliverAll sends the events after a position, and new ones as they come, until ctx ends.
-func (s *Sender) deliverAll(ctx context.Context, r *receiver, p Position) {
+// deliverAll sends the events that follow a position, and then new events as they occur, until ctx ends.
+func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position) {
+	const batchSize = 100
+
 	defer r.http.CloseIdleConnections()
-	prefix, _ := s.cfg.State.EventPrefix(ctx) // after an error, there are no events to send either
+
+	idPrefix, _ := s.cfg.State.EventPrefix(ctx) // If the prefix can't be read, there are no events to send either.
+
 	for ctx.Err() == nil {
 		changed := s.cfg.State.Changed()
-		events, kept, _ := s.cfg.State.Events(p.After, 100)
-		p.skipLost(kept)
-		for _, e := range events {
-			if r.Matches(e) && !s.deliver(ctx, r, prefix+strconv.FormatUint(e.Sequence, 10), e, &p) {
-				return
+		events, stored, _ := s.cfg.State.Events(position.After, batchSize)
+		position.skipLost(stored)
+
+		for _, event := range events {
+			if r.Matches(event) {
+				id := idPrefix + strconv.FormatUint(event.Sequence, 10)
+				if !s.deliver(ctx, r, id, event, &position) {
+					return
+				}
 			}
-			p.After, p.Failure, p.FailsSince, p.NextTry = e.Sequence, "", time.Time{}, time.Time{}
-			s.record(r.Name, p, "")
+
+			position.advancePast(event)
+			s.record(r.Name, position, "")
 		}
+
 		if len(events) == 0 {
 			select {
 			case <-changed:
@@ -188,51 +251,73 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, p Position) {
 	}
 }
 
-// deliver sends an event until the receiver accepts it, or has rejected it often enough. It reports false if ctx ends
-// first.
-func (s *Sender) deliver(ctx context.Context, r *receiver, id string, e fsm.Event, p *Position) bool {
+// deliver sends an event, retrying with exponential backoff until the receiver accepts it or has rejected it
+// maxRejections times. It records each outcome in position, and reports false if ctx ends first.
+func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.Event, position *Position) bool {
 	rejections := 0
-	for pause := minBackoff; ; pause = min(2*pause, maxBackoff) {
+	backoff := minBackoff
+
+	for {
 		if !s.awaitActive(ctx, r.Webhook) {
 			return false
 		}
-		result := r.send(ctx, id, e)
+
+		result := r.send(ctx, id, event)
 		now := time.Now().UTC()
+
+		if result.Failure == "" {
+			position.Delivered = event.Sequence
+			position.DeliveredAt = now
+			s.record(r.Name, *position, "delivered")
+			return true
+		}
+		if ctx.Err() != nil {
+			return false
+		}
+
 		if result.isRejection() {
 			rejections++
 		}
-		switch {
-		case result.Failure == "":
-			p.Delivered, p.DeliveredAt = e.Sequence, now
-			s.record(r.Name, *p, "delivered")
+		if rejections == maxRejections {
+			s.cfg.Logger.Warn("skipping an event that a webhook rejects",
+				"webhook", r.Name, "event", id, "err", result.Failure)
+			position.Skipped++
+			position.Rejection = result.Failure
+			s.record(r.Name, *position, "skipped")
 			return true
-		case ctx.Err() != nil:
-			return false
-		case rejections == maxRejections:
-			s.cfg.Logger.Warn("skipping an event that a webhook rejects", "webhook", r.Name, "event", id, "err", result.Failure)
-			p.Skipped, p.Rejection = p.Skipped+1, result.Failure
-			s.record(r.Name, *p, "skipped")
-			return true
-		case p.Failure == "":
+		}
+
+		isFirstFailure := position.Failure == ""
+		if isFirstFailure {
 			s.cfg.Logger.Warn("a webhook fails; trying again", "webhook", r.Name, "event", id, "err", result.Failure)
 		}
-		rest := max(pause, result.retryAfter)
-		p.Failure, p.FailsSince, p.NextTry = result.Failure, cmp.Or(p.FailsSince, now), now.Add(rest)
-		if s.record(r.Name, *p, "failed"); wait.Sleep(ctx, rest) != nil {
+
+		delay := max(backoff, result.retryAfter)
+		position.Failure = result.Failure
+		position.FailsSince = cmp.Or(position.FailsSince, now)
+		position.NextTry = now.Add(delay)
+		s.record(r.Name, *position, "failed")
+
+		if err := wait.Sleep(ctx, delay); err != nil {
 			return false
 		}
+		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
-// awaitActive waits while a webhook is paused, changed or removed, until Run ends its delivery. So no event that
-// follows such a change is sent with the old settings. It reports false if ctx has ended.
-func (s *Sender) awaitActive(ctx context.Context, w Webhook) bool {
+// awaitActive blocks while the stored webhook is paused, removed or newer than hook, and reports false once ctx has
+// ended. Run takes a moment to stop the delivery after such a change, and no later event may be sent with the old
+// settings in the meantime.
+func (s *Sender) awaitActive(ctx context.Context, hook Webhook) bool {
 	for {
 		changed := s.cfg.State.Changed()
-		now, _, _ := s.cfg.State.Document(fsm.KindWebhook, w.Name)
-		if _, paused, _ := s.cfg.State.Document(fsm.KindPaused, w.Name); !paused && now.Generation == w.Generation {
+		stored, _, _ := s.cfg.State.Document(fsm.KindWebhook, hook.Name)
+		_, paused, _ := s.cfg.State.Document(fsm.KindPaused, hook.Name)
+
+		if !paused && stored.Generation == hook.Generation {
 			return ctx.Err() == nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

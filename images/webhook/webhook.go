@@ -18,18 +18,20 @@ import (
 	"pier/internal/model"
 )
 
-// Webhook is a URL that events are sent to. The state stores it as JSON.
+// Webhook holds the settings of an HTTP endpoint that receives events. It is stored as JSON in the replicated state.
 type Webhook struct {
 	Name    string            `json:"name"`
-	URL     string            `json:"url"` // its path and query can be secret
+	URL     string            `json:"url"` // may contain secrets in its path and query
 	Format  string            `json:"format"`
 	Secret  string            `json:"secret"`
-	Headers map[string]string `json:"headers,omitempty"` // they add to the usual ones, or replace them
+	Headers map[string]string `json:"headers,omitempty"` // extra request headers, which override the default headers
 	CA      string            `json:"ca,omitempty"`      // certificates (PEM) to trust besides those of the system
 	// Registry is the URL by which receivers know this registry.
 	Registry string `json:"registry"`
 	fsm.EventFilter
-	// Delivery begins after the event From. Epoch changes with From, so that an older position no longer counts.
+
+	// From is the sequence number of the event after which delivery starts. Epoch is a random value that changes
+	// whenever From is set, which invalidates any Position that was saved earlier.
 	From  uint64 `json:"from"`
 	Epoch string `json:"epoch"`
 
@@ -38,20 +40,29 @@ type Webhook struct {
 	Generation uint64 `json:"-"`
 }
 
-// secretPrefix marks a secret of Standard Webhooks. The key follows in base64.
+// secretPrefix marks a secret in the Standard Webhooks format, in which the prefix is followed by the key in base64.
 const secretPrefix = "whsec_"
 
-// NewWebhook returns a webhook for pushes, with a new secret.
+// NewWebhook returns a webhook that sends push events as CloudEvents, with a random secret.
 func NewWebhook(name string) Webhook {
 	key := make([]byte, 24)
-	_, _ = rand.Read(key) // never fails
+	_, _ = rand.Read(key) // rand.Read never fails.
+
 	return Webhook{
-		Name: name, Format: FormatCloudEvents, Secret: secretPrefix + base64.StdEncoding.EncodeToString(key),
+		Name:        name,
+		Format:      FormatCloudEvents,
+		Secret:      secretPrefix + base64.StdEncoding.EncodeToString(key),
 		EventFilter: fsm.EventFilter{Types: []string{fsm.EventPushed}},
 	}
 }
 
-// Host returns the host and the port of the URL. It is the only part that may be shown.
+// startAfter makes delivery start after the event with the given sequence number, regardless of any saved position.
+func (w *Webhook) startAfter(sequence uint64) {
+	w.From = sequence
+	w.Epoch = rand.Text()
+}
+
+// Host returns the host and port of the URL. Only this part is safe to display, because the rest may contain secrets.
 func (w Webhook) Host() string {
 	if u, err := url.Parse(w.URL); err == nil {
 		return u.Host
@@ -59,7 +70,8 @@ func (w Webhook) Host() string {
 	return ""
 }
 
-// network returns how far inside the receiver may be. It may be on this machine only if the URL says so literally.
+// network returns the most internal class of addresses that the receiver may have. Private addresses are always
+// allowed, but loopback addresses only if the URL contains such an address or "localhost".
 func (w Webhook) network() egress.Network {
 	host := (&url.URL{Host: w.Host()}).Hostname()
 	if addr, err := netip.ParseAddr(host); err == nil {

@@ -16,19 +16,19 @@ import (
 	"pier/internal/model"
 )
 
-// maxWebhooks bounds the webhooks of a cluster.
+// maxWebhooks limits how many webhooks a cluster can have.
 const maxWebhooks = 100
 
-// ErrUnknown says that no webhook has the name.
+// ErrUnknown is returned if no webhook has the requested name.
 var ErrUnknown = errors.New("no such webhook; `pier webhook ls` lists them")
 
-// Config has the parts of a node that webhooks use. All fields but Dial must be set.
+// Config holds the dependencies of Webhooks. All fields except Dial are required.
 type Config struct {
 	State   *fsm.State
 	Log     images.Log
 	Guarded *images.GuardedLog
 	Dial    egress.DialFunc // connects to receivers; nil uses the machine's network
-	Version string          // for the User-Agent
+	Version string          // Pier's version, which is sent in the User-Agent header
 	Logger  *slog.Logger
 }
 
@@ -40,25 +40,35 @@ type Webhooks struct {
 	cfg    Config
 }
 
-// New returns the webhooks of a state. Nothing is sent until Sender.Run.
-func New(cfg Config) *Webhooks { return &Webhooks{Sender: &Sender{cfg: cfg}, cfg: cfg} }
+// New creates the webhook service of a node. No events are sent until Sender.Run is called.
+func New(cfg Config) *Webhooks {
+	return &Webhooks{Sender: &Sender{cfg: cfg}, cfg: cfg}
+}
 
-// list returns the webhooks in a state, ordered by name.
-func list(state *fsm.State) (all []Webhook, err error) {
+// list returns all webhooks, sorted by name. If a webhook can't be decoded, it returns the list together with an error.
+func list(state *fsm.State) ([]Webhook, error) {
 	documents, err := state.Documents(fsm.KindWebhook)
 	if err != nil || len(documents) == 0 {
 		return nil, err
 	}
+
 	paused, err := state.Documents(fsm.KindPaused)
-	for _, d := range documents {
-		w := Webhook{Generation: d.Generation}
-		w.Paused = slices.ContainsFunc(paused, func(p fsm.Document) bool { return p.Name == d.Name })
-		err = errors.Join(err, json.Unmarshal(d.Body, &w))
-		all = append(all, w)
+	errs := []error{err}
+
+	var hooks []Webhook
+	for _, document := range documents {
+		hook := Webhook{Generation: document.Generation}
+		hook.Paused = slices.ContainsFunc(paused, func(p fsm.Document) bool { return p.Name == document.Name })
+
+		if err := json.Unmarshal(document.Body, &hook); err != nil {
+			errs = append(errs, err)
+		}
+		hooks = append(hooks, hook)
 	}
-	return all, err
+	return hooks, errors.Join(errs...)
 }
 
+// latest brings the local state up to date, and then lists the webhooks.
 func (ws *Webhooks) latest(ctx context.Context, caller images.Caller) ([]Webhook, error) {
 	if _, err := ws.cfg.Guarded.Wait(ctx, caller, images.Latest); err != nil {
 		return nil, err
@@ -66,80 +76,98 @@ func (ws *Webhooks) latest(ctx context.Context, caller images.Caller) ([]Webhook
 	return list(ws.cfg.State)
 }
 
-// Get returns a webhook of the latest state, or ErrUnknown.
+// Get returns the named webhook from the latest state. It returns ErrUnknown if the webhook doesn't exist.
 func (ws *Webhooks) Get(ctx context.Context, caller images.Caller, name string) (Webhook, error) {
-	all, err := ws.latest(ctx, caller)
-	if i := slices.IndexFunc(all, func(w Webhook) bool { return w.Name == name }); i >= 0 {
-		return all[i], err
+	hooks, err := ws.latest(ctx, caller)
+	if err != nil {
+		return Webhook{}, err
 	}
-	if err == nil {
-		err = ErrUnknown
+
+	for _, hook := range hooks {
+		if hook.Name == name {
+			return hook, nil
+		}
 	}
-	return Webhook{}, err
+	return Webhook{}, ErrUnknown
 }
 
-// Put adds a webhook if its Generation is 0, and otherwise replaces that generation. A new webhook gets the events from
-// now on, and a changed one keeps its position. The error can be a *model.SettingError, fsm.ErrDocumentExists or
-// fsm.ErrDocumentChanged.
-func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, w Webhook) error {
-	if err := w.Check(); err != nil {
+// Put adds a webhook if its Generation is 0, and otherwise updates it. A new webhook receives only future events, and
+// an updated webhook keeps its position.
+//
+// It returns a *model.SettingError for invalid settings, fsm.ErrDocumentExists if the name of a new webhook is taken,
+// and fsm.ErrDocumentChanged if the webhook was changed since it was read.
+func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook) error {
+	if err := hook.Check(); err != nil {
 		return err
 	}
-	if w.Registry == "" {
+	if hook.Registry == "" {
 		return model.InvalidSetting("registry", "receivers need the name of this registry, such as registry.lan:5000")
 	}
-	if err := ws.cfg.Guarded.CheckPatterns(ctx, w.Repositories); err != nil {
+	if err := ws.cfg.Guarded.CheckPatterns(ctx, hook.Repositories); err != nil {
 		return err
 	}
-	if w.Generation == 0 {
-		all, err := ws.latest(ctx, caller)
+
+	if hook.Generation == 0 {
+		existing, err := ws.latest(ctx, caller)
 		if err != nil {
 			return err
 		}
-		if len(all) >= maxWebhooks {
+		if len(existing) >= maxWebhooks {
 			return &model.SettingError{Err: fmt.Errorf("a cluster can have %d webhooks; remove one first", maxWebhooks)}
 		}
+
 		_, events, err := ws.cfg.State.Events(0, 0)
 		if err != nil {
 			return err
 		}
-		w.From, w.Epoch = events.Last, rand.Text()
+		hook.startAfter(events.Last)
 	}
-	body, _ := json.Marshal(w) // strings and numbers
-	document := fsm.Document{Kind: fsm.KindWebhook, Name: w.Name, Body: body}
-	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: w.Generation})
+
+	body, _ := json.Marshal(hook) // Encoding strings and numbers can't fail.
+	document := fsm.Document{Kind: fsm.KindWebhook, Name: hook.Name, Body: body}
+
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: hook.Generation})
 	return err
 }
 
-// Replay sends the events after a number again. It never skips events that wait. The error can be ErrUnknown.
+// Replay rewinds a webhook, so that the events after the given sequence number are sent again. It never moves the
+// webhook forward past undelivered events. It returns ErrUnknown if the webhook doesn't exist.
 func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, name string, after uint64) error {
-	w, err := ws.Get(ctx, caller, name)
+	hook, err := ws.Get(ctx, caller, name)
 	if err != nil {
 		return err
 	}
+
 	saved, _, err := readPositions(ws.cfg.State)
 	if err != nil {
 		return err
 	}
-	w.From, w.Epoch = min(after, saved.of(w).After), rand.Text()
-	return ws.Put(ctx, caller, w)
+
+	hook.startAfter(min(after, saved.of(hook).After))
+	return ws.Put(ctx, caller, hook)
 }
 
-// Pause pauses a webhook, or resumes it. Its events wait meanwhile. It returns ErrUnknown for a wrong name.
+// Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
+// It returns ErrUnknown if the webhook doesn't exist.
 func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, name string, pause bool) error {
-	w, err := ws.Get(ctx, caller, name)
-	if err != nil || w.Paused == pause {
+	hook, err := ws.Get(ctx, caller, name)
+	if err != nil {
 		return err
 	}
+	if hook.Paused == pause {
+		return nil
+	}
+
 	var cmd fsm.Command = fsm.DeleteDocument{Kind: fsm.KindPaused, Name: name}
 	if pause {
 		cmd = fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindPaused, Name: name}, Overwrite: true}
 	}
+
 	_, err = ws.cfg.Guarded.Propose(ctx, caller, cmd)
 	return err
 }
 
-// Remove removes a webhook, or returns ErrUnknown.
+// Remove deletes a webhook. It returns ErrUnknown if the webhook doesn't exist.
 func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, name string) error {
 	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: name})
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
@@ -148,61 +176,80 @@ func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, name strin
 	return err
 }
 
-// Test sends an event from this node, once. Its ID begins with test-, and the webhook's position stays.
+// Test sends a single event from this node, without retries. The event's ID begins with "test-", and the webhook's
+// position doesn't change.
 func (ws *Webhooks) Test(ctx context.Context, w Webhook, e fsm.Event) Result {
 	r := newReceiver(w, ws.cfg)
 	defer r.http.CloseIdleConnections()
+
 	return r.send(ctx, "test-"+rand.Text(), e)
 }
 
-// Status is a webhook with its saved position. It has the webhook's secrets.
+// Status combines a webhook with its saved position. It includes the webhook's secrets, so don't show it as it is.
 type Status struct {
 	Webhook
 	Position
-	// Lag is the age of the oldest event that waits, or 0.
+	// Lag is the age of the oldest event that the webhook hasn't processed yet, or 0 if it has caught up.
 	Lag time.Duration
 }
 
-// Status describes all webhooks by the local state. Events that a paused or failing webhook has lost count at once.
-func (ws *Webhooks) Status() (all []Status, err error) {
+// Status returns the status of all webhooks, from the local state. Position.Lost includes the events that were
+// discarded since the position was saved, as happens to a paused or failing webhook. If the state can't be read, Status
+// may return a partial result together with the error.
+func (ws *Webhooks) Status() ([]Status, error) {
 	hooks, err := list(ws.cfg.State)
 	if err != nil || len(hooks) == 0 {
 		return nil, err
 	}
+
 	saved, _, err := readPositions(ws.cfg.State)
-	for _, w := range hooks {
-		s := Status{Webhook: w, Position: saved.of(w)}
-		next, events, failed := ws.cfg.State.Events(s.After, 1)
-		if s.skipLost(events); len(next) > 0 {
-			s.Lag = max(time.Since(next[0].Time), 0)
+	errs := []error{err}
+
+	var statuses []Status
+	for _, hook := range hooks {
+		status := Status{Webhook: hook, Position: saved.of(hook)}
+
+		next, stored, err := ws.cfg.State.Events(status.After, 1)
+		errs = append(errs, err)
+
+		status.skipLost(stored)
+		if len(next) > 0 {
+			status.Lag = max(time.Since(next[0].Time), 0)
 		}
-		all, err = append(all, s), errors.Join(err, failed)
+		statuses = append(statuses, status)
 	}
-	return all, err
+	return statuses, errors.Join(errs...)
 }
 
-// Waiting counts the events that each of the webhooks still has to send.
-func (ws *Webhooks) Waiting(all []Status) ([]int, error) {
-	counts := make([]int, len(all))
-	if len(all) == 0 {
+// Waiting returns the number of undelivered events for each webhook, in the order of statuses. It fails if the events
+// can't be read.
+func (ws *Webhooks) Waiting(statuses []Status) ([]int, error) {
+	const batchSize = 1000
+
+	counts := make([]int, len(statuses))
+	if len(statuses) == 0 {
 		return counts, nil
 	}
-	after := all[0].After
-	for _, s := range all {
-		after = min(after, s.After)
+
+	// Read the events only once, starting at the webhook that is furthest behind.
+	after := statuses[0].After
+	for _, status := range statuses {
+		after = min(after, status.After)
 	}
+
 	for {
-		events, _, err := ws.cfg.State.Events(after, 1000)
+		events, _, err := ws.cfg.State.Events(after, batchSize)
 		if len(events) == 0 {
 			return counts, err
 		}
-		for _, e := range events {
-			for i := range all {
-				if e.Sequence > all[i].After && all[i].Matches(e) {
+
+		for _, event := range events {
+			for i := range statuses {
+				if event.Sequence > statuses[i].After && statuses[i].Matches(event) {
 					counts[i]++
 				}
 			}
-			after = e.Sequence
+			after = event.Sequence
 		}
 	}
 }
