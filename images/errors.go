@@ -39,7 +39,7 @@ func (e *ElsewhereError) Unwrap() error { return e.Err }
 type DigestError struct{ Actual digest.Digest }
 
 func (e *DigestError) Error() string {
-	return fmt.Sprintf("the manifest's bytes have the digest %s, not the one in the path", e.Actual)
+	return fmt.Sprintf("the manifest's bytes have the digest %s, which differs from the digest in the URL", e.Actual)
 }
 
 // IsUnknown reports whether err says that a repository, a manifest or a blob doesn't exist.

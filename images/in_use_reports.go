@@ -29,7 +29,7 @@ var ErrListTooLarge error = &RequestError{
 // CheckListName returns a *RequestError if name is not valid for a list of images in use.
 func CheckListName(name string) error {
 	if !plainName.MatchString(name) {
-		return refuse(Invalid, "the name of a list has up to 64 lower-case letters, digits and . _ -")
+		return refuse(Invalid, "a list name must consist of up to 64 lower-case letters, digits and . _ -")
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ func (p *Proposer) Leaderless() time.Duration { return p.Cluster.Leaderless() }
 func readError(err error) error {
 	switch {
 	case disk.IsRefused(err), errors.Is(err, disk.ErrHangs):
-		const reason = "the disk of this node takes no writes; use another node, and run `pier doctor` to see the cause"
+		const reason = "this node can't write to its disk; use another node, and run `pier doctor` to see the cause"
 		return &model.UnavailableError{Reason: reason, Err: err}
 	case errors.Is(err, cluster.ErrBehind):
 		return &model.UnavailableError{Reason: ErrBehind.Error() + "; try again, or use another node", Err: err}

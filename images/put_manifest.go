@@ -296,7 +296,7 @@ func (m *Manifests) store(
 
 	stored, ok := result.(fsm.PutManifestAnswer)
 	if !ok {
-		return fsm.PutManifestAnswer{}, fmt.Errorf("unexpected answer of the state: %T", result)
+		return fsm.PutManifestAnswer{}, fmt.Errorf("unexpected result type %T from the state machine", result)
 	}
 
 	// If the manifest already existed and this node's copy is damaged, the pushed content can repair it.

@@ -61,7 +61,7 @@ func (m *Manifests) replace(ctx context.Context, damaged *fsm.DamagedManifestErr
 		}
 
 		if err := m.replaceFrom(ctx, node.ID, damaged); err != nil {
-			m.logger.Warn("can't replace a damaged manifest by another node's copy",
+			m.logger.Warn("can't replace a damaged manifest with another node's copy",
 				"peer", node.ID, "digest", damaged.Digest, "err", err)
 			continue
 		}

@@ -346,7 +346,7 @@ func (c *check) readBlob(ctx context.Context, d digest.Digest) ([]byte, error) {
 	}
 
 	if d.Algorithm().FromBytes(data) != d {
-		return nil, unreadable(d, errors.New("its file is damaged"))
+		return nil, unreadable(d, errors.New("the layer's content doesn't match its digest"))
 	}
 	return data, nil
 }
@@ -373,6 +373,6 @@ func (c *check) openBlob(ctx context.Context, d digest.Digest, limit int64) (*bl
 }
 
 func unreadable(d digest.Digest, err error) error {
-	reason := fmt.Sprintf("the check of signatures can't read the layer %s now; try again", d)
+	reason := fmt.Sprintf("can't verify signatures because layer %s is unreadable right now; try again", d)
 	return &model.UnavailableError{Reason: reason, Err: err}
 }

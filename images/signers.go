@@ -34,7 +34,7 @@ type Signer struct {
 // a *RequestError, and never quotes the keys, which may be private by mistake.
 func ParseSigner(name string, pemKeys []string) (Signer, error) {
 	if !plainName.MatchString(name) {
-		return Signer{}, refuse(Invalid, "the name of a signer has up to 64 lower-case letters, digits and . _ -")
+		return Signer{}, refuse(Invalid, "a signer name must consist of up to 64 lower-case letters, digits and . _ -")
 	}
 
 	keys, err := signature.ParseKeys(strings.Join(pemKeys, "\n"))
@@ -42,7 +42,7 @@ func ParseSigner(name string, pemKeys []string) (Signer, error) {
 		return Signer{}, refuse(Invalid, "%v", err)
 	}
 	if len(keys) > maxSignerKeys {
-		return Signer{}, refuse(Invalid, "a signer has at most %d keys", maxSignerKeys)
+		return Signer{}, refuse(Invalid, "a signer can have at most %d keys", maxSignerKeys)
 	}
 	return newSigner(name, keys), nil
 }
@@ -216,7 +216,7 @@ func (s *Signers) CheckPolicy(change fsm.PutPolicy) error {
 		return err
 	}
 	if len(rules.Signers) == 0 {
-		return refuse(Invalid, "signed-tags needs the rule signers, in this policy or in one with a shorter pattern")
+		return refuse(Invalid, "signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
 	}
 	return nil
 }

@@ -116,7 +116,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	var total Collected
 	defer func() {
 		if total.Removed > 0 {
-			c.logger.Info("removed manifests and blobs that no tag needs", "things", total.Removed, "bytes", total.Freed)
+			c.logger.Info("removed unreferenced manifests and blobs", "things", total.Removed, "bytes", total.Freed)
 		}
 	}()
 

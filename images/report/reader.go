@@ -25,7 +25,7 @@ const (
 
 // ErrPending means that a document hasn't been parsed yet, or that its blob can't be read now. A later call may
 // succeed.
-var ErrPending = errors.New("the document is not read yet")
+var ErrPending = errors.New("the document has not been read yet")
 
 // Reader finds, parses and caches the documents that are attached to images. Callers must check the client's pull
 // permission themselves. A Reader is safe for concurrent use.

@@ -23,8 +23,8 @@ var (
 	// ErrInvalid is returned for a document that is malformed or too large.
 	ErrInvalid = errors.New("invalid document")
 
-	errTooLarge = fmt.Errorf("%w: it has more than %d MiB", ErrInvalid, MaxSize>>20)
-	errTooMany  = fmt.Errorf("%w: it has too many entries", ErrInvalid)
+	errTooLarge = fmt.Errorf("%w: larger than the limit of %d MiB", ErrInvalid, MaxSize>>20)
+	errTooMany  = fmt.Errorf("%w: too many packages, findings or other entries", ErrInvalid)
 )
 
 // Report holds the parts of a document that Pier displays. Reports are cached and shared, so callers must not modify
@@ -69,6 +69,7 @@ const (
 
 var severityNames = []string{"unknown", "low", "medium", "high", "critical"}
 
+// String returns the name of the severity in lower case.
 func (s Severity) String() string { return severityNames[s] }
 
 // parseSeverity converts a scanner's name for a severity. It returns Unknown for names that it doesn't recognize.

@@ -35,7 +35,7 @@ func ParseKeys(text string) ([]Key, error) {
 	}
 
 	if len(keys) == 0 || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("want a public key in PEM format, such as cosign.pub")
+		return nil, errors.New("expected a public key in PEM format, such as cosign.pub")
 	}
 	return keys, nil
 }
@@ -48,7 +48,7 @@ func parseKey(block *pem.Block) (Key, error) {
 	parsed, err := x509.ParsePKIXPublicKey(block.Bytes)
 	public, isECDSA := parsed.(*ecdsa.PublicKey)
 	if err != nil || !isECDSA || public.Curve != elliptic.P256() {
-		return Key{}, errors.New("want a public key for ECDSA P-256, as `cosign generate-key-pair` writes it")
+		return Key{}, errors.New("expected an ECDSA P-256 public key, as created by `cosign generate-key-pair`")
 	}
 
 	return Key{public: public, der: block.Bytes}, nil

@@ -77,7 +77,7 @@ func (r *receiver) send(ctx context.Context, id string, event fsm.Event) Result 
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.URL, bytes.NewReader(body))
 	if err != nil {
-		return Result{Failure: "its URL is invalid"}
+		return Result{Failure: "the webhook's URL is invalid"}
 	}
 	req.Header = r.header(id, mediaType, body, start)
 	req.Host = req.Header.Get("Host")
@@ -93,7 +93,7 @@ func (r *receiver) send(ctx context.Context, id string, event fsm.Event) Result 
 
 	result := Result{Status: resp.StatusCode, Took: time.Since(start), retryAfter: retryAfter(resp.Header)}
 	if resp.StatusCode/100 != 2 {
-		status := fmt.Sprintf("it answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+		status := fmt.Sprintf("the receiver responded with %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 		result.Failure = strings.TrimRight(status+": "+r.excerpt(string(text)), ": ")
 	}
 	return result

@@ -279,7 +279,7 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 			rejections++
 		}
 		if rejections == maxRejections {
-			s.cfg.Logger.Warn("skipping an event that a webhook rejects",
+			s.cfg.Logger.Warn("skipping an event that the webhook's receiver keeps rejecting",
 				"webhook", r.Name, "event", id, "err", result.Failure)
 			position.Skipped++
 			position.Rejection = result.Failure
@@ -289,7 +289,7 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 
 		isFirstFailure := position.Failure == ""
 		if isFirstFailure {
-			s.cfg.Logger.Warn("a webhook fails; trying again", "webhook", r.Name, "event", id, "err", result.Failure)
+			s.cfg.Logger.Warn("webhook delivery failed; will retry", "webhook", r.Name, "event", id, "err", result.Failure)
 		}
 
 		delay := max(backoff, result.retryAfter)

@@ -122,7 +122,7 @@ func ExpandEventTypes(names []string) []string {
 // empty, because only the node knows its default.
 func (w Webhook) Check() error {
 	if !validName.MatchString(w.Name) {
-		return model.InvalidSetting("", "the name of a webhook has up to 63 lower-case letters, digits, dots, - and _")
+		return model.InvalidSetting("", "a webhook name must consist of up to 63 lower-case letters, digits, dots, - and _")
 	}
 
 	if err := w.checkReceiver(); err != nil {

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -113,7 +112,7 @@ func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook)
 			return err
 		}
 		if len(existing) >= maxWebhooks {
-			return &model.SettingError{Err: fmt.Errorf("a cluster can have %d webhooks; remove one first", maxWebhooks)}
+			return model.InvalidSetting("", "a cluster can have at most %d webhooks; remove one first", maxWebhooks)
 		}
 
 		_, events, err := ws.cfg.State.Events(0, 0)

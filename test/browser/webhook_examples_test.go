@@ -17,7 +17,7 @@ func webhookExamples() []example {
 	chat := client.Webhook{
 		Name: "chat", Host: "chat.lan", Format: "slack", Registry: argo.Registry, Types: argo.Types, Waiting: 17,
 		Failure: "connection refused", FailsSince: ago(2 * time.Hour), Delivered: 1025, Skipped: 2,
-		Rejection: "it answers 400 Bad Request", Lost: 3, Headers: []string{"Authorization"},
+		Rejection: "the receiver responded with 400 Bad Request", Lost: 3, Headers: []string{"Authorization"},
 	}
 	paused := client.Webhook{Name: "flux", Host: "flux.lan:9292", Format: "cloudevents", Paused: true, Waiting: 3}
 	added := argo
