@@ -3,10 +3,12 @@ package cluster
 import (
 	"testing"
 
+	"pier/test/kit/ramdisk"
 	"pier/test/kit/wait"
 )
 
 func TestMain(m *testing.M) {
+	ramdisk.Use()
 	wait.SetParallel(12)
 	wait.Main(m)
 }

@@ -23,10 +23,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"pier/test/kit/ports"
+	"pier/test/kit/ramdisk"
 	"pier/test/kit/wait"
 )
 
 func TestMain(m *testing.M) {
+	ramdisk.Use()
 	wait.SetParallel(6)
 	if _, set := os.LookupEnv("PIER_CONFIG"); !set {
 		_ = os.Setenv("PIER_CONFIG", "") // so that no command finds a service on this machine

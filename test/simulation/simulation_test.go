@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/long"
+	"pier/test/kit/ramdisk"
 	"pier/test/kit/wait"
 )
 
@@ -22,7 +23,10 @@ const (
 	stepsPerRound = 13
 )
 
-func TestMain(m *testing.M) { wait.Main(m) }
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	wait.Main(m)
+}
 
 func TestSimulation(t *testing.T) {
 	first, last := seedRange(t)
