@@ -6,7 +6,7 @@ IMAGE ?= pier
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 # The standard library of the Go version in go.mod has known vulnerabilities, so releases are built with a newer one.
 RELEASE_GO := go1.27.3
-STATICCHECK_VERSION := v0.8.2
+GOLANGCI_LINT_VERSION := v2.15.0
 GOVULNCHECK_VERSION := v1.9.0
 VULNDB_VERSION := v0.0.0-20261105234957-e22db6528018
 DISTRIBUTION_VERSION := v3.1.3
@@ -40,16 +40,15 @@ race: ## run the tests with the race detector
 	.ci/race ./...
 
 .PHONY: check
-check: lint test ## what must pass before a commit: format, vet, staticcheck, tests
+check: lint test ## what must pass before a commit: the linters and the tests
 
 .PHONY: lint
-lint: $(BIN)/staticcheck ## gofmt, vet and staticcheck, also of the tests behind tags
-	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "gofmt: $$bad"; exit 1; fi
-	go vet -tags docker,disks,slapd,browser,upgrade,release,planted ./...
-	.ci/staticcheck -tags docker,disks,slapd,browser,upgrade,release,planted ./...
+lint: $(BIN)/golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
+	$(BIN)/golangci-lint run
+	cd test/chart && ../../$(BIN)/golangci-lint fmt --diff
 
-$(BIN)/staticcheck:
-	GOBIN=$(abspath $(BIN)) go install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
+$(BIN)/golangci-lint:
+	GOBIN=$(abspath $(BIN)) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 
 .PHONY: vuln
 vuln: $(BIN)/govulncheck $(BIN)/indexdb ## look for known vulnerabilities in what the program calls

@@ -25,7 +25,9 @@ import (
 
 // These aliases let callers use the store's types without importing package store.
 type (
-	Upload       = store.Upload
+	// Upload is a blob that a client is still sending.
+	Upload = store.Upload
+	// DamagedError means that the content of a blob doesn't match its digest.
 	DamagedError = store.DamagedError
 )
 

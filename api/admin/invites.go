@@ -87,8 +87,8 @@ func (v invites) capLifetime(lifetime time.Duration, caller auth.Caller, perms *
 	for _, expires := range expiries {
 		remaining := expires.Sub(v.now())
 		if remaining > 0 {
-			wholeSeconds := max(remaining.Truncate(time.Second), time.Second)
-			lifetime = min(lifetime, wholeSeconds)
+			rounded := max(remaining.Truncate(time.Second), time.Second)
+			lifetime = min(lifetime, rounded)
 		}
 	}
 	return lifetime

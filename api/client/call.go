@@ -17,6 +17,7 @@ const PathOpenAPI = "/openapi.json"
 // socket, passes every permission check.
 type Right int
 
+// These are the permissions that a call can require.
 const (
 	// Admin requires the admin permission on **. While access control is off, only the operator can make the call.
 	Admin Right = iota
@@ -37,7 +38,7 @@ const (
 	LoggedIn
 	// OwnAccount requires a user who has logged in with a password or through an identity provider.
 	OwnAccount
-	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
+	// MayPull and the three values after it require the corresponding permission on the repository that the request
 	// names. If the request names no repository, they require the admin permission on **.
 	MayPull
 	MayPush

@@ -51,6 +51,7 @@ type Body interface {
 // Kind is the kind of content that a tag points at. It is also the name of the icon for that content.
 type Kind string
 
+// These are the kinds of content that pages distinguish.
 const (
 	KindImage Kind = "image"
 	KindChart Kind = "chart"

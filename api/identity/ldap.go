@@ -281,7 +281,7 @@ func (d *ldapProvider) loginAtServer(ctx context.Context, address string, reques
 		}
 	}
 
-	groupDNs, err := d.groups.groupsOf(conn, entry, name)
+	memberOf, err := d.groups.groupsOf(conn, entry, name)
 	if err != nil {
 		return auth.Caller{}, asInconclusive(err)
 	}
@@ -289,7 +289,7 @@ func (d *ldapProvider) loginAtServer(ctx context.Context, address string, reques
 	return auth.Caller{
 		Kind:       auth.KindUser,
 		Name:       strings.ToLower(name),
-		Groups:     d.groups.translateAll(groupDNs, request.note),
+		Groups:     d.groups.translateAll(memberOf, request.note),
 		ExternalID: entryID(entry),
 	}, nil
 }

@@ -82,18 +82,18 @@ func (m groupMap) groupsOf(conn *ldap.Conn, entry *ldap.Entry, name string) ([]s
 		return nil, fmt.Errorf("search the groups below %s: %w", m.cfg.Base, err)
 	}
 
-	groupDNs := make([]string, 0, len(result.Entries))
+	memberOf := make([]string, 0, len(result.Entries))
 	for _, group := range result.Entries {
-		groupDNs = append(groupDNs, group.DN)
+		memberOf = append(memberOf, group.DN)
 	}
 
-	return groupDNs, nil
+	return memberOf, nil
 }
 
 // translateAll translates the DNs of LDAP groups to Pier's group names. The result is sorted and has no duplicates.
-func (m groupMap) translateAll(groupDNs []string, note func(format string, args ...any)) []string {
+func (m groupMap) translateAll(memberOf []string, note func(format string, args ...any)) []string {
 	var groups []string
-	for _, groupDN := range groupDNs {
+	for _, groupDN := range memberOf {
 		names := m.translate(groupDN)
 		note("group %s: %s", groupDN, cmp.Or(strings.Join(names, ", "), "not mapped, so it is ignored"))
 		groups = append(groups, names...)

@@ -302,7 +302,8 @@ func subjects() []html.Subject {
 		}}},
 		{Name: "nightly-backup", Kind: "robot", Secret: true, Grants: pull},
 		{Name: "github-actions", Kind: "robot", Grants: []client.Grant{{Right: "push", Pattern: "web/admin"}}},
-		{Name: "group:ops", Kind: "group", Members: []string{"mira"}, Grants: []client.Grant{{Right: "admin", Pattern: "**"}}},
+		{Name: "group:ops", Kind: "group", Members: []string{"mira"},
+			Grants: []client.Grant{{Right: "admin", Pattern: "**"}}},
 		{Name: "group:platform", Kind: "group", Members: []string{
 			"mira", "tomas",
 		}, Grants: []client.Grant{{Right: "push", Pattern: "platform/**"}}},

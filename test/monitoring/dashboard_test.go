@@ -45,7 +45,7 @@ var panels = []panel{
 
 func TestDashboard(t *testing.T) {
 	source := common.DataSourceRef{Type: new("prometheus"), Uid: new("${datasource}")}
-	//lint:ignore SA1019 Grafana before version 12 can't import the newer format.
+	//nolint:staticcheck // Grafana before version 12 can't import the newer format.
 	b := dashboard.NewDashboardBuilder("Pier").Uid("pier").Refresh("30s").Time("now-24h", "now").
 		WithVariable(dashboard.NewDatasourceVariableBuilder("datasource").Label("Data source").Type("prometheus")).
 		WithVariable(dashboard.NewQueryVariableBuilder("job").Label("Job").Datasource(source).

@@ -1,0 +1,54 @@
+version: "2"
+
+run:
+  build-tags: [docker, disks, slapd, browser, upgrade, release, planted]
+
+formatters:
+  enable: [gofmt]
+
+linters:
+  # The standard set is errcheck, govet, ineffassign, staticcheck and unused.
+  default: standard
+  enable: [forbidigo, gochecknoinits, gocyclo, lll, revive, sloglint]
+
+  settings:
+    forbidigo:
+      forbid:
+        - pattern: ^(os\.Exit|log\.(Fatal|Print).*)$
+          msg: return an error or take a *slog.Logger; only main exits
+    gocyclo:
+      min-complexity: 20
+    lll:
+      line-length: 120
+    revive:
+      rules:
+        - name: exported
+          arguments: [disable-stuttering-check]
+        - name: package-comments
+    sloglint:
+      no-global: all
+      no-mixed-args: false
+    staticcheck:
+      # The QF checks are refactorings for editors, not faults.
+      checks: [all, -QF*]
+
+  exclusions:
+    presets: [std-error-handling]
+    rules:
+      - path: _test\.go$
+        linters: [errcheck, forbidigo, gocyclo]
+      - path: /main\.go$
+        linters: [forbidigo]
+      # A bare receive waits for a goroutine whose result no longer matters.
+      - source: ^\s*(case )?<-
+        linters: [errcheck]
+      # A string on a line of its own stays in one piece, so that a search finds it.
+      - source: ^\s*["`].*["`][ ,+)}]*$
+        linters: [lll]
+      # vmihailenco/msgpack v5 reads the tag of this field by reflection.
+      - text: field _msgpack is unused
+        linters: [unused]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
