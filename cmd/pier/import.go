@@ -152,11 +152,3 @@ func printFailures(w io.Writer, r transfer.Result) {
 		fmt.Fprintf(w, "  and %d more\n", more)
 	}
 }
-
-// orInterrupted returns err, or the error for Ctrl-C if that was its cause.
-func orInterrupted(cmd *cobra.Command, err error, advice string) error {
-	if cmd.Context().Err() != nil {
-		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}
-	}
-	return err
-}

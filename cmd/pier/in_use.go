@@ -160,21 +160,3 @@ func inUseIn(lists []client.InUse) string {
 	}
 	return "in use " + strings.Join(parts, ", and ")
 }
-
-// warnIfInUse warns of an image that is about to be deleted.
-func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
-	if len(lists) > 0 {
-		d.o.warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
-	}
-}
-
-// usesOf returns the lists that have an image with a digest. It returns none if the caller can't ask.
-func (d *deletion) usesOf(i image) []client.InUse {
-	reasons, _ := do(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
-	for _, r := range reasons {
-		if len(r.InUse) > 0 {
-			return r.InUse
-		}
-	}
-	return nil
-}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -229,41 +228,6 @@ func newLogout() *cobra.Command {
 			return o.show(cmd, struct{}{}, "logged out of %s", o.server)
 		},
 	}
-	o.addFlags(cmd)
-	return cmd
-}
-
-func newToken() *cobra.Command {
-	o := &controlOptions{}
-	cmd := &cobra.Command{
-		Use: "token", Short: "Print a token for docker login, or manage personal tokens", Args: cobra.NoArgs,
-		Long: "Run `pier login` first. Then use the token as the password for docker login. The token expires with\n" +
-			"your login; at an OpenID provider, that is after 12 hours.\n\n" +
-			"For a robot, this command prints the secret that you logged in with.\n\n" +
-			"For a token that lasts longer and can be revoked alone, use `pier token add`.",
-		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
-			"registry.lan:5000",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			login, err := o.login()
-			if err != nil {
-				return err
-			}
-			if login.Cert != "" {
-				return fmt.Errorf("the login to %s uses a client certificate and has no token; "+
-					"docker and podman read certificates from certs.d", o.server)
-			}
-			user, end := login.User()
-			answer := map[string]any{"server": o.server, "user": user, "token": login.Token}
-			if login.Robot == "" {
-				if !time.Now().Before(end) {
-					return fmt.Errorf("the login to %s has expired; run `pier login` again", o.server)
-				}
-				answer["expires"] = end.UTC()
-			}
-			return o.show(cmd, answer, "%s", login.Token)
-		},
-	}
-	cmd.AddCommand(newAddToken(o), newListTokens(o), newRevokeToken(o))
 	o.addFlags(cmd)
 	return cmd
 }

@@ -223,3 +223,11 @@ func finish(cmd *cobra.Command) {
 		finish(sub)
 	}
 }
+
+// orInterrupted returns err, or the error for Ctrl-C if that was its cause.
+func orInterrupted(cmd *cobra.Command, err error, advice string) error {
+	if cmd.Context().Err() != nil {
+		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}
+	}
+	return err
+}

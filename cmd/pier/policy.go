@@ -265,3 +265,18 @@ func printRules(w io.Writer, applied []client.Policy) {
 		fmt.Fprintf(w, "undo\t%s\tdefault\n", defaultUndo)
 	}
 }
+
+// printUnsigned lists the tags that a policy would refuse to serve.
+func printUnsigned(w io.Writer, e client.PolicyEffect) {
+	if e.Checked == 0 {
+		return
+	}
+	fmt.Fprintf(w, "%s could not be pulled\n", ofTags(e.Blocks, e.Checked, e.Incomplete))
+	for _, t := range e.Unsigned {
+		fmt.Fprintf(w, "  %s:%s %s", t.Repository, t.Tag, signedBy(t.Verification))
+		if len(t.Signers) > 0 {
+			fmt.Fprintf(w, ", but not by %s", strings.Join(t.Missing, " and "))
+		}
+		fmt.Fprintln(w)
+	}
+}

@@ -84,3 +84,48 @@ func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	}
 	return strings.TrimSpace(string(line)), nil
 }
+
+// confirmFlags let a command ask before it changes something.
+type confirmFlags struct{ yes bool }
+
+func (c *confirmFlags) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "don't ask")
+}
+
+// ask asks the user to confirm, unless --yes is set. Without a terminal, --yes is required.
+func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
+	if c.yes {
+		return nil
+	}
+	in, ok := terminal(cmd)
+	if !ok {
+		return usageError("%s Add --yes to confirm", question)
+	}
+	answer, err := ask(cmd, in, question+" [y/N] ")
+	if err == nil && !strings.HasPrefix(strings.ToLower(answer), "y") {
+		err = errors.New("nothing was changed")
+	}
+	return err
+}
+
+// readSecret reads the first line of a file, or of standard input for -.
+func readSecret(cmd *cobra.Command, file string) (string, error) {
+	in := cmd.InOrStdin()
+	switch file {
+	case "":
+		return "", nil
+	case "-":
+	default:
+		f, err := os.Open(file)
+		if err != nil {
+			return "", err
+		}
+		defer func() { _ = f.Close() }()
+		in = f
+	}
+	line, err := firstLine(in, "the secret")
+	if err == nil && line == "" {
+		err = errors.New("the secret is empty")
+	}
+	return line, err
+}

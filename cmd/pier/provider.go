@@ -1,10 +1,8 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -87,28 +85,6 @@ func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider cli
 		return err
 	}
 	return o.show(cmd, provider.Shown(), "added %[1]s; "+hint, provider.Name)
-}
-
-// readSecret reads the first line of a file, or of standard input for -.
-func readSecret(cmd *cobra.Command, file string) (string, error) {
-	in := cmd.InOrStdin()
-	switch file {
-	case "":
-		return "", nil
-	case "-":
-	default:
-		f, err := os.Open(file)
-		if err != nil {
-			return "", err
-		}
-		defer func() { _ = f.Close() }()
-		in = f
-	}
-	line, err := firstLine(in, "the secret")
-	if err == nil && line == "" {
-		err = errors.New("the secret is empty")
-	}
-	return line, err
 }
 
 const ldapHelp = "The directory checks the passwords of all names that are not local users. Pier binds as --bind-dn\n" +

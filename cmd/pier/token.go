@@ -1,16 +1,50 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 )
+
+func newToken() *cobra.Command {
+	o := &controlOptions{}
+	cmd := &cobra.Command{
+		Use: "token", Short: "Print a token for docker login, or manage personal tokens", Args: cobra.NoArgs,
+		Long: "Run `pier login` first. Then use the token as the password for docker login. The token expires with\n" +
+			"your login; at an OpenID provider, that is after 12 hours.\n\n" +
+			"For a robot, this command prints the secret that you logged in with.\n\n" +
+			"For a token that lasts longer and can be revoked alone, use `pier token add`.",
+		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
+			"registry.lan:5000",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			login, err := o.login()
+			if err != nil {
+				return err
+			}
+			if login.Cert != "" {
+				return fmt.Errorf("the login to %s uses a client certificate and has no token; "+
+					"docker and podman read certificates from certs.d", o.server)
+			}
+			user, end := login.User()
+			answer := map[string]any{"server": o.server, "user": user, "token": login.Token}
+			if login.Robot == "" {
+				if !time.Now().Before(end) {
+					return fmt.Errorf("the login to %s has expired; run `pier login` again", o.server)
+				}
+				answer["expires"] = end.UTC()
+			}
+			return o.show(cmd, answer, "%s", login.Token)
+		},
+	}
+	cmd.AddCommand(newAddToken(o), newListTokens(o), newRevokeToken(o))
+	o.addFlags(cmd)
+	return cmd
+}
 
 func newAddToken(o *controlOptions) *cobra.Command {
 	r := client.TokenRequest{}
@@ -82,58 +116,4 @@ func newRevokeToken(o *controlOptions) *cobra.Command {
 			return err
 		},
 	}
-}
-
-// changeOwnPassword changes the password of the user that is logged in. That ends the login, so it logs in again.
-func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, p passwordFlags) error {
-	login, err := o.login()
-	if err != nil {
-		return err
-	}
-	account, err := do(cmd, o, client.GetAccount, client.None{})
-	if err != nil {
-		return err
-	}
-	change, err := readPasswordChange(cmd, p)
-	if err != nil {
-		return err
-	}
-	if err := client.ChangePassword.Run(cmd.Context(), o.client(), change); err != nil {
-		return err
-	}
-	next, err := o.client().LogIn(cmd.Context(), account.Name, change.New)
-	if err == nil {
-		next.CA = login.CA
-		o.logins[o.server] = next
-		err = o.logins.save()
-	}
-	if err != nil {
-		return fmt.Errorf("the password was changed; run `pier login` again: %w", err)
-	}
-	return o.show(cmd, client.None{}, "changed your password; your other logins and your personal tokens have ended")
-}
-
-func readPasswordChange(cmd *cobra.Command, p passwordFlags) (change client.PasswordChange, err error) {
-	if !p.fromStdin {
-		if change.Current, err = askPassword(cmd, "Current password: "); err == nil {
-			change.New, err = p.readNew(cmd)
-		}
-		return change, err
-	}
-	data, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 64<<10))
-	lines := strings.Split(strings.TrimRight(strings.ReplaceAll(string(data), "\r\n", "\n"), "\n"), "\n")
-	if err != nil || len(lines) != 2 {
-		return change, errors.Join(err, errors.New("want two lines of input: the current password, then the new one"))
-	}
-	return client.PasswordChange{Current: lines[0], New: lines[1]}, nil
-}
-
-// isOrdinaryUser reports whether name is the user that is logged in, and isn't an administrator.
-func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
-	if o.server == "" {
-		return false
-	}
-	account, err := do(cmd, o, client.GetAccount, client.None{})
-	isAdmin := func(g client.Grant) bool { return g.Right == "admin" && g.Pattern == "**" }
-	return err == nil && account.Name == name && !slices.ContainsFunc(account.Grants, isAdmin)
 }

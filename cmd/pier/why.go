@@ -1,0 +1,56 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+)
+
+func newWhy() *cobra.Command {
+	o := &controlOptions{}
+	cmd := &cobra.Command{
+		Use: "why IMAGE", Short: "Show why a layer or an image is kept", Args: cobra.ExactArgs(1),
+		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
+		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i := parseImage(args[0])
+			in := client.WhyRequest{Digest: cmp.Or(i.digest, args[0])}
+			if i.digest == "" && i.tag != "" && i.repo != "sha256" && i.repo != "sha512" {
+				in = client.WhyRequest{Repository: i.repo, Tag: i.tag}
+			}
+			_, err := call(cmd, o, client.Why, in, printReasons)
+			return err
+		},
+	}
+	o.addFlags(cmd)
+	return cmd
+}
+
+func printReasons(w io.Writer, reasons []client.Reason) {
+	if len(reasons) == 0 {
+		fmt.Fprintln(w, "no repository has it")
+	}
+	for _, r := range reasons {
+		fmt.Fprintf(w, "%s\t", r.Repository)
+		for _, d := range r.Path {
+			fmt.Fprintf(w, "part of %s, ", shortDigest(d))
+		}
+		switch {
+		case len(r.InUse) > 0 && len(r.Tags) > 0:
+			fmt.Fprintf(w, "tagged %s; kept: %s\n", strings.Join(r.Tags, ", "), inUseIn(r.InUse))
+		case len(r.InUse) > 0:
+			fmt.Fprintf(w, "without a tag; kept: %s\n", inUseIn(r.InUse))
+		case len(r.Tags) > 0:
+			fmt.Fprintf(w, "tagged %s\n", strings.Join(r.Tags, ", "))
+		case r.Until.IsZero():
+			fmt.Fprintln(w, "without a tag")
+		default:
+			fmt.Fprintf(w, "without a tag; will be removed on %s\n", day(r.Until))
+		}
+	}
+}
