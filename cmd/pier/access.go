@@ -16,13 +16,13 @@ func newAccess() *cobra.Command {
 		&cobra.Command{
 			Use: "revoke SUBJECT RIGHT PATTERN", Short: "Revoke a grant, on every node at once",
 			Args: cobra.ExactArgs(3), Example: "  pier access revoke alice push 'team/**'",
-			RunE: act(o, client.RevokeGrant, func(args []string) (client.Grant, string) {
+			RunE: runAction(o, client.RevokeGrant, func(args []string) (client.Grant, string) {
 				return toGrant(args), fmt.Sprintf("revoked %s on %s from %s", args[1], args[2], args[0])
 			}),
 		},
 		&cobra.Command{
 			Use: "ls", Short: "List the grants", Args: cobra.NoArgs, Example: "  pier access ls",
-			RunE: fetch(o, client.ListAccess, func(w io.Writer, access client.Access) {
+			RunE: runQuery(o, client.ListAccess, func(w io.Writer, access client.Access) {
 				if !access.On {
 					fmt.Fprintln(w, "access control is off: every client can pull, push and delete")
 				}
@@ -35,7 +35,7 @@ func newAccess() *cobra.Command {
 		&cobra.Command{
 			Use: "enable", Short: "Turn access control on again, with the existing users and grants", Args: cobra.NoArgs,
 			Example: "  pier access enable",
-			RunE:    fetch(o, client.EnableAccess, printLine("access control is on")),
+			RunE:    runQuery(o, client.EnableAccess, printLine("access control is on")),
 		},
 	)
 }
@@ -51,7 +51,7 @@ func newGrant(o *controlOptions) *cobra.Command {
 			"the shell.",
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +
 			"  pier access grant authenticated pull '**'\n  pier access grant prometheus monitor '**'",
-		RunE: act(o, client.AddGrant, func(args []string) (client.Grant, string) {
+		RunE: runAction(o, client.AddGrant, func(args []string) (client.Grant, string) {
 			return toGrant(args), fmt.Sprintf("granted %s on %s to %s", args[1], args[2], args[0])
 		}),
 	}
@@ -69,7 +69,7 @@ func newExplain(o *controlOptions) *cobra.Command {
 		Example: "  pier access explain alice push team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := client.ExplainRequest{Subject: args[0], Right: args[1], Repository: args[2]}
-			e, err := call(cmd, o, client.ExplainAccess, r, func(w io.Writer, e client.Explanation) {
+			e, err := callAndPrint(cmd, o, client.ExplainAccess, r, func(w io.Writer, e client.Explanation) {
 				fmt.Fprintf(w, "%s: %s\n", map[bool]string{true: "yes", false: "no"}[e.Allowed], e.Reason)
 			})
 			return exitUnless(e.Allowed, 1, err)
@@ -86,7 +86,7 @@ func newDisableAccess(o *controlOptions) *cobra.Command {
 			if !yes {
 				return usageError("every client that reaches a node could pull, push and delete; add --yes to confirm")
 			}
-			return fetch(o, client.DisableAccess, printLine("access control is off"))(cmd, args)
+			return runQuery(o, client.DisableAccess, printLine("access control is off"))(cmd, args)
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm")

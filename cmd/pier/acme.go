@@ -25,7 +25,7 @@ func newACME() *cobra.Command {
 			Example: "  pier acme renew\n  pier acme renew registry.example.org",
 			RunE: func(cmd *cobra.Command, args []string) error {
 				r := client.RenewRequest{Names: args}
-				_, err := call(cmd, o, client.RenewCertificates, r, func(w io.Writer, renewed client.Renewed) {
+				_, err := callAndPrint(cmd, o, client.RenewCertificates, r, func(w io.Writer, renewed client.Renewed) {
 					for _, name := range slices.Sorted(maps.Keys(renewed.Ends)) {
 						fmt.Fprintf(w, "%s has a new certificate, valid until %s\n", name, localTime(renewed.Ends[name]))
 					}

@@ -88,7 +88,7 @@ func (o *controlOptions) isOwnHost(cmd *cobra.Command, host string) (bool, error
 	case isLoopback(host): // every node calls itself localhost
 		return server == "" || isLoopback(server), nil
 	}
-	return do(cmd, o, client.IsOwnHost, client.HostRequest{Host: host})
+	return callAPI(cmd, o, client.IsOwnHost, client.HostRequest{Host: host})
 }
 
 func hostName(address string) string { return (&url.URL{Host: address}).Hostname() }

@@ -66,7 +66,7 @@ func newBackup() *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
 			}
 		}
-		err = o.show(cmd, p, "backed up %s; %s, %s", contents(p.Repositories, p.Tags),
+		err = o.show(cmd, p, "backed up %s; %s, %s", describeContents(p.Repositories, p.Tags),
 			english.Plural(p.NewFiles, "new file", ""), size(p.NewBytes))
 		return exitUnless(len(p.Missing) == 0, 1, err)
 	}
@@ -90,7 +90,7 @@ func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.T
 	return backup.Archive(os.Stdout, keys)
 }
 
-func contents(repositories, tags uint64) string {
+func describeContents(repositories, tags uint64) string {
 	return english.Plural(int(repositories), "repository", "") + " with " + english.Plural(int(tags), "tag", "")
 }
 

@@ -21,8 +21,8 @@ import (
 	"pier/api/client"
 )
 
-// browserWait limits the time for the login at the provider.
-const browserWait = 5 * time.Minute
+// browserTimeout limits the time for the login at the provider.
+const browserTimeout = 5 * time.Minute
 
 const callbackPath = "/callback"
 
@@ -44,7 +44,7 @@ type callback struct {
 
 // logInByBrowser prints the URL to open and waits for the browser's redirect. Port 0 means any port.
 func logInByBrowser(cmd *cobra.Command, c *client.Client, provider string, port int) (client.Login, error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), browserWait)
+	ctx, cancel := context.WithTimeout(cmd.Context(), browserTimeout)
 	defer cancel()
 	start, err := client.StartLogin.Do(ctx, c, client.LoginRequest{Provider: provider})
 	if err != nil {
@@ -73,9 +73,9 @@ func logInByBrowser(cmd *cobra.Command, c *client.Client, provider string, port 
 		<-served
 	}()
 	fmt.Fprintf(cmd.ErrOrStderr(), "Open this URL in a browser on this machine and log in at %s within %s:\n\n  %s\n\n",
-		start.Provider, browserWait, l.address())
+		start.Provider, browserTimeout, l.authURL())
 	if _, ok := terminal(cmd); ok {
-		openBrowser(l.address())
+		openBrowser(l.authURL())
 	}
 	select {
 	case back := <-l.done:
@@ -87,13 +87,13 @@ func logInByBrowser(cmd *cobra.Command, c *client.Client, provider string, port 
 		})
 	case <-ctx.Done():
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return client.Login{}, fmt.Errorf("no login within %s", browserWait)
+			return client.Login{}, fmt.Errorf("no login within %s", browserTimeout)
 		}
 		return client.Login{}, ctx.Err()
 	}
 }
 
-func (l *browserLogin) address() string {
+func (l *browserLogin) authURL() string {
 	cfg := oauth2.Config{
 		ClientID: l.start.ClientID, RedirectURL: l.redirect, Scopes: l.start.Scopes,
 		Endpoint: oauth2.Endpoint{AuthURL: l.start.Authorization},
@@ -110,7 +110,7 @@ func (l *browserLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "not found", http.StatusNotFound)
 		return
 	}
-	back, err := l.read(r.URL.Query())
+	back, err := l.parseCallback(r.URL.Query())
 	if err != nil {
 		http.Error(w, "This is not the expected login: "+err.Error(), http.StatusBadRequest)
 		return
@@ -128,7 +128,7 @@ func (l *browserLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "You can close this page. The terminal shows the result.")
 }
 
-func (l *browserLogin) read(query url.Values) (callback, error) {
+func (l *browserLogin) parseCallback(query url.Values) (callback, error) {
 	if subtle.ConstantTimeCompare([]byte(query.Get("state")), []byte(l.state)) != 1 {
 		return callback{}, errors.New("wrong state")
 	}

@@ -23,7 +23,7 @@ func newCA() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ca", Short: "Print the registry's CA certificate (--tls auto)", Args: cobra.NoArgs,
 		Example: "  pier ca > registry-ca.crt\n  pier ca install registry.lan:5000",
-		RunE: fetch(o, client.GetCA, func(w io.Writer, ca client.CA) {
+		RunE: runQuery(o, client.GetCA, func(w io.Writer, ca client.CA) {
 			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
 		}),
 	}

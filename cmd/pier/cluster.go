@@ -21,7 +21,7 @@ func newCluster() *cobra.Command {
 			ValidArgsFunction: o.completeNodes,
 			Long:              "Without NODE, the cluster chooses one.",
 			Example:           "  pier cluster transfer\n  pier cluster transfer node2",
-			RunE: act(o, client.TransferLeadership, func(args []string) (client.TransferRequest, string) {
+			RunE: runAction(o, client.TransferLeadership, func(args []string) (client.TransferRequest, string) {
 				return client.TransferRequest{Node: strings.Join(args, "")}, "transferred the leadership"
 			}),
 		},

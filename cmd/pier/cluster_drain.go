@@ -37,7 +37,7 @@ func newUndrain(o *controlOptions) *cobra.Command {
 		Use: "undrain NODE", Short: "Let a drained node store new layers again", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: o.completeNodes,
 		Example:           "  pier cluster undrain node3",
-		RunE: act(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
+		RunE: runAction(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0], End: true}, args[0] + " gets layers again"
 		}),
 	}

@@ -16,7 +16,7 @@ func newInvite(o *controlOptions) *cobra.Command {
 		Long:    "The invite ends early if its maker is removed or changed, or loses the right admin.",
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := call(cmd, o, client.CreateInvite, client.InviteRequest{TTL: ttl},
+			_, err := callAndPrint(cmd, o, client.CreateInvite, client.InviteRequest{TTL: ttl},
 				func(w io.Writer, i client.Invite) { fmt.Fprintln(w, i.Token) })
 			return err
 		},
@@ -26,7 +26,7 @@ func newInvite(o *controlOptions) *cobra.Command {
 		&cobra.Command{
 			Use: "ls", Short: "List the invites that can still be used", Args: cobra.NoArgs,
 			Example: "  pier cluster invite ls",
-			RunE: fetch(o, client.ListInvites, func(w io.Writer, invites []client.OpenInvite) {
+			RunE: runQuery(o, client.ListInvites, func(w io.Writer, invites []client.OpenInvite) {
 				fmt.Fprintln(w, "ID\tBY\tCREATED\tEXPIRES")
 				for _, i := range invites {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", i.ID, i.By, localTime(i.Created), localTime(i.Expires))
@@ -36,7 +36,7 @@ func newInvite(o *controlOptions) *cobra.Command {
 		&cobra.Command{
 			Use: "rm ID", Aliases: []string{"revoke"}, Short: "Revoke an invite", Args: cobra.ExactArgs(1),
 			Example: "  pier cluster invite rm 3f227cd1404b",
-			RunE: act(o, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
+			RunE: runAction(o, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
 				return client.NameRequest{Name: args[0]}, "revoked the invite " + args[0]
 			}),
 		})

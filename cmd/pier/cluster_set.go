@@ -35,7 +35,7 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 				return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
 			}
 
-			settings, err := call(cmd, o, client.SetReplication, request, printReplication)
+			settings, err := callAndPrint(cmd, o, client.SetReplication, request, printReplication)
 			if err != nil {
 				return err
 			}
@@ -75,7 +75,7 @@ func followCopying(cmd *cobra.Command, o *controlOptions) error {
 			return err
 		}
 
-		status, err := do(cmd, o, client.GetStatus, client.None{})
+		status, err := callAPI(cmd, o, client.GetStatus, client.None{})
 		if err != nil {
 			return fmt.Errorf("the settings were changed, but the progress is unknown: %w", err)
 		}

@@ -20,7 +20,7 @@ func newStatus(o *controlOptions) *cobra.Command {
 		Long:    "Exit code: 0 healthy, 3 degraded, 4 no quorum, 1 no answer.",
 		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := call(cmd, o, client.GetStatus, client.None{}, printStatus)
+			s, err := callAndPrint(cmd, o, client.GetStatus, client.None{}, printStatus)
 			return exitUnless(s.Healthy, exitDegraded, exitUnless(s.Quorum, exitNoQuorum, err))
 		},
 	}
@@ -58,7 +58,7 @@ func printStatus(w io.Writer, s client.Status) {
 			fmt.Fprintf(w, "these numbers count %s as running, although it is reserved for a stop\n", n.Name)
 		}
 	}
-	printCopies(w, s)
+	printReplicas(w, s)
 	printZones(w, s)
 	printNodes(w, s)
 }
@@ -93,7 +93,7 @@ func printTolerance(w io.Writer, s client.Status) {
 	}
 }
 
-func printCopies(w io.Writer, s client.Status) {
+func printReplicas(w io.Writer, s client.Status) {
 	if s.TakesPushes {
 		fmt.Fprintf(w, "room for %s more, with %s of each layer\n", size(s.Room), english.Plural(s.Replicas, "copy", ""))
 	}

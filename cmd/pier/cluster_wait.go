@@ -54,7 +54,7 @@ func depart[In any](
 		})
 	})
 
-	result, err := do(cmd, o, c, request)
+	result, err := callAPI(cmd, o, c, request)
 	stopWatching()
 	watching.Wait()
 	if err != nil {

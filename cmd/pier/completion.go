@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	completionWait = 3 * time.Second
-	completedTags  = 5000 // the newest ones
+	completionTimeout = 3 * time.Second
+	maxCompletedTags  = 5000 // the newest ones
 )
 
 // addCompletion lets shells complete the arguments of a command and its subcommands with names from the registry.
@@ -45,7 +45,7 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 	if o.chooseNode(cmd) != nil {
 		return nil, directive
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionWait)
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	cmd.SetContext(ctx)
 	var names []string
@@ -61,14 +61,14 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 		}
 	case (kind == "IMAGE" || kind == "REPOSITORY:TAG") && strings.Contains(typed, ":"):
 		repo := parseImage(typed).repo
-		tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, completedTags)
+		tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
 		for _, t := range tags {
 			names = append(names, repo+":"+t.Name)
 		}
 	case kind == "IMAGE" || kind == "REPOSITORY:TAG":
 		names, directive = o.repositoryNames(cmd, typed, ":"), directive|cobra.ShellCompDirectiveNoSpace
 	case kind == "PATTERN" && group == "policy":
-		policies, _ := do(cmd, o, client.ListPolicies, client.None{})
+		policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
 		for _, p := range policies {
 			names = append(names, p.Pattern)
 		}
@@ -101,7 +101,7 @@ func (o *controlOptions) repositoryNames(cmd *cobra.Command, typed, suffix strin
 // accountNames returns the names of a kind: user, robot, ACCOUNT for both, GROUP, or SUBJECT for all that a grant can
 // name.
 func (o *controlOptions) accountNames(cmd *cobra.Command, kind string) (names []string) {
-	access, _ := do(cmd, o, client.ListAccess, client.None{})
+	access, _ := callAPI(cmd, o, client.ListAccess, client.None{})
 	for _, p := range access.Principals {
 		if kind == p.Kind || kind == "ACCOUNT" || kind == "SUBJECT" {
 			names = append(names, p.Name)

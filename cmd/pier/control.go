@@ -60,7 +60,7 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
 		}
 	}
 	if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
-		o.dataDir = orService(cmd, o.dataDir)
+		o.dataDir = resolveDataDir(cmd, o.dataDir)
 		return nil
 	}
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
@@ -84,8 +84,8 @@ func addDataDir(cmd *cobra.Command, dir *string, usage string) {
 		usage+" (PIER_DATA_DIR)")
 }
 
-// orService returns the data directory of this machine's service if the user has named none, and dir has no node.
-func orService(cmd *cobra.Command, dir string) string {
+// resolveDataDir returns the data directory of this machine's service if the user has named none, and dir has no node.
+func resolveDataDir(cmd *cobra.Command, dir string) string {
 	if cmd.Flags().Changed("data-dir") || disk.DataMark.IsIn(dir) {
 		return dir
 	}
@@ -122,7 +122,7 @@ type runFunc = func(cmd *cobra.Command, args []string) error
 // cluster first copies its blobs.
 const readTimeout = 30 * time.Second
 
-func do[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In) (Out, error) {
+func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In) (Out, error) {
 	ctx := cmd.Context()
 	if c.Read {
 		limited, cancel := context.WithTimeout(ctx, readTimeout)
@@ -150,10 +150,10 @@ func nameFlag(cmd *cobra.Command, err error) {
 	}
 }
 
-// call makes a call and prints its answer as JSON, or with the function text.
-func call[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In,
+// callAndPrint makes a call and prints its answer as JSON, or with the function text.
+func callAndPrint[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In,
 	text func(w io.Writer, out Out)) (Out, error) {
-	out, err := do(cmd, o, c, in)
+	out, err := callAPI(cmd, o, c, in)
 	if err == nil {
 		err = o.print(cmd, out, func(w io.Writer) { text(w, out) })
 	}
@@ -173,20 +173,20 @@ func exitUnless(ok bool, code int, err error) error {
 	return &exitError{code: code}
 }
 
-// act returns a command's function that makes a call and prints what was done.
-func act[In any](o *controlOptions, c client.Call[In, client.None],
+// runAction returns a command's function that makes a call and prints what was done.
+func runAction[In any](o *controlOptions, c client.Call[In, client.None],
 	request func(args []string) (in In, done string)) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		in, done := request(args)
-		_, err := call(cmd, o, c, in, printLine(done))
+		_, err := callAndPrint(cmd, o, c, in, printLine(done))
 		return err
 	}
 }
 
-// fetch returns a command's function that makes a call and prints the answer.
-func fetch[Out any](o *controlOptions, c client.Call[client.None, Out], text func(w io.Writer, out Out)) runFunc {
+// runQuery returns a command's function that makes a call and prints the answer.
+func runQuery[Out any](o *controlOptions, c client.Call[client.None, Out], text func(w io.Writer, out Out)) runFunc {
 	return func(cmd *cobra.Command, _ []string) error {
-		_, err := call(cmd, o, c, client.None{}, text)
+		_, err := callAndPrint(cmd, o, c, client.None{}, text)
 		return err
 	}
 }

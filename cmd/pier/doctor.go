@@ -24,7 +24,7 @@ func newDoctor() *cobra.Command {
 			if left := doctor.Left(o.dataDir); o.server == "" && left != nil {
 				return exitUnless(false, exitDegraded, o.print(cmd, left, func(w io.Writer) { printFindings(w, left, all) }))
 			}
-			findings, err := call(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
+			findings, err := callAndPrint(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
 				printFindings(w, findings, all)
 			})
 			return exitUnless(!hasProblem(findings), exitDegraded, err)

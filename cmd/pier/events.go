@@ -74,8 +74,8 @@ func newEvents() *cobra.Command {
 	return cmd
 }
 
-// begin completes the request. A command begins now by default, so that it isn't run for all of the past.
-func (o *eventsOptions) begin() error {
+// prepareRequest completes the request. A command begins now by default, so that it isn't run for all of the past.
+func (o *eventsOptions) prepareRequest() error {
 	r := &o.request
 	r.Repositories, r.Tags = strings.Join(o.filter.repositories, " "), strings.Join(o.filter.tags, " ")
 	if r.Types = strings.Join(o.filter.types, " "); r.Types == "" && o.script != "" {
@@ -95,11 +95,11 @@ func (o *eventsOptions) begin() error {
 }
 
 func (o *eventsOptions) run(cmd *cobra.Command) error {
-	if err := o.begin(); err != nil {
+	if err := o.prepareRequest(); err != nil {
 		return err
 	}
 	for more := true; more; {
-		page, err := do(cmd, &o.controlOptions, client.ListEvents, o.request)
+		page, err := callAPI(cmd, &o.controlOptions, client.ListEvents, o.request)
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ func newFind() *cobra.Command {
 			}
 			found := client.Found{Matches: []client.Match{}}
 			for more := true; more; more = in.After != "" {
-				page, err := do(cmd, o, client.Find, in)
+				page, err := callAPI(cmd, o, client.Find, in)
 				if err != nil {
 					return err
 				}

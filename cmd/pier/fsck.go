@@ -17,7 +17,7 @@ func newFsck() *cobra.Command {
 			"Exit code: 0 no problem (but maybe warnings), 3 a problem.",
 		Example: "  pier fsck --data-dir /var/lib/pier",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			found, err := doctor.Fsck(cmd.Context(), orService(cmd, dir))
+			found, err := doctor.Fsck(cmd.Context(), resolveDataDir(cmd, dir))
 			if err != nil {
 				return err
 			}

@@ -21,14 +21,14 @@ func newGC() *cobra.Command {
 		Example: "  pier gc\n  pier gc --now team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !now {
-				return fetch(o, client.GetCollection, printCollection)(cmd, args)
+				return runQuery(o, client.GetCollection, printGCStatus)(cmd, args)
 			}
 			question := "This empties the trash and removes all images without a tag, also those in use by digest. " +
 				"It can't be undone, and pushes under way may have to send layers again. Go on?"
 			if err := confirm.ask(cmd, question); err != nil {
 				return err
 			}
-			_, err := call(cmd, o, client.Collect, client.CollectRequest{Repository: strings.Join(args, "")}, printCollected)
+			_, err := callAndPrint(cmd, o, client.Collect, client.CollectRequest{Repository: strings.Join(args, "")}, printGCResult)
 			return err
 		},
 	}
@@ -38,7 +38,7 @@ func newGC() *cobra.Command {
 	return cmd
 }
 
-func printCollection(w io.Writer, c client.Collection) {
+func printGCStatus(w io.Writer, c client.Collection) {
 	fmt.Fprint(w, "Collection runs by itself. ")
 	if c.Since.IsZero() {
 		fmt.Fprintln(w, "It has freed nothing yet.")
@@ -56,7 +56,7 @@ func printCollection(w io.Writer, c client.Collection) {
 	fmt.Fprintln(w, "\nTo free it now: pier gc --now [REPOSITORY]")
 }
 
-func printCollected(w io.Writer, c client.Collected) {
+func printGCResult(w io.Writer, c client.Collected) {
 	fmt.Fprintf(w, "freed %s on each node\n", size(c.Freed))
 	if len(c.Waiting) > 0 {
 		fmt.Fprintf(w, "%s did not answer, and will remove the files later\n", strings.Join(c.Waiting, ", "))

@@ -109,7 +109,7 @@ func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimab
 		request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
 
 		for {
-			page, err := do(cmd, o, client.ListRepositories, request)
+			page, err := callAPI(cmd, o, client.ListRepositories, request)
 			if err != nil {
 				return nil, err
 			}
@@ -130,7 +130,7 @@ func (o *controlOptions) tags(
 	cmd *cobra.Command, in client.ListRequest, limit int,
 ) (out []client.Tag, more bool, err error) {
 	for {
-		page, err := do(cmd, o, client.ListTags, in)
+		page, err := callAPI(cmd, o, client.ListTags, in)
 		if err != nil {
 			return nil, false, err
 		}
@@ -141,11 +141,11 @@ func (o *controlOptions) tags(
 	}
 }
 
-// undo returns the shortest time for which the repositories can restore deleted images, such as 14d.
-func (o *controlOptions) undo(cmd *cobra.Command, repos ...string) (shortest string, err error) {
+// undoPeriod returns the shortest time for which the repositories can restore deleted images, such as 14d.
+func (o *controlOptions) undoPeriod(cmd *cobra.Command, repos ...string) (shortest string, err error) {
 	var least time.Duration
 	for _, repo := range slices.Compact(repos) {
-		policies, err := do(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
+		policies, err := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
 		if err != nil {
 			return "", err
 		}

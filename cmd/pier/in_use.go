@@ -26,7 +26,7 @@ func newInUse() *cobra.Command {
 		&cobra.Command{
 			Use: "rm NAME", Short: "Remove a list, so that policies can delete its images", Args: cobra.ExactArgs(1),
 			Example: "  pier in-use rm staging",
-			RunE: act(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
+			RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
 				return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
 			}),
 		},
@@ -52,7 +52,7 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = call(cmd, o, client.SetInUse, in, func(w io.Writer, l client.InUseList) {
+			_, err = callAndPrint(cmd, o, client.SetInUse, in, func(w io.Writer, l client.InUseList) {
 				fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
 				if len(l.Missing) > 0 {
 					fmt.Fprintf(w, "; missing here, or without the right pull: %s", firstNames(l.Missing))
@@ -123,9 +123,9 @@ func newInUseList(o *controlOptions) *cobra.Command {
 		Example: "  pier in-use ls\n  pier in-use ls prod",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return fetch(o, client.ListInUse, printInUseLists)(cmd, args)
+				return runQuery(o, client.ListInUse, printInUseLists)(cmd, args)
 			}
-			all, err := do(cmd, o, client.ListInUse, client.None{})
+			all, err := callAPI(cmd, o, client.ListInUse, client.None{})
 			if err != nil {
 				return err
 			}

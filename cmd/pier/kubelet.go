@@ -30,14 +30,14 @@ type kubeletRequest struct {
 }
 
 type kubeletResponse struct {
-	APIVersion    string                  `json:"apiVersion"`
-	Kind          string                  `json:"kind"`
-	CacheKeyType  string                  `json:"cacheKeyType"`
-	CacheDuration string                  `json:"cacheDuration"`
-	Auth          map[string]kubeletLogin `json:"auth,omitempty"` // by registry
+	APIVersion    string                        `json:"apiVersion"`
+	Kind          string                        `json:"kind"`
+	CacheKeyType  string                        `json:"cacheKeyType"`
+	CacheDuration string                        `json:"cacheDuration"`
+	Auth          map[string]kubeletCredentials `json:"auth,omitempty"` // by registry
 }
 
-type kubeletLogin struct {
+type kubeletCredentials struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
 }
@@ -54,7 +54,7 @@ func newKubeletCredentials() *cobra.Command {
 			if err := json.NewDecoder(io.LimitReader(cmd.InOrStdin(), maxKubeletRequest)).Decode(&in); err != nil {
 				return fmt.Errorf("read the kubelet's request: %w", err)
 			}
-			out, err := in.answer()
+			out, err := in.response()
 			if err != nil {
 				return err
 			}
@@ -63,7 +63,7 @@ func newKubeletCredentials() *cobra.Command {
 	}
 }
 
-func (in kubeletRequest) answer() (kubeletResponse, error) {
+func (in kubeletRequest) response() (kubeletResponse, error) {
 	// The kubelet must not cache the answer, since the password is a token that expires.
 	out := kubeletResponse{
 		APIVersion: kubeletAPI, Kind: "CredentialProviderResponse", CacheKeyType: "Registry", CacheDuration: "0s",
@@ -80,7 +80,7 @@ func (in kubeletRequest) answer() (kubeletResponse, error) {
 		return out, errors.New("the token names no namespace; give the service account the annotation " + robotAnnotation)
 	}
 	registry, _, _ := strings.Cut(in.Image, "/")
-	out.Auth = map[string]kubeletLogin{registry: {Username: robot, Password: in.Token}}
+	out.Auth = map[string]kubeletCredentials{registry: {Username: robot, Password: in.Token}}
 	return out, nil
 }
 

@@ -14,8 +14,8 @@ import (
 	"pier/internal/logqueue"
 )
 
-// logExitWait is how long a process that ends waits for the reader of its log.
-const logExitWait = 3 * time.Second
+// logFlushTimeout is how long a process that ends waits for the reader of its log.
+const logFlushTimeout = 3 * time.Second
 
 // withLog calls run with a logger that never waits for w, and with a function that returns the number of lost lines.
 // It also prints the error of run, since that must not wait for w either.
@@ -40,7 +40,7 @@ func withLog(w io.Writer, cfg config.Config, run func(logger *slog.Logger, lost 
 	stop()
 	select {
 	case <-written:
-	case <-time.After(logExitWait):
+	case <-time.After(logFlushTimeout):
 	}
 	return exitUnless(err == nil, 1, nil)
 }

@@ -144,7 +144,7 @@ func newRoot() *cobra.Command {
 	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
 	root.SetVersionTemplate("pier {{.Version}}\n")
 	group(root)
-	finish(root)
+	finalize(root)
 	return root
 }
 
@@ -200,9 +200,9 @@ func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// finish prepares a command and its subcommands. It puts the short description before the long help, and turns wrong
+// finalize prepares a command and its subcommands. It puts the short description before the long help, and turns wrong
 // arguments into a usage error.
-func finish(cmd *cobra.Command) {
+func finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -220,7 +220,7 @@ func finish(cmd *cobra.Command) {
 		}
 	}
 	for _, sub := range cmd.Commands() {
-		finish(sub)
+		finalize(sub)
 	}
 }
 

@@ -20,7 +20,7 @@ func newPolicy() *cobra.Command {
 		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o),
 		&cobra.Command{
 			Use: "ls", Short: "List the policies", Args: cobra.NoArgs, Example: "  pier policy ls",
-			RunE: fetch(o, client.ListPolicies, printPolicies),
+			RunE: runQuery(o, client.ListPolicies, printPolicies),
 		},
 		&cobra.Command{
 			Use: "rm PATTERN", Short: "Remove a policy", Args: cobra.ExactArgs(1), Example: "  pier policy rm 'ci/**'",
@@ -118,7 +118,7 @@ func newPolicyUnset(o *controlOptions) *cobra.Command {
 		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
 		Example: "  pier policy unset 'ci/**' quota keep-used",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			all, err := do(cmd, o, client.ListPolicies, client.None{})
+			all, err := callAPI(cmd, o, client.ListPolicies, client.None{})
 			if err != nil {
 				return err
 			}
@@ -134,12 +134,12 @@ func newPolicyUnset(o *controlOptions) *cobra.Command {
 func (o *controlOptions) changePolicy(
 	cmd *cobra.Command, c client.Call[client.Policy, client.PolicyEffect], in client.Policy, done string,
 ) error {
-	effect, err := call(cmd, o, c, in, func(w io.Writer, e client.PolicyEffect) {
+	effect, err := callAndPrint(cmd, o, c, in, func(w io.Writer, e client.PolicyEffect) {
 		fmt.Fprintf(w, "%s the policy of %s\n", done, in.Pattern)
 		printRules(w, e.Policies)
 		printEnded(w, e.Ended)
 		if e.Deletes > 0 {
-			fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n", deletes(e), in.Pattern)
+			fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n", describeDeletions(e), in.Pattern)
 		}
 		if e.Blocks > 0 {
 			fmt.Fprintf(w, "%s can't be pulled for lack of a signature; `pier policy test '%s'` lists them\n",
@@ -163,7 +163,7 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			effect, err := call(cmd, o, client.TestPolicy, in, func(w io.Writer, e client.PolicyEffect) {
+			effect, err := callAndPrint(cmd, o, client.TestPolicy, in, func(w io.Writer, e client.PolicyEffect) {
 				defer printUnsigned(w, e)
 				if len(in.Signers) > 0 && e.Deletes == 0 && e.Checked > 0 { // the table would say "keep" in each row
 					printEnded(w, e.Ended)
@@ -176,7 +176,7 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 						v.Reason)
 				}
 				printEnded(w, e.Ended)
-				fmt.Fprintf(w, "%s would be deleted\n", deletes(e))
+				fmt.Fprintf(w, "%s would be deleted\n", describeDeletions(e))
 			})
 			warnInversions(cmd, effect.Inversions)
 			return err
@@ -186,8 +186,8 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// deletes says how many tags retention deletes.
-func deletes(e client.PolicyEffect) string { return ofTags(e.Deletes, e.Tags, e.Incomplete) }
+// describeDeletions says how many tags retention deletes.
+func describeDeletions(e client.PolicyEffect) string { return ofTags(e.Deletes, e.Tags, e.Incomplete) }
 
 // ofTags returns a text such as "3 of 12 tags".
 func ofTags(n, tags int, incomplete bool) string {
@@ -207,7 +207,7 @@ func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 
 // warnOfRetention warns that a policy may delete a restored tag again.
 func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
-	applied, _ := do(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo}) // the tag is back anyway
+	applied, _ := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo}) // the tag is back anyway
 	for _, r := range client.RulesOf(applied...) {
 		if strings.HasPrefix(r.Name, "keep-") {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
@@ -228,7 +228,7 @@ func newPolicyExplain(o *controlOptions) *cobra.Command {
 		Use: "explain REPOSITORY", Short: "Show the rules for a repository, and where they come from",
 		Args: cobra.ExactArgs(1), Example: "  pier policy explain team/app",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := call(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
+			_, err := callAndPrint(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
 			return err
 		},
 	}

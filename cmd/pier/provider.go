@@ -18,7 +18,7 @@ func newProvider() *cobra.Command {
 			newAddLDAP(o), newAddOIDC(o)), newTestProvider(o),
 		&cobra.Command{
 			Use: "ls", Short: "List the providers", Args: cobra.NoArgs, Example: "  pier provider ls -o json",
-			RunE: fetch(o, client.ListProviders, func(w io.Writer, providers []client.Provider) {
+			RunE: runQuery(o, client.ListProviders, func(w io.Writer, providers []client.Provider) {
 				fmt.Fprintln(w, "NAME\tKIND\tURL")
 				for _, p := range providers {
 					url := ""
@@ -35,7 +35,7 @@ func newProvider() *cobra.Command {
 		&cobra.Command{
 			Use: "rm NAME", Short: "Remove a provider and end the logins of its users", Args: cobra.ExactArgs(1),
 			Example: "  pier provider rm corp",
-			RunE: act(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
+			RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
 				return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
 			}),
 		},
@@ -201,7 +201,7 @@ func newTestProvider(o *controlOptions) *cobra.Command {
 					return err
 				}
 			}
-			report, err := call(cmd, o, client.TestProvider, t, func(w io.Writer, report client.ProviderReport) {
+			report, err := callAndPrint(cmd, o, client.TestProvider, t, func(w io.Writer, report client.ProviderReport) {
 				for _, s := range report.Steps {
 					fmt.Fprintln(w, s)
 				}

@@ -17,7 +17,7 @@ import (
 func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confirmFlags, dry bool) error {
 	var all []client.PurgeRequest
 	for _, arg := range args {
-		found, err := o.toPurge(cmd, parseImage(arg))
+		found, err := o.findToPurge(cmd, parseImage(arg))
 		if err != nil {
 			return err
 		}
@@ -30,7 +30,7 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confi
 			}
 		}
 	}
-	names, err := o.withTags(cmd, all)
+	names, err := o.describeWithTags(cmd, all)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confi
 	}
 	var sum client.Collected
 	for _, in := range all {
-		done, err := do(cmd, o, client.Purge, in)
+		done, err := callAPI(cmd, o, client.Purge, in)
 		if err != nil {
 			return fmt.Errorf("%s: %w", image{repo: in.Repository, digest: in.Digest}, err)
 		}
@@ -54,12 +54,12 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confi
 		if len(all) == 1 {
 			return false
 		}
-		reasons, err := do(cmd, o, client.Why, client.WhyRequest{Digest: layer})
+		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: layer})
 		return err == nil && len(reasons) == 0 // it went with a later image
 	})
 	return o.print(cmd, sum, func(w io.Writer) {
 		fmt.Fprintf(w, "removed %s for good; ", what)
-		printCollected(w, sum)
+		printGCResult(w, sum)
 		if len(sum.Shared) > 0 {
 			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier why DIGEST` names them):\n  %s\n",
 				strings.Join(sum.Shared, "\n  "))
@@ -68,8 +68,8 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confi
 	})
 }
 
-// toPurge returns the images that an argument names. It looks in the trash only if no existing tag matches.
-func (o *controlOptions) toPurge(cmd *cobra.Command, i image) (out []client.PurgeRequest, err error) {
+// findToPurge returns the images that an argument names. It looks in the trash only if no existing tag matches.
+func (o *controlOptions) findToPurge(cmd *cobra.Command, i image) (out []client.PurgeRequest, err error) {
 	found, err := (&deletion{o: o, cmd: cmd, images: make(map[string]int64)}).find(i)
 	for _, in := range found {
 		if in.Digest != "" {
@@ -94,11 +94,11 @@ func (o *controlOptions) toPurge(cmd *cobra.Command, i image) (out []client.Purg
 	return out, err
 }
 
-// withTags lists images with the tags that go with them, one image on a line.
-func (o *controlOptions) withTags(cmd *cobra.Command, all []client.PurgeRequest) (string, error) {
+// describeWithTags lists images with the tags that go with them, one image on a line.
+func (o *controlOptions) describeWithTags(cmd *cobra.Command, all []client.PurgeRequest) (string, error) {
 	var lines []string
 	for _, in := range all {
-		reasons, err := do(cmd, o, client.Why, client.WhyRequest{Digest: in.Digest})
+		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: in.Digest})
 		if err != nil {
 			return "", err
 		}

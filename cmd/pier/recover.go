@@ -29,7 +29,7 @@ func newRecover(o *controlOptions) *cobra.Command {
 				return err
 			}
 			what := fmt.Sprintf("term %d, entry %d of %s: %s",
-				s.Term, s.Entry, localTime(s.Time), contents(s.Repositories, s.Tags))
+				s.Term, s.Entry, localTime(s.Time), describeContents(s.Repositories, s.Tags))
 			if s.Cache {
 				what += " (it is a cache, so most layers must come from other nodes or a backup)"
 			}

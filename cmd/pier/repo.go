@@ -24,7 +24,7 @@ func newRepo() *cobra.Command {
 				"afterwards, those that match the new name apply. The command prints the rules that change.",
 			Example: "  pier repo mv team/app apps/app",
 			RunE: func(cmd *cobra.Command, args []string) error {
-				_, err := call(cmd, o, client.RenameRepository, client.RepositoryRequest{Repository: args[0], To: args[1]},
+				_, err := callAndPrint(cmd, o, client.RenameRepository, client.RepositoryRequest{Repository: args[0], To: args[1]},
 					printRenamed(args[0]+" is "+args[1]+" now"))
 				return err
 			},
@@ -101,7 +101,7 @@ func newRepoRemove(o *controlOptions) *cobra.Command {
 				return fmt.Errorf("no repository %s", args[0])
 			}
 			r := repos[0]
-			undo, err := o.undo(cmd, r.Name)
+			undo, err := o.undoPeriod(cmd, r.Name)
 			if err != nil {
 				return err
 			}
@@ -110,7 +110,7 @@ func newRepoRemove(o *controlOptions) *cobra.Command {
 			if err := confirm.ask(cmd, question); err != nil {
 				return err
 			}
-			_, err = call(cmd, o, client.DeleteRepository, client.RepositoryRequest{Repository: r.Name},
+			_, err = callAndPrint(cmd, o, client.DeleteRepository, client.RepositoryRequest{Repository: r.Name},
 				printLine(fmt.Sprintf("deleted %s; undo with `pier trash restore %s` within %s", r.Name, r.Name, undo)))
 			return err
 		},

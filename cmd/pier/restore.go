@@ -128,7 +128,7 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, p b
 			start += " --blob-source-identity " + o.keys.Identity
 		}
 	}
-	what := contents(p.Repositories, p.Tags)
+	what := describeContents(p.Repositories, p.Tags)
 	if p.Damaged {
 		what = "a backup with a damaged summary"
 	}
@@ -148,7 +148,7 @@ func (o *restoreOptions) restoreRepositories(
 	for _, image := range r.Lost {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is incomplete or damaged in the backup, so it was left out\n", image)
 	}
-	err = o.show(cmd, r, "restored %s as of %s; sent %s, %s", contents(r.Repositories, r.Tags), localTime(p.Time),
+	err = o.show(cmd, r, "restored %s as of %s; sent %s, %s", describeContents(r.Repositories, r.Tags), localTime(p.Time),
 		english.Plural(int(r.SentBlobs), "blob", ""), size(r.SentBytes))
 	return exitUnless(len(r.Lost) == 0, 1, err)
 }

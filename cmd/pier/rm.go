@@ -44,13 +44,13 @@ func newRm() *cobra.Command {
 			if found.count == 0 {
 				return fmt.Errorf("no image matches %s; `pier tag ls` lists the images of a repository", strings.Join(args, " "))
 			}
-			undo, err := o.undo(cmd, repos...)
+			undo, err := o.undoPeriod(cmd, repos...)
 			if err != nil {
 				return err
 			}
 			what := english.Plural(found.count, "image", "")
 			if !slices.ContainsFunc(all, func(r client.DeleteRequest) bool { return r.Digest != "" }) {
-				what += " of up to " + size(found.bytes()) // only tags are listed with sizes
+				what += " of up to " + size(found.totalBytes()) // only tags are listed with sizes
 			}
 			if dry {
 				return o.show(cmd, all, "%s\n%s would be deleted, and can be restored for %s", strings.Join(found.names, "\n"),
@@ -60,7 +60,7 @@ func newRm() *cobra.Command {
 				return err
 			}
 			for _, in := range all {
-				if _, err := do(cmd, o, client.DeleteImages, in); err != nil {
+				if _, err := callAPI(cmd, o, client.DeleteImages, in); err != nil {
 					return fmt.Errorf("%s: %w", in.Repository, err)
 				}
 			}
@@ -83,7 +83,7 @@ type deletion struct {
 	images map[string]int64 // bytes by digest
 }
 
-func (d *deletion) bytes() (sum int64) {
+func (d *deletion) totalBytes() (sum int64) {
 	for _, n := range d.images {
 		sum += n
 	}
@@ -97,7 +97,7 @@ func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
 	if i.digest != "" && i.tag == "" {
 		var err error
 		in := client.DigestRequest{Repository: i.repo, Digest: i.digest}
-		if i.digest, err = do(d.cmd, d.o, client.CompleteDigest, in); err != nil {
+		if i.digest, err = callAPI(d.cmd, d.o, client.CompleteDigest, in); err != nil {
 			return nil, fmt.Errorf("%s@%s: %w", in.Repository, in.Digest, err)
 		}
 		d.count++
@@ -145,7 +145,7 @@ func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 
 // usesOf returns the lists that have an image with a digest. It returns none if the caller can't ask.
 func (d *deletion) usesOf(i image) []client.InUse {
-	reasons, _ := do(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
+	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
 	for _, r := range reasons {
 		if len(r.InUse) > 0 {
 			return r.InUse

@@ -35,7 +35,7 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 				}
 				r.Grants = append(r.Grants, client.Grant{Right: right, Pattern: pattern})
 			}
-			_, err := call(cmd, o, client.AddRobot, r, printSecret)
+			_, err := callAndPrint(cmd, o, client.AddRobot, r, printSecret)
 			return err
 		},
 	}
@@ -60,7 +60,7 @@ func newRotateRobot(o *controlOptions) *cobra.Command {
 		Use: "rotate NAME", Short: "Replace a robot's secret and print the new one", Args: cobra.ExactArgs(1),
 		Example: "  pier robot rotate ci --grace 24h",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := call(cmd, o, client.RotateRobot, client.RotateRequest{Name: args[0], Grace: grace}, printSecret)
+			_, err := callAndPrint(cmd, o, client.RotateRobot, client.RotateRequest{Name: args[0], Grace: grace}, printSecret)
 			return err
 		},
 	}
@@ -74,7 +74,7 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 		Use: "extend NAME", Short: "Give a robot a new lifetime, with the same secret", Args: cobra.ExactArgs(1),
 		Long:    "This works for an expired robot too.",
 		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
-		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			done := args[0] + " expires in " + ttl
 			if ttl == "never" {
 				done = args[0] + " never expires"

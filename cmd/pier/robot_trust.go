@@ -33,7 +33,7 @@ func newRobotTrust(o *controlOptions) *cobra.Command {
 	}, newAddTrust(o), newTestTrust(o),
 		&cobra.Command{
 			Use: "ls", Short: "List the trust rules", Args: cobra.NoArgs, Example: "  pier robot trust ls",
-			RunE: fetch(o, client.ListTrustRules, func(w io.Writer, rules []client.TrustRule) {
+			RunE: runQuery(o, client.ListTrustRules, func(w io.Writer, rules []client.TrustRule) {
 				fmt.Fprintln(w, "NAME\tROBOT\tISSUER\tAUDIENCE\tCLAIMS")
 				for _, r := range rules {
 					claims := cmp.Or(strings.Join(r.Claims, " "), "(any job)")
@@ -44,7 +44,7 @@ func newRobotTrust(o *controlOptions) *cobra.Command {
 		&cobra.Command{
 			Use: "rm NAME", Short: "Remove a trust rule and end the logins that it allowed", Args: cobra.ExactArgs(1),
 			Example: "  pier robot trust rm ci",
-			RunE: act(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
+			RunE: runAction(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
 				return client.NameRequest{Name: args[0]}, "removed the trust rule " + args[0]
 			}),
 		},
@@ -117,7 +117,7 @@ func newTestTrust(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			results, err := call(cmd, o, client.TestTrustRules, client.TrustTest{Token: strings.TrimSpace(token)},
+			results, err := callAndPrint(cmd, o, client.TestTrustRules, client.TrustTest{Token: strings.TrimSpace(token)},
 				func(w io.Writer, results []client.TrustResult) {
 					for _, v := range results {
 						if v.Admits {

@@ -26,12 +26,12 @@ func newScrub() *cobra.Command {
 		Example: "  pier scrub\n  pier scrub --now",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if now {
-				return fetch(o, client.StartScrub, func(w io.Writer, nodes []client.Scrub) {
+				return runQuery(o, client.StartScrub, func(w io.Writer, nodes []client.Scrub) {
 					printScrub(w, nodes)
 					fmt.Fprintln(w, "\nThe check runs in the background; `pier scrub` shows how far it is.")
 				})(cmd, args)
 			}
-			return fetch(o, client.GetScrub, printScrub)(cmd, args)
+			return runQuery(o, client.GetScrub, printScrub)(cmd, args)
 		},
 	}
 	o.addFlags(cmd)

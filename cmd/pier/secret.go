@@ -28,7 +28,7 @@ func newSecret(o *controlOptions) *cobra.Command {
 			Long:    "Exit code: 0 done, 3 waiting for a node, 1 no answer.",
 			Example: "  pier cluster secret status\n  pier cluster secret status -o json",
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				s, err := call(cmd, o, client.GetSecretStatus, client.None{}, printSecretStatus)
+				s, err := callAndPrint(cmd, o, client.GetSecretStatus, client.None{}, printSecretStatus)
 				return exitUnless(len(s.Waiting) == 0, exitDegraded, err)
 			},
 		},
@@ -37,7 +37,7 @@ func newSecret(o *controlOptions) *cobra.Command {
 			Long: "The old secret becomes invalid a few minutes after every node uses the new one, when the last access\n" +
 				"tokens have expired. Then older logins end, and clients that trust only the old CA can't connect.",
 			Example: "  pier cluster secret drop",
-			RunE: fetch(o, client.DropSecret, func(w io.Writer, s client.SecretStatus) {
+			RunE: runQuery(o, client.DropSecret, func(w io.Writer, s client.SecretStatus) {
 				if !s.Rolled() {
 					fmt.Fprintln(w, "the old secret becomes invalid a few minutes after every node uses the new one")
 					return
@@ -97,7 +97,7 @@ func (o *controlOptions) watchRotation(cmd *cobra.Command, s client.SecretStatus
 			return s, err
 		}
 		var err error
-		if s, err = do(cmd, o, client.GetSecretStatus, client.None{}); err != nil {
+		if s, err = callAPI(cmd, o, client.GetSecretStatus, client.None{}); err != nil {
 			return s, err
 		}
 	}
@@ -140,7 +140,7 @@ func printExpiry(w io.Writer, s client.SecretStatus) {
 		if time.Until(old.Until) > shortestGrace {
 			hint = " (`pier cluster secret drop` ends it now)"
 		}
-		fmt.Fprintf(w, "the old secret %s is valid until %s%s\n", short(old.Fingerprint), localTime(old.Until), hint)
+		fmt.Fprintf(w, "the old secret %s is valid until %s%s\n", shortFingerprint(old.Fingerprint), localTime(old.Until), hint)
 	}
 	fmt.Fprintln(w, "after that, users with an older login must log in again")
 	if s.CA != "" {
@@ -150,7 +150,7 @@ func printExpiry(w io.Writer, s client.SecretStatus) {
 	}
 }
 
-func short(fingerprint string) string { return fingerprint[:min(8, len(fingerprint))] }
+func shortFingerprint(fingerprint string) string { return fingerprint[:min(8, len(fingerprint))] }
 
 func stepText(step string) string {
 	return map[string]string{
@@ -176,9 +176,9 @@ func printSecretStatus(w io.Writer, s client.SecretStatus) {
 		if len(n.Secrets) > 0 {
 			var others []string
 			for _, f := range n.Secrets[1:] {
-				others = append(others, short(f))
+				others = append(others, shortFingerprint(f))
 			}
-			uses, accepts = short(n.Secrets[0]), cmp.Or(strings.Join(others, ","), "-")
+			uses, accepts = shortFingerprint(n.Secrets[0]), cmp.Or(strings.Join(others, ","), "-")
 		}
 		if slices.Contains(s.Waiting, n.Name) {
 			step = "waiting"

@@ -163,7 +163,7 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 	for _, n := range nodes {
 		last, _ := os.ReadFile(filepath.Join(o.root, installedPath(n.address))) // missing before the first installation
 		for _, f := range caFiles(n.address, n.ca) {
-			other, err := files.inTheWay(f)
+			other, err := files.conflict(f)
 			if err != nil {
 				return err
 			}
@@ -209,7 +209,7 @@ func (o *setupOptions) installMirrors(out io.Writer, files *clientFiles, nodes [
 	var skipped []string
 	fmt.Fprintln(out)
 	for _, f := range wanted {
-		other, err := files.inTheWay(f)
+		other, err := files.conflict(f)
 		if other != nil {
 			skipped = append(skipped, filepath.Join(o.root, f.path))
 			fmt.Fprintf(out, "\n# %s: add this to %s\n%s\n", f.program, f.path, bytes.TrimPrefix(f.content, []byte(fileHeader)))

@@ -15,7 +15,7 @@ import (
 func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) (warnings []string) {
 	for _, n := range nodes {
 		for _, registry := range registries {
-			resp, err := n.askFor(ctx, registry)
+			resp, err := n.probeMirror(ctx, registry)
 			if err != nil {
 				warnings = append(warnings, n.address+" doesn't answer")
 				break
@@ -33,8 +33,8 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 	return slices.Compact(warnings)
 }
 
-// askFor returns the node's answer to a client that uses it as a mirror of a registry. The body is closed.
-func (e endpoint) askFor(ctx context.Context, registry string) (*http.Response, error) {
+// probeMirror returns the node's answer to a client that uses it as a mirror of a registry. The body is closed.
+func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{}}
 	if e.ca != nil {
 		transport.TLSClientConfig.RootCAs = x509.NewCertPool()

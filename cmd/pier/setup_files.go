@@ -64,8 +64,8 @@ func (c *clientFiles) read(path string) ([]byte, error) {
 	return nil, nil
 }
 
-// inTheWay returns the content that writing f would destroy, or nil if pier wrote that content itself.
-func (c *clientFiles) inTheWay(f clientFile) ([]byte, error) {
+// conflict returns the content that writing f would destroy, or nil if pier wrote that content itself.
+func (c *clientFiles) conflict(f clientFile) ([]byte, error) {
 	old, err := c.read(f.path)
 	if err != nil || bytes.Equal(old, f.content) || c.written[f.path] == checksum(old) {
 		return nil, err

@@ -26,12 +26,12 @@ func newSigner() *cobra.Command {
 		}),
 		&cobra.Command{
 			Use: "ls", Short: "List the signers", Args: cobra.NoArgs, Example: "  pier signer ls",
-			RunE: fetch(o, client.ListSigners, printSigners),
+			RunE: runQuery(o, client.ListSigners, printSigners),
 		},
 		&cobra.Command{
 			Use: "rm NAME", Short: "Remove a signer that no policy names", Args: cobra.ExactArgs(1),
 			Example: "  pier signer rm release",
-			RunE: act(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
+			RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
 				return client.NameRequest{Name: args[0]}, "removed the signer " + args[0]
 			}),
 		},
@@ -59,7 +59,7 @@ func newSignerPut(
 			}
 			in.Keys = append(in.Keys, string(key))
 		}
-		_, err := call(cmd, o, c, in, func(w io.Writer, s client.Signer) {
+		_, err := callAndPrint(cmd, o, c, in, func(w io.Writer, s client.Signer) {
 			fmt.Fprintf(w, "%s the signer %s with %s\n", done, s.Name, counted(len(s.Keys), "key"))
 		})
 		return err

@@ -12,8 +12,8 @@ import (
 	"pier/cmd/pier/node"
 )
 
-// startWait is how long `systemctl start` waits for a majority. The first node of a cluster has none.
-const startWait = 5 * time.Second
+// startTimeout is how long `systemctl start` waits for a majority. The first node of a cluster has none.
+const startTimeout = 5 * time.Second
 
 // runAsService runs a node, and tells systemd when the node is ready.
 func runAsService(ctx context.Context, n *node.Node, logger *slog.Logger) error {
@@ -26,7 +26,7 @@ func runAsService(ctx context.Context, n *node.Node, logger *slog.Logger) error 
 		case <-ended:
 			return
 		case <-n.Ready():
-		case <-time.After(startWait):
+		case <-time.After(startTimeout):
 		}
 		notifySystemd(logger)
 	})

@@ -75,7 +75,7 @@ func newHistory(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = call(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag}, printHistory)
+			_, err = callAndPrint(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag}, printHistory)
 			return err
 		},
 	}

@@ -24,14 +24,14 @@ func newRollback(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			moves, err := do(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag})
+			moves, err := callAPI(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag})
 			if err != nil {
 				return err
 			}
 			m, err := chooseMove(moves, to)
 			if err != nil && to != "" { // the history may lack an image that the repository still has
 				in := client.DigestRequest{Repository: i.repo, Digest: to}
-				if whole, unknown := do(cmd, o, client.CompleteDigest, in); unknown == nil {
+				if whole, unknown := callAPI(cmd, o, client.CompleteDigest, in); unknown == nil {
 					m, err = client.Move{Digest: whole}, nil
 				}
 			}
@@ -43,7 +43,7 @@ func newRollback(o *controlOptions) *cobra.Command {
 				done = fmt.Sprintf("%s is %s again, as of %s", i, shortDigest(m.Digest), localTime(m.Time))
 			}
 			in := client.SetTagsRequest{Repository: i.repo, Digest: m.Digest, Tags: []string{i.tag}, Replace: true}
-			_, err = call(cmd, o, client.SetTags, in, printLine(done))
+			_, err = callAndPrint(cmd, o, client.SetTags, in, printLine(done))
 			return err
 		},
 	}

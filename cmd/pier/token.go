@@ -56,7 +56,7 @@ func newAddToken(o *controlOptions) *cobra.Command {
 			"  pier token add cluster --read-only --expires 365d",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
-			_, err := call(cmd, o, client.AddToken, r, func(w io.Writer, t client.PersonalToken) { fmt.Fprintln(w, t.Secret) })
+			_, err := callAndPrint(cmd, o, client.AddToken, r, func(w io.Writer, t client.PersonalToken) { fmt.Fprintln(w, t.Secret) })
 			return err
 		},
 	}
@@ -90,10 +90,10 @@ func newListTokens(o *controlOptions) *cobra.Command {
 // tokens returns the personal tokens of the user that is logged in, or of all users. The operator always gets all.
 func (o *controlOptions) tokens(cmd *cobra.Command, all bool) ([]client.PersonalToken, error) {
 	if !all && o.server != "" {
-		account, err := do(cmd, o, client.GetAccount, client.None{})
+		account, err := callAPI(cmd, o, client.GetAccount, client.None{})
 		return account.Tokens, err
 	}
-	access, err := do(cmd, o, client.ListAccess, client.None{})
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
 	tokens := []client.PersonalToken{}
 	for _, p := range access.Principals {
 		tokens = append(tokens, p.Tokens...)
@@ -109,9 +109,9 @@ func newRevokeToken(o *controlOptions) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			done := printLine("revoked the token " + args[0])
 			if user, name, ok := strings.Cut(args[0], "/"); ok {
-				_, err = call(cmd, o, client.RevokeUserToken, client.UserTokenRequest{User: user, Name: name}, done)
+				_, err = callAndPrint(cmd, o, client.RevokeUserToken, client.UserTokenRequest{User: user, Name: name}, done)
 			} else {
-				_, err = call(cmd, o, client.RevokeToken, client.NameRequest{Name: args[0]}, done)
+				_, err = callAndPrint(cmd, o, client.RevokeToken, client.NameRequest{Name: args[0]}, done)
 			}
 			return err
 		},

@@ -13,7 +13,7 @@ import (
 func newTrash() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("trash", "Restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
-		newTrashList(o), newRestore(o), newEmptyTrash(o))
+		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
 }
 
 // trash returns what was deleted in the repositories that match a pattern, or in all of them if the pattern is empty.
@@ -23,7 +23,7 @@ func (o *controlOptions) trash(cmd *cobra.Command, text string) ([]client.Delete
 		request := client.ListRequest{Pattern: text}
 
 		for {
-			page, err := do(cmd, o, client.ListTrash, request)
+			page, err := callAPI(cmd, o, client.ListTrash, request)
 			if err != nil {
 				return nil, err
 			}
@@ -59,7 +59,7 @@ func newTrashList(o *controlOptions) *cobra.Command {
 	}
 }
 
-func newRestore(o *controlOptions) *cobra.Command {
+func newTrashRestore(o *controlOptions) *cobra.Command {
 	as := ""
 	cmd := &cobra.Command{
 		Use: "restore IMAGE", Short: "Restore a deleted tag, image or repository", Args: cobra.ExactArgs(1),
@@ -96,7 +96,7 @@ func (o *controlOptions) restore(cmd *cobra.Command, d client.Deleted, as string
 		if as == "" {
 			as = d.Repository
 		}
-		_, err := call(cmd, o, client.RestoreRepository, in, printRenamed(as+" is back"))
+		_, err := callAndPrint(cmd, o, client.RestoreRepository, in, printRenamed(as+" is back"))
 		return err
 	}
 	in := client.SetTagsRequest{Repository: d.Repository, Digest: d.Digest, Pushed: d.Pushed}
@@ -106,14 +106,14 @@ func (o *controlOptions) restore(cmd *cobra.Command, d client.Deleted, as string
 	if d.Tag != "" {
 		in.Tags = []string{d.Tag}
 	}
-	_, err := call(cmd, o, client.SetTags, in, printLine(image{d.Repository, d.Tag, d.Digest}.String()+" is back"))
+	_, err := callAndPrint(cmd, o, client.SetTags, in, printLine(image{d.Repository, d.Tag, d.Digest}.String()+" is back"))
 	if err == nil && d.Tag != "" {
 		o.warnOfRetention(cmd, d.Repository)
 	}
 	return err
 }
 
-func newEmptyTrash(o *controlOptions) *cobra.Command {
+func newTrashEmpty(o *controlOptions) *cobra.Command {
 	confirm := confirmFlags{}
 	cmd := &cobra.Command{
 		Use: "empty [REPOSITORY]", Short: "Empty the trash, so that deleted images can't be restored",
@@ -124,8 +124,8 @@ func newEmptyTrash(o *controlOptions) *cobra.Command {
 			if err := confirm.ask(cmd, "Deleted images can't be restored or pulled by digest after this. Go on?"); err != nil {
 				return err
 			}
-			_, err := call(cmd, o, client.Collect,
-				client.CollectRequest{Repository: strings.Join(args, ""), Trash: true}, printCollected)
+			_, err := callAndPrint(cmd, o, client.Collect,
+				client.CollectRequest{Repository: strings.Join(args, ""), Trash: true}, printGCResult)
 			return err
 		},
 	}

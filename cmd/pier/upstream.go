@@ -96,7 +96,7 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 			if flags.dryRun {
 				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r, New: true})
 			}
-			change, err := call(cmd, o, client.AddUpstream, r, func(w io.Writer, c client.UpstreamChange) {
+			change, err := callAndPrint(cmd, o, client.AddUpstream, r, func(w io.Writer, c client.UpstreamChange) {
 				if c.Failure != "" {
 					fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
 					return
@@ -158,7 +158,7 @@ func newUpstreamSet(o *controlOptions) *cobra.Command {
 			case flags.dryRun:
 				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r})
 			}
-			change, err := call(cmd, o, client.SetUpstream, r, func(w io.Writer, c client.UpstreamChange) {
+			change, err := callAndPrint(cmd, o, client.SetUpstream, r, func(w io.Writer, c client.UpstreamChange) {
 				fmt.Fprintf(w, "changed %s\n", c.Name)
 				printUpstreamSettings(w, c.Settings)
 			})
@@ -172,14 +172,14 @@ func newUpstreamSet(o *controlOptions) *cobra.Command {
 
 // planUpstream prints what a change would do. The exit code is 1 if the upstream or an image fails.
 func (o *controlOptions) planUpstream(cmd *cobra.Command, r client.PlanRequest) error {
-	change, err := call(cmd, o, client.PlanUpstream, r, func(w io.Writer, c client.UpstreamChange) {
+	change, err := callAndPrint(cmd, o, client.PlanUpstream, r, func(w io.Writer, c client.UpstreamChange) {
 		if c.Failure != "" {
 			fmt.Fprintf(w, "%s fails: %s\n", c.Name, c.Failure)
 		}
 		if p := c.Plan; p != nil {
 			fmt.Fprintf(w, "would copy %d of %s in %s, %s\n", p.Changed, counted(p.Tags, "tag"),
 				counted(p.Repositories, "repository"), size(p.Bytes))
-			printPassProblems(w, *p)
+			printSyncProblems(w, *p)
 		} else {
 			printUpstreamSettings(w, c.Settings)
 			if len(c.Collisions) > 0 {
@@ -198,7 +198,7 @@ func newUpstreamTest(o *controlOptions) *cobra.Command {
 		Example: "  pier upstream test docker.io",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := client.UpstreamName{Name: args[0]}
-			result, err := call(cmd, o, client.TestUpstream, r, func(w io.Writer, t client.UpstreamTest) {
+			result, err := callAndPrint(cmd, o, client.TestUpstream, r, func(w io.Writer, t client.UpstreamTest) {
 				if t.Failure != "" {
 					fmt.Fprintf(w, "%s fails: %s\n", r.Name, t.Failure)
 				} else {
@@ -222,7 +222,7 @@ func newUpstreamAccept(o *controlOptions) *cobra.Command {
 				return err
 			}
 			r := client.MoveRequest{Repository: image.repo, Tag: image.tag, Digest: image.digest}
-			_, err = call(cmd, o, client.AcceptMove, r, func(w io.Writer, m client.WaitingMove) {
+			_, err = callAndPrint(cmd, o, client.AcceptMove, r, func(w io.Writer, m client.WaitingMove) {
 				fmt.Fprintf(w, "%s:%s now points at %s\n", m.Repository, m.Tag, m.Digest)
 			})
 			return err
@@ -235,12 +235,12 @@ func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (nam
 	if cmd.Name() == "add" {
 		return []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 	}
-	all, _ := do(cmd, o, client.ListUpstreams, client.None{})
+	all, _ := callAPI(cmd, o, client.ListUpstreams, client.None{})
 	for _, u := range all {
 		if kind == "NAME" {
 			names = append(names, u.Name)
 		} else if u.Waiting > 0 {
-			u, _ = do(cmd, o, client.GetUpstream, client.NameRequest{Name: u.Name})
+			u, _ = callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: u.Name})
 			for _, m := range u.Moves {
 				names = append(names, m.Repository+":"+m.Tag)
 			}

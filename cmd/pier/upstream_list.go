@@ -24,9 +24,9 @@ func newUpstreamList(o *controlOptions) *cobra.Command {
 		Example: "  pier upstream ls\n  pier upstream ls docker.io",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return fetch(o, client.ListUpstreams, printUpstreams)(cmd, args)
+				return runQuery(o, client.ListUpstreams, printUpstreams)(cmd, args)
 			}
-			_, err := call(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
+			_, err := callAndPrint(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
 			return err
 		},
 	}
@@ -92,8 +92,8 @@ func printUpstream(w io.Writer, u client.Upstream) {
 	}
 	printUpstreamSettings(w, u.Settings)
 	if p := u.LastPass; p != nil {
-		fmt.Fprintf(w, "\nlast copy, %s: %s\n", localTime(p.Ended), passSummary(*p))
-		printPassProblems(w, *p)
+		fmt.Fprintf(w, "\nlast copy, %s: %s\n", localTime(p.Ended), syncSummary(*p))
+		printSyncProblems(w, *p)
 	}
 	if len(u.Moves) > 0 {
 		fmt.Fprintln(w, "\nWAITING\tNEW IMAGE\tSEEN\tMOVES AFTER")
@@ -118,13 +118,13 @@ func printUpstreamSettings(w io.Writer, settings client.UpstreamSettings) {
 	}
 }
 
-func passSummary(p client.Pass) string {
+func syncSummary(p client.Pass) string {
 	return fmt.Sprintf("%s in %s, %d changed, %s downloaded", counted(p.Tags, "tag"),
 		counted(p.Repositories, "repository"), p.Changed, size(p.Bytes))
 }
 
-// printPassProblems prints what a pass has not copied, and why.
-func printPassProblems(w io.Writer, p client.Pass) {
+// printSyncProblems prints what a pass has not copied, and why.
+func printSyncProblems(w io.Writer, p client.Pass) {
 	if p.Error != "" {
 		fmt.Fprintln(w, "the copy ended early:", p.Error)
 	}

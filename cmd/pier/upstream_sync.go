@@ -11,8 +11,8 @@ import (
 	"pier/internal/wait"
 )
 
-// passInterval is how often a command asks for the progress of a pass.
-const passInterval = 300 * time.Millisecond
+// syncPollInterval is how often a command asks for the progress of a pass.
+const syncPollInterval = 300 * time.Millisecond
 
 func newUpstreamSync(o *controlOptions) *cobra.Command {
 	dryRun := false
@@ -31,8 +31,8 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 				return err
 			}
 			return exitUnless(u.LastPass.Complete(), 1, o.print(cmd, u.LastPass, func(w io.Writer) {
-				fmt.Fprintf(w, "%s: %s\n", u.Name, passSummary(*u.LastPass))
-				printPassProblems(w, *u.LastPass)
+				fmt.Fprintf(w, "%s: %s\n", u.Name, syncSummary(*u.LastPass))
+				printSyncProblems(w, *u.LastPass)
 			}))
 		},
 	}
@@ -42,13 +42,13 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 
 // syncUpstream asks for a pass and shows its progress. It returns the upstream after that pass, with a LastPass.
 func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (u client.Upstream, err error) {
-	if _, err := do(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
+	if _, err := callAPI(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
 		return u, err
 	}
 	bar := newProgress(cmd)
 	defer bar.clear()
-	for wait.Sleep(cmd.Context(), passInterval) == nil {
-		u, err = do(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
+	for wait.Sleep(cmd.Context(), syncPollInterval) == nil {
+		u, err = callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
 		switch p := u.Copying; {
 		case cmd.Context().Err() != nil:
 		case err != nil:
@@ -80,7 +80,7 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 			"Platforms that were never pulled stay missing.",
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			u, err := do(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]})
+			u, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]})
 			switch {
 			case err != nil:
 				return err
@@ -104,12 +104,12 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 
 func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, force bool) error {
 	if p := u.LastPass; p != nil && !p.Complete() && !force {
-		if err := o.print(cmd, u, func(w io.Writer) { printPassProblems(w, *p) }); err != nil {
+		if err := o.print(cmd, u, func(w io.Writer) { printSyncProblems(w, *p) }); err != nil {
 			return err
 		}
 		return fmt.Errorf("%s stays, since not all of its images are here; --force removes it anyway", u.Name)
 	}
-	if _, err := do(cmd, o, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
+	if _, err := callAPI(cmd, o, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
 		return err
 	}
 	return o.print(cmd, u, func(w io.Writer) {
@@ -120,7 +120,7 @@ func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, f
 		fmt.Fprintf(w, "removed %s; you now own %s in %s, with unchanged digests\n", u.Name, counted(u.Tags, "tag"),
 			counted(u.Repositories, "repository"))
 		if u.LastPass != nil {
-			printPassProblems(w, *u.LastPass)
+			printSyncProblems(w, *u.LastPass)
 		}
 	})
 }

@@ -76,7 +76,7 @@ func newChangePassword(o *controlOptions) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, err = call(cmd, o, client.ChangePrincipal, client.PrincipalChange{Name: args[0], Password: &password},
+			_, err = callAndPrint(cmd, o, client.ChangePrincipal, client.PrincipalChange{Name: args[0], Password: &password},
 				printLine("changed the password of "+args[0]))
 			return err
 		},
@@ -88,7 +88,7 @@ func newChangePassword(o *controlOptions) *cobra.Command {
 func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " NAME", Short: short, Args: cobra.ExactArgs(1), Example: "  pier user " + verb + " alice",
-		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
 		}),
 	}
@@ -101,7 +101,7 @@ func newUnbind(o *controlOptions) *cobra.Command {
 			"person has got a new account. The next account that logs in with this name gets the user's grants.\n" +
 			"The user's logins and personal tokens end.",
 		Example: "  pier user unbind carol",
-		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
 	}
@@ -119,7 +119,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 		},
 		Long:    "The user leaves all other groups. This ends the user's sessions and the logins of pier login.",
 		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
-		RunE: act(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			groups := append([]string{}, args[1:]...)
 			return client.PrincipalChange{Name: args[0], Groups: &groups}, fmt.Sprintf("%s is in %s", args[0],
 				english.Plural(len(groups), "group", ""))
@@ -133,7 +133,7 @@ func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm NAME", Short: "Remove a " + kind + " and its grants", Args: cobra.ExactArgs(1),
 		Example: "  pier " + kind + " rm old-" + kind,
-		RunE: act(o, client.RemovePrincipal, func(args []string) (client.RemovalRequest, string) {
+		RunE: runAction(o, client.RemovePrincipal, func(args []string) (client.RemovalRequest, string) {
 			return client.RemovalRequest{Name: args[0], Kind: kind}, fmt.Sprintf("removed %s and its grants", args[0])
 		}),
 	}

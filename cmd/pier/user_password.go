@@ -18,7 +18,7 @@ func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, p passwordFlags) 
 	if err != nil {
 		return err
 	}
-	account, err := do(cmd, o, client.GetAccount, client.None{})
+	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
 	if o.server == "" {
 		return false
 	}
-	account, err := do(cmd, o, client.GetAccount, client.None{})
+	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
 	isAdmin := func(g client.Grant) bool { return g.Right == "admin" && g.Pattern == "**" }
 	return err == nil && account.Name == name && !slices.ContainsFunc(account.Grants, isAdmin)
 }

@@ -23,7 +23,7 @@ func newVerify() *cobra.Command {
 				return usageError("%s: name a tag or a digest, such as %s:1.2", i, i)
 			}
 			in := client.ImageRequest{Repository: i.repo, Tag: i.tag, Digest: i.digest}
-			v, err := call(cmd, o, client.Verify, in, func(w io.Writer, v client.Verification) {
+			v, err := callAndPrint(cmd, o, client.Verify, in, func(w io.Writer, v client.Verification) {
 				fmt.Fprintf(w, "%s (%s) %s\n", i, shortDigest(v.Digest), signedBy(v))
 				if len(v.Missing) > 0 {
 					fmt.Fprintf(w, "the policy of %s demands a signature of %s\n", v.Policy, strings.Join(v.Missing, " and "))

@@ -18,7 +18,7 @@ func newWebhook() *cobra.Command {
 	named := func(verb, short, done string, c client.Call[client.WebhookName, client.None]) *cobra.Command {
 		return &cobra.Command{
 			Use: verb + " NAME", Short: short, Args: cobra.ExactArgs(1), Example: "  pier webhook " + verb + " argo",
-			RunE: act(o, c, func(args []string) (client.WebhookName, string) {
+			RunE: runAction(o, c, func(args []string) (client.WebhookName, string) {
 				return client.WebhookName{Name: args[0]}, done + " " + args[0]
 			}),
 		}
@@ -99,7 +99,7 @@ func newWebhookAdd(o *controlOptions) *cobra.Command {
 			if r.URL == nil {
 				return usageError("add a URL, or --url-file")
 			}
-			_, err = call(cmd, o, client.AddWebhook, r, func(w io.Writer, added client.WebhookAdded) {
+			_, err = callAndPrint(cmd, o, client.AddWebhook, r, func(w io.Writer, added client.WebhookAdded) {
 				if added.Secret == "" || flags.format == "slack" {
 					fmt.Fprintf(w, "added %s\n", r.Name)
 				} else {
@@ -128,7 +128,7 @@ func newWebhookSet(o *controlOptions) *cobra.Command {
 			if r == (client.WebhookRequest{Name: r.Name}) {
 				return usageError("name a setting to change%s", seeHelp)
 			}
-			_, err = call(cmd, o, client.SetWebhook, r, printLine("changed "+r.Name))
+			_, err = callAndPrint(cmd, o, client.SetWebhook, r, printLine("changed "+r.Name))
 			return err
 		},
 	}
@@ -140,7 +140,7 @@ func newWebhookList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Short: "List the webhooks with their states", Args: cobra.NoArgs,
 		Example: "  pier webhook ls\n  pier webhook ls -o json",
-		RunE: fetch(o, client.ListWebhooks, func(w io.Writer, all []client.Webhook) {
+		RunE: runQuery(o, client.ListWebhooks, func(w io.Writer, all []client.Webhook) {
 			fmt.Fprintln(w, "NAME\tHOST\tFORMAT\tWAITING\tSTATE")
 			for _, h := range all {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", h.Name, h.Host, h.Format, h.Waiting, webhookState(h))
@@ -184,7 +184,7 @@ func newWebhookTest(o *controlOptions) *cobra.Command {
 				}
 				r.Repository, r.Tag = image.repo, image.tag
 			}
-			result, err := call(cmd, o, client.TestWebhook, r, func(w io.Writer, t client.WebhookTest) {
+			result, err := callAndPrint(cmd, o, client.TestWebhook, r, func(w io.Writer, t client.WebhookTest) {
 				if t.Failure != "" {
 					fmt.Fprintf(w, "%s fails: %s\n", t.Host, t.Failure)
 				} else {
@@ -204,7 +204,7 @@ func newWebhookReplay(o *controlOptions) *cobra.Command {
 		Example: "  pier webhook replay chat --since 2h\n  pier webhook replay argo --after 1042",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
-			_, err := call(cmd, o, client.ReplayWebhook, r, func(w io.Writer, h client.Webhook) {
+			_, err := callAndPrint(cmd, o, client.ReplayWebhook, r, func(w io.Writer, h client.Webhook) {
 				fmt.Fprintf(w, "%s has %s to send\n", h.Name, counted(h.Waiting, "event"))
 				if h.Paused {
 					fmt.Fprintf(w, "it is paused; `pier webhook resume %s` sends them\n", h.Name)
@@ -225,7 +225,7 @@ func (o *controlOptions) webhookNames(cmd *cobra.Command) (names []string) {
 	if cmd.Name() == "add" {
 		return nil
 	}
-	all, _ := do(cmd, o, client.ListWebhooks, client.None{})
+	all, _ := callAPI(cmd, o, client.ListWebhooks, client.None{})
 	for _, w := range all {
 		names = append(names, w.Name)
 	}

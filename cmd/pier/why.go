@@ -23,7 +23,7 @@ func newWhy() *cobra.Command {
 			if i.digest == "" && i.tag != "" && i.repo != "sha256" && i.repo != "sha512" {
 				in = client.WhyRequest{Repository: i.repo, Tag: i.tag}
 			}
-			_, err := call(cmd, o, client.Why, in, printReasons)
+			_, err := callAndPrint(cmd, o, client.Why, in, printReasons)
 			return err
 		},
 	}
