@@ -98,8 +98,7 @@ func (o *eventsOptions) run(cmd *cobra.Command) error {
 	if err := o.prepareRequest(); err != nil {
 		return err
 	}
-	for more := true; more; {
-		page, err := callAPI(cmd, &o.controlOptions, client.ListEvents, o.request)
+	for page, err := range pages(cmd, &o.controlOptions, client.ListEvents, o.request, nextEvents) {
 		if err != nil {
 			return err
 		}
@@ -108,7 +107,6 @@ func (o *eventsOptions) run(cmd *cobra.Command) error {
 				return err
 			}
 		}
-		more = page.More
 	}
 	if !o.follow {
 		return nil

@@ -27,13 +27,11 @@ func newFind() *cobra.Command {
 				return usageError("search for %s without a version; the result shows the versions", name)
 			}
 			found := client.Found{Matches: []client.Match{}}
-			for more := true; more; more = in.After != "" {
-				page, err := callAPI(cmd, o, client.Find, in)
+			for page, err := range pages(cmd, o, client.Find, in, nextMatches) {
 				if err != nil {
 					return err
 				}
 				found.Add(page)
-				in.After = page.Next
 			}
 			if in.Pattern != "" && !in.InUse && found.Searched.Images == 0 {
 				return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", in.Pattern)

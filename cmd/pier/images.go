@@ -108,18 +108,14 @@ func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimab
 		var all []client.Repository
 		request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
 
-		for {
-			page, err := callAPI(cmd, o, client.ListRepositories, request)
+		for page, err := range pages(cmd, o, client.ListRepositories, request, nextRepositories) {
 			if err != nil {
 				return nil, err
 			}
-
 			all = append(all, page.Repositories...)
-			if page.Next == "" {
-				return all, nil
-			}
-			request.After = page.Next
 		}
+
+		return all, nil
 	}
 
 	return listMatching(text, list, func(r client.Repository) string { return r.Name })
@@ -127,18 +123,20 @@ func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimab
 
 // tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.
 func (o *controlOptions) tags(
-	cmd *cobra.Command, in client.ListRequest, limit int,
-) (out []client.Tag, more bool, err error) {
-	for {
-		page, err := callAPI(cmd, o, client.ListTags, in)
+	cmd *cobra.Command, request client.ListRequest, limit int,
+) (tags []client.Tag, more bool, err error) {
+	for page, err := range pages(cmd, o, client.ListTags, request, nextTags) {
 		if err != nil {
 			return nil, false, err
 		}
-		out = append(out, page.Tags...)
-		if in.After = page.Next; in.After == "" || len(out) > limit {
-			return out[:min(limit, len(out))], len(out) > limit, nil
+
+		tags = append(tags, page.Tags...)
+		if len(tags) > limit {
+			return tags[:limit], true, nil
 		}
 	}
+
+	return tags, false, nil
 }
 
 // undoPeriod returns the shortest time for which the repositories can restore deleted images, such as 14d.

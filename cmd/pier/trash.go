@@ -22,18 +22,14 @@ func (o *controlOptions) trash(cmd *cobra.Command, text string) ([]client.Delete
 		all := []client.Deleted{}
 		request := client.ListRequest{Pattern: text}
 
-		for {
-			page, err := callAPI(cmd, o, client.ListTrash, request)
+		for page, err := range pages(cmd, o, client.ListTrash, request, nextTrash) {
 			if err != nil {
 				return nil, err
 			}
-
 			all = append(all, page.Deleted...)
-			if page.Next == "" {
-				return all, nil
-			}
-			request.After = page.Next
 		}
+
+		return all, nil
 	}
 
 	return listMatching(text, list, func(d client.Deleted) string { return d.Repository })
