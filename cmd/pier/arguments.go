@@ -12,87 +12,139 @@ import (
 	"pier/api/client"
 )
 
-// placeholder returns the word that stands for argument i in the command's usage, such as REPOSITORY, or "". Completion
-// and removeHosts go by these words, so a new command gets both from its usage.
+// placeholder returns the word that stands for argument i in the command's usage line, such as REPOSITORY, or "" if the
+// command takes no such argument. Shell completion and removeHosts recognize arguments by these words, so a new command
+// gets both features from its usage line.
 func placeholder(cmd *cobra.Command, i int) string {
 	words := strings.Fields(cmd.Use)[1:]
-	repeats := strings.Contains(cmd.Use, "...") || strings.Contains(cmd.Use, "…")
-	if len(words) == 0 || i >= len(words) && !repeats {
+	if len(words) == 0 {
 		return ""
 	}
+
+	lastRepeats := strings.Contains(cmd.Use, "...") || strings.Contains(cmd.Use, "…")
+	if i >= len(words) && !lastRepeats {
+		return ""
+	}
+
 	return strings.Trim(words[min(i, len(words)-1)], "[].…")
 }
 
-// removeHosts removes the registry's host from the arguments and flags that name repositories. It changes args, which
-// cobra then passes to the command.
-func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) (err error) {
+// removeHosts strips the registry's host from the arguments and flags that name repositories, so that users can paste
+// full image names. It modifies args in place, and cobra then passes the same slice to the command.
+func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) error {
 	for i := range args {
 		switch placeholder(cmd, i) {
 		case "REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME":
-			if args[i], err = o.withoutHost(cmd, args[i]); err != nil {
+			name, err := o.withoutHost(cmd, args[i])
+			if err != nil {
 				return err
 			}
+			args[i] = name
 		}
 	}
+
 	for _, name := range []string{"repository", "as"} {
-		f := cmd.Flags().Lookup(name)
-		if f == nil || !f.Changed {
+		flag := cmd.Flags().Lookup(name)
+		if flag == nil || !flag.Changed {
 			continue
 		}
-		values, set := []string{f.Value.String()}, func(all []string) error { return f.Value.Set(all[0]) }
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values, set = list.GetSlice(), list.Replace
+
+		if err := o.removeHostsFromFlag(cmd, flag); err != nil {
+			return err
 		}
-		for i := range values {
-			if values[i], err = o.withoutHost(cmd, values[i]); err != nil {
-				return err
-			}
-		}
-		_ = set(values) // these flags take any string
 	}
+
 	return nil
 }
 
-// withoutHost returns a name without the registry's host. It refuses the host of another registry, since the command
-// would act on the wrong one. A first part such as docker.io can also be a part of a repository's name, and stays.
+// removeHostsFromFlag strips the registry's host from a flag whose value is a name or a list of names.
+func (o *controlOptions) removeHostsFromFlag(cmd *cobra.Command, flag *pflag.Flag) error {
+	list, isList := flag.Value.(pflag.SliceValue)
+	if !isList {
+		name, err := o.withoutHost(cmd, flag.Value.String())
+		if err != nil {
+			return err
+		}
+
+		return flag.Value.Set(name)
+	}
+
+	names := list.GetSlice()
+	for i := range names {
+		name, err := o.withoutHost(cmd, names[i])
+		if err != nil {
+			return err
+		}
+		names[i] = name
+	}
+
+	return list.Replace(names)
+}
+
+// withoutHost strips this registry's host from an image or repository name. It returns an error if the name clearly
+// belongs to another registry, because the command would otherwise act on the wrong registry.
 func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, error) {
 	_, address, isURL := strings.Cut(name, "://")
 	if !isURL {
 		address = name
 	}
-	host, path, ok := strings.Cut(address, "/")
-	if !ok || !isURL && !strings.ContainsAny(host, ".:") && host != "localhost" {
+
+	host, path, hasPath := strings.Cut(address, "/")
+	mayBeHost := isURL || strings.ContainsAny(host, ".:") || host == "localhost"
+	if !hasPath || !mayBeHost {
 		return name, nil
 	}
-	own, err := o.isOwnHost(cmd, host)
-	switch {
-	case own:
-		return path, nil
-	case !isURL && !strings.Contains(host, ":"):
-		return name, err
-	case err == nil:
-		err = fmt.Errorf("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
+
+	isOwn, err := o.isOwnHost(cmd, host)
+	if err != nil {
+		return "", err
 	}
-	return "", err
+	if isOwn {
+		return path, nil
+	}
+
+	// Without a scheme or a port, a first segment such as docker.io may be part of the repository's name.
+	if !isURL && !strings.Contains(host, ":") {
+		return name, nil
+	}
+
+	return "", fmt.Errorf("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
 }
 
-// isOwnHost reports whether a host, which may have a port, is the registry that the command talks to.
+// isOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
 func (o *controlOptions) isOwnHost(cmd *cobra.Command, host string) (bool, error) {
 	_, server, isURL := strings.Cut(o.server, "://")
 	if !isURL {
 		server = o.server
 	}
-	switch {
-	case strings.EqualFold(hostName(host), hostName(server)):
+
+	if strings.EqualFold(hostName(host), hostName(server)) {
 		return true, nil
-	case isLoopback(host): // every node calls itself localhost
+	}
+
+	// Even a remote node would claim the name localhost, so a loopback address counts only if the node is local.
+	if isLoopback(host) {
 		return server == "" || isLoopback(server), nil
 	}
+
 	return callAPI(cmd, o, client.IsOwnHost, client.HostRequest{Host: host})
 }
 
-func hostName(address string) string { return (&url.URL{Host: address}).Hostname() }
+// hostName returns an address without its port.
+func hostName(address string) string {
+	return (&url.URL{Host: address}).Hostname()
+}
 
 func isLoopback(address string) bool {
-	return hostName(address) == "localhost" || net.ParseIP(hostName(address)).IsLoopback()
+	host := hostName(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// optionalArg returns the argument of a command that takes at most one, or "" if the user has left it out.
+func optionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+
+	return args[0]
 }

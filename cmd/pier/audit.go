@@ -13,95 +13,130 @@ import (
 	"pier/internal/wait"
 )
 
+// auditOptions holds the flags of `pier audit`.
+type auditOptions struct {
+	controlOptions
+	request client.AuditRequest
+	since   string
+	follow  bool
+}
+
 func newAudit() *cobra.Command {
-	o := &controlOptions{}
-	r := client.AuditRequest{}
-	follow := false
-	since := ""
+	o := &auditOptions{}
+
 	cmd := &cobra.Command{
-		Use: "audit", Short: "Show changes and refused requests on all nodes", Args: cobra.NoArgs,
+		Use:   "audit",
+		Short: "Show changes and refused requests on all nodes",
 		Long: "The oldest lines come first. With -o json every line is a JSON object.\n\n" +
 			"A user with a question mark, such as alice?, is the name in a failed login. Unknown names are not\n" +
 			"recorded, because they may be mistyped passwords. With a --limit above 100, long lists of tags are cut.",
 		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if since != "" {
-				age, err := units.ParsePositiveDuration(since)
-				if err != nil {
-					return usageError("--since %w", err)
-				}
-				r.Since = time.Now().Add(-age)
-			}
-			if r.Limit < 1 {
-				return usageError("--limit: want at least 1")
-			}
-			return o.printAudit(cmd, r, follow)
-		},
+		Args:    cobra.NoArgs,
+		RunE:    o.run,
 	}
-	cmd.Flags().StringVar(&since, "since", "", "maximum age, such as 1h or 7d")
-	cmd.Flags().StringVar(&r.Principal, "user", "", "only this user or robot")
-	cmd.Flags().StringVar(&r.Repository, "repository", "", "only this repository")
-	cmd.Flags().StringVar(&r.Only, "only", "", "only changes, refusals or pulls")
-	cmd.Flags().IntVar(&r.Limit, "limit", 100, "maximum number of lines; the newest are shown")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for new lines")
-	o.addFlags(cmd) // last, so that --user and --repository get completion
+
+	flags := cmd.Flags()
+	flags.StringVar(&o.since, "since", "", "maximum age, such as 1h or 7d")
+	flags.StringVar(&o.request.Principal, "user", "", "only this user or robot")
+	flags.StringVar(&o.request.Repository, "repository", "", "only this repository")
+	flags.StringVar(&o.request.Only, "only", "", "only changes, refusals or pulls")
+	flags.IntVar(&o.request.Limit, "limit", 100, "maximum number of lines; the newest are shown")
+	flags.BoolVarP(&o.follow, "follow", "f", false, "wait for new lines")
+
+	// addFlags comes last, because it sets up shell completion only for the flags that already exist.
+	o.addFlags(cmd)
+
 	return cmd
 }
 
+func (o *auditOptions) run(cmd *cobra.Command, _ []string) error {
+	if o.since != "" {
+		age, err := units.ParsePositiveDuration(o.since)
+		if err != nil {
+			return usageError("--since %w", err)
+		}
+		o.request.Since = time.Now().Add(-age)
+	}
+
+	if o.request.Limit < 1 {
+		return usageError("--limit: want at least 1")
+	}
+
+	return o.printAudit(cmd, o.request, o.follow)
+}
+
 const (
+	// followPause is how long `pier audit --follow` waits before it polls for new lines.
 	followPause = time.Second
-	followLimit = 1000 // lines per node and request
+	// followLimit is the maximum number of lines that one poll fetches from each node.
+	followLimit = 1000
 )
 
-func (o *controlOptions) printAudit(cmd *cobra.Command, r client.AuditRequest, follow bool) error {
-	c := o.client()
-	unreachable := ""
+// printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
+func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequest, follow bool) error {
+	api := o.client()
+	lastUnreachable := ""
+
 	for {
-		page, err := client.ReadAudit.Do(cmd.Context(), c, r)
+		page, err := client.ReadAudit.Do(cmd.Context(), api, request)
 		if err != nil {
 			return err
 		}
-		if now := strings.Join(page.Unreachable, ", "); now != unreachable {
-			if unreachable = now; now != "" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: no answer from %s; their lines are missing\n", now)
-			}
+
+		unreachable := strings.Join(page.Unreachable, ", ")
+		if unreachable != "" && unreachable != lastUnreachable {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: no answer from %s; their lines are missing\n", unreachable)
 		}
-		for _, l := range page.Lines {
-			if err := o.printAuditLine(cmd, l); err != nil {
+		lastUnreachable = unreachable
+
+		for _, line := range page.Lines {
+			if err := o.printAuditLine(cmd, line); err != nil {
 				return err
 			}
 		}
+
 		if !follow {
 			return nil
 		}
-		more := r.After != "" && len(page.Lines) >= followLimit
-		r.After, r.Since, r.Limit = page.Next, time.Time{}, followLimit
-		if !more && wait.Sleep(cmd.Context(), followPause) != nil {
-			return nil
+
+		hasBacklog := request.After != "" && len(page.Lines) >= followLimit
+		request.After = page.Next
+		request.Since = time.Time{}
+		request.Limit = followLimit
+		if hasBacklog {
+			continue
+		}
+
+		if wait.Sleep(cmd.Context(), followPause) != nil {
+			return nil // An interrupt is the normal way to end --follow.
 		}
 	}
 }
 
-func (o *controlOptions) printAuditLine(cmd *cobra.Command, l client.AuditLine) error {
+func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLine) error {
 	if o.format == "json" {
-		return json.NewEncoder(cmd.OutOrStdout()).Encode(l)
+		return json.NewEncoder(cmd.OutOrStdout()).Encode(line)
 	}
-	user, object := l.Principal, l.Repository
+
+	user := line.Principal
 	switch {
-	case user == "" && l.Claimed != "":
-		user = l.Claimed + "?"
+	case user == "" && line.Claimed != "":
+		user = line.Claimed + "?"
 	case user == "":
-		user = l.Kind
+		user = line.Kind
 	}
+
+	object := line.Repository
 	switch {
-	case l.Reference != "":
-		object += ":" + l.Reference
-	case l.Digest != "":
-		object += "@" + l.Digest
-	case l.Target != "":
-		object = l.Target
+	case line.Reference != "":
+		object += ":" + line.Reference
+	case line.Digest != "":
+		object += "@" + line.Digest
+	case line.Target != "":
+		object = line.Target
 	}
+
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
-		l.Time.Local().Format("2006-01-02 15:04:05"), l.Node, user, l.Address, l.Status, l.Action, object)
+		line.Time.Local().Format(time.DateTime), line.Node, user, line.Address, line.Status, line.Action, object)
 	return err
 }

@@ -20,38 +20,46 @@ import (
 
 func newCA() *cobra.Command {
 	o := &controlOptions{}
+
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Print the registry's CA certificate (--tls auto)", Args: cobra.NoArgs,
+		Use:     "ca",
+		Short:   "Print the registry's CA certificate (--tls auto)",
 		Example: "  pier ca > registry-ca.crt\n  pier ca install registry.lan:5000",
+		Args:    cobra.NoArgs,
 		RunE: runQuery(o, client.GetCA, func(w io.Writer, ca client.CA) {
 			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
 		}),
 	}
 	o.addFlags(cmd)
 	cmd.AddCommand(newCAInstall())
+
 	return cmd
 }
 
 func newCAInstall() *cobra.Command {
 	o := &setupOptions{}
+
 	cmd := &cobra.Command{
-		Use: "install HOST:PORT…", Short: "Make Docker, containerd and Podman on this machine trust a registry",
+		Use:   "install HOST:PORT…",
+		Short: "Make Docker, containerd and Podman on this machine trust a registry",
 		Long: "Use this for a registry that runs with --tls auto. The pier command then trusts the registry too.\n" +
 			"It is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
-		Args: cobra.MinimumNArgs(1),
 		Example: "  sudo pier ca install registry.lan:5000\n" +
 			"  sudo pier ca install registry.lan:5000 --fingerprint 3f0c…",
+		Args: cobra.MinimumNArgs(1),
 		RunE: o.run,
 	}
 	o.addFlags(cmd)
+
 	return cmd
 }
 
 const fingerprintHelp = "The CA is fetched over a connection that isn't verified yet. So run `pier ca -o json` on a " +
 	"node, and\ncompare the fingerprints. You can also pass the expected fingerprint with --fingerprint."
 
-// checkedCA returns the CA of a registry as PEM, with its fingerprint. Both are empty if this machine trusts the
-// registry already. If want isn't empty, the CA must have that fingerprint.
+// checkedCA fetches the CA certificate of a registry, and returns it as PEM together with its SHA-256 fingerprint. Both
+// results are empty if this machine already trusts the registry. If want isn't empty, the CA must have that
+// fingerprint.
 func checkedCA(cmd *cobra.Command, address, want string) (content []byte, fingerprint string, err error) {
 	host, _, _ := net.SplitHostPort(address)
 	ca, err := fetchCA(cmd.Context(), address, host)
@@ -62,74 +70,92 @@ func checkedCA(cmd *cobra.Command, address, want string) (content []byte, finger
 		fmt.Fprintf(cmd.OutOrStdout(), "this machine trusts the certificate of %s already\n", address)
 		return nil, "", nil
 	}
+
 	fingerprint = checksum(ca.Raw)
-	if want := strings.ToLower(strings.ReplaceAll(want, ":", "")); want != "" && want != fingerprint {
+	want = strings.ToLower(strings.ReplaceAll(want, ":", ""))
+	if want != "" && want != fingerprint {
 		return nil, "", fmt.Errorf("the CA of %s has the fingerprint %s, not %s; the connection may be intercepted",
 			address, fingerprint, want)
 	}
+
 	fmt.Fprintf(cmd.OutOrStdout(), "CA of %s, SHA-256 fingerprint %s\n", address, fingerprint)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}), fingerprint, nil
 }
 
-// installedPath returns the file that pier itself reads the CA of a registry from.
-func installedPath(address string) string { return "/etc/pier/certs.d/" + address + "/ca.crt" }
+// installedPath returns the file from which the pier command itself reads the CA certificate of a registry.
+func installedPath(address string) string {
+	return "/etc/pier/certs.d/" + address + "/ca.crt"
+}
 
-// installedCA returns the installed CA of a server, or "".
+// installedCA returns the CA certificate that `pier setup` has installed for a server, or "" if there is none.
 func installedCA(server string) string {
 	u, err := url.Parse(server)
 	if err != nil || u.Scheme != "https" {
 		return ""
 	}
+
 	address := u.Host
 	if u.Port() == "" {
 		address = net.JoinHostPort(u.Hostname(), "443")
 	}
-	data, _ := os.ReadFile(installedPath(address)) // without the file, the system's CAs apply
+
+	// The file is optional. Without it, the client relies on the system's CAs.
+	data, _ := os.ReadFile(installedPath(address))
 	return string(data)
 }
 
-// fetchCA returns the CA that a registry sends with its certificate, or nil if the system trusts the registry already.
+// fetchCA returns the CA that a registry sends with its certificate, or nil if the system already trusts the registry.
 func fetchCA(ctx context.Context, address, host string) (*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // verified below, and by the user
-	conn, err := d.DialContext(ctx, "tcp", address)
+
+	// The CA isn't known yet, so the handshake can't verify the chain. Instead, findCA verifies it, and the user compares
+	// the CA's fingerprint.
+	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("get the certificate of %s: %w", address, err)
 	}
 	defer func() { _ = conn.Close() }()
-	return findCA(conn.(*tls.Conn).ConnectionState().PeerCertificates, address, host, nil)
+
+	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
+	return findCA(chain, address, host, nil)
 }
 
-// findCA returns the self-signed CA at the end of the chain, which nodes with --tls auto send. For any other chain, it
-// verifies the certificate with the roots in system, and returns nil or the error. If system is nil, it uses this
-// machine's roots.
+// findCA verifies a server's certificate chain. If the chain ends in a self-signed CA, as it does for nodes with --tls
+// auto, findCA returns that CA. Any other chain must be trusted by the roots in system, and the result is then nil. A
+// nil system pool stands for this machine's roots.
 func findCA(chain []*x509.Certificate, address, host string, system *x509.CertPool) (*x509.Certificate, error) {
+	leaf := chain[0]
 	ca := chain[len(chain)-1]
-	if !ca.IsCA || len(chain) < 2 || ca.CheckSignatureFrom(ca) != nil {
+
+	endsInOwnCA := ca.IsCA && len(chain) >= 2 && ca.CheckSignatureFrom(ca) == nil
+	if !endsInOwnCA {
 		intermediates := x509.NewCertPool()
 		for _, c := range chain[1:] {
 			intermediates.AddCert(c)
 		}
-		if _, err := chain[0].Verify(x509.VerifyOptions{Roots: system, Intermediates: intermediates,
-			DNSName: host}); err != nil {
-			return nil, fmt.Errorf("%s sends no CA to install (only registries with --tls auto do), and this machine "+
-				"doesn't trust "+
-				"its certificate: %w", address, err)
+
+		options := x509.VerifyOptions{Roots: system, Intermediates: intermediates, DNSName: host}
+		if _, err := leaf.Verify(options); err != nil {
+			return nil, fmt.Errorf("%s sends no CA to install (only registries with --tls auto do), "+
+				"and this machine doesn't trust its certificate: %w", address, err)
 		}
+
 		return nil, nil
 	}
+
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, DNSName: host}); err != nil {
-		return nil, fmt.Errorf("verify the certificate of %s: %w; start the nodes with --hostnames %s", address, err,
-			host)
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host}); err != nil {
+		return nil, fmt.Errorf("verify the certificate of %s: %w; start the nodes with --hostnames %s", address, err, host)
 	}
+
 	return ca, nil
 }
 
-// caFiles returns the files in which programs look for the CA of a registry. containerd also finds the CA without a
-// hosts.toml.
+// caFiles returns the files in which container tools look for the CA certificate of a registry. containerd reads its
+// ca.crt even if there is no hosts.toml beside it.
 func caFiles(address string, ca []byte) []clientFile {
 	return []clientFile{
 		{"Docker", "/etc/docker/certs.d/" + address + "/ca.crt", ca},

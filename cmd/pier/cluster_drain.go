@@ -8,23 +8,19 @@ import (
 
 func newDrain(o *controlOptions) *cobra.Command {
 	var force bool
+
 	cmd := &cobra.Command{
-		Use: "drain NODE", Short: "Prepare a node to be stopped", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
+		Use:   "drain NODE",
+		Short: "Prepare a node to be stopped",
 		Long: "Other nodes copy the layers that only NODE has. If NODE is the leader, another node takes over. When\n" +
 			"the command returns, you can stop NODE. It stays a member and keeps its layers, but gets no new\n" +
 			"layers until you run `pier cluster undrain`.\n\n" +
 			"The command is refused if pushes would fail without NODE and the nodes that are drained already.",
-		Example: "  pier cluster drain node3",
+		Example:           "  pier cluster drain node3",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: o.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			node := args[0]
-			outcome := node + " can be stopped"
-			if force {
-				outcome = node + " was drained by force, so pushes or pulls may fail without it"
-			}
-
-			request := client.DrainRequest{Node: node, Force: force}
-			return depart(cmd, o, client.DrainNode, request, outcome+"; when it is back, run `pier cluster undrain "+node+"`")
+			return o.drainNode(cmd, args[0], force)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if pushes or pulls would fail without it")
@@ -32,11 +28,23 @@ func newDrain(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
+func (o *controlOptions) drainNode(cmd *cobra.Command, node string, force bool) error {
+	outcome := node + " can be stopped"
+	if force {
+		outcome = node + " was drained by force, so pushes or pulls may fail without it"
+	}
+	outcome += "; when it is back, run `pier cluster undrain " + node + "`"
+
+	return depart(cmd, o, client.DrainNode, client.DrainRequest{Node: node, Force: force}, outcome)
+}
+
 func newUndrain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "undrain NODE", Short: "Let a drained node store new layers again", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
+		Use:               "undrain NODE",
+		Short:             "Let a drained node store new layers again",
 		Example:           "  pier cluster undrain node3",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: o.completeNodes,
 		RunE: runAction(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0], End: true}, args[0] + " gets layers again"
 		}),

@@ -10,35 +10,53 @@ import (
 )
 
 func newInvite(o *controlOptions) *cobra.Command {
-	ttl := ""
+	var request client.InviteRequest
+
 	cmd := &cobra.Command{
-		Use: "invite", Short: "Print a token that lets one new node join", Args: cobra.NoArgs,
+		Use:     "invite",
+		Short:   "Print a token that lets one new node join",
 		Long:    "The invite ends early if its maker is removed or changed, or loses the right admin.",
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := callAndPrint(cmd, o, client.CreateInvite, client.InviteRequest{TTL: ttl},
-				func(w io.Writer, i client.Invite) { fmt.Fprintln(w, i.Token) })
+			_, err := callAndPrint(cmd, o, client.CreateInvite, request, func(w io.Writer, invite client.Invite) {
+				fmt.Fprintln(w, invite.Token)
+			})
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&ttl, "ttl", "", "lifetime of the token, such as 10m or 7d (default 1h)")
-	cmd.AddCommand(
-		&cobra.Command{
-			Use: "ls", Short: "List the invites that can still be used", Args: cobra.NoArgs,
-			Example: "  pier cluster invite ls",
-			RunE: runQuery(o, client.ListInvites, func(w io.Writer, invites []client.OpenInvite) {
-				fmt.Fprintln(w, "ID\tBY\tCREATED\tEXPIRES")
-				for _, i := range invites {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", i.ID, i.By, localTime(i.Created), localTime(i.Expires))
-				}
-			}),
-		},
-		&cobra.Command{
-			Use: "rm ID", Aliases: []string{"revoke"}, Short: "Revoke an invite", Args: cobra.ExactArgs(1),
-			Example: "  pier cluster invite rm 3f227cd1404b",
-			RunE: runAction(o, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
-				return client.NameRequest{Name: args[0]}, "revoked the invite " + args[0]
-			}),
-		})
+	cmd.Flags().StringVar(&request.TTL, "ttl", "", "lifetime of the token, such as 10m or 7d (default 1h)")
+	cmd.AddCommand(newListInvites(o), newRevokeInvite(o))
+
 	return cmd
+}
+
+func newListInvites(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Short:   "List the invites that can still be used",
+		Example: "  pier cluster invite ls",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.ListInvites, printInvites),
+	}
+}
+
+func printInvites(w io.Writer, invites []client.OpenInvite) {
+	fmt.Fprintln(w, "ID\tBY\tCREATED\tEXPIRES")
+	for _, invite := range invites {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", invite.ID, invite.By, localTime(invite.Created), localTime(invite.Expires))
+	}
+}
+
+func newRevokeInvite(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm ID",
+		Aliases: []string{"revoke"},
+		Short:   "Revoke an invite",
+		Example: "  pier cluster invite rm 3f227cd1404b",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(o, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "revoked the invite " + args[0]
+		}),
+	}
 }

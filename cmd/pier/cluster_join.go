@@ -13,55 +13,79 @@ import (
 )
 
 func newJoin(o *controlOptions) *cobra.Command {
-	discard := false
+	var discard bool
+
 	cmd := &cobra.Command{
-		Use: "join TOKEN", Short: "Join another cluster with a token from `pier cluster invite`",
-		Args: cobra.ExactArgs(1),
+		Use:   "join TOKEN",
+		Short: "Join another cluster with a token from `pier cluster invite`",
 		Long: "The node restarts as a member of that cluster.\n\n" +
 			"Use - to read the token from standard input. This is safer, because other users can see arguments in\n" +
 			"the list of processes.",
 		Example: "  ssh node1 pier cluster invite | pier cluster join -\n  pier cluster join pier1-…",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			token := args[0]
-			if token == "-" {
-				if _, ok := terminal(cmd); ok {
-					fmt.Fprint(cmd.ErrOrStderr(), "Paste the invite: ")
-				}
-				var err error
-				if token, err = firstLine(cmd.InOrStdin(), "the token"); err != nil {
-					return err
-				}
-			}
-			j, err := client.JoinCluster.Do(cmd.Context(), o.client(),
-				client.JoinRequest{Token: token, Discard: discard})
-			if err != nil {
-				return err
-			}
-			if err := o.waitMember(cmd.Context(), j); err != nil {
-				return err
-			}
-			return o.show(cmd, j, "joined cluster %s as %s", j.ClusterID, j.ID)
+			return o.joinCluster(cmd, args[0], discard)
 		},
 	}
 	cmd.Flags().BoolVar(&discard, "discard", false, "delete the images and users of this node")
+
 	return cmd
 }
 
-// waitMember waits until the node is ready as a member of its new cluster.
-func (o *controlOptions) waitMember(ctx context.Context, j client.Joined) error {
+func (o *controlOptions) joinCluster(cmd *cobra.Command, arg string, discard bool) error {
+	token, err := readInvite(cmd, arg)
+	if err != nil {
+		return err
+	}
+
+	joined, err := client.JoinCluster.Do(cmd.Context(), o.client(), client.JoinRequest{Token: token, Discard: discard})
+	if err != nil {
+		return err
+	}
+
+	if err := o.waitMember(cmd.Context(), joined); err != nil {
+		return err
+	}
+
+	return o.show(cmd, joined, "joined cluster %s as %s", joined.ClusterID, joined.ID)
+}
+
+// readInvite returns the invite token in a command-line argument, or reads it from standard input if the argument is -.
+func readInvite(cmd *cobra.Command, arg string) (string, error) {
+	if arg != "-" {
+		return arg, nil
+	}
+
+	if _, ok := terminal(cmd); ok {
+		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invite: ")
+	}
+
+	return firstLine(cmd.InOrStdin(), "the token")
+}
+
+// waitMember waits up to a minute until the node accepts pushes as a member of its new cluster.
+func (o *controlOptions) waitMember(ctx context.Context, joined client.Joined) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	isMember := func() bool {
 		if o.client().Health(ctx, true) != nil {
 			return false
 		}
-		s, err := client.GetStatus.Do(ctx, o.client(), client.None{})
-		return err == nil && s.Quorum && slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.ID == j.ID })
+
+		status, err := client.GetStatus.Do(ctx, o.client(), client.None{})
+		if err != nil || !status.Quorum {
+			return false
+		}
+
+		return slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == joined.ID })
 	}
-	if wait.Retry(ctx, 200*time.Millisecond, isMember) != nil {
+
+	if err := wait.Retry(ctx, 200*time.Millisecond, isMember); err != nil {
 		return fmt.Errorf("the cluster accepted the invite, but this node isn't ready yet; the others must "+
 			"reach it at %s. If they can't, restart it with other values of --cluster-listen and "+
-			"--cluster-advertise", j.Cluster)
+			"--cluster-advertise", joined.Cluster)
 	}
+
 	return nil
 }

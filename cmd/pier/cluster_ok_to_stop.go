@@ -21,40 +21,17 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 	var timeout time.Duration
 
 	cmd := &cobra.Command{
-		Use: "ok-to-stop NODE...", Short: "Check whether pushes and pulls would go on without some nodes",
-		Args: cobra.MinimumNArgs(1), ValidArgsFunction: o.completeNodes,
+		Use:   "ok-to-stop NODE...",
+		Short: "Check whether pushes and pulls would go on without some nodes",
 		Long: "Nodes that are down or drained count as stopped too. The command reserves nothing: two operators who ask\n" +
 			"at the same time may both get a yes. `pier cluster drain` reserves a stop.\n\n" +
 			"Exit code: 0 the nodes can be stopped, 3 they can't, 1 no answer.",
 		Example: "  pier cluster ok-to-stop node2 node3\n" +
 			"  pier cluster ok-to-stop node2 --wait --timeout 10m && ssh node2 systemctl restart pier",
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: o.completeNodes,
 		RunE: func(cmd *cobra.Command, nodes []string) error {
-			ctx := cmd.Context()
-			if timeout != 0 {
-				limited, cancel := context.WithTimeout(ctx, timeout)
-				defer cancel()
-				ctx = limited
-			}
-
-			request := client.StopRequest{Nodes: strings.Join(nodes, ",")}
-			slow := time.AfterFunc(noticeInterval, func() {
-				fmt.Fprintln(cmd.ErrOrStderr(), "waiting for the nodes to list their replicas")
-			})
-			verdict, err := client.CheckStop.Do(ctx, o.client(), request)
-			slow.Stop()
-			if err != nil {
-				return err
-			}
-
-			if waitForOK {
-				verdict, err = awaitStop(ctx, o.client(), request, verdict, cmd.ErrOrStderr())
-				if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-					return err
-				}
-			}
-
-			err = o.print(cmd, verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
-			return exitUnless(verdict.OK, exitDegraded, err)
+			return o.checkStop(cmd, nodes, waitForOK, timeout)
 		},
 	}
 	cmd.Flags().BoolVar(&waitForOK, "wait", false, "wait until the nodes can be stopped")
@@ -63,7 +40,38 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// awaitStop asks again until the verdict is a yes. With an error, it returns the last verdict.
+// checkStop prints whether the nodes can be stopped safely. If the timeout expires while it waits for a positive
+// verdict, it prints the last negative one.
+func (o *controlOptions) checkStop(cmd *cobra.Command, nodes []string, waitForOK bool, timeout time.Duration) error {
+	ctx := cmd.Context()
+	if timeout != 0 {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		ctx = limited
+	}
+
+	request := client.StopRequest{Nodes: strings.Join(nodes, ",")}
+	slow := time.AfterFunc(noticeInterval, func() {
+		fmt.Fprintln(cmd.ErrOrStderr(), "waiting for the nodes to list their replicas")
+	})
+	verdict, err := client.CheckStop.Do(ctx, o.client(), request)
+	slow.Stop()
+	if err != nil {
+		return err
+	}
+
+	if waitForOK {
+		verdict, err = awaitStop(ctx, o.client(), request, verdict, cmd.ErrOrStderr())
+		if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return err
+		}
+	}
+
+	err = o.print(cmd, verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
+	return exitUnless(verdict.OK, exitDegraded, err)
+}
+
+// awaitStop repeats the check until the nodes can be stopped. If it fails, it returns the last verdict with the error.
 func awaitStop(
 	ctx context.Context, api *client.Client, request client.StopRequest, verdict client.StopVerdict, notices io.Writer,
 ) (client.StopVerdict, error) {
@@ -83,7 +91,9 @@ func awaitStop(
 		}
 
 		verdict = next
-		pause = max(pollInterval, 2*time.Since(began)) // a check may have to visit all blobs
+
+		// A check may have to visit every blob, so slow checks are repeated less often.
+		pause = max(pollInterval, 2*time.Since(began))
 	}
 
 	return verdict, nil

@@ -9,39 +9,51 @@ import (
 )
 
 func newRemove(o *controlOptions) *cobra.Command {
-	force, confirm := false, confirmFlags{}
+	var force bool
+	var confirm confirmFlags
+
 	cmd := &cobra.Command{
-		Use: "remove NODE", Short: "Remove a dead node from the cluster", Args: cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
+		Use:   "remove NODE",
+		Short: "Remove a dead node from the cluster",
 		Long: "NODE is its name or ID. For a node that is alive, use `pier cluster leave` on that node.\n\n" +
 			"The command is refused if it would stop pushes, or lose the last replica of a layer that an image needs.",
-		Example: "  pier cluster remove node3",
+		Example:           "  pier cluster remove node3",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: o.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !force {
 				if err := o.confirmRemoval(cmd, confirm, args[0]); err != nil {
 					return err
 				}
 			}
+
 			return depart(cmd, o, client.RemoveNode, client.RemoveRequest{Node: args[0], Force: force}, "removed "+args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if pushes then fail or layers are lost")
 	confirm.add(cmd)
+
 	return cmd
 }
 
-// confirmRemoval asks for confirmation if the node to remove is alive.
+// confirmRemoval asks for confirmation if the node to remove is still alive.
 func (o *controlOptions) confirmRemoval(cmd *cobra.Command, confirm confirmFlags, node string) error {
 	if confirm.yes {
 		return nil
 	}
-	s, err := client.GetStatus.Do(cmd.Context(), o.client(), client.None{})
-	alive := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool {
-		return (n.Name == node || n.ID == node) && n.State == "alive"
-	})
-	if err != nil || !alive {
+
+	status, err := client.GetStatus.Do(cmd.Context(), o.client(), client.None{})
+	if err != nil {
 		return err
 	}
+
+	isAlive := slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool {
+		return (n.Name == node || n.ID == node) && n.State == "alive"
+	})
+	if !isAlive {
+		return nil
+	}
+
 	return confirm.ask(cmd,
 		node+" is alive; `pier cluster leave` on that node copies its data to the others first. Remove it now?")
 }

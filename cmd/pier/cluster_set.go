@@ -17,39 +17,21 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	var force, noWait bool
 
 	cmd := &cobra.Command{
-		Use: "set", Short: "Change the number of replicas or the write quorum of the cluster", Args: cobra.NoArgs,
+		Use:   "set",
+		Short: "Change the number of replicas or the write quorum of the cluster",
 		Long: "The change takes effect on all nodes without a restart, and overrides their flags. The command then shows\n" +
 			"the progress until the nodes have copied all that they can. If you interrupt it, they go on copying.\n\n" +
 			"The exit code 0 means that the settings were changed. If a node is down or full, the command says that\n" +
 			"replicas are missing, and `pier cluster status` exits with 3.",
 		Example: "  pier cluster set --replicas 3\n  pier cluster set --replicas 3 --write-quorum 2 --no-wait",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			request := client.ReplicationRequest{Force: force}
-			if cmd.Flags().Changed("replicas") {
-				request.Replicas = &values.Replicas
+			request := client.ReplicationRequest{
+				Replicas:    ifChanged(cmd, "replicas", values.Replicas),
+				WriteQuorum: ifChanged(cmd, "write-quorum", values.WriteQuorum),
+				Force:       force,
 			}
-			if cmd.Flags().Changed("write-quorum") {
-				request.WriteQuorum = &values.WriteQuorum
-			}
-			if request.Replicas == nil && request.WriteQuorum == nil {
-				return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
-			}
-
-			settings, err := callAndPrint(cmd, o, client.SetReplication, request, printReplication)
-			if err != nil {
-				return err
-			}
-
-			if settings.Replicas == 1 || settings.WriteQuorum == 1 {
-				o.warn("a push now waits for only one replica, so the loss of one disk can lose images")
-			}
-
-			if noWait {
-				return nil
-			}
-
-			err = followCopying(cmd, o)
-			return orInterrupted(cmd, err, "the settings were changed, and the nodes go on copying")
+			return o.setReplication(cmd, request, noWait)
 		},
 	}
 
@@ -60,6 +42,28 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	flags.BoolVar(&noWait, "no-wait", false, "return without waiting for the layers")
 
 	return cmd
+}
+
+func (o *controlOptions) setReplication(cmd *cobra.Command, request client.ReplicationRequest, noWait bool) error {
+	if request.Replicas == nil && request.WriteQuorum == nil {
+		return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
+	}
+
+	settings, err := callAndPrint(cmd, o, client.SetReplication, request, printReplication)
+	if err != nil {
+		return err
+	}
+
+	if settings.Replicas == 1 || settings.WriteQuorum == 1 {
+		o.warn("a push now waits for only one replica, so the loss of one disk can lose images")
+	}
+
+	if noWait {
+		return nil
+	}
+
+	err = followCopying(cmd, o)
+	return orInterrupted(cmd, err, "the settings were changed, and the nodes go on copying")
 }
 
 func printReplication(w io.Writer, settings client.Replication) {

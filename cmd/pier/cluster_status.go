@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -16,14 +15,28 @@ import (
 
 func newStatus(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show the nodes and whether the cluster is healthy", Args: cobra.NoArgs,
+		Use:     "status",
+		Short:   "Show the nodes and whether the cluster is healthy",
 		Long:    "Exit code: 0 healthy, 3 degraded, 4 no quorum, 1 no answer.",
 		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := callAndPrint(cmd, o, client.GetStatus, client.None{}, printStatus)
-			return exitUnless(s.Healthy, exitDegraded, exitUnless(s.Quorum, exitNoQuorum, err))
-		},
+		Args:    cobra.NoArgs,
+		RunE:    o.showStatus,
 	}
+}
+
+func (o *controlOptions) showStatus(cmd *cobra.Command, _ []string) error {
+	status, err := callAndPrint(cmd, o, client.GetStatus, client.None{}, printStatus)
+
+	switch {
+	case err != nil:
+		return err
+	case !status.Quorum:
+		return &exitError{code: exitNoQuorum}
+	case !status.Healthy:
+		return &exitError{code: exitDegraded}
+	}
+
+	return nil
 }
 
 func printStatus(w io.Writer, s client.Status) {
@@ -31,19 +44,12 @@ func printStatus(w io.Writer, s client.Status) {
 		fmt.Fprintln(w, "no cluster yet: `pier doctor` says what this node waits for")
 		return
 	}
-	health := "healthy"
-	switch {
-	case !s.Quorum && s.LacksLayers:
-		health = "NO QUORUM: tags may be old, and pushes fail"
-	case !s.Quorum:
-		health = "NO QUORUM: pulls work but tags may be old, and pushes fail"
-	case !s.Healthy:
-		health = "degraded"
-	}
-	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), health, s.Term)
+
+	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), describeHealth(s), s.Term)
 	for _, problem := range s.Problems {
 		fmt.Fprintln(w, "  - "+problem)
 	}
+
 	for _, n := range s.Nodes {
 		if n.DiskFault != "" {
 			fmt.Fprintf(w, "%s takes no pushes: %s\n", n.Name, n.DiskFault)
@@ -52,20 +58,39 @@ func printStatus(w io.Writer, s client.Status) {
 			fmt.Fprintf(w, "%s does not vote: %s\n", cmp.Or(n.Name, n.ID), n.NotVoting)
 		}
 	}
+
 	printTolerance(w, s)
 	for _, n := range s.Nodes {
 		if n.Draining && n.State == "alive" {
 			fmt.Fprintf(w, "these numbers count %s as running, although it is reserved for a stop\n", n.Name)
 		}
 	}
+
 	printReplicas(w, s)
 	printZones(w, s)
 	printNodes(w, s)
 }
 
-func printTolerance(w io.Writer, s client.Status) {
+func describeHealth(s client.Status) string {
 	switch {
-	case s.RefusesPushes && !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 }):
+	case !s.Quorum && s.LacksLayers:
+		return "NO QUORUM: tags may be old, and pushes fail"
+	case !s.Quorum:
+		return "NO QUORUM: pulls work but tags may be old, and pushes fail"
+	case !s.Healthy:
+		return "degraded"
+	}
+
+	return "healthy"
+}
+
+// printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.
+func printTolerance(w io.Writer, s client.Status) {
+	onlyCacheNodes := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 })
+	allAlive := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" })
+
+	switch {
+	case s.RefusesPushes && onlyCacheNodes:
 		fmt.Fprintln(w, "pushes are refused: all nodes are caches; restart some without --capacity 0")
 	case s.RefusesPushes:
 		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n", counted(s.MissingNodes, "node"))
@@ -77,7 +102,7 @@ func printTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
 	case s.Quorum:
 		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
-	case !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" }):
+	case allAlive:
 		fmt.Fprintln(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`")
 	default:
 		fmt.Fprintln(w, model.MajorityRemedy)
@@ -93,9 +118,10 @@ func printTolerance(w io.Writer, s client.Status) {
 	}
 }
 
+// printReplicas prints the free space, the replication settings, and the progress of any replication under way.
 func printReplicas(w io.Writer, s client.Status) {
 	if s.TakesPushes {
-		fmt.Fprintf(w, "room for %s more, with %s of each layer\n", size(s.Room), english.Plural(s.Replicas, "copy", ""))
+		fmt.Fprintf(w, "room for %s more, with %s of each layer\n", size(s.Room), counted(s.Replicas, "copy"))
 	}
 	if s.MissingNodes > 0 && !s.RefusesPushes {
 		fmt.Fprintf(w, "layers have fewer copies than --replicas asks for: add %s\n", counted(s.MissingNodes, "node"))
@@ -106,12 +132,14 @@ func printReplicas(w io.Writer, s client.Status) {
 	if s.Settings != nil {
 		printReplication(w, *s.Settings)
 	}
+
 	if s.Copying != nil {
 		fmt.Fprintln(w, describeCopying(*s.Copying))
 	}
 	for _, line := range describeWaits(s) {
 		fmt.Fprintln(w, line)
 	}
+
 	for _, n := range s.Nodes {
 		if n.Displaced > 0 {
 			fmt.Fprintf(w, "other nodes keep %s for %s, which has no room\n", counted(int(n.Displaced), "blob"), n.Name)
@@ -142,6 +170,7 @@ func printZones(w io.Writer, s client.Status) {
 	}
 }
 
+// capacity formats the capacity of a node or a zone. A node without capacity is a cache node.
 func capacity(bytes int64) string {
 	if bytes == 0 {
 		return "cache"
@@ -149,39 +178,76 @@ func capacity(bytes int64) string {
 	return size(bytes)
 }
 
-// printNodes leaves out the columns that a cluster of equal nodes doesn't need.
+// printNodes prints the table of nodes. It includes the columns for zones and capacities only if the cluster uses them.
 func printNodes(w io.Writer, s client.Status) {
-	row := func(zone, before, placement, after string) {
+	printRow := func(row nodeRow) {
 		if len(s.Zones) > 0 {
-			before = zone + "\t" + before
+			fmt.Fprintf(w, "%s\t", row.zone)
 		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", row.name, row.role, row.state, row.stats)
 		if s.UsesCapacities() {
-			before += "\t" + placement
+			fmt.Fprintf(w, "%s\t%s\t", row.cached, row.capacity)
 		}
-		fmt.Fprintf(w, "%s\t%s\n", before, after)
+		fmt.Fprintf(w, "%s\t%s\n", row.free, row.details)
 	}
+
 	fmt.Fprintln(w)
-	row("ZONE", "NAME\tROLE\tSTATE\tAPPLIED\tBLOBS\tMISSING\tSIZE", "CACHED\tCAPACITY", "FREE\tAPI\tCLUSTER\tVERSION\tID")
+	printRow(nodeRow{
+		zone:     "ZONE",
+		name:     "NAME",
+		role:     "ROLE",
+		state:    "STATE",
+		stats:    "APPLIED\tBLOBS\tMISSING\tSIZE",
+		cached:   "CACHED",
+		capacity: "CAPACITY",
+		free:     "FREE",
+		details:  "API\tCLUSTER\tVERSION\tID",
+	})
+
 	for _, n := range s.Nodes {
-		if n.Draining {
-			n.State += ", draining"
-		}
-		if n.NeverVotes && n.Role == "nonvoter" {
-			n.Role = "never votes"
-		}
-		free := size(n.DiskFree)
-		if n.DiskFull {
-			free = "FULL"
-		} else if n.DiskFault != "" {
-			free = "FAULT"
-		}
-		figures := fmt.Sprintf("%d\t%d\t%d\t%s", n.AppliedIndex, n.Blobs, n.BlobsMissing, size(n.Bytes))
-		cached := size(n.CacheBytes)
-		if strings.HasPrefix(n.State, "dead") || strings.HasPrefix(n.State, "suspect") { // it hasn't answered
-			figures, cached, free = "-\t-\t-\t-", "-", "-"
-		}
-		row(cmp.Or(n.Zone, "-"), strings.Join([]string{n.Name, n.Role, n.State, figures}, "\t"),
-			cached+"\t"+capacity(n.Capacity),
-			strings.Join([]string{free, n.API, n.Cluster, n.Version, n.ID}, "\t"))
+		printRow(newNodeRow(n))
 	}
+}
+
+// nodeRow is one row in the table of nodes. The stats and details fields each hold several tab-separated columns.
+type nodeRow struct {
+	zone, name, role, state string
+	stats                   string
+	cached, capacity, free  string
+	details                 string
+}
+
+func newNodeRow(n client.NodeStatus) nodeRow {
+	row := nodeRow{
+		zone:     cmp.Or(n.Zone, "-"),
+		name:     n.Name,
+		role:     n.Role,
+		state:    n.State,
+		stats:    fmt.Sprintf("%d\t%d\t%d\t%s", n.AppliedIndex, n.Blobs, n.BlobsMissing, size(n.Bytes)),
+		cached:   size(n.CacheBytes),
+		capacity: capacity(n.Capacity),
+		free:     size(n.DiskFree),
+		details:  strings.Join([]string{n.API, n.Cluster, n.Version, n.ID}, "\t"),
+	}
+
+	if n.Draining {
+		row.state += ", draining"
+	}
+	if n.NeverVotes && n.Role == "nonvoter" {
+		row.role = "never votes"
+	}
+
+	isUnreachable := strings.HasPrefix(n.State, "dead") || strings.HasPrefix(n.State, "suspect")
+	switch {
+	case isUnreachable:
+		row.stats = "-\t-\t-\t-"
+		row.cached = "-"
+		row.free = "-"
+	case n.DiskFull:
+		row.free = "FULL"
+	case n.DiskFault != "":
+		row.free = "FAULT"
+	}
+
+	return row
 }

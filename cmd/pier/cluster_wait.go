@@ -15,10 +15,11 @@ import (
 	"pier/internal/wait"
 )
 
-// pollInterval is how often a command that waits asks the cluster again.
+// pollInterval is how often a waiting command polls the cluster.
 const pollInterval = time.Second
 
-// waitNotice tells the user what a command is waiting for: at once, and then every few seconds if that has changed.
+// waitNotice tells the user what a command is waiting for. It prints the first text immediately, and later texts only
+// if they have changed, at most once per noticeInterval.
 type waitNotice struct {
 	to    io.Writer
 	last  string
@@ -37,8 +38,8 @@ func (n *waitNotice) show(text string) {
 	fmt.Fprintln(n.to, text)
 }
 
-// depart makes a call that drains or removes a node, and prints the outcome. While the call runs, it shows on standard
-// error what the cluster is waiting for.
+// depart makes an API call that drains or removes a node, and prints the outcome. While the call is running, depart
+// shows on standard error what the cluster is waiting for.
 func depart[In any](
 	cmd *cobra.Command, o *controlOptions, c client.Call[In, client.None], request In, outcome string,
 ) error {
@@ -49,7 +50,8 @@ func depart[In any](
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		wait.Every(ctx, pollInterval, func() {
-			status, _ := client.GetStatus.Do(ctx, api, client.None{}) // the call itself reports failures
+			// A failed poll can be ignored, because the main call below reports any real failure.
+			status, _ := client.GetStatus.Do(ctx, api, client.None{})
 			notice.show(strings.Join(describeWaits(status), "\n"))
 		})
 	})

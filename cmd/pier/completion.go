@@ -9,11 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 const (
+	// completionTimeout is how long a shell completion waits for the node.
 	completionTimeout = 3 * time.Second
-	maxCompletedTags  = 5000 // the newest ones
+	// maxCompletedTags limits the completion of tags to this many of the most recently pushed ones.
+	maxCompletedTags = 5000
 )
 
 // addCompletion lets shells complete the arguments of a command and its subcommands with names from the registry.
@@ -21,91 +24,143 @@ func (o *controlOptions) addCompletion(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		o.addCompletion(sub)
 	}
+
 	if cmd.ValidArgsFunction == nil {
 		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 			return o.complete(cmd, placeholder(cmd, len(args)), typed)
 		}
 	}
+
 	for flag, kind := range map[string]string{"repository": "REPOSITORY", "user": "ACCOUNT"} {
-		// This fails for a command without the flag, which then has nothing to complete.
-		_ = cmd.RegisterFlagCompletionFunc(flag,
-			func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-				return o.complete(cmd, kind, typed)
-			})
+		complete := func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return o.complete(cmd, kind, typed)
+		}
+
+		// Registration fails harmlessly if the command doesn't have the flag, or already has a completion for it.
+		_ = cmd.RegisterFlagCompletionFunc(flag, complete)
 	}
 }
 
-// complete returns the names of a kind that begin with typed. The kind is a placeholder. After an error it returns no
-// names, since a shell has no place for a message.
+// complete returns the sorted completions for what the user has typed. kind is the argument's placeholder in the usage
+// line, such as REPOSITORY. Errors only result in fewer completions, because a shell has no place to show them.
 func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
 	if kind == "TARGET" {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	directive := cobra.ShellCompDirectiveNoFileComp
-	if o.chooseNode(cmd) != nil {
-		return nil, directive
+
+	if err := o.chooseNode(cmd); err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	cmd.SetContext(ctx)
-	var names []string
-	switch group := cmd.Parent().Name(); {
-	case group == "webhook" && kind == "NAME":
-		names = o.webhookNames(cmd)
-	case group == "upstream" && kind != "":
-		names = o.upstreamArguments(cmd, kind)
-	case kind == "IMAGE" && group == "trash":
-		deleted, _ := o.trash(cmd, "")
-		for _, d := range deleted {
-			names = append(names, image{d.Repository, d.Tag, d.Digest}.String())
-		}
-	case (kind == "IMAGE" || kind == "REPOSITORY:TAG") && strings.Contains(typed, ":"):
-		repo := parseImage(typed).repo
-		tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
-		for _, t := range tags {
-			names = append(names, repo+":"+t.Name)
-		}
-	case kind == "IMAGE" || kind == "REPOSITORY:TAG":
-		names, directive = o.repositoryNames(cmd, typed, ":"), directive|cobra.ShellCompDirectiveNoSpace
-	case kind == "PATTERN" && group == "policy":
-		policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
-		for _, p := range policies {
-			names = append(names, p.Pattern)
-		}
-		fallthrough
-	case kind == "REPOSITORY" || kind == "PATTERN":
-		names = append(names, o.repositoryNames(cmd, typed, "")...)
-	case kind == "NAME" && (group == "user" || group == "robot") && cmd.Name() != "add":
-		names = o.accountNames(cmd, group)
-	case kind == "SUBJECT" || kind == "ACCOUNT" || kind == "GROUP":
-		names = o.accountNames(cmd, kind)
-	case kind == "RIGHT":
-		names = slices.Clone(client.RightNames)
-	case kind == "RULE":
-		names = slices.Clone(client.RuleNames)
-	}
+
+	names, directive := o.candidates(cmd, kind, typed)
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, typed) })
 	slices.Sort(names)
+
 	return slices.Compact(names), directive
 }
 
-// repositoryNames returns the repositories that begin with typed, each with the suffix.
-func (o *controlOptions) repositoryNames(cmd *cobra.Command, typed, suffix string) (names []string) {
-	repos, _ := o.repositories(cmd, typed+"**", false)
-	for _, r := range repos {
-		names = append(names, r.Name+suffix)
+// candidates returns the possible values for an argument of the given kind. They need not all begin with typed.
+func (o *controlOptions) candidates(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
+	const noFiles = cobra.ShellCompDirectiveNoFileComp
+
+	if names, ok := o.groupCandidates(cmd, kind, typed); ok {
+		return names, noFiles
 	}
+
+	switch kind {
+	case "IMAGE", "REPOSITORY:TAG":
+		if strings.Contains(typed, ":") {
+			return o.tagNames(cmd, parseImage(typed).repo), noFiles
+		}
+
+		// The tag follows directly after the colon, so the shell must not add a space.
+		return o.repositoryNames(cmd, typed, ":"), noFiles | cobra.ShellCompDirectiveNoSpace
+	case "REPOSITORY", "PATTERN":
+		return o.repositoryNames(cmd, typed, ""), noFiles
+	case "SUBJECT", "ACCOUNT", "GROUP":
+		return o.accountNames(cmd, kind), noFiles
+	case "RIGHT":
+		return slices.Clone(client.RightNames), noFiles
+	case "RULE":
+		return slices.Clone(client.RuleNames), noFiles
+	}
+
+	return nil, noFiles
+}
+
+// groupCandidates handles the placeholders whose meaning depends on the parent command, such as NAME. It reports false
+// for all other placeholders.
+func (o *controlOptions) groupCandidates(cmd *cobra.Command, kind, typed string) ([]string, bool) {
+	parent := cmd.Parent().Name()
+	managesAccounts := parent == "user" || parent == "robot"
+
+	switch {
+	case parent == "webhook" && kind == "NAME":
+		return o.webhookNames(cmd), true
+	case parent == "upstream" && kind != "":
+		return o.upstreamArguments(cmd, kind), true
+	case parent == "trash" && kind == "IMAGE":
+		return o.trashNames(cmd), true
+	case parent == "policy" && kind == "PATTERN":
+		return append(o.policyPatterns(cmd), o.repositoryNames(cmd, typed, "")...), true
+	case managesAccounts && kind == "NAME" && cmd.Name() != "add":
+		return o.accountNames(cmd, parent), true
+	}
+
+	return nil, false
+}
+
+func (o *controlOptions) trashNames(cmd *cobra.Command) (names []string) {
+	trash, _ := o.trash(cmd, "")
+	for _, entry := range trash {
+		names = append(names, deletedImage(entry).String())
+	}
+
 	return names
 }
 
-// accountNames returns the names of a kind: user, robot, ACCOUNT for both, GROUP, or SUBJECT for all that a grant can
-// name.
+func (o *controlOptions) tagNames(cmd *cobra.Command, repo string) (names []string) {
+	tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
+	for _, t := range tags {
+		names = append(names, repo+":"+t.Name)
+	}
+
+	return names
+}
+
+func (o *controlOptions) policyPatterns(cmd *cobra.Command) (patterns []string) {
+	policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
+	for _, policy := range policies {
+		patterns = append(patterns, policy.Pattern)
+	}
+
+	return patterns
+}
+
+// repositoryNames returns the repository names that begin with typed, and appends the suffix to each.
+func (o *controlOptions) repositoryNames(cmd *cobra.Command, typed, suffix string) (names []string) {
+	repos, _ := o.repositories(cmd, typed+pattern.All, false)
+	for _, r := range repos {
+		names = append(names, r.Name+suffix)
+	}
+
+	return names
+}
+
+// accountNames returns the names of accounts or groups. kind is "user", "robot", "ACCOUNT" for both of these, "GROUP",
+// or "SUBJECT" for everything that can receive a grant.
 func (o *controlOptions) accountNames(cmd *cobra.Command, kind string) (names []string) {
 	access, _ := callAPI(cmd, o, client.ListAccess, client.None{})
+
 	for _, p := range access.Principals {
 		if kind == p.Kind || kind == "ACCOUNT" || kind == "SUBJECT" {
 			names = append(names, p.Name)
 		}
+
 		for _, group := range p.Groups {
 			switch kind {
 			case "GROUP":
@@ -115,11 +170,13 @@ func (o *controlOptions) accountNames(cmd *cobra.Command, kind string) (names []
 			}
 		}
 	}
+
 	if kind == "SUBJECT" {
 		names = append(names, "anonymous", "authenticated")
 		for _, g := range access.Grants {
 			names = append(names, g.Subject)
 		}
 	}
+
 	return names
 }

@@ -18,81 +18,127 @@ import (
 	"pier/internal/disk"
 )
 
-// controlOptions are the flags of commands that talk to a node.
+// controlOptions holds the flags and credentials that are common to all commands that talk to a node.
 type controlOptions struct {
 	output
+	// dataDir is the data directory of a local node, which the command reaches through the Unix socket in it.
 	dataDir string
-	server  string
-	logins  logins // only with server
-	token   string // from PIER_TOKEN; it replaces the saved login
-	warn    func(text string)
+	// server is the URL of a node to reach over the network. If it is empty, the command uses dataDir.
+	server string
+	// logins holds the credentials that `pier login` has saved. They are loaded only if server is set.
+	logins logins
+	// token is the value of PIER_TOKEN, which takes precedence over the saved credentials.
+	token string
+	// warn prints a warning on standard error, unless the same warning was printed before.
+	warn func(text string)
 }
 
+// addFlags gives a command and its subcommands the shared flags and shell completion.
 func (o *controlOptions) addFlags(cmd *cobra.Command) {
 	o.output.addFlags(cmd)
 	addDataDir(cmd, &o.dataDir, "data directory of the node to talk to")
 	cmd.PersistentFlags().StringVar(&o.server, "server", os.Getenv("PIER_SERVER"),
 		"URL of a node to talk to over the network, instead of --data-dir (PIER_SERVER; default: the last login)")
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		o.warn = printWarnings(cmd.ErrOrStderr())
-		if err := o.checkFormat(); err != nil {
-			return err
-		}
-		if err := o.chooseNode(cmd); err != nil {
-			return err
-		}
-		return o.removeHosts(cmd, args)
-	}
+
+	cmd.PersistentPreRunE = o.prepare
 	o.addCompletion(cmd)
 }
 
-// chooseNode decides which node a command talks to, and reads the logins if that is a server.
-func (o *controlOptions) chooseNode(cmd *cobra.Command) (err error) {
+// prepare validates the shared flags and normalizes the arguments before a command runs.
+func (o *controlOptions) prepare(cmd *cobra.Command, args []string) error {
+	o.warn = printWarnings(cmd.ErrOrStderr())
+
+	if err := o.checkFormat(); err != nil {
+		return err
+	}
+	if err := o.chooseNode(cmd); err != nil {
+		return err
+	}
+
+	return o.removeHosts(cmd, args)
+}
+
+// chooseNode decides which node a command talks to. If that node is reached over the network, chooseNode also loads the
+// saved credentials.
+func (o *controlOptions) chooseNode(cmd *cobra.Command) error {
 	o.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
-	if cmd.Flags().Changed("data-dir") {
+
+	switch {
+	case cmd.Flags().Changed("data-dir"):
 		if cmd.Flags().Changed("server") && o.server != "" {
 			return usageError("use either --server or --data-dir")
 		}
-		o.server = "" // the flag overrides PIER_SERVER
-	} else if o.server == "" && o.usesLastLogin(cmd) {
-		if o.server = lastServer(); o.server != "" && o.token != "" { // the token may be for another server
+		o.server = "" // The --data-dir flag overrides PIER_SERVER.
+
+	case o.server == "" && o.usesLastLogin(cmd):
+		o.server = lastServer()
+
+		// PIER_TOKEN may be meant for another registry, so it is sent only to a server that the user has named.
+		if o.server != "" && o.token != "" {
 			return usageError("PIER_TOKEN is set; add --server or set PIER_SERVER, to say which server gets the token")
 		}
 	}
-	if o.server = strings.TrimRight(o.server, "/"); o.server == "" {
+
+	o.server = strings.TrimRight(o.server, "/")
+	if o.server == "" {
 		o.dataDir = resolveDataDir(cmd, o.dataDir)
 		return nil
 	}
+
+	if err := o.checkServer(); err != nil {
+		return err
+	}
+
+	return o.loadLogins()
+}
+
+// checkServer rejects a malformed server URL, and a URL that would expose PIER_TOKEN on the network.
+func (o *controlOptions) checkServer() error {
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
 		return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
 			"https://registry.lan:5000")
 	}
+
 	if o.token != "" && !isPrivate(o.server) && !isLoopback(o.server) {
 		return usageError("PIER_TOKEN would be sent unencrypted to %s: use an https:// URL, "+
 			"or unset it and run `pier login --insecure-http`", o.server)
 	}
-	if _, noHome := loginsPath(); noHome != nil && o.token != "" { // a CI job may have no home directory
+
+	return nil
+}
+
+func (o *controlOptions) loadLogins() error {
+	// A CI job may have no home directory. That is fine as long as it authenticates with PIER_TOKEN.
+	if _, err := loginsPath(); err != nil && o.token != "" {
 		o.logins = logins{}
 		return nil
 	}
-	o.logins, err = readLogins()
-	return err
+
+	saved, err := readLogins()
+	if err != nil {
+		return err
+	}
+
+	o.logins = saved
+	return nil
 }
 
 func addDataDir(cmd *cobra.Command, dir *string, usage string) {
-	cmd.PersistentFlags().StringVar(dir, "data-dir", config.FromEnvironment(os.Environ()).DataDir,
-		usage+" (PIER_DATA_DIR)")
+	defaultDir := config.FromEnvironment(os.Environ()).DataDir
+	cmd.PersistentFlags().StringVar(dir, "data-dir", defaultDir, usage+" (PIER_DATA_DIR)")
 }
 
-// resolveDataDir returns the data directory of this machine's service if the user has named none, and dir has no node.
+// resolveDataDir returns dir if the user chose it with --data-dir, or if it contains a node's data. Otherwise it
+// prefers the data directory of the Pier service that is installed on this machine, if there is one.
 func resolveDataDir(cmd *cobra.Command, dir string) string {
 	if cmd.Flags().Changed("data-dir") || disk.DataMark.IsIn(dir) {
 		return dir
 	}
+
 	return cmp.Or(config.ServiceDataDir(config.ServiceFile, os.Environ()), dir)
 }
 
-// requireServer returns an error if there is no --server, which commands that manage logins need.
+// requireServer returns a usage error if no server is selected. Commands that manage saved credentials need a server.
 func (o *controlOptions) requireServer() error {
 	if o.server == "" {
 		return usageError("add --server with the URL of a node, such as --server https://registry.lan:5000")
@@ -100,42 +146,51 @@ func (o *controlOptions) requireServer() error {
 	return nil
 }
 
+// client returns an admin API client for the node that chooseNode has selected.
 func (o *controlOptions) client() *client.Client {
 	login := o.logins[o.server]
 	if o.token != "" {
 		login = client.Login{Robot: client.AnyAccount, Token: o.token, CA: login.CA}
 	}
 	login.CA += "\n" + installedCA(o.server)
-	return client.New(client.Options{Socket: datadir.Socket(o.dataDir), Server: o.server, Login: login, Warn: o.warn})
+
+	return client.New(client.Options{
+		Socket: datadir.Socket(o.dataDir),
+		Server: o.server,
+		Login:  login,
+		Warn:   o.warn,
+	})
 }
 
-// group returns a command that only has subcommands, which share the flags.
+// group returns a parent command whose subcommands all share the flags in o.
 func (o *controlOptions) group(use, short, example string, commands ...*cobra.Command) *cobra.Command {
 	cmd := group(&cobra.Command{Use: use, Short: short, Example: example}, commands...)
 	o.addFlags(cmd)
 	return cmd
 }
 
+// runFunc is the type of a command's RunE function.
 type runFunc = func(cmd *cobra.Command, args []string) error
 
-// readTimeout limits calls that change nothing. Calls that change something may take long: a node that leaves the
-// cluster first copies its blobs.
+// readTimeout limits read-only API calls. Other calls have no timeout, because they can take very long: for example, a
 const readTimeout = 30 * time.Second
 
-func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In) (Out, error) {
+// node that leaves the cluster first copies its blobs to the other nodes.
+// callAPI makes an admin API call on the selected node, and returns the response without printing it.
+func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In) (Out, error) {
 	ctx := cmd.Context()
-	if c.Read {
+	if call.Read {
 		limited, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		ctx = limited
 	}
 
-	out, err := c.Do(ctx, o.client(), in)
+	response, err := call.Do(ctx, o.client(), request)
 	nameFlag(cmd, err)
-	return out, err
+	return response, err
 }
 
-// settingFlags has the flags whose names differ from those of their settings in the admin API.
+// settingFlags maps the name of a setting in the admin API to the name of its flag, where the two differ.
 var settingFlags = map[string]string{"types": "type", "headers": "header-file"}
 
 // nameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
@@ -150,22 +205,25 @@ func nameFlag(cmd *cobra.Command, err error) {
 	}
 }
 
-// callAndPrint makes a call and prints its answer as JSON, or with the function text.
-func callAndPrint[In, Out any](cmd *cobra.Command, o *controlOptions, c client.Call[In, Out], in In,
-	text func(w io.Writer, out Out)) (Out, error) {
-	out, err := callAPI(cmd, o, c, in)
-	if err == nil {
-		err = o.print(cmd, out, func(w io.Writer) { text(w, out) })
+// callAndPrint makes an admin API call, and prints and returns the response. It prints JSON if the user has asked for
+// that, and otherwise uses printText.
+func callAndPrint[In, Out any](
+	cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In, printText func(io.Writer, Out),
+) (Out, error) {
+	response, err := callAPI(cmd, o, call, request)
+	if err != nil {
+		return response, err
 	}
-	return out, err
+
+	return response, o.print(cmd, response, func(w io.Writer) { printText(w, response) })
 }
 
-// printLine returns a function for call that prints the line.
+// printLine returns a printer for callAndPrint that prints a fixed line. It suits calls that have an empty response.
 func printLine(line string) func(io.Writer, client.None) {
 	return func(w io.Writer, _ client.None) { fmt.Fprintln(w, line) }
 }
 
-// exitUnless returns err if it isn't nil. Otherwise, if ok is false, it returns an error that sets the exit code.
+// exitUnless returns err if it isn't nil. Otherwise, if ok is false, it returns an error that makes the process exit
 func exitUnless(ok bool, code int, err error) error {
 	if err != nil || ok {
 		return err
@@ -173,20 +231,23 @@ func exitUnless(ok bool, code int, err error) error {
 	return &exitError{code: code}
 }
 
-// runAction returns a command's function that makes a call and prints what was done.
-func runAction[In any](o *controlOptions, c client.Call[In, client.None],
-	request func(args []string) (in In, done string)) runFunc {
+// with the given code without printing a message.
+// runAction returns the RunE function of a command that makes a single change. prepare turns the command's arguments
+// into the request, and into the line to print on success.
+func runAction[In any](
+	o *controlOptions, call client.Call[In, client.None], prepare func(args []string) (request In, outcome string),
+) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
-		in, done := request(args)
-		_, err := callAndPrint(cmd, o, c, in, printLine(done))
+		request, outcome := prepare(args)
+		_, err := callAndPrint(cmd, o, call, request, printLine(outcome))
 		return err
 	}
 }
 
-// runQuery returns a command's function that makes a call and prints the answer.
-func runQuery[Out any](o *controlOptions, c client.Call[client.None, Out], text func(w io.Writer, out Out)) runFunc {
+// runQuery returns the RunE function of a command that makes a single call without parameters, and prints the response.
+func runQuery[Out any](o *controlOptions, call client.Call[client.None, Out], printText func(io.Writer, Out)) runFunc {
 	return func(cmd *cobra.Command, _ []string) error {
-		_, err := callAndPrint(cmd, o, c, client.None{}, text)
+		_, err := callAndPrint(cmd, o, call, client.None{}, printText)
 		return err
 	}
 }

@@ -22,11 +22,14 @@ import (
 )
 
 const (
-	devHost        = "127.0.0.1"
-	devClusterStep = 2000 // from a node's API port to its cluster port
-	devMaxNodes    = 7
+	devHost     = "127.0.0.1"
+	devMaxNodes = 7
+
+	// devClusterStep is added to a node's API port to get its cluster port.
+	devClusterStep = 2000
 )
 
+// devOptions holds the flags of `pier dev`.
 type devOptions struct {
 	nodes   int
 	port    int
@@ -36,16 +39,21 @@ type devOptions struct {
 
 func newDev() *cobra.Command {
 	o := &devOptions{}
+
 	cmd := &cobra.Command{
-		Use: "dev", Short: "Run a cluster of three nodes on this machine, to try Pier", Args: cobra.NoArgs,
+		Use:     "dev",
+		Short:   "Run a cluster of three nodes on this machine, to try Pier",
 		Long:    "All nodes run in one process. Ctrl-C stops it.",
 		Example: "  pier dev\n  pier dev --nodes 5 --data-dir ./cluster",
-		RunE:    func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
+		Args:    cobra.NoArgs,
+		RunE:    o.run,
 	}
+
 	cmd.Flags().IntVar(&o.nodes, "nodes", 3, "number of nodes, 1 to 7")
 	cmd.Flags().IntVar(&o.port, "port", 5001, "port of the first node; the others use the next ports")
 	cmd.Flags().StringVar(&o.dataDir, "data-dir", "", "directory to keep the data in (default: a temporary one)")
 	cmd.Flags().BoolVarP(&o.verbose, "verbose", "v", false, "print the logs of the nodes")
+
 	return cmd
 }
 
@@ -53,23 +61,32 @@ func (o *devOptions) validate() error {
 	if o.nodes < 1 || o.nodes > devMaxNodes {
 		return usageError("--nodes: want 1 to %d", devMaxNodes)
 	}
-	if o.port < 1 || o.port+devClusterStep+o.nodes > 65536 {
-		return usageError("--port: want 1 to %d", 65536-devClusterStep-o.nodes)
+
+	maxPort := 65536 - devClusterStep - o.nodes
+	if o.port < 1 || o.port > maxPort {
+		return usageError("--port: want 1 to %d", maxPort)
 	}
-	// With fewer nodes than last time, the cluster might never reach a majority.
-	for held := devMaxNodes; held > o.nodes && o.dataDir != ""; held-- {
-		if _, err := os.Stat(filepath.Join(o.dataDir, nodeName(held))); err == nil {
+
+	if o.dataDir == "" {
+		return nil
+	}
+
+	// With fewer nodes than in the previous run, the cluster might never reach a quorum.
+	for count := devMaxNodes; count > o.nodes; count-- {
+		if _, err := os.Stat(filepath.Join(o.dataDir, nodeName(count))); err == nil {
 			return usageError("--nodes: %s has the data of %d nodes; start that many nodes, or choose another --data-dir",
-				o.dataDir, held)
+				o.dataDir, count)
 		}
 	}
+
 	return nil
 }
 
-func (o *devOptions) run(cmd *cobra.Command) error {
+func (o *devOptions) run(cmd *cobra.Command, _ []string) error {
 	if err := o.validate(); err != nil {
 		return err
 	}
+
 	return withLog(cmd.ErrOrStderr(), config.Default(), func(logger *slog.Logger, _ func() int64) error {
 		if !o.verbose {
 			logger = slog.New(slog.DiscardHandler)
@@ -81,41 +98,53 @@ func (o *devOptions) run(cmd *cobra.Command) error {
 func (o *devOptions) serve(cmd *cobra.Command, logger *slog.Logger) error {
 	dir := o.dataDir
 	if dir == "" {
-		made, err := os.MkdirTemp("", "pier-dev-")
+		tempDir, err := os.MkdirTemp("", "pier-dev-")
 		if err != nil {
 			return err
 		}
-		defer func() { _ = os.RemoveAll(made) }()
-		dir = made
+		defer func() { _ = os.RemoveAll(tempDir) }()
+		dir = tempDir
 	}
+
 	nodes, err := o.build(dir, logger)
 	if err != nil {
 		return err
 	}
+
 	err = runAll(cmd, nodes, filepath.Join(dir, nodeName(1)))
 	fmt.Fprintln(cmd.OutOrStdout(), "stopped")
 	return err
 }
 
-// runAll runs the nodes until ctx ends, one fails, or all have left the cluster.
+// runAll runs the nodes until the command is interrupted, a node fails, or all nodes have left the cluster. dir is the
+// data directory of the first node.
 func runAll(cmd *cobra.Command, nodes []*node.Node, dir string) error {
-	var group errgroup.Group
 	ctx, stop := context.WithCancel(cmd.Context())
 	defer stop()
+
 	var running atomic.Int64
 	running.Store(int64(len(nodes)))
+
+	var group errgroup.Group
 	for _, n := range nodes {
 		group.Go(func() error {
-			err := n.Run(ctx)
-			if err != nil || running.Add(-1) == 0 {
+			if err := n.Run(ctx); err != nil {
+				stop()
+				return err
+			}
+
+			remaining := running.Add(-1)
+			if remaining == 0 {
 				stop()
 			} else if ctx.Err() == nil {
 				fmt.Fprintln(cmd.OutOrStdout(), n.Name()+" has left")
 			}
-			return err
+
+			return nil
 		})
 	}
 	group.Go(func() error { return announce(ctx, cmd, nodes, dir) })
+
 	return group.Wait()
 }
 
@@ -123,44 +152,59 @@ func nodeName(i int) string { return fmt.Sprintf("node%d", i) }
 
 func devAddress(port int) string { return net.JoinHostPort(devHost, strconv.Itoa(port)) }
 
+// build creates the nodes without running them. Each node gets a data directory below dir.
 func (o *devOptions) build(dir string, logger *slog.Logger) ([]*node.Node, error) {
 	if err := disk.Claim(dir, disk.DevMark); err != nil {
 		return nil, err
 	}
-	secret := filepath.Join(dir, "cluster.secret") // created by the first node
+
+	var nodes []*node.Node
+	for i := range o.nodes {
+		n, err := o.buildNode(dir, i, logger)
+		if err != nil {
+			for _, created := range nodes {
+				created.Close()
+			}
+			return nil, fmt.Errorf("%s: %w", nodeName(i+1), err)
+		}
+
+		nodes = append(nodes, n)
+	}
+
+	return nodes, nil
+}
+
+// buildNode creates the node with the given zero-based index.
+func (o *devOptions) buildNode(dir string, index int, logger *slog.Logger) (*node.Node, error) {
 	var members []string
 	for i := range o.nodes {
 		members = append(members, devAddress(o.port+devClusterStep+i))
 	}
-	var nodes []*node.Node
-	for i := range o.nodes {
-		cfg := config.Default()
-		cfg.Name = nodeName(i + 1)
-		cfg.DataDir = filepath.Join(dir, cfg.Name)
-		cfg.Listen = devAddress(o.port + i)
-		cfg.ClusterListen = members[i]
-		cfg.Join = members
-		cfg.ClusterSecretFile = secret
-		cfg.BootstrapExpect = o.nodes
-		opts := node.Options{Logger: logger.With("on", cfg.Name), Version: versionText()}
-		n, err := node.New(cfg, opts)
-		if errors.Is(err, node.ErrFoundedAlone) { // it has run with --nodes 1, and the others join it
-			cfg.Join, cfg.BootstrapExpect = nil, 0
-			n, err = node.New(cfg, opts)
-		}
-		if err != nil {
-			for _, made := range nodes {
-				made.Close()
-			}
-			if errors.Is(err, syscall.EADDRINUSE) {
-				err = fmt.Errorf("port %d or %d of %s is in use; stop the program that uses it, or choose other ports "+
-					"with --port", o.port+i, o.port+devClusterStep+i, devHost)
-			}
-			return nil, fmt.Errorf("%s: %w", cfg.Name, err)
-		}
-		nodes = append(nodes, n)
+
+	cfg := config.Default()
+	cfg.Name = nodeName(index + 1)
+	cfg.DataDir = filepath.Join(dir, cfg.Name)
+	cfg.Listen = devAddress(o.port + index)
+	cfg.ClusterListen = members[index]
+	cfg.Join = members
+	cfg.ClusterSecretFile = filepath.Join(dir, "cluster.secret") // The first node creates this file.
+	cfg.BootstrapExpect = o.nodes
+	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: versionText()}
+
+	n, err := node.New(cfg, opts)
+	if errors.Is(err, node.ErrFoundedAlone) {
+		// This node formed its own cluster in an earlier run with --nodes 1. The other nodes join that cluster.
+		cfg.Join = nil
+		cfg.BootstrapExpect = 0
+		n, err = node.New(cfg, opts)
 	}
-	return nodes, nil
+
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("port %d or %d of %s is in use; stop the program that uses it, or choose other ports "+
+			"with --port", o.port+index, o.port+devClusterStep+index, devHost)
+	}
+
+	return n, err
 }
 
 // announce prints how to use the cluster once all nodes accept pushes. dir is the data directory of the first node.
@@ -172,24 +216,31 @@ func announce(ctx context.Context, cmd *cobra.Command, nodes []*node.Node, dir s
 		case <-n.Ready():
 		}
 	}
-	out := cmd.OutOrStdout()
-	ready, push := fmt.Sprintf("%d nodes are ready:", len(nodes)), "Open one in a browser. Push to one, pull from another:"
+
+	headline := fmt.Sprintf("%d nodes are ready:", len(nodes))
+	invitation := "Open one in a browser. Push to one, pull from another:"
 	if len(nodes) == 1 {
-		ready, push = "1 node is ready:", "Open it in a browser. Push to it, pull from it:"
+		headline = "1 node is ready:"
+		invitation = "Open it in a browser. Push to it, pull from it:"
 	}
-	fmt.Fprintln(out, ready)
+
+	out := cmd.OutOrStdout()
+	fmt.Fprintln(out, headline)
 	for _, n := range nodes {
 		fmt.Fprintln(out, "  "+n.URL())
 	}
-	first, last := nodes[0].Address(), nodes[len(nodes)-1].Address()
+
+	first := nodes[0].Address()
+	last := nodes[len(nodes)-1].Address()
 	fmt.Fprintf(out, "\n%s\n  printf 'FROM scratch\\nLABEL from=pier\\n' | docker build -q -t %s/hello:1 - && "+
 		"docker push %s/hello:1 && docker pull %s/hello:1\n\n"+
 		"Manage them:\n  export PIER_DATA_DIR=%s\n  pier cluster status\n\n"+
-		"Press Ctrl-C to stop.\n", push, first, first, last, shellQuote(dir))
+		"Press Ctrl-C to stop.\n", invitation, first, first, last, shellQuote(dir))
+
 	return nil
 }
 
-// shellQuote returns a path as one word for a shell.
+// shellQuote quotes a path if necessary, so that a shell reads it as a single word.
 func shellQuote(path string) string {
 	if !strings.ContainsAny(path, " \t\n!\"#$&'()*;<>?[\\]`{|}~") {
 		return path

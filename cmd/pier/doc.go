@@ -1,7 +1,13 @@
-// Command pier runs and administers a clustered container registry.
+// Command pier runs and administers a highly available container registry.
 //
-// Each command has a file here, which parses and checks the command line. Package node runs nodes, and package
-// api/client talks to them. Only main ends the process.
+// This package is only the command line: it parses flags and arguments, prompts the user, and prints results. Package
+// node runs a node, and package api/client calls a node's admin API.
 //
-// The commands dial and listen as they do for users, so their tests use real sockets and the real clock.
+// Start with newRoot in main.go, which lists all commands. Most of them are in a file of the same name, and du.go is a
+// short example. control.go has what the commands share: it selects the node to talk to, and makes the API calls.
+//
+// Only the main function exits the process. A command that needs a specific exit code returns an exitError.
+//
+// The tests run the commands as a user would, with real sockets and the real clock. Most are scripts in
+// testdata/script.
 package main

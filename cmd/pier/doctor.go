@@ -5,7 +5,6 @@ import (
 	"io"
 	"slices"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -14,31 +13,46 @@ import (
 
 func newDoctor() *cobra.Command {
 	o := &controlOptions{}
-	all := false
+	var all bool
+
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Find problems on all nodes and show how to fix them", Args: cobra.NoArgs,
+		Use:   "doctor",
+		Short: "Find problems on all nodes and show how to fix them",
 		Long: "It checks certificates, access, files, disks, blobs, clocks and versions on all nodes.\n\n" +
 			"Exit code: 0 no problem (but maybe warnings), 3 a problem, 1 no answer.",
 		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if left := doctor.Left(o.dataDir); o.server == "" && left != nil {
-				return exitUnless(false, exitDegraded, o.print(cmd, left, func(w io.Writer) { printFindings(w, left, all) }))
-			}
-			findings, err := callAndPrint(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
-				printFindings(w, findings, all)
-			})
-			return exitUnless(!hasProblem(findings), exitDegraded, err)
+			return o.diagnose(cmd, all)
 		},
 	}
 	o.addFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "show passed checks too")
+
 	return cmd
+}
+
+func (o *controlOptions) diagnose(cmd *cobra.Command, all bool) error {
+	// A node that has left its cluster serves no API, so the findings must come from its data directory.
+	if findings := doctor.Left(o.dataDir); o.server == "" && findings != nil {
+		if err := o.print(cmd, findings, func(w io.Writer) { printFindings(w, findings, all) }); err != nil {
+			return err
+		}
+		return &exitError{code: exitDegraded}
+	}
+
+	findings, err := callAndPrint(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
+		printFindings(w, findings, all)
+	})
+	return exitUnless(!hasProblem(findings), exitDegraded, err)
 }
 
 func hasProblem(found []client.Finding) bool {
 	return slices.ContainsFunc(found, func(f client.Finding) bool { return f.Level == client.LevelProblem })
 }
 
+// printFindings prints the problems and warnings with their remedies, followed by a summary. With all, it also prints
+// the checks that passed.
 func printFindings(w io.Writer, findings []client.Finding, all bool) {
 	count := map[string]int{}
 	for _, f := range findings {
@@ -46,12 +60,15 @@ func printFindings(w io.Writer, findings []client.Finding, all bool) {
 		if f.Level == client.LevelOK && !all {
 			continue
 		}
+
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", f.Node, f.Check, f.Level, f.Message)
 		if f.Remedy != "" {
 			fmt.Fprintf(w, "\t\t\t  %s\n", f.Remedy)
 		}
 	}
-	fmt.Fprintf(w, "%s, %s, %s\n", english.Plural(len(findings), "check", ""),
-		english.Plural(count[client.LevelProblem], "problem", ""),
-		english.Plural(count[client.LevelWarning], "warning", ""))
+
+	fmt.Fprintf(w, "%s, %s, %s\n",
+		counted(len(findings), "check"),
+		counted(count[client.LevelProblem], "problem"),
+		counted(count[client.LevelWarning], "warning"))
 }

@@ -6,27 +6,37 @@ import (
 	"unicode"
 )
 
-// escapeStripper replaces control characters by question marks. The text may come from an untrusted server, which
-// must not control the terminal.
+// escapeStripper is a writer that replaces control characters with question marks. Commands print text from servers
 type escapeStripper struct{ to io.Writer }
 
+// that may be hostile, and such text must not be able to control the user's terminal.
+// Write replaces the control characters in b and writes the result. It returns the error of the underlying writer.
 func (s escapeStripper) Write(b []byte) (int, error) {
 	if bytes.IndexFunc(b, isControl) < 0 {
 		return s.to.Write(b)
 	}
-	_, err := s.to.Write(bytes.Map(func(r rune) rune {
+
+	cleaned := bytes.Map(func(r rune) rune {
 		if isControl(r) {
 			return '?'
 		}
 		return r
-	}, b))
+	}, b)
+
+	_, err := s.to.Write(cleaned)
 	return len(b), err
 }
 
-// isControl reports whether a terminal interprets r, which includes marks that change the direction of text.
+// isControl reports whether a terminal would interpret r instead of displaying it. That includes the marks that change
+// the direction of text, but not newlines and tabs.
 func isControl(r rune) bool {
-	if ' ' <= r && r <= '~' { // fast path for printable ASCII, such as the request log
+	// Printable ASCII is checked first for speed, because a node's whole request log passes through here.
+	if ' ' <= r && r <= '~' {
 		return false
 	}
-	return unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r)
+	if r == '\n' || r == '\t' {
+		return false
+	}
+
+	return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 }

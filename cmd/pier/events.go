@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,30 +19,41 @@ import (
 	"pier/internal/wait"
 )
 
-// eventFilterFlags select events.
-type eventFilterFlags struct{ repositories, tags, types []string }
+// eventFilterFlags holds the flags with which `pier events` and `pier webhook` select events.
+type eventFilterFlags struct {
+	repositories []string
+	tags         []string
+	types        []string
+}
 
 func (e *eventFilterFlags) add(cmd *cobra.Command, defaultTypes string) {
-	f := cmd.Flags()
-	f.StringSliceVar(&e.repositories, "repository", nil, "only these repositories, such as 'team/**'")
-	f.StringSliceVar(&e.tags, "tag", nil, "only these tags, such as 'v*'")
-	f.StringSliceVar(&e.types, "type", nil, "types of events, such as tag.deleted, or all (default "+defaultTypes+")")
+	flags := cmd.Flags()
+	flags.StringSliceVar(&e.repositories, "repository", nil, "only these repositories, such as 'team/**'")
+	flags.StringSliceVar(&e.tags, "tag", nil, "only these tags, such as 'v*'")
+	flags.StringSliceVar(&e.types, "type", nil, "types of events, such as tag.deleted, or all (default "+defaultTypes+")")
 	completeFlag(cmd, "type", append([]string{"all"}, client.EventTypes...)...)
 }
 
-// eventsOptions are the flags of `pier events`, and its position.
+// eventsOptions holds the flags of `pier events`, and the command's position in the event log.
 type eventsOptions struct {
 	controlOptions
-	filter             eventFilterFlags
-	request            client.EventsRequest
-	follow, saved      bool // saved: this run has saved request.After
-	cursorFile, script string
+	filter     eventFilterFlags
+	follow     bool
+	cursorFile string
+	script     string
+
+	// request selects the events. Its After field is the cursor, which advances as events are handled.
+	request client.EventsRequest
+	// saved is true once this run has recorded a cursor. Until then, the cursor file may be missing or out of date.
+	saved bool
 }
 
 func newEvents() *cobra.Command {
 	o := &eventsOptions{}
+
 	cmd := &cobra.Command{
-		Use: "events", Short: "List or follow the changes of tags and repositories", Args: cobra.NoArgs,
+		Use:   "events",
+		Short: "List or follow the changes of tags and repositories",
 		Long: "The cluster keeps the last 100,000 events. You see those of the repositories that you may pull.\n" +
 			"--follow begins now, unless --since, --after or the file of --cursor says otherwise.\n\n" +
 			"--exec runs a shell command for each event, one at a time. It gets the event as JSON on standard\n" +
@@ -51,160 +61,229 @@ func newEvents() *cobra.Command {
 			"The command is repeated until its exit code is 0. Only then is the cursor saved.",
 		Example: "  pier events --since 2h --repository 'team/**'\n" +
 			"  pier events --follow --repository team/app --cursor deploy.cursor --exec ./deploy.sh",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := o.run(cmd)
-			if o.follow && cmd.Context().Err() != nil { // the usual way to end it
-				return nil
-			}
-			if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusGone {
-				return fmt.Errorf("%w; name that with --after, or begin again with --after now", err)
-			}
-			return err
-		},
+		Args: cobra.NoArgs,
+		RunE: o.run,
 	}
 	o.addFlags(cmd)
 	o.filter.add(cmd, "all, and image.pushed with --exec")
-	f := cmd.Flags()
-	f.BoolVarP(&o.follow, "follow", "f", false, "wait for new events, also while the node restarts")
-	f.StringVar(&o.request.Since, "since", "", "begin with the events of this last time, such as 2h or 3d")
-	f.StringVar(&o.request.After, "after", "", "begin after the event with this number or ID, or now")
-	f.StringVar(&o.cursorFile, "cursor", "", "file that remembers the last event, for the next run")
-	f.StringVar(&o.script, "exec", "", "shell command to run for each event")
+
+	flags := cmd.Flags()
+	flags.BoolVarP(&o.follow, "follow", "f", false, "wait for new events, also while the node restarts")
+	flags.StringVar(&o.request.Since, "since", "", "begin with the events of this last time, such as 2h or 3d")
+	flags.StringVar(&o.request.After, "after", "", "begin after the event with this number or ID, or now")
+	flags.StringVar(&o.cursorFile, "cursor", "", "file that remembers the last event, for the next run")
+	flags.StringVar(&o.script, "exec", "", "shell command to run for each event")
 	cmd.MarkFlagsMutuallyExclusive("since", "after")
+
 	return cmd
 }
 
-// prepareRequest completes the request. A command begins now by default, so that it isn't run for all of the past.
+// prepareRequest fills in the request's filters and starting point from the flags and the cursor file.
 func (o *eventsOptions) prepareRequest() error {
-	r := &o.request
-	r.Repositories, r.Tags = strings.Join(o.filter.repositories, " "), strings.Join(o.filter.tags, " ")
-	if r.Types = strings.Join(o.filter.types, " "); r.Types == "" && o.script != "" {
-		r.Types = "image.pushed"
+	request := &o.request
+	request.Repositories = strings.Join(o.filter.repositories, " ")
+	request.Tags = strings.Join(o.filter.tags, " ")
+	request.Types = strings.Join(o.filter.types, " ")
+	if request.Types == "" && o.script != "" {
+		request.Types = "image.pushed"
 	}
-	if o.cursorFile != "" && r.After == "" {
+
+	if o.cursorFile != "" && request.After == "" {
 		saved, err := os.ReadFile(o.cursorFile)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		r.After = strings.TrimSpace(string(saved))
+		request.After = strings.TrimSpace(string(saved))
 	}
-	if r.After+r.Since == "" && (o.follow || o.script != "") {
-		r.After = client.CursorNow
+
+	// By default, --follow and --exec start with the next event, so that a script doesn't run for the whole history.
+	hasStart := request.After != "" || request.Since != ""
+	if !hasStart && (o.follow || o.script != "") {
+		request.After = client.CursorNow
 	}
+
 	return nil
 }
 
-func (o *eventsOptions) run(cmd *cobra.Command) error {
+func (o *eventsOptions) run(cmd *cobra.Command, _ []string) error {
+	err := o.handleAll(cmd)
+
+	// An interrupt is the normal way to end --follow.
+	if o.follow && cmd.Context().Err() != nil {
+		return nil
+	}
+
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusGone {
+		return fmt.Errorf("%w; name that with --after, or begin again with --after now", err)
+	}
+
+	return err
+}
+
+// handleAll handles the past events that the flags select. With --follow, it then waits for new events.
+func (o *eventsOptions) handleAll(cmd *cobra.Command) error {
 	if err := o.prepareRequest(); err != nil {
 		return err
 	}
+
 	for page, err := range pages(cmd, &o.controlOptions, client.ListEvents, o.request, nextEvents) {
 		if err != nil {
 			return err
 		}
-		for _, e := range append(page.Events, client.Event{ID: page.Next}) {
-			if err := o.handle(cmd, e); err != nil {
+
+		for _, event := range page.Events {
+			if err := o.handle(cmd, event); err != nil {
 				return err
 			}
 		}
+
+		if err := o.advanceCursor(page.Next); err != nil {
+			return err
+		}
 	}
+
 	if !o.follow {
 		return nil
 	}
+
 	return o.stream(cmd)
 }
 
-// stream handles new events. It connects again when a stream ends, unless the node refuses the request.
+// stream handles new events as they happen. It reconnects whenever the stream ends, unless an event couldn't be handled
+// or the node has rejected the request.
 func (o *eventsOptions) stream(cmd *cobra.Command) error {
-	c, last := o.client(), ""
+	api := o.client()
+	lastWarning := ""
+
 	for {
-		var own error
-		err := c.StreamEvents(cmd.Context(), o.request, func(e client.Event) error {
-			own, last = o.handle(cmd, e), ""
-			return own
+		var handleErr error
+		err := api.StreamEvents(cmd.Context(), o.request, func(event client.Event) error {
+			lastWarning = ""
+			handleErr = o.handle(cmd, event)
+			return handleErr
 		})
-		refusal, _ := errors.AsType[*client.Error](err)
-		if own != nil || refusal != nil && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests {
+		if handleErr != nil || isPermanent(err) {
 			return err
 		}
-		if err != nil && err.Error() != last && cmd.Context().Err() == nil {
-			last = err.Error()
+
+		isNewFailure := err != nil && err.Error() != lastWarning
+		if isNewFailure && cmd.Context().Err() == nil {
+			lastWarning = err.Error()
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v; trying again\n", err)
 		}
+
 		if err := wait.Sleep(cmd.Context(), time.Second); err != nil {
 			return err
 		}
 	}
 }
 
-// handle prints an event, runs the command, and saves the cursor. An event without a type only moves the cursor.
-func (o *eventsOptions) handle(cmd *cobra.Command, e client.Event) error {
-	if e.Type != "" {
-		data, _ := json.Marshal(e) // strings, numbers and a time
-		line := eventLine(e)
-		if o.format == "json" {
-			line = string(data)
-		}
-		if _, err := fmt.Fprintln(cmd.OutOrStdout(), line); err != nil {
-			return err
-		}
-		if err := o.execute(cmd, e, append(data, '\n')); err != nil {
-			return err
-		}
+// isPermanent reports whether the node has rejected a request for a reason that retrying won't fix.
+func isPermanent(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests
+}
+
+// handle prints an event, runs the --exec script, and advances the cursor. An event without a type only carries a new
+// cursor position.
+func (o *eventsOptions) handle(cmd *cobra.Command, event client.Event) error {
+	if event.Type == "" {
+		return o.advanceCursor(event.ID)
 	}
-	if o.request.After == e.ID && o.saved {
+
+	// Encoding can't fail, because an event consists of strings, numbers and a time.
+	data, _ := json.Marshal(event)
+
+	line := eventLine(event)
+	if o.format == "json" {
+		line = string(data)
+	}
+	if _, err := fmt.Fprintln(cmd.OutOrStdout(), line); err != nil {
+		return err
+	}
+
+	if err := o.execute(cmd, event, append(data, '\n')); err != nil {
+		return err
+	}
+
+	return o.advanceCursor(event.ID)
+}
+
+// advanceCursor records that all events up to the given ID are handled, and updates the cursor file if there is one.
+func (o *eventsOptions) advanceCursor(id string) error {
+	if o.request.After == id && o.saved {
 		return nil
 	}
-	if o.request.After, o.saved = e.ID, true; o.cursorFile == "" {
+
+	o.request.After = id
+	o.saved = true
+	if o.cursorFile == "" {
 		return nil
 	}
+
 	return disk.WriteFile(o.cursorFile, func(f *os.File) error {
-		_, err := fmt.Fprintln(f, e.ID)
+		_, err := fmt.Fprintln(f, id)
 		return err
 	})
 }
 
-// execute runs the command until it succeeds.
-func (o *eventsOptions) execute(cmd *cobra.Command, e client.Event, input []byte) error {
+// execute runs the --exec script for an event, and retries with backoff until the script succeeds.
+func (o *eventsOptions) execute(cmd *cobra.Command, event client.Event, input []byte) error {
 	if o.script == "" {
 		return nil
 	}
-	env := os.Environ()
-	for name, value := range map[string]string{
-		"ID": e.ID, "TYPE": e.Type, "REPOSITORY": e.Repository, "TAG": e.Tag, "DIGEST": e.Digest, "PREVIOUS": e.Previous,
-		"SUBJECT": e.Subject, "TO": e.To, "BY": e.By,
-	} {
-		env = append(env, "PIER_EVENT_"+name+"="+value)
-	}
+
+	env := append(os.Environ(),
+		"PIER_EVENT_ID="+event.ID,
+		"PIER_EVENT_TYPE="+event.Type,
+		"PIER_EVENT_REPOSITORY="+event.Repository,
+		"PIER_EVENT_TAG="+event.Tag,
+		"PIER_EVENT_DIGEST="+event.Digest,
+		"PIER_EVENT_PREVIOUS="+event.Previous,
+		"PIER_EVENT_SUBJECT="+event.Subject,
+		"PIER_EVENT_TO="+event.To,
+		"PIER_EVENT_BY="+event.By,
+	)
+
 	return wait.Backoff(cmd.Context(), time.Second, 5*time.Minute, func() bool {
 		script := exec.CommandContext(cmd.Context(), "sh", "-c", o.script)
-		script.Env, script.Stdin = env, bytes.NewReader(input)
-		script.Stdout, script.Stderr, script.WaitDelay = cmd.OutOrStdout(), cmd.ErrOrStderr(), time.Second
+		script.Env = env
+		script.Stdin = bytes.NewReader(input)
+		script.Stdout = cmd.OutOrStdout()
+		script.Stderr = cmd.ErrOrStderr()
+		script.WaitDelay = time.Second
+
+		// ErrWaitDelay means that the script succeeded, but left a background process that keeps its output open.
 		err := script.Run()
-		if done := err == nil || errors.Is(err, exec.ErrWaitDelay); done || cmd.Context().Err() != nil {
-			return done
+		if err == nil || errors.Is(err, exec.ErrWaitDelay) {
+			return true
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the command for event %d failed: %v; trying again\n", e.Sequence, err)
+
+		if cmd.Context().Err() == nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the command for event %d failed: %v; trying again\n",
+				event.Sequence, err)
+		}
 		return false
 	})
 }
 
+// eventLine formats an event as one line of text.
 func eventLine(e client.Event) string {
 	_, verb, _ := strings.Cut(e.Type, ".")
-	what := []string{e.Repository}
-	if e.Tag != "" {
-		what[0] += ":" + e.Tag
-	}
+	details := []string{image{repo: e.Repository, tag: e.Tag}.String()}
+
 	switch {
 	case e.Subject != "":
-		verb, what = "attached", append(what, shortDigest(e.Digest), "to "+shortDigest(e.Subject), e.ArtifactType)
+		verb = "attached"
+		details = append(details, shortDigest(e.Digest), "to "+shortDigest(e.Subject), e.ArtifactType)
 	case e.Digest != "":
-		what = append(what, shortDigest(e.Digest), size(e.Size))
+		details = append(details, shortDigest(e.Digest), size(e.Size))
 	case e.Previous != "":
-		what = append(what, shortDigest(e.Previous))
+		details = append(details, shortDigest(e.Previous))
 	case e.To != "" && e.To != e.Repository:
-		what = append(what, "to "+e.To)
+		details = append(details, "to "+e.To)
 	}
+
 	return fmt.Sprintf("%d  %s  %-9s  %-8s  %s", e.Sequence, e.Time.Local().Format(time.DateTime),
-		cmp.Or(e.By, "anonymous"), verb, strings.TrimSpace(strings.Join(what, "  ")))
+		userName(e.By), verb, strings.TrimSpace(strings.Join(details, "  ")))
 }

@@ -13,51 +13,66 @@ import (
 )
 
 func newFind() *cobra.Command {
-	o, in := &controlOptions{}, client.FindRequest{}
+	o := &controlOptions{}
+	var request client.FindRequest
+
 	cmd := &cobra.Command{
-		Use: "find TEXT [PATTERN]", Short: "Find the images with a package or a vulnerability", Args: cobra.RangeArgs(1, 2),
+		Use:   "find TEXT [PATTERN]",
+		Short: "Find the images with a package or a vulnerability",
 		Long: "TEXT is the ID of a vulnerability, or a part of a package's name. Pier searches the newest scan report\n" +
 			"and SBOM of each tagged image that you may pull. It doesn't scan images itself.",
 		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'",
+		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if in.Text = args[0]; len(args) > 1 {
-				in.Pattern = args[1]
-			}
-			if name, _, _ := strings.Cut(in.Text, "@"); name != "" && name != in.Text {
-				return usageError("search for %s without a version; the result shows the versions", name)
-			}
-			found := client.Found{Matches: []client.Match{}}
-			for page, err := range pages(cmd, o, client.Find, in, nextMatches) {
-				if err != nil {
-					return err
-				}
-				found.Add(page)
-			}
-			if in.Pattern != "" && !in.InUse && found.Searched.Images == 0 {
-				return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", in.Pattern)
-			}
-			return o.print(cmd, found, func(w io.Writer) {
-				printMatches(w, found.Matches)
-				printSearched(w, found)
-			})
+			request.Text = args[0]
+			request.Pattern = optionalArg(args[1:])
+			return o.findImages(cmd, request)
 		},
 	}
 	o.addFlags(cmd)
-	cmd.Flags().BoolVar(&in.InUse, "in-use", false, "search only the images in use, also those without a tag")
+	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images in use, also those without a tag")
+
 	return cmd
+}
+
+func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindRequest) error {
+	// A leading @ doesn't introduce a version. It belongs to the name of a scoped package, such as @babel/core.
+	if name, _, hasVersion := strings.Cut(request.Text, "@"); hasVersion && name != "" {
+		return usageError("search for %s without a version; the result shows the versions", name)
+	}
+
+	found := client.Found{Matches: []client.Match{}}
+	for page, err := range pages(cmd, o, client.Find, request, nextMatches) {
+		if err != nil {
+			return err
+		}
+		found.Add(page)
+	}
+
+	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
+		return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
+	}
+
+	return o.print(cmd, found, func(w io.Writer) {
+		printMatches(w, found.Matches)
+		printSearched(w, found)
+	})
 }
 
 func printMatches(w io.Writer, matches []client.Match) {
 	if len(matches) == 0 {
 		return
 	}
-	findings := slices.ContainsFunc(matches, func(m client.Match) bool { return m.ID != "" })
+
+	hasVulnerabilities := slices.ContainsFunc(matches, func(m client.Match) bool { return m.ID != "" })
 	row := func(cells ...string) {
-		if !findings {
+		// The SEVERITY and FIXED IN columns apply only to vulnerabilities.
+		if !hasVulnerabilities {
 			cells = slices.Delete(cells, 3, 5)
 		}
 		fmt.Fprintln(w, strings.Join(cells, "\t"))
 	}
+
 	row("IMAGE", "PACKAGE", "VERSION", "SEVERITY", "FIXED IN", "REPORTED", "BY")
 	for _, m := range matches {
 		name := m.Repository + ":" + strings.Join(m.Tags, ",")
@@ -67,27 +82,29 @@ func printMatches(w io.Writer, matches []client.Match) {
 		if m.Platform != "" {
 			name += " (" + m.Platform + ")"
 		}
+
 		row(name, m.Package, cmp.Or(m.Version, "-"), cmp.Or(m.Severity, "-"), cmp.Or(m.Fixed, "-"), ago(m.Pushed),
 			userName(m.By))
 	}
 }
 
-// printSearched says how many images the search could say nothing about.
+// printSearched prints how many images matched, and how many couldn't be searched completely and why.
 func printSearched(w io.Writer, found client.Found) {
-	images, n := map[string]bool{}, found.Searched
+	images := map[string]bool{}
 	for _, m := range found.Matches {
 		images[m.Repository+"@"+m.Digest] = true
 	}
-	fmt.Fprintf(w, "found in %d of %s\n", len(images), counted(n.Images, "image"))
-	for _, gap := range []struct {
-		images int
-		text   string
-	}{
-		{n.NoReport, "without a scan report or an SBOM"}, {n.NotScanned - n.NoReport, "with an SBOM, but not scanned"},
-		{n.Unreadable, "with a report that can't be read"}, {n.Cut, "with further matches; search for a longer text"},
-	} {
-		if gap.images > 0 {
-			fmt.Fprintln(w, counted(gap.images, "image"), gap.text)
+
+	searched := found.Searched
+	fmt.Fprintf(w, "found in %d of %s\n", len(images), counted(searched.Images, "image"))
+
+	printGap := func(count int, reason string) {
+		if count > 0 {
+			fmt.Fprintln(w, counted(count, "image"), reason)
 		}
 	}
+	printGap(searched.NoReport, "without a scan report or an SBOM")
+	printGap(searched.NotScanned-searched.NoReport, "with an SBOM, but not scanned")
+	printGap(searched.Unreadable, "with a report that can't be read")
+	printGap(searched.Cut, "with further matches; search for a longer text")
 }

@@ -9,22 +9,32 @@ import (
 
 func newHealth() *cobra.Command {
 	o := &controlOptions{}
-	push := false
+	var push bool
+
 	cmd := &cobra.Command{
-		Use: "health", Short: "Check whether a node can serve pulls", Args: cobra.NoArgs,
+		Use:   "health",
+		Short: "Check whether a node can serve pulls",
 		Long: "With --push, the node must accept pushes too.\n\n" +
 			"Exit code: 0 ready, 1 not ready.",
 		Example: "  pier health\n  pier health --push --data-dir /data",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
-			defer cancel()
-			if err := o.client().Health(ctx, push); err != nil {
-				return err
-			}
-			return o.show(cmd, map[string]bool{"ready": true}, "ready")
+			return o.checkHealth(cmd, push)
 		},
 	}
 	o.addFlags(cmd)
 	cmd.Flags().BoolVar(&push, "push", false, "also check that the node accepts pushes")
+
 	return cmd
+}
+
+func (o *controlOptions) checkHealth(cmd *cobra.Command, push bool) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
+	defer cancel()
+
+	if err := o.client().Health(ctx, push); err != nil {
+		return err
+	}
+
+	return o.show(cmd, map[string]bool{"ready": true}, "ready")
 }

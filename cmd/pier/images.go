@@ -14,22 +14,27 @@ import (
 	"pier/internal/units"
 )
 
-// image is an argument that names a repository, a tag or an image by its digest.
-type image struct{ repo, tag, digest string }
-
-func parseImage(text string) image {
-	if repo, digest, ok := strings.Cut(text, "@"); ok {
-		i := parseImage(repo) // Kubernetes and Docker print NAME:TAG@DIGEST
-		i.digest = digest
-		return i
-	}
-	if i := strings.LastIndexByte(text, ':'); i > strings.LastIndexByte(text, '/') {
-		return image{repo: text[:i], tag: text[i+1:]}
-	}
-	return image{repo: text}
+// image is a parsed command-line argument of the form REPOSITORY[:TAG][@DIGEST]. Missing parts are empty.
+type image struct {
+	repo   string
+	tag    string
+	digest string
 }
 
-// parseTag parses an argument that must name a tag.
+// parseImage splits an argument into its parts without validating them. It accepts a tag and a digest together, because
+// Kubernetes and Docker print image names in that form.
+func parseImage(text string) image {
+	name, digest, _ := strings.Cut(text, "@")
+
+	// A colon before the last slash separates a host from its port.
+	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, '/') {
+		return image{repo: name[:colon], tag: name[colon+1:], digest: digest}
+	}
+
+	return image{repo: name, digest: digest}
+}
+
+// parseTag is like parseImage, but returns a usage error if the argument has no tag.
 func parseTag(text string) (image, error) {
 	i := parseImage(text)
 	if i.tag == "" {
@@ -38,6 +43,7 @@ func parseTag(text string) (image, error) {
 	return i, nil
 }
 
+// String returns the name to display: the repository with the tag if there is one, or else with the abbreviated digest.
 func (i image) String() string {
 	switch {
 	case i.tag != "":
@@ -48,7 +54,7 @@ func (i image) String() string {
 	return i.repo
 }
 
-// shortDigest shortens a digest for people.
+// shortDigest abbreviates a digest to its algorithm and twelve hex digits for display.
 func shortDigest(digest string) string {
 	if algorithm, hex, ok := strings.Cut(digest, ":"); ok && len(hex) > 12 {
 		return algorithm + ":" + hex[:12]
@@ -56,12 +62,14 @@ func shortDigest(digest string) string {
 	return digest
 }
 
-// hasDigest reports whether a digest begins with short, which may lack the algorithm.
+// hasDigest reports whether short is an abbreviation of the digest, with or without the algorithm. An empty
+// abbreviation matches every digest.
 func hasDigest(digest, short string) bool {
 	_, hex, _ := strings.Cut(digest, ":")
 	return strings.HasPrefix(digest, short) || strings.HasPrefix(hex, short)
 }
 
+// ago formats a time relative to now, as in "3 hours ago". It shows the zero time as "never".
 func ago(t time.Time) string {
 	if t.IsZero() {
 		return "never"
@@ -69,10 +77,11 @@ func ago(t time.Time) string {
 	return humanize.Time(t)
 }
 
-// userName returns the name to show for the author of a change. A caller without a login has an empty name.
+// userName returns the name to display for the author of a change. Anonymous callers are recorded with an empty name.
 func userName(by string) string { return cmp.Or(by, "anonymous") }
 
-func day(t time.Time) string { return t.Local().Format("2006-01-02") }
+// day formats the date of t in the local time zone.
+func day(t time.Time) string { return t.Local().Format(time.DateOnly) }
 
 // listMatching returns the items whose repository matches a pattern. list asks the node, which does the filtering.
 //
@@ -139,27 +148,36 @@ func (o *controlOptions) tags(
 	return tags, false, nil
 }
 
-// undoPeriod returns the shortest time for which the repositories can restore deleted images, such as 14d.
-func (o *controlOptions) undoPeriod(cmd *cobra.Command, repos ...string) (shortest string, err error) {
-	var least time.Duration
+// undoPeriod returns how long deleted images remain restorable, such as "14d". If the repositories have different
+// policies, it returns the shortest of their periods.
+func (o *controlOptions) undoPeriod(cmd *cobra.Command, repos ...string) (string, error) {
+	var shortest time.Duration
+	var shortestText string
+
 	for _, repo := range slices.Compact(repos) {
 		policies, err := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
 		if err != nil {
 			return "", err
 		}
+
 		undo := defaultUndo
 		if i := slices.IndexFunc(policies, func(p client.Policy) bool { return p.Undo != "" }); i >= 0 {
 			undo = policies[i].Undo
 		}
-		d, err := units.ParsePositiveDuration(undo)
+
+		period, err := units.ParsePositiveDuration(undo)
 		if err != nil {
 			return "", err
 		}
-		if shortest == "" || d < least {
-			shortest, least = undo, d
+
+		if shortestText == "" || period < shortest {
+			shortest = period
+			shortestText = undo
 		}
 	}
-	return shortest, nil
+
+	return shortestText, nil
 }
 
+// defaultUndo is how long the nodes keep deleted images restorable when no policy sets --undo.
 const defaultUndo = "14d"

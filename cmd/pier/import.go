@@ -24,23 +24,27 @@ const importHelp = "SOURCE is one of these. The command only reads it.\n\n" +
 	"that fails doesn't stop the others; the exit code is then 1. After an interruption, run the command\n" +
 	"again: it sends only what is still missing."
 
-// importOptions are the flags of `pier import`.
+// importOptions holds the flags of `pier import`.
 type importOptions struct {
 	controlOptions
-	copy                 transfer.ImportOptions
-	open                 transfer.OpenOptions
-	passwordFile, caFile string
+	copy         transfer.ImportOptions
+	open         transfer.OpenOptions
+	passwordFile string
+	caFile       string
 }
 
 func newImport() *cobra.Command {
 	o := &importOptions{}
+
 	cmd := &cobra.Command{
-		Use: "import SOURCE [PATTERN...]", Short: "Copy images from a directory, a file or another registry",
-		Args: cobra.MinimumNArgs(1), Long: importHelp,
+		Use:   "import SOURCE [PATTERN...]",
+		Short: "Copy images from a directory, a file or another registry",
+		Long:  importHelp,
 		Example: "  pier import /var/lib/registry --dry-run\n" +
 			"  pier import tuesday.tar\n" +
 			"  pier import https://old.lan 'team/**' --as legacy --user alice --password-file old.txt\n" +
 			"  docker save alpine:3 | pier import - --full-names",
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.copy.Patterns = args[1:]
 			if err := o.check(cmd, args[0]); err != nil {
@@ -50,43 +54,60 @@ func newImport() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd)
-	f := cmd.Flags()
-	f.StringVar(&o.copy.As, "as", "", "prefix for the names here; with one PATTERN, it replaces the part before the *")
-	f.BoolVar(&o.open.FullNames, "full-names", false,
+
+	flags := cmd.Flags()
+	flags.StringVar(&o.copy.As, "as", "", "prefix for the names here; with one PATTERN, it replaces the part before the *")
+	flags.BoolVar(&o.open.FullNames, "full-names", false,
 		"keep the registry in the names of a saved file, as in docker.io/library/alpine")
-	f.BoolVar(&o.copy.DryRun, "dry-run", false, "count what would be copied; change nothing")
-	f.BoolVar(&o.copy.Replace, "replace", false, "move a tag also if a newer image has it here")
-	f.BoolVar(&o.copy.ByCreation, "by-creation", false,
+	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "count what would be copied; change nothing")
+	flags.BoolVar(&o.copy.Replace, "replace", false, "move a tag also if a newer image has it here")
+	flags.BoolVar(&o.copy.ByCreation, "by-creation", false,
 		"date tags by their images; use it if a copy of the directory has lost the times of its files")
-	f.BoolVar(&o.copy.AnyOrder, "any-order", false, "import a bundle also if the one before it is missing")
-	f.StringVar(&o.open.User, "user", "", "user to log in with at the source")
-	f.StringVar(&o.passwordFile, "password-file", "", "file with the password or token of --user; - for standard input")
-	f.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
+	flags.BoolVar(&o.copy.AnyOrder, "any-order", false, "import a bundle also if the one before it is missing")
+	flags.StringVar(&o.open.User, "user", "", "user to log in with at the source")
+	flags.StringVar(&o.passwordFile, "password-file", "",
+		"file with the password or token of --user; - for standard input")
+	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
+
 	return cmd
 }
 
-// check refuses wrong flags, and reads the files that they name.
-func (o *importOptions) check(cmd *cobra.Command, source string) (err error) {
-	switch err := o.copy.Check(); {
-	case slices.ContainsFunc(o.copy.Patterns, isArchive):
+// check validates the patterns and flags, and loads the CA certificate and the password from their files.
+func (o *importOptions) check(cmd *cobra.Command, source string) error {
+	if slices.ContainsFunc(o.copy.Patterns, isArchive) {
 		return usageError("import one file at a time")
-	case err != nil:
+	}
+	if err := o.copy.Check(); err != nil {
 		return usageError("%w", err)
-	case o.open.User+o.passwordFile+o.caFile != "" && !transfer.IsRegistry(source):
+	}
+
+	hasUser := o.open.User != ""
+	hasPassword := o.passwordFile != ""
+	hasRegistryFlags := hasUser || hasPassword || o.caFile != ""
+	if hasRegistryFlags && !transfer.IsRegistry(source) {
 		return usageError("--user, --password-file and --ca are for a registry; name it by its URL, such as https://old.lan")
-	case (o.open.User == "") != (o.passwordFile == ""):
+	}
+	if hasUser != hasPassword {
 		return usageError("use --user and --password-file together")
 	}
+
 	if o.caFile != "" {
 		ca, err := os.ReadFile(o.caFile)
-		if o.open.CA = string(ca); err != nil {
+		if err != nil {
 			return err
 		}
+		o.open.CA = string(ca)
 	}
-	if o.passwordFile != "" {
-		o.open.Password, err = readSecret(cmd, o.passwordFile)
+
+	if hasPassword {
+		password, err := readSecret(cmd, o.passwordFile)
+		if err != nil {
+			return err
+		}
+		o.open.Password = password
 	}
-	return err
+
+	return nil
 }
 
 // isArchive reports whether an argument names an existing tar archive.
@@ -96,25 +117,33 @@ func isArchive(arg string) bool {
 }
 
 func (o *importOptions) run(cmd *cobra.Command, name string) error {
-	if o.open.Version = versionText(); name == "-" {
+	if name == "-" {
 		name = "/dev/stdin"
 	}
+
+	o.open.Version = versionText()
 	source, err := transfer.Open(cmd.Context(), name, o.open)
 	if err != nil {
 		return orInterrupted(cmd, err, "nothing was changed")
 	}
 	defer func() { _ = source.Close() }()
+
 	bar := newProgress(cmd)
-	o.copy.Progress, o.copy.Warn = copyProgress(bar), o.warn
-	r, err := transfer.Import(cmd.Context(), source, o.client(), o.copy)
+	o.copy.Progress = copyProgress(bar)
+	o.copy.Warn = o.warn
+	result, err := transfer.Import(cmd.Context(), source, o.client(), o.copy)
 	bar.clear()
-	if _, refused := errors.AsType[*transfer.OrderError](err); refused {
+
+	if _, isOutOfOrder := errors.AsType[*transfer.OrderError](err); isOutOfOrder {
 		return fmt.Errorf("%w, or add --any-order", err)
-	} else if err != nil {
-		printFailures(cmd.ErrOrStderr(), r)
+	}
+	if err != nil {
+		printFailures(cmd.ErrOrStderr(), result)
 		return orInterrupted(cmd, err, "run the command again to copy the rest")
 	}
-	return exitUnless(r.Failed == 0, 1, o.print(cmd, r, func(w io.Writer) { o.summarize(w, r) }))
+
+	err = o.print(cmd, result, func(w io.Writer) { o.summarize(w, result) })
+	return exitUnless(result.Failed == 0, exitFailure, err)
 }
 
 func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
@@ -128,12 +157,16 @@ func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
 	if r.Referrers > 0 {
 		tags = append(tags, counted(r.Referrers, "referrer")+" added")
 	}
+
 	fmt.Fprintf(w, "%s: %s; %s copied\n", counted(r.Repositories, "repository"), strings.Join(tags, ", "), size(r.Bytes))
-	if printFailures(w, r); o.copy.DryRun {
+	printFailures(w, r)
+
+	if o.copy.DryRun {
 		fmt.Fprintln(w, "nothing was changed (--dry-run)")
 	}
 }
 
+// copyProgress returns a callback that shows the progress of an import or export on the bar.
 func copyProgress(bar *progress) func(transfer.Result) {
 	return func(r transfer.Result) {
 		text := fmt.Sprintf("%s of %s, %s", humanize.Comma(int64(r.Done)), counted(r.Images, "image"), size(r.Bytes))
@@ -141,13 +174,17 @@ func copyProgress(bar *progress) func(transfer.Result) {
 	}
 }
 
+// printFailures lists the images that an import or export couldn't copy, with the reason for each.
 func printFailures(w io.Writer, r transfer.Result) {
 	if r.Failed > 0 {
 		fmt.Fprintf(w, "%d could not be copied:\n", r.Failed)
 	}
-	for _, f := range r.Failures {
-		fmt.Fprintln(w, strings.NewReplacer("\n", " ", "\t", " ").Replace("  "+f.Image+": "+f.Reason))
+
+	singleLine := strings.NewReplacer("\n", " ", "\t", " ")
+	for _, failure := range r.Failures {
+		fmt.Fprintln(w, singleLine.Replace("  "+failure.Image+": "+failure.Reason))
 	}
+
 	if more := r.Failed - len(r.Failures); more > 0 {
 		fmt.Fprintf(w, "  and %d more\n", more)
 	}

@@ -15,101 +15,139 @@ import (
 	"pier/cmd/pier/workloads"
 )
 
-// shownNames is how many images or hosts a line names.
+// shownNames is the maximum number of images or hosts that a message lists by name.
 const shownNames = 10
 
 func newInUse() *cobra.Command {
 	o := &controlOptions{}
+
 	return o.group("in-use", "Report the images that run, so that policies keep them",
 		"  kubectl get pods -A -o json | pier in-use set\n  pier in-use ls",
-		newInUseSet(o), newInUseList(o),
-		&cobra.Command{
-			Use: "rm NAME", Short: "Remove a list, so that policies can delete its images", Args: cobra.ExactArgs(1),
-			Example: "  pier in-use rm staging",
-			RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
-				return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
-			}),
-		},
-	)
+		newInUseSet(o), newInUseList(o), newInUseRemove(o))
+}
+
+func newInUseRemove(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm NAME",
+		Short:   "Remove a list, so that policies can delete its images",
+		Example: "  pier in-use rm staging",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
+		}),
+	}
 }
 
 func newInUseSet(o *controlOptions) *cobra.Command {
-	var in client.InUseRequest
+	var name string
 	var hosts []string
 	var inCluster bool
+
 	cmd := &cobra.Command{
-		Use: "set", Short: "Replace your list of the images that run", Args: cobra.NoArgs,
+		Use:   "set",
+		Short: "Replace your list of the images that run",
 		Long: "Standard input is the JSON of kubectl, or has the name of one image on each line. Only names with the\n" +
 			"host of this registry count, in repositories that you may pull.\n\n" +
 			"A list never expires. An empty, incomplete or too large list is refused, and the old one stays.",
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
 			"  docker ps --format '{{.Image}}' | pier in-use set\n  pier in-use set --in-cluster",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			all, err := readWorkloads(cmd, inCluster)
-			if err == nil {
-				in.Images, err = o.ownImages(cmd, all, hosts)
-			}
-			if err != nil {
-				return err
-			}
-			_, err = callAndPrint(cmd, o, client.SetInUse, in, func(w io.Writer, l client.InUseList) {
-				fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
-				if len(l.Missing) > 0 {
-					fmt.Fprintf(w, "; missing here, or without the right pull: %s", firstNames(l.Missing))
-				}
-				fmt.Fprintln(w)
-			})
-			return err
+			return o.setInUse(cmd, name, hosts, inCluster)
 		},
 	}
-	f := cmd.Flags()
-	f.StringVar(&in.Name, "name", "", "name of the list, for administrators (default: your name)")
-	f.StringSliceVar(&hosts, "host", nil, "further names under which machines reach this registry")
-	f.BoolVar(&inCluster, "in-cluster", false, "ask the API server of the Kubernetes cluster that this pod runs in")
+
+	flags := cmd.Flags()
+	flags.StringVar(&name, "name", "", "name of the list, for administrators (default: your name)")
+	flags.StringSliceVar(&hosts, "host", nil, "further names under which machines reach this registry")
+	flags.BoolVar(&inCluster, "in-cluster", false, "ask the API server of the Kubernetes cluster that this pod runs in")
+
 	return cmd
 }
 
+func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []string, inCluster bool) error {
+	running, err := readWorkloads(cmd, inCluster)
+	if err != nil {
+		return err
+	}
+
+	images, err := o.ownImages(cmd, running, hosts)
+	if err != nil {
+		return err
+	}
+
+	_, err = callAndPrint(cmd, o, client.SetInUse, client.InUseRequest{Name: name, Images: images}, printInUseSummary)
+	return err
+}
+
+func printInUseSummary(w io.Writer, l client.InUseList) {
+	fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
+	if len(l.Missing) > 0 {
+		fmt.Fprintf(w, "; missing here, or without the right pull: %s", firstNames(l.Missing))
+	}
+	fmt.Fprintln(w)
+}
+
+// readWorkloads returns the running images, either from the Kubernetes API server or from standard input.
 func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error) {
 	if inCluster {
-		return workloads.Cluster{
-			Host: os.Getenv("KUBERNETES_SERVICE_HOST"), Port: os.Getenv("KUBERNETES_SERVICE_PORT"),
+		cluster := workloads.Cluster{
+			Host:       os.Getenv("KUBERNETES_SERVICE_HOST"),
+			Port:       os.Getenv("KUBERNETES_SERVICE_PORT"),
 			AccountDir: workloads.ServiceAccountDir,
-		}.Read(cmd.Context())
+		}
+		return cluster.Read(cmd.Context())
 	}
+
 	if _, ok := terminal(cmd); ok {
 		return nil, usageError("send the list to standard input, such as `kubectl get pods -A -o json | pier in-use set`")
 	}
+
 	return workloads.Read(cmd.InOrStdin())
 }
 
-// ownImages returns the names of the images that are in this registry, or at one of the further hosts.
-func (o *controlOptions) ownImages(cmd *cobra.Command, all workloads.Images, hosts []string) (out []string, err error) {
+// ownImages returns the sorted names of the images that come from this registry, or an error if there are none. aliases
+// lists additional host names of this registry.
+func (o *controlOptions) ownImages(cmd *cobra.Command, all workloads.Images, aliases []string) ([]string, error) {
+	if len(all) == 0 {
+		return nil, errors.New("the list has no image with the host of a registry, so the old list stays")
+	}
+
+	var names []string
 	isOwn := map[string]bool{}
-	for i := range all {
-		own, asked := isOwn[i.Host]
-		if !asked {
-			if own = slices.Contains(hosts, i.Host) || slices.Contains(hosts, hostName(i.Host)); !own {
-				if own, err = o.isOwnHost(cmd, i.Host); err != nil {
-					return nil, err
-				}
+
+	for img := range all {
+		if _, checked := isOwn[img.Host]; !checked {
+			own, err := o.isOwnHostOrAlias(cmd, img.Host, aliases)
+			if err != nil {
+				return nil, err
 			}
-			isOwn[i.Host] = own
+			isOwn[img.Host] = own
 		}
-		if own {
-			out = append(out, i.Name)
+
+		if isOwn[img.Host] {
+			names = append(names, img.Name)
 		}
 	}
-	switch {
-	case len(all) == 0:
-		return nil, errors.New("the list has no image with the host of a registry, so the old list stays")
-	case len(out) == 0:
+
+	if len(names) == 0 {
 		return nil, fmt.Errorf("the list has no image of this registry, so the old list stays; if one of its hosts is this "+
 			"registry, name it with --host: %s", firstNames(slices.Sorted(maps.Keys(isOwn))))
 	}
-	return slices.Compact(slices.Sorted(slices.Values(out))), nil
+
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
-// firstNames returns the first names, and the number of the others.
+func (o *controlOptions) isOwnHostOrAlias(cmd *cobra.Command, host string, aliases []string) (bool, error) {
+	if slices.Contains(aliases, host) || slices.Contains(aliases, hostName(host)) {
+		return true, nil
+	}
+
+	return o.isOwnHost(cmd, host)
+}
+
+// firstNames joins names with commas. It cuts a long list short, as in "a, b and 3 more".
 func firstNames(names []string) string {
 	if len(names) <= shownNames {
 		return strings.Join(names, ", ")
@@ -119,30 +157,37 @@ func firstNames(names []string) string {
 
 func newInUseList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [NAME]", Short: "List the lists, or the images of one", Args: cobra.MaximumNArgs(1),
+		Use:     "ls [NAME]",
+		Short:   "List the lists, or the images of one",
 		Example: "  pier in-use ls\n  pier in-use ls prod",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return runQuery(o, client.ListInUse, printInUseLists)(cmd, args)
-			}
-			all, err := callAPI(cmd, o, client.ListInUse, client.None{})
-			if err != nil {
-				return err
-			}
-			i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
-			if i < 0 {
-				return fmt.Errorf("no list has the name %s; `pier in-use ls` shows the lists", args[0])
-			}
-			return o.print(cmd, all[i], func(w io.Writer) {
-				for _, name := range all[i].Images {
-					fmt.Fprintln(w, name)
-				}
-				for _, name := range all[i].Missing {
-					fmt.Fprintln(w, name, "(missing here)")
-				}
-			})
-		},
+		Args:    cobra.MaximumNArgs(1),
+		RunE:    o.listInUse,
 	}
+}
+
+func (o *controlOptions) listInUse(cmd *cobra.Command, args []string) error {
+	all, err := callAPI(cmd, o, client.ListInUse, client.None{})
+	if err != nil {
+		return err
+	}
+
+	if len(args) == 0 {
+		return o.print(cmd, all, func(w io.Writer) { printInUseLists(w, all) })
+	}
+
+	i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
+	if i < 0 {
+		return fmt.Errorf("no list has the name %s; `pier in-use ls` shows the lists", args[0])
+	}
+
+	return o.print(cmd, all[i], func(w io.Writer) {
+		for _, name := range all[i].Images {
+			fmt.Fprintln(w, name)
+		}
+		for _, name := range all[i].Missing {
+			fmt.Fprintln(w, name, "(missing here)")
+		}
+	})
 }
 
 func printInUseLists(w io.Writer, lists []client.InUseList) {

@@ -14,13 +14,13 @@ import (
 
 const (
 	kubeletAPI = "credentialprovider.kubelet.k8s.io/v1"
-	// robotAnnotation is the annotation of a service account that names its robot.
-	robotAnnotation   = "pier-robot"
+	// robotAnnotation is the annotation with which a Kubernetes service account chooses the robot to log in as.
+	robotAnnotation = "pier-robot"
+	// maxKubeletRequest is the maximum size of the kubelet's request in bytes.
 	maxKubeletRequest = 1 << 20
 )
 
-// kubeletRequest and kubeletResponse are CredentialProviderRequest and CredentialProviderResponse of k8s.io/kubelet.
-// That module is too large a dependency for two structs.
+// kubeletRequest mirrors CredentialProviderRequest in k8s.io/kubelet, which is too large a dependency for two structs.
 type kubeletRequest struct {
 	APIVersion  string            `json:"apiVersion"`
 	Kind        string            `json:"kind"`
@@ -29,12 +29,13 @@ type kubeletRequest struct {
 	Annotations map[string]string `json:"serviceAccountAnnotations"`
 }
 
+// kubeletResponse mirrors CredentialProviderResponse in k8s.io/kubelet.
 type kubeletResponse struct {
 	APIVersion    string                        `json:"apiVersion"`
 	Kind          string                        `json:"kind"`
 	CacheKeyType  string                        `json:"cacheKeyType"`
 	CacheDuration string                        `json:"cacheDuration"`
-	Auth          map[string]kubeletCredentials `json:"auth,omitempty"` // by registry
+	Auth          map[string]kubeletCredentials `json:"auth,omitempty"` // The keys are registry hosts.
 }
 
 type kubeletCredentials struct {
@@ -44,54 +45,76 @@ type kubeletCredentials struct {
 
 func newKubeletCredentials() *cobra.Command {
 	return &cobra.Command{
-		Use: "kubelet-credentials", Short: "Let a kubelet pull with its pod's service account token", Args: cobra.NoArgs,
+		Use:   "kubelet-credentials",
+		Short: "Let a kubelet pull with its pod's service account token",
 		Long: "The kubelet runs this command as a credential provider. It reads a request from standard input, and\n" +
 			"answers with the pod's token as the password. The user name is the service account's annotation\n" +
 			robotAnnotation + ", or else its namespace. The command uses no network.",
 		Example: "  pier kubelet-credentials < request.json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			var in kubeletRequest
-			if err := json.NewDecoder(io.LimitReader(cmd.InOrStdin(), maxKubeletRequest)).Decode(&in); err != nil {
-				return fmt.Errorf("read the kubelet's request: %w", err)
-			}
-			out, err := in.response()
-			if err != nil {
-				return err
-			}
-			return json.NewEncoder(cmd.OutOrStdout()).Encode(out)
-		},
+		Args:    cobra.NoArgs,
+		RunE:    runKubeletCredentials,
 	}
 }
 
-func (in kubeletRequest) response() (kubeletResponse, error) {
-	// The kubelet must not cache the answer, since the password is a token that expires.
-	out := kubeletResponse{
-		APIVersion: kubeletAPI, Kind: "CredentialProviderResponse", CacheKeyType: "Registry", CacheDuration: "0s",
+func runKubeletCredentials(cmd *cobra.Command, _ []string) error {
+	var request kubeletRequest
+	input := io.LimitReader(cmd.InOrStdin(), maxKubeletRequest)
+	if err := json.NewDecoder(input).Decode(&request); err != nil {
+		return fmt.Errorf("read the kubelet's request: %w", err)
 	}
-	if in.APIVersion != kubeletAPI || in.Kind != "CredentialProviderRequest" || in.Image == "" {
-		return out, errors.New("want a CredentialProviderRequest with an image; set the provider's apiVersion to " +
-			kubeletAPI)
+
+	response, err := request.response()
+	if err != nil {
+		return err
 	}
-	if in.Token == "" { // a pod without a service account, such as a static pod
-		return out, nil
+
+	return json.NewEncoder(cmd.OutOrStdout()).Encode(response)
+}
+
+// response returns the credentials for the requested image: a robot's name, with the pod's token as the password.
+func (r kubeletRequest) response() (kubeletResponse, error) {
+	if r.APIVersion != kubeletAPI || r.Kind != "CredentialProviderRequest" || r.Image == "" {
+		return kubeletResponse{}, errors.New(
+			"want a CredentialProviderRequest with an image; set the provider's apiVersion to " + kubeletAPI)
 	}
-	robot := cmp.Or(in.Annotations[robotAnnotation], namespaceOf(in.Token))
+
+	response := kubeletResponse{
+		APIVersion:   kubeletAPI,
+		Kind:         "CredentialProviderResponse",
+		CacheKeyType: "Registry",
+		// The kubelet must not cache the credentials, because the pod's token expires.
+		CacheDuration: "0s",
+	}
+
+	// A pod without a service account, such as a static pod, gets no credentials.
+	if r.Token == "" {
+		return response, nil
+	}
+
+	robot := cmp.Or(r.Annotations[robotAnnotation], namespaceOf(r.Token))
 	if robot == "" {
-		return out, errors.New("the token names no namespace; give the service account the annotation " + robotAnnotation)
+		return kubeletResponse{}, errors.New(
+			"the token names no namespace; give the service account the annotation " + robotAnnotation)
 	}
-	registry, _, _ := strings.Cut(in.Image, "/")
-	out.Auth = map[string]kubeletCredentials{registry: {Username: robot, Password: in.Token}}
-	return out, nil
+
+	registry, _, _ := strings.Cut(r.Image, "/")
+	response.Auth = map[string]kubeletCredentials{registry: {Username: robot, Password: r.Token}}
+	return response, nil
 }
 
-// namespaceOf returns the namespace of a service account token, or "". It doesn't verify the token: the registry does.
+// namespaceOf returns the namespace in a service account token, or "" for any other token. It doesn't verify the
+// token's signature, because the registry does that when the kubelet logs in.
 func namespaceOf(token string) string {
 	var claims jwt.RegisteredClaims
-	_, _, err := jwt.NewParser().ParseUnverified(token, &claims)
-	account, ok := strings.CutPrefix(claims.Subject, "system:serviceaccount:")
-	if err != nil || !ok {
+	if _, _, err := jwt.NewParser().ParseUnverified(token, &claims); err != nil {
 		return ""
 	}
+
+	account, ok := strings.CutPrefix(claims.Subject, "system:serviceaccount:")
+	if !ok {
+		return ""
+	}
+
 	namespace, _, _ := strings.Cut(account, ":")
 	return namespace
 }

@@ -10,7 +10,7 @@ import (
 	"pier/internal/disk"
 )
 
-// lastServerPath returns the file with the URL of the last `pier login`.
+// lastServerPath returns the path of the file that stores the server URL of the most recent `pier login`.
 func lastServerPath() (string, error) {
 	path, err := loginsPath()
 	return filepath.Join(filepath.Dir(path), "server"), err
@@ -27,24 +27,32 @@ func saveLastServer(server string) error {
 	})
 }
 
-// lastServer returns the server of the last `pier login`. It returns "" if there was none, and after its logout.
+// lastServer returns the server URL of the most recent `pier login`. It returns "" if the user has never logged in, or
+// has since logged out of that server.
 func lastServer() string {
 	path, err := lastServerPath()
 	if err != nil {
 		return ""
 	}
-	server, _ := os.ReadFile(path) // empty without the file
-	if all, err := readLogins(); err == nil {
-		if _, ok := all[string(server)]; !ok {
-			return ""
-		}
+
+	// The file doesn't exist before the first login, which leaves the URL empty.
+	data, _ := os.ReadFile(path)
+	server := string(data)
+
+	saved, err := readLogins()
+	if err != nil {
+		return server // The command reports the error when it loads the credentials for this server.
 	}
-	return string(server)
+	if _, isLoggedIn := saved[server]; !isLoggedIn {
+		return ""
+	}
+
+	return server
 }
 
-// usesLastLogin reports whether a command without --server and --data-dir talks to the server of the last login. A node
-// on this machine comes first, also a stopped one. Commands about "this node" never go to another machine unless the
-// user names it.
+// usesLastLogin reports whether a command without --server and --data-dir talks to the server of the most recent login.
+// A node on this machine takes precedence, even if it is stopped. Commands that act on "this node" never go to another
+// machine unless the user names it.
 func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
 	switch cmd.CommandPath() {
 	case "pier login", "pier logout", "pier token":
@@ -52,7 +60,10 @@ func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
 	case "pier health", "pier cluster join", "pier cluster leave":
 		return false
 	}
+
 	_, err := os.Lstat(datadir.Socket(o.dataDir))
-	return os.IsNotExist(err) && !disk.DataMark.IsIn(o.dataDir) && os.Getenv("PIER_DATA_DIR") == "" &&
-		!cmd.Flags().Changed("server")
+	hasLocalNode := !os.IsNotExist(err) || disk.DataMark.IsIn(o.dataDir)
+	userChoseNode := os.Getenv("PIER_DATA_DIR") != "" || cmd.Flags().Changed("server")
+
+	return !hasLocalNode && !userChoseNode
 }

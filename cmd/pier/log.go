@@ -14,17 +14,20 @@ import (
 	"pier/internal/logqueue"
 )
 
-// logFlushTimeout is how long a process that ends waits for the reader of its log.
+// logFlushTimeout is how long an exiting process waits for its remaining log lines to be written.
 const logFlushTimeout = 3 * time.Second
 
-// withLog calls run with a logger that never waits for w, and with a function that returns the number of lost lines.
-// It also prints the error of run, since that must not wait for w either.
+// withLog calls run with a logger that drops lines rather than block on w, and with a function that counts the dropped
+// lines. If run fails, withLog prints the error through the same queue, so that a stalled w can't prevent the exit.
 func withLog(w io.Writer, cfg config.Config, run func(logger *slog.Logger, lost func() int64) error) error {
-	// These signals would end or stop the process when it writes to a closed pipe, or to a terminal from the background.
+	// SIGPIPE would kill the process when it logs to a closed pipe, and SIGTTOU would suspend it when it logs to a
+	// terminal from the background.
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGTTOU)
+
 	queue := logqueue.New(w)
 	logger := newLogger(queue, cfg)
-	slog.SetDefault(logger) // for libraries that use package log, such as net/http
+	slog.SetDefault(logger) // This also captures libraries that use the log package, such as net/http.
+
 	ctx, stop := context.WithCancel(context.Background())
 	written := make(chan struct{})
 	go func() {
@@ -33,24 +36,34 @@ func withLog(w io.Writer, cfg config.Config, run func(logger *slog.Logger, lost 
 			logger.Error("lines of this log were lost, because its reader stalled or failed", "lines", lost)
 		})
 	}()
+
 	err := run(logger, queue.Lost)
 	if err != nil {
 		fmt.Fprintln(queue, "pier:", disk.NameUser(err))
 	}
+
 	stop()
 	select {
 	case <-written:
 	case <-time.After(logFlushTimeout):
 	}
-	return exitUnless(err == nil, 1, nil)
+
+	if err != nil {
+		return &exitError{code: exitFailure}
+	}
+
+	return nil
 }
 
 func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
+	// Parsing can't fail, because the level was validated when the configuration was loaded.
 	var level slog.Level
-	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // validated with the settings
+	_ = level.UnmarshalText([]byte(cfg.LogLevel))
+
 	options := &slog.HandlerOptions{Level: level}
 	if cfg.LogFormat == "json" {
 		return slog.New(slog.NewJSONHandler(w, options))
 	}
+
 	return slog.New(slog.NewTextHandler(w, options))
 }

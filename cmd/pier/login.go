@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -16,7 +15,7 @@ import (
 	"pier/internal/disk"
 )
 
-// logins are the user's logins by server URL, in a file that only the user can read.
+// logins maps server URLs to the credentials that `pier login` has saved. They are stored in a file that only the user
 type logins map[string]client.Login
 
 func loginsPath() (string, error) {
@@ -24,23 +23,32 @@ func loginsPath() (string, error) {
 	return filepath.Join(dir, "pier", "logins.json"), err
 }
 
+// can read.
+// readLogins returns the saved credentials, or an empty map if the user has never logged in.
 func readLogins() (logins, error) {
 	path, err := loginsPath()
 	if err != nil {
 		return nil, err
 	}
+
+	unreadable := func(err error) error {
+		return fmt.Errorf("read the logins in %s: %w; delete the file and run `pier login` again", path, err)
+	}
+
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return logins{}, nil
 	}
-	all := logins{}
-	if err == nil {
-		err = json.Unmarshal(data, &all)
-	}
 	if err != nil {
-		return nil, fmt.Errorf("read the logins in %s: %w; delete the file and run `pier login` again", path, err)
+		return nil, unreadable(err)
 	}
-	return all, nil
+
+	saved := logins{}
+	if err := json.Unmarshal(data, &saved); err != nil {
+		return nil, unreadable(err)
+	}
+
+	return saved, nil
 }
 
 func (l logins) save() error {
@@ -48,20 +56,23 @@ func (l logins) save() error {
 	if err != nil {
 		return err
 	}
+
 	data, err := json.MarshalIndent(l, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+
 	return disk.WriteSharedFile(path, func(f *os.File) error {
 		_, err := f.Write(data)
 		return err
 	})
 }
 
-// loginFlags are the flags of `pier login`.
+// loginFlags holds the flags of `pier login`.
 type loginFlags struct {
 	passwordFlags
 	user     string
@@ -69,14 +80,17 @@ type loginFlags struct {
 	insecure bool
 	browser  bool
 	port     int
-	cert     client.Login // with the files of a client certificate
+	// cert holds the paths of the client certificate and its key, if the user logs in with a certificate.
+	cert client.Login
 }
 
 func newLogin() *cobra.Command {
 	o := &controlOptions{}
 	l := &loginFlags{}
+
 	cmd := &cobra.Command{
-		Use: "login [--oidc [PROVIDER]]", Short: "Log in to a node over the network", Args: cobra.MaximumNArgs(1),
+		Use:   "login [--oidc [PROVIDER]]",
+		Short: "Log in to a node over the network",
 		Long: "The login is saved. Other commands then talk to this server, unless you give them --server or\n" +
 			"--data-dir, set PIER_SERVER or PIER_DATA_DIR, or a node runs in ./data.\n\n" +
 			"A script needs no login: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
@@ -87,34 +101,43 @@ func newLogin() *cobra.Command {
 			"  pier login --server https://registry.lan:5000 --oidc\n" +
 			"  pier login --server https://registry.lan:5000 --user alice --ca registry-ca.crt --password-stdin < " +
 			"password.txt",
-		RunE: func(cmd *cobra.Command, args []string) error { return l.run(cmd, o, strings.Join(args, "")) },
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return l.run(cmd, o, optionalArg(args))
+		},
 	}
 	o.addFlags(cmd)
-	f := cmd.Flags()
-	f.StringVar(&l.user, "user", "", "user or robot (default: ask)")
-	f.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
-	f.BoolVar(&l.insecure, "insecure-http", false, "send the password without TLS")
-	f.BoolVar(&l.browser, "oidc", false, "log in with a browser at an OpenID provider")
-	f.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default any)")
-	f.StringVar(&l.cert.Cert, "client-cert", "", "client certificate (PEM) to log in with; read for each command")
-	f.StringVar(&l.cert.Key, "client-key", "", "key of --client-cert")
+
+	flags := cmd.Flags()
+	flags.StringVar(&l.user, "user", "", "user or robot (default: ask)")
+	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
+	flags.BoolVar(&l.insecure, "insecure-http", false, "send the password without TLS")
+	flags.BoolVar(&l.browser, "oidc", false, "log in with a browser at an OpenID provider")
+	flags.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default any)")
+	flags.StringVar(&l.cert.Cert, "client-cert", "", "client certificate (PEM) to log in with; read for each command")
+	flags.StringVar(&l.cert.Key, "client-key", "", "key of --client-cert")
 	l.add(cmd)
+
 	return cmd
 }
 
-// check refuses conflicting flags, and passwords without TLS.
+// check returns a usage error if the flags conflict, or if credentials would cross the network unencrypted.
 func (l *loginFlags) check(o *controlOptions, provider string) error {
+	hasCert := l.cert.Cert != ""
+	hasKey := l.cert.Key != ""
+
 	switch {
 	case provider != "" && !l.browser:
 		return usageError("add --oidc to log in at the provider %s, or add --user to log in as a user", provider)
-	case (l.cert.Cert == "") != (l.cert.Key == ""):
+	case hasCert != hasKey:
 		return usageError("use --client-cert and --client-key together")
-	case l.cert.Cert != "" && (l.user != "" || l.browser):
+	case hasCert && (l.user != "" || l.browser):
 		return usageError("use only one of --client-cert, --user and --oidc")
 	case !l.insecure && !isPrivate(o.server):
 		return usageError("the password would be sent unencrypted to %s: use an https:// URL, or add --insecure-http",
 			o.server)
 	}
+
 	return nil
 }
 
@@ -125,61 +148,88 @@ func (l *loginFlags) run(cmd *cobra.Command, o *controlOptions, provider string)
 	if err := l.check(o, provider); err != nil {
 		return err
 	}
+
 	pem, err := readCA(l.ca)
 	if err != nil {
 		return err
 	}
+
 	l.cert.CA = pem + "\n" + installedCA(o.server)
-	c := client.New(client.Options{Server: o.server, Login: l.cert, Warn: o.warn})
-	var user string
-	var login client.Login
-	switch {
-	case l.cert.Cert != "":
-		user, login, err = l.useCertificate(cmd, c)
-	case l.browser:
-		login, err = logInByBrowser(cmd, c, provider, l.port)
-		user, _ = login.User()
-	default:
-		user, login, err = l.usePassword(cmd, c)
-	}
+	api := client.New(client.Options{Server: o.server, Login: l.cert, Warn: o.warn})
+	user, login, err := l.authenticate(cmd, api, provider)
 	if err != nil {
 		return err
 	}
+
 	login.CA = pem
 	o.logins[o.server] = login
 	if err := errors.Join(o.logins.save(), saveLastServer(o.server)); err != nil {
 		return err
 	}
+
 	return o.show(cmd, map[string]string{"server": o.server, "user": user}, "logged in to %s as %s", o.server, user)
 }
 
-// useCertificate returns a login with the paths of the certificate and its key.
-func (l *loginFlags) useCertificate(cmd *cobra.Command, c *client.Client) (user string, login client.Login, err error) {
-	if login.Cert, err = filepath.Abs(l.cert.Cert); err == nil {
-		login.Key, err = filepath.Abs(l.cert.Key)
+// authenticate logs in with the method that the flags select. It returns the user's name and the credentials to save.
+func (l *loginFlags) authenticate(
+	cmd *cobra.Command, api *client.Client, provider string,
+) (string, client.Login, error) {
+	switch {
+	case l.cert.Cert != "":
+		return l.useCertificate(cmd, api)
+	case l.browser:
+		login, err := logInByBrowser(cmd, api, provider, l.port)
+		user, _ := login.User()
+		return user, login, err
+	default:
+		return l.usePassword(cmd, api)
 	}
-	if err == nil {
-		user, err = c.Certified(cmd.Context())
-	}
-	return user, login, err
 }
 
-func (l *loginFlags) usePassword(cmd *cobra.Command, c *client.Client) (user string, login client.Login, err error) {
-	if user = l.user; user == "" {
-		in, ok := terminal(cmd)
-		if !ok {
-			return "", client.Login{}, usageError("no terminal to ask for the user; add --user")
-		}
-		if user, err = ask(cmd, in, "User: "); err != nil {
-			return "", client.Login{}, err
-		}
+// useCertificate asks the server which user the client certificate identifies. The returned credentials contain the
+// absolute paths of the certificate and its key, so that later commands find the files from any directory.
+func (l *loginFlags) useCertificate(cmd *cobra.Command, api *client.Client) (string, client.Login, error) {
+	certPath, err := filepath.Abs(l.cert.Cert)
+	if err != nil {
+		return "", client.Login{}, err
 	}
+
+	keyPath, err := filepath.Abs(l.cert.Key)
+	if err != nil {
+		return "", client.Login{}, err
+	}
+
+	user, err := api.Certified(cmd.Context())
+	return user, client.Login{Cert: certPath, Key: keyPath}, err
+}
+
+func (l *loginFlags) usePassword(cmd *cobra.Command, api *client.Client) (string, client.Login, error) {
+	user, err := l.readUser(cmd)
+	if err != nil {
+		return "", client.Login{}, err
+	}
+
 	password, err := l.read(cmd)
 	if err != nil {
 		return "", client.Login{}, err
 	}
-	login, err = c.LogIn(cmd.Context(), user, password)
+
+	login, err := api.LogIn(cmd.Context(), user, password)
 	return user, login, err
+}
+
+// readUser returns the value of --user, or prompts for the user name if the flag is missing.
+func (l *loginFlags) readUser(cmd *cobra.Command) (string, error) {
+	if l.user != "" {
+		return l.user, nil
+	}
+
+	in, ok := terminal(cmd)
+	if !ok {
+		return "", usageError("no terminal to ask for the user; add --user")
+	}
+
+	return ask(cmd, in, "User: ")
 }
 
 // isPrivate reports whether the connection to the server is encrypted or local.
@@ -188,46 +238,66 @@ func isPrivate(server string) bool {
 	if err != nil {
 		return false
 	}
-	return u.Scheme == "https" || u.Scheme == "http" && isLoopback(u.Host)
+
+	isLocal := u.Scheme == "http" && isLoopback(u.Host)
+	return u.Scheme == "https" || isLocal
 }
 
-// readCA returns the certificates in a file, or "" without a file.
+// readCA returns the contents of a file with PEM certificates, or "" if path is empty.
 func readCA(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
+
 	data, err := os.ReadFile(path)
-	if err == nil && !x509.NewCertPool().AppendCertsFromPEM(data) {
-		err = fmt.Errorf("%s contains no certificate in PEM", path)
+	if err != nil {
+		return "", err
 	}
-	return string(data), err
+	if !x509.NewCertPool().AppendCertsFromPEM(data) {
+		return "", fmt.Errorf("%s contains no certificate in PEM", path)
+	}
+
+	return string(data), nil
 }
 
+// login returns the saved credentials for the selected server, or an error if the user isn't logged in there.
 func (o *controlOptions) login() (client.Login, error) {
-	err := o.requireServer()
-	login, ok := o.logins[o.server]
-	if err == nil && !ok {
-		err = fmt.Errorf("not logged in to %s; run `pier login`", o.server)
+	if err := o.requireServer(); err != nil {
+		return client.Login{}, err
 	}
-	return login, err
+
+	login, ok := o.logins[o.server]
+	if !ok {
+		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", o.server)
+	}
+
+	return login, nil
 }
 
 func newLogout() *cobra.Command {
 	o := &controlOptions{}
+
 	cmd := &cobra.Command{
-		Use: "logout", Short: "Delete the saved login for a node", Args: cobra.NoArgs,
+		Use:     "logout",
+		Short:   "Delete the saved login for a node",
 		Example: "  pier logout --server https://registry.lan:5000",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := o.login(); err != nil {
-				return err
-			}
-			delete(o.logins, o.server)
-			if err := o.logins.save(); err != nil {
-				return err
-			}
-			return o.show(cmd, struct{}{}, "logged out of %s", o.server)
-		},
+		Args:    cobra.NoArgs,
+		RunE:    o.logOut,
 	}
 	o.addFlags(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) logOut(cmd *cobra.Command, _ []string) error {
+	if _, err := o.login(); err != nil {
+		return err
+	}
+
+	delete(o.logins, o.server)
+	if err := o.logins.save(); err != nil {
+		return err
+	}
+
+	return o.show(cmd, struct{}{}, "logged out of %s", o.server)
 }

@@ -22,47 +22,55 @@ import (
 	"pier/internal/limits"
 )
 
-// Exit codes in addition to 0 and 1.
+// These are the exit codes of unsuccessful commands.
 const (
+	exitFailure     = 1
 	exitUsage       = 2
 	exitDegraded    = 3
 	exitNoQuorum    = 4
-	exitInterrupted = 130 // as shells report Ctrl-C
+	exitInterrupted = 130 // Shells report the same code for a process that Ctrl-C has killed.
 )
 
 func main() {
 	ctx, stop := context.WithCancel(context.Background())
+
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+	// Under nohup, SIGHUP is ignored and must stay that way.
+	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(signals, syscall.SIGHUP)
 	}
+
 	go func() {
 		<-signals
 		stop()
-		// The second signal ends the process at once. signal.Stop wouldn't ensure that: if a shell started the process
-		// in the background, the process would ignore SIGINT again.
+
+		// A second signal ends the process immediately. Calling signal.Stop wouldn't be enough: a process that a shell
+		// started in the background would go back to ignoring SIGINT.
 		for s := range signals {
-			if s != syscall.SIGHUP { // a terminal that closes can send it twice
+			// A closing terminal can send SIGHUP twice, which must not cut the graceful shutdown short.
+			if s != syscall.SIGHUP {
 				os.Exit(exitInterrupted)
 			}
 		}
 	}()
+
 	addThreads()
 	limitMemory()
+
 	ballast := make([]byte, ballastSize)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	runtime.KeepAlive(ballast)
 	os.Exit(code)
 }
 
-// ballastSize is the size of an unused slice. The garbage collector starts when the heap has doubled, and a node's heap
-// is small, so it would run several times a second. The slice takes no RAM, since nothing touches it. Go 1.26 has no
-// setting for the smallest heap (golang/go issue 44309).
+// ballastSize is the size in bytes of an unused slice that makes Go's garbage collector run less often. The collector
+// starts whenever the heap has doubled, which for a node's small heap would be several times a second. The slice takes
+// no RAM, because nothing touches it. Go 1.26 has no setting for a minimum heap size (golang/go issue 44309).
 const ballastSize = 48 << 20
 
-// limitMemory makes the garbage collector run more often before the memory is used up, unless the environment sets a
-// limit. Go 1.26 doesn't read the limit of a container (golang/go issue 75164).
+// limitMemory sets Go's soft memory limit from the available memory, unless GOMEMLIMIT is set, so that the garbage
+// collector works harder before memory runs out. Go 1.26 doesn't read a container's limit (golang/go issue 75164).
 func limitMemory() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		memory := limits.Available().Memory
@@ -70,55 +78,78 @@ func limitMemory() {
 	}
 }
 
-// minThreads is how many goroutines may run at a time, even on a machine with fewer cores. A goroutine in a slow system
-// call, such as fsync, counts as running until Go notices the wait. Two of them would leave two cores idle meanwhile.
+// minThreads is the lowest GOMAXPROCS that Pier chooses, even on a machine with fewer cores. A goroutine in a slow
 const minThreads = 6
 
-// addThreads raises GOMAXPROCS to minThreads, unless the environment sets it, or a CPU limit has lowered it.
+// system call, such as fsync, keeps its scheduler slot until the runtime notices that it is blocked. Without spare
+// slots, two such goroutines would leave a two-core machine idle for that time.
+// addThreads raises GOMAXPROCS to minThreads, unless the environment sets it or a CPU limit has lowered it.
 func addThreads() {
-	if n := runtime.GOMAXPROCS(0); n < minThreads && n == runtime.NumCPU() && os.Getenv("GOMAXPROCS") == "" {
+	threads := runtime.GOMAXPROCS(0)
+	isDefault := threads == runtime.NumCPU() && os.Getenv("GOMAXPROCS") == ""
+
+	if isDefault && threads < minThreads {
 		runtime.GOMAXPROCS(minThreads)
 	}
 }
 
-// exitError sets the exit code. Without err, the command has printed everything.
+// exitError makes the process exit with a specific code. If err is nil, the command has already printed its result, and
+// no error message follows.
 type exitError struct {
 	code int
 	err  error
 }
 
+// Error returns the message of the underlying error, which must not be nil.
 func (e *exitError) Error() string { return e.err.Error() }
 
-// usageError reports that the command line is wrong.
+// usageError returns an error for an invalid command line, which makes the process exit with exitUsage.
 func usageError(format string, args ...any) error {
 	return &exitError{exitUsage, fmt.Errorf(format, args...)}
 }
 
+// run executes a command line, prints any error on stderr, and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	stdout, stderr = escapeStripper{stdout}, escapeStripper{stderr}
+	stdout = escapeStripper{stdout}
+	stderr = escapeStripper{stderr}
+
 	root := newRoot()
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	err := root.ExecuteContext(ctx)
-	code := 1
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		code, err = exit.code, exit.err
-	} else if err == nil {
-		code = 0
-	} else if ctx.Err() != nil && errors.Is(err, context.Canceled) { // the error itself may blame the node
-		code, err = exitInterrupted, errors.New("interrupted")
-	}
+
+	code, err := exitStatus(ctx, root.ExecuteContext(ctx))
 	if err == nil {
 		return code
 	}
+
 	fmt.Fprintln(stderr, "pier:", disk.NameUser(err))
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
 		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
 	}
+
 	return code
 }
 
+// exitStatus turns the result of a command into the exit code and the error to print, which may be nil.
+func exitStatus(ctx context.Context, err error) (int, error) {
+	if err == nil {
+		return 0, nil
+	}
+
+	if exit, ok := errors.AsType[*exitError](err); ok {
+		return exit.code, exit.err
+	}
+
+	// After an interrupt, the original error could wrongly suggest that the node didn't respond.
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return exitInterrupted, errors.New("interrupted")
+	}
+
+	return exitFailure, err
+}
+
+// newRoot returns the pier command with all its subcommands.
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pier",
@@ -132,6 +163,8 @@ func newRoot() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.SetFlagErrorFunc(flagError)
+	root.SetVersionTemplate("pier {{.Version}}\n")
+
 	addGroup(root, "Run Pier:", newDev(), newServe(), newVersion())
 	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
 		newInUse())
@@ -142,12 +175,14 @@ func newRoot() *cobra.Command {
 		newFsck(), newBackup(), newRestoreBackup(), newApply())
 	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())
 	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
-	root.SetVersionTemplate("pier {{.Version}}\n")
+
 	group(root)
 	finalize(root)
+
 	return root
 }
 
+// addGroup adds commands to the root command, and lists them under a common title in the help.
 func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
 	for _, c := range commands {
@@ -158,7 +193,7 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 
 const seeHelp = " (see --help)"
 
-// synonyms maps the commands of similar tools to those of pier.
+// synonyms maps command names that users know from similar tools to the pier commands to suggest instead.
 var synonyms = map[string]string{
 	"delete": "rm", "remove": "rm", "rmi": "rm", "prune": "gc", "df": "du",
 	"ls": "repo ls", "list": "repo ls", "catalog": "repo ls", "images": "tag ls", "tags": "tag ls",
@@ -166,65 +201,85 @@ var synonyms = map[string]string{
 	"status": "cluster status", "node": "cluster", "nodes": "cluster status", "logs": "audit",
 }
 
-// flagError suggests the most similar flag for an unknown one.
+// flagError turns an error in the flags into a usage error. For an unknown flag, it suggests the most similar one.
 func flagError(cmd *cobra.Command, err error) error {
 	hint := ""
-	// Suggest nothing for a single letter.
+
+	// A single letter is too short for a useful suggestion.
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && len(unknown.GetSpecifiedName()) > 1 {
 		var known []string
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
 		hint = config.DidYouMean("--"+unknown.GetSpecifiedName(), known)
 	}
+
 	return usageError("%w%s%s", err, hint, seeHelp)
 }
 
-// group adds subcommands to a command. Without a subcommand, the command prints its help. For an unknown subcommand, it
-// suggests a similar one.
+// group makes cmd a parent of the given commands, and returns it. Run without a subcommand, cmd prints its help.
 func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	cmd.AddCommand(commands...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return nil
-		}
-		var known []string
-		for _, sub := range cmd.Commands() {
-			known = append(known, sub.Name())
-		}
-		hint := config.DidYouMean(args[0], known)
-		if other := synonyms[args[0]]; other != "" && !cmd.HasParent() {
-			hint = "; did you mean " + other + "?"
-		}
-		return usageError("unknown command %q for %q%s%s", args[0], cmd.CommandPath(), hint, seeHelp)
-	}
+	cmd.Args = rejectUnknownCommand
+
 	return cmd
 }
 
-// finalize prepares a command and its subcommands. It puts the short description before the long help, and turns wrong
-// arguments into a usage error.
+// rejectUnknownCommand validates the arguments of a parent command. Any argument that reaches the parent is an unknown
+// subcommand, so the error suggests a similar one.
+func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+
+	var known []string
+	for _, sub := range cmd.Commands() {
+		known = append(known, sub.Name())
+	}
+
+	hint := config.DidYouMean(args[0], known)
+	if other := synonyms[args[0]]; other != "" && !cmd.HasParent() {
+		hint = "; did you mean " + other + "?"
+	}
+
+	return usageError("unknown command %q for %q%s%s", args[0], cmd.CommandPath(), hint, seeHelp)
+}
+
+// finalize applies Pier's conventions to a command and all its subcommands: the help begins with the short description,
+// and invalid arguments result in a usage error.
 func finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
-	if check := cmd.Args; check != nil {
-		cmd.Args = func(cmd *cobra.Command, args []string) error {
-			err := check(cmd, args)
-			if _, ok := errors.AsType[*exitError](err); ok || err == nil {
-				return err
-			}
-			if len(args) == 0 {
-				return usageError("missing arguments: %s%s", cmd.UseLine(), seeHelp)
-			}
-			if last := args[len(args)-1]; last == "true" || last == "false" {
-				return usageError("wrong argument %q: join it to its flag, as in --flag=%s", last, last)
-			}
-			return usageError("wrong arguments %q: %s%s", strings.Join(args, " "), cmd.UseLine(), seeHelp)
-		}
+	if cmd.Args != nil {
+		cmd.Args = withUsageErrors(cmd.Args)
 	}
+
 	for _, sub := range cmd.Commands() {
 		finalize(sub)
 	}
 }
 
-// orInterrupted returns err, or the error for Ctrl-C if that was its cause.
+// withUsageErrors wraps an argument validator, and replaces cobra's errors with ones that show the correct usage.
+func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		err := check(cmd, args)
+		if _, ok := errors.AsType[*exitError](err); ok || err == nil {
+			return err
+		}
+
+		if len(args) == 0 {
+			return usageError("missing arguments: %s%s", cmd.UseLine(), seeHelp)
+		}
+
+		// In "--flag false", the parser takes "false" for an argument rather than for the flag's value.
+		if last := args[len(args)-1]; last == "true" || last == "false" {
+			return usageError("wrong argument %q: join it to its flag, as in --flag=%s", last, last)
+		}
+
+		return usageError("wrong arguments %q: %s%s", strings.Join(args, " "), cmd.UseLine(), seeHelp)
+	}
+}
+
+// orInterrupted returns err, unless the user has interrupted the command. In that case it returns an error that reports
+// the interrupt together with the advice, and sets the exit code to exitInterrupted.
 func orInterrupted(cmd *cobra.Command, err error, advice string) error {
 	if cmd.Context().Err() != nil {
 		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}

@@ -31,7 +31,8 @@ func TestMain(m *testing.M) {
 	ramdisk.Use()
 	wait.SetParallel(6)
 	if _, set := os.LookupEnv("PIER_CONFIG"); !set {
-		_ = os.Setenv("PIER_CONFIG", "") // so that no command finds a service on this machine
+		// Keep the commands from finding a Pier service that is installed on this machine.
+		_ = os.Setenv("PIER_CONFIG", "")
 	}
 	testscript.Main(m, map[string]func(){
 		"pier": func() {
@@ -46,24 +47,33 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Setup: func(e *testscript.Env) error {
-			e.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise the race detector delays every command by a second
+			// By default, the race detector delays the exit of every command by a second.
+			e.Setenv("GORACE", "atexit_sleep_ms=0")
 			return setPorts(e)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"code": exitCode, "await": await, "url": setURL,
-			"push": pushImage, "pull": pullImage,
-			"await-file": awaitFile, "certificates": certificates},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"await":        await,
+			"await-file":   awaitFile,
+			"certificates": certificates,
+			"code":         exitCode,
+			"pull":         pullImage,
+			"push":         pushImage,
+			"url":          setURL,
+		},
 	})
 }
 
-// setPorts sets variables with ports for `pier dev`: FREE for three nodes, TAKEN with a used API port, and TAKEN_UDP
-// with a used gossip port.
+// setPorts reserves ports for the scripts that run `pier dev`, and sets a variable to each value for --port. $FREE has
+// free ports for three nodes. With $TAKEN the API port is in use, and with $TAKEN_UDP the gossip port is in use.
 func setPorts(e *testscript.Env) error {
 	var claim ports.Claim
 	e.Defer(claim.Release)
+
 	free, err := claim.Take(1, 2, devClusterStep, devClusterStep+1, devClusterStep+2)
 	if err != nil {
 		return err
 	}
+
 	taken, err := claim.Take(devClusterStep)
 	if err != nil {
 		return err
@@ -73,6 +83,7 @@ func setPorts(e *testscript.Env) error {
 		return err
 	}
 	e.Defer(func() { _ = lis.Close() })
+
 	takenUDP, err := claim.Take(devClusterStep)
 	if err != nil {
 		return err
@@ -82,13 +93,15 @@ func setPorts(e *testscript.Env) error {
 		return err
 	}
 	e.Defer(func() { _ = packets.Close() })
-	for name, p := range map[string]int{"FREE": free, "TAKEN": taken, "TAKEN_UDP": takenUDP} {
-		e.Setenv(name, strconv.Itoa(p))
-	}
+
+	e.Setenv("FREE", strconv.Itoa(free))
+	e.Setenv("TAKEN", strconv.Itoa(taken))
+	e.Setenv("TAKEN_UDP", strconv.Itoa(takenUDP))
+
 	return nil
 }
 
-// await waits until the node of a data directory accepts pushes: `await DIR`.
+// await implements the script command `await DIR`, which waits until the node in that data directory accepts pushes.
 func await(ts *testscript.TestScript, _ bool, args []string) {
 	poll(ts, "the node of "+args[0]+" does not get ready", func() bool {
 		// The command runs in this process, because starting one for each attempt would starve the node of CPU time.
@@ -97,7 +110,7 @@ func await(ts *testscript.TestScript, _ bool, args []string) {
 	})
 }
 
-// poll waits until ok returns true.
+// poll waits until ok returns true. After 30 seconds, it fails the script with the given message.
 func poll(ts *testscript.TestScript, failure string, ok func() bool) {
 	deadline := time.After(30 * time.Second)
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -111,7 +124,7 @@ func poll(ts *testscript.TestScript, failure string, ok func() bool) {
 	}
 }
 
-// exitCode runs pier and checks the exit code: `code N ARGS…`.
+// exitCode implements the script command `code N ARGS…`, which runs pier and checks that it exits with code N.
 func exitCode(ts *testscript.TestScript, _ bool, args []string) {
 	want := args[0]
 	err := ts.Exec("pier", args[1:]...)
@@ -129,7 +142,8 @@ func exitCode(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// awaitFile waits until a file exists, or with ! until it doesn't.
+// awaitFile implements the script command `await-file PATH`, which waits until the file exists. Negated with !, the
+// command waits until the file is gone.
 func awaitFile(ts *testscript.TestScript, gone bool, args []string) {
 	poll(ts, args[0]+" does not come", func() bool {
 		_, err := os.Stat(ts.MkAbs(args[0]))
@@ -137,7 +151,7 @@ func awaitFile(ts *testscript.TestScript, gone bool, args []string) {
 	})
 }
 
-// setURL sets $URL and $ADDRESS to those of a node: `url DIR SCHEME`.
+// setURL implements the script command `url DIR SCHEME`, which sets $URL and $ADDRESS to those of the node in DIR.
 func setURL(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(ts.Exec("pier", "cluster", "status", "-o", "json", "--data-dir", args[0]))
 	found := regexp.MustCompile(`"api": "([^"]+)"`).FindStringSubmatch(ts.ReadFile("stdout"))
@@ -148,8 +162,8 @@ func setURL(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv("ADDRESS", found[1])
 }
 
-// pushImage pushes a random image as the user root, and sets $DIGEST, its $HEX digits and the first twelve as
-// $SHORT: `push REPOSITORY:TAG`.
+// pushImage implements the script command `push REPOSITORY:TAG`, which pushes a random image as the user root. It sets
+// $DIGEST to the image's digest, $HEX to the digest's hex digits, and $SHORT to the first twelve of those.
 func pushImage(ts *testscript.TestScript, _ bool, args []string) {
 	ref, err := name.ParseReference(ts.Getenv("ADDRESS") + "/" + args[0])
 	ts.Check(err)
@@ -163,7 +177,8 @@ func pushImage(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv("SHORT", digest.Hex[:12])
 }
 
-// pullImage pulls a manifest as the user root, and gives it further tags: `pull REPOSITORY:TAG [TAG…]`.
+// pullImage implements the script command `pull REPOSITORY:TAG [TAG…]`, which pulls a manifest as the user root, and
+// pushes it again under each additional tag.
 func pullImage(ts *testscript.TestScript, _ bool, args []string) {
 	ref, err := name.ParseReference(ts.Getenv("ADDRESS") + "/" + args[0])
 	ts.Check(err)

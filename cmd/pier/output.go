@@ -14,7 +14,7 @@ import (
 	"pier/internal/units"
 )
 
-// output prints a command's answer as text or JSON.
+// output holds the --output flag, and prints a command's result as text or JSON accordingly.
 type output struct{ format string }
 
 func (o *output) addFlags(cmd *cobra.Command) {
@@ -23,7 +23,7 @@ func (o *output) addFlags(cmd *cobra.Command) {
 	cmd.PersistentPreRunE = func(*cobra.Command, []string) error { return o.checkFormat() }
 }
 
-// completeFlag lets shells complete the values of an existing flag.
+// completeFlag lets shells complete a flag with a fixed list of values. The flag must already be defined.
 func completeFlag(cmd *cobra.Command, flag string, values ...string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 }
@@ -35,21 +35,23 @@ func (o *output) checkFormat() error {
 	return nil
 }
 
-// show prints v as JSON, or a line.
+// show prints v if the output format is JSON. Otherwise it prints a line that is formatted as by fmt.Printf.
 func (o *output) show(cmd *cobra.Command, v any, line string, args ...any) error {
 	return o.print(cmd, v, func(w io.Writer) { fmt.Fprintf(w, line+"\n", args...) })
 }
 
-// print prints v as JSON, or what text writes. Tabs in the text separate columns.
-func (o *output) print(cmd *cobra.Command, v any, text func(w io.Writer)) error {
+// print prints v if the output format is JSON. Otherwise it calls printText, and aligns the tab-separated columns in
+// the text that printText writes.
+func (o *output) print(cmd *cobra.Command, v any, printText func(w io.Writer)) error {
 	if o.format == "json" {
 		enc := json.NewEncoder(cmd.OutOrStdout())
 		enc.SetIndent("", "  ")
 		return enc.Encode(v)
 	}
-	t := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-	text(t)
-	return t.Flush()
+
+	table := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+	printText(table)
+	return table.Flush()
 }
 
 const timeLayout = "2006-01-02 15:04 MST"
@@ -61,13 +63,15 @@ func size(n int64) string { return units.FormatSize(n) }
 // counted returns a number with its noun, such as "1 tag" or "2 tags".
 func counted(n int, noun string) string { return english.Plural(n, noun, "") }
 
-// printWarnings returns a function that prints each warning of the registry once. It is safe for concurrent use.
+// printWarnings returns a function that prints each distinct warning only once, and is safe for concurrent use.
 func printWarnings(w io.Writer) func(text string) {
 	var mu sync.Mutex
 	printed := map[string]bool{}
+
 	return func(text string) {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if !printed[text] {
 			printed[text] = true
 			fmt.Fprintln(w, "warning:", text)

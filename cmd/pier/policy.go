@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -15,50 +14,64 @@ import (
 
 func newPolicy() *cobra.Command {
 	o := &controlOptions{}
+
 	return o.group("policy", "Delete old tags by rules, demand signatures, and set quotas and immutable tags",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
-		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o),
-		&cobra.Command{
-			Use: "ls", Short: "List the policies", Args: cobra.NoArgs, Example: "  pier policy ls",
-			RunE: runQuery(o, client.ListPolicies, printPolicies),
-		},
-		&cobra.Command{
-			Use: "rm PATTERN", Short: "Remove a policy", Args: cobra.ExactArgs(1), Example: "  pier policy rm 'ci/**'",
-			RunE: func(cmd *cobra.Command, args []string) error {
-				return o.changePolicy(cmd, client.RemovePolicy, client.Policy{Pattern: args[0]}, "removed")
-			},
-		},
-	)
+		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o), newPolicyList(o), newPolicyRemove(o))
 }
 
-// policyFlags are the rules of a policy.
+func newPolicyList(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Short:   "List the policies",
+		Example: "  pier policy ls",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.ListPolicies, printPolicies),
+	}
+}
+
+func newPolicyRemove(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm PATTERN",
+		Short:   "Remove a policy",
+		Example: "  pier policy rm 'ci/**'",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return o.changePolicy(cmd, client.RemovePolicy, client.Policy{Pattern: args[0]}, "removed")
+		},
+	}
+}
+
+// policyFlags holds the flags of `pier policy set` and `pier policy test`. Each flag sets one rule of the policy.
 type policyFlags struct {
 	client.Policy
 	quota string
 }
 
 func (p *policyFlags) add(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
-	f.StringSliceVar(&p.Immutable, "immutable", nil, "tags that can't be moved and that policies keep, such as 'v*'")
-	f.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
-	f.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many newest images")
-	f.IntVar(&p.KeepVersions, "keep-versions", 0, "keep this many highest releases, by tags such as 1.12 or v2.0.1")
-	f.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
-	f.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
-	f.BoolVar(&p.SparseIndexes, "sparse-indexes", false, "accept an index with only some of its platforms")
-	f.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
-	f.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
+	flags := cmd.Flags()
+	flags.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
+	flags.StringSliceVar(&p.Immutable, "immutable", nil, "tags that can't be moved and that policies keep, such as 'v*'")
+	flags.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
+	flags.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many newest images")
+	flags.IntVar(&p.KeepVersions, "keep-versions", 0, "keep this many highest releases, by tags such as 1.12 or v2.0.1")
+	flags.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
+	flags.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
+	flags.BoolVar(&p.SparseIndexes, "sparse-indexes", false, "accept an index with only some of its platforms")
+	flags.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
+	flags.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
 }
 
-// request returns the change that the flags ask for. An empty value is an error, since an unset shell variable must not
-// drop a rule.
+// request returns the policy change that the flags ask for. A flag with an empty or zero value is an error, because an
+// unset shell variable must not silently remove a rule.
 func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy, error) {
 	p.Pattern = pattern
-	// `pier policy ls` separates patterns by spaces, and no tag has one.
+
+	// Accept lists that are separated by spaces too, as `pier policy ls` prints them. A tag can't contain a space.
 	for _, list := range []*[]string{&p.Immutable, &p.KeepTags, &p.Signers, &p.SignedTags} {
 		*list = strings.Fields(strings.Join(*list, " "))
 	}
+
 	if p.quota != "" {
 		n, err := units.ParseSize(p.quota)
 		if err != nil {
@@ -66,17 +79,24 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 		}
 		p.Quota = n
 	}
+
 	rules := client.RulesOf(p.Policy)
 	for _, name := range client.RuleNames {
-		switch {
-		case !cmd.Flags().Changed(name) || slices.ContainsFunc(rules, func(r client.Rule) bool { return r.Name == name }):
-		case name == "sparse-indexes":
-			p.Unset = append(p.Unset, name)
-		default:
-			return p.Policy, usageError("--%s: want a value above zero or not empty; to drop the rule, run "+
-				"`pier policy unset '%s' %s`", name, pattern, name)
+		hasValue := slices.ContainsFunc(rules, func(r client.Rule) bool { return r.Name == name })
+		if hasValue || !cmd.Flags().Changed(name) {
+			continue
 		}
+
+		// --sparse-indexes=false can't be the result of an unset variable, so it does remove the rule.
+		if name == "sparse-indexes" {
+			p.Unset = append(p.Unset, name)
+			continue
+		}
+
+		return p.Policy, usageError("--%s: want a value above zero or not empty; to drop the rule, run "+
+			"`pier policy unset '%s' %s`", name, pattern, name)
 	}
+
 	return p.Policy, nil
 }
 
@@ -91,113 +111,167 @@ const policyHelp = "PATTERN is NAME, PREFIX/** or **.\n\n" +
 	"they must read an image to sign it."
 
 func newPolicySet(o *controlOptions) *cobra.Command {
-	p := &policyFlags{}
+	rules := &policyFlags{}
+
 	cmd := &cobra.Command{
-		Use: "set PATTERN", Short: "Set rules of a policy, and keep its other rules", Args: cobra.ExactArgs(1),
-		Long: policyHelp,
+		Use:   "set PATTERN",
+		Short: "Set rules of a policy, and keep its other rules",
+		Long:  policyHelp,
 		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --undo 1d\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			in, err := p.request(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			if len(client.RulesOf(in))+len(in.Unset) == 0 {
-				return usageError("add a rule, such as --keep-last 10; `pier policy rm` removes a policy")
-			}
-			return o.changePolicy(cmd, client.SetPolicy, in, "set")
+			return o.setPolicy(cmd, args[0], rules)
 		},
 	}
-	p.add(cmd)
+	rules.add(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *policyFlags) error {
+	request, err := rules.request(cmd, pattern)
+	if err != nil {
+		return err
+	}
+
+	if len(client.RulesOf(request)) == 0 && len(request.Unset) == 0 {
+		return usageError("add a rule, such as --keep-last 10; `pier policy rm` removes a policy")
+	}
+
+	return o.changePolicy(cmd, client.SetPolicy, request, "set")
 }
 
 func newPolicyUnset(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "unset PATTERN RULE...", Short: "Drop rules from a policy", Args: cobra.MinimumNArgs(2),
+		Use:     "unset PATTERN RULE...",
+		Short:   "Drop rules from a policy",
 		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
 		Example: "  pier policy unset 'ci/**' quota keep-used",
+		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			all, err := callAPI(cmd, o, client.ListPolicies, client.None{})
-			if err != nil {
-				return err
-			}
-			if !slices.ContainsFunc(all, func(p client.Policy) bool { return p.Pattern == args[0] }) {
-				return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", args[0])
-			}
-			return o.changePolicy(cmd, client.SetPolicy, client.Policy{Pattern: args[0], Unset: args[1:]}, "changed")
+			return o.unsetRules(cmd, args[0], args[1:])
 		},
 	}
 }
 
-// changePolicy makes a call that changes a policy, and prints the rules that apply afterwards.
+func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, rules []string) error {
+	policies, err := callAPI(cmd, o, client.ListPolicies, client.None{})
+	if err != nil {
+		return err
+	}
+
+	exists := slices.ContainsFunc(policies, func(p client.Policy) bool { return p.Pattern == pattern })
+	if !exists {
+		return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", pattern)
+	}
+
+	return o.changePolicy(cmd, client.SetPolicy, client.Policy{Pattern: pattern, Unset: rules}, "changed")
+}
+
+// changePolicy makes a call that changes a policy, and prints the rules that apply afterwards and their effect. verb
+// describes the change in the past tense, such as "removed".
 func (o *controlOptions) changePolicy(
-	cmd *cobra.Command, c client.Call[client.Policy, client.PolicyEffect], in client.Policy, done string,
+	cmd *cobra.Command, call client.Call[client.Policy, client.PolicyEffect], request client.Policy, verb string,
 ) error {
-	effect, err := callAndPrint(cmd, o, c, in, func(w io.Writer, e client.PolicyEffect) {
-		fmt.Fprintf(w, "%s the policy of %s\n", done, in.Pattern)
-		printRules(w, e.Policies)
-		printEnded(w, e.Ended)
-		if e.Deletes > 0 {
-			fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n", describeDeletions(e), in.Pattern)
-		}
-		if e.Blocks > 0 {
-			fmt.Fprintf(w, "%s can't be pulled for lack of a signature; `pier policy test '%s'` lists them\n",
-				ofTags(e.Blocks, e.Checked, e.Incomplete), in.Pattern)
-		}
+	effect, err := callAndPrint(cmd, o, call, request, func(w io.Writer, effect client.PolicyEffect) {
+		fmt.Fprintf(w, "%s the policy of %s\n", verb, request.Pattern)
+		printPolicyEffect(w, request.Pattern, effect)
 	})
+
 	warnInversions(cmd, effect.Inversions)
 	return err
 }
 
+func printPolicyEffect(w io.Writer, pattern string, effect client.PolicyEffect) {
+	printRules(w, effect.Policies)
+	printEnded(w, effect.Ended)
+
+	if effect.Deletes > 0 {
+		fmt.Fprintf(w, "%s will be deleted within an hour; `pier policy test '%s'` lists them\n",
+			describeDeletions(effect), pattern)
+	}
+	if effect.Blocks > 0 {
+		fmt.Fprintf(w, "%s can't be pulled for lack of a signature; `pier policy test '%s'` lists them\n",
+			ofTags(effect.Blocks, effect.Checked, effect.Incomplete), pattern)
+	}
+}
+
 func newPolicyTest(o *controlOptions) *cobra.Command {
-	p := &policyFlags{}
+	rules := &policyFlags{}
+
 	cmd := &cobra.Command{
-		Use: "test PATTERN", Short: "Show which tags a policy would delete or block, without setting it",
-		Args: cobra.ExactArgs(1),
+		Use:   "test PATTERN",
+		Short: "Show which tags a policy would delete or block, without setting it",
 		Long: "The result is that of `pier policy set` with the same flags, together with the policies that exist.\n" +
 			"Without flags, it shows what the existing policies delete next.\n\n" + policyHelp,
 		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			in, err := p.request(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			effect, err := callAndPrint(cmd, o, client.TestPolicy, in, func(w io.Writer, e client.PolicyEffect) {
-				defer printUnsigned(w, e)
-				if len(in.Signers) > 0 && e.Deletes == 0 && e.Checked > 0 { // the table would say "keep" in each row
-					printEnded(w, e.Ended)
-					return
-				}
-				fmt.Fprintln(w, "TAG\tPUSHED\tPULLED\t")
-				for _, v := range e.Results {
-					action := map[bool]string{true: "keep", false: "delete"}[v.Keep]
-					fmt.Fprintf(w, "%s:%s\t%s\t%s\t%s: %s\n", v.Repository, v.Tag, ago(v.Pushed), ago(v.Pulled), action,
-						v.Reason)
-				}
-				printEnded(w, e.Ended)
-				fmt.Fprintf(w, "%s would be deleted\n", describeDeletions(e))
-			})
-			warnInversions(cmd, effect.Inversions)
-			return err
+			return o.testPolicy(cmd, args[0], rules)
 		},
 	}
-	p.add(cmd)
+	rules.add(cmd)
+
 	return cmd
 }
 
-// describeDeletions says how many tags retention deletes.
-func describeDeletions(e client.PolicyEffect) string { return ofTags(e.Deletes, e.Tags, e.Incomplete) }
+func (o *controlOptions) testPolicy(cmd *cobra.Command, pattern string, rules *policyFlags) error {
+	request, err := rules.request(cmd, pattern)
+	if err != nil {
+		return err
+	}
 
-// ofTags returns a text such as "3 of 12 tags".
+	effect, err := callAndPrint(cmd, o, client.TestPolicy, request, func(w io.Writer, effect client.PolicyEffect) {
+		// When only signatures are at stake, the retention table is left out, because every row would say "keep".
+		onlySignatures := len(request.Signers) > 0 && effect.Deletes == 0 && effect.Checked > 0
+		if onlySignatures {
+			printEnded(w, effect.Ended)
+		} else {
+			printRetention(w, effect)
+		}
+
+		printUnsigned(w, effect)
+	})
+
+	warnInversions(cmd, effect.Inversions)
+	return err
+}
+
+// printRetention prints for each tag whether the retention policy would keep or delete it, and why.
+func printRetention(w io.Writer, effect client.PolicyEffect) {
+	fmt.Fprintln(w, "TAG\tPUSHED\tPULLED\t")
+
+	for _, result := range effect.Results {
+		action := "delete"
+		if result.Keep {
+			action = "keep"
+		}
+
+		fmt.Fprintf(w, "%s:%s\t%s\t%s\t%s: %s\n",
+			result.Repository, result.Tag, ago(result.Pushed), ago(result.Pulled), action, result.Reason)
+	}
+
+	printEnded(w, effect.Ended)
+	fmt.Fprintf(w, "%s would be deleted\n", describeDeletions(effect))
+}
+
+// describeDeletions says how many tags the retention policy deletes, as in "3 of 12 tags".
+func describeDeletions(effect client.PolicyEffect) string {
+	return ofTags(effect.Deletes, effect.Tags, effect.Incomplete)
+}
+
+// ofTags returns a text such as "3 of 12 tags". incomplete means that the node didn't examine all tags.
 func ofTags(n, tags int, incomplete bool) string {
 	of := "of"
 	if incomplete {
 		of = "of the first"
 	}
-	return fmt.Sprintf("%d %s %s", n, of, english.Plural(tags, "tag", ""))
+
+	return fmt.Sprintf("%d %s %s", n, of, counted(tags, "tag"))
 }
 
+// warnInversions warns wherever a retention policy deletes a higher version but keeps a lower one.
 func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 	for _, i := range inversions {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the policy deletes %s:%s and keeps the lower version %s; "+
@@ -205,9 +279,11 @@ func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 	}
 }
 
-// warnOfRetention warns that a policy may delete a restored tag again.
+// warnOfRetention warns that a restored tag may be deleted again, if the repository has a retention policy.
 func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
-	applied, _ := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo}) // the tag is back anyway
+	// The tag is already restored, so a failure here must not fail the command.
+	applied, _ := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
+
 	for _, r := range client.RulesOf(applied...) {
 		if strings.HasPrefix(r.Name, "keep-") {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
@@ -217,6 +293,7 @@ func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
 	}
 }
 
+// printEnded prints the rules that no longer apply after a change.
 func printEnded(w io.Writer, ended []client.Rule) {
 	for _, r := range ended {
 		fmt.Fprintf(w, "no longer applies: %s (from %s)\n", r, r.Pattern)
@@ -225,8 +302,10 @@ func printEnded(w io.Writer, ended []client.Rule) {
 
 func newPolicyExplain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "explain REPOSITORY", Short: "Show the rules for a repository, and where they come from",
-		Args: cobra.ExactArgs(1), Example: "  pier policy explain team/app",
+		Use:     "explain REPOSITORY",
+		Short:   "Show the rules for a repository, and where they come from",
+		Example: "  pier policy explain team/app",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := callAndPrint(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
 			return err
@@ -234,7 +313,7 @@ func newPolicyExplain(o *controlOptions) *cobra.Command {
 	}
 }
 
-// ruleValue returns the value of a policy's rule. For a quota, it adds how much is used.
+// ruleValue formats the value of a policy's rule. For a quota, it also shows how much of the quota is used.
 func ruleValue(p client.Policy, r client.Rule) string {
 	if r.Name == "quota" {
 		return r.Value() + " (" + size(p.Used) + " used)"
@@ -253,7 +332,7 @@ func printPolicies(w io.Writer, policies []client.Policy) {
 	}
 }
 
-// printRules prints an answer of client.ExplainPolicy.
+// printRules prints the rules that apply to a repository, each with the pattern of the policy that it comes from.
 func printRules(w io.Writer, applied []client.Policy) {
 	fmt.Fprintln(w, "RULE\tVALUE\tFROM")
 	for _, p := range applied {
@@ -261,12 +340,14 @@ func printRules(w io.Writer, applied []client.Policy) {
 			fmt.Fprintf(w, "%s\t%s\t%s\n", r.Name, ruleValue(p, r), p.Pattern)
 		}
 	}
-	if !slices.ContainsFunc(applied, func(p client.Policy) bool { return p.Undo != "" }) {
+
+	setsUndo := slices.ContainsFunc(applied, func(p client.Policy) bool { return p.Undo != "" })
+	if !setsUndo {
 		fmt.Fprintf(w, "undo\t%s\tdefault\n", defaultUndo)
 	}
 }
 
-// printUnsigned lists the tags that a policy would refuse to serve.
+// printUnsigned lists the tags that a policy would block because they lack a required signature.
 func printUnsigned(w io.Writer, e client.PolicyEffect) {
 	if e.Checked == 0 {
 		return

@@ -12,7 +12,14 @@ import (
 	"golang.org/x/term"
 )
 
-// passwordFlags let a command read a password.
+const (
+	// maxSecretInput is the maximum number of bytes that a command reads for a password or a token.
+	maxSecretInput = 64 << 10
+	// maxAnswerLength is the maximum number of bytes that a command reads in reply to a prompt.
+	maxAnswerLength = 4096
+)
+
+// passwordFlags holds the --password-stdin flag of commands that read a password.
 type passwordFlags struct{ fromStdin bool }
 
 func (p *passwordFlags) add(cmd *cobra.Command) {
@@ -28,94 +35,117 @@ func (p *passwordFlags) read(cmd *cobra.Command) (string, error) {
 	return askPassword(cmd, "Password: ")
 }
 
-// readNew is like read, but asks twice at a terminal.
+// readNew reads a new password. It is like read, but prompts twice at a terminal to catch typing mistakes.
 func (p *passwordFlags) readNew(cmd *cobra.Command) (string, error) {
 	password, err := p.read(cmd)
 	if err != nil || p.fromStdin {
 		return password, err
 	}
+
 	again, err := askPassword(cmd, "Repeat the password: ")
-	if err == nil && again != password {
-		err = errors.New("the passwords differ; nothing was changed")
+	if err != nil {
+		return "", err
 	}
-	return password, err
+	if again != password {
+		return "", errors.New("the passwords differ; nothing was changed")
+	}
+
+	return password, nil
 }
 
+// askPassword prompts for a password at the terminal, without echoing what the user types.
 func askPassword(cmd *cobra.Command, prompt string) (string, error) {
 	in, ok := terminal(cmd)
 	if !ok {
 		return "", usageError("no terminal to ask for the password; add --password-stdin")
 	}
+
 	fmt.Fprint(cmd.ErrOrStderr(), prompt)
 	typed, err := term.ReadPassword(int(in.Fd()))
 	fmt.Fprintln(cmd.ErrOrStderr())
 	if err != nil {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
+
 	return string(typed), nil
 }
 
-// firstLine reads a secret. Commands don't take secrets as arguments, since the list of processes shows these.
-func firstLine(in io.Reader, what string) (string, error) {
-	line, err := bufio.NewReader(io.LimitReader(in, 64<<10)).ReadString('\n')
+// firstLine returns the first line of the input. Commands read secrets this way, because arguments are visible in the
+// process list. description names the secret in error messages.
+func firstLine(in io.Reader, description string) (string, error) {
+	line, err := bufio.NewReader(io.LimitReader(in, maxSecretInput)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("read %s: %w", what, err)
+		return "", fmt.Errorf("read %s: %w", description, err)
 	}
+
 	return strings.TrimRight(line, "\r\n"), nil
 }
 
-// terminal returns standard input if it is a terminal.
+// terminal returns the command's standard input, and reports whether it is a terminal.
 func terminal(cmd *cobra.Command) (*os.File, bool) {
 	in, ok := cmd.InOrStdin().(*os.File)
 	return in, ok && term.IsTerminal(int(in.Fd()))
 }
 
-// ask reads exactly one line, without buffering, because a password may follow.
+// ask prints a prompt and returns the line that the user enters. It reads one byte at a time, because a buffer could
+// swallow a password on the next line.
 func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	fmt.Fprint(cmd.ErrOrStderr(), prompt)
+
 	var line []byte
-	for b := make([]byte, 1); len(line) < 4096; line = append(line, b[0]) {
+	b := make([]byte, 1)
+	for len(line) < maxAnswerLength {
 		if _, err := io.ReadFull(in, b); err != nil {
 			return "", fmt.Errorf("read the answer: %w", err)
 		}
 		if b[0] == '\n' {
 			break
 		}
+
+		line = append(line, b[0])
 	}
+
 	return strings.TrimSpace(string(line)), nil
 }
 
-// confirmFlags let a command ask before it changes something.
+// confirmFlags holds the --yes flag of commands that ask for confirmation before a destructive change.
 type confirmFlags struct{ yes bool }
 
 func (c *confirmFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "don't ask")
 }
 
-// ask asks the user to confirm, unless --yes is set. Without a terminal, --yes is required.
+// ask returns nil if --yes is set or the user answers the question with yes. Without a terminal, --yes is required.
 func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
 	if c.yes {
 		return nil
 	}
+
 	in, ok := terminal(cmd)
 	if !ok {
 		return usageError("%s Add --yes to confirm", question)
 	}
+
 	answer, err := ask(cmd, in, question+" [y/N] ")
-	if err == nil && !strings.HasPrefix(strings.ToLower(answer), "y") {
-		err = errors.New("nothing was changed")
+	if err != nil {
+		return err
 	}
-	return err
+	if !strings.HasPrefix(strings.ToLower(answer), "y") {
+		return errors.New("nothing was changed")
+	}
+
+	return nil
 }
 
-// readSecret reads the first line of a file, or of standard input for -.
+// readSecret returns the first line of a file, or of standard input if file is "-". It returns "" if no file is named,
+// and an error if the line is empty.
 func readSecret(cmd *cobra.Command, file string) (string, error) {
-	in := cmd.InOrStdin()
-	switch file {
-	case "":
+	if file == "" {
 		return "", nil
-	case "-":
-	default:
+	}
+
+	in := cmd.InOrStdin()
+	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
 			return "", err
@@ -123,9 +153,14 @@ func readSecret(cmd *cobra.Command, file string) (string, error) {
 		defer func() { _ = f.Close() }()
 		in = f
 	}
-	line, err := firstLine(in, "the secret")
-	if err == nil && line == "" {
-		err = errors.New("the secret is empty")
+
+	secret, err := firstLine(in, "the secret")
+	if err != nil {
+		return "", err
 	}
-	return line, err
+	if secret == "" {
+		return "", errors.New("the secret is empty")
+	}
+
+	return secret, nil
 }

@@ -12,37 +12,61 @@ import (
 
 func newProvider() *cobra.Command {
 	o := &controlOptions{}
+
 	return o.group("provider", "Manage providers of users: LDAP and OpenID Connect",
 		"  pier provider add ldap corp --url ldaps://ldap.example.org …\n  pier provider test corp --user alice",
-		group(&cobra.Command{Use: "add", Short: "Add a provider", Example: "  pier provider add ldap --help"},
-			newAddLDAP(o), newAddOIDC(o)), newTestProvider(o),
-		&cobra.Command{
-			Use: "ls", Short: "List the providers", Args: cobra.NoArgs, Example: "  pier provider ls -o json",
-			RunE: runQuery(o, client.ListProviders, func(w io.Writer, providers []client.Provider) {
-				fmt.Fprintln(w, "NAME\tKIND\tURL")
-				for _, p := range providers {
-					url := ""
-					switch p.Kind() {
-					case "ldap":
-						url = strings.Join(p.LDAP.URLs, " ")
-					case "oidc":
-						url = p.OIDC.Issuer
-					}
-					fmt.Fprintf(w, "%s\t%s\t%s\n", p.Name, p.Kind(), url)
-				}
-			}),
-		},
-		&cobra.Command{
-			Use: "rm NAME", Short: "Remove a provider and end the logins of its users", Args: cobra.ExactArgs(1),
-			Example: "  pier provider rm corp",
-			RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
-				return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
-			}),
-		},
-	)
+		newAddProvider(o), newTestProvider(o), newListProviders(o), newRemoveProvider(o))
 }
 
-// providerFlags are the flags that every kind of provider has.
+func newAddProvider(o *controlOptions) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "add",
+		Short:   "Add a provider",
+		Example: "  pier provider add ldap --help",
+	}
+
+	return group(cmd, newAddLDAP(o), newAddOIDC(o))
+}
+
+func newListProviders(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Short:   "List the providers",
+		Example: "  pier provider ls -o json",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.ListProviders, printProviders),
+	}
+}
+
+func printProviders(w io.Writer, providers []client.Provider) {
+	fmt.Fprintln(w, "NAME\tKIND\tURL")
+
+	for _, p := range providers {
+		url := ""
+		switch p.Kind() {
+		case "ldap":
+			url = strings.Join(p.LDAP.URLs, " ")
+		case "oidc":
+			url = p.OIDC.Issuer
+		}
+
+		fmt.Fprintf(w, "%s\t%s\t%s\n", p.Name, p.Kind(), url)
+	}
+}
+
+func newRemoveProvider(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm NAME",
+		Short:   "Remove a provider and end the logins of its users",
+		Example: "  pier provider rm corp",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
+		}),
+	}
+}
+
+// providerFlags holds the flags that LDAP and OpenID providers have in common.
 type providerFlags struct {
 	secretFile string
 	caFile     string
@@ -51,39 +75,50 @@ type providerFlags struct {
 }
 
 func (p *providerFlags) add(cmd *cobra.Command, allGroups *bool, prefix *string) {
-	f := cmd.Flags()
-	f.StringVar(&p.caFile, "ca", "", "file with the provider's CA certificate (PEM), instead of the system's CAs")
-	f.StringArrayVar(&p.groups, "map", nil, "THEIRS=GROUP: use the provider's group THEIRS as GROUP in Pier; repeatable")
-	f.BoolVar(allGroups, "all-groups", false, "use all groups under their own names")
-	f.StringVar(prefix, "group-prefix", "", "with --all-groups, put this before each group's name in Pier")
-	f.BoolVar(&p.replace, "replace", false, "replace an existing provider and end the logins of its users")
+	flags := cmd.Flags()
+	flags.StringVar(&p.caFile, "ca", "", "file with the provider's CA certificate (PEM), instead of the system's CAs")
+	flags.StringArrayVar(&p.groups, "map", nil,
+		"THEIRS=GROUP: use the provider's group THEIRS as GROUP in Pier; repeatable")
+	flags.BoolVar(allGroups, "all-groups", false, "use all groups under their own names")
+	flags.StringVar(prefix, "group-prefix", "", "with --all-groups, put this before each group's name in Pier")
+	flags.BoolVar(&p.replace, "replace", false, "replace an existing provider and end the logins of its users")
 }
 
-// read returns the secret, the CA and the names of groups.
+// read loads the provider's secret and CA certificate from their files, and parses the --map flags. The keys of groups
+// are the provider's group names, and the values are the corresponding names in Pier.
 func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[string]string, err error) {
-	if secret, err = readSecret(cmd, p.secretFile); err != nil {
+	secret, err = readSecret(cmd, p.secretFile)
+	if err != nil {
 		return "", "", nil, err
 	}
-	if ca, err = readCA(p.caFile); err != nil {
+
+	ca, err = readCA(p.caFile)
+	if err != nil {
 		return "", "", nil, err
 	}
+
 	groups = make(map[string]string)
-	for _, m := range p.groups {
-		i := strings.LastIndexByte(m, '=') // a DN contains = too
+	for _, mapping := range p.groups {
+		// Split at the last equals sign, because an LDAP distinguished name contains equals signs too.
+		i := strings.LastIndexByte(mapping, '=')
 		if i < 1 {
-			return "", "", nil, usageError("--map %s: want THEIRS=GROUP", m)
+			return "", "", nil, usageError("--map %s: want THEIRS=GROUP", mapping)
 		}
-		groups[strings.TrimSpace(m[:i])] = strings.TrimSpace(m[i+1:])
+
+		groups[strings.TrimSpace(mapping[:i])] = strings.TrimSpace(mapping[i+1:])
 	}
+
 	return secret, ca, groups, nil
 }
 
-// save adds the provider and prints a hint. In the hint, %[1]s stands for the provider's name.
+// save adds the provider to the cluster, and prints a hint about the next step. The hint is a format string in which
+// %[1]s stands for the provider's name.
 func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider client.Provider, hint string) error {
 	r := client.ProviderRequest{Provider: provider, Replace: p.replace}
 	if err := client.AddProvider.Run(cmd.Context(), o.client(), r); err != nil {
 		return err
 	}
+
 	return o.show(cmd, provider.Shown(), "added %[1]s; "+hint, provider.Name)
 }
 
@@ -100,39 +135,48 @@ const ldapHelp = "The directory checks the passwords of all names that are not l
 	"access only."
 
 func newAddLDAP(o *controlOptions) *cobra.Command {
-	l := client.LDAP{}
-	p := providerFlags{}
+	var ldap client.LDAP
+	var common providerFlags
+
 	cmd := &cobra.Command{
-		Use: "ldap NAME", Short: "Let an LDAP directory check passwords", Args: cobra.ExactArgs(1),
-		Long: ldapHelp,
+		Use:   "ldap NAME",
+		Short: "Let an LDAP directory check passwords",
+		Long:  ldapHelp,
 		Example: "  pier provider add ldap corp --url ldaps://ldap1.example.org --url ldaps://ldap2.example.org --ca " +
 			"ldap-ca.crt \\\n" +
 			"    --bind-dn cn=pier,ou=services,dc=example,dc=org --bind-password-file bind.txt \\\n" +
 			"    --base ou=people,dc=example,dc=org --map 'cn=devs,ou=groups,dc=example,dc=org=developers'",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var err error
-			if l.BindPassword, l.CA, l.Groups.Map, err = p.read(cmd); err != nil {
+			ldap.BindPassword, ldap.CA, ldap.Groups.Map, err = common.read(cmd)
+			if err != nil {
 				return err
 			}
-			return p.save(cmd, o, client.Provider{Name: args[0], LDAP: &l},
-				"try a login with `pier provider test %[1]s --user NAME`")
+
+			provider := client.Provider{Name: args[0], LDAP: &ldap}
+			return common.save(cmd, o, provider, "try a login with `pier provider test %[1]s --user NAME`")
 		},
 	}
-	f := cmd.Flags()
-	f.StringArrayVar(&l.URLs, "url", nil, "ldaps://HOST, or ldap://HOST for StartTLS; repeat it for further servers")
-	f.BoolVar(&l.Insecure, "insecure-ldap", false, "use ldap:// without TLS, which exposes passwords")
-	f.StringVar(&l.BindDN, "bind-dn", "", "DN of the user that searches (default anonymous)")
-	f.StringVar(&p.secretFile, "bind-password-file", "", "file with the password of --bind-dn; - for standard input")
-	f.StringVar(&l.Base, "base", "", "base DN of the search for users")
-	f.StringVar(&l.Filter, "filter", "", "filter that finds a user (default (uid={user}))")
-	f.StringVar(&l.NameAttribute, "name-attribute", "",
+
+	flags := cmd.Flags()
+	flags.StringArrayVar(&ldap.URLs, "url", nil,
+		"ldaps://HOST, or ldap://HOST for StartTLS; repeat it for further servers")
+	flags.BoolVar(&ldap.Insecure, "insecure-ldap", false, "use ldap:// without TLS, which exposes passwords")
+	flags.StringVar(&ldap.BindDN, "bind-dn", "", "DN of the user that searches (default anonymous)")
+	flags.StringVar(&common.secretFile, "bind-password-file", "",
+		"file with the password of --bind-dn; - for standard input")
+	flags.StringVar(&ldap.Base, "base", "", "base DN of the search for users")
+	flags.StringVar(&ldap.Filter, "filter", "", "filter that finds a user (default (uid={user}))")
+	flags.StringVar(&ldap.NameAttribute, "name-attribute", "",
 		"attribute with the user's name in Pier; users must not be able to change it (default uid)")
-	f.StringVar(&l.Groups.Attribute, "group-attribute", "",
+	flags.StringVar(&ldap.Groups.Attribute, "group-attribute", "",
 		"attribute with the DNs of the user's groups (default memberOf)")
-	f.StringVar(&l.Groups.Base, "group-base", "", "base DN of the groups; other groups are ignored")
-	f.StringVar(&l.Groups.Filter, "group-filter", "",
+	flags.StringVar(&ldap.Groups.Base, "group-base", "", "base DN of the groups; other groups are ignored")
+	flags.StringVar(&ldap.Groups.Filter, "group-filter", "",
 		"filter that finds a user's groups, such as (member={dn}) or (memberUid={user})")
-	p.add(cmd, &l.Groups.All, &l.Groups.Prefix)
+	common.add(cmd, &ldap.Groups.All, &ldap.Groups.Prefix)
+
 	return cmd
 }
 
@@ -148,72 +192,94 @@ const oidcHelp = "Users log in with a browser (pier login --oidc). Their name in
 	"sent to users."
 
 func newAddOIDC(o *controlOptions) *cobra.Command {
-	c := client.OIDC{}
-	p := providerFlags{}
+	var oidc client.OIDC
+	var common providerFlags
+
 	cmd := &cobra.Command{
-		Use: "oidc NAME", Short: "Let users log in at an OpenID provider", Args: cobra.ExactArgs(1),
-		Long: oidcHelp,
+		Use:   "oidc NAME",
+		Short: "Let users log in at an OpenID provider",
+		Long:  oidcHelp,
 		Example: "  pier provider add oidc corp --issuer https://login.example.org --client-id pier --all-groups " +
 			"--group-prefix corp-",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var err error
-			if c.ClientSecret, c.CA, c.Map, err = p.read(cmd); err != nil {
+			oidc.ClientSecret, oidc.CA, oidc.Map, err = common.read(cmd)
+			if err != nil {
 				return err
 			}
-			return p.save(cmd, o, client.Provider{Name: args[0], OIDC: &c}, "log in with `pier login --oidc %[1]s`")
+
+			provider := client.Provider{Name: args[0], OIDC: &oidc}
+			return common.save(cmd, o, provider, "log in with `pier login --oidc %[1]s`")
 		},
 	}
-	f := cmd.Flags()
-	f.StringVar(&c.Issuer, "issuer", "", "URL of the issuer")
-	f.BoolVar(&c.Insecure, "insecure-http", false,
+
+	flags := cmd.Flags()
+	flags.StringVar(&oidc.Issuer, "issuer", "", "URL of the issuer")
+	flags.BoolVar(&oidc.Insecure, "insecure-http", false,
 		"allow an issuer without TLS; an attacker on the network could then log in as any user")
-	f.StringVar(&c.ClientID, "client-id", "", "client ID of Pier at the provider")
-	f.StringVar(&p.secretFile, "client-secret-file", "",
+	flags.StringVar(&oidc.ClientID, "client-id", "", "client ID of Pier at the provider")
+	flags.StringVar(&common.secretFile, "client-secret-file", "",
 		"file with the client secret, if the provider needs one; - for standard input")
-	f.StringSliceVar(&c.Scopes, "scope", nil,
+	flags.StringSliceVar(&oidc.Scopes, "scope", nil,
 		"scope to request in addition to openid, such as profile or groups; repeatable")
-	f.StringVar(&c.NameClaim, "name-claim", "",
+	flags.StringVar(&oidc.NameClaim, "name-claim", "",
 		"claim with the user's name in Pier; users must not be able to change it (default preferred_username)")
-	f.BoolVar(&c.IDTokens, "accept-id-tokens", false,
+	flags.BoolVar(&oidc.IDTokens, "accept-id-tokens", false,
 		"accept ID tokens that other programs obtained; unsafe if the issuer also serves CI jobs")
-	f.StringVar(&c.GroupsClaim, "groups-claim", "", "claim with the user's groups (default groups)")
-	p.add(cmd, &c.All, &c.Prefix)
+	flags.StringVar(&oidc.GroupsClaim, "groups-claim", "", "claim with the user's groups (default groups)")
+	common.add(cmd, &oidc.All, &oidc.Prefix)
+
 	return cmd
 }
 
 func newTestProvider(o *controlOptions) *cobra.Command {
-	t := client.ProviderTest{}
-	password := passwordFlags{}
+	var request client.ProviderTest
+	var password passwordFlags
+
 	cmd := &cobra.Command{
-		Use: "test NAME --user USER", Short: "Try a login at an LDAP provider and show each step",
-		Args: cobra.ExactArgs(1),
+		Use:   "test NAME --user USER",
+		Short: "Try a login at an LDAP provider and show each step",
 		Long: "It shows the user's groups too.\n\n" +
 			"Exit code: 0 accepted, 1 refused.",
 		Example: "  pier provider test corp --user alice\n  pier provider test corp --user alice --lookup-only",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t.Name = args[0]
-			if t.User == "" {
-				return usageError("add --user with the name to log in with")
-			}
-			if !t.LookupOnly {
-				var err error
-				if t.Password, err = password.read(cmd); err != nil {
-					return err
-				}
-			}
-			report, err := callAndPrint(cmd, o, client.TestProvider, t, func(w io.Writer, report client.ProviderReport) {
-				for _, s := range report.Steps {
-					fmt.Fprintln(w, s)
-				}
-				if report.OK {
-					fmt.Fprintf(w, "yes: %s, groups: %s\n", report.Name, strings.Join(report.Groups, " "))
-				}
-			})
-			return exitUnless(report.OK, 1, err)
+			request.Name = args[0]
+			return o.testProvider(cmd, request, password)
 		},
 	}
-	cmd.Flags().StringVar(&t.User, "user", "", "name to log in with")
-	cmd.Flags().BoolVar(&t.LookupOnly, "lookup-only", false, "search for the user without checking a password")
+
+	cmd.Flags().StringVar(&request.User, "user", "", "name to log in with")
+	cmd.Flags().BoolVar(&request.LookupOnly, "lookup-only", false, "search for the user without checking a password")
 	password.add(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) testProvider(cmd *cobra.Command, request client.ProviderTest, password passwordFlags) error {
+	if request.User == "" {
+		return usageError("add --user with the name to log in with")
+	}
+
+	if !request.LookupOnly {
+		typed, err := password.read(cmd)
+		if err != nil {
+			return err
+		}
+		request.Password = typed
+	}
+
+	report, err := callAndPrint(cmd, o, client.TestProvider, request, printProviderReport)
+	return exitUnless(report.OK, exitFailure, err)
+}
+
+func printProviderReport(w io.Writer, report client.ProviderReport) {
+	for _, s := range report.Steps {
+		fmt.Fprintln(w, s)
+	}
+
+	if report.OK {
+		fmt.Fprintf(w, "yes: %s, groups: %s\n", report.Name, strings.Join(report.Groups, " "))
+	}
 }

@@ -6,109 +6,157 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/internal/pattern"
 )
 
-// purge is `pier rm --purge`.
-func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm *confirmFlags, dry bool) error {
-	var all []client.PurgeRequest
-	for _, arg := range args {
-		found, err := o.findToPurge(cmd, parseImage(arg))
-		if err != nil {
-			return err
-		}
-		if len(found) == 0 {
-			return fmt.Errorf("no image matches %s; `pier tag ls` and `pier trash ls` list the images", arg)
-		}
-		for _, in := range found {
-			if !slices.Contains(all, in) {
-				all = append(all, in)
-			}
-		}
-	}
-	names, err := o.describeWithTags(cmd, all)
+// purge implements `pier rm --purge`, which removes images permanently instead of moving them to the trash.
+func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm confirmFlags, dryRun bool) error {
+	requests, err := o.purgeRequests(cmd, args)
 	if err != nil {
 		return err
 	}
-	what := english.Plural(len(all), "image", "")
-	if dry {
-		return o.show(cmd, all, "%s\n%s would be removed for good", names, what)
-	}
-	if err := confirm.ask(cmd, fmt.Sprintf("%s\nRemove %s for good? This can't be undone.", names, what)); err != nil {
+
+	names, err := o.describeWithTags(cmd, requests)
+	if err != nil {
 		return err
 	}
-	var sum client.Collected
-	for _, in := range all {
-		done, err := callAPI(cmd, o, client.Purge, in)
-		if err != nil {
-			return fmt.Errorf("%s: %w", image{repo: in.Repository, digest: in.Digest}, err)
-		}
-		sum.Removed, sum.Freed, sum.Waiting = sum.Removed+done.Removed, sum.Freed+done.Freed, done.Waiting
-		sum.Shared = append(sum.Shared, done.Shared...)
+
+	summary := counted(len(requests), "image")
+	if dryRun {
+		return o.show(cmd, requests, "%s\n%s would be removed for good", names, summary)
 	}
-	sum.Shared = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(sum.Shared))), func(layer string) bool {
-		if len(all) == 1 {
-			return false
-		}
-		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: layer})
-		return err == nil && len(reasons) == 0 // it went with a later image
-	})
-	return o.print(cmd, sum, func(w io.Writer) {
-		fmt.Fprintf(w, "removed %s for good; ", what)
-		printGCResult(w, sum)
-		if len(sum.Shared) > 0 {
+
+	question := fmt.Sprintf("%s\nRemove %s for good? This can't be undone.", names, summary)
+	if err := confirm.ask(cmd, question); err != nil {
+		return err
+	}
+
+	result, err := o.purgeAll(cmd, requests)
+	if err != nil {
+		return err
+	}
+
+	return o.print(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "removed %s for good; ", summary)
+		printGCResult(w, result)
+		if len(result.Shared) > 0 {
 			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier why DIGEST` names them):\n  %s\n",
-				strings.Join(sum.Shared, "\n  "))
+				strings.Join(result.Shared, "\n  "))
 		}
 		fmt.Fprintln(w, "Other repositories, earlier backups and pulled copies are unchanged. Revoke any leaked secret.")
 	})
 }
 
-// findToPurge returns the images that an argument names. It looks in the trash only if no existing tag matches.
-func (o *controlOptions) findToPurge(cmd *cobra.Command, i image) (out []client.PurgeRequest, err error) {
-	found, err := (&deletion{o: o, cmd: cmd, images: make(map[string]int64)}).find(i)
-	for _, in := range found {
-		if in.Digest != "" {
-			out = append(out, client.PurgeRequest{Repository: in.Repository, Digest: in.Digest})
+// purgeRequests returns one request for each distinct image that the arguments select. Every argument must match.
+func (o *controlOptions) purgeRequests(cmd *cobra.Command, args []string) ([]client.PurgeRequest, error) {
+	var requests []client.PurgeRequest
+
+	for _, arg := range args {
+		found, err := o.findToPurge(cmd, parseImage(arg))
+		if err != nil {
+			return nil, err
 		}
-		for _, t := range in.Tags {
-			out = append(out, client.PurgeRequest{Repository: in.Repository, Digest: t.Digest})
+		if len(found) == 0 {
+			return nil, fmt.Errorf("no image matches %s; `pier tag ls` and `pier trash ls` list the images", arg)
 		}
-	}
-	if err != nil || len(out) > 0 {
-		return out, err
-	}
-	deleted, err := o.trash(cmd, i.repo)
-	for _, d := range deleted {
-		if d.Digest == "" {
-			continue
-		}
-		if pattern.MatchTag(d.Tag, i.tag) && hasDigest(d.Digest, i.digest) {
-			out = append(out, client.PurgeRequest{Repository: d.Repository, Digest: d.Digest})
+
+		for _, request := range found {
+			if !slices.Contains(requests, request) {
+				requests = append(requests, request)
+			}
 		}
 	}
-	return out, err
+
+	return requests, nil
 }
 
-// describeWithTags lists images with the tags that go with them, one image on a line.
-func (o *controlOptions) describeWithTags(cmd *cobra.Command, all []client.PurgeRequest) (string, error) {
+// purgeAll purges the images one after another, and returns the combined result.
+func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeRequest) (client.Collected, error) {
+	var total client.Collected
+
+	for _, request := range requests {
+		result, err := callAPI(cmd, o, client.Purge, request)
+		if err != nil {
+			return client.Collected{}, fmt.Errorf("%s: %w", image{repo: request.Repository, digest: request.Digest}, err)
+		}
+
+		total.Removed += result.Removed
+		total.Freed += result.Freed
+		total.Waiting = result.Waiting
+		total.Shared = append(total.Shared, result.Shared...)
+	}
+
+	slices.Sort(total.Shared)
+	total.Shared = slices.Compact(total.Shared)
+
+	// A layer that was still shared when one image was purged may have been removed along with a later image.
+	if len(requests) > 1 {
+		total.Shared = slices.DeleteFunc(total.Shared, func(layer string) bool {
+			reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: layer})
+			return err == nil && len(reasons) == 0
+		})
+	}
+
+	return total, nil
+}
+
+// findToPurge returns the images that one argument selects. It searches the trash only if no existing tag matches.
+func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.PurgeRequest, error) {
+	matches, err := newDeletion(cmd, o).find(img)
+	if err != nil {
+		return nil, err
+	}
+
+	var requests []client.PurgeRequest
+	for _, match := range matches {
+		if match.Digest != "" {
+			requests = append(requests, client.PurgeRequest{Repository: match.Repository, Digest: match.Digest})
+		}
+		for _, tag := range match.Tags {
+			requests = append(requests, client.PurgeRequest{Repository: match.Repository, Digest: tag.Digest})
+		}
+	}
+	if len(requests) > 0 {
+		return requests, nil
+	}
+
+	trash, err := o.trash(cmd, img.repo)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, entry := range trash {
+		isImage := entry.Digest != ""
+		if isImage && pattern.MatchTag(entry.Tag, img.tag) && hasDigest(entry.Digest, img.digest) {
+			requests = append(requests, client.PurgeRequest{Repository: entry.Repository, Digest: entry.Digest})
+		}
+	}
+
+	return requests, nil
+}
+
+// describeWithTags returns one line for each image to purge, which includes the tags that will be removed with it.
+func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.PurgeRequest) (string, error) {
 	var lines []string
-	for _, in := range all {
-		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: in.Digest})
+
+	for _, request := range requests {
+		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: request.Digest})
 		if err != nil {
 			return "", err
 		}
-		line := image{repo: in.Repository, digest: in.Digest}.String()
-		for _, r := range reasons {
-			if r.Repository == in.Repository && len(r.Path) == 0 && len(r.Tags) > 0 {
-				line += ", tagged " + strings.Join(r.Tags, ", ")
+
+		line := image{repo: request.Repository, digest: request.Digest}.String()
+		for _, reason := range reasons {
+			isTaggedDirectly := len(reason.Path) == 0 && len(reason.Tags) > 0
+			if reason.Repository == request.Repository && isTaggedDirectly {
+				line += ", tagged " + strings.Join(reason.Tags, ", ")
 			}
 		}
 		lines = append(lines, line)
 	}
+
 	return strings.Join(lines, "\n"), nil
 }

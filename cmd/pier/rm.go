@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -13,9 +12,13 @@ import (
 )
 
 func newRm() *cobra.Command {
-	o, confirm, dry, purge := &controlOptions{}, confirmFlags{}, false, false
+	o := &controlOptions{}
+	var confirm confirmFlags
+	var dryRun, purge bool
+
 	cmd := &cobra.Command{
-		Use: "rm IMAGE...", Short: "Delete images", Args: cobra.MinimumNArgs(1),
+		Use:   "rm IMAGE...",
+		Short: "Delete images",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the repository and in the tag, * matches any\n" +
 			"characters. Deleting a tag keeps the other tags of the image. Deleting a digest deletes all of its\n" +
 			"tags.\n\n" +
@@ -24,126 +27,175 @@ func newRm() *cobra.Command {
 			"Use --purge after a secret has leaked. It removes the image with all its tags from all nodes at once,\n" +
 			"also if it is in the trash. That can't be undone, and needs the right admin.",
 		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run\n  pier rm --purge team/app:1.3",
+		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if purge {
-				return o.purge(cmd, args, &confirm, dry)
+				return o.purge(cmd, args, confirm, dryRun)
 			}
-			var all []client.DeleteRequest
-			var repos []string
-			found := &deletion{o: o, cmd: cmd, images: make(map[string]int64)}
-			for _, arg := range args {
-				requests, err := found.find(parseImage(arg))
-				if err != nil {
-					return err
-				}
-				all = append(all, requests...)
-				for _, r := range requests {
-					repos = append(repos, r.Repository)
-				}
-			}
-			if found.count == 0 {
-				return fmt.Errorf("no image matches %s; `pier tag ls` lists the images of a repository", strings.Join(args, " "))
-			}
-			undo, err := o.undoPeriod(cmd, repos...)
-			if err != nil {
-				return err
-			}
-			what := english.Plural(found.count, "image", "")
-			if !slices.ContainsFunc(all, func(r client.DeleteRequest) bool { return r.Digest != "" }) {
-				what += " of up to " + size(found.totalBytes()) // only tags are listed with sizes
-			}
-			if dry {
-				return o.show(cmd, all, "%s\n%s would be deleted, and can be restored for %s", strings.Join(found.names, "\n"),
-					what, undo)
-			}
-			if err := confirm.ask(cmd, fmt.Sprintf("Delete %s? This can be undone for %s.", what, undo)); err != nil {
-				return err
-			}
-			for _, in := range all {
-				if _, err := callAPI(cmd, o, client.DeleteImages, in); err != nil {
-					return fmt.Errorf("%s: %w", in.Repository, err)
-				}
-			}
-			return o.show(cmd, all, "deleted %s; undo with `pier trash restore` within %s", what, undo)
+			return o.deleteImages(cmd, args, confirm, dryRun)
 		},
 	}
+
 	o.addFlags(cmd)
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "only list what would be deleted")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would be deleted")
 	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their files at once, for good")
+
 	return cmd
 }
 
-// deletion collects what `pier rm` deletes.
-type deletion struct {
-	o      *controlOptions
-	cmd    *cobra.Command
-	count  int
-	names  []string
-	images map[string]int64 // bytes by digest
-}
+// deleteImages moves the images that the arguments select to the trash, after asking for confirmation.
+func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string, confirm confirmFlags, dryRun bool) error {
+	found := newDeletion(cmd, o)
 
-func (d *deletion) totalBytes() (sum int64) {
-	for _, n := range d.images {
-		sum += n
+	var requests []client.DeleteRequest
+	for _, arg := range args {
+		matches, err := found.find(parseImage(arg))
+		if err != nil {
+			return err
+		}
+		requests = append(requests, matches...)
 	}
-	return sum
+
+	if len(found.names) == 0 {
+		return fmt.Errorf("no image matches %s; `pier tag ls` lists the images of a repository", strings.Join(args, " "))
+	}
+
+	var repos []string
+	for _, request := range requests {
+		repos = append(repos, request.Repository)
+	}
+
+	undo, err := o.undoPeriod(cmd, repos...)
+	if err != nil {
+		return err
+	}
+
+	// Sizes come from the tag listings, so the total is unknown if any image was selected by its digest.
+	summary := counted(len(found.names), "image")
+	anyByDigest := slices.ContainsFunc(requests, func(r client.DeleteRequest) bool { return r.Digest != "" })
+	if !anyByDigest {
+		summary += " of up to " + size(found.totalBytes())
+	}
+
+	if dryRun {
+		return o.show(cmd, requests, "%s\n%s would be deleted, and can be restored for %s",
+			strings.Join(found.names, "\n"), summary, undo)
+	}
+
+	question := fmt.Sprintf("Delete %s? This can be undone for %s.", summary, undo)
+	if err := confirm.ask(cmd, question); err != nil {
+		return err
+	}
+
+	for _, request := range requests {
+		if _, err := callAPI(cmd, o, client.DeleteImages, request); err != nil {
+			return fmt.Errorf("%s: %w", request.Repository, err)
+		}
+	}
+
+	return o.show(cmd, requests, "deleted %s; undo with `pier trash restore` within %s", summary, undo)
 }
 
-// deleteBatch is how many tags one request deletes. Their names must fit into a line of the audit log.
+// deletion looks up the images that the arguments of `pier rm` select, and remembers them for the summary.
+type deletion struct {
+	o   *controlOptions
+	cmd *cobra.Command
+	// names lists the tags and digests that were found so far.
+	names []string
+	// sizes maps the digest of each image that was found by tag to its size in bytes.
+	sizes map[string]int64
+}
+
+func newDeletion(cmd *cobra.Command, o *controlOptions) *deletion {
+	return &deletion{o: o, cmd: cmd, sizes: make(map[string]int64)}
+}
+
+func (d *deletion) totalBytes() int64 {
+	var total int64
+	for _, bytes := range d.sizes {
+		total += bytes
+	}
+
+	return total
+}
+
+// deleteBatch is the maximum number of tags that one request deletes. All their names must fit into one line of the
 const deleteBatch = 200
 
-func (d *deletion) find(i image) ([]client.DeleteRequest, error) {
-	if i.digest != "" && i.tag == "" {
-		var err error
-		in := client.DigestRequest{Repository: i.repo, Digest: i.digest}
-		if i.digest, err = callAPI(d.cmd, d.o, client.CompleteDigest, in); err != nil {
-			return nil, fmt.Errorf("%s@%s: %w", in.Repository, in.Digest, err)
-		}
-		d.count++
-		d.warnIfInUse(i, d.usesOf(i))
-		d.names = append(d.names, i.String())
-		return []client.DeleteRequest{{Repository: i.repo, Digest: i.digest}}, nil
+// audit log.
+// find returns the requests that would delete what an argument selects, and warns about images that are in use.
+func (d *deletion) find(img image) ([]client.DeleteRequest, error) {
+	switch {
+	case img.tag != "":
+		return d.findByTag(img)
+	case img.digest != "":
+		return d.findByDigest(img)
 	}
-	if i.tag == "" {
-		return nil, usageError("%s: name a tag or a digest, such as %s:1.2; `pier repo rm` deletes a repository", i, i)
+
+	return nil, usageError("%s: name a tag or a digest, such as %s:1.2; `pier repo rm` deletes a repository", img, img)
+}
+
+// findByDigest looks up one image by its digest, which may be abbreviated.
+func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
+	request := client.DigestRequest{Repository: img.repo, Digest: img.digest}
+	digest, err := callAPI(d.cmd, d.o, client.CompleteDigest, request)
+	if err != nil {
+		return nil, fmt.Errorf("%s@%s: %w", img.repo, img.digest, err)
 	}
-	repos, err := d.o.repositories(d.cmd, i.repo, false)
+
+	img.digest = digest
+	d.warnIfInUse(img, d.usesOf(img))
+	d.names = append(d.names, img.String())
+
+	return []client.DeleteRequest{{Repository: img.repo, Digest: digest}}, nil
+}
+
+// findByTag treats the repository and the tag of img as patterns, and looks up all matching tags. If img also has a
+// digest, only the tags that point at that digest match.
+func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
+	repos, err := d.o.repositories(d.cmd, img.repo, false)
 	if err != nil {
 		return nil, err
 	}
-	var out []client.DeleteRequest
-	for _, r := range repos {
-		tags, _, err := d.o.tags(d.cmd, client.ListRequest{Repository: r.Name, InUse: true}, int(r.Tags)+deleteBatch)
+
+	var requests []client.DeleteRequest
+	for _, repo := range repos {
+		listing := client.ListRequest{Repository: repo.Name, InUse: true}
+		tags, _, err := d.o.tags(d.cmd, listing, int(repo.Tags)+deleteBatch)
 		if err != nil {
 			return nil, err
 		}
+
 		var matching []client.TagAt
-		for _, t := range tags {
-			if !pattern.MatchTag(t.Name, i.tag) || !hasDigest(t.Digest, i.digest) {
+		for _, tag := range tags {
+			if !pattern.MatchTag(tag.Name, img.tag) || !hasDigest(tag.Digest, img.digest) {
 				continue
 			}
-			matching = append(matching, client.TagAt{Tag: t.Name, Digest: t.Digest})
-			d.images[t.Digest] = t.Bytes
-			d.warnIfInUse(image{repo: r.Name, tag: t.Name}, t.InUse)
-			d.names = append(d.names, r.Name+":"+t.Name)
+
+			matching = append(matching, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
+			d.sizes[tag.Digest] = tag.Bytes
+			d.names = append(d.names, repo.Name+":"+tag.Name)
+			d.warnIfInUse(image{repo: repo.Name, tag: tag.Name}, tag.InUse)
 		}
-		d.count += len(matching)
+
 		for batch := range slices.Chunk(matching, deleteBatch) {
-			out = append(out, client.DeleteRequest{Repository: r.Name, Tags: batch})
+			requests = append(requests, client.DeleteRequest{Repository: repo.Name, Tags: batch})
 		}
 	}
-	return out, nil
+
+	return requests, nil
 }
 
-// warnIfInUse warns of an image that is about to be deleted.
+// warnIfInUse prints a warning if an image that is about to be deleted appears in any in-use list.
 func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 	if len(lists) > 0 {
 		d.o.warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
 	}
 }
 
-// usesOf returns the lists that have an image with a digest. It returns none if the caller can't ask.
+// usesOf returns the in-use lists that contain an image, which it looks up by digest. The result is only used for a
+// warning, so a failed request counts as no lists.
 func (d *deletion) usesOf(i image) []client.InUse {
 	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
 	for _, r := range reasons {

@@ -19,31 +19,41 @@ func newRobot() *cobra.Command {
 }
 
 func newAddRobot(o *controlOptions) *cobra.Command {
+	var request client.RobotRequest
 	var grants []string
-	r := client.RobotRequest{}
+
 	cmd := &cobra.Command{
-		Use: "add NAME", Short: "Add a robot and print its secret", Args: cobra.ExactArgs(1),
-		Long: "The secret can't be shown again.",
+		Use:   "add NAME",
+		Short: "Add a robot and print its secret",
+		Long:  "The secret can't be shown again.",
 		Example: "  pier robot add ci --grant push:team/app --expires 90d\n" +
 			"  pier robot add ci --grant push:team/app --no-secret",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.Name = args[0]
-			for _, g := range grants {
-				right, pattern, ok := strings.Cut(g, ":")
-				if !ok {
-					return usageError("--grant %s: want RIGHT:PATTERN", g)
-				}
-				r.Grants = append(r.Grants, client.Grant{Right: right, Pattern: pattern})
-			}
-			_, err := callAndPrint(cmd, o, client.AddRobot, r, printSecret)
-			return err
+			request.Name = args[0]
+			return o.addRobot(cmd, request, grants)
 		},
 	}
-	cmd.Flags().BoolVar(&r.NoSecret, "no-secret", false,
+
+	cmd.Flags().BoolVar(&request.NoSecret, "no-secret", false,
 		"create no secret: the robot logs in by trust rules (pier robot trust)")
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "RIGHT:PATTERN to grant, as in pier access grant; repeatable")
-	cmd.Flags().StringVar(&r.TTL, "expires", "", "lifetime of the robot, such as 12h or 90d (default unlimited)")
+	cmd.Flags().StringVar(&request.TTL, "expires", "", "lifetime of the robot, such as 12h or 90d (default unlimited)")
+
 	return cmd
+}
+
+func (o *controlOptions) addRobot(cmd *cobra.Command, request client.RobotRequest, grants []string) error {
+	for _, grant := range grants {
+		permission, pattern, ok := strings.Cut(grant, ":")
+		if !ok {
+			return usageError("--grant %s: want RIGHT:PATTERN", grant)
+		}
+		request.Grants = append(request.Grants, client.Grant{Right: permission, Pattern: pattern})
+	}
+
+	_, err := callAndPrint(cmd, o, client.AddRobot, request, printSecret)
+	return err
 }
 
 func printSecret(w io.Writer, s client.RobotSecret) {
@@ -55,33 +65,42 @@ func printSecret(w io.Writer, s client.RobotSecret) {
 }
 
 func newRotateRobot(o *controlOptions) *cobra.Command {
-	grace := ""
+	var grace string
+
 	cmd := &cobra.Command{
-		Use: "rotate NAME", Short: "Replace a robot's secret and print the new one", Args: cobra.ExactArgs(1),
+		Use:     "rotate NAME",
+		Short:   "Replace a robot's secret and print the new one",
 		Example: "  pier robot rotate ci --grace 24h",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := callAndPrint(cmd, o, client.RotateRobot, client.RotateRequest{Name: args[0], Grace: grace}, printSecret)
+			request := client.RotateRequest{Name: args[0], Grace: grace}
+			_, err := callAndPrint(cmd, o, client.RotateRobot, request, printSecret)
 			return err
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "", "how long the old secrets stay valid, such as 24h (default none)")
+
 	return cmd
 }
 
 func newExtendRobot(o *controlOptions) *cobra.Command {
-	ttl := ""
+	var ttl string
+
 	cmd := &cobra.Command{
-		Use: "extend NAME", Short: "Give a robot a new lifetime, with the same secret", Args: cobra.ExactArgs(1),
+		Use:     "extend NAME",
+		Short:   "Give a robot a new lifetime, with the same secret",
 		Long:    "This works for an expired robot too.",
 		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
+		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
-			done := args[0] + " expires in " + ttl
+			change := client.PrincipalChange{Name: args[0], TTL: &ttl}
 			if ttl == "never" {
-				done = args[0] + " never expires"
+				return change, change.Name + " never expires"
 			}
-			return client.PrincipalChange{Name: args[0], TTL: &ttl}, done
+			return change, change.Name + " expires in " + ttl
 		}),
 	}
 	cmd.Flags().StringVar(&ttl, "expires", "90d", "lifetime from now on, such as 12h or 365d, or never")
+
 	return cmd
 }

@@ -24,111 +24,155 @@ const trustHelp = "CI systems such as GitHub Actions and GitLab give each job an
 	"project's permanent ID, and --replace frees it again."
 
 func newRobotTrust(o *controlOptions) *cobra.Command {
-	return group(&cobra.Command{
-		Use: "trust", Short: "Let CI jobs log in with their ID tokens",
-		Long: trustHelp,
+	cmd := &cobra.Command{
+		Use:   "trust",
+		Short: "Let CI jobs log in with their ID tokens",
+		Long:  trustHelp,
 		Example: "  pier robot trust add ci --issuer https://gitlab.com --audience registry.lan \\\n" +
 			"    --claim project_path=team/app\n" +
 			"  pier robot trust ls",
-	}, newAddTrust(o), newTestTrust(o),
-		&cobra.Command{
-			Use: "ls", Short: "List the trust rules", Args: cobra.NoArgs, Example: "  pier robot trust ls",
-			RunE: runQuery(o, client.ListTrustRules, func(w io.Writer, rules []client.TrustRule) {
-				fmt.Fprintln(w, "NAME\tROBOT\tISSUER\tAUDIENCE\tCLAIMS")
-				for _, r := range rules {
-					claims := cmp.Or(strings.Join(r.Claims, " "), "(any job)")
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Name, r.Robot, r.Issuer, r.Audience, claims)
-				}
-			}),
-		},
-		&cobra.Command{
-			Use: "rm NAME", Short: "Remove a trust rule and end the logins that it allowed", Args: cobra.ExactArgs(1),
-			Example: "  pier robot trust rm ci",
-			RunE: runAction(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
-				return client.NameRequest{Name: args[0]}, "removed the trust rule " + args[0]
-			}),
-		},
-	)
+	}
+
+	return group(cmd, newAddTrust(o), newTestTrust(o), newListTrust(o), newRemoveTrust(o))
+}
+
+func newListTrust(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Short:   "List the trust rules",
+		Example: "  pier robot trust ls",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.ListTrustRules, printTrustRules),
+	}
+}
+
+func printTrustRules(w io.Writer, rules []client.TrustRule) {
+	fmt.Fprintln(w, "NAME\tROBOT\tISSUER\tAUDIENCE\tCLAIMS")
+	for _, r := range rules {
+		claims := cmp.Or(strings.Join(r.Claims, " "), "(any job)")
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Name, r.Robot, r.Issuer, r.Audience, claims)
+	}
+}
+
+func newRemoveTrust(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm NAME",
+		Short:   "Remove a trust rule and end the logins that it allowed",
+		Example: "  pier robot trust rm ci",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "removed the trust rule " + args[0]
+		}),
+	}
 }
 
 func newAddTrust(o *controlOptions) *cobra.Command {
-	var r client.TrustRequest
-	ca, keys := "", ""
+	var request client.TrustRequest
+	var caFile, keysFile string
+
 	cmd := &cobra.Command{
-		Use: "add NAME --issuer URL --audience AUDIENCE --claim CLAIM=PATTERN…", Short: "Add a trust rule",
-		Args: cobra.ExactArgs(1),
-		Long: trustHelp,
+		Use:   "add NAME --issuer URL --audience AUDIENCE --claim CLAIM=PATTERN…",
+		Short: "Add a trust rule",
+		Long:  trustHelp,
 		Example: "  pier robot add ci --no-secret --grant push:team/app\n" +
 			"  pier robot trust add ci --issuer https://token.actions.githubusercontent.com --audience registry.lan " +
 			"--claim repository=team/app\n" +
 			"  pier robot trust add ci-main --robot ci --issuer https://gitlab.lan --ca gitlab-ca.crt --audience " +
 			"registry.lan \\\n" +
 			"    --claim project_path=team/app --claim ref=main --claim ref_type=branch --claim ref_protected=true",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var err error
-			if r.Rule.CA, err = readCA(ca); err != nil {
-				return err
-			}
-			if r.Rule.Keys, err = readKeySet(keys); err != nil {
-				return err
-			}
-			r.Rule.Name = args[0]
-			r.Rule.Robot = cmp.Or(r.Rule.Robot, r.Rule.Name)
-			if err := client.AddTrustRule.Run(cmd.Context(), o.client(), r); err != nil {
-				return err
-			}
-			return o.show(cmd, r.Rule, "jobs of %s can log in as %s", r.Rule.Issuer, r.Rule.Robot)
+			request.Rule.Name = args[0]
+			return o.addTrustRule(cmd, request, caFile, keysFile)
 		},
 	}
-	f := cmd.Flags()
-	f.StringVar(&r.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
-	f.StringVar(&r.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the tokens' iss")
-	f.StringVar(&ca, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
-	f.StringVar(&keys, "keys", "", "file with the issuer's public keys (JWKS), if the nodes can't ask the issuer")
-	f.StringVar(&r.Rule.Audience, "audience", "", "audience that the job requests the token for")
-	f.StringArrayVar(&r.Rule.Claims, "claim", nil, "CLAIM=PATTERN that must match; repeatable")
-	f.BoolVar(&r.Rule.AnyJob, "any-job", false, "accept every job of the issuer, without --claim")
-	f.BoolVar(&r.Rule.Insecure, "insecure-http", false,
+
+	flags := cmd.Flags()
+	flags.StringVar(&request.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
+	flags.StringVar(&request.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the tokens' iss")
+	flags.StringVar(&caFile, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
+	flags.StringVar(&keysFile, "keys", "", "file with the issuer's public keys (JWKS), if the nodes can't ask the issuer")
+	flags.StringVar(&request.Rule.Audience, "audience", "", "audience that the job requests the token for")
+	flags.StringArrayVar(&request.Rule.Claims, "claim", nil, "CLAIM=PATTERN that must match; repeatable")
+	flags.BoolVar(&request.Rule.AnyJob, "any-job", false, "accept every job of the issuer, without --claim")
+	flags.BoolVar(&request.Rule.Insecure, "insecure-http", false,
 		"allow an issuer without TLS; an attacker on the network could then log in")
-	f.BoolVar(&r.Replace, "replace", false, "replace an existing rule and end the logins that it allowed")
+	flags.BoolVar(&request.Replace, "replace", false, "replace an existing rule and end the logins that it allowed")
+
 	return cmd
 }
 
-// readKeySet returns the content of the file of --keys, or "" for an empty path.
+func (o *controlOptions) addTrustRule(cmd *cobra.Command, request client.TrustRequest, caFile, keysFile string) error {
+	ca, err := readCA(caFile)
+	if err != nil {
+		return err
+	}
+
+	keys, err := readKeySet(keysFile)
+	if err != nil {
+		return err
+	}
+
+	request.Rule.CA = ca
+	request.Rule.Keys = keys
+	request.Rule.Robot = cmp.Or(request.Rule.Robot, request.Rule.Name)
+	if err := client.AddTrustRule.Run(cmd.Context(), o.client(), request); err != nil {
+		return err
+	}
+
+	return o.show(cmd, request.Rule, "jobs of %s can log in as %s", request.Rule.Issuer, request.Rule.Robot)
+}
+
+// readKeySet returns the contents of a file with an issuer's public keys (JWKS), or "" if path is empty.
 func readKeySet(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
+
 	data, err := os.ReadFile(path)
-	if err == nil && len(data) == 0 { // the rule would have no keys, and the nodes would ask the issuer
-		err = fmt.Errorf("%s is empty; fill it with `kubectl get --raw /openid/v1/jwks`", path)
+	if err != nil {
+		return "", err
 	}
-	return string(data), err
+
+	// An empty file would create a rule without keys, and the nodes would then try to fetch the keys from the issuer.
+	if len(data) == 0 {
+		return "", fmt.Errorf("%s is empty; fill it with `kubectl get --raw /openid/v1/jwks`", path)
+	}
+
+	return string(data), nil
 }
 
 func newTestTrust(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "test", Short: "Show which trust rules accept an ID token", Args: cobra.NoArgs,
+		Use:   "test",
+		Short: "Show which trust rules accept an ID token",
 		Long: "It reads the token from standard input.\n\n" +
 			"Exit code: 0 accepted, 1 not accepted.",
 		Example: "  pier robot trust test < token.jwt",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			token, err := firstLine(cmd.InOrStdin(), "the token")
-			if err != nil {
-				return err
-			}
-			results, err := callAndPrint(cmd, o, client.TestTrustRules, client.TrustTest{Token: strings.TrimSpace(token)},
-				func(w io.Writer, results []client.TrustResult) {
-					for _, v := range results {
-						if v.Admits {
-							fmt.Fprintf(w, "%s: yes, as %s\n", v.Rule, v.Robot)
-						} else {
-							fmt.Fprintf(w, "%s: no: %s\n", v.Rule, v.Reason)
-						}
-					}
-				})
-			accepted := slices.ContainsFunc(results, func(v client.TrustResult) bool { return v.Admits })
-			return exitUnless(accepted, 1, err)
-		},
+		Args:    cobra.NoArgs,
+		RunE:    o.testTrustRules,
+	}
+}
+
+func (o *controlOptions) testTrustRules(cmd *cobra.Command, _ []string) error {
+	token, err := firstLine(cmd.InOrStdin(), "the token")
+	if err != nil {
+		return err
+	}
+
+	request := client.TrustTest{Token: strings.TrimSpace(token)}
+	results, err := callAndPrint(cmd, o, client.TestTrustRules, request, printTrustResults)
+
+	accepted := slices.ContainsFunc(results, func(result client.TrustResult) bool { return result.Admits })
+	return exitUnless(accepted, exitFailure, err)
+}
+
+func printTrustResults(w io.Writer, results []client.TrustResult) {
+	for _, result := range results {
+		if result.Admits {
+			fmt.Fprintf(w, "%s: yes, as %s\n", result.Rule, result.Robot)
+		} else {
+			fmt.Fprintf(w, "%s: no: %s\n", result.Rule, result.Reason)
+		}
 	}
 }

@@ -11,9 +11,12 @@ import (
 )
 
 func newScrub() *cobra.Command {
-	o, now := &controlOptions{}, false
+	o := &controlOptions{}
+	var now bool
+
 	cmd := &cobra.Command{
-		Use: "scrub", Short: "Show the progress of the check for damaged layers, or start a check", Args: cobra.NoArgs,
+		Use:   "scrub",
+		Short: "Show the progress of the check for damaged layers, or start a check",
 		Long: "Each node checks all its layers and manifests once in 30 days, and replaces damaged ones with copies\n" +
 			"from other nodes. FILES and DAMAGED cover the time since the node started. A check with --now goes on\n" +
 			"after a restart.\n\n" +
@@ -24,19 +27,26 @@ func newScrub() *cobra.Command {
 			"  DAMAGED  The number of damaged layers and manifests found.\n" +
 			"  MISSING  The number of layers that the node still has to copy.",
 		Example: "  pier scrub\n  pier scrub --now",
-		RunE: func(cmd *cobra.Command, args []string) error {
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			if now {
-				return runQuery(o, client.StartScrub, func(w io.Writer, nodes []client.Scrub) {
-					printScrub(w, nodes)
-					fmt.Fprintln(w, "\nThe check runs in the background; `pier scrub` shows how far it is.")
-				})(cmd, args)
+				_, err := callAndPrint(cmd, o, client.StartScrub, client.None{}, printScrubStarted)
+				return err
 			}
-			return runQuery(o, client.GetScrub, printScrub)(cmd, args)
+
+			_, err := callAndPrint(cmd, o, client.GetScrub, client.None{}, printScrub)
+			return err
 		},
 	}
 	o.addFlags(cmd)
 	cmd.Flags().BoolVar(&now, "now", false, "start a check on all nodes now; it runs in the background")
+
 	return cmd
+}
+
+func printScrubStarted(w io.Writer, nodes []client.Scrub) {
+	printScrub(w, nodes)
+	fmt.Fprintln(w, "\nThe check runs in the background; `pier scrub` shows how far it is.")
 }
 
 func printScrub(w io.Writer, nodes []client.Scrub) {

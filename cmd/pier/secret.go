@@ -15,43 +15,60 @@ import (
 )
 
 func newSecret(o *controlOptions) *cobra.Command {
-	return group(&cobra.Command{
-		Use: "secret", Short: "Replace the secret that all nodes share, without downtime",
+	cmd := &cobra.Command{
+		Use:   "secret",
+		Short: "Replace the secret that all nodes share, without downtime",
 		Long: "Nodes need the secret to join the cluster. The keys for access tokens and the CA of --tls auto are\n" +
 			"derived from it.\n\n" +
 			"A rotation has three steps: all nodes accept the new secret, all use it, and all drop the old one.\n" +
 			"Each step waits for every node.",
 		Example: "  pier cluster secret rotate\n  pier cluster secret status",
-	}, newRotateSecret(o),
-		&cobra.Command{
-			Use: "status", Short: "Show whether all nodes use the cluster's new secret", Args: cobra.NoArgs,
-			Long:    "Exit code: 0 done, 3 waiting for a node, 1 no answer.",
-			Example: "  pier cluster secret status\n  pier cluster secret status -o json",
-			RunE: func(cmd *cobra.Command, _ []string) error {
-				s, err := callAndPrint(cmd, o, client.GetSecretStatus, client.None{}, printSecretStatus)
-				return exitUnless(len(s.Waiting) == 0, exitDegraded, err)
-			},
+	}
+
+	return group(cmd, newRotateSecret(o), newSecretStatus(o), newDropSecret(o))
+}
+
+func newSecretStatus(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "status",
+		Short:   "Show whether all nodes use the cluster's new secret",
+		Long:    "Exit code: 0 done, 3 waiting for a node, 1 no answer.",
+		Example: "  pier cluster secret status\n  pier cluster secret status -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := callAndPrint(cmd, o, client.GetSecretStatus, client.None{}, printSecretStatus)
+			return exitUnless(len(s.Waiting) == 0, exitDegraded, err)
 		},
-		&cobra.Command{
-			Use: "drop", Short: "End the grace period of the old secret", Args: cobra.NoArgs,
-			Long: "The old secret becomes invalid a few minutes after every node uses the new one, when the last access\n" +
-				"tokens have expired. Then older logins end, and clients that trust only the old CA can't connect.",
-			Example: "  pier cluster secret drop",
-			RunE: runQuery(o, client.DropSecret, func(w io.Writer, s client.SecretStatus) {
-				if !s.Rolled() {
-					fmt.Fprintln(w, "the old secret becomes invalid a few minutes after every node uses the new one")
-					return
-				}
-				printExpiry(w, s)
-			}),
-		},
-	)
+	}
+}
+
+func newDropSecret(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:   "drop",
+		Short: "End the grace period of the old secret",
+		Long: "The old secret becomes invalid a few minutes after every node uses the new one, when the last access\n" +
+			"tokens have expired. Then older logins end, and clients that trust only the old CA can't connect.",
+		Example: "  pier cluster secret drop",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.DropSecret, printSecretDropped),
+	}
+}
+
+func printSecretDropped(w io.Writer, s client.SecretStatus) {
+	if !s.Rolled() {
+		fmt.Fprintln(w, "the old secret becomes invalid a few minutes after every node uses the new one")
+		return
+	}
+
+	printExpiry(w, s)
 }
 
 func newRotateSecret(o *controlOptions) *cobra.Command {
-	grace := ""
+	var grace string
+
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Create a new secret and use it on every node", Args: cobra.NoArgs,
+		Use:   "rotate",
+		Short: "Create a new secret and use it on every node",
 		Long: "The old secret stays valid for the time of --grace, so that logins continue to work. With --tls\n" +
 			"auto, run `pier ca install` on each client before that time ends. Existing invites become invalid at\n" +
 			"once.\n\n" +
@@ -62,86 +79,112 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 			"its progress.",
 		Example: "  pier cluster secret rotate\n  pier cluster secret rotate --grace 7d\n" +
 			"  pier cluster secret rotate --grace 0",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := client.RotateSecretRequest{Grace: grace}
-			if _, err := r.GracePeriod(); err != nil {
-				return usageError("%w", err)
-			}
-			s, err := client.RotateSecret.Do(cmd.Context(), o.client(), r)
-			if err != nil {
-				return err
-			}
-			if s, err = o.watchRotation(cmd, s); err != nil {
-				return fmt.Errorf("the nodes continue the rotation, but this command can't follow it: %w", err)
-			}
-			return o.print(cmd, s, func(w io.Writer) {
-				fmt.Fprintln(w, "every node uses the new secret; existing invites are invalid")
-				printExpiry(w, s)
-			})
+			return o.rotateSecret(cmd, client.RotateSecretRequest{Grace: grace})
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "30d",
 		"how long the old secret stays valid, such as 12h or 7d; 0 means a few minutes")
+
 	return cmd
 }
 
-// watchRotation waits until every node uses the new secret. It prints the names of slow nodes.
-func (o *controlOptions) watchRotation(cmd *cobra.Command, s client.SecretStatus) (client.SecretStatus, error) {
-	printed, start := "", time.Now()
-	for !s.Rolled() {
-		if waiting := describeWaiting(s); waiting != "" && waiting != printed && time.Since(start) > 2*time.Second {
-			printed = waiting
-			fmt.Fprintln(cmd.ErrOrStderr(), waiting)
-		}
-		if err := wait.Sleep(cmd.Context(), 300*time.Millisecond); err != nil {
-			return s, err
-		}
-		var err error
-		if s, err = callAPI(cmd, o, client.GetSecretStatus, client.None{}); err != nil {
-			return s, err
-		}
+func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateSecretRequest) error {
+	if _, err := request.GracePeriod(); err != nil {
+		return usageError("%w", err)
 	}
-	return s, nil
+
+	status, err := client.RotateSecret.Do(cmd.Context(), o.client(), request)
+	if err != nil {
+		return err
+	}
+
+	status, err = o.watchRotation(cmd, status)
+	if err != nil {
+		return fmt.Errorf("the nodes continue the rotation, but this command can't follow it: %w", err)
+	}
+
+	return o.print(cmd, status, func(w io.Writer) {
+		fmt.Fprintln(w, "every node uses the new secret; existing invites are invalid")
+		printExpiry(w, status)
+	})
 }
 
-// describeWaiting names the nodes that the current step waits for, or returns "".
+// watchRotation waits until every node uses the new secret, and returns the final status. If that takes more than a
+// moment, it prints which nodes it is waiting for.
+func (o *controlOptions) watchRotation(cmd *cobra.Command, status client.SecretStatus) (client.SecretStatus, error) {
+	start := time.Now()
+	lastNotice := ""
+
+	for !status.Rolled() {
+		notice := describeWaiting(status)
+		isSlow := time.Since(start) > 2*time.Second
+		if isSlow && notice != "" && notice != lastNotice {
+			fmt.Fprintln(cmd.ErrOrStderr(), notice)
+			lastNotice = notice
+		}
+
+		if err := wait.Sleep(cmd.Context(), 300*time.Millisecond); err != nil {
+			return status, err
+		}
+
+		var err error
+		status, err = callAPI(cmd, o, client.GetSecretStatus, client.None{})
+		if err != nil {
+			return status, err
+		}
+	}
+
+	return status, nil
+}
+
+// describeWaiting lists the nodes that hold up the current step of a secret rotation, or returns "" if none does.
 func describeWaiting(s client.SecretStatus) string {
 	if len(s.Waiting) == 0 {
 		return ""
 	}
+
 	var b strings.Builder
 	for _, n := range s.Nodes {
-		if slices.Contains(s.Waiting, n.Name) {
-			b.WriteString("waiting for " + n.Name)
-			if n.Fault != "" {
-				b.WriteString(": " + n.Fault)
-			}
-			b.WriteString("\n")
+		if !slices.Contains(s.Waiting, n.Name) {
+			continue
 		}
+
+		b.WriteString("waiting for " + n.Name)
+		if n.Fault != "" {
+			b.WriteString(": " + n.Fault)
+		}
+		b.WriteString("\n")
 	}
+
 	b.WriteString("start these nodes; if one is lost, run `pier cluster remove NODE` and erase its disk")
 	return b.String()
 }
 
-// shortestGrace is longer than the time for which nodes keep an old secret after `pier cluster secret drop`, which is a
-// few minutes.
+// shortestGrace is the remaining grace period below which `pier cluster secret drop` isn't worth suggesting. The nodes
 const shortestGrace = 10 * time.Minute
 
-// printExpiry prints what changes when the old secrets expire.
+// keep the old secret for a few minutes even after that command.
+// printExpiry prints when the old cluster secrets expire, and what users and clients must do about it.
 func printExpiry(w io.Writer, s client.SecretStatus) {
 	if len(s.Secrets) < 2 {
 		return
 	}
+
 	for _, old := range s.Secrets[1:] {
 		if old.Until.IsZero() {
 			continue
 		}
+
 		hint := ""
 		if time.Until(old.Until) > shortestGrace {
 			hint = " (`pier cluster secret drop` ends it now)"
 		}
-		fmt.Fprintf(w, "the old secret %s is valid until %s%s\n", shortFingerprint(old.Fingerprint), localTime(old.Until), hint)
+		fmt.Fprintf(w, "the old secret %s is valid until %s%s\n",
+			shortFingerprint(old.Fingerprint), localTime(old.Until), hint)
 	}
+
 	fmt.Fprintln(w, "after that, users with an older login must log in again")
 	if s.CA != "" {
 		fmt.Fprintf(w,
@@ -150,8 +193,11 @@ func printExpiry(w io.Writer, s client.SecretStatus) {
 	}
 }
 
-func shortFingerprint(fingerprint string) string { return fingerprint[:min(8, len(fingerprint))] }
+func shortFingerprint(fingerprint string) string {
+	return fingerprint[:min(8, len(fingerprint))]
+}
 
+// stepText describes a step of a secret rotation to the user.
 func stepText(step string) string {
 	return map[string]string{
 		"":     "the secret was never replaced",
@@ -167,25 +213,37 @@ func printSecretStatus(w io.Writer, s client.SecretStatus) {
 		line += " (started " + localTime(s.Begun) + ")"
 	}
 	fmt.Fprintln(w, line)
+
 	if s.Step == "keep" {
 		printExpiry(w, s)
 	}
+
 	fmt.Fprintln(w, "\nNODE\tUSES\tACCEPTS\tSTEP\tID")
 	for _, n := range s.Nodes {
-		uses, accepts, step := "?", "?", "done"
-		if len(n.Secrets) > 0 {
-			var others []string
-			for _, f := range n.Secrets[1:] {
-				others = append(others, shortFingerprint(f))
-			}
-			uses, accepts = shortFingerprint(n.Secrets[0]), cmp.Or(strings.Join(others, ","), "-")
-		}
+		step := "done"
 		if slices.Contains(s.Waiting, n.Name) {
 			step = "waiting"
 		}
+
+		uses, accepts := describeSecrets(n.Secrets)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", n.Name, uses, accepts, step, n.ID)
 	}
+
 	if waiting := describeWaiting(s); waiting != "" {
 		fmt.Fprintln(w, "\n"+waiting)
 	}
+}
+
+// describeSecrets formats the fingerprints of a node's secrets. The node uses the first, and also accepts the others.
+func describeSecrets(fingerprints []string) (uses, accepts string) {
+	if len(fingerprints) == 0 {
+		return "?", "?"
+	}
+
+	var others []string
+	for _, fingerprint := range fingerprints[1:] {
+		others = append(others, shortFingerprint(fingerprint))
+	}
+
+	return shortFingerprint(fingerprints[0]), cmp.Or(strings.Join(others, ","), "-")
 }

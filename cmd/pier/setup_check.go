@@ -10,9 +10,11 @@ import (
 	"time"
 )
 
-// mirrorWarnings says what would keep clients from using the nodes as mirrors of the registries. Clients then go to
-// those registries without a message.
-func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) (warnings []string) {
+// mirrorWarnings probes the nodes, and returns the problems that would keep clients from using them as mirrors of the
+// registries. Such problems are easy to miss, because clients silently fall back to the original registry.
+func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) []string {
+	var warnings []string
+
 	for _, n := range nodes {
 		for _, registry := range registries {
 			resp, err := n.probeMirror(ctx, registry)
@@ -20,6 +22,7 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 				warnings = append(warnings, n.address+" doesn't answer")
 				break
 			}
+
 			switch {
 			case resp.Header.Get("OCI-Namespace") == "":
 				warnings = append(warnings, fmt.Sprintf("%s is not an upstream; `pier upstream add %[1]s` adds it", registry))
@@ -29,26 +32,32 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 			}
 		}
 	}
+
 	slices.Sort(warnings)
 	return slices.Compact(warnings)
 }
 
-// probeMirror returns the node's answer to a client that uses it as a mirror of a registry. The body is closed.
+// probeMirror sends the node the first request of a client that uses it as a mirror of the registry. The body of the
+// returned response is already closed.
 func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{}}
 	if e.ca != nil {
 		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 		transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(e.ca)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.url()+"/"+registry+"/v2/", nil)
 	if err != nil {
 		return nil, err
 	}
+
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
+
 	return resp, resp.Body.Close()
 }

@@ -10,13 +10,15 @@ import (
 
 const fileHeader = "# Written by `pier setup`. `pier setup --undo` removes this file, unless you edit it.\n"
 
-// mirrorConfig makes the configuration of clients that pull the images of other registries through Pier.
+// mirrorConfig generates the configuration that makes container tools pull from other registries through Pier.
 type mirrorConfig struct {
 	registries []string
-	nodes      []endpoint // in the order in which to try them
+	// nodes lists the nodes in the order in which clients try them.
+	nodes []endpoint
 }
 
-// orderFor returns the nodes in an order that is always the same for one machine, and differs between machines.
+// orderFor sorts the nodes into an order that is stable for one machine but differs between machines. That spreads the
+// pulls of many machines over all nodes.
 func orderFor(machine string, nodes []endpoint) []endpoint {
 	rank := func(n endpoint) string { return checksum([]byte(machine + " " + n.address)) }
 	return slices.SortedFunc(slices.Values(nodes), func(a, b endpoint) int { return strings.Compare(rank(a), rank(b)) })
@@ -33,7 +35,8 @@ func (m mirrorConfig) files() (files []clientFile) {
 		clientFile{"k3s", "/etc/rancher/k3s/registries.yaml", m.registriesYAML()})
 }
 
-// hostsTOML has no capability "referrers", since containerd 1.6 then ignores the whole file.
+// hostsTOML returns the hosts.toml file for containerd and Docker. It leaves out the "referrers" capability, which
+// would make containerd 1.6 ignore the whole file.
 func (m mirrorConfig) hostsTOML() []byte {
 	b := []byte(fileHeader)
 	for _, n := range m.nodes {
@@ -45,6 +48,7 @@ func (m mirrorConfig) hostsTOML() []byte {
 	return b
 }
 
+// registriesConf returns the registries.conf file for Podman, Buildah, Skopeo and CRI-O.
 func (m mirrorConfig) registriesConf() []byte {
 	b := []byte(fileHeader)
 	for _, registry := range m.registries {
@@ -59,14 +63,18 @@ func (m mirrorConfig) registriesConf() []byte {
 	return b
 }
 
-// pathName returns a registry's name as a part of an image's name, which can't have a colon.
-func pathName(registry string) string { return strings.ReplaceAll(registry, ":", "-") }
+// pathName turns a registry's host and port into a segment of a repository name, which can't contain a colon.
+func pathName(registry string) string {
+	return strings.ReplaceAll(registry, ":", "-")
+}
 
+// registriesYAML returns the registries.yaml file for k3s.
 func (m mirrorConfig) registriesYAML() []byte {
 	b := []byte(fileHeader + "mirrors:\n")
 	for _, registry := range m.registries {
 		b = fmt.Appendf(b, "  %q:\n    endpoint: %s\n", registry, m.list(endpoint.url))
 	}
+
 	title := "configs:\n"
 	for _, n := range m.nodes {
 		if n.ca != nil {
@@ -74,10 +82,11 @@ func (m mirrorConfig) registriesYAML() []byte {
 			title = ""
 		}
 	}
+
 	return b
 }
 
-// list returns an array with a string for each node. It is valid in JSON, TOML and YAML.
+// list formats one string per node as an array, in a syntax that is valid in JSON, TOML and YAML.
 func (m mirrorConfig) list(item func(endpoint) string) string {
 	var items []string
 	for _, n := range m.nodes {
@@ -86,28 +95,47 @@ func (m mirrorConfig) list(item func(endpoint) string) string {
 	return "[" + strings.Join(items, ", ") + "]"
 }
 
-// printHints prints the lines for files that have other settings too.
+// printHints prints the steps that the user must do by hand. pier doesn't edit files such as daemon.json, because they
+// also contain unrelated settings.
 func (m mirrorConfig) printHints(out io.Writer, mirrorPort uint16) {
 	fmt.Fprintln(out, "\nPodman needs no more than its file. Restart k3s or CRI-O.")
-	if !slices.ContainsFunc(m.nodes, func(n endpoint) bool { return n.ca != nil }) {
+
+	// If any node has a CA certificate, installCAs has already printed the hint for containerd.
+	hasCA := slices.ContainsFunc(m.nodes, func(n endpoint) bool { return n.ca != nil })
+	if !hasCA {
 		fmt.Fprintln(out, containerdHint)
 	}
+
 	if slices.Contains(m.registries, "docker.io") {
-		mirrors, note := mirrorConfig{nodes: atPort(m.nodes, mirrorPort)}.list(endpoint.url), ""
-		if mirrorPort == 0 {
-			mirrors = m.list(func(n endpoint) string { return n.url() + "/docker.io" })
-			note = "Before 24.0.8, Docker accepts no path there: start the nodes with --mirror-listen, and add --mirror-port.\n"
-		}
-		fmt.Fprintf(out, `
+		m.printDockerHint(out, mirrorPort)
+	}
+
+	m.printBuildKitHint(out)
+}
+
+func (m mirrorConfig) printDockerHint(out io.Writer, mirrorPort uint16) {
+	var mirrors, note string
+	if mirrorPort == 0 {
+		mirrors = m.list(func(n endpoint) string { return n.url() + "/docker.io" })
+		note = "Before 24.0.8, Docker accepts no path there: start the nodes with --mirror-listen, and add --mirror-port.\n"
+	} else {
+		mirrors = mirrorConfig{nodes: atPort(m.nodes, mirrorPort)}.list(endpoint.url)
+	}
+
+	fmt.Fprintf(out, `
 For Docker without containerd's image store, add this to /etc/docker/daemon.json, and restart it:
   "registry-mirrors": %s
 %s`, mirrors, note)
-	}
+}
+
+func (m mirrorConfig) printBuildKitHint(out io.Writer) {
 	fmt.Fprintln(out, "\nFor BuildKit, add this to buildkitd.toml:")
+
+	addresses := m.list(func(n endpoint) string { return n.address })
 	for _, registry := range m.registries {
-		fmt.Fprintf(out, "  [registry.%q]\n    mirrors = %s\n", registry,
-			m.list(func(n endpoint) string { return n.address }))
+		fmt.Fprintf(out, "  [registry.%q]\n    mirrors = %s\n", registry, addresses)
 	}
+
 	for _, n := range m.nodes {
 		if n.plain {
 			fmt.Fprintf(out, "  [registry.%q]\n    http = true\n", n.address)

@@ -14,57 +14,97 @@ import (
 
 func newSigner() *cobra.Command {
 	o := &controlOptions{}
+
 	return o.group("signer", "Manage the public keys that verify signatures",
 		"  pier signer add release --key cosign.pub\n  pier policy set 'prod/**' --signers release",
-		newSignerPut(o, client.AddSigner, "added", &cobra.Command{
-			Use: "add NAME", Short: "Add a signer", Example: "  pier signer add release --key cosign.pub",
-		}),
-		newSignerPut(o, client.SetSigner, "changed", &cobra.Command{
-			Use: "set NAME", Short: "Replace all keys of a signer",
-			Long:    "A signature of any key counts. To replace a key, keep the old one until all images have a new signature.",
-			Example: "  pier signer set release --key old.pub --key new.pub",
-		}),
-		&cobra.Command{
-			Use: "ls", Short: "List the signers", Args: cobra.NoArgs, Example: "  pier signer ls",
-			RunE: runQuery(o, client.ListSigners, printSigners),
-		},
-		&cobra.Command{
-			Use: "rm NAME", Short: "Remove a signer that no policy names", Args: cobra.ExactArgs(1),
-			Example: "  pier signer rm release",
-			RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
-				return client.NameRequest{Name: args[0]}, "removed the signer " + args[0]
-			}),
-		},
-	)
+		newSignerAdd(o), newSignerSet(o), newSignerList(o), newSignerRemove(o))
 }
 
-// newSignerPut completes a command that sends the keys of a signer.
+func newSignerAdd(o *controlOptions) *cobra.Command {
+	return newSignerPut(o, client.AddSigner, "added", &cobra.Command{
+		Use:     "add NAME",
+		Short:   "Add a signer",
+		Example: "  pier signer add release --key cosign.pub",
+	})
+}
+
+func newSignerSet(o *controlOptions) *cobra.Command {
+	return newSignerPut(o, client.SetSigner, "changed", &cobra.Command{
+		Use:     "set NAME",
+		Short:   "Replace all keys of a signer",
+		Long:    "A signature of any key counts. To replace a key, keep the old one until all images have a new signature.",
+		Example: "  pier signer set release --key old.pub --key new.pub",
+	})
+}
+
+func newSignerList(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Short:   "List the signers",
+		Example: "  pier signer ls",
+		Args:    cobra.NoArgs,
+		RunE:    runQuery(o, client.ListSigners, printSigners),
+	}
+}
+
+func newSignerRemove(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm NAME",
+		Short:   "Remove a signer that no policy names",
+		Example: "  pier signer rm release",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "removed the signer " + args[0]
+		}),
+	}
+}
+
+// newSignerPut gives cmd the flags and behavior that `pier signer add` and `pier signer set` share. verb describes the
+// change in the past tense, such as "added".
 func newSignerPut(
-	o *controlOptions, c client.Call[client.Signer, client.Signer], done string, cmd *cobra.Command,
+	o *controlOptions, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
 	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); up to 10 times")
+
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(*files) == 0 {
-			return usageError("add --key with the file of a public key, such as cosign.pub")
+		keys, err := readPublicKeys(*files)
+		if err != nil {
+			return err
 		}
-		in := client.Signer{Name: args[0]}
-		for _, file := range *files {
-			key, err := os.ReadFile(file)
-			if err != nil {
-				return err
-			}
-			if strings.Contains(string(key), "PRIVATE KEY") { // it must not leave this machine
-				return usageError("%s has a private key; use the public key, such as cosign.pub", file)
-			}
-			in.Keys = append(in.Keys, string(key))
-		}
-		_, err := callAndPrint(cmd, o, c, in, func(w io.Writer, s client.Signer) {
-			fmt.Fprintf(w, "%s the signer %s with %s\n", done, s.Name, counted(len(s.Keys), "key"))
+
+		request := client.Signer{Name: args[0], Keys: keys}
+		_, err = callAndPrint(cmd, o, call, request, func(w io.Writer, signer client.Signer) {
+			fmt.Fprintf(w, "%s the signer %s with %s\n", verb, signer.Name, counted(len(signer.Keys), "key"))
 		})
 		return err
 	}
+
 	return cmd
+}
+
+// readPublicKeys returns the contents of the files that the --key flags name. At least one file is required.
+func readPublicKeys(files []string) ([]string, error) {
+	if len(files) == 0 {
+		return nil, usageError("add --key with the file of a public key, such as cosign.pub")
+	}
+
+	var keys []string
+	for _, file := range files {
+		key, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+
+		// This check can't be left to the node, because a private key must never leave this machine.
+		if strings.Contains(string(key), "PRIVATE KEY") {
+			return nil, usageError("%s has a private key; use the public key, such as cosign.pub", file)
+		}
+
+		keys = append(keys, string(key))
+	}
+
+	return keys, nil
 }
 
 func printSigners(w io.Writer, signers []client.Signer) {

@@ -18,85 +18,110 @@ func newTag() *cobra.Command {
 }
 
 func newTagList(o *controlOptions) *cobra.Command {
-	limit, all := 0, false
+	var limit int
+	var all bool
+
 	cmd := &cobra.Command{
-		Use: "ls REPOSITORY", Short: "List tags, the most recently pushed first", Args: cobra.ExactArgs(1),
+		Use:     "ls REPOSITORY",
+		Short:   "List tags, the most recently pushed first",
 		Long:    "Tags such as sha256-….sig are not listed. The column ATTACHED names them beside their image.",
 		Example: "  pier tag ls team/app\n  pier tag ls team/app --limit 1000 -o json",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if limit < 1 {
-				return usageError("--limit: want at least 1")
-			}
-			tags, more, err := o.tags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, limit)
-			if err != nil {
-				return err
-			}
-			return o.print(cmd, tags, func(w io.Writer) {
-				printTags(w, tags)
-				if more {
-					fmt.Fprintln(w, "There are more tags; add --limit")
-				}
-			})
+			return o.listTags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, limit)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of tags")
 	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
+
 	return cmd
 }
 
-func printTags(w io.Writer, tags []client.Tag) {
-	names := make(map[string][]string) // the tags of each digest
-	for _, t := range tags {
-		names[t.Digest] = append(names[t.Digest], t.Name)
+func (o *controlOptions) listTags(cmd *cobra.Command, request client.ListRequest, limit int) error {
+	if limit < 1 {
+		return usageError("--limit: want at least 1")
 	}
-	attached := slices.ContainsFunc(tags, func(t client.Tag) bool { return len(t.Attached) > 0 })
+
+	tags, more, err := o.tags(cmd, request, limit)
+	if err != nil {
+		return err
+	}
+
+	return o.print(cmd, tags, func(w io.Writer) {
+		printTags(w, tags)
+		if more {
+			fmt.Fprintln(w, "There are more tags; add --limit")
+		}
+	})
+}
+
+func printTags(w io.Writer, tags []client.Tag) {
+	namesByDigest := make(map[string][]string)
+	for _, tag := range tags {
+		namesByDigest[tag.Digest] = append(namesByDigest[tag.Digest], tag.Name)
+	}
+	hasAttachments := slices.ContainsFunc(tags, func(tag client.Tag) bool { return len(tag.Attached) > 0 })
+
 	fmt.Fprint(w, "TAG\tIMAGE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\t")
-	if attached {
+	if hasAttachments {
 		fmt.Fprint(w, "ATTACHED\t")
 	}
 	fmt.Fprintln(w, "ALSO")
-	for _, t := range tags {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t", t.Name, shortDigest(t.Digest), size(t.Bytes),
-			strings.Join(t.Platforms, " "), ago(t.Pushed), userName(t.By), ago(t.Pulled))
-		if attached {
-			fmt.Fprintf(w, "%s\t", strings.Join(t.Attached, " "))
+
+	for _, tag := range tags {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t", tag.Name, shortDigest(tag.Digest), size(tag.Bytes),
+			strings.Join(tag.Platforms, " "), ago(tag.Pushed), userName(tag.By), ago(tag.Pulled))
+		if hasAttachments {
+			fmt.Fprintf(w, "%s\t", strings.Join(tag.Attached, " "))
 		}
-		also := slices.DeleteFunc(slices.Clone(names[t.Digest]), func(name string) bool { return name == t.Name })
-		fmt.Fprintln(w, strings.Join(also, " "))
+
+		otherNames := slices.Clone(namesByDigest[tag.Digest])
+		otherNames = slices.DeleteFunc(otherNames, func(name string) bool { return name == tag.Name })
+		fmt.Fprintln(w, strings.Join(otherNames, " "))
 	}
 }
 
 func newHistory(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "history REPOSITORY:TAG", Short: "Show a tag's images, with the time and user of each change",
-		Args: cobra.ExactArgs(1), Example: "  pier tag history team/app:latest",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			i, err := parseTag(args[0])
-			if err != nil {
-				return err
-			}
-			_, err = callAndPrint(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag}, printHistory)
-			return err
-		},
+		Use:     "history REPOSITORY:TAG",
+		Short:   "Show a tag's images, with the time and user of each change",
+		Example: "  pier tag history team/app:latest",
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.showHistory,
 	}
+}
+
+func (o *controlOptions) showHistory(cmd *cobra.Command, args []string) error {
+	img, err := parseTag(args[0])
+	if err != nil {
+		return err
+	}
+
+	request := client.TagRequest{Repository: img.repo, Tag: img.tag}
+	_, err = callAndPrint(cmd, o, client.TagHistory, request, printHistory)
+	return err
 }
 
 func printHistory(w io.Writer, moves []client.Move) {
 	fmt.Fprintln(w, "WHEN\tBY\tIMAGE\tSIZE\tALSO\t")
-	for n, m := range moves {
+
+	for i, move := range moves {
+		fmt.Fprintf(w, "%s\t%s\t", localTime(move.Time), userName(move.By))
+		if move.Digest == "" {
+			fmt.Fprintln(w, "deleted\t\t\t")
+			continue
+		}
+
 		status := "can come back"
 		switch {
-		case m.Digest == "":
-			fmt.Fprintf(w, "%s\t%s\tdeleted\t\t\t\n", localTime(m.Time), userName(m.By))
-			continue
-		case n == 0:
+		case i == 0:
 			status = "now"
-		case m.Gone:
+		case move.Gone:
 			status = "gone"
-		case !m.Until.IsZero():
-			status += " until " + day(m.Until)
+		case !move.Until.IsZero():
+			status += " until " + day(move.Until)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", localTime(m.Time), userName(m.By), shortDigest(m.Digest),
-			size(m.Bytes), strings.Join(m.Tags, " "), status)
+
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", shortDigest(move.Digest), size(move.Bytes), strings.Join(move.Tags, " "), status)
 	}
 }

@@ -12,58 +12,79 @@ import (
 )
 
 func newRollback(o *controlOptions) *cobra.Command {
-	to := ""
+	var to string
+
 	cmd := &cobra.Command{
-		Use: "rollback REPOSITORY:TAG", Short: "Point a tag at an image that it had before", Args: cobra.ExactArgs(1),
+		Use:   "rollback REPOSITORY:TAG",
+		Short: "Point a tag at an image that it had before",
 		Long: "Without --to, the tag goes back to its previous image, and each further rollback goes further back.\n" +
 			"A deleted tag is restored. Pier remembers the last 100 moves of a tag, and older ones while they can be\n" +
 			"undone. With a digest, --to takes any image of the repository or of its trash.",
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i, err := parseTag(args[0])
-			if err != nil {
-				return err
-			}
-			moves, err := callAPI(cmd, o, client.TagHistory, client.TagRequest{Repository: i.repo, Tag: i.tag})
-			if err != nil {
-				return err
-			}
-			m, err := chooseMove(moves, to)
-			if err != nil && to != "" { // the history may lack an image that the repository still has
-				in := client.DigestRequest{Repository: i.repo, Digest: to}
-				if whole, unknown := callAPI(cmd, o, client.CompleteDigest, in); unknown == nil {
-					m, err = client.Move{Digest: whole}, nil
-				}
-			}
-			if err != nil {
-				return err
-			}
-			done := fmt.Sprintf("%s is %s now", i, shortDigest(m.Digest))
-			if !m.Time.IsZero() {
-				done = fmt.Sprintf("%s is %s again, as of %s", i, shortDigest(m.Digest), localTime(m.Time))
-			}
-			in := client.SetTagsRequest{Repository: i.repo, Digest: m.Digest, Tags: []string{i.tag}, Replace: true}
-			_, err = callAndPrint(cmd, o, client.SetTags, in, printLine(done))
-			return err
+			return o.rollBack(cmd, args[0], to)
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
 		"digest, other tag of the image, or time such as 2026-12-01 or '2026-12-01 17:40'")
+
 	return cmd
 }
 
-// chooseMove returns the newest move to the image that --to selects. Without --to, it chooses the previous image.
+func (o *controlOptions) rollBack(cmd *cobra.Command, arg, to string) error {
+	img, err := parseTag(arg)
+	if err != nil {
+		return err
+	}
+
+	target, err := o.rollbackTarget(cmd, img, to)
+	if err != nil {
+		return err
+	}
+
+	outcome := fmt.Sprintf("%s is %s now", img, shortDigest(target.Digest))
+	if !target.Time.IsZero() {
+		outcome = fmt.Sprintf("%s is %s again, as of %s", img, shortDigest(target.Digest), localTime(target.Time))
+	}
+
+	request := client.SetTagsRequest{
+		Repository: img.repo,
+		Digest:     target.Digest,
+		Tags:       []string{img.tag},
+		Replace:    true,
+	}
+	_, err = callAndPrint(cmd, o, client.SetTags, request, printLine(outcome))
+	return err
+}
+
+// rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
+// history, only the Digest of the result is set.
+func (o *controlOptions) rollbackTarget(cmd *cobra.Command, img image, to string) (client.Move, error) {
+	history, err := callAPI(cmd, o, client.TagHistory, client.TagRequest{Repository: img.repo, Tag: img.tag})
+	if err != nil {
+		return client.Move{}, err
+	}
+
+	move, historyErr := chooseMove(history, to)
+	if historyErr == nil || to == "" {
+		return move, historyErr
+	}
+
+	// The repository may still have an image with that digest, although the tag's history doesn't mention it.
+	digest, err := callAPI(cmd, o, client.CompleteDigest, client.DigestRequest{Repository: img.repo, Digest: to})
+	if err != nil {
+		return client.Move{}, historyErr
+	}
+
+	return client.Move{Digest: digest}, nil
+}
+
+// chooseMove returns the entry of a tag's history that --to selects, or the entry of the previous image if to is empty.
+// The history is sorted newest first. It is an error if there is no such entry, or if its image was removed.
 func chooseMove(moves []client.Move, to string) (client.Move, error) {
-	at, isTime := parseMoment(to)
-	i := previousMove(moves)
-	if to != "" {
-		i = slices.IndexFunc(moves, func(m client.Move) bool { return slices.Contains(m.Tags, to) })
-	}
-	if to != "" && i < 0 {
-		i = slices.IndexFunc(moves, func(m client.Move) bool {
-			return m.Digest != "" && (isTime && !m.Time.After(at) || !isTime && hasDigest(m.Digest, to))
-		})
-	}
+	i := findMove(moves, to)
+
 	switch {
 	case i < 0 && to == "":
 		return client.Move{}, errors.New("the tag has had no other image before this one; " +
@@ -74,44 +95,78 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 		return client.Move{}, fmt.Errorf("%s is gone; `pier tag history` shows which images can be restored",
 			shortDigest(moves[i].Digest))
 	}
+
 	return moves[i], nil
 }
 
-// previousMove returns the index of the move to go back to, or -1. It replays the history on a stack, on which each
-// rollback drops the images that it has undone.
+// findMove returns the index of the newest history entry that --to selects, or -1. It tries the value first as another
+// tag of the image, then as a time, and finally as a digest.
+func findMove(moves []client.Move, to string) int {
+	if to == "" {
+		return previousMove(moves)
+	}
+
+	byTag := slices.IndexFunc(moves, func(m client.Move) bool { return slices.Contains(m.Tags, to) })
+	if byTag >= 0 {
+		return byTag
+	}
+
+	if at, isTime := parseMoment(to); isTime {
+		return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && !m.Time.After(at) })
+	}
+
+	return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && hasDigest(m.Digest, to) })
+}
+
+// previousMove returns the index of the history entry that a plain rollback returns to, or -1 if there is none.
+//
+// Repeated rollbacks must go further back instead of alternating between two images. So the history is replayed on a
+// stack, oldest entry first: a push adds its image, and a rollback pops the images that it has undone.
 func previousMove(moves []client.Move) int {
 	var stack []int
 	for i, m := range slices.Backward(moves) {
 		if m.Digest == "" {
 			continue
 		}
+
 		for depth, earlier := range slices.Backward(stack) {
-			if moves[earlier].Digest == m.Digest && (m.Returned || depth == len(stack)-1) {
+			isTop := depth == len(stack)-1
+			if moves[earlier].Digest == m.Digest && (m.Returned || isTop) {
 				stack = stack[:depth]
 				break
 			}
 		}
 		stack = append(stack, i)
 	}
-	if len(stack) > 0 && moves[0].Digest != "" { // a deleted tag goes back to its last image
+
+	// Skip the tag's current image. A deleted tag has none, and returns to the image that it had last.
+	if len(stack) > 0 && moves[0].Digest != "" {
 		stack = stack[:len(stack)-1]
 	}
+
 	if len(stack) == 0 {
 		return -1
 	}
+
 	return stack[len(stack)-1]
 }
 
-// parseMoment parses a local time or day, and returns the end of that minute or day.
+// parseMoment parses a local date, with or without hours and minutes, and returns the end of that minute or day. It
+// also accepts an exact RFC 3339 time, as the JSON output prints it.
 func parseMoment(text string) (time.Time, bool) {
 	for _, layout := range []string{"2006-01-02 15:04", timeLayout} {
 		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
 			return t.Add(time.Minute), true
 		}
 	}
-	if t, err := time.Parse(time.RFC3339, text); err == nil { // as in JSON
+
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
 		return t, true
 	}
-	t, err := time.ParseInLocation("2006-01-02", text, time.Local)
-	return t.AddDate(0, 0, 1), err == nil
+
+	if t, err := time.ParseInLocation(time.DateOnly, text, time.Local); err == nil {
+		return t.AddDate(0, 0, 1), true
+	}
+
+	return time.Time{}, false
 }

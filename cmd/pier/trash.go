@@ -1,9 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
-	"strings"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -37,94 +38,148 @@ func (o *controlOptions) trash(cmd *cobra.Command, text string) ([]client.Delete
 
 func newTrashList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [PATTERN]", Short: "List what was deleted and can be restored", Args: cobra.MaximumNArgs(1),
+		Use:     "ls [PATTERN]",
+		Short:   "List what was deleted and can be restored",
 		Example: "  pier trash ls\n  pier trash ls 'team/**'",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := o.trash(cmd, strings.Join(args, ""))
-			if err != nil {
-				return err
-			}
-			return o.print(cmd, list, func(w io.Writer) {
-				fmt.Fprintln(w, "IMAGE\tDELETED\tBY\tSIZE\tUNTIL")
-				for _, d := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", image{d.Repository, d.Tag, d.Digest}, ago(d.Time), userName(d.By),
-						size(d.Bytes), day(d.Until))
-				}
-			})
-		},
+		Args:    cobra.MaximumNArgs(1),
+		RunE:    o.listTrash,
 	}
+}
+
+func (o *controlOptions) listTrash(cmd *cobra.Command, args []string) error {
+	trash, err := o.trash(cmd, optionalArg(args))
+	if err != nil {
+		return err
+	}
+
+	return o.print(cmd, trash, func(w io.Writer) {
+		fmt.Fprintln(w, "IMAGE\tDELETED\tBY\tSIZE\tUNTIL")
+		for _, entry := range trash {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+				deletedImage(entry), ago(entry.Time), userName(entry.By), size(entry.Bytes), day(entry.Until))
+		}
+	})
+}
+
+// deletedImage returns the name under which an entry of the trash is listed and restored.
+func deletedImage(entry client.Deleted) image {
+	return image{repo: entry.Repository, tag: entry.Tag, digest: entry.Digest}
 }
 
 func newTrashRestore(o *controlOptions) *cobra.Command {
-	as := ""
+	var as string
+
 	cmd := &cobra.Command{
-		Use: "restore IMAGE", Short: "Restore a deleted tag, image or repository", Args: cobra.ExactArgs(1),
+		Use:   "restore IMAGE",
+		Short: "Restore a deleted tag, image or repository",
 		Long: "IMAGE is a name from the first column of `pier trash ls`. If that name is in use again, use --as to\n" +
 			"choose another name for the tag or the repository.",
 		Example: "  pier trash restore team/app:1.2\n  pier trash restore team/old --as team/older",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i := parseImage(args[0])
-			list, err := o.trash(cmd, i.repo)
-			if err != nil {
-				return err
-			}
-			for _, d := range list {
-				if d.Tag == i.tag &&
-					(i.tag != "" || hasDigest(d.Digest, i.digest) && (d.Digest == "") == (i.digest == "")) {
-					return o.restore(cmd, d, as)
-				}
-			}
-			for _, d := range list { // the trash lists an image with tags under each tag
-				if i.tag == "" && i.digest != "" && hasDigest(d.Digest, i.digest) {
-					return o.restore(cmd, d, as)
-				}
-			}
-			return fmt.Errorf("%s is not in the trash; `pier trash ls` shows its content", i)
+			return o.restoreFromTrash(cmd, parseImage(args[0]), as)
 		},
 	}
 	cmd.Flags().StringVar(&as, "as", "", "restore under this tag or repository name")
+
 	return cmd
 }
 
-func (o *controlOptions) restore(cmd *cobra.Command, d client.Deleted, as string) error {
-	if d.Digest == "" {
-		in := client.RepositoryRequest{Repository: d.Repository, To: as}
-		if as == "" {
-			as = d.Repository
-		}
-		_, err := callAndPrint(cmd, o, client.RestoreRepository, in, printRenamed(as+" is back"))
+// restoreFromTrash restores a deleted tag, image or repository. If newName isn't empty, it becomes the name of the
+// restored tag or repository.
+func (o *controlOptions) restoreFromTrash(cmd *cobra.Command, img image, newName string) error {
+	trash, err := o.trash(cmd, img.repo)
+	if err != nil {
 		return err
 	}
-	in := client.SetTagsRequest{Repository: d.Repository, Digest: d.Digest, Pushed: d.Pushed}
-	if as != "" {
-		d.Tag = as
+
+	i := findInTrash(trash, img)
+	if i < 0 {
+		return fmt.Errorf("%s is not in the trash; `pier trash ls` shows its content", img)
 	}
-	if d.Tag != "" {
-		in.Tags = []string{d.Tag}
+
+	entry := trash[i]
+	if entry.Digest == "" {
+		return o.undeleteRepository(cmd, entry.Repository, newName)
 	}
-	_, err := callAndPrint(cmd, o, client.SetTags, in, printLine(image{d.Repository, d.Tag, d.Digest}.String()+" is back"))
-	if err == nil && d.Tag != "" {
-		o.warnOfRetention(cmd, d.Repository)
+
+	entry.Tag = cmp.Or(newName, entry.Tag)
+	return o.undeleteImage(cmd, entry)
+}
+
+// findInTrash returns the index of the first entry that img names, or -1. The entry of a whole repository has neither a
+// tag nor a digest.
+func findInTrash(trash []client.Deleted, img image) int {
+	if img.tag != "" {
+		return slices.IndexFunc(trash, func(d client.Deleted) bool { return d.Tag == img.tag })
 	}
+
+	if img.digest == "" {
+		return slices.IndexFunc(trash, func(d client.Deleted) bool { return d.Tag == "" && d.Digest == "" })
+	}
+
+	untagged := slices.IndexFunc(trash, func(d client.Deleted) bool {
+		return d.Tag == "" && hasDigest(d.Digest, img.digest)
+	})
+	if untagged >= 0 {
+		return untagged
+	}
+
+	// An image that had tags when it was deleted is listed under each of those tags.
+	return slices.IndexFunc(trash, func(d client.Deleted) bool { return hasDigest(d.Digest, img.digest) })
+}
+
+func (o *controlOptions) undeleteRepository(cmd *cobra.Command, name, newName string) error {
+	request := client.RepositoryRequest{Repository: name, To: newName}
+	outcome := cmp.Or(newName, name) + " is back"
+
+	_, err := callAndPrint(cmd, o, client.RestoreRepository, request, printRenamed(outcome))
 	return err
 }
 
+func (o *controlOptions) undeleteImage(cmd *cobra.Command, entry client.Deleted) error {
+	request := client.SetTagsRequest{Repository: entry.Repository, Digest: entry.Digest, Pushed: entry.Pushed}
+	if entry.Tag != "" {
+		request.Tags = []string{entry.Tag}
+	}
+
+	outcome := deletedImage(entry).String() + " is back"
+	if _, err := callAndPrint(cmd, o, client.SetTags, request, printLine(outcome)); err != nil {
+		return err
+	}
+
+	if entry.Tag != "" {
+		o.warnOfRetention(cmd, entry.Repository)
+	}
+
+	return nil
+}
+
 func newTrashEmpty(o *controlOptions) *cobra.Command {
-	confirm := confirmFlags{}
+	var confirm confirmFlags
+
 	cmd := &cobra.Command{
-		Use: "empty [REPOSITORY]", Short: "Empty the trash, so that deleted images can't be restored",
+		Use:   "empty [REPOSITORY]",
+		Short: "Empty the trash, so that deleted images can't be restored",
 		Long: "This removes the deleted tags, images and repositories of that name from all nodes, with the layers\n" +
 			"that no other image has. They can't be pulled by digest any more. It needs the right admin.",
-		Args: cobra.MaximumNArgs(1), Example: "  pier trash empty team/app",
+		Example: "  pier trash empty team/app",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := confirm.ask(cmd, "Deleted images can't be restored or pulled by digest after this. Go on?"); err != nil {
-				return err
-			}
-			_, err := callAndPrint(cmd, o, client.Collect,
-				client.CollectRequest{Repository: strings.Join(args, ""), Trash: true}, printGCResult)
-			return err
+			return o.emptyTrash(cmd, optionalArg(args), confirm)
 		},
 	}
 	confirm.add(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) emptyTrash(cmd *cobra.Command, repo string, confirm confirmFlags) error {
+	question := "Deleted images can't be restored or pulled by digest after this. Go on?"
+	if err := confirm.ask(cmd, question); err != nil {
+		return err
+	}
+
+	_, err := callAndPrint(cmd, o, client.Collect, client.CollectRequest{Repository: repo, Trash: true}, printGCResult)
+	return err
 }

@@ -20,56 +20,77 @@ func newUpstream() *cobra.Command {
 		newUpstreamAccept(o), newUpstreamRemove(o))
 }
 
-// upstreamFlags are the flags of add and set. Most are read by their names, see client.UpstreamSettingNames.
+// upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
 type upstreamFlags struct {
 	passwordFile string
 	dryRun       bool
 }
 
+// the request method looks them up by the names in client.UpstreamSettingNames.
 func (u *upstreamFlags) add(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.SortFlags = false
-	f.String("user", "", "user to log in with at the upstream")
-	f.StringVar(&u.passwordFile, "password-file", "", "file with the password or token of --user; - for standard input")
-	f.String("ca", "", "file with the upstream's CA certificate (PEM), in addition to the system's CAs")
-	f.String("url", "", "URL of the registry, if it isn't at the host in NAME")
-	f.String("as", "", "prefix of the copies here, or / for none (default NAME)")
-	f.Bool("offline", false, "fetch nothing; fill the repositories by push or import")
-	f.StringSlice("allow", nil, "copy only these repositories, such as 'library/*' (default all)")
-	f.String("fresh", "", "how long an answer about a tag is used before Pier asks again (default 1m)")
-	f.String("delay", "", "how long a tag that moves upstream keeps its old image here, such as 3d")
-	f.String("timeout", "", "how long a pull waits for each answer of the upstream (default 3s)")
-	f.String("limit", "", "size above which the least recently pulled copies are evicted, such as 500GiB")
-	f.StringSlice("ahead", nil, "copy these repositories before clients ask for them, such as '**'")
-	f.StringSlice("tags", nil, "with --ahead, copy only these tags, such as 'v*'")
-	f.StringSlice("platform", nil, "with --ahead, copy only these platforms, such as linux/amd64")
-	f.String("every", "", "with --ahead, how often to copy again (default 1h)")
-	f.BoolVar(&u.dryRun, "dry-run", false, "test the settings and count what --ahead would copy; change nothing")
-	completeFlag(cmd, "user") // not the names of the accounts here
+	flags := cmd.Flags()
+	flags.SortFlags = false
+
+	flags.String("user", "", "user to log in with at the upstream")
+	flags.StringVar(&u.passwordFile, "password-file", "",
+		"file with the password or token of --user; - for standard input")
+	flags.String("ca", "", "file with the upstream's CA certificate (PEM), in addition to the system's CAs")
+	flags.String("url", "", "URL of the registry, if it isn't at the host in NAME")
+
+	flags.String("as", "", "prefix of the copies here, or / for none (default NAME)")
+	flags.Bool("offline", false, "fetch nothing; fill the repositories by push or import")
+	flags.StringSlice("allow", nil, "copy only these repositories, such as 'library/*' (default all)")
+	flags.String("fresh", "", "how long an answer about a tag is used before Pier asks again (default 1m)")
+	flags.String("delay", "", "how long a tag that moves upstream keeps its old image here, such as 3d")
+	flags.String("timeout", "", "how long a pull waits for each answer of the upstream (default 3s)")
+	flags.String("limit", "", "size above which the least recently pulled copies are evicted, such as 500GiB")
+
+	flags.StringSlice("ahead", nil, "copy these repositories before clients ask for them, such as '**'")
+	flags.StringSlice("tags", nil, "with --ahead, copy only these tags, such as 'v*'")
+	flags.StringSlice("platform", nil, "with --ahead, copy only these platforms, such as linux/amd64")
+	flags.String("every", "", "with --ahead, how often to copy again (default 1h)")
+	flags.BoolVar(&u.dryRun, "dry-run", false, "test the settings and count what --ahead would copy; change nothing")
+
+	// --user names an account at the upstream, so it must not be completed with the accounts of this registry.
+	completeFlag(cmd, "user")
 	completeFlag(cmd, "platform", "linux/amd64", "linux/arm64", "linux/arm/v7", "windows/amd64")
 }
 
-// request returns the change that the flags ask for.
-func (u *upstreamFlags) request(cmd *cobra.Command, name string) (r client.UpstreamRequest, err error) {
-	r = client.UpstreamRequest{Name: name, Settings: client.UpstreamSettings{}}
+// request returns a request with the settings that were given on the command line. It reads the CA certificate and the
+// password from their files.
+func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.UpstreamRequest, error) {
+	settings := client.UpstreamSettings{}
 	for _, setting := range client.UpstreamSettingNames {
-		f := cmd.Flags().Lookup(setting)
-		if list, ok := f.Value.(pflag.SliceValue); ok && f.Changed {
-			r.Settings[setting] = strings.Join(list.GetSlice(), " ")
-		} else if f.Changed {
-			r.Settings[setting] = f.Value.String()
+		flag := cmd.Flags().Lookup(setting)
+		if !flag.Changed {
+			continue
+		}
+
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			settings[setting] = strings.Join(list.GetSlice(), " ")
+		} else {
+			settings[setting] = flag.Value.String()
 		}
 	}
-	if file := r.Settings["ca"]; file != "" {
-		if r.Settings["ca"], err = readCA(file); err != nil {
-			return r, err
+
+	if file := settings["ca"]; file != "" {
+		ca, err := readCA(file)
+		if err != nil {
+			return client.UpstreamRequest{}, err
 		}
+		settings["ca"] = ca
 	}
-	if r.Settings["user"] != "" && u.passwordFile == "" {
-		return r, usageError("--user needs --password-file")
+
+	if settings["user"] != "" && u.passwordFile == "" {
+		return client.UpstreamRequest{}, usageError("--user needs --password-file")
 	}
-	r.Password, err = readSecret(cmd, u.passwordFile)
-	return r, err
+
+	password, err := readSecret(cmd, u.passwordFile)
+	if err != nil {
+		return client.UpstreamRequest{}, err
+	}
+
+	return client.UpstreamRequest{Name: name, Settings: settings, Password: password}, nil
 }
 
 const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.lan:5000.\n" +
@@ -81,53 +102,73 @@ const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.l
 	"The password is stored unencrypted in the cluster's state, so use a token that can only pull."
 
 func newUpstreamAdd(o *controlOptions) *cobra.Command {
-	flags := upstreamFlags{}
+	flags := &upstreamFlags{}
+
 	cmd := &cobra.Command{
-		Use: "add NAME", Short: "Add a registry to copy images from", Args: cobra.ExactArgs(1), Long: upstreamAddHelp,
+		Use:   "add NAME",
+		Short: "Add a registry to copy images from",
+		Long:  upstreamAddHelp,
 		Example: "  pier upstream add docker.io --user acme --password-file hub.txt\n" +
 			"  pier upstream add quay.io --delay 3d\n" +
 			"  pier upstream add docker.io --offline --as /\n" +
 			"  pier upstream add old.lan:5000 --as / --ahead '**' --dry-run",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := flags.request(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			if flags.dryRun {
-				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r, New: true})
-			}
-			change, err := callAndPrint(cmd, o, client.AddUpstream, r, func(w io.Writer, c client.UpstreamChange) {
-				if c.Failure != "" {
-					fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
-					return
-				}
-				fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(c))
-			})
-			o.warnOfUpstream(change)
-			return err
+			return o.addUpstream(cmd, args[0], flags)
 		},
 	}
 	flags.add(cmd)
+
 	return cmd
 }
 
-// upstreamEffect says what a new upstream does for clients.
+func (o *controlOptions) addUpstream(cmd *cobra.Command, name string, flags *upstreamFlags) error {
+	request, err := flags.request(cmd, name)
+	if err != nil {
+		return err
+	}
+
+	if flags.dryRun {
+		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request, New: true})
+	}
+
+	change, err := callAndPrint(cmd, o, client.AddUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+		if c.Failure != "" {
+			fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
+			return
+		}
+		fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(c))
+	})
+
+	o.warnOfUpstream(change)
+	return err
+}
+
+// upstreamEffect tells the user how clients can pull the images of a newly added upstream.
 func (o *controlOptions) upstreamEffect(c client.UpstreamChange) string {
 	example := "NAME"
 	if c.Name == "docker.io" {
 		example = "library/alpine"
 	}
-	host := strings.TrimPrefix(strings.TrimPrefix(cmp.Or(o.server, c.Registry), "http://"), "https://")
-	here := strings.TrimSuffix(host, "/") + "/" + strings.TrimLeft(c.Settings["as"]+"/"+example, "/")
+
+	host := cmp.Or(o.server, c.Registry)
+	host = strings.TrimPrefix(host, "http://")
+	host = strings.TrimPrefix(host, "https://")
+	host = strings.TrimSuffix(host, "/")
+	localName := host + "/" + strings.TrimLeft(c.Settings["as"]+"/"+example, "/")
+
 	switch {
 	case c.Settings["offline"] != "":
-		return fmt.Sprintf("clients that use this mirror get %s/%s from %s; push or import it there", c.Name, example, here)
+		return fmt.Sprintf("clients that use this mirror get %s/%s from %s; push or import it there",
+			c.Name, example, localName)
 	case c.Settings["ahead"] != "":
 		return "its images can be pulled here from now on, and are being copied. Push there until you remove it."
 	}
-	return fmt.Sprintf("%s/%s is now also %s", c.Name, example, here)
+
+	return fmt.Sprintf("%s/%s is now also %s", c.Name, example, localName)
 }
 
+// warnOfUpstream warns if the upstream is failing, or if local repositories have the same names as some of its own.
 func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {
 	if c.Failure != "" {
 		o.warn(fmt.Sprintf("%s fails: %s; `pier upstream set %[1]s` changes its settings", c.Name, c.Failure))
@@ -142,109 +183,143 @@ func collisionsText(names []string) string {
 }
 
 func newUpstreamSet(o *controlOptions) *cobra.Command {
-	flags := upstreamFlags{}
+	flags := &upstreamFlags{}
+
 	cmd := &cobra.Command{
-		Use: "set NAME", Short: "Change the settings of an upstream", Args: cobra.ExactArgs(1),
+		Use:   "set NAME",
+		Short: "Change the settings of an upstream",
 		Long: "Settings that you don't name stay. An empty value, as in --delay '', restores the default.\n" +
 			"--as can't change, since the copies have the prefix in their names.",
 		Example: "  pier upstream set docker.io --limit 500GiB\n  pier upstream set docker.io --password-file hub.txt",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := flags.request(cmd, args[0])
-			switch {
-			case err != nil:
-				return err
-			case len(r.Settings) == 0 && r.Password == "":
-				return usageError("name a setting to change%s", seeHelp)
-			case flags.dryRun:
-				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: r})
-			}
-			change, err := callAndPrint(cmd, o, client.SetUpstream, r, func(w io.Writer, c client.UpstreamChange) {
-				fmt.Fprintf(w, "changed %s\n", c.Name)
-				printUpstreamSettings(w, c.Settings)
-			})
-			o.warnOfUpstream(change)
-			return err
+			return o.setUpstream(cmd, args[0], flags)
 		},
 	}
 	flags.add(cmd)
+
 	return cmd
 }
 
-// planUpstream prints what a change would do. The exit code is 1 if the upstream or an image fails.
-func (o *controlOptions) planUpstream(cmd *cobra.Command, r client.PlanRequest) error {
-	change, err := callAndPrint(cmd, o, client.PlanUpstream, r, func(w io.Writer, c client.UpstreamChange) {
-		if c.Failure != "" {
-			fmt.Fprintf(w, "%s fails: %s\n", c.Name, c.Failure)
-		}
-		if p := c.Plan; p != nil {
-			fmt.Fprintf(w, "would copy %d of %s in %s, %s\n", p.Changed, counted(p.Tags, "tag"),
-				counted(p.Repositories, "repository"), size(p.Bytes))
-			printSyncProblems(w, *p)
-		} else {
-			printUpstreamSettings(w, c.Settings)
-			if len(c.Collisions) > 0 {
-				fmt.Fprintln(w, collisionsText(c.Collisions))
-			}
-		}
-		fmt.Fprintln(w, "nothing was changed (--dry-run)")
+func (o *controlOptions) setUpstream(cmd *cobra.Command, name string, flags *upstreamFlags) error {
+	request, err := flags.request(cmd, name)
+	if err != nil {
+		return err
+	}
+	if len(request.Settings) == 0 && request.Password == "" {
+		return usageError("name a setting to change%s", seeHelp)
+	}
+
+	if flags.dryRun {
+		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request})
+	}
+
+	change, err := callAndPrint(cmd, o, client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+		fmt.Fprintf(w, "changed %s\n", c.Name)
+		printUpstreamSettings(w, c.Settings)
 	})
-	return exitUnless(change.Failure == "" && (change.Plan == nil || change.Plan.Complete()), 1, err)
+
+	o.warnOfUpstream(change)
+	return err
+}
+
+// planUpstream implements --dry-run: it prints what a change or a sync would do. The exit code is 1 if the upstream is
+// failing, or if some images couldn't be copied.
+func (o *controlOptions) planUpstream(cmd *cobra.Command, request client.PlanRequest) error {
+	change, err := callAndPrint(cmd, o, client.PlanUpstream, request, printUpstreamPlan)
+
+	isComplete := change.Plan == nil || change.Plan.Complete()
+	return exitUnless(change.Failure == "" && isComplete, exitFailure, err)
+}
+
+func printUpstreamPlan(w io.Writer, c client.UpstreamChange) {
+	if c.Failure != "" {
+		fmt.Fprintf(w, "%s fails: %s\n", c.Name, c.Failure)
+	}
+
+	if p := c.Plan; p != nil {
+		fmt.Fprintf(w, "would copy %d of %s in %s, %s\n", p.Changed, counted(p.Tags, "tag"),
+			counted(p.Repositories, "repository"), size(p.Bytes))
+		printSyncProblems(w, *p)
+	} else {
+		printUpstreamSettings(w, c.Settings)
+		if len(c.Collisions) > 0 {
+			fmt.Fprintln(w, collisionsText(c.Collisions))
+		}
+	}
+
+	fmt.Fprintln(w, "nothing was changed (--dry-run)")
 }
 
 func newUpstreamTest(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "test NAME", Short: "Ask whether an upstream answers and accepts its login", Args: cobra.ExactArgs(1),
+		Use:     "test NAME",
+		Short:   "Ask whether an upstream answers and accepts its login",
 		Long:    "The node that you talk to asks the upstream.\n\nExit code: 0 it answers, 1 it fails.",
 		Example: "  pier upstream test docker.io",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			r := client.UpstreamName{Name: args[0]}
-			result, err := callAndPrint(cmd, o, client.TestUpstream, r, func(w io.Writer, t client.UpstreamTest) {
-				if t.Failure != "" {
-					fmt.Fprintf(w, "%s fails: %s\n", r.Name, t.Failure)
-				} else {
-					fmt.Fprintf(w, "%s answers in %d ms\n", r.Name, t.Milliseconds)
-				}
-			})
-			return exitUnless(result.Failure == "", 1, err)
-		},
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.testUpstream,
 	}
+}
+
+func (o *controlOptions) testUpstream(cmd *cobra.Command, args []string) error {
+	request := client.UpstreamName{Name: args[0]}
+	result, err := callAndPrint(cmd, o, client.TestUpstream, request, func(w io.Writer, result client.UpstreamTest) {
+		if result.Failure != "" {
+			fmt.Fprintf(w, "%s fails: %s\n", request.Name, result.Failure)
+		} else {
+			fmt.Fprintf(w, "%s answers in %d ms\n", request.Name, result.Milliseconds)
+		}
+	})
+
+	return exitUnless(result.Failure == "", exitFailure, err)
 }
 
 func newUpstreamAccept(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "accept IMAGE", Short: "Move a tag now that waits for the end of --delay", Args: cobra.ExactArgs(1),
+		Use:   "accept IMAGE",
+		Short: "Move a tag now that waits for the end of --delay",
 		Long: "IMAGE is REPOSITORY:TAG. `pier upstream ls NAME` lists the waiting moves. With\n" +
 			"REPOSITORY:TAG@DIGEST, the tag moves only if it waits for that image.",
 		Example: "  pier upstream accept docker.io/library/alpine:3",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			image, err := parseTag(args[0])
-			if err != nil {
-				return err
-			}
-			r := client.MoveRequest{Repository: image.repo, Tag: image.tag, Digest: image.digest}
-			_, err = callAndPrint(cmd, o, client.AcceptMove, r, func(w io.Writer, m client.WaitingMove) {
-				fmt.Fprintf(w, "%s:%s now points at %s\n", m.Repository, m.Tag, m.Digest)
-			})
-			return err
-		},
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.acceptUpdate,
 	}
 }
 
-// upstreamArguments returns the names of the upstreams, or for the kind IMAGE the tags that wait.
+func (o *controlOptions) acceptUpdate(cmd *cobra.Command, args []string) error {
+	img, err := parseTag(args[0])
+	if err != nil {
+		return err
+	}
+
+	request := client.MoveRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest}
+	_, err = callAndPrint(cmd, o, client.AcceptMove, request, func(w io.Writer, m client.WaitingMove) {
+		fmt.Fprintf(w, "%s:%s now points at %s\n", m.Repository, m.Tag, m.Digest)
+	})
+	return err
+}
+
+// upstreamArguments returns the shell completions for the subcommands of `pier upstream`: the names of the upstreams
+// for a NAME argument, and otherwise the tags that have a pending update.
 func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (names []string) {
 	if cmd.Name() == "add" {
 		return []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 	}
-	all, _ := callAPI(cmd, o, client.ListUpstreams, client.None{})
-	for _, u := range all {
-		if kind == "NAME" {
-			names = append(names, u.Name)
-		} else if u.Waiting > 0 {
-			u, _ = callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: u.Name})
-			for _, m := range u.Moves {
-				names = append(names, m.Repository+":"+m.Tag)
+
+	upstreams, _ := callAPI(cmd, o, client.ListUpstreams, client.None{})
+	for _, upstream := range upstreams {
+		switch {
+		case kind == "NAME":
+			names = append(names, upstream.Name)
+
+		case upstream.Waiting > 0:
+			details, _ := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+			for _, update := range details.Moves {
+				names = append(names, update.Repository+":"+update.Tag)
 			}
 		}
 	}
+
 	return names
 }

@@ -15,21 +15,27 @@ import (
 
 func newUpstreamList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [NAME]", Short: "List the upstreams, or describe one", Args: cobra.MaximumNArgs(1),
+		Use:   "ls [NAME]",
+		Short: "List the upstreams, or describe one",
 		Long: "With NAME, it also shows the settings, the images that the last copy failed on, and the tags that\n" +
 			"wait for the end of --delay.\n\n" +
 			"  HERE    The prefix of the copies.\n" +
 			"  IMAGES  The number of tags that are here.\n" +
 			"  HITS    The share of manifests and layers that needed no download, since the nodes started.",
 		Example: "  pier upstream ls\n  pier upstream ls docker.io",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return runQuery(o, client.ListUpstreams, printUpstreams)(cmd, args)
-			}
-			_, err := callAndPrint(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
-			return err
-		},
+		Args:    cobra.MaximumNArgs(1),
+		RunE:    o.listUpstreams,
 	}
+}
+
+func (o *controlOptions) listUpstreams(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		_, err := callAndPrint(cmd, o, client.ListUpstreams, client.None{}, printUpstreams)
+		return err
+	}
+
+	_, err := callAndPrint(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
+	return err
 }
 
 func printUpstreams(w io.Writer, all []client.Upstream) {
@@ -40,47 +46,62 @@ func printUpstreams(w io.Writer, all []client.Upstream) {
 	}
 }
 
+// upstreamState summarizes an upstream's activity, its remaining rate limit, and its pending tag updates.
 func upstreamState(u client.Upstream) string {
-	var parts []string
-	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
-	switch p := u.Copying; {
-	case u.Offline():
-		add("offline; takes pushes")
-	case u.Failure != "":
-		add("fails since %s (%s); what is here is served", localTime(u.FailsSince), u.Failure)
-	case p != nil:
-		add("copying: %d of %s to go, %s so far%s", p.Tags-p.Done, counted(p.Tags, "tag"), size(p.Bytes), timeLeft(*p))
-	case u.Due:
-		add("about to copy")
-	case u.LastPass != nil && u.LastPass.Error != "":
-		add("the last copy ended early")
-	case u.LastPass != nil && u.LastPass.Failed > 0:
-		add("last copy %s; %s failed", ago(u.LastPass.Ended), counted(u.LastPass.Failed, "tag"))
-	case u.LastPass != nil:
-		add("last copy %s", ago(u.LastPass.Ended))
-	case u.Asked.IsZero():
-		add("not asked yet")
-	default:
-		add("answers")
+	parts := []string{upstreamActivity(u)}
+
+	if rate := u.RateLimit; rate != nil {
+		if rate.Limit > 0 {
+			parts = append(parts, fmt.Sprintf("%d of %d pulls left", rate.Remaining, rate.Limit))
+		} else {
+			parts = append(parts, counted(rate.Remaining, "pull")+" left")
+		}
 	}
-	if l := u.RateLimit; l != nil && l.Limit > 0 {
-		add("%d of %d pulls left", l.Remaining, l.Limit)
-	} else if l != nil {
-		add("%s left", counted(l.Remaining, "pull"))
-	}
+
 	if u.Waiting > 0 {
-		add("%s", counted(u.Waiting, "waiting move"))
+		parts = append(parts, counted(u.Waiting, "waiting move"))
 	}
+
 	return strings.Join(parts, "; ")
 }
 
-// timeLeft returns a text such as ", about 9 minutes", or "".
-func timeLeft(p client.Pass) string {
-	now := time.Now()
-	if left := p.Remaining(now); left >= time.Second {
-		return ", about " + strings.TrimSpace(humanize.RelTime(now, now.Add(left), "", ""))
+func upstreamActivity(u client.Upstream) string {
+	current := u.Copying
+	last := u.LastPass
+
+	switch {
+	case u.Offline():
+		return "offline; takes pushes"
+	case u.Failure != "":
+		return fmt.Sprintf("fails since %s (%s); what is here is served", localTime(u.FailsSince), u.Failure)
+	case current != nil:
+		return fmt.Sprintf("copying: %d of %s to go, %s so far%s",
+			current.Tags-current.Done, counted(current.Tags, "tag"), size(current.Bytes), timeLeft(*current))
+	case u.Due:
+		return "about to copy"
+	case last != nil && last.Error != "":
+		return "the last copy ended early"
+	case last != nil && last.Failed > 0:
+		return fmt.Sprintf("last copy %s; %s failed", ago(last.Ended), counted(last.Failed, "tag"))
+	case last != nil:
+		return "last copy " + ago(last.Ended)
+	case u.Asked.IsZero():
+		return "not asked yet"
 	}
-	return ""
+
+	return "answers"
+}
+
+// timeLeft estimates the remaining time of a sync run, as a suffix such as ", about 9 minutes". It returns "" if there
+// is no estimate, or if less than a second remains.
+func timeLeft(run client.Pass) string {
+	now := time.Now()
+	left := run.Remaining(now)
+	if left < time.Second {
+		return ""
+	}
+
+	return ", about " + strings.TrimSpace(humanize.RelTime(now, now.Add(left), "", ""))
 }
 
 func printUpstream(w io.Writer, u client.Upstream) {
@@ -91,10 +112,12 @@ func printUpstream(w io.Writer, u client.Upstream) {
 			counted(int(u.Misses), "miss"), size(u.FetchedBytes))
 	}
 	printUpstreamSettings(w, u.Settings)
+
 	if p := u.LastPass; p != nil {
 		fmt.Fprintf(w, "\nlast copy, %s: %s\n", localTime(p.Ended), syncSummary(*p))
 		printSyncProblems(w, *p)
 	}
+
 	if len(u.Moves) > 0 {
 		fmt.Fprintln(w, "\nWAITING\tNEW IMAGE\tSEEN\tMOVES AFTER")
 	}
@@ -123,11 +146,12 @@ func syncSummary(p client.Pass) string {
 		counted(p.Repositories, "repository"), p.Changed, size(p.Bytes))
 }
 
-// printSyncProblems prints what a pass has not copied, and why.
+// printSyncProblems prints what a sync run couldn't copy, and why.
 func printSyncProblems(w io.Writer, p client.Pass) {
 	if p.Error != "" {
 		fmt.Fprintln(w, "the copy ended early:", p.Error)
 	}
+
 	if p.Failed > 0 {
 		fmt.Fprintf(w, "%s can't be copied:\n", counted(p.Failed, "tag"))
 	}
@@ -137,6 +161,7 @@ func printSyncProblems(w io.Writer, p client.Pass) {
 	if more := p.Failed - len(p.Failures); more > 0 {
 		fmt.Fprintf(w, "  and %d more\n", more)
 	}
+
 	if len(p.Collisions) > 0 {
 		fmt.Fprintln(w, collisionsText(p.Collisions))
 	}

@@ -11,116 +11,173 @@ import (
 	"pier/internal/wait"
 )
 
-// syncPollInterval is how often a command asks for the progress of a pass.
+// syncPollInterval is how often a command polls for the progress of a sync run.
 const syncPollInterval = 300 * time.Millisecond
 
 func newUpstreamSync(o *controlOptions) *cobra.Command {
-	dryRun := false
+	var dryRun bool
+
 	cmd := &cobra.Command{
-		Use: "sync NAME", Short: "Copy what --ahead selects now, and show the progress", Args: cobra.ExactArgs(1),
+		Use:   "sync NAME",
+		Short: "Copy what --ahead selects now, and show the progress",
 		Long: "The cluster makes the copy, so it goes on if you interrupt this command. What is here already is\n" +
 			"not copied again. If a copy is under way, another one follows it, and the summary is about that.\n\n" +
 			"Exit code: 0 all images are here, 1 some are missing.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dryRun {
-				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: args[0]}})
+				return o.planSync(cmd, args[0])
 			}
-			u, err := o.syncUpstream(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			return exitUnless(u.LastPass.Complete(), 1, o.print(cmd, u.LastPass, func(w io.Writer) {
-				fmt.Fprintf(w, "%s: %s\n", u.Name, syncSummary(*u.LastPass))
-				printSyncProblems(w, *u.LastPass)
-			}))
+			return o.syncAndReport(cmd, args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "count what would be copied; change nothing")
+
 	return cmd
 }
 
-// syncUpstream asks for a pass and shows its progress. It returns the upstream after that pass, with a LastPass.
-func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (u client.Upstream, err error) {
-	if _, err := callAPI(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
-		return u, err
+// planSync prints what a sync run would copy with the upstream's current settings.
+func (o *controlOptions) planSync(cmd *cobra.Command, name string) error {
+	return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: name}})
+}
+
+func (o *controlOptions) syncAndReport(cmd *cobra.Command, name string) error {
+	upstream, err := o.syncUpstream(cmd, name)
+	if err != nil {
+		return err
 	}
+
+	result := upstream.LastPass
+	err = o.print(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s\n", upstream.Name, syncSummary(*result))
+		printSyncProblems(w, *result)
+	})
+	return exitUnless(result.Complete(), exitFailure, err)
+}
+
+// syncUpstream requests a sync run, and shows its progress until it ends. It returns the upstream's new status, in
+// which LastPass holds the result of the run and is never nil.
+func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.Upstream, error) {
+	if _, err := callAPI(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
+		return client.Upstream{}, err
+	}
+
 	bar := newProgress(cmd)
 	defer bar.clear()
-	for wait.Sleep(cmd.Context(), syncPollInterval) == nil {
-		u, err = callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
-		switch p := u.Copying; {
-		case cmd.Context().Err() != nil:
-		case err != nil:
-			return u, err
-		case !u.CopiesAhead():
-			return u, fmt.Errorf("%s no longer copies ahead", name)
-		case !u.Due && u.LastPass != nil:
-			return u, nil
-		case p != nil && p.Tags == 0:
-			bar.update(0, 1, "listing the tags")
-		case p != nil:
-			bar.update(int64(p.Done), int64(p.Tags),
-				fmt.Sprintf("%d of %s, %s%s", p.Done, counted(p.Tags, "tag"), size(p.Bytes), timeLeft(*p)))
-		default:
-			bar.update(0, 1, "waiting for the leader to begin")
-		}
+
+	interrupted := &exitError{
+		code: exitInterrupted,
+		err:  fmt.Errorf("interrupted; the copy goes on, and `pier upstream ls %s` shows how far it is", name),
 	}
-	return u, &exitError{exitInterrupted,
-		fmt.Errorf("interrupted; the copy goes on, and `pier upstream ls %s` shows how far it is", name)}
+
+	for {
+		if err := wait.Sleep(cmd.Context(), syncPollInterval); err != nil {
+			return client.Upstream{}, interrupted
+		}
+
+		upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
+		switch {
+		case cmd.Context().Err() != nil:
+			return client.Upstream{}, interrupted
+		case err != nil:
+			return client.Upstream{}, err
+		case !upstream.CopiesAhead():
+			return client.Upstream{}, fmt.Errorf("%s no longer copies ahead", name)
+		case !upstream.Due && upstream.LastPass != nil:
+			return upstream, nil
+		}
+
+		showSyncProgress(bar, upstream.Copying)
+	}
+}
+
+// showSyncProgress shows the progress of a sync run on the bar. run is nil until the leader has started it.
+func showSyncProgress(bar *progress, run *client.Pass) {
+	switch {
+	case run == nil:
+		bar.update(0, 1, "waiting for the leader to begin")
+	case run.Tags == 0:
+		bar.update(0, 1, "listing the tags")
+	default:
+		text := fmt.Sprintf("%d of %s, %s%s", run.Done, counted(run.Tags, "tag"), size(run.Bytes), timeLeft(*run))
+		bar.update(int64(run.Done), int64(run.Tags), text)
+	}
 }
 
 func newUpstreamRemove(o *controlOptions) *cobra.Command {
-	force, dryRun := false, false
+	var force, dryRun bool
+
 	cmd := &cobra.Command{
-		Use: "rm NAME", Short: "Remove an upstream, and keep its copies as ordinary repositories", Args: cobra.ExactArgs(1),
+		Use:   "rm NAME",
+		Short: "Remove an upstream, and keep its copies as ordinary repositories",
 		Long: "An upstream with --ahead first copies once more, and stays if an image is missing. Stop the pushes\n" +
 			"to it before you run this. If you interrupt the command, the upstream stays.\n\n" +
 			"Other upstreams copy nothing more. They need --force if a tag's layers were evicted or never pulled.\n" +
 			"Platforms that were never pulled stay missing.",
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			u, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]})
-			switch {
-			case err != nil:
-				return err
-			case dryRun && u.CopiesAhead():
-				return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: u.Name}})
-			case dryRun:
-				return o.show(cmd, u, "would remove %s, and keep %s\nnothing was changed (--dry-run)", u.Name,
-					counted(u.Tags, "tag"))
-			case u.CopiesAhead():
-				if u, err = o.syncUpstream(cmd, u.Name); err != nil {
-					return err
-				}
-			}
-			return o.removeUpstream(cmd, u, force)
+			return o.syncAndRemove(cmd, args[0], force, dryRun)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the upstream even if some of its images can't be copied")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "count what would still be copied; change nothing")
+
 	return cmd
 }
 
+// syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced one last time first.
+func (o *controlOptions) syncAndRemove(cmd *cobra.Command, name string, force, dryRun bool) error {
+	upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
+	if err != nil {
+		return err
+	}
+
+	if dryRun {
+		if upstream.CopiesAhead() {
+			return o.planSync(cmd, upstream.Name)
+		}
+		return o.show(cmd, upstream, "would remove %s, and keep %s\nnothing was changed (--dry-run)",
+			upstream.Name, counted(upstream.Tags, "tag"))
+	}
+
+	if upstream.CopiesAhead() {
+		upstream, err = o.syncUpstream(cmd, upstream.Name)
+		if err != nil {
+			return err
+		}
+	}
+
+	return o.removeUpstream(cmd, upstream, force)
+}
+
+// removeUpstream removes an upstream. Without force, it refuses if the last sync run couldn't copy every image.
 func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, force bool) error {
-	if p := u.LastPass; p != nil && !p.Complete() && !force {
-		if err := o.print(cmd, u, func(w io.Writer) { printSyncProblems(w, *p) }); err != nil {
+	isIncomplete := u.LastPass != nil && !u.LastPass.Complete()
+	if isIncomplete && !force {
+		if err := o.print(cmd, u, func(w io.Writer) { printSyncProblems(w, *u.LastPass) }); err != nil {
 			return err
 		}
 		return fmt.Errorf("%s stays, since not all of its images are here; --force removes it anyway", u.Name)
 	}
+
 	if _, err := callAPI(cmd, o, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
 		return err
 	}
-	return o.print(cmd, u, func(w io.Writer) {
-		if u.Offline() {
-			fmt.Fprintf(w, "removed %s; its repositories stay\n", u.Name)
-			return
-		}
-		fmt.Fprintf(w, "removed %s; you now own %s in %s, with unchanged digests\n", u.Name, counted(u.Tags, "tag"),
-			counted(u.Repositories, "repository"))
-		if u.LastPass != nil {
-			printSyncProblems(w, *u.LastPass)
-		}
-	})
+
+	return o.print(cmd, u, func(w io.Writer) { printUpstreamRemoved(w, u) })
+}
+
+func printUpstreamRemoved(w io.Writer, u client.Upstream) {
+	if u.Offline() {
+		fmt.Fprintf(w, "removed %s; its repositories stay\n", u.Name)
+		return
+	}
+
+	fmt.Fprintf(w, "removed %s; you now own %s in %s, with unchanged digests\n", u.Name, counted(u.Tags, "tag"),
+		counted(u.Repositories, "repository"))
+	if u.LastPass != nil {
+		printSyncProblems(w, *u.LastPass)
+	}
 }

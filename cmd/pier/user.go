@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -24,70 +23,97 @@ func newUser() *cobra.Command {
 }
 
 func newAddUser(o *controlOptions) *cobra.Command {
-	r := client.UserRequest{}
-	p := passwordFlags{}
+	var request client.UserRequest
+	var password passwordFlags
+
 	cmd := &cobra.Command{
-		Use: "add NAME", Short: "Add a user", Args: cobra.ExactArgs(1),
+		Use:   "add NAME",
+		Short: "Add a user",
 		Long: "The first user becomes an administrator and turns access control on.\n\n" +
 			"Users of a provider (pier provider) are added by their first login. Add such a user with --provider\n" +
 			"to grant rights to that user, or to disable the user, before that.",
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
 			"  pier user add carol --provider corp",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.Name = args[0]
-			if r.Provider == "" {
-				var err error
-				if r.Password, err = p.readNew(cmd); err != nil {
-					return err
-				}
-			}
-			added, err := client.AddUser.Do(cmd.Context(), o.client(), r)
-			if err != nil {
-				return err
-			}
-			line := "added %s"
-			if added.First {
-				line = "added %s as administrator; access control is on, so clients need a login"
-			}
-			if added.Warning != "" {
-				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", added.Warning)
-			}
-			return o.show(cmd, added, line, args[0])
+			request.Name = args[0]
+			return o.addUser(cmd, request, password)
 		},
 	}
-	cmd.Flags().StringSliceVar(&r.Groups, "group", nil, "group of the user; repeatable")
-	cmd.Flags().StringVar(&r.Provider, "provider", "", "provider that checks the password (see pier provider ls)")
-	p.add(cmd)
+
+	cmd.Flags().StringSliceVar(&request.Groups, "group", nil, "group of the user; repeatable")
+	cmd.Flags().StringVar(&request.Provider, "provider", "", "provider that checks the password (see pier provider ls)")
+	password.add(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) addUser(cmd *cobra.Command, request client.UserRequest, password passwordFlags) error {
+	if request.Provider == "" {
+		typed, err := password.readNew(cmd)
+		if err != nil {
+			return err
+		}
+		request.Password = typed
+	}
+
+	added, err := client.AddUser.Do(cmd.Context(), o.client(), request)
+	if err != nil {
+		return err
+	}
+
+	if added.Warning != "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", added.Warning)
+	}
+
+	if added.First {
+		return o.show(cmd, added, "added %s as administrator; access control is on, so clients need a login", request.Name)
+	}
+
+	return o.show(cmd, added, "added %s", request.Name)
 }
 
 func newChangePassword(o *controlOptions) *cobra.Command {
-	p := passwordFlags{}
+	var password passwordFlags
+
 	cmd := &cobra.Command{
-		Use: "password [NAME]", Short: "Change a password and end the user's logins and personal tokens",
+		Use:   "password [NAME]",
+		Short: "Change a password and end the user's logins and personal tokens",
 		Long: "Without NAME, you change your own password after `pier login`. With --password-stdin, the input\n" +
 			"then has two lines: the current password and the new one.\n\nFor another user, this needs admin.",
-		Args: cobra.MaximumNArgs(1), Example: "  pier user password\n  pier user password alice",
+		Example: "  pier user password\n  pier user password alice",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || o.isOrdinaryUser(cmd, args[0]) {
-				return o.changeOwnPassword(cmd, p)
+				return o.changeOwnPassword(cmd, password)
 			}
-			password, err := p.readNew(cmd)
-			if err != nil {
-				return err
-			}
-			_, err = callAndPrint(cmd, o, client.ChangePrincipal, client.PrincipalChange{Name: args[0], Password: &password},
-				printLine("changed the password of "+args[0]))
-			return err
+			return o.resetPassword(cmd, args[0], password)
 		},
 	}
-	p.add(cmd)
+	password.add(cmd)
+
 	return cmd
 }
 
+// resetPassword sets a user's password without asking for the current one. It requires the admin permission.
+func (o *controlOptions) resetPassword(cmd *cobra.Command, name string, password passwordFlags) error {
+	typed, err := password.readNew(cmd)
+	if err != nil {
+		return err
+	}
+
+	change := client.PrincipalChange{Name: name, Password: &typed}
+	_, err = callAndPrint(cmd, o, client.ChangePrincipal, change, printLine("changed the password of "+name))
+	return err
+}
+
+// newSetDisabled returns the `pier user disable` or `pier user enable` command.
 func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra.Command {
 	return &cobra.Command{
-		Use: verb + " NAME", Short: short, Args: cobra.ExactArgs(1), Example: "  pier user " + verb + " alice",
+		Use:     verb + " NAME",
+		Short:   short,
+		Example: "  pier user " + verb + " alice",
+		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
 		}),
@@ -96,11 +122,13 @@ func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra
 
 func newUnbind(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use: "unbind NAME", Short: "Let another account at the provider become this user", Args: cobra.ExactArgs(1),
+		Use:   "unbind NAME",
+		Short: "Let another account at the provider become this user",
 		Long: "The first login binds a provider's user to the account's permanent ID. Unbind the user if the\n" +
 			"person has got a new account. The next account that logs in with this name gets the user's grants.\n" +
 			"The user's logins and personal tokens end.",
 		Example: "  pier user unbind carol",
+		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
@@ -108,95 +136,134 @@ func newUnbind(o *controlOptions) *cobra.Command {
 }
 
 func newSetGroups(o *controlOptions) *cobra.Command {
-	none := false
+	var none bool
+
 	cmd := &cobra.Command{
-		Use: "groups NAME [GROUP…]", Short: "Replace a user's groups",
+		Use:     "groups NAME [GROUP…]",
+		Short:   "Replace a user's groups",
+		Long:    "The user leaves all other groups. This ends the user's sessions and the logins of pier login.",
+		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 || none != (len(args) == 1) {
+			hasGroups := len(args) > 1
+			if len(args) == 0 || hasGroups == none {
 				return usageError("name a user and its new groups, or a user and --none; `pier user ls` shows the groups")
 			}
 			return nil
 		},
-		Long:    "The user leaves all other groups. This ends the user's sessions and the logins of pier login.",
-		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+			// The slice must not be nil, because JSON null would leave the groups unchanged.
 			groups := append([]string{}, args[1:]...)
-			return client.PrincipalChange{Name: args[0], Groups: &groups}, fmt.Sprintf("%s is in %s", args[0],
-				english.Plural(len(groups), "group", ""))
+			outcome := fmt.Sprintf("%s is in %s", args[0], counted(len(groups), "group"))
+			return client.PrincipalChange{Name: args[0], Groups: &groups}, outcome
 		}),
 	}
 	cmd.Flags().BoolVar(&none, "none", false, "take the user out of all groups")
+
 	return cmd
 }
 
+// newRemovePrincipal returns the rm command for one kind of account, which is "user" or "robot".
 func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME", Short: "Remove a " + kind + " and its grants", Args: cobra.ExactArgs(1),
+		Use:     "rm NAME",
+		Short:   "Remove a " + kind + " and its grants",
 		Example: "  pier " + kind + " rm old-" + kind,
+		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemovePrincipal, func(args []string) (client.RemovalRequest, string) {
 			return client.RemovalRequest{Name: args[0], Kind: kind}, fmt.Sprintf("removed %s and its grants", args[0])
 		}),
 	}
 }
 
+// newListPrincipals returns the ls command for one kind of account, which is "user" or "robot".
 func newListPrincipals(o *controlOptions, kind string) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the " + kind + "s", Args: cobra.NoArgs, Example: "  pier " + kind + " ls",
+		Use:     "ls",
+		Short:   "List the " + kind + "s",
+		Example: "  pier " + kind + " ls",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			access, err := client.ListAccess.Do(cmd.Context(), o.client(), client.None{})
-			if err != nil {
-				return err
-			}
-			found := []client.Principal{}
-			for _, p := range access.Principals {
-				if p.Kind == kind {
-					found = append(found, p)
-				}
-			}
-			return o.print(cmd, found, func(w io.Writer) {
-				fmt.Fprintln(w, "NAME\tSTATE\tGROUPS\t"+map[string]string{"user": "PROVIDER", "robot": "EXPIRES"}[kind])
-				for _, p := range found {
-					last := p.Provider
-					if last != "" && !p.Bound {
-						last += " (unbound)"
-					}
-					if !p.Expires.IsZero() {
-						last = localTime(p.Expires)
-					} else if kind == "robot" {
-						last = "never"
-					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, p.State, cmp.Or(strings.Join(p.Groups, ","), "-"),
-						cmp.Or(last, "-"))
-				}
-			})
+			return o.listPrincipals(cmd, kind)
 		},
 	}
 }
 
+func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
+	access, err := client.ListAccess.Do(cmd.Context(), o.client(), client.None{})
+	if err != nil {
+		return err
+	}
+
+	found := []client.Principal{}
+	for _, p := range access.Principals {
+		if p.Kind == kind {
+			found = append(found, p)
+		}
+	}
+
+	return o.print(cmd, found, func(w io.Writer) { printPrincipals(w, kind, found) })
+}
+
+func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
+	lastColumn := "PROVIDER"
+	if kind == "robot" {
+		lastColumn = "EXPIRES"
+	}
+
+	fmt.Fprintln(w, "NAME\tSTATE\tGROUPS\t"+lastColumn)
+	for _, p := range principals {
+		groups := cmp.Or(strings.Join(p.Groups, ","), "-")
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, p.State, groups, expiryOrProvider(p))
+	}
+}
+
+// expiryOrProvider returns the last column of an account's row: a robot's expiry, or a user's identity provider.
+func expiryOrProvider(p client.Principal) string {
+	switch {
+	case !p.Expires.IsZero():
+		return localTime(p.Expires)
+	case p.Kind == "robot":
+		return "never"
+	case p.Provider == "":
+		return "-"
+	case !p.Bound:
+		return p.Provider + " (unbound)"
+	}
+
+	return p.Provider
+}
+
 func newImportUsers(o *controlOptions) *cobra.Command {
-	file := ""
+	var file string
 	var groups []string
+
 	cmd := &cobra.Command{
-		Use: "import --htpasswd FILE", Short: "Add the users of an htpasswd file (bcrypt)", Args: cobra.NoArgs,
+		Use:     "import --htpasswd FILE",
+		Short:   "Add the users of an htpasswd file (bcrypt)",
 		Example: "  pier user import --htpasswd /etc/registry/htpasswd --group dev",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if file == "" {
-				return usageError("add --htpasswd with the file to import")
-			}
-			data, err := os.ReadFile(file)
-			if err != nil {
-				return err
-			}
-			return o.importUsers(cmd, data, groups)
+			return o.importUsers(cmd, file, groups)
 		},
 	}
 	cmd.Flags().StringVar(&file, "htpasswd", "", "`FILE` with lines of NAME:HASH, as written by htpasswd -B")
 	cmd.Flags().StringSliceVar(&groups, "group", nil, "group of all imported users; repeatable")
+
 	return cmd
 }
 
-// importUsers adds the users of all valid lines, and returns an error that names the others.
-func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte, groups []string) error {
+// importUsers adds the users in an htpasswd file. It continues after a line fails, and returns the errors of all failed
+// lines at the end.
+func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []string) error {
+	if file == "" {
+		return usageError("add --htpasswd with the file to import")
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+
 	var failed []error
 	added := 0
 	for n, line := range strings.Split(string(data), "\n") {
@@ -204,22 +271,32 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, data []byte, groups []s
 		if text == "" || strings.HasPrefix(text, "#") {
 			continue
 		}
-		name, hash, ok := strings.Cut(text, ":")
-		err := errors.New("want NAME:HASH")
-		if ok {
-			err = client.AddUser.Run(cmd.Context(), o.client(), client.UserRequest{Name: name, Hash: hash, Groups: groups})
-		}
-		if err != nil && ok {
-			err = fmt.Errorf("%.40q: %w", name, err)
-		}
-		if err != nil {
+
+		if err := o.importUser(cmd, text, groups); err != nil {
 			failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
 			continue
 		}
 		added++
 	}
-	if err := o.show(cmd, map[string]int{"added": added}, "added %s", english.Plural(added, "user", "")); err != nil {
+
+	if err := o.show(cmd, map[string]int{"added": added}, "added %s", counted(added, "user")); err != nil {
 		return err
 	}
+
 	return errors.Join(failed...)
+}
+
+// importUser adds the user in one line of an htpasswd file.
+func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []string) error {
+	name, hash, ok := strings.Cut(line, ":")
+	if !ok {
+		return errors.New("want NAME:HASH")
+	}
+
+	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
+	if err := client.AddUser.Run(cmd.Context(), o.client(), request); err != nil {
+		return fmt.Errorf("%.40q: %w", name, err)
+	}
+
+	return nil
 }

@@ -10,58 +10,86 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
-// changeOwnPassword changes the password of the user that is logged in. That ends the login, so it logs in again.
-func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, p passwordFlags) error {
+// changeOwnPassword changes the password of the logged-in user. The change revokes the user's saved token, so the
+// function then logs in again with the new password.
+func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, password passwordFlags) error {
 	login, err := o.login()
 	if err != nil {
 		return err
 	}
+
 	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
 	if err != nil {
 		return err
 	}
-	change, err := readPasswordChange(cmd, p)
+
+	change, err := readPasswordChange(cmd, password)
 	if err != nil {
 		return err
 	}
+
 	if err := client.ChangePassword.Run(cmd.Context(), o.client(), change); err != nil {
 		return err
 	}
-	next, err := o.client().LogIn(cmd.Context(), account.Name, change.New)
-	if err == nil {
-		next.CA = login.CA
-		o.logins[o.server] = next
-		err = o.logins.save()
-	}
-	if err != nil {
+
+	if err := o.renewLogin(cmd, account.Name, change.New, login.CA); err != nil {
 		return fmt.Errorf("the password was changed; run `pier login` again: %w", err)
 	}
+
 	return o.show(cmd, client.None{}, "changed your password; your other logins and your personal tokens have ended")
 }
 
-func readPasswordChange(cmd *cobra.Command, p passwordFlags) (change client.PasswordChange, err error) {
-	if !p.fromStdin {
-		if change.Current, err = askPassword(cmd, "Current password: "); err == nil {
-			change.New, err = p.readNew(cmd)
+// renewLogin logs in to the current server, and saves the new credentials together with the server's CA certificate.
+func (o *controlOptions) renewLogin(cmd *cobra.Command, user, password, ca string) error {
+	login, err := o.client().LogIn(cmd.Context(), user, password)
+	if err != nil {
+		return err
+	}
+
+	login.CA = ca
+	o.logins[o.server] = login
+	return o.logins.save()
+}
+
+// readPasswordChange reads the current and the new password, either at the terminal or as two lines of standard input.
+func readPasswordChange(cmd *cobra.Command, password passwordFlags) (client.PasswordChange, error) {
+	if !password.fromStdin {
+		current, err := askPassword(cmd, "Current password: ")
+		if err != nil {
+			return client.PasswordChange{}, err
 		}
-		return change, err
+
+		replacement, err := password.readNew(cmd)
+		return client.PasswordChange{Current: current, New: replacement}, err
 	}
-	data, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 64<<10))
-	lines := strings.Split(strings.TrimRight(strings.ReplaceAll(string(data), "\r\n", "\n"), "\n"), "\n")
+
+	data, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxSecretInput))
+	text := strings.ReplaceAll(string(data), "\r\n", "\n")
+	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	if err != nil || len(lines) != 2 {
-		return change, errors.Join(err, errors.New("want two lines of input: the current password, then the new one"))
+		formatErr := errors.New("want two lines of input: the current password, then the new one")
+		return client.PasswordChange{}, errors.Join(err, formatErr)
 	}
+
 	return client.PasswordChange{Current: lines[0], New: lines[1]}, nil
 }
 
-// isOrdinaryUser reports whether name is the user that is logged in, and isn't an administrator.
+// isOrdinaryUser reports whether the caller is logged in under the given name and is not an administrator.
 func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
 	if o.server == "" {
 		return false
 	}
+
 	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
-	isAdmin := func(g client.Grant) bool { return g.Right == "admin" && g.Pattern == "**" }
-	return err == nil && account.Name == name && !slices.ContainsFunc(account.Grants, isAdmin)
+	if err != nil || account.Name != name {
+		return false
+	}
+
+	isAdmin := slices.ContainsFunc(account.Grants, func(grant client.Grant) bool {
+		return grant.Right == "admin" && grant.Pattern == pattern.All
+	})
+	return !isAdmin
 }

@@ -12,28 +12,37 @@ import (
 
 func newVerify() *cobra.Command {
 	o := &controlOptions{}
+
 	cmd := &cobra.Command{
-		Use: "verify IMAGE", Short: "Show which signers have signed an image", Args: cobra.ExactArgs(1),
+		Use:   "verify IMAGE",
+		Short: "Show which signers have signed an image",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. The exit code is 1 if no signer has signed the image, or\n" +
 			"if a policy demands a signature that is missing.",
 		Example: "  pier verify prod/api:1.4",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			i := parseImage(args[0])
-			if i.tag == "" && i.digest == "" {
-				return usageError("%s: name a tag or a digest, such as %s:1.2", i, i)
-			}
-			in := client.ImageRequest{Repository: i.repo, Tag: i.tag, Digest: i.digest}
-			v, err := callAndPrint(cmd, o, client.Verify, in, func(w io.Writer, v client.Verification) {
-				fmt.Fprintf(w, "%s (%s) %s\n", i, shortDigest(v.Digest), signedBy(v))
-				if len(v.Missing) > 0 {
-					fmt.Fprintf(w, "the policy of %s demands a signature of %s\n", v.Policy, strings.Join(v.Missing, " and "))
-				}
-			})
-			return exitUnless(len(v.Signers) > 0 && len(v.Missing) == 0, 1, err)
-		},
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.verifyImage,
 	}
 	o.addFlags(cmd)
+
 	return cmd
+}
+
+func (o *controlOptions) verifyImage(cmd *cobra.Command, args []string) error {
+	img := parseImage(args[0])
+	if img.tag == "" && img.digest == "" {
+		return usageError("%s: name a tag or a digest, such as %s:1.2", img, img)
+	}
+
+	request := client.ImageRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest}
+	result, err := callAndPrint(cmd, o, client.Verify, request, func(w io.Writer, v client.Verification) {
+		fmt.Fprintf(w, "%s (%s) %s\n", img, shortDigest(v.Digest), signedBy(v))
+		if len(v.Missing) > 0 {
+			fmt.Fprintf(w, "the policy of %s demands a signature of %s\n", v.Policy, strings.Join(v.Missing, " and "))
+		}
+	})
+
+	isVerified := len(result.Signers) > 0 && len(result.Missing) == 0
+	return exitUnless(isVerified, exitFailure, err)
 }
 
 // signedBy returns the end of a sentence about an image, such as "is signed by release".

@@ -7,24 +7,30 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// version is set by the linker in releases.
+// version is set by the linker in release builds, and is empty in all other builds.
 var version = ""
 
+// versionText returns the version of a release. For a development build it returns "dev", with the commit if known.
 func versionText() string {
 	if version != "" {
 		return version
 	}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-				return "dev-" + s.Value[:12]
-			}
+
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "dev"
+	}
+
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" && len(s.Value) >= 12 {
+			return "dev-" + s.Value[:12]
 		}
 	}
+
 	return "dev"
 }
 
-// build is what `pier version` says.
+// build describes this binary in the output of `pier version`.
 type build struct {
 	Version string `json:"version"`
 	Go      string `json:"go"`
@@ -35,8 +41,10 @@ type build struct {
 func newVersion() *cobra.Command {
 	o := &output{}
 	cmd := &cobra.Command{
-		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
+		Use:     "version",
+		Short:   "Print the version",
 		Example: "  pier version\n  pier version -o json",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := build{Version: versionText(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 			return o.show(cmd, b, "pier %s %s %s/%s", b.Version, b.Go, b.OS, b.Arch)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -13,33 +12,50 @@ import (
 
 func newWhy() *cobra.Command {
 	o := &controlOptions{}
+
 	cmd := &cobra.Command{
-		Use: "why IMAGE", Short: "Show why a layer or an image is kept", Args: cobra.ExactArgs(1),
+		Use:     "why IMAGE",
+		Short:   "Show why a layer or an image is kept",
 		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
 		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			i := parseImage(args[0])
-			in := client.WhyRequest{Digest: cmp.Or(i.digest, args[0])}
-			if i.digest == "" && i.tag != "" && i.repo != "sha256" && i.repo != "sha512" {
-				in = client.WhyRequest{Repository: i.repo, Tag: i.tag}
-			}
-			_, err := callAndPrint(cmd, o, client.Why, in, printReasons)
+			_, err := callAndPrint(cmd, o, client.Why, whyRequest(args[0]), printReasons)
 			return err
 		},
 	}
 	o.addFlags(cmd)
+
 	return cmd
+}
+
+// whyRequest builds the request for an argument that names either a tag or a digest.
+func whyRequest(arg string) client.WhyRequest {
+	img := parseImage(arg)
+	if img.digest != "" {
+		return client.WhyRequest{Digest: img.digest}
+	}
+
+	// A bare digest such as sha256:9f2c has the same syntax as a repository with a tag.
+	isBareDigest := img.tag == "" || img.repo == "sha256" || img.repo == "sha512"
+	if isBareDigest {
+		return client.WhyRequest{Digest: arg}
+	}
+
+	return client.WhyRequest{Repository: img.repo, Tag: img.tag}
 }
 
 func printReasons(w io.Writer, reasons []client.Reason) {
 	if len(reasons) == 0 {
 		fmt.Fprintln(w, "no repository has it")
 	}
+
 	for _, r := range reasons {
 		fmt.Fprintf(w, "%s\t", r.Repository)
 		for _, d := range r.Path {
 			fmt.Fprintf(w, "part of %s, ", shortDigest(d))
 		}
+
 		switch {
 		case len(r.InUse) > 0 && len(r.Tags) > 0:
 			fmt.Fprintf(w, "tagged %s; kept: %s\n", strings.Join(r.Tags, ", "), inUseIn(r.InUse))
