@@ -19,8 +19,8 @@ func newAccess() *cobra.Command {
 
 func newRevoke(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:     "revoke SUBJECT RIGHT PATTERN",
-		Short:   "Revoke a grant, on every node at once",
+		Use:     "revoke SUBJECT PERMISSION PATTERN",
+		Short:   "Revoke a permission, with immediate effect on all nodes",
 		Example: "  pier access revoke alice push 'team/**'",
 		Args:    cobra.ExactArgs(3),
 		RunE: runAction(o, client.RevokeGrant, func(args []string) (client.Grant, string) {
@@ -33,7 +33,7 @@ func newRevoke(o *controlOptions) *cobra.Command {
 func newListGrants(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
-		Short:   "List the grants",
+		Short:   "List the permissions that have been granted",
 		Example: "  pier access ls",
 		Args:    cobra.NoArgs,
 		RunE:    runQuery(o, client.ListAccess, printGrants),
@@ -63,14 +63,15 @@ func newEnableAccess(o *controlOptions) *cobra.Command {
 
 func newGrant(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:   "grant SUBJECT RIGHT PATTERN",
-		Short: "Grant a right on repositories",
-		Long: "SUBJECT is a user, a robot, group:NAME, authenticated for all that are logged in, or anonymous\n" +
-			"for all clients.\n" +
-			"RIGHT is pull, push (includes pull), delete, or admin (includes all rights). On **, it can also be\n" +
-			"backup (pier backup) or monitor (pier cluster status, pier doctor, /metrics).\n" +
-			"PATTERN matches repositories: * matches within a path segment, ** matches any segments. Quote it in\n" +
-			"the shell.",
+		Use:   "grant SUBJECT PERMISSION PATTERN",
+		Short: "Grant a permission on repositories",
+		Long: "SUBJECT is a user, a robot, group:NAME, authenticated (everyone who is logged in), or anonymous\n" +
+			"(every client).\n\n" +
+			"PERMISSION is pull, push (which includes pull), delete, or admin (which includes all permissions).\n" +
+			"Two more permissions can be granted only on the pattern **: backup allows `pier backup`, and monitor\n" +
+			"allows `pier cluster status`, `pier doctor` and /metrics.\n\n" +
+			"PATTERN selects repositories: * matches within one path segment, and ** matches any number of\n" +
+			"segments. Quote the pattern so that your shell doesn't expand it.",
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +
 			"  pier access grant authenticated pull '**'\n  pier access grant prometheus monitor '**'",
 		Args: cobra.ExactArgs(3),
@@ -87,9 +88,9 @@ func toGrant(args []string) client.Grant {
 
 func newExplain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:     "explain SUBJECT RIGHT REPOSITORY",
-		Short:   "Show whether a right is granted, and by which grant",
-		Long:    "Exit code: 0 granted, 1 not granted.",
+		Use:     "explain SUBJECT PERMISSION REPOSITORY",
+		Short:   "Show whether someone has a permission, and which grant gives it",
+		Long:    "The exit code is 0 if the subject has the permission, and 1 if not.",
 		Example: "  pier access explain alice push team/app",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -119,14 +120,15 @@ func newDisableAccess(o *controlOptions) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !yes {
-				return usageError("every client that reaches a node could pull, push and delete; add --yes to confirm")
+				return usageError("without access control, every client that reaches a node could pull, push and delete; " +
+					"add --yes to confirm")
 			}
 
 			_, err := callAndPrint(cmd, o, client.DisableAccess, client.None{}, printLine("access control is off"))
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that every client may pull, push and delete")
 
 	return cmd
 }

@@ -21,12 +21,12 @@ func newACME() *cobra.Command {
 func newACMERenew(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew [NAME…]",
-		Short: "Replace certificates and their keys on every node now",
-		Long: "Certificates renew automatically. Run this command without NAME if a key may have leaked. It\n" +
-			"replaces the certificates of all nodes and the account at the ACME server. It returns when this node\n" +
-			"has its new certificates.\n\n" +
-			"With NAME, it replaces one certificate, or retries a failed renewal at once. Renewals may count\n" +
-			"against the ACME server's rate limits. The old certificates are not revoked.\n\n" +
+		Short: "Renew certificates and replace their private keys on all nodes now",
+		Long: "Pier renews certificates automatically, so you rarely need this command.\n\n" +
+			"Run it without NAME if a private key may have leaked. It replaces the certificates of all nodes and\n" +
+			"the account at the ACME server, and returns once this node has its new certificates. With NAME, it\n" +
+			"replaces only that certificate, or immediately retries a failed renewal.\n\n" +
+			"Renewals may count against the ACME server's rate limits. The old certificates are not revoked.\n\n" +
 			"The nodes finish the renewal even if you interrupt this command; `pier doctor` shows errors.",
 		Example: "  pier acme renew\n  pier acme renew registry.example.org",
 		RunE: func(cmd *cobra.Command, names []string) error {

@@ -14,12 +14,13 @@ import (
 // exitDiffers is the exit code of a dry run that has found changes.
 const exitDiffers = 3
 
-const applyHelp = "The sections are robots, grants, trust, providers, policies, upstreams, signers and webhooks.\n" +
-	"The file has paths of secret files, but no secrets. A secret file is sent when its entry is added or\n" +
-	"changed, or with --send-secrets.\n\n" +
-	"The whole file is checked first. Then the changes are made one by one; after a failure, run the\n" +
-	"command again.\n\n" +
-	"Exit code: 0 done or no difference, 1 failed, 3 --dry-run has found differences."
+const applyHelp = "The file can have the sections replication, robots, grants, trust, providers, policies,\n" +
+	"upstreams, signers and webhooks. It contains no secrets, only the paths of files that hold\n" +
+	"them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
+	"--send-secrets.\n\n" +
+	"The command validates the whole file first, and then makes the changes one at a time. If a\n" +
+	"change fails, run the command again to make the remaining ones.\n\n" +
+	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
 
 // applyOptions holds the flags of `pier apply`.
 type applyOptions struct {
@@ -35,7 +36,7 @@ func newApply() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:     "apply",
-		Short:   "Set robots, grants, policies and more from a YAML file",
+		Short:   "Configure robots, permissions, policies and more from a YAML file",
 		Long:    applyHelp,
 		Example: "  pier apply --export > registry.yaml\n  pier apply -f registry.yaml --prune --dry-run",
 		Args:    cobra.NoArgs,
@@ -44,10 +45,11 @@ func newApply() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply; - for standard input")
-	flags.BoolVar(&o.export, "export", false, "print the cluster's configuration as such a file")
+	flags.BoolVar(&o.export, "export", false, "print the cluster's current configuration as YAML")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "show the changes without making them")
-	flags.BoolVar(&o.plan.Prune, "prune", false, "remove the entries that the file's sections lack")
-	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secret files, also for entries that don't differ")
+	flags.BoolVar(&o.plan.Prune, "prune", false,
+		"remove entries that aren't in the file (only for the sections that it has)")
+	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secrets, even for entries that haven't changed")
 	o.addFlags(cmd)
 
 	return cmd

@@ -26,22 +26,23 @@ func newAudit() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "audit",
-		Short: "Show changes and refused requests on all nodes",
-		Long: "The oldest lines come first. With -o json every line is a JSON object.\n\n" +
-			"A user with a question mark, such as alice?, is the name in a failed login. Unknown names are not\n" +
-			"recorded, because they may be mistyped passwords. With a --limit above 100, long lists of tags are cut.",
+		Short: "Show the audit log of changes and denied requests on all nodes",
+		Long: "The oldest lines come first. With -o json, each line is a JSON object.\n\n" +
+			"A question mark after a user, as in alice?, marks the name that was given in a failed login. Unknown\n" +
+			"names are not recorded, because they may be passwords typed into the wrong field.\n\n" +
+			"If --limit is above 100, long lists of tags are truncated.",
 		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
 		Args:    cobra.NoArgs,
 		RunE:    o.run,
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&o.since, "since", "", "maximum age, such as 1h or 7d")
-	flags.StringVar(&o.request.Principal, "user", "", "only this user or robot")
-	flags.StringVar(&o.request.Repository, "repository", "", "only this repository")
-	flags.StringVar(&o.request.Only, "only", "", "only changes, refusals or pulls")
+	flags.StringVar(&o.since, "since", "", "show only lines newer than this, such as 1h or 7d")
+	flags.StringVar(&o.request.Principal, "user", "", "show only the requests of this user or robot")
+	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository")
+	flags.StringVar(&o.request.Only, "only", "", "show only one kind of request: changes, refusals or pulls")
 	flags.IntVar(&o.request.Limit, "limit", 100, "maximum number of lines; the newest are shown")
-	flags.BoolVarP(&o.follow, "follow", "f", false, "wait for new lines")
+	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running and print new lines as they arrive")
 
 	// addFlags comes last, because it sets up shell completion only for the flags that already exist.
 	o.addFlags(cmd)
@@ -85,7 +86,7 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 
 		unreachable := strings.Join(page.Unreachable, ", ")
 		if unreachable != "" && unreachable != lastUnreachable {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: no answer from %s; their lines are missing\n", unreachable)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: no answer from %s; their audit logs are not included\n", unreachable)
 		}
 		lastUnreachable = unreachable
 

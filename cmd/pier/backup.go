@@ -25,17 +25,18 @@ type backupOptions struct {
 }
 
 const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n\n" +
-	"A backup has all images, users, permissions and policies of one moment. The cluster keeps running.\n" +
-	"Only layers that the target lacks are copied. After an interruption, run the command again to\n" +
-	"continue.\n\n" +
-	"--keep removes old backups. For example, 7d,4w,12m keeps one backup a day for 7 days, one a week for\n" +
-	"4 weeks, and one a month for 12 months. It keeps the newest backup of each period.\n\n" +
+	"A backup is a snapshot of all images, users, permissions and policies, taken while the\n" +
+	"cluster keeps running. Backups are incremental: only layers that aren't in the target yet are\n" +
+	"copied. If a backup is interrupted, run the command again to resume it.\n\n" +
+	"--keep sets a retention policy for old backups. For example, 7d,4w,12m keeps one backup a day\n" +
+	"for 7 days, one a week for 4 weeks, and one a month for 12 months. The newest backup of each\n" +
+	"period is kept.\n\n" +
 	"For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log in with AWS's tools. For a server\n" +
 	"other than Amazon's, set AWS_ENDPOINT_URL to its URL and SSL_CERT_FILE to its CA certificate.\n\n" +
-	"A backup in S3 must be encrypted, unless you add --in-clear. Make a key for --encrypt-to with\n" +
-	"`age-keygen -o pier.key`. Store it outside the cluster: only `pier restore` and `pier backup verify`\n" +
-	"need it.\n\n" +
-	"In a directory that isn't encrypted, each repository is an OCI image layout, which other programs\n" +
+	"A backup in S3 must be encrypted, unless you add --in-clear. Create a key for --encrypt-to\n" +
+	"with `age-keygen -o pier.key`, and store it outside the cluster. Only `pier restore` and\n" +
+	"`pier backup verify` need the private key.\n\n" +
+	"In an unencrypted backup directory, each repository is an OCI image layout that other tools\n" +
 	"can read:\n" +
 	"  oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
 
@@ -46,7 +47,8 @@ func newBackup() *cobra.Command {
 		Use:   "backup TARGET",
 		Short: "Back up the registry to a directory or an S3 bucket",
 		Long:  backupHelp,
-		Example: "  pier backup /backup --keep 7d,4w,12m\n  pier backup s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
+		Example: "  pier backup /backup --keep 7d,4w,12m\n" +
+			"  pier backup s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
 			"  pier backup - | ssh nas 'cat > pier.tar'\n  pier backup ls /backup\n  pier backup verify /backup",
 		Args: cobra.ExactArgs(1),
 		RunE: o.run,
@@ -57,7 +59,7 @@ func newBackup() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&o.keep, "keep", "", "daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
 	flags.StringArrayVar(&o.keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
-	flags.BoolVar(&o.inClear, "in-clear", false, "don't encrypt a backup in S3")
+	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3")
 	cmd.MarkFlagsMutuallyExclusive("encrypt-to", "in-clear")
 
 	return cmd
@@ -71,7 +73,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 	needsEncryption := strings.HasPrefix(args[0], "s3://") && !o.inClear
 	if needsEncryption && len(o.keys.EncryptTo) == 0 {
-		return usageError("a backup contains hashes of passwords; encrypt it with --encrypt-to, or add --in-clear")
+		return usageError("a backup contains password hashes; encrypt it with --encrypt-to, or add --in-clear")
 	}
 
 	// If the reader of a pipe exits, the process must live long enough to release the backup's hold on the cluster's
@@ -115,7 +117,7 @@ func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.T
 	}
 
 	if term.IsTerminal(int(os.Stdout.Fd())) {
-		return nil, usageError("the standard output is a terminal; redirect it to a file")
+		return nil, usageError("can't write a tar archive to a terminal; redirect standard output to a file or a pipe")
 	}
 
 	cmd.SetOut(cmd.ErrOrStderr())
@@ -176,9 +178,11 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "verify TARGET",
-		Short: "Try a restore of each backup, and report what would be lost",
-		Long: "It needs temporary space for one state (TMPDIR chooses the directory), and none for layers.\n" +
-			"The next `pier backup` copies damaged and missing layers again, if the cluster still has them.",
+		Short: "Check that each backup can be restored, and report what would be lost",
+		Long: "The check needs temporary disk space for the metadata of one backup, but not for layers. Set TMPDIR\n" +
+			"to choose the directory.\n\n" +
+			"If layers are damaged or missing, the next `pier backup` copies them again, provided that the\n" +
+			"cluster still has them.",
 		Example: "  pier backup verify /backup",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -213,5 +217,5 @@ func (o *controlOptions) verifyBackups(cmd *cobra.Command, name string, keys bac
 
 func addIdentity(cmd *cobra.Command, keys *backup.Options) {
 	cmd.Flags().StringVar(&keys.Identity, "identity", "",
-		"the file with the age identity that can read an encrypted backup")
+		"file with the age identity (private key) that decrypts the backup")
 }

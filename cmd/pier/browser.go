@@ -56,12 +56,12 @@ func logInByBrowser(cmd *cobra.Command, api *client.Client, provider string, por
 
 	// A hostile server must not be able to make this machine open anything but a web page.
 	if !isWebURL(start.Authorization) {
-		return client.Login{}, errors.New("the node returned no valid URL for the login page")
+		return client.Login{}, errors.New("the node returned no valid URL for the provider's login page")
 	}
 
 	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {
-		return client.Login{}, fmt.Errorf("listen for the browser: %w", err)
+		return client.Login{}, fmt.Errorf("listen for the browser's redirect: %w", err)
 	}
 
 	login := &browserLogin{
@@ -129,7 +129,8 @@ func (l *browserLogin) awaitCode(ctx context.Context) (string, error) {
 
 	case <-ctx.Done():
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return "", fmt.Errorf("no login within %s", browserTimeout)
+			return "", fmt.Errorf("the login in the browser wasn't completed within %s; run `pier login --oidc` again",
+				browserTimeout)
 		}
 		return "", ctx.Err()
 	}
@@ -184,12 +185,12 @@ func (l *browserLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // this login. A refusal by the provider is a valid redirect, and is reported in the callback.
 func (l *browserLogin) parseCallback(query url.Values) (callback, error) {
 	if subtle.ConstantTimeCompare([]byte(query.Get("state")), []byte(l.state)) != 1 {
-		return callback{}, errors.New("wrong state")
+		return callback{}, errors.New("the state parameter doesn't match the login in progress")
 	}
 
 	// Checking the issuer prevents mix-up attacks (RFC 9207).
 	if issuer := query.Get("iss"); issuer != "" && issuer != l.start.Issuer {
-		return callback{}, errors.New("wrong issuer")
+		return callback{}, errors.New("the redirect comes from a different OpenID issuer")
 	}
 
 	if reason := query.Get("error"); reason != "" {
@@ -199,7 +200,7 @@ func (l *browserLogin) parseCallback(query url.Values) (callback, error) {
 
 	code := query.Get("code")
 	if code == "" {
-		return callback{}, errors.New("no code")
+		return callback{}, errors.New("the redirect has no authorization code")
 	}
 
 	return callback{code: code}, nil

@@ -42,8 +42,8 @@ func newCAInstall() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install HOST:PORT…",
 		Short: "Make Docker, containerd and Podman on this machine trust a registry",
-		Long: "Use this for a registry that runs with --tls auto. The pier command then trusts the registry too.\n" +
-			"It is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
+		Long: "Use this command for a registry that runs with --tls auto. The pier command then trusts the registry\n" +
+			"too. This is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
 		Example: "  sudo pier ca install registry.lan:5000\n" +
 			"  sudo pier ca install registry.lan:5000 --fingerprint 3f0c…",
 		Args: cobra.MinimumNArgs(1),
@@ -54,8 +54,9 @@ func newCAInstall() *cobra.Command {
 	return cmd
 }
 
-const fingerprintHelp = "The CA is fetched over a connection that isn't verified yet. So run `pier ca -o json` on a " +
-	"node, and\ncompare the fingerprints. You can also pass the expected fingerprint with --fingerprint."
+const fingerprintHelp = "The CA certificate is fetched over a connection that can't be verified yet. To be sure\n" +
+	"that it is genuine, compare its fingerprint with the one that `pier ca -o json` prints\n" +
+	"on a node, or pass that fingerprint with --fingerprint."
 
 // checkedCA fetches the CA certificate of a registry, and returns it as PEM together with its SHA-256 fingerprint. Both
 // results are empty if this machine already trusts the registry. If want isn't empty, the CA must have that

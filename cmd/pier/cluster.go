@@ -21,7 +21,7 @@ func newTransfer(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:               "transfer [NODE]",
 		Short:             "Make another node the leader",
-		Long:              "Without NODE, the cluster chooses one.",
+		Long:              "Without NODE, the cluster chooses the new leader.",
 		Example:           "  pier cluster transfer\n  pier cluster transfer node2",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: o.completeNodes,

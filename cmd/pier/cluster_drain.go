@@ -12,10 +12,11 @@ func newDrain(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Prepare a node to be stopped",
-		Long: "Other nodes copy the layers that only NODE has. If NODE is the leader, another node takes over. When\n" +
-			"the command returns, you can stop NODE. It stays a member and keeps its layers, but gets no new\n" +
-			"layers until you run `pier cluster undrain`.\n\n" +
-			"The command is refused if pushes would fail without NODE and the nodes that are drained already.",
+		Long: "Other nodes replicate the layers that exist only on NODE. If NODE is the leader, another node takes\n" +
+			"over. Once the command returns, you can stop NODE. It remains a member and keeps its layers, but\n" +
+			"receives no new replicas until you run `pier cluster undrain`.\n\n" +
+			"The command is refused if pushes would fail without NODE. Nodes that are already drained count as\n" +
+			"stopped.",
 		Example:           "  pier cluster drain node3",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: o.completeNodes,

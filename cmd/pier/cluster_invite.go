@@ -13,9 +13,10 @@ func newInvite(o *controlOptions) *cobra.Command {
 	var request client.InviteRequest
 
 	cmd := &cobra.Command{
-		Use:     "invite",
-		Short:   "Print a token that lets one new node join",
-		Long:    "The invite ends early if its maker is removed or changed, or loses the right admin.",
+		Use:   "invite",
+		Short: "Print a token that lets one new node join",
+		Long: "The invite is revoked if the account that created it is removed or changed, or loses the admin\n" +
+			"permission.",
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

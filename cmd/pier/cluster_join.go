@@ -19,15 +19,15 @@ func newJoin(o *controlOptions) *cobra.Command {
 		Use:   "join TOKEN",
 		Short: "Join another cluster with a token from `pier cluster invite`",
 		Long: "The node restarts as a member of that cluster.\n\n" +
-			"Use - to read the token from standard input. This is safer, because other users can see arguments in\n" +
-			"the list of processes.",
+			"Pass - as TOKEN to read the token from standard input. That is safer, because other users of this\n" +
+			"machine can see arguments in the process list.",
 		Example: "  ssh node1 pier cluster invite | pier cluster join -\n  pier cluster join pier1-…",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return o.joinCluster(cmd, args[0], discard)
 		},
 	}
-	cmd.Flags().BoolVar(&discard, "discard", false, "delete the images and users of this node")
+	cmd.Flags().BoolVar(&discard, "discard", false, "delete this node's existing images and users in order to join")
 
 	return cmd
 }

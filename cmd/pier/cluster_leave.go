@@ -10,7 +10,7 @@ func newLeave(o *controlOptions) *cobra.Command {
 	var request client.LeaveRequest
 	cmd := &cobra.Command{
 		Use:   "leave",
-		Short: "Copy this node's data to the others, remove it from the cluster and stop it",
+		Short: "Hand over this node's replicas, remove it from the cluster, and stop it",
 		Long: "The command is refused if pushes would fail without this node. Otherwise it waits until the other nodes\n" +
 			"have enough replicas of its layers, and says what it is waiting for.\n\n" +
 			"To use the node again, stop it, run `pier cluster rejoin` and start it. It joins as a new node.",
@@ -21,7 +21,7 @@ func newLeave(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&request.Force, "force", false,
-		"leave even if pushes then fail, and give up the layers that no other node can take")
+		"leave even if pushes will fail, or layers that no other node can store will be lost")
 
 	return cmd
 }

@@ -22,10 +22,11 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "ok-to-stop NODE...",
-		Short: "Check whether pushes and pulls would go on without some nodes",
-		Long: "Nodes that are down or drained count as stopped too. The command reserves nothing: two operators who ask\n" +
-			"at the same time may both get a yes. `pier cluster drain` reserves a stop.\n\n" +
-			"Exit code: 0 the nodes can be stopped, 3 they can't, 1 no answer.",
+		Short: "Check whether nodes can be stopped without disrupting pushes and pulls",
+		Long: "Nodes that are down or drained count as already stopped. The check reserves nothing, so two\n" +
+			"operators who run it at the same time may both be told to go ahead. Use `pier cluster drain` to\n" +
+			"prevent that.\n\n" +
+			"The exit code is 0 if the nodes can be stopped, 3 if they can't, and 1 if the check fails.",
 		Example: "  pier cluster ok-to-stop node2 node3\n" +
 			"  pier cluster ok-to-stop node2 --wait --timeout 10m && ssh node2 systemctl restart pier",
 		Args:              cobra.MinimumNArgs(1),

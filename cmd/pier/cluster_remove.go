@@ -15,7 +15,7 @@ func newRemove(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
 		Short: "Remove a dead node from the cluster",
-		Long: "NODE is its name or ID. For a node that is alive, use `pier cluster leave` on that node.\n\n" +
+		Long: "NODE is a node's name or ID. To remove a running node, use `pier cluster leave` on it instead.\n\n" +
 			"The command is refused if it would stop pushes, or lose the last replica of a layer that an image needs.",
 		Example:           "  pier cluster remove node3",
 		Args:              cobra.ExactArgs(1),

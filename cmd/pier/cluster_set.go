@@ -19,10 +19,11 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set",
 		Short: "Change the number of replicas or the write quorum of the cluster",
-		Long: "The change takes effect on all nodes without a restart, and overrides their flags. The command then shows\n" +
-			"the progress until the nodes have copied all that they can. If you interrupt it, they go on copying.\n\n" +
-			"The exit code 0 means that the settings were changed. If a node is down or full, the command says that\n" +
-			"replicas are missing, and `pier cluster status` exits with 3.",
+		Long: "The change takes effect on all nodes without a restart, and overrides their flags. The command then\n" +
+			"shows the progress until the nodes have created all the replicas that they can. Replication\n" +
+			"continues if you interrupt the command.\n\n" +
+			"Exit code 0 means only that the settings were changed. If a node is down or full, the command\n" +
+			"reports that replicas are missing, and `pier cluster status` exits with 3.",
 		Example: "  pier cluster set --replicas 3\n  pier cluster set --replicas 3 --write-quorum 2 --no-wait",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -38,8 +39,8 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	flags := cmd.Flags()
 	flags.IntVar(&values.Replicas, "replicas", 0, "number of nodes that store each layer; 0 means all")
 	flags.IntVar(&values.WriteQuorum, "write-quorum", 0, "number of replicas that a push waits for; 0 means a majority")
-	flags.BoolVar(&force, "force", false, "store the values even if there are too few nodes for them, or pushes then fail")
-	flags.BoolVar(&noWait, "no-wait", false, "return without waiting for the layers")
+	flags.BoolVar(&force, "force", false, "apply the values even if there are too few nodes for them, or pushes will fail")
+	flags.BoolVar(&noWait, "no-wait", false, "return without waiting for replication to finish")
 
 	return cmd
 }

@@ -15,9 +15,10 @@ import (
 
 func newStatus(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:     "status",
-		Short:   "Show the nodes and whether the cluster is healthy",
-		Long:    "Exit code: 0 healthy, 3 degraded, 4 no quorum, 1 no answer.",
+		Use:   "status",
+		Short: "Show the nodes and whether the cluster is healthy",
+		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 1 if\n" +
+			"the node doesn't respond.",
 		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE:    o.showStatus,

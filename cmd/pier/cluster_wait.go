@@ -60,7 +60,8 @@ func depart[In any](
 	stopWatching()
 	watching.Wait()
 	if err != nil {
-		return orInterrupted(cmd, err, "unless the change was complete, it is undone; `pier cluster status` shows it")
+		return orInterrupted(cmd, err, "the change is undone unless it was already complete; "+
+			"check with `pier cluster status`")
 	}
 
 	return o.print(cmd, result, func(w io.Writer) { fmt.Fprintln(w, outcome) })

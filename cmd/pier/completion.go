@@ -83,7 +83,7 @@ func (o *controlOptions) candidates(cmd *cobra.Command, kind, typed string) ([]s
 		return o.repositoryNames(cmd, typed, ""), noFiles
 	case "SUBJECT", "ACCOUNT", "GROUP":
 		return o.accountNames(cmd, kind), noFiles
-	case "RIGHT":
+	case "PERMISSION":
 		return slices.Clone(client.RightNames), noFiles
 	case "RULE":
 		return slices.Clone(client.RuleNames), noFiles

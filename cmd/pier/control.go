@@ -95,7 +95,7 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) error {
 // checkServer rejects a malformed server URL, and a URL that would expose PIER_TOKEN on the network.
 func (o *controlOptions) checkServer() error {
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
-		return usageError("--server or PIER_SERVER: want a URL without a path or a login, such as " +
+		return usageError("--server or PIER_SERVER: want a URL without a path or credentials, such as " +
 			"https://registry.lan:5000")
 	}
 

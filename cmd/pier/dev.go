@@ -43,7 +43,7 @@ func newDev() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev",
 		Short:   "Run a cluster of three nodes on this machine, to try Pier",
-		Long:    "All nodes run in one process. Ctrl-C stops it.",
+		Long:    "All nodes run in a single process. Press Ctrl-C to stop them.",
 		Example: "  pier dev\n  pier dev --nodes 5 --data-dir ./cluster",
 		Args:    cobra.NoArgs,
 		RunE:    o.run,

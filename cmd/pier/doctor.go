@@ -18,8 +18,10 @@ func newDoctor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Find problems on all nodes and show how to fix them",
-		Long: "It checks certificates, access, files, disks, blobs, clocks and versions on all nodes.\n\n" +
-			"Exit code: 0 no problem (but maybe warnings), 3 a problem, 1 no answer.",
+		Long: "The command checks certificates, access control, files, disks, blobs, clocks and versions on all\n" +
+			"nodes.\n\n" +
+			"The exit code is 0 if there are no problems or only warnings, 3 if there is a problem, and 1 if the\n" +
+			"node doesn't respond.",
 		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -27,7 +29,7 @@ func newDoctor() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "show passed checks too")
+	cmd.Flags().BoolVar(&all, "all", false, "also show the checks that passed")
 
 	return cmd
 }

@@ -13,12 +13,12 @@ func newDu() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "du [PATTERN]",
-		Short: "Show which repositories fill the disks",
+		Short: "Show the disk usage of each repository",
 		Long: "The largest repositories come first.\n\n" +
 			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
-			"  RECLAIMABLE  The size of images without a tag, such as deleted and replaced ones. Pier frees this\n" +
-			"               space when they can no longer be restored. `pier gc --now` frees it at once.\n" +
-			"  PULLED       The time of the last pull. It is exact to ten minutes.",
+			"  RECLAIMABLE  The size of untagged images, such as deleted and replaced ones. Garbage collection\n" +
+			"               frees it once they can no longer be restored. `pier gc --now` frees it immediately.\n" +
+			"  PULLED       The time of the last pull, accurate to ten minutes.",
 		Example: "  pier du\n  pier du 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    o.showDiskUsage,

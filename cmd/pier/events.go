@@ -28,9 +28,10 @@ type eventFilterFlags struct {
 
 func (e *eventFilterFlags) add(cmd *cobra.Command, defaultTypes string) {
 	flags := cmd.Flags()
-	flags.StringSliceVar(&e.repositories, "repository", nil, "only these repositories, such as 'team/**'")
-	flags.StringSliceVar(&e.tags, "tag", nil, "only these tags, such as 'v*'")
-	flags.StringSliceVar(&e.types, "type", nil, "types of events, such as tag.deleted, or all (default "+defaultTypes+")")
+	flags.StringSliceVar(&e.repositories, "repository", nil,
+		"only events for repositories that match these patterns, such as 'team/**'")
+	flags.StringSliceVar(&e.tags, "tag", nil, "only events for tags that match these patterns, such as 'v*'")
+	flags.StringSliceVar(&e.types, "type", nil, "event types, such as tag.deleted, or all (default "+defaultTypes+")")
 	completeFlag(cmd, "type", append([]string{"all"}, client.EventTypes...)...)
 }
 
@@ -53,12 +54,15 @@ func newEvents() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "List or follow the changes of tags and repositories",
-		Long: "The cluster keeps the last 100,000 events. You see those of the repositories that you may pull.\n" +
-			"--follow begins now, unless --since, --after or the file of --cursor says otherwise.\n\n" +
-			"--exec runs a shell command for each event, one at a time. It gets the event as JSON on standard\n" +
-			"input, and as PIER_EVENT_ID, _TYPE, _REPOSITORY, _TAG, _DIGEST, _PREVIOUS, _SUBJECT, _TO and _BY.\n" +
-			"The command is repeated until its exit code is 0. Only then is the cursor saved.",
+		Short: "List or follow pushes and other changes to tags and repositories",
+		Long: "The cluster keeps the last 100,000 events. You see the events of the repositories on which you have\n" +
+			"the pull permission. --follow and --exec start with the next event, unless --since, --after or the\n" +
+			"--cursor file gives another starting point.\n\n" +
+			"--exec runs a shell command for each event, one at a time. The command receives the event as JSON on\n" +
+			"standard input, and in the environment variables PIER_EVENT_ID, PIER_EVENT_TYPE,\n" +
+			"PIER_EVENT_REPOSITORY, PIER_EVENT_TAG, PIER_EVENT_DIGEST, PIER_EVENT_PREVIOUS, PIER_EVENT_SUBJECT,\n" +
+			"PIER_EVENT_TO and PIER_EVENT_BY. A failed command is retried until it exits with 0, and only then is\n" +
+			"the cursor saved.",
 		Example: "  pier events --since 2h --repository 'team/**'\n" +
 			"  pier events --follow --repository team/app --cursor deploy.cursor --exec ./deploy.sh",
 		Args: cobra.NoArgs,
@@ -68,10 +72,12 @@ func newEvents() *cobra.Command {
 	o.filter.add(cmd, "all, and image.pushed with --exec")
 
 	flags := cmd.Flags()
-	flags.BoolVarP(&o.follow, "follow", "f", false, "wait for new events, also while the node restarts")
-	flags.StringVar(&o.request.Since, "since", "", "begin with the events of this last time, such as 2h or 3d")
-	flags.StringVar(&o.request.After, "after", "", "begin after the event with this number or ID, or now")
-	flags.StringVar(&o.cursorFile, "cursor", "", "file that remembers the last event, for the next run")
+	flags.BoolVarP(&o.follow, "follow", "f", false, "keep waiting for new events, and reconnect if the node restarts")
+	flags.StringVar(&o.request.Since, "since", "", "start this far in the past, such as 2h or 3d")
+	flags.StringVar(&o.request.After, "after", "",
+		"start after the event with this number or ID; 'now' skips all past events")
+	flags.StringVar(&o.cursorFile, "cursor", "",
+		"file that records the last handled event, so that the next run resumes there")
 	flags.StringVar(&o.script, "exec", "", "shell command to run for each event")
 	cmd.MarkFlagsMutuallyExclusive("since", "after")
 
@@ -114,7 +120,7 @@ func (o *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusGone {
-		return fmt.Errorf("%w; name that with --after, or begin again with --after now", err)
+		return fmt.Errorf("%w; pass a valid cursor to --after, or skip to new events with --after now", err)
 	}
 
 	return err

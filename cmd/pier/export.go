@@ -17,11 +17,13 @@ func newExport() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "export FILE PATTERN...",
-		Short: "Write images to a bundle, for a site without a network",
-		Long: "A PATTERN selects repositories or tags, such as 'factory/**' or 'factory/app:v*'. Signatures and other\n" +
-			"referrers come along. The bundle is an OCI layout in a tar archive; `pier import` reads it.\n\n" +
-			"With --since, the bundle has only what has changed since an earlier one. Import bundles in their order.\n" +
-			"An image that can't be read is left out; the exit code is then 1.",
+		Short: "Export images to a bundle file for an air-gapped site",
+		Long: "A PATTERN selects repositories or tags, such as 'factory/**' or 'factory/app:v*'. Signatures and\n" +
+			"other referrers are included. The bundle is a tar archive of an OCI image layout, which\n" +
+			"`pier import` can read.\n\n" +
+			"With --since, the bundle is incremental: it contains only what has changed since an earlier bundle.\n" +
+			"Import such bundles in the order in which you exported them.\n\n" +
+			"If an image can't be read, it is left out and the exit code is 1.",
 		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -31,8 +33,9 @@ func newExport() *cobra.Command {
 	}
 
 	o.addFlags(cmd)
-	cmd.Flags().StringVar(&export.Since, "since", "", "earlier bundle; leave out what it and its predecessors have")
-	cmd.Flags().BoolVar(&export.DryRun, "dry-run", false, "count what the bundle would have; write nothing")
+	cmd.Flags().StringVar(&export.Since, "since", "",
+		"earlier bundle file; export only what has changed since that bundle")
+	cmd.Flags().BoolVar(&export.DryRun, "dry-run", false, "show what the bundle would contain without writing it")
 
 	return cmd
 }
@@ -68,11 +71,11 @@ func checkExportArgs(file string, patterns []string) error {
 
 	switch {
 	case file == "-":
-		return usageError("a bundle can't go to standard output; name a file")
+		return usageError("a bundle can't be written to standard output; name a file")
 	case !pattern.Pattern(file).IsLiteral():
-		return usageError("name the file first, and then the patterns")
+		return usageError("the first argument looks like a pattern; name the file first, and then the patterns")
 	case strings.HasSuffix(file, "gz"):
-		return usageError("a bundle isn't compressed, since its layers are; name it *.tar")
+		return usageError("a bundle isn't compressed, because its layers already are; use a file name that ends in .tar")
 	}
 
 	return nil

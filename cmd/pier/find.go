@@ -18,9 +18,9 @@ func newFind() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "find TEXT [PATTERN]",
-		Short: "Find the images with a package or a vulnerability",
-		Long: "TEXT is the ID of a vulnerability, or a part of a package's name. Pier searches the newest scan report\n" +
-			"and SBOM of each tagged image that you may pull. It doesn't scan images itself.",
+		Short: "Find the images that contain a package or a vulnerability",
+		Long: "TEXT is a vulnerability ID, or part of a package name. Pier searches the latest scan report and SBOM\n" +
+			"of each tagged image that you have permission to pull. Pier doesn't scan images itself.",
 		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -30,7 +30,7 @@ func newFind() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd)
-	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images in use, also those without a tag")
+	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images that are in use, including untagged ones")
 
 	return cmd
 }

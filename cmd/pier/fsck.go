@@ -15,9 +15,9 @@ func newFsck() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "fsck",
 		Short: "Check the files of a stopped node",
-		Long: "It reads the node's identity, log, state and layers. Damaged layers go to quarantine/, so that the node\n" +
-			"copies them again when it starts.\n\n" +
-			"Exit code: 0 no problem (but maybe warnings), 3 a problem.",
+		Long: "The command verifies the node's identity, Raft log, state and layers. It moves damaged layers to\n" +
+			"quarantine/, so that the node fetches new replicas when it starts.\n\n" +
+			"The exit code is 0 if there are no problems or only warnings, and 3 if there is a problem.",
 		Example: "  pier fsck --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -17,10 +17,11 @@ func newGC() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "gc [REPOSITORY]",
-		Short: "Show how much space deleted images will free, or free it now",
-		Long: "Every node removes deleted and replaced images automatically, once they can no longer be restored.\n" +
-			"With --now, the nodes remove them immediately: in REPOSITORY, or in all repositories. That\n" +
-			"needs the right admin.",
+		Short: "Show what garbage collection will free, or run it now",
+		Long: "Garbage collection runs automatically: every node removes deleted and replaced images once they can\n" +
+			"no longer be restored.\n\n" +
+			"With --now, the nodes remove these images immediately, from REPOSITORY or else from all\n" +
+			"repositories. That requires the admin permission.",
 		Example: "  pier gc\n  pier gc --now team/app",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -35,15 +36,15 @@ func newGC() *cobra.Command {
 
 	o.addFlags(cmd)
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&now, "now", false, "remove all images without a tag at once")
+	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove all untagged images immediately")
 
 	return cmd
 }
 
 // collectGarbage runs garbage collection immediately in one repository, or in all repositories if repo is empty.
 func (o *controlOptions) collectGarbage(cmd *cobra.Command, repo string, confirm confirmFlags) error {
-	question := "This empties the trash and removes all images without a tag, also those in use by digest. " +
-		"It can't be undone, and pushes under way may have to send layers again. Go on?"
+	question := "This empties the trash and removes all untagged images, even those in use by digest. " +
+		"It can't be undone, and pushes in progress may have to upload layers again. Continue?"
 	if err := confirm.ask(cmd, question); err != nil {
 		return err
 	}

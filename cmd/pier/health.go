@@ -14,8 +14,8 @@ func newHealth() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health",
 		Short: "Check whether a node can serve pulls",
-		Long: "With --push, the node must accept pushes too.\n\n" +
-			"Exit code: 0 ready, 1 not ready.",
+		Long: "With --push, the node must also accept pushes.\n\n" +
+			"The exit code is 0 if the node is ready, and 1 if not.",
 		Example: "  pier health\n  pier health --push --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

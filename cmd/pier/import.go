@@ -14,15 +14,17 @@ import (
 	"pier/images/transfer"
 )
 
-const importHelp = "SOURCE is one of these. The command only reads it.\n\n" +
-	"  the directory of distribution (registry:2), Harbor, GitLab or zot\n" +
-	"  an OCI layout, as a directory or a tar archive\n" +
-	"  a file of `docker save` or `pier export`, also with gzip; - for standard input\n" +
+const importHelp = "Use this command to migrate from another registry, or to load images at an air-gapped site.\n" +
+	"SOURCE is never modified, and is one of the following:\n\n" +
+	"  the storage directory of distribution (registry:2), Harbor, GitLab or zot\n" +
+	"  an OCI image layout, as a directory or a tar archive\n" +
+	"  a file written by `docker save` or `pier export`, optionally gzipped; - for standard input\n" +
 	"  a registry, as a URL or as HOST:PORT\n\n" +
-	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. The default is all.\n\n" +
-	"Digests stay the same, signatures and other referrers come along, and tags keep their age. An image\n" +
-	"that fails doesn't stop the others; the exit code is then 1. After an interruption, run the command\n" +
-	"again: it sends only what is still missing."
+	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. By default,\n" +
+	"everything is imported.\n\n" +
+	"Digests and the age of tags are preserved, and signatures and other referrers are included.\n" +
+	"If an image fails, the others are still imported and the exit code is 1. After an\n" +
+	"interruption, run the command again: it sends only what is still missing."
 
 // importOptions holds the flags of `pier import`.
 type importOptions struct {
@@ -38,7 +40,7 @@ func newImport() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "import SOURCE [PATTERN...]",
-		Short: "Copy images from a directory, a file or another registry",
+		Short: "Import or migrate images from a directory, a file or another registry",
 		Long:  importHelp,
 		Example: "  pier import /var/lib/registry --dry-run\n" +
 			"  pier import tuesday.tar\n" +
@@ -56,15 +58,17 @@ func newImport() *cobra.Command {
 	o.addFlags(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&o.copy.As, "as", "", "prefix for the names here; with one PATTERN, it replaces the part before the *")
+	flags.StringVar(&o.copy.As, "as", "",
+		"prefix for the imported names; with a single PATTERN, it replaces the part before the *")
 	flags.BoolVar(&o.open.FullNames, "full-names", false,
-		"keep the registry in the names of a saved file, as in docker.io/library/alpine")
-	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "count what would be copied; change nothing")
-	flags.BoolVar(&o.copy.Replace, "replace", false, "move a tag also if a newer image has it here")
+		"keep the registry host in names from docker save, as in docker.io/library/alpine")
+	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "show how much would be copied without changing anything")
+	flags.BoolVar(&o.copy.Replace, "replace", false, "overwrite an existing tag even if it points at a newer image")
 	flags.BoolVar(&o.copy.ByCreation, "by-creation", false,
-		"date tags by their images; use it if a copy of the directory has lost the times of its files")
-	flags.BoolVar(&o.copy.AnyOrder, "any-order", false, "import a bundle also if the one before it is missing")
-	flags.StringVar(&o.open.User, "user", "", "user to log in with at the source")
+		"date each tag by its image's creation time; use this if the files have lost their timestamps")
+	flags.BoolVar(&o.copy.AnyOrder, "any-order", false,
+		"import an incremental bundle even if the previous one wasn't imported")
+	flags.StringVar(&o.open.User, "user", "", "user name for the source registry")
 	flags.StringVar(&o.passwordFile, "password-file", "",
 		"file with the password or token of --user; - for standard input")
 	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
@@ -85,7 +89,8 @@ func (o *importOptions) check(cmd *cobra.Command, source string) error {
 	hasPassword := o.passwordFile != ""
 	hasRegistryFlags := hasUser || hasPassword || o.caFile != ""
 	if hasRegistryFlags && !transfer.IsRegistry(source) {
-		return usageError("--user, --password-file and --ca are for a registry; name it by its URL, such as https://old.lan")
+		return usageError("--user, --password-file and --ca are for a registry as the source; " +
+			"give its URL, such as https://old.lan")
 	}
 	if hasUser != hasPassword {
 		return usageError("use --user and --password-file together")

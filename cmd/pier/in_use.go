@@ -21,7 +21,7 @@ const shownNames = 10
 func newInUse() *cobra.Command {
 	o := &controlOptions{}
 
-	return o.group("in-use", "Report the images that run, so that policies keep them",
+	return o.group("in-use", "Report running images, so that retention policies keep them",
 		"  kubectl get pods -A -o json | pier in-use set\n  pier in-use ls",
 		newInUseSet(o), newInUseList(o), newInUseRemove(o))
 }
@@ -29,7 +29,7 @@ func newInUse() *cobra.Command {
 func newInUseRemove(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a list, so that policies can delete its images",
+		Short:   "Remove an in-use list, so that retention policies can delete its images",
 		Example: "  pier in-use rm staging",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
@@ -45,10 +45,11 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "set",
-		Short: "Replace your list of the images that run",
-		Long: "Standard input is the JSON of kubectl, or has the name of one image on each line. Only names with the\n" +
-			"host of this registry count, in repositories that you may pull.\n\n" +
-			"A list never expires. An empty, incomplete or too large list is refused, and the old one stays.",
+		Short: "Replace your list of the images that are in use",
+		Long: "The command reads either the JSON output of kubectl or one image name per line from standard input.\n" +
+			"An image counts only if its name has this registry's host, and you have permission to pull it.\n\n" +
+			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
+			"previous list remains in effect.",
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
 			"  docker ps --format '{{.Image}}' | pier in-use set\n  pier in-use set --in-cluster",
 		Args: cobra.NoArgs,
@@ -58,9 +59,10 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&name, "name", "", "name of the list, for administrators (default: your name)")
-	flags.StringSliceVar(&hosts, "host", nil, "further names under which machines reach this registry")
-	flags.BoolVar(&inCluster, "in-cluster", false, "ask the API server of the Kubernetes cluster that this pod runs in")
+	flags.StringVar(&name, "name", "", "name of the list; only administrators can choose it (default: your user name)")
+	flags.StringSliceVar(&hosts, "host", nil, "additional host names under which machines reach this registry")
+	flags.BoolVar(&inCluster, "in-cluster", false,
+		"get the images from the API server of the Kubernetes cluster that this pod runs in")
 
 	return cmd
 }
@@ -83,7 +85,7 @@ func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []strin
 func printInUseSummary(w io.Writer, l client.InUseList) {
 	fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
 	if len(l.Missing) > 0 {
-		fmt.Fprintf(w, "; missing here, or without the right pull: %s", firstNames(l.Missing))
+		fmt.Fprintf(w, "; missing here, or without the pull permission: %s", firstNames(l.Missing))
 	}
 	fmt.Fprintln(w)
 }
@@ -100,7 +102,8 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 	}
 
 	if _, ok := terminal(cmd); ok {
-		return nil, usageError("send the list to standard input, such as `kubectl get pods -A -o json | pier in-use set`")
+		return nil, usageError("pipe the list of images to standard input, " +
+			"as in `kubectl get pods -A -o json | pier in-use set`")
 	}
 
 	return workloads.Read(cmd.InOrStdin())
@@ -110,7 +113,7 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 // lists additional host names of this registry.
 func (o *controlOptions) ownImages(cmd *cobra.Command, all workloads.Images, aliases []string) ([]string, error) {
 	if len(all) == 0 {
-		return nil, errors.New("the list has no image with the host of a registry, so the old list stays")
+		return nil, errors.New("the input has no image name with a registry host, so the old list stays in effect")
 	}
 
 	var names []string
@@ -131,8 +134,8 @@ func (o *controlOptions) ownImages(cmd *cobra.Command, all workloads.Images, ali
 	}
 
 	if len(names) == 0 {
-		return nil, fmt.Errorf("the list has no image of this registry, so the old list stays; if one of its hosts is this "+
-			"registry, name it with --host: %s", firstNames(slices.Sorted(maps.Keys(isOwn))))
+		return nil, fmt.Errorf("the input has no image of this registry, so the old list stays in effect; "+
+			"if one of these hosts is this registry, name it with --host: %s", firstNames(slices.Sorted(maps.Keys(isOwn))))
 	}
 
 	slices.Sort(names)
@@ -158,7 +161,7 @@ func firstNames(names []string) string {
 func newInUseList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls [NAME]",
-		Short:   "List the lists, or the images of one",
+		Short:   "Show all in-use lists, or the images in one of them",
 		Example: "  pier in-use ls\n  pier in-use ls prod",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    o.listInUse,
@@ -177,7 +180,7 @@ func (o *controlOptions) listInUse(cmd *cobra.Command, args []string) error {
 
 	i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
 	if i < 0 {
-		return fmt.Errorf("no list has the name %s; `pier in-use ls` shows the lists", args[0])
+		return fmt.Errorf("there is no in-use list named %s; `pier in-use ls` shows the lists", args[0])
 	}
 
 	return o.print(cmd, all[i], func(w io.Writer) {

@@ -48,8 +48,8 @@ func newKubeletCredentials() *cobra.Command {
 		Use:   "kubelet-credentials",
 		Short: "Let a kubelet pull with its pod's service account token",
 		Long: "The kubelet runs this command as a credential provider. It reads a request from standard input, and\n" +
-			"answers with the pod's token as the password. The user name is the service account's annotation\n" +
-			robotAnnotation + ", or else its namespace. The command uses no network.",
+			"responds with the pod's token as the password. The user name is the service account's annotation\n" +
+			robotAnnotation + ", or else its namespace. The command makes no network requests.",
 		Example: "  pier kubelet-credentials < request.json",
 		Args:    cobra.NoArgs,
 		RunE:    runKubeletCredentials,
@@ -94,7 +94,7 @@ func (r kubeletRequest) response() (kubeletResponse, error) {
 	robot := cmp.Or(r.Annotations[robotAnnotation], namespaceOf(r.Token))
 	if robot == "" {
 		return kubeletResponse{}, errors.New(
-			"the token names no namespace; give the service account the annotation " + robotAnnotation)
+			"the pod's token names no namespace; give the service account the annotation " + robotAnnotation)
 	}
 
 	registry, _, _ := strings.Cut(r.Image, "/")

@@ -32,7 +32,7 @@ func readLogins() (logins, error) {
 	}
 
 	unreadable := func(err error) error {
-		return fmt.Errorf("read the logins in %s: %w; delete the file and run `pier login` again", path, err)
+		return fmt.Errorf("read the saved credentials in %s: %w; delete the file and run `pier login` again", path, err)
 	}
 
 	data, err := os.ReadFile(path)
@@ -91,9 +91,9 @@ func newLogin() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [--oidc [PROVIDER]]",
 		Short: "Log in to a node over the network",
-		Long: "The login is saved. Other commands then talk to this server, unless you give them --server or\n" +
-			"--data-dir, set PIER_SERVER or PIER_DATA_DIR, or a node runs in ./data.\n\n" +
-			"A script needs no login: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
+		Long: "The command saves your credentials. Other commands then talk to this server, unless you pass\n" +
+			"--server or --data-dir, set PIER_SERVER or PIER_DATA_DIR, or have a node in ./data.\n\n" +
+			"A script doesn't need to log in: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
 			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
 			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
 			"any port. If it allows only one port, set that port with --port.",
@@ -109,13 +109,14 @@ func newLogin() *cobra.Command {
 	o.addFlags(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&l.user, "user", "", "user or robot (default: ask)")
+	flags.StringVar(&l.user, "user", "", "name of the user or robot (default: prompt for it)")
 	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
-	flags.BoolVar(&l.insecure, "insecure-http", false, "send the password without TLS")
+	flags.BoolVar(&l.insecure, "insecure-http", false, "allow sending the password without TLS")
 	flags.BoolVar(&l.browser, "oidc", false, "log in with a browser at an OpenID provider")
 	flags.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default any)")
-	flags.StringVar(&l.cert.Cert, "client-cert", "", "client certificate (PEM) to log in with; read for each command")
-	flags.StringVar(&l.cert.Key, "client-key", "", "key of --client-cert")
+	flags.StringVar(&l.cert.Cert, "client-cert", "",
+		"file with a client certificate (PEM) to log in with; each later command reads it again")
+	flags.StringVar(&l.cert.Key, "client-key", "", "file with the private key for --client-cert")
 	l.add(cmd)
 
 	return cmd
@@ -279,7 +280,7 @@ func newLogout() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:     "logout",
-		Short:   "Delete the saved login for a node",
+		Short:   "Delete the saved credentials for a server",
 		Example: "  pier logout --server https://registry.lan:5000",
 		Args:    cobra.NoArgs,
 		RunE:    o.logOut,

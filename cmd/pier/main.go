@@ -153,8 +153,8 @@ func exitStatus(ctx context.Context, err error) (int, error) {
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pier",
-		Short: "A container registry that is a cluster",
-		Long:  "Run it on one machine or on seven. You can push to and pull from any node.",
+		Short: "A highly available container registry",
+		Long:  "Run Pier on a single machine or as a cluster. You can push to and pull from any node.",
 		Example: "  pier dev                try a cluster of three nodes on this machine\n" +
 			"  pier serve              run a registry on 127.0.0.1:5000\n" +
 			"  pier cluster status     show the nodes of the cluster",
@@ -169,12 +169,12 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
 		newInUse())
 	addGroup(root, "Check images:", newSigner(), newVerify(), newFind())
-	addGroup(root, "Copy images from and to elsewhere:", newUpstream(), newImport(), newExport())
-	addGroup(root, "Tell other programs:", newWebhook(), newEvents())
+	addGroup(root, "Cache, mirror and migrate images:", newUpstream(), newImport(), newExport())
+	addGroup(root, "Notify other systems:", newWebhook(), newEvents())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
 		newFsck(), newBackup(), newRestoreBackup(), newApply())
 	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())
-	addGroup(root, "On clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
+	addGroup(root, "Set up clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
 
 	group(root)
 	finalize(root)

@@ -15,7 +15,7 @@ import (
 func newPolicy() *cobra.Command {
 	o := &controlOptions{}
 
-	return o.group("policy", "Delete old tags by rules, demand signatures, and set quotas and immutable tags",
+	return o.group("policy", "Manage retention policies, quotas, immutable tags and required signatures",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
 		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o), newPolicyList(o), newPolicyRemove(o))
 }
@@ -51,13 +51,16 @@ type policyFlags struct {
 func (p *policyFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
-	flags.StringSliceVar(&p.Immutable, "immutable", nil, "tags that can't be moved and that policies keep, such as 'v*'")
+	flags.StringSliceVar(&p.Immutable, "immutable", nil,
+		"tags that can't be overwritten and that retention never deletes, such as 'v*'")
 	flags.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
-	flags.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many newest images")
-	flags.IntVar(&p.KeepVersions, "keep-versions", 0, "keep this many highest releases, by tags such as 1.12 or v2.0.1")
+	flags.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many most recently pushed images")
+	flags.IntVar(&p.KeepVersions, "keep-versions", 0,
+		"keep this many of the highest release versions, going by tags such as 1.12 or v2.0.1")
 	flags.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
-	flags.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep these tags, such as 'release-*'")
-	flags.BoolVar(&p.SparseIndexes, "sparse-indexes", false, "accept an index with only some of its platforms")
+	flags.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep the tags that match these patterns, such as 'release-*'")
+	flags.BoolVar(&p.SparseIndexes, "sparse-indexes", false,
+		"accept a multi-platform index even if some of its platforms are missing")
 	flags.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
 	flags.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
 }
@@ -93,29 +96,31 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 			continue
 		}
 
-		return p.Policy, usageError("--%s: want a value above zero or not empty; to drop the rule, run "+
-			"`pier policy unset '%s' %s`", name, pattern, name)
+		return p.Policy, usageError("--%s can't be empty or zero; to remove the rule, run `pier policy unset '%s' %s`",
+			name, pattern, name)
 	}
 
 	return p.Policy, nil
 }
 
-const policyHelp = "PATTERN is NAME, PREFIX/** or **.\n\n" +
-	"Several policies can match one repository. Each rule then comes from the longest pattern that sets\n" +
-	"it. The --keep flags together count as one rule. Quotas are different: all of them apply.\n\n" +
-	"If a policy has --keep flags, Pier checks the tags every hour. It deletes each tag that matches none\n" +
-	"of these flags. Deleted tags can be restored.\n\n" +
-	"--keep-last goes by the time of the push, and --keep-versions by the number in the tag. Pre-releases\n" +
-	"such as 2.0-rc1 don't count as versions, and stay while they are above the lowest kept release.\n\n" +
-	"--signers names signers of `pier signer`. Callers that may push can still pull unsigned images, since\n" +
-	"they must read an image to sign it."
+const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n\n" +
+	"If several policies match a repository, each rule comes from the longest pattern that sets\n" +
+	"it. All --keep flags together count as one rule. Quotas are the exception: every matching\n" +
+	"quota applies.\n\n" +
+	"The --keep flags define a retention policy. Every hour, Pier deletes the tags that none of\n" +
+	"these flags keeps. Deleted tags go to the trash, from which you can restore them.\n\n" +
+	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
+	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
+	"than the lowest release that is kept.\n\n" +
+	"--signers takes names from `pier signer ls`. Callers with the push permission can still pull\n" +
+	"unsigned images, because they must read an image to sign it."
 
 func newPolicySet(o *controlOptions) *cobra.Command {
 	rules := &policyFlags{}
 
 	cmd := &cobra.Command{
 		Use:   "set PATTERN",
-		Short: "Set rules of a policy, and keep its other rules",
+		Short: "Create a policy, or change some of its rules",
 		Long:  policyHelp,
 		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --undo 1d\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
@@ -136,7 +141,7 @@ func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *po
 	}
 
 	if len(client.RulesOf(request)) == 0 && len(request.Unset) == 0 {
-		return usageError("add a rule, such as --keep-last 10; `pier policy rm` removes a policy")
+		return usageError("give at least one rule, such as --keep-last 10; `pier policy rm` removes a policy")
 	}
 
 	return o.changePolicy(cmd, client.SetPolicy, request, "set")
@@ -145,7 +150,7 @@ func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *po
 func newPolicyUnset(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "unset PATTERN RULE...",
-		Short:   "Drop rules from a policy",
+		Short:   "Remove rules from a policy",
 		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
 		Example: "  pier policy unset 'ci/**' quota keep-used",
 		Args:    cobra.MinimumNArgs(2),
@@ -203,8 +208,9 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test PATTERN",
 		Short: "Show which tags a policy would delete or block, without setting it",
-		Long: "The result is that of `pier policy set` with the same flags, together with the policies that exist.\n" +
-			"Without flags, it shows what the existing policies delete next.\n\n" + policyHelp,
+		Long: "The command previews what `pier policy set` would do with the same flags, taking the existing\n" +
+			"policies into account. Without flags, it shows what the existing retention policies will delete\n" +
+			"next.\n\n" + policyHelp,
 		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

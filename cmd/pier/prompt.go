@@ -96,7 +96,7 @@ func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	b := make([]byte, 1)
 	for len(line) < maxAnswerLength {
 		if _, err := io.ReadFull(in, b); err != nil {
-			return "", fmt.Errorf("read the answer: %w", err)
+			return "", fmt.Errorf("read the answer to the prompt: %w", err)
 		}
 		if b[0] == '\n' {
 			break
@@ -112,7 +112,7 @@ func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 type confirmFlags struct{ yes bool }
 
 func (c *confirmFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "don't ask")
+	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "don't ask for confirmation")
 }
 
 // ask returns nil if --yes is set or the user answers the question with yes. Without a terminal, --yes is required.
@@ -131,7 +131,7 @@ func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
 		return err
 	}
 	if !strings.HasPrefix(strings.ToLower(answer), "y") {
-		return errors.New("nothing was changed")
+		return errors.New("canceled; nothing was changed")
 	}
 
 	return nil
@@ -159,7 +159,7 @@ func readSecret(cmd *cobra.Command, file string) (string, error) {
 		return "", err
 	}
 	if secret == "" {
-		return "", errors.New("the secret is empty")
+		return "", errors.New("the secret is empty; put it on the first line of the file or of standard input")
 	}
 
 	return secret, nil

@@ -13,7 +13,7 @@ import (
 func newProvider() *cobra.Command {
 	o := &controlOptions{}
 
-	return o.group("provider", "Manage providers of users: LDAP and OpenID Connect",
+	return o.group("provider", "Manage identity providers: LDAP and OpenID Connect",
 		"  pier provider add ldap corp --url ldaps://ldap.example.org …\n  pier provider test corp --user alice",
 		newAddProvider(o), newTestProvider(o), newListProviders(o), newRemoveProvider(o))
 }
@@ -21,7 +21,7 @@ func newProvider() *cobra.Command {
 func newAddProvider(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "add",
-		Short:   "Add a provider",
+		Short:   "Add an identity provider",
 		Example: "  pier provider add ldap --help",
 	}
 
@@ -31,7 +31,7 @@ func newAddProvider(o *controlOptions) *cobra.Command {
 func newListProviders(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
-		Short:   "List the providers",
+		Short:   "List the identity providers",
 		Example: "  pier provider ls -o json",
 		Args:    cobra.NoArgs,
 		RunE:    runQuery(o, client.ListProviders, printProviders),
@@ -57,7 +57,7 @@ func printProviders(w io.Writer, providers []client.Provider) {
 func newRemoveProvider(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a provider and end the logins of its users",
+		Short:   "Remove an identity provider and log out its users",
 		Example: "  pier provider rm corp",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
@@ -79,9 +79,9 @@ func (p *providerFlags) add(cmd *cobra.Command, allGroups *bool, prefix *string)
 	flags.StringVar(&p.caFile, "ca", "", "file with the provider's CA certificate (PEM), instead of the system's CAs")
 	flags.StringArrayVar(&p.groups, "map", nil,
 		"THEIRS=GROUP: use the provider's group THEIRS as GROUP in Pier; repeatable")
-	flags.BoolVar(allGroups, "all-groups", false, "use all groups under their own names")
-	flags.StringVar(prefix, "group-prefix", "", "with --all-groups, put this before each group's name in Pier")
-	flags.BoolVar(&p.replace, "replace", false, "replace an existing provider and end the logins of its users")
+	flags.BoolVar(allGroups, "all-groups", false, "map all of the provider's groups to groups of the same name in Pier")
+	flags.StringVar(prefix, "group-prefix", "", "with --all-groups, prefix for the group names in Pier")
+	flags.BoolVar(&p.replace, "replace", false, "replace an existing provider and log out its users")
 }
 
 // read loads the provider's secret and CA certificate from their files, and parses the --map flags. The keys of groups
@@ -102,7 +102,8 @@ func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[
 		// Split at the last equals sign, because an LDAP distinguished name contains equals signs too.
 		i := strings.LastIndexByte(mapping, '=')
 		if i < 1 {
-			return "", "", nil, usageError("--map %s: want THEIRS=GROUP", mapping)
+			return "", "", nil, usageError("--map %s: want THEIRS=GROUP, which is the provider's group followed by "+
+				"its name in Pier", mapping)
 		}
 
 		groups[strings.TrimSpace(mapping[:i])] = strings.TrimSpace(mapping[i+1:])
@@ -122,7 +123,7 @@ func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider cli
 	return o.show(cmd, provider.Shown(), "added %[1]s; "+hint, provider.Name)
 }
 
-const ldapHelp = "The directory checks the passwords of all names that are not local users. Pier binds as --bind-dn\n" +
+const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +
 	"and searches with --filter, which must match exactly one entry. Then it binds as that entry with the\n" +
 	"user's password.\n\n" +
 	"The filter should exclude disabled users. For Active Directory, use --name-attribute sAMAccountName\n" +
@@ -140,7 +141,7 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "ldap NAME",
-		Short: "Let an LDAP directory check passwords",
+		Short: "Authenticate users against an LDAP directory",
 		Long:  ldapHelp,
 		Example: "  pier provider add ldap corp --url ldaps://ldap1.example.org --url ldaps://ldap2.example.org --ca " +
 			"ldap-ca.crt \\\n" +
@@ -161,9 +162,9 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringArrayVar(&ldap.URLs, "url", nil,
-		"ldaps://HOST, or ldap://HOST for StartTLS; repeat it for further servers")
+		"ldaps://HOST, or ldap://HOST for StartTLS; repeat the flag for more servers")
 	flags.BoolVar(&ldap.Insecure, "insecure-ldap", false, "use ldap:// without TLS, which exposes passwords")
-	flags.StringVar(&ldap.BindDN, "bind-dn", "", "DN of the user that searches (default anonymous)")
+	flags.StringVar(&ldap.BindDN, "bind-dn", "", "DN to bind as when searching the directory (default anonymous)")
 	flags.StringVar(&common.secretFile, "bind-password-file", "",
 		"file with the password of --bind-dn; - for standard input")
 	flags.StringVar(&ldap.Base, "base", "", "base DN of the search for users")
@@ -180,16 +181,17 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-const oidcHelp = "Users log in with a browser (pier login --oidc). Their name in Pier comes from a claim of the ID\n" +
-	"token, in lower case. Register Pier at the provider as a native application, with the redirect URL\n" +
-	"http://127.0.0.1/callback on any port. For the web UI, add https://REGISTRY/-/login/callback.\n\n" +
-	"If a local user has the same name, the provider's user is refused; `pier user add NAME --provider`\n" +
-	"links them. With --name-claim email, users can log in only if the provider has verified their\n" +
-	"address.\n\n" +
+const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their name in Pier is a claim of the ID\n" +
+	"token, converted to lower case. Register Pier with the provider as a native application, with\n" +
+	"the redirect URL http://127.0.0.1/callback on any port. For the web UI, also add\n" +
+	"https://REGISTRY/-/login/callback.\n\n" +
+	"A provider's user who has the same name as a local user is refused, until you link the two with\n" +
+	"`pier user add NAME --provider`. With --name-claim email, users can log in only if the provider\n" +
+	"has verified their address.\n\n" +
 	"Pier ignores groups unless you map them. --map THEIRS=GROUP maps one group, and --all-groups maps\n" +
 	"all groups.\n\n" +
-	"A login lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and never\n" +
-	"sent to users."
+	"A session lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and\n" +
+	"is never sent to users."
 
 func newAddOIDC(o *controlOptions) *cobra.Command {
 	var oidc client.OIDC
@@ -197,7 +199,7 @@ func newAddOIDC(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "oidc NAME",
-		Short: "Let users log in at an OpenID provider",
+		Short: "Authenticate users with an OpenID Connect provider",
 		Long:  oidcHelp,
 		Example: "  pier provider add oidc corp --issuer https://login.example.org --client-id pier --all-groups " +
 			"--group-prefix corp-",
@@ -240,8 +242,8 @@ func newTestProvider(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test NAME --user USER",
 		Short: "Try a login at an LDAP provider and show each step",
-		Long: "It shows the user's groups too.\n\n" +
-			"Exit code: 0 accepted, 1 refused.",
+		Long: "The command also shows the user's groups.\n\n" +
+			"The exit code is 0 if the provider accepts the user, and 1 if not.",
 		Example: "  pier provider test corp --user alice\n  pier provider test corp --user alice --lookup-only",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -250,7 +252,7 @@ func newTestProvider(o *controlOptions) *cobra.Command {
 		},
 	}
 
-	cmd.Flags().StringVar(&request.User, "user", "", "name to log in with")
+	cmd.Flags().StringVar(&request.User, "user", "", "user name to test")
 	cmd.Flags().BoolVar(&request.LookupOnly, "lookup-only", false, "search for the user without checking a password")
 	password.add(cmd)
 

@@ -15,7 +15,7 @@ func newRecover(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Rebuild the cluster from one node after losing the majority",
+		Short: "Rebuild the cluster from one node after a permanent loss of quorum",
 		Long: "  1. Stop the surviving nodes, and run this command with --dry-run on each.\n" +
 			"  2. Choose the node with the highest term. If several have it, choose the one with the highest entry.\n" +
 			"  3. Run this command without --dry-run on that node. It becomes a new cluster of one node, and\n" +
@@ -32,7 +32,8 @@ func newRecover(o *controlOptions) *cobra.Command {
 		},
 	}
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show this node's last term and entry, and change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false,
+		"show this node's last Raft term and log entry without changing anything")
 
 	return cmd
 }
@@ -47,14 +48,14 @@ func (o *controlOptions) recoverCluster(cmd *cobra.Command, confirm confirmFlags
 	position := fmt.Sprintf("term %d, entry %d of %s: %s",
 		survivor.Term, survivor.Entry, localTime(survivor.Time), describeContents(survivor.Repositories, survivor.Tags))
 	if survivor.Cache {
-		position += " (it is a cache, so most layers must come from other nodes or a backup)"
+		position += " (it is a cache node, so most layers must come from other nodes or a backup)"
 	}
 
 	if dryRun {
 		return o.show(cmd, survivor, "this node has all changes up to %s", position)
 	}
 
-	question := fmt.Sprintf("This node has all changes up to %s. Changes after that are lost. Go on?", position)
+	question := fmt.Sprintf("This node has all changes up to %s. Changes after that are lost. Continue?", position)
 	if err := confirm.ask(cmd, question); err != nil {
 		return err
 	}
@@ -83,9 +84,9 @@ func newRejoin(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "rejoin",
-		Short: "Reset a stopped node so that it joins again; it keeps its layers",
-		Long: "At its next start, the node joins its former cluster, or the nodes that --join names. It copies only\n" +
-			"the layers that it lacks. It serves no clients until it has joined.\n\n" +
+		Short: "Reset a stopped node so that it joins the cluster again, keeping its layers",
+		Long: "At its next start, the node joins its former cluster, or the nodes given with --join. It fetches\n" +
+			"only the layers that it is missing, and doesn't serve clients until it has joined.\n\n" +
 			"Use this after `pier cluster recover` on another node, or if this node's state is damaged.",
 		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
@@ -99,7 +100,8 @@ func newRejoin(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) rejoinCluster(cmd *cobra.Command, confirm confirmFlags) error {
-	question := "This node forgets its tags, users and permissions, and gets those of the cluster that it joins. Go on?"
+	question := "This node will discard its tags, users and permissions, and get those of the cluster that it joins. " +
+		"Continue?"
 	if err := confirm.ask(cmd, question); err != nil {
 		return err
 	}

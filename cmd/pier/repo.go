@@ -70,7 +70,7 @@ func newRepoList(o *controlOptions) *cobra.Command {
 			return o.listRepositories(cmd, optionalArg(args), order)
 		},
 	}
-	cmd.Flags().StringVar(&order, "sort", "name", "name, size, tags, pushed or pulled")
+	cmd.Flags().StringVar(&order, "sort", "name", "sort by name, size, tags, pushed or pulled")
 	completeFlag(cmd, "sort", "name", "size", "tags", "pushed", "pulled")
 
 	return cmd
@@ -132,7 +132,7 @@ func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string, confi
 		return err
 	}
 	if len(repos) != 1 {
-		return fmt.Errorf("no repository %s", name)
+		return fmt.Errorf("there is no repository %s; `pier repo ls` lists the repositories", name)
 	}
 
 	repo := repos[0]

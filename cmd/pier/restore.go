@@ -32,10 +32,11 @@ func newRestoreBackup() *cobra.Command {
 		Use:   "restore TARGET [REPOSITORY]",
 		Short: "Restore a whole registry, or one repository, from a backup",
 		Long: "TARGET is the directory or the S3 URL of the backup.\n\n" +
-			"Without REPOSITORY, the command restores the whole registry into an empty data directory. Start one node with\n" +
-			"that directory. It forms a new cluster, which other nodes join as usual.\n\n" +
-			"With REPOSITORY, which may be a pattern such as 'team/**', the command adds images to the running cluster, and\n" +
-			"sends only layers that the cluster lacks. If one of the tags points at another image there, it changes nothing.",
+			"Without REPOSITORY, the command restores the whole registry into an empty data directory. Start one\n" +
+			"node with that directory. The node forms a new cluster, which other nodes can join as usual.\n\n" +
+			"With REPOSITORY, which may be a pattern such as 'team/**', the command adds the images to the\n" +
+			"running cluster, and uploads only the missing layers. If any of the tags already points at a\n" +
+			"different image in the cluster, nothing is changed.",
 		Example: "  pier restore /backup --data-dir /var/lib/pier\n" +
 			"  pier restore /backup --data-dir /var/lib/pier --at 2026-12-18T09:30:00Z\n" +
 			"  pier restore s3://bucket/pier --identity pier.key --data-dir /var/lib/pier\n" +
@@ -54,7 +55,7 @@ func newRestoreBackup() *cobra.Command {
 		"directory for the new node's blobs on another disk (PIER_BLOB_DIR)")
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")
 	cmd.Flags().BoolVar(&o.withoutLayers, "without-layers", false,
-		"restore no layers; start the nodes with --blob-source TARGET, so that they fetch them")
+		"restore only metadata; start the nodes with --blob-source TARGET to fetch the layers")
 
 	return cmd
 }

@@ -19,13 +19,14 @@ func newRm() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm IMAGE...",
 		Short: "Delete images",
-		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the repository and in the tag, * matches any\n" +
-			"characters. Deleting a tag keeps the other tags of the image. Deleting a digest deletes all of its\n" +
-			"tags.\n\n" +
-			"You can restore deleted images with `pier trash restore` for 14 days, or for the time that a policy\n" +
-			"sets with --undo. Then their space is freed.\n\n" +
-			"Use --purge after a secret has leaked. It removes the image with all its tags from all nodes at once,\n" +
-			"also if it is in the trash. That can't be undone, and needs the right admin.",
+		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the first form, both parts can be patterns with *.\n" +
+			"Deleting a tag leaves the image's other tags in place. Deleting by digest deletes the image with all\n" +
+			"its tags.\n\n" +
+			"You can restore deleted images with `pier trash restore` for 14 days, or for the period that a\n" +
+			"policy sets with --undo. After that, garbage collection frees their space.\n\n" +
+			"Use --purge if an image contains a leaked secret. It immediately removes the image and all its tags\n" +
+			"from all nodes, even if the image is in the trash. A purge can't be undone, and requires the admin\n" +
+			"permission.",
 		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run\n  pier rm --purge team/app:1.3",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -38,8 +39,8 @@ func newRm() *cobra.Command {
 
 	o.addFlags(cmd)
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would be deleted")
-	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their files at once, for good")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the matching images without deleting them")
+	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their layers immediately and permanently")
 
 	return cmd
 }

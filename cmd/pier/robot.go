@@ -12,7 +12,7 @@ import (
 
 func newRobot() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("robot", "Manage robots: accounts for programs, such as CI jobs",
+	return o.group("robot", "Manage robot accounts for CI jobs and other automation",
 		"  pier robot add ci --grant push:team/app --expires 90d",
 		newAddRobot(o), newRotateRobot(o), newExtendRobot(o), newRemovePrincipal(o, "robot"),
 		newListPrincipals(o, "robot"), newRobotTrust(o))
@@ -25,7 +25,7 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a robot and print its secret",
-		Long:  "The secret can't be shown again.",
+		Long:  "Save the secret now, because it can't be shown again.",
 		Example: "  pier robot add ci --grant push:team/app --expires 90d\n" +
 			"  pier robot add ci --grant push:team/app --no-secret",
 		Args: cobra.ExactArgs(1),
@@ -36,8 +36,8 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 	}
 
 	cmd.Flags().BoolVar(&request.NoSecret, "no-secret", false,
-		"create no secret: the robot logs in by trust rules (pier robot trust)")
-	cmd.Flags().StringArrayVar(&grants, "grant", nil, "RIGHT:PATTERN to grant, as in pier access grant; repeatable")
+		"don't create a secret; the robot logs in with ID tokens instead (see pier robot trust)")
+	cmd.Flags().StringArrayVar(&grants, "grant", nil, "PERMISSION:PATTERN to grant, as in pier access grant; repeatable")
 	cmd.Flags().StringVar(&request.TTL, "expires", "", "lifetime of the robot, such as 12h or 90d (default unlimited)")
 
 	return cmd
@@ -47,7 +47,7 @@ func (o *controlOptions) addRobot(cmd *cobra.Command, request client.RobotReques
 	for _, grant := range grants {
 		permission, pattern, ok := strings.Cut(grant, ":")
 		if !ok {
-			return usageError("--grant %s: want RIGHT:PATTERN", grant)
+			return usageError("--grant %s: want PERMISSION:PATTERN, such as push:team/app", grant)
 		}
 		request.Grants = append(request.Grants, client.Grant{Right: permission, Pattern: pattern})
 	}
@@ -88,8 +88,8 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:     "extend NAME",
-		Short:   "Give a robot a new lifetime, with the same secret",
-		Long:    "This works for an expired robot too.",
+		Short:   "Change when a robot expires, without changing its secret",
+		Long:    "You can also extend a robot that has already expired.",
 		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
@@ -100,7 +100,7 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 			return change, change.Name + " expires in " + ttl
 		}),
 	}
-	cmd.Flags().StringVar(&ttl, "expires", "90d", "lifetime from now on, such as 12h or 365d, or never")
+	cmd.Flags().StringVar(&ttl, "expires", "90d", "new lifetime, counted from now, such as 12h, 365d or never")
 
 	return cmd
 }

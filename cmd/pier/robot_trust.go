@@ -13,15 +13,16 @@ import (
 	"pier/api/client"
 )
 
-const trustHelp = "CI systems such as GitHub Actions and GitLab give each job an ID token (OpenID Connect) that\n" +
-	"names the job's project. With a trust rule, jobs need no secret. They use the token as a robot's password:\n\n" +
+const trustHelp = "CI systems such as GitHub Actions and GitLab give each job an OpenID Connect ID token that\n" +
+	"identifies the job's project. With a trust rule, a job needs no stored secret, because it can\n" +
+	"use that token as a robot's password:\n\n" +
 	"  echo \"$ID_TOKEN\" | docker login -u ci --password-stdin registry.lan:5000\n\n" +
 	"All claims of a rule must match. In a pattern, * matches any text up to the next / or :. A * at the\n" +
 	"end matches all remaining text. A claim that is a list matches if one of its entries matches. Nested\n" +
 	"claims are not supported.\n\n" +
-	"Public issuers such as GitHub and GitLab.com give tokens to every project. For them, always name\n" +
-	"your project with the claim repository or project_path. The first job binds the rule to that\n" +
-	"project's permanent ID, and --replace frees it again."
+	"Public issuers such as GitHub and GitLab.com issue tokens to anyone's project, so always\n" +
+	"restrict the rule to your project with the repository or project_path claim. The first job\n" +
+	"that logs in binds the rule to that project's permanent ID. --replace resets this binding."
 
 func newRobotTrust(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
@@ -57,7 +58,7 @@ func printTrustRules(w io.Writer, rules []client.TrustRule) {
 func newRemoveTrust(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a trust rule and end the logins that it allowed",
+		Short:   "Remove a trust rule and log out the jobs that used it",
 		Example: "  pier robot trust rm ci",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
@@ -89,15 +90,16 @@ func newAddTrust(o *controlOptions) *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVar(&request.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
-	flags.StringVar(&request.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the tokens' iss")
+	flags.StringVar(&request.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the iss claim of its tokens")
 	flags.StringVar(&caFile, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
-	flags.StringVar(&keysFile, "keys", "", "file with the issuer's public keys (JWKS), if the nodes can't ask the issuer")
+	flags.StringVar(&keysFile, "keys", "",
+		"file with the issuer's public keys (JWKS), if the nodes can't reach the issuer")
 	flags.StringVar(&request.Rule.Audience, "audience", "", "audience that the job requests the token for")
 	flags.StringArrayVar(&request.Rule.Claims, "claim", nil, "CLAIM=PATTERN that must match; repeatable")
 	flags.BoolVar(&request.Rule.AnyJob, "any-job", false, "accept every job of the issuer, without --claim")
 	flags.BoolVar(&request.Rule.Insecure, "insecure-http", false,
 		"allow an issuer without TLS; an attacker on the network could then log in")
-	flags.BoolVar(&request.Replace, "replace", false, "replace an existing rule and end the logins that it allowed")
+	flags.BoolVar(&request.Replace, "replace", false, "replace an existing rule and log out the jobs that used it")
 
 	return cmd
 }
@@ -146,8 +148,8 @@ func newTestTrust(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "test",
 		Short: "Show which trust rules accept an ID token",
-		Long: "It reads the token from standard input.\n\n" +
-			"Exit code: 0 accepted, 1 not accepted.",
+		Long: "The command reads the token from standard input.\n\n" +
+			"The exit code is 0 if a rule accepts the token, and 1 if none does.",
 		Example: "  pier robot trust test < token.jwt",
 		Args:    cobra.NoArgs,
 		RunE:    o.testTrustRules,

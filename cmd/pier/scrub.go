@@ -17,9 +17,9 @@ func newScrub() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scrub",
 		Short: "Show the progress of the check for damaged layers, or start a check",
-		Long: "Each node checks all its layers and manifests once in 30 days, and replaces damaged ones with copies\n" +
-			"from other nodes. FILES and DAMAGED cover the time since the node started. A check with --now goes on\n" +
-			"after a restart.\n\n" +
+		Long: "Each node verifies all its layers and manifests once every 30 days, and repairs damaged ones from\n" +
+			"the replicas on other nodes. A check that you start with --now resumes after a restart. The FILES\n" +
+			"and DAMAGED columns count from the time when the node started.\n\n" +
 			"  DONE     The progress of the current check.\n" +
 			"  CHECKED  When the last check with --now ended. It isn't updated if the node couldn't check or\n" +
 			"           repair everything; the node's log says why.\n" +

@@ -17,7 +17,7 @@ import (
 func newSecret(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "secret",
-		Short: "Replace the secret that all nodes share, without downtime",
+		Short: "Rotate the secret that all nodes share, without downtime",
 		Long: "Nodes need the secret to join the cluster. The keys for access tokens and the CA of --tls auto are\n" +
 			"derived from it.\n\n" +
 			"A rotation has three steps: all nodes accept the new secret, all use it, and all drop the old one.\n" +
@@ -32,7 +32,7 @@ func newSecretStatus(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show whether all nodes use the cluster's new secret",
-		Long:    "Exit code: 0 done, 3 waiting for a node, 1 no answer.",
+		Long:    "The exit code is 3 while a rotation is waiting for a node, 1 if the request fails, and otherwise 0.",
 		Example: "  pier cluster secret status\n  pier cluster secret status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -46,8 +46,9 @@ func newDropSecret(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "drop",
 		Short: "End the grace period of the old secret",
-		Long: "The old secret becomes invalid a few minutes after every node uses the new one, when the last access\n" +
-			"tokens have expired. Then older logins end, and clients that trust only the old CA can't connect.",
+		Long: "The old secret becomes invalid a few minutes after every node has switched to the new one, when the\n" +
+			"last access tokens have expired. Users who logged in before the rotation must then log in again, and\n" +
+			"clients that trust only the old CA can no longer connect.",
 		Example: "  pier cluster secret drop",
 		Args:    cobra.NoArgs,
 		RunE:    runQuery(o, client.DropSecret, printSecretDropped),
@@ -69,12 +70,12 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Create a new secret and use it on every node",
-		Long: "The old secret stays valid for the time of --grace, so that logins continue to work. With --tls\n" +
-			"auto, run `pier ca install` on each client before that time ends. Existing invites become invalid at\n" +
-			"once.\n\n" +
-			"If the old secret may have leaked, an attacker can add nodes until it is dropped. So first block the\n" +
-			"cluster port for all machines except the nodes. Then rotate with --grace 0. This ends all logins\n" +
-			"after a few minutes.\n\n" +
+		Long: "The old secret stays valid for the --grace period, so that users stay logged in. With --tls auto,\n" +
+			"run `pier ca install` on each client before that period ends. Existing invites are revoked\n" +
+			"immediately.\n\n" +
+			"If the old secret may have leaked, an attacker can add nodes until it is dropped. In that case,\n" +
+			"first block the cluster port for all machines except the nodes, and then rotate with --grace 0. All\n" +
+			"users are logged out after a few minutes.\n\n" +
 			"The nodes finish the rotation even if you interrupt this command; `pier cluster secret status` shows\n" +
 			"its progress.",
 		Example: "  pier cluster secret rotate\n  pier cluster secret rotate --grace 7d\n" +
@@ -102,7 +103,7 @@ func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateS
 
 	status, err = o.watchRotation(cmd, status)
 	if err != nil {
-		return fmt.Errorf("the nodes continue the rotation, but this command can't follow it: %w", err)
+		return fmt.Errorf("the nodes continue the rotation, but this command can't show its progress: %w", err)
 	}
 
 	return o.print(cmd, status, func(w io.Writer) {

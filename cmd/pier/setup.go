@@ -32,11 +32,13 @@ func newSetup() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "setup HOST:PORT…",
-		Short: "Make this machine trust a registry, and pull through it",
-		Long: "It installs the CA of a registry that runs with --tls auto. With --mirror, containerd, Docker 29,\n" +
-			"Podman, CRI-O and k3s pull the images of those registries through Pier. Name all nodes: each machine\n" +
-			"tries them in another order. Write http://HOST:PORT for a node without TLS.\n\n" +
-			"It never replaces or removes a file that it didn't write, or that was edited since.\n\n" + fingerprintHelp,
+		Short: "Configure this machine to trust a registry and use it as a mirror",
+		Long: "The command installs the CA certificate of a registry that runs with --tls auto. With --mirror, it\n" +
+			"also configures containerd, Docker 29, Podman, CRI-O and k3s to use Pier as a pull-through cache for\n" +
+			"the listed registries.\n\n" +
+			"List all nodes of the cluster, because each machine tries them in a different order. Write\n" +
+			"http://HOST:PORT for a node without TLS.\n\n" +
+			"The command never replaces or removes a file that someone else has written or edited.\n\n" + fingerprintHelp,
 		Example: "  sudo pier setup a.lan:5000 b.lan:5000 c.lan:5000 --mirror docker.io,quay.io\n" +
 			"  sudo pier setup --undo",
 		Args: o.checkArgs,
@@ -45,7 +47,7 @@ func newSetup() *cobra.Command {
 
 	o.addFlags(cmd)
 	cmd.Flags().StringSliceVar(&o.mirrors, "mirror", nil,
-		"registries to pull through Pier, such as docker.io,quay.io; replaces the last list")
+		"registries to pull through Pier, such as docker.io,quay.io; replaces the previous list")
 	completeFlag(cmd, "mirror", "docker.io", "quay.io", "ghcr.io", "registry.k8s.io")
 	cmd.Flags().Uint16Var(&o.mirrorPort, "mirror-port", 0, "port of the nodes' --mirror-listen, for Docker before 24.0.8")
 	cmd.Flags().BoolVar(&o.undo, "undo", false, "remove the files that pier wrote on this machine")
@@ -68,7 +70,7 @@ func (o *setupOptions) checkArgs(cmd *cobra.Command, args []string) error {
 func (o *setupOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the files instead of writing them")
 	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
-	cmd.Flags().StringVar(&o.root, "root", "/", "write below this directory")
+	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
 	_ = cmd.Flags().MarkHidden("root")
 }
 
@@ -242,7 +244,7 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 	for _, fingerprint := range unconfirmed {
 		question := "Does `pier ca -o json` on a node print the same fingerprint (" + fingerprint[:8] + "…)? Type yes: "
 		if answer, err := ask(cmd, cmd.InOrStdin(), question); err != nil || answer != "yes" {
-			return errors.New("nothing was written")
+			return errors.New("the CA's fingerprint wasn't confirmed, so nothing was written")
 		}
 	}
 

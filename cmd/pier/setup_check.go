@@ -27,8 +27,8 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 			case resp.Header.Get("OCI-Namespace") == "":
 				warnings = append(warnings, fmt.Sprintf("%s is not an upstream; `pier upstream add %[1]s` adds it", registry))
 			case resp.StatusCode == http.StatusUnauthorized:
-				warnings = append(warnings, fmt.Sprintf("clients use a mirror without a login; unless that is allowed "+
-					"already, run `pier access grant anonymous pull '%s/**'`", registry))
+				warnings = append(warnings, fmt.Sprintf("clients don't send credentials to a mirror; "+
+					"unless anonymous pulls are already allowed, run `pier access grant anonymous pull '%s/**'`", registry))
 			}
 		}
 	}

@@ -30,9 +30,10 @@ func newSignerAdd(o *controlOptions) *cobra.Command {
 
 func newSignerSet(o *controlOptions) *cobra.Command {
 	return newSignerPut(o, client.SetSigner, "changed", &cobra.Command{
-		Use:     "set NAME",
-		Short:   "Replace all keys of a signer",
-		Long:    "A signature of any key counts. To replace a key, keep the old one until all images have a new signature.",
+		Use:   "set NAME",
+		Short: "Replace all keys of a signer",
+		Long: "A signature made with any of the signer's keys is accepted. To rotate a key, keep the old one in the\n" +
+			"list until all images are signed with the new one.",
 		Example: "  pier signer set release --key old.pub --key new.pub",
 	})
 }
@@ -50,7 +51,7 @@ func newSignerList(o *controlOptions) *cobra.Command {
 func newSignerRemove(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a signer that no policy names",
+		Short:   "Remove a signer that no policy uses",
 		Example: "  pier signer rm release",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
@@ -64,7 +65,7 @@ func newSignerRemove(o *controlOptions) *cobra.Command {
 func newSignerPut(
 	o *controlOptions, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
-	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); up to 10 times")
+	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); repeatable, up to 10 keys")
 
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -22,16 +22,17 @@ func newTagList(o *controlOptions) *cobra.Command {
 	var all bool
 
 	cmd := &cobra.Command{
-		Use:     "ls REPOSITORY",
-		Short:   "List tags, the most recently pushed first",
-		Long:    "Tags such as sha256-….sig are not listed. The column ATTACHED names them beside their image.",
+		Use:   "ls REPOSITORY",
+		Short: "List tags, the most recently pushed first",
+		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
+			"The ATTACHED column shows them next to the image that they belong to.",
 		Example: "  pier tag ls team/app\n  pier tag ls team/app --limit 1000 -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return o.listTags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, limit)
 		},
 	}
-	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of tags")
+	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of tags to list")
 	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
 
 	return cmd
@@ -84,7 +85,7 @@ func printTags(w io.Writer, tags []client.Tag) {
 func newHistory(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "history REPOSITORY:TAG",
-		Short:   "Show a tag's images, with the time and user of each change",
+		Short:   "Show which images a tag has pointed at, who changed it, and when",
 		Example: "  pier tag history team/app:latest",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.showHistory,

@@ -16,10 +16,11 @@ func newRollback(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "rollback REPOSITORY:TAG",
-		Short: "Point a tag at an image that it had before",
-		Long: "Without --to, the tag goes back to its previous image, and each further rollback goes further back.\n" +
-			"A deleted tag is restored. Pier remembers the last 100 moves of a tag, and older ones while they can be\n" +
-			"undone. With a digest, --to takes any image of the repository or of its trash.",
+		Short: "Roll a tag back to an earlier image",
+		Long: "Without --to, the tag returns to its previous image, and each further rollback goes one step further\n" +
+			"back. Rolling back a deleted tag restores it.\n\n" +
+			"Pier remembers the last 100 changes of a tag, and older ones for as long as they can be undone. If\n" +
+			"you give --to a digest, it can be that of any image in the repository or its trash.",
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -27,7 +28,7 @@ func newRollback(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
-		"digest, other tag of the image, or time such as 2026-12-01 or '2026-12-01 17:40'")
+		"image to return to: its digest, another of its tags, or a time such as '2026-12-01 17:40' or 2026-12-01")
 
 	return cmd
 }
@@ -90,9 +91,11 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 		return client.Move{}, errors.New("the tag has had no other image before this one; " +
 			"`pier tag history` lists its images, and --to chooses one")
 	case i < 0:
-		return client.Move{}, fmt.Errorf("the tag had no image %s; `pier tag history` lists them", to)
+		return client.Move{}, fmt.Errorf("the tag had no image that matches %s; `pier tag history` lists its earlier images",
+			to)
 	case moves[i].Gone:
-		return client.Move{}, fmt.Errorf("%s is gone; `pier tag history` shows which images can be restored",
+		return client.Move{}, fmt.Errorf("image %s is gone permanently; "+
+			"`pier tag history` shows which images can be restored",
 			shortDigest(moves[i].Digest))
 	}
 

@@ -17,10 +17,10 @@ func newToken() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Print a token for docker login, or manage personal tokens",
-		Long: "Run `pier login` first. Then use the token as the password for docker login. The token expires with\n" +
-			"your login; at an OpenID provider, that is after 12 hours.\n\n" +
+		Long: "Run `pier login` first, and then use the token as the password for docker login. The token expires\n" +
+			"with your session, which lasts 12 hours if you logged in with an OpenID provider.\n\n" +
 			"For a robot, this command prints the secret that you logged in with.\n\n" +
-			"For a token that lasts longer and can be revoked alone, use `pier token add`.",
+			"For a token that lasts longer and can be revoked individually, use `pier token add`.",
 		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
 			"registry.lan:5000",
 		Args: cobra.NoArgs,
@@ -61,9 +61,9 @@ func newAddToken(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Make a personal token and print it",
-		Long: "Use the token in place of your password. It pulls, pushes and deletes as far as you may, and can\n" +
-			"do nothing else. It can't be shown again.",
+		Short: "Create a personal token and print it",
+		Long: "Use the token in place of your password. It has your pull, push and delete permissions, and no\n" +
+			"others. Save the token now, because it can't be shown again.",
 		Example: "  pier token add laptop | docker login -u alice --password-stdin registry.lan:5000\n" +
 			"  pier token add cluster --read-only --expires 365d",
 		Args: cobra.ExactArgs(1),
@@ -78,7 +78,7 @@ func newAddToken(o *controlOptions) *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVar(&request.TTL, "expires", "", "lifetime, such as 12h or 365d (default 90d; 30d for OpenID users)")
-	flags.BoolVar(&request.ReadOnly, "read-only", false, "let the token only pull")
+	flags.BoolVar(&request.ReadOnly, "read-only", false, "allow the token only to pull")
 
 	return cmd
 }
@@ -100,7 +100,7 @@ func newListTokens(o *controlOptions) *cobra.Command {
 			return o.print(cmd, tokens, func(w io.Writer) { printTokens(w, tokens) })
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "list the tokens of all users; needs admin")
+	cmd.Flags().BoolVar(&all, "all", false, "list the tokens of all users; requires the admin permission")
 
 	return cmd
 }
@@ -143,8 +143,8 @@ func newRevokeToken(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm [USER/]NAME",
 		Aliases: []string{"revoke"},
-		Short:   "Revoke a personal token, on every node at once",
-		Long:    "With USER, this needs admin.",
+		Short:   "Revoke a personal token, with immediate effect on all nodes",
+		Long:    "The USER/NAME form revokes the token of any user, and requires the admin permission.",
 		Example: "  pier token rm laptop\n  pier token rm alice/laptop",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.revokeToken,

@@ -13,7 +13,7 @@ import (
 
 func newTrash() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("trash", "Restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
+	return o.group("trash", "List and restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
 		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
 }
 
@@ -95,7 +95,7 @@ func (o *controlOptions) restoreFromTrash(cmd *cobra.Command, img image, newName
 
 	i := findInTrash(trash, img)
 	if i < 0 {
-		return fmt.Errorf("%s is not in the trash; `pier trash ls` shows its content", img)
+		return fmt.Errorf("%s is not in the trash; `pier trash ls` lists what can be restored", img)
 	}
 
 	entry := trash[i]
@@ -161,8 +161,10 @@ func newTrashEmpty(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "empty [REPOSITORY]",
 		Short: "Empty the trash, so that deleted images can't be restored",
-		Long: "This removes the deleted tags, images and repositories of that name from all nodes, with the layers\n" +
-			"that no other image has. They can't be pulled by digest any more. It needs the right admin.",
+		Long: "The command permanently removes the deleted tags, images and repositories from all nodes, along with\n" +
+			"the layers that no other image uses. The images can then no longer be pulled by digest. With\n" +
+			"REPOSITORY, only the trash of that repository is emptied.\n\n" +
+			"This requires the admin permission.",
 		Example: "  pier trash empty team/app",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -175,7 +177,7 @@ func newTrashEmpty(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) emptyTrash(cmd *cobra.Command, repo string, confirm confirmFlags) error {
-	question := "Deleted images can't be restored or pulled by digest after this. Go on?"
+	question := "Deleted images can't be restored or pulled by digest after this. Continue?"
 	if err := confirm.ask(cmd, question); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 
 func newUpstream() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("upstream", "Cache, mirror or move in other registries",
+	return o.group("upstream", "Run a pull-through cache or a mirror, or migrate from another registry",
 		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --ahead '**'\n  pier upstream ls",
 		newUpstreamAdd(o), newUpstreamList(o), newUpstreamSet(o), newUpstreamTest(o), newUpstreamSync(o),
 		newUpstreamAccept(o), newUpstreamRemove(o))
@@ -31,25 +31,27 @@ func (u *upstreamFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 
-	flags.String("user", "", "user to log in with at the upstream")
+	flags.String("user", "", "user name for the upstream registry")
 	flags.StringVar(&u.passwordFile, "password-file", "",
 		"file with the password or token of --user; - for standard input")
 	flags.String("ca", "", "file with the upstream's CA certificate (PEM), in addition to the system's CAs")
 	flags.String("url", "", "URL of the registry, if it isn't at the host in NAME")
 
-	flags.String("as", "", "prefix of the copies here, or / for none (default NAME)")
-	flags.Bool("offline", false, "fetch nothing; fill the repositories by push or import")
-	flags.StringSlice("allow", nil, "copy only these repositories, such as 'library/*' (default all)")
-	flags.String("fresh", "", "how long an answer about a tag is used before Pier asks again (default 1m)")
-	flags.String("delay", "", "how long a tag that moves upstream keeps its old image here, such as 3d")
-	flags.String("timeout", "", "how long a pull waits for each answer of the upstream (default 3s)")
-	flags.String("limit", "", "size above which the least recently pulled copies are evicted, such as 500GiB")
+	flags.String("as", "", "prefix for the names of the mirrored repositories, or / for none (default NAME)")
+	flags.Bool("offline", false, "never contact the upstream; fill its repositories by pushing or importing")
+	flags.StringSlice("allow", nil,
+		"mirror only the repositories that match these patterns, such as 'library/*' (default all)")
+	flags.String("fresh", "", "how long a cached tag is served before Pier checks the upstream again (default 1m)")
+	flags.String("delay", "", "how long to keep serving the old image after a tag changes upstream, such as 3d")
+	flags.String("timeout", "", "how long a pull waits for each response from the upstream (default 3s)")
+	flags.String("limit", "", "cache size above which the least recently pulled images are evicted, such as 500GiB")
 
-	flags.StringSlice("ahead", nil, "copy these repositories before clients ask for them, such as '**'")
-	flags.StringSlice("tags", nil, "with --ahead, copy only these tags, such as 'v*'")
-	flags.StringSlice("platform", nil, "with --ahead, copy only these platforms, such as linux/amd64")
-	flags.String("every", "", "with --ahead, how often to copy again (default 1h)")
-	flags.BoolVar(&u.dryRun, "dry-run", false, "test the settings and count what --ahead would copy; change nothing")
+	flags.StringSlice("ahead", nil, "sync these repositories on a schedule, before clients pull them, such as '**'")
+	flags.StringSlice("tags", nil, "with --ahead, sync only these tags, such as 'v*'")
+	flags.StringSlice("platform", nil, "with --ahead, sync only these platforms, such as linux/amd64")
+	flags.String("every", "", "with --ahead, the interval between sync runs (default 1h)")
+	flags.BoolVar(&u.dryRun, "dry-run", false,
+		"test the settings and show how much --ahead would sync, without changing anything")
 
 	// --user names an account at the upstream, so it must not be completed with the accounts of this registry.
 	completeFlag(cmd, "user")
@@ -93,20 +95,24 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 	return client.UpstreamRequest{Name: name, Settings: settings, Password: password}, nil
 }
 
-const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.lan:5000.\n" +
-	"With a path, as in hq.lan/team, only the repositories below that path are copied.\n\n" +
-	"Pier fetches an image when a client first pulls it. docker.io/library/alpine gets the same name\n" +
-	"here, unless --as gives another prefix. With --ahead, Pier also copies whole repositories before\n" +
-	"clients ask. Copies refuse pushes, and repositories that were pushed here are never overwritten.\n\n" +
-	"Everyone that may pull the copies sees all that the login of --user sees; --allow narrows that.\n" +
-	"The password is stored unencrypted in the cluster's state, so use a token that can only pull."
+const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.lan:5000. If it includes a path,\n" +
+	"as in hq.lan/team, only the repositories below that path are mirrored.\n\n" +
+	"Pier acts as a pull-through cache: it fetches an image when a client first pulls it. A\n" +
+	"repository such as docker.io/library/alpine has the same name in Pier, unless --as sets\n" +
+	"another prefix. Mirrored repositories don't accept pushes, and repositories that were\n" +
+	"pushed to Pier are never overwritten.\n\n" +
+	"With --ahead, Pier also syncs whole repositories on a schedule. To migrate from a\n" +
+	"registry, add it with --as / --ahead '**', and finish with `pier upstream rm`.\n\n" +
+	"Anyone with the pull permission on the mirrored repositories can read everything that\n" +
+	"--user can read at the upstream; use --allow to restrict that. The password is stored\n" +
+	"unencrypted in the cluster's state, so use a token that can only pull."
 
 func newUpstreamAdd(o *controlOptions) *cobra.Command {
 	flags := &upstreamFlags{}
 
 	cmd := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Add a registry to copy images from",
+		Short: "Add a pull-through cache or a mirror of another registry",
 		Long:  upstreamAddHelp,
 		Example: "  pier upstream add docker.io --user acme --password-file hub.txt\n" +
 			"  pier upstream add quay.io --delay 3d\n" +
@@ -188,8 +194,9 @@ func newUpstreamSet(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change the settings of an upstream",
-		Long: "Settings that you don't name stay. An empty value, as in --delay '', restores the default.\n" +
-			"--as can't change, since the copies have the prefix in their names.",
+		Long: "Settings that you leave out keep their values. An empty value, as in --delay '', restores the\n" +
+			"default. You can't change --as, because the prefix is part of the names of the mirrored\n" +
+			"repositories.",
 		Example: "  pier upstream set docker.io --limit 500GiB\n  pier upstream set docker.io --password-file hub.txt",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -253,9 +260,10 @@ func printUpstreamPlan(w io.Writer, c client.UpstreamChange) {
 
 func newUpstreamTest(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:     "test NAME",
-		Short:   "Ask whether an upstream answers and accepts its login",
-		Long:    "The node that you talk to asks the upstream.\n\nExit code: 0 it answers, 1 it fails.",
+		Use:   "test NAME",
+		Short: "Check that an upstream is reachable and accepts its credentials",
+		Long: "The check runs on the node that this command talks to.\n\n" +
+			"The exit code is 0 if the check succeeds, and 1 if not.",
 		Example: "  pier upstream test docker.io",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.testUpstream,
@@ -278,9 +286,9 @@ func (o *controlOptions) testUpstream(cmd *cobra.Command, args []string) error {
 func newUpstreamAccept(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept IMAGE",
-		Short: "Move a tag now that waits for the end of --delay",
-		Long: "IMAGE is REPOSITORY:TAG. `pier upstream ls NAME` lists the waiting moves. With\n" +
-			"REPOSITORY:TAG@DIGEST, the tag moves only if it waits for that image.",
+		Short: "Apply a pending tag update now, without waiting for --delay",
+		Long: "IMAGE is REPOSITORY:TAG. With REPOSITORY:TAG@DIGEST, the tag is updated only if the pending image\n" +
+			"has that digest. `pier upstream ls NAME` lists the pending updates.",
 		Example: "  pier upstream accept docker.io/library/alpine:3",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.acceptUpdate,

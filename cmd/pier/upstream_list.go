@@ -16,12 +16,12 @@ import (
 func newUpstreamList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls [NAME]",
-		Short: "List the upstreams, or describe one",
-		Long: "With NAME, it also shows the settings, the images that the last copy failed on, and the tags that\n" +
-			"wait for the end of --delay.\n\n" +
-			"  HERE    The prefix of the copies.\n" +
-			"  IMAGES  The number of tags that are here.\n" +
-			"  HITS    The share of manifests and layers that needed no download, since the nodes started.",
+		Short: "List the upstreams, or show the details of one",
+		Long: "With NAME, the command also shows the upstream's settings, the images that failed in the last sync\n" +
+			"run, and the tag updates that --delay is holding back.\n\n" +
+			"  HERE    The prefix of the mirrored repositories in this registry.\n" +
+			"  IMAGES  The number of tags that are stored in this registry.\n" +
+			"  HITS    The cache hit rate for manifests and layers since the nodes started.",
 		Example: "  pier upstream ls\n  pier upstream ls docker.io",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    o.listUpstreams,

@@ -19,10 +19,11 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "sync NAME",
-		Short: "Copy what --ahead selects now, and show the progress",
-		Long: "The cluster makes the copy, so it goes on if you interrupt this command. What is here already is\n" +
-			"not copied again. If a copy is under way, another one follows it, and the summary is about that.\n\n" +
-			"Exit code: 0 all images are here, 1 some are missing.",
+		Short: "Sync the repositories that --ahead selects now, and show the progress",
+		Long: "The sync runs in the cluster, so it continues if you interrupt this command. Images that the cluster\n" +
+			"already has are not downloaded again. If a sync is already running, a new one starts after it, and\n" +
+			"the summary describes the new run.\n\n" +
+			"The exit code is 0 if all images were synced, and 1 if some are missing.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -32,7 +33,7 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 			return o.syncAndReport(cmd, args[0])
 		},
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "count what would be copied; change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show how much would be synced without changing anything")
 
 	return cmd
 }
@@ -68,7 +69,7 @@ func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.U
 
 	interrupted := &exitError{
 		code: exitInterrupted,
-		err:  fmt.Errorf("interrupted; the copy goes on, and `pier upstream ls %s` shows how far it is", name),
+		err:  fmt.Errorf("interrupted; the sync continues, and `pier upstream ls %s` shows its progress", name),
 	}
 
 	for {
@@ -83,7 +84,8 @@ func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.U
 		case err != nil:
 			return client.Upstream{}, err
 		case !upstream.CopiesAhead():
-			return client.Upstream{}, fmt.Errorf("%s no longer copies ahead", name)
+			return client.Upstream{}, fmt.Errorf("the sync of %s was canceled, because the upstream no longer has --ahead set",
+				name)
 		case !upstream.Due && upstream.LastPass != nil:
 			return upstream, nil
 		}
@@ -110,11 +112,12 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
-		Short: "Remove an upstream, and keep its copies as ordinary repositories",
-		Long: "An upstream with --ahead first copies once more, and stays if an image is missing. Stop the pushes\n" +
-			"to it before you run this. If you interrupt the command, the upstream stays.\n\n" +
-			"Other upstreams copy nothing more. They need --force if a tag's layers were evicted or never pulled.\n" +
-			"Platforms that were never pulled stay missing.",
+		Short: "Remove an upstream, and turn its mirrored repositories into ordinary ones",
+		Long: "This is the last step when you migrate from another registry. An upstream with --ahead is synced one\n" +
+			"final time, so stop pushing to the old registry first. The upstream is not removed if an image is\n" +
+			"still missing, or if you interrupt the command.\n\n" +
+			"A pull-through cache without --ahead fetches nothing more. Removing it requires --force if the\n" +
+			"layers of a tag were evicted or never pulled. Platforms that were never pulled remain missing.",
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -122,7 +125,7 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the upstream even if some of its images can't be copied")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "count what would still be copied; change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show how much remains to be synced without changing anything")
 
 	return cmd
 }
@@ -159,7 +162,8 @@ func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, f
 		if err := o.print(cmd, u, func(w io.Writer) { printSyncProblems(w, *u.LastPass) }); err != nil {
 			return err
 		}
-		return fmt.Errorf("%s stays, since not all of its images are here; --force removes it anyway", u.Name)
+		return fmt.Errorf("upstream %s was not removed, because some of its images couldn't be synced; "+
+			"--force removes it anyway", u.Name)
 	}
 
 	if _, err := callAPI(cmd, o, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {

@@ -17,7 +17,7 @@ func newUser() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
 		newAddUser(o), newChangePassword(o), newSetGroups(o), newUnbind(o),
-		newSetDisabled(o, "disable", "Block a user or robot on every node and end its logins", true),
+		newSetDisabled(o, "disable", "Disable a user or robot, and log it out on all nodes", true),
 		newSetDisabled(o, "enable", "Let a disabled user or robot log in again", false),
 		newRemovePrincipal(o, "user"), newListPrincipals(o, "user"), newImportUsers(o))
 }
@@ -29,9 +29,10 @@ func newAddUser(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user",
-		Long: "The first user becomes an administrator and turns access control on.\n\n" +
-			"Users of a provider (pier provider) are added by their first login. Add such a user with --provider\n" +
-			"to grant rights to that user, or to disable the user, before that.",
+		Long: "The first user becomes an administrator, and adding that user turns access control on.\n\n" +
+			"Users of an identity provider (see `pier provider`) are added automatically when they first log in.\n" +
+			"To grant permissions to such a user beforehand, or to disable the user, add the user with\n" +
+			"--provider.",
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
 			"  pier user add carol --provider corp",
 		Args: cobra.ExactArgs(1),
@@ -41,8 +42,9 @@ func newAddUser(o *controlOptions) *cobra.Command {
 		},
 	}
 
-	cmd.Flags().StringSliceVar(&request.Groups, "group", nil, "group of the user; repeatable")
-	cmd.Flags().StringVar(&request.Provider, "provider", "", "provider that checks the password (see pier provider ls)")
+	cmd.Flags().StringSliceVar(&request.Groups, "group", nil, "group to add the user to; repeatable")
+	cmd.Flags().StringVar(&request.Provider, "provider", "",
+		"identity provider that authenticates the user (see pier provider ls)")
 	password.add(cmd)
 
 	return cmd
@@ -78,9 +80,10 @@ func newChangePassword(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "password [NAME]",
-		Short: "Change a password and end the user's logins and personal tokens",
-		Long: "Without NAME, you change your own password after `pier login`. With --password-stdin, the input\n" +
-			"then has two lines: the current password and the new one.\n\nFor another user, this needs admin.",
+		Short: "Change a password, and revoke the user's sessions and personal tokens",
+		Long: "Without NAME, the command changes your own password; run `pier login` first. With --password-stdin,\n" +
+			"the input must then have two lines: the current password and the new one.\n\n" +
+			"Changing another user's password requires the admin permission.",
 		Example: "  pier user password\n  pier user password alice",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -123,10 +126,10 @@ func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra
 func newUnbind(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unbind NAME",
-		Short: "Let another account at the provider become this user",
-		Long: "The first login binds a provider's user to the account's permanent ID. Unbind the user if the\n" +
-			"person has got a new account. The next account that logs in with this name gets the user's grants.\n" +
-			"The user's logins and personal tokens end.",
+		Short: "Unlink a user from their account at the identity provider",
+		Long: "A user's first login binds the user to the permanent ID of their account at the provider. Unbind the\n" +
+			"user if the person has a new account. The next account that logs in with this name gets the user's\n" +
+			"permissions. The user's sessions and personal tokens are revoked.",
 		Example: "  pier user unbind carol",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
@@ -139,9 +142,10 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 	var none bool
 
 	cmd := &cobra.Command{
-		Use:     "groups NAME [GROUP…]",
-		Short:   "Replace a user's groups",
-		Long:    "The user leaves all other groups. This ends the user's sessions and the logins of pier login.",
+		Use:   "groups NAME [GROUP…]",
+		Short: "Replace a user's groups",
+		Long: "The user is removed from all groups that you don't list, and is logged out of the web UI and the\n" +
+			"command line.",
 		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		Args: func(_ *cobra.Command, args []string) error {
 			hasGroups := len(args) > 1
@@ -157,7 +161,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 			return client.PrincipalChange{Name: args[0], Groups: &groups}, outcome
 		}),
 	}
-	cmd.Flags().BoolVar(&none, "none", false, "take the user out of all groups")
+	cmd.Flags().BoolVar(&none, "none", false, "remove the user from all groups")
 
 	return cmd
 }
@@ -247,7 +251,7 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&file, "htpasswd", "", "`FILE` with lines of NAME:HASH, as written by htpasswd -B")
-	cmd.Flags().StringSliceVar(&groups, "group", nil, "group of all imported users; repeatable")
+	cmd.Flags().StringSliceVar(&groups, "group", nil, "group to add all imported users to; repeatable")
 
 	return cmd
 }
@@ -290,7 +294,7 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []s
 func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []string) error {
 	name, hash, ok := strings.Cut(line, ":")
 	if !ok {
-		return errors.New("want NAME:HASH")
+		return errors.New("not an htpasswd entry; want NAME:HASH")
 	}
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}

@@ -36,7 +36,7 @@ func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, password password
 	}
 
 	if err := o.renewLogin(cmd, account.Name, change.New, login.CA); err != nil {
-		return fmt.Errorf("the password was changed; run `pier login` again: %w", err)
+		return fmt.Errorf("the password was changed, but your session couldn't be renewed; run `pier login` again: %w", err)
 	}
 
 	return o.show(cmd, client.None{}, "changed your password; your other logins and your personal tokens have ended")

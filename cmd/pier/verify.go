@@ -16,8 +16,9 @@ func newVerify() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify IMAGE",
 		Short: "Show which signers have signed an image",
-		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. The exit code is 1 if no signer has signed the image, or\n" +
-			"if a policy demands a signature that is missing.",
+		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST.\n\n" +
+			"The exit code is 1 if no known signer has signed the image, or if a signature that a policy requires\n" +
+			"is missing.",
 		Example: "  pier verify prod/api:1.4",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.verifyImage,

@@ -15,11 +15,12 @@ import (
 func newWebhook() *cobra.Command {
 	o := &controlOptions{}
 
-	return o.group("webhook", "Send pushes and other events to URLs",
+	return o.group("webhook", "Manage webhooks, which send pushes and other events to URLs",
 		"  pier webhook add argo https://argocd.lan/api/webhook --format harbor\n  pier webhook ls",
 		newWebhookAdd(o), newWebhookList(o), newWebhookTest(o), newWebhookSet(o), newWebhookReplay(o),
-		newWebhookAction(o, client.PauseWebhook, "pause", "paused", "Stop the deliveries of a webhook; its events wait"),
-		newWebhookAction(o, client.ResumeWebhook, "resume", "resumed", "Send the events of a paused webhook"),
+		newWebhookAction(o, client.PauseWebhook, "pause", "paused", "Pause a webhook, and hold its events "+
+			"until it is resumed"),
+		newWebhookAction(o, client.ResumeWebhook, "resume", "resumed", "Resume a paused webhook"),
 		newWebhookAction(o, client.RemoveWebhook, "rm", "removed", "Remove a webhook"))
 }
 
@@ -52,13 +53,14 @@ type webhookFlags struct {
 func (w *webhookFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&w.format, "format", "", "body of the requests: cloudevents (default), harbor or slack")
+	flags.StringVar(&w.format, "format", "", "payload format: cloudevents (default), harbor or slack")
 	w.eventFilterFlags.add(cmd, "image.pushed")
 	flags.StringVar(&w.registry, "registry", "", "host of this registry in image names (default: public-url or hostnames)")
-	flags.StringVar(&w.urlFile, "url-file", "", "file with the URL, if that is secret; - for standard input")
+	flags.StringVar(&w.urlFile, "url-file", "",
+		"file with the URL, for a URL that contains a secret; - for standard input")
 	flags.StringVar(&w.secretFile, "secret-file", "",
 		"file with the secret that signs the requests (default: a random one)")
-	flags.StringVar(&w.headerFile, "header-file", "", "file with more headers, as lines of NAME: VALUE")
+	flags.StringVar(&w.headerFile, "header-file", "", "file with additional HTTP headers, one NAME: VALUE per line")
 	flags.StringVar(&w.caFile, "ca", "", "file with the receiver's CA certificate (PEM), in addition to the system's CAs")
 	completeFlag(cmd, "format", "cloudevents", "harbor", "slack")
 }
@@ -134,9 +136,9 @@ func newWebhookAdd(o *controlOptions) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "add NAME [URL]",
-		Short: "Send the events from now on to a URL",
-		Long: "Each event arrives at least once, and in order. Pier repeats a request until the receiver accepts it.\n" +
-			"The URL's path, the secret and the headers are never shown again.",
+		Short: "Add a webhook that sends future events to a URL",
+		Long: "Events are delivered in order, and at least once: Pier retries a request until the receiver accepts\n" +
+			"it. The URL's path, the secret and the headers are never shown again.",
 		Example: "  pier webhook add argo https://argocd.lan/api/webhook --format harbor --repository 'team/**'\n" +
 			"  pier webhook add chat --url-file slack.txt --format slack --tag 'v*'",
 		Args: cobra.RangeArgs(1, 2),
@@ -155,7 +157,7 @@ func (o *controlOptions) addWebhook(cmd *cobra.Command, args []string, flags *we
 		return err
 	}
 	if request.URL == nil {
-		return usageError("add a URL, or --url-file")
+		return usageError("the webhook needs a URL; give it after the name, or with --url-file")
 	}
 
 	_, err = callAndPrint(cmd, o, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
@@ -175,8 +177,8 @@ func newWebhookSet(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME [URL]",
 		Short: "Change the settings of a webhook",
-		Long: "Settings that you don't name stay. An empty value, as in --tag '', restores the default.\n" +
-			"No event is lost, and a webhook that fails tries again at once.",
+		Long: "Settings that you leave out keep their values. An empty value, as in --tag '', restores the default.\n" +
+			"The change loses no events, and a failing webhook is retried immediately.",
 		Example: "  pier webhook set argo --repository 'team/**,shop/**'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -206,7 +208,7 @@ func (o *controlOptions) setWebhook(cmd *cobra.Command, args []string, flags *we
 func newWebhookList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
-		Short:   "List the webhooks with their states",
+		Short:   "List the webhooks and their delivery status",
 		Example: "  pier webhook ls\n  pier webhook ls -o json",
 		Args:    cobra.NoArgs,
 		RunE:    runQuery(o, client.ListWebhooks, printWebhooks),
@@ -245,9 +247,10 @@ func webhookState(w client.Webhook) string {
 func newWebhookTest(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "test NAME [REPOSITORY:TAG]",
-		Short: "Send one event now, and show the answer",
-		Long: "The event announces a push of the image, or of pier/test:test. The receiver may act on it.\n\n" +
-			"Exit code: 0 the receiver accepts it, 1 it doesn't.",
+		Short: "Send a test event, and show the receiver's response",
+		Long: "The event reports a push of the given image, or of pier/test:test by default. The receiver may act\n" +
+			"on it as on a real push.\n\n" +
+			"The exit code is 0 if the receiver accepts the event, and 1 if not.",
 		Example: "  pier webhook test argo team/app:1.2",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE:    o.testWebhook,
@@ -282,7 +285,7 @@ func newWebhookReplay(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "replay NAME",
 		Short:   "Send past events again",
-		Long:    "The events keep their IDs. The counts of skipped and lost events begin again.",
+		Long:    "Replayed events keep their original IDs. The counts of skipped and lost events are reset.",
 		Example: "  pier webhook replay chat --since 2h\n  pier webhook replay argo --after 1042",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -292,8 +295,8 @@ func newWebhookReplay(o *controlOptions) *cobra.Command {
 		},
 	}
 
-	cmd.Flags().StringVar(&request.Since, "since", "", "send the events of this last time, such as 2h or 3d")
-	cmd.Flags().StringVar(&request.After, "after", "", "send the events after the one with this number or ID")
+	cmd.Flags().StringVar(&request.Since, "since", "", "replay the events starting this far in the past, such as 2h or 3d")
+	cmd.Flags().StringVar(&request.After, "after", "", "replay the events after the one with this number or ID")
 	cmd.MarkFlagsOneRequired("since", "after")
 	cmd.MarkFlagsMutuallyExclusive("since", "after")
 
@@ -303,7 +306,7 @@ func newWebhookReplay(o *controlOptions) *cobra.Command {
 func printReplay(w io.Writer, h client.Webhook) {
 	fmt.Fprintf(w, "%s has %s to send\n", h.Name, counted(h.Waiting, "event"))
 	if h.Paused {
-		fmt.Fprintf(w, "it is paused; `pier webhook resume %s` sends them\n", h.Name)
+		fmt.Fprintf(w, "the webhook is paused; `pier webhook resume %s` sends the events\n", h.Name)
 	}
 }
 

@@ -15,7 +15,7 @@ func newWhy() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:     "why IMAGE",
-		Short:   "Show why a layer or an image is kept",
+		Short:   "Show why garbage collection keeps a layer or an image",
 		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
 		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
 		Args:    cobra.ExactArgs(1),
