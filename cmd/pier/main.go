@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -245,16 +246,33 @@ func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
 }
 
 // finalize applies Pier's conventions to a command and all its subcommands: the help begins with the short description,
-// and invalid arguments result in a usage error.
+// invalid arguments result in a usage error, and --tag and --tags are interchangeable.
 func finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
 	if cmd.Args != nil {
 		cmd.Args = withUsageErrors(cmd.Args)
 	}
+	aliasTagFlag(cmd.Flags())
 
 	for _, sub := range cmd.Commands() {
 		finalize(sub)
 	}
+}
+
+// aliasTagFlag lets a command that defines --tag or --tags accept the other spelling too. The help shows only the
+// spelling that the command defines.
+func aliasTagFlag(flags *pflag.FlagSet) {
+	defined := cmp.Or(flags.Lookup("tag"), flags.Lookup("tags"))
+	if defined == nil {
+		return
+	}
+
+	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if name == "tag" || name == "tags" {
+			name = defined.Name
+		}
+		return pflag.NormalizedName(name)
+	})
 }
 
 // withUsageErrors wraps an argument validator, and replaces cobra's errors with ones that show the correct usage.
