@@ -12,18 +12,21 @@ import (
 	"pier/cmd/pier/config"
 )
 
-// openBlobSource returns the backup of the setting blob-source, or nil. The backup needn't be reachable yet.
+// openBlobSource opens the backup that --blob-source names, from which the node fetches the blobs that no other node
+// has. It returns nil if the flag isn't set. The backup doesn't have to be reachable yet.
 func openBlobSource(cfg config.Config, opts Options) (blobsync.Source, error) {
 	if cfg.BlobSource == "" {
 		return nil, nil
 	}
-	saved, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey, Dial: opts.dialer()})
-	return blobSource{saved}, err
+
+	target, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey, Dial: opts.dialer()})
+	return blobSource{target}, err
 }
 
 // blobSource implements blobsync.Source with a backup.
 type blobSource struct{ *backup.Target }
 
+// ReadBlob copies a blob from the backup to w. It returns a *blobsync.DamagedError if the backed-up blob is corrupt.
 func (s blobSource) ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) error {
 	err := s.Target.ReadBlob(ctx, d, w)
 	if errors.Is(err, backup.ErrDamaged) {

@@ -13,22 +13,19 @@ import (
 	"pier/internal/disk"
 )
 
-// openSocket binds the control socket, unless the settings disable it. Before that, it removes the socket file that a
-// killed process left. No running process uses this file, since this process holds the lock of the data directory.
+// openSocket binds the control socket, unless the settings disable it. If the data directory can't hold a socket, it
+// falls back to a temporary directory.
 func (n *Node) openSocket() error {
 	path := filepath.Join(n.cfg.DataDir, datadir.SocketFile)
-	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == os.ModeSocket {
-		if err := os.Remove(path); err != nil {
-			return fmt.Errorf("remove the old control socket: %w", err)
-		}
-	}
 	pathFile := filepath.Join(n.cfg.DataDir, datadir.SocketPathFile)
-	if err := os.Remove(pathFile); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := removeStaleSocket(path, pathFile); err != nil {
 		return err
 	}
+
 	if !n.cfg.ControlSocket {
 		return nil
 	}
+
 	lis, err := n.opts.listen(path, listenSocket)
 	if err != nil && !errors.Is(err, errNoSocket) {
 		n.opts.Logger.Info("the data directory can't have the control socket; using the directory for temporary files",
@@ -38,30 +35,60 @@ func (n *Node) openSocket() error {
 	if err != nil {
 		return err
 	}
-	n.servers = append(n.servers, &httpServer{lis: lis, server: api.NewServer(n.parts.api.Control(), n.opts.Logger)})
+
+	server := api.NewServer(n.parts.api.Control(), n.opts.Logger)
+	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil
 }
 
-// listenElsewhere binds the control socket in a new temporary folder, and writes its path to pathFile.
+// removeStaleSocket removes the socket and the path file that a killed process may have left behind. No other node can
+// be using them, because the caller holds the lock on the data directory.
+func removeStaleSocket(path, pathFile string) error {
+	info, err := os.Lstat(path)
+	if err == nil && info.Mode().Type() == os.ModeSocket {
+		if err := os.Remove(path); err != nil {
+			return fmt.Errorf("remove the old control socket: %w", err)
+		}
+	}
+
+	if err := os.Remove(pathFile); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
+	return nil
+}
+
+// listenElsewhere binds the control socket in a new temporary directory, and writes the socket's path to pathFile so
+// that commands can find it.
 func listenElsewhere(pathFile string) (net.Listener, error) {
-	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pier-socket-") // under systemd, /tmp is private
+	// Prefer systemd's runtime directory, because the service has a private /tmp that commands can't see.
+	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pier-socket-")
 	if err != nil {
 		return nil, fmt.Errorf("make a folder for the control socket: %w", err)
 	}
+
 	path := filepath.Join(dir, datadir.SocketFile)
 	lis, err := listenSocket(path)
 	if err != nil {
 		_ = os.Remove(dir)
-		return nil, fmt.Errorf("%w; set TMPDIR to a local directory with a short path, or use --control-socket=false", err)
+		return nil, fmt.Errorf(
+			"%w; set TMPDIR to a local directory with a short path, or use --control-socket=false", err)
 	}
-	lis = folderListener{lis, dir, pathFile}
-	if err := disk.WriteFile(pathFile, func(f *os.File) error { _, err := f.WriteString(path); return err }); err != nil {
+	lis = folderListener{Listener: lis, dir: dir, pathFile: pathFile}
+
+	err = disk.WriteFile(pathFile, func(f *os.File) error {
+		_, err := f.WriteString(path)
+		return err
+	})
+	if err != nil {
 		return nil, errors.Join(err, lis.Close())
 	}
+
 	return lis, nil
 }
 
-// folderListener removes the folder of its socket, and the file with its path, when it is closed.
+// folderListener listens on a socket in a temporary directory. Closing it also removes that directory, and the file
+// that points to the socket.
 type folderListener struct {
 	net.Listener
 	dir, pathFile string
@@ -73,9 +100,10 @@ func (l folderListener) Close() error {
 	return l.Listener.Close()
 }
 
+// errNoSocket reports that another kind of file occupies the control socket's path. Its text follows that path.
 var errNoSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
 
-// listenSocket binds the control socket. Only the owner of its file can connect.
+// listenSocket binds a Unix socket at path, with permissions that let only its owner connect.
 func listenSocket(path string) (net.Listener, error) {
 	lis, err := net.Listen("unix", path)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -84,9 +112,11 @@ func listenSocket(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on the control socket: %w", err)
 	}
+
 	if err := os.Chmod(path, 0o600); err != nil {
 		_ = lis.Close()
 		return nil, fmt.Errorf("protect the control socket: %w", err)
 	}
+
 	return lis, nil
 }

@@ -10,75 +10,112 @@ import (
 	"pier/internal/disk"
 )
 
-// volume is the disk under one of a node's directories.
+// volume tracks the free space and the health of the file system that holds one of the node's directories.
 type volume struct {
 	space *disk.Space
 	disk  *disk.Disk
 }
 
-// capacity returns the setting in bytes. The default is never 0, which would make the node a cache.
+// capacity returns the node's capacity in bytes. For --capacity auto, that is the size of the volume minus its reserve,
+// but at least 1, because a capacity of 0 would turn the node into a cache node.
 func (v volume) capacity(setting config.Capacity) (int64, error) {
 	if setting.Explicit {
 		return setting.Bytes, nil
 	}
+
 	usage, err := v.space.Usage()
 	return max(1, usage.Size-usage.Reserve), err
 }
 
-// disks has the volumes of a node and its store. Both volumes are the same unless the blobs have their own file system.
+// disks holds a node's blob store and the volumes beneath its directories.
 type disks struct {
+	// data and blobs are the same volume, unless the blob directory is on a separate file system.
 	data, blobs volume
-	dataSize    int64
-	capacity    int64        // the setting, or its default
-	unlockBlobs func() error // nil without a blob directory
+	// dataSize is the total size of the data volume, in bytes.
+	dataSize int64
+	// capacity is the effective value of --capacity, in bytes.
+	capacity int64
+	// unlockBlobs releases the lock on the blob directory. It is nil if the blobs are in the data directory.
+	unlockBlobs func() error
 	store       *store.Store
 }
 
-// open opens the store, and connects the probes. The caller calls close, also after an error.
+// open opens the blob store and sets up the monitoring of the disks. restart is called when the data disk works again
+// after a failure. The caller must call close, even if open fails.
 func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	blobDir, err := datadir.ClaimBlobDir(cfg.DataDir, cfg.BlobDir)
-	if err == nil && blobDir != cfg.DataDir {
-		d.unlockBlobs, err = datadir.Lock(blobDir) // clones of a machine have the same ID
-	}
 	if err != nil {
 		return err
 	}
-	d.blobs = volume{opts.newSpace(blobDir, disk.Reserve(cfg.DiskReserve)), disk.New(blobDir, opts.Logger)}
-	d.data = d.blobs
-	if !disk.SameFileSystem(cfg.DataDir, blobDir) { // disk-reserve may be larger than the small disk
-		reserve := disk.Reserve(config.Default().DiskReserve)
-		d.data = volume{opts.newSpace(cfg.DataDir, reserve), disk.New(cfg.DataDir, opts.Logger)}
-	} else if blobDir != cfg.DataDir { // the spare file belongs in the data directory
-		d.data.space = opts.newSpace(cfg.DataDir, disk.Reserve(cfg.DiskReserve))
-		d.blobs.space = d.data.space
+
+	// A separate blob directory needs a lock of its own, because a cloned data directory would be able to claim it too.
+	if blobDir != cfg.DataDir {
+		d.unlockBlobs, err = datadir.Lock(blobDir)
+		if err != nil {
+			return err
+		}
 	}
+
+	d.data, d.blobs = newVolumes(cfg, opts, blobDir)
+
 	usage, err := d.data.space.Usage()
 	if err != nil {
 		return err
 	}
 	d.dataSize = usage.Size
 	d.data.space.MakeRoomToStart(usage)
-	if d.capacity, err = d.blobs.capacity(cfg.Capacity); err != nil {
+
+	d.capacity, err = d.blobs.capacity(cfg.Capacity)
+	if err != nil {
 		return err
 	}
+
 	d.store, err = store.Open(store.Config{
-		Dir: blobDir, Space: d.blobs.space, Disk: d.blobs.disk, UploadTTL: cfg.UploadTTL, Logger: opts.Logger,
+		Dir:       blobDir,
+		Space:     d.blobs.space,
+		Disk:      d.blobs.disk,
+		UploadTTL: cfg.UploadTTL,
+		Logger:    opts.Logger,
 	})
 	if err != nil {
 		return fmt.Errorf("open the blob store: %w", err)
 	}
-	if blobDir == cfg.DataDir {
-		d.data.disk.AddProbe(blobDir, disk.DataMark, d.data.space, d.store.Probe)
-	} else {
-		d.blobs.disk.AddProbe(blobDir, disk.StoreMark, d.blobs.space, d.store.Probe)
-		d.data.disk.AddProbe(cfg.DataDir, disk.DataMark, d.data.space,
-			func() error { return disk.ProbeFolders(cfg.DataDir) })
-	}
+
+	d.addProbes(cfg.DataDir, blobDir)
 	d.data.disk.Recovered = restart
 	return nil
 }
 
-// workers returns the functions that must run while the node does.
+// newVolumes returns the volumes of the data directory and the blob directory.
+func newVolumes(cfg config.Config, opts Options, blobDir string) (data, blobs volume) {
+	reserve := disk.Reserve(cfg.DiskReserve)
+
+	if disk.SameFileSystem(cfg.DataDir, blobDir) {
+		// A Space keeps a spare file, which it deletes when the disk is full. That file belongs in the data directory.
+		shared := volume{space: opts.newSpace(cfg.DataDir, reserve), disk: disk.New(blobDir, opts.Logger)}
+		return shared, shared
+	}
+
+	// --disk-reserve applies only to the blob disk, because it may be larger than the whole data disk.
+	defaultReserve := disk.Reserve(config.Default().DiskReserve)
+	blobs = volume{space: opts.newSpace(blobDir, reserve), disk: disk.New(blobDir, opts.Logger)}
+	data = volume{space: opts.newSpace(cfg.DataDir, defaultReserve), disk: disk.New(cfg.DataDir, opts.Logger)}
+	return data, blobs
+}
+
+// addProbes registers the test writes that detect when a directory is no longer writable.
+func (d *disks) addProbes(dataDir, blobDir string) {
+	if blobDir == dataDir {
+		d.data.disk.AddProbe(dataDir, disk.DataMark, d.data.space, d.store.Probe)
+		return
+	}
+
+	probeDataDir := func() error { return disk.ProbeFolders(dataDir) }
+	d.blobs.disk.AddProbe(blobDir, disk.StoreMark, d.blobs.space, d.store.Probe)
+	d.data.disk.AddProbe(dataDir, disk.DataMark, d.data.space, probeDataDir)
+}
+
+// workers returns the background loops of the blob store and the volumes, which must run as long as the node does.
 func (d *disks) workers() []func(context.Context) error {
 	all := []func(context.Context) error{d.store.Run, d.data.space.Run, d.data.disk.Run}
 	if d.blobs.disk != d.data.disk {

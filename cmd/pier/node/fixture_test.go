@@ -14,22 +14,28 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// run starts a node on a new network in memory, and waits until it accepts pushes. The node stops with the test.
+// run starts a node on a new in-memory network, and waits until it accepts pushes. edit adjusts the default settings.
+// The node is stopped when the test ends.
 func run(t *testing.T, edit func(*config.Config)) *Node {
 	t.Helper()
 	return runOn(t, faultnet.New().Of("node"), edit)
 }
 
-// runOn is like run, but uses the given network. nil is the machine's.
+// runOn is like run, but uses the given network. If network is nil, the node uses real sockets.
 func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
 	t.Helper()
+
 	cfg := config.Default()
-	cfg.DataDir, cfg.Listen, cfg.ClusterListen = filepath.Join(t.TempDir(), "data"), "127.0.0.1:0", "127.0.0.1:0"
+	cfg.DataDir = filepath.Join(t.TempDir(), "data")
+	cfg.Listen = "127.0.0.1:0"
+	cfg.ClusterListen = "127.0.0.1:0"
 	edit(&cfg)
+
 	n, err := New(cfg, Options{Network: network})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
@@ -39,16 +45,18 @@ func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *
 			t.Error(err)
 		}
 	})
+
 	select {
 	case <-n.Ready():
 	case err := <-done:
-		done <- nil
-		t.Fatalf("the node has ended: %v", err)
+		done <- nil // The cleanup function still waits for a result.
+		t.Fatalf("the node stopped before it was ready: %v", err)
 	}
+
 	return n
 }
 
-// controlOf returns a client of a node's control socket.
+// controlOf returns an admin API client that connects to the node's control socket.
 func controlOf(n *Node) *client.Client {
 	return client.New(client.Options{Socket: filepath.Join(n.cfg.DataDir, datadir.SocketFile), Dial: n.opts.dialer()})
 }

@@ -15,43 +15,54 @@ import (
 	"pier/api"
 )
 
-// redirectTimeout limits each request to the port of http-listen. All answers there are short.
+// redirectTimeout limits the duration of each request to the --http-listen port, which sends only short responses.
 const redirectTimeout = 30 * time.Second
 
-// unsentBytes is how much unsent data the kernel buffers for a client that reads slowly. The default is 4 MiB for each
-// connection.
+// unsentBytes limits how much unsent data the kernel buffers for a client that reads slowly. Without this limit, the
+// kernel would buffer up to 4 MiB for each connection.
 const unsentBytes = 1 << 20
 
+// listenTCP opens a TCP listener whose connections inherit the unsentBytes limit.
 func listenTCP(address string) (net.Listener, error) {
-	var failed error
-	cfg := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		err := c.Control(func(fd uintptr) { // the listener's connections inherit the option
-			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes)
-		})
-		return errors.Join(err, failed)
-	}}
-	cfg.SetMultipathTCP(false) // multipath connections don't inherit the option
+	cfg := net.ListenConfig{Control: limitUnsentBytes}
+	cfg.SetMultipathTCP(false) // Multipath connections wouldn't inherit the limit from the listener.
+
 	return cfg.Listen(context.Background(), "tcp", address)
 }
 
+// limitUnsentBytes sets the TCP_NOTSENT_LOWAT option of a socket to unsentBytes.
+func limitUnsentBytes(_, _ string, conn syscall.RawConn) error {
+	var optionErr error
+	err := conn.Control(func(fd uintptr) {
+		optionErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes)
+	})
+
+	return errors.Join(err, optionErr)
+}
+
+// httpServer is an HTTP server together with the listener that it serves.
 type httpServer struct {
 	lis    net.Listener
 	server *http.Server
 }
 
-// run serves until the server is shut down or closed.
+// run serves requests until the server is shut down or closed, and then returns nil.
 func (s *httpServer) run() error {
-	serve := s.server.Serve
+	var err error
 	if s.server.TLSConfig != nil {
-		serve = func(lis net.Listener) error { return s.server.ServeTLS(lis, "", "") }
+		err = s.server.ServeTLS(s.lis, "", "")
+	} else {
+		err = s.server.Serve(s.lis)
 	}
-	if err := serve(s.lis); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serve %s: %w", s.lis.Addr(), err)
+
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
 	}
-	return nil
+
+	return fmt.Errorf("serve %s: %w", s.lis.Addr(), err)
 }
 
-// close breaks all connections.
+// close closes the listener and all connections, without waiting for requests to finish.
 func (s *httpServer) close() {
 	if s.server != nil {
 		_ = s.server.Close()
@@ -61,67 +72,84 @@ func (s *httpServer) close() {
 
 func (s *httpServer) address() string { return s.lis.Addr().String() }
 
-// uiURL returns the address of the web UI for browsers. Without public-url and hostnames it is for this machine only.
+// uiURL returns the URL at which a browser can open the web UI. Unless --public-url or --hostnames is set, the URL is
+// derived from the listen address and may work only on this machine.
 func (n *Node) uiURL() string {
 	settings := n.cfg.Access
 	if settings.PublicURL != "" {
 		return settings.PublicURL
 	}
-	host, port, _ := net.SplitHostPort(n.Address()) // always valid for a listener
-	if ip := net.ParseIP(host); len(settings.Hostnames) > 0 {
+
+	host, port, _ := net.SplitHostPort(n.Address()) // The address of a listener is always well formed.
+	if len(settings.Hostnames) > 0 {
 		host = settings.Hostnames[0]
-	} else if ip.IsUnspecified() {
+	} else if net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
-	return strings.TrimSuffix(n.URL(), n.Address()) + net.JoinHostPort(host, port)
+
+	scheme := strings.TrimSuffix(n.URL(), n.Address())
+	return scheme + net.JoinHostPort(host, port)
 }
 
-// openRedirect binds the HTTP port that sends clients to HTTPS and answers ACME servers, if the settings ask for it.
+// openRedirect binds the --http-listen port, if it is set. That port redirects clients to HTTPS and answers ACME
+// HTTP-01 challenges.
 func (n *Node) openRedirect() error {
 	if n.cfg.Access.HTTPListen == "" {
 		return nil
 	}
+
 	lis, err := n.listen(n.cfg.Access.HTTPListen)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w%s", err, portInUseHint(err, "http-listen"))
 	}
-	_, port, _ := net.SplitHostPort(n.Address()) // always valid for a listener
+
+	_, port, _ := net.SplitHostPort(n.Address()) // The address of a listener is always well formed.
 	redirect := api.HTTPSRedirect{PublicURL: n.cfg.Access.PublicURL, Port: port, Covers: n.parts.certs.Server.Covers}
-	redirect.Challenge, _ = n.parts.certs.Server.(http.Handler) // answers ACME servers
+
+	// With --tls acme, the certificate source is also the handler for challenges.
+	redirect.Challenge, _ = n.parts.certs.Server.(http.Handler)
+
 	server, lis := redirect.Server(lis, n.opts.Resources, n.opts.Logger)
-	server.ReadTimeout, server.WriteTimeout = redirectTimeout, redirectTimeout
+	server.ReadTimeout = redirectTimeout
+	server.WriteTimeout = redirectTimeout
 	server.SetKeepAlivesEnabled(false)
+
 	n.redirect = &httpServer{lis: lis, server: server}
 	n.servers = append(n.servers, n.redirect)
 	return nil
 }
 
-// HTTPAddress returns the address of the setting http-listen, for tests.
+// HTTPAddress returns the HOST:PORT that was bound for --http-listen, which must be set. It is meant for tests.
 func (n *Node) HTTPAddress() string { return n.redirect.address() }
 
-// openHubMirror binds the port for clients that can't name the registry that they want a mirror of.
+// openHubMirror binds the --mirror-listen port, if it is set. That port is a pull-through cache of Docker Hub, for old
+// Docker versions that can't tell a mirror which upstream registry they want.
 func (n *Node) openHubMirror() error {
 	if n.cfg.MirrorListen == "" {
 		return nil
 	}
+
 	lis, err := n.listen(n.cfg.MirrorListen)
 	if err != nil {
 		return fmt.Errorf("listen for the mirror's clients: %w%s", err, portInUseHint(err, "mirror-listen"))
 	}
+
 	server, lis := n.parts.api.HubMirrorServer(lis, n.parts.certs.TLS())
 	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil
 }
 
-// openMonitor binds the port for metrics and probes, if the settings ask for it.
+// openMonitor binds the --metrics-listen port, if it is set. That port serves only metrics and health probes.
 func (n *Node) openMonitor() error {
 	if n.cfg.MetricsListen == "" {
 		return nil
 	}
+
 	lis, err := n.listen(n.cfg.MetricsListen)
 	if err != nil {
 		return fmt.Errorf("listen for metrics and probes: %w%s", err, portInUseHint(err, "metrics-listen"))
 	}
+
 	server, lis := n.parts.api.MonitorServer(lis)
 	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil

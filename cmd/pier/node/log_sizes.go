@@ -1,15 +1,19 @@
 package node
 
-// Both logs may grow to these sizes even when the disk is so full that pushes fail.
+// The Raft log and the audit log may grow to these sizes, in bytes, even when the disk is so full that pushes fail.
 const (
-	// This also limits a leader's memory: for a node that comes back, it reads the whole log into memory if the entries
-	// are large.
+	// raftLogSize also bounds the leader's memory use. If the entries are large, the leader may load the whole log to
+	// send it to a node that is catching up.
 	raftLogSize  = 64 << 20
 	auditLogSize = 256 << 20
 )
 
-// raftLogBytes returns how many bytes of the Raft log are kept: less on a small disk.
-func (p *parts) raftLogBytes() int64 { return min(raftLogSize, p.disks.dataSize/16) }
+// raftLogBytes returns how many bytes of the Raft log to keep. The limit is lower on a small disk.
+func (p *parts) raftLogBytes() int64 {
+	return min(raftLogSize, p.disks.dataSize/16)
+}
 
-// auditLogBytes returns how large the audit log may be.
-func (p *parts) auditLogBytes() int64 { return min(auditLogSize, p.disks.dataSize/64) }
+// auditLogBytes returns how many bytes of the audit log to keep. The limit is lower on a small disk.
+func (p *parts) auditLogBytes() int64 {
+	return min(auditLogSize, p.disks.dataSize/64)
+}

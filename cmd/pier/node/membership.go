@@ -16,71 +16,105 @@ import (
 	"pier/internal/model"
 )
 
-// lifecycle implements admin.Lifecycle.
+// lifecycle implements admin.Lifecycle: the membership changes that stop or restart the whole node.
 type lifecycle struct{ *Node }
 
-// Join makes this node a member of the cluster that created the invite. It stores the new identity and lets Run return
-// ErrRestart; the next start drops the old data. Join refuses if the node's cluster has other nodes. It also refuses if
-// the node has images or users, unless the request allows it to discard them.
+// Join makes this node a member of the cluster that issued the invite. It stores the node's new identity and makes Run
+// return ErrRestart. The old data is deleted at the next start.
+//
+// It returns a conflict error if the node's current cluster has other members, or if the node has images, users or
+// policies and the request doesn't allow discarding them.
 func (l lifecycle) Join(ctx context.Context, r client.JoinRequest) (client.Joined, error) {
 	if l.cfg.ClusterSecretFile != "" {
 		return client.Joined{}, admin.Conflict(
 			"this node uses the setting cluster-secret-file; to join with an invite, remove the setting and restart")
 	}
 	if members := l.parts.cluster.Members(); len(members) > 1 {
-		return client.Joined{}, admin.Conflict(
-			"this node is in a cluster of %d nodes; to move it, run `pier cluster leave`, stop the node, empty its data "+
-				"directory, and start it; then join", len(members))
+		return client.Joined{}, admin.Conflict("this node is in a cluster of %d nodes; to move it, "+
+			"run `pier cluster leave`, stop the node, empty its data directory, and start it; then join", len(members))
 	}
 	if err := cluster.CheckToken(r.Token, time.Now()); err != nil {
 		return client.Joined{}, admin.ClusterError(err)
 	}
-	if !l.parts.leaving.CompareAndSwap(false, true) { // from here on the node refuses pushes, which would be lost
+
+	// From here on the node refuses pushes, because they would be deleted along with the old data.
+	if !l.parts.leaving.CompareAndSwap(false, true) {
 		return client.Joined{}, admin.Conflict("this node is joining a cluster already")
 	}
-	err := l.parts.log.Pause(ctx) // waits for changes in progress
-	var joined cluster.Joined
-	if err == nil {
-		joined, err = l.join(ctx, r)
-	}
+
+	joined, err := l.pauseAndJoin(ctx, r)
 	if err != nil {
 		l.parts.log.Resume()
 		l.parts.leaving.Store(false)
 		return client.Joined{}, err
 	}
+
 	l.end(ErrRestart)
 	return client.Joined{ID: string(joined.ID), ClusterID: joined.ClusterID, Cluster: l.parts.cluster.Advertised()}, nil
 }
 
-func (l lifecycle) join(ctx context.Context, r client.JoinRequest) (cluster.Joined, error) {
-	has, err := repair.ContentsOf(l.parts.state, l.cfg.Access.AdminUser) // the settings add this user to each registry
-	if err != nil {
+// pauseAndJoin waits for the changes in progress, blocks new ones, and then redeems the invite. If it fails, the caller
+// must resume the proposer.
+func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (cluster.Joined, error) {
+	if err := l.parts.log.Pause(ctx); err != nil {
 		return cluster.Joined{}, err
 	}
-	if !has.Empty() && !r.Discard {
-		return cluster.Joined{}, admin.Conflict(
-			"joining would delete the images and users of this node, and its policies; copy the images first, or add --discard")
+
+	if err := l.checkDataLoss(r); err != nil {
+		return cluster.Joined{}, err
 	}
-	if had := repair.Former(l.cfg.DataDir); (had.Images || had.Users) && !r.Discard {
-		return cluster.Joined{}, admin.Conflict(
-			"this node was reset, and joining would delete the images and users that it had before; if the other cluster " +
-				"lacks them, stop this node and run `pier cluster recover`; if not, add --discard")
-	}
+
 	joined, err := cluster.Join(ctx, cluster.JoinConfig{
-		DataDir: l.cfg.DataDir, Token: r.Token, Advertise: l.parts.cluster.Advertised(),
-		Network: cmp.Or(l.opts.Network, transport.System()),
+		DataDir:   l.cfg.DataDir,
+		Token:     r.Token,
+		Advertise: l.parts.cluster.Advertised(),
+		Network:   cmp.Or(l.opts.Network, transport.System()),
 	})
-	err = admin.ClusterError(err)
-	if _, refused := errors.AsType[*apierr.Error](err); err == nil || refused || errors.Is(err, model.ErrUnavailable) {
-		return joined, err
+	if err != nil {
+		return joined, joinError(err)
 	}
-	return joined, apierr.New(http.StatusBadGateway, "NOT_JOINED",
-		"%v; check that this machine reaches the cluster port there; if the address is wrong, restart the node that made "+
-			"the invite with other values of --cluster-listen and --cluster-advertise; then make a new invite", err)
+
+	return joined, nil
 }
 
-// Leave moves this node's duties to others and removes it from the cluster. Run then returns. If the removal fails
-// after the node has stopped accepting clients, the node has to start again.
+// checkDataLoss returns a conflict error if joining would delete data that the request doesn't allow discarding.
+func (l lifecycle) checkDataLoss(r client.JoinRequest) error {
+	// The user from --admin-user is no loss, because that flag creates it in every new registry.
+	current, err := repair.ContentsOf(l.parts.state, l.cfg.Access.AdminUser)
+	if err != nil {
+		return err
+	}
+	if !current.Empty() && !r.Discard {
+		return admin.Conflict("joining would delete the images and users of this node, and its policies; " +
+			"copy the images first, or add --discard")
+	}
+
+	former := repair.Former(l.cfg.DataDir)
+	if (former.Images || former.Users) && !r.Discard {
+		return admin.Conflict("this node was reset, and joining would delete the images and users that it had before; " +
+			"if the other cluster lacks them, stop this node and run `pier cluster recover`; if not, add --discard")
+	}
+
+	return nil
+}
+
+// joinError converts an error from cluster.Join for the admin API. An error that isn't a known refusal most likely
+// means that the other cluster is unreachable, so it gets advice about the network.
+func joinError(err error) error {
+	err = admin.ClusterError(err)
+
+	_, refused := errors.AsType[*apierr.Error](err)
+	if refused || errors.Is(err, model.ErrUnavailable) {
+		return err
+	}
+
+	return apierr.New(http.StatusBadGateway, "NOT_JOINED",
+		"%v; check that this machine reaches the cluster port there; if the address is wrong, restart the node that "+
+			"made the invite with other values of --cluster-listen and --cluster-advertise; then make a new invite", err)
+}
+
+// Leave hands this node's duties over to the other nodes and removes it from the cluster, which makes Run return. If
+// the removal fails after the node has closed its client port, Run returns ErrRestart so that the port is reopened.
 func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	drained := false
 	err := l.parts.cluster.Leave(ctx, r.Force, func() {
@@ -90,5 +124,6 @@ func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	if err != nil && drained {
 		l.end(ErrRestart)
 	}
+
 	return admin.ClusterError(err)
 }

@@ -29,29 +29,31 @@ import (
 	"pier/internal/limits"
 )
 
-// Options has what a node needs besides its settings. The zero value uses the machine's network and writes no log
-// messages.
+// Options holds the dependencies of a node that don't come from its settings. All fields are optional. The zero value
+// uses the machine's network and clock, and discards log messages.
 type Options struct {
-	// Network replaces the machine's network for all listeners, other nodes, OpenID issuers and S3. It may be nil.
+	// Network replaces the machine's network for all listeners, and for connections to other nodes and to services
+	// such as OpenID issuers and S3.
 	Network transport.Network
-	// Logger receives the node's log; nil discards it.
+	// Logger receives the node's log messages.
 	Logger *slog.Logger
-	// LostLogLines returns how many lines of the log were lost. It may be nil.
+	// LostLogLines returns how many log messages Logger has had to drop.
 	LostLogLines func() int64
-	// Resources is what the node may use. The zero value selects the largest limits for clients.
+	// Resources says how much memory and how many open files the node may use. The limits for clients are derived from
+	// it, and the zero value selects the highest limits.
 	Resources limits.Resources
-	// Version is what status and metrics show.
+	// Version is the version of Pier that the node reports in its status and metrics.
 	Version string
-	// Clock is the time for logins, tokens and certificates; nil is the machine's clock. Tests advance it if they need
-	// real sockets, or if months must pass.
+	// Clock replaces time.Now for logins, tokens and certificates. Tests advance it when they can't use synctest's
+	// fake clock, because they need real sockets or because months must pass.
 	Clock func() time.Time
-	// TrailingLogs is the number of log entries that are kept after a snapshot; 0 selects the default.
+	// TrailingLogs is the number of Raft log entries that are kept after a snapshot. Zero selects the default.
 	TrailingLogs uint64
-	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks. It may be nil.
+	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
 	StatDisk func(dir string) (disk.Stats, error)
 }
 
-// newSpace returns the Space of the disk that dir is on.
+// newSpace returns a tracker for the free space on the disk that holds dir.
 func (o Options) newSpace(dir string, reserve disk.Reserve) *disk.Space {
 	space := disk.NewSpace(dir, reserve, o.Logger)
 	if o.StatDisk != nil {
@@ -60,7 +62,7 @@ func (o Options) newSpace(dir string, reserve disk.Reserve) *disk.Space {
 	return space
 }
 
-// listen listens on Network, or with system if there is none.
+// listen opens a listener on o.Network. If that is nil, it calls system to listen on the machine's own network.
 func (o Options) listen(address string, system func(string) (net.Listener, error)) (net.Listener, error) {
 	if o.Network == nil {
 		return system(address)
@@ -68,47 +70,62 @@ func (o Options) listen(address string, system func(string) (net.Listener, error
 	return o.Network.Listen(address)
 }
 
-// dialer returns the function that HTTP clients dial with, or nil for the machine's network.
+// dialer returns the DialContext function for the node's HTTP clients. It returns nil, which selects their default, if
+// the node uses the machine's network.
 func (o Options) dialer() func(context.Context, string, string) (net.Conn, error) {
 	if o.Network == nil {
 		return nil
 	}
-	return func(ctx context.Context, _, address string) (net.Conn, error) { return o.Network.Dial(ctx, address) }
+
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		return o.Network.Dial(ctx, address)
+	}
 }
 
 var (
 	// ErrLeft reports that the data directory belongs to a node that left its cluster or was removed.
 	ErrLeft = cluster.ErrLeft
-	// ErrFoundedAlone reports that the settings name other nodes, but the node has data in a cluster of its own.
+	// ErrFoundedAlone reports that the node is configured to join other nodes, but has already formed a
+	// single-node cluster whose data it would lose by joining.
 	ErrFoundedAlone = cluster.ErrFoundedAlone
-	// ErrRestart reports that the node has joined another cluster, began to leave its cluster and failed, or has a disk
-	// that works again. The caller starts it again with the same settings.
+	// ErrRestart asks the caller of Run to start the node again with the same settings. This is needed after the node
+	// has joined another cluster, after a failed attempt to leave its cluster, and when a failed disk works again.
 	ErrRestart = errors.New("the node must be started again")
 
 	errKilled = errors.New("the node was killed")
 )
 
-// Node is one running Pier. It owns the data directory, the listeners for clients and the parts behind them.
+// Node is a running Pier server. It owns the data directory, the listeners for clients, and the parts that serve them.
 type Node struct {
 	cfg      config.Config
 	opts     Options
 	unlock   func() error
 	resolver *transport.Resolver
-	public   *httpServer
-	redirect *httpServer // nil without a port for HTTP beside HTTPS
-	servers  []*httpServer
 	parts    *parts
-	ended    context.Context         // ends when the node must stop by itself
-	end      context.CancelCauseFunc // with ErrRestart, errKilled, or an error that the node can't recover from
-	// abandoned is set when the parts may hang because the disk doesn't respond. Closing them could block.
+
+	public   *httpServer   // the server for --listen
+	redirect *httpServer   // the server for --http-listen, or nil if that isn't set
+	servers  []*httpServer // all HTTP servers, including public and redirect
+
+	// end makes Run return by canceling ended. The cause is ErrRestart, errKilled, or an error that the node can't
+	// recover from.
+	end   context.CancelCauseFunc
+	ended context.Context
+
+	// abandoned keeps Close from closing the parts after a fatal error, since an unresponsive disk could block that.
 	abandoned bool
 }
 
-// New locks the data directory, binds the listeners and opens all parts. Run or Close must follow.
+// New locks the data directory, binds the listeners and opens all parts of a node. The caller must then call either Run
+// or Close.
+//
+// It fails if the settings are invalid, if a port or the data directory is in use, or if the node's files can't be
+// read. Callers can test for ErrLeft and ErrFoundedAlone.
 func New(cfg config.Config, opts Options) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.LostLogLines == nil {
 		opts.LostLogLines = func() int64 { return 0 }
@@ -116,32 +133,40 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 	if opts.Clock == nil {
 		opts.Clock = time.Now
 	}
+
 	n := &Node{cfg: cfg, opts: opts}
 	n.ended, n.end = context.WithCancelCause(context.Background())
 	if err := n.open(); err != nil {
 		n.Close()
 		return nil, err
 	}
+
 	return n, nil
 }
 
+// open acquires the node's lock, files and listeners. If it fails, Close releases those that it had acquired.
 func (n *Node) open() error {
-	var err error
-	if n.unlock, err = datadir.Open(n.cfg.DataDir, n.cfg.BlobDir, n.cfg.FilesInDataDir()...); err != nil {
+	unlock, err := datadir.Open(n.cfg.DataDir, n.cfg.BlobDir, n.cfg.FilesInDataDir()...)
+	if err != nil {
 		return err
 	}
+	n.unlock = unlock
 	n.resolver = cluster.NewResolver(cmp.Or(n.opts.Network, transport.System()), n.cfg.DataDir)
+
+	// Bind the client port first, because the parts need to know its address.
 	lis, err := n.listen(n.cfg.Listen)
 	if err != nil {
 		return fmt.Errorf("listen for clients: %w%s", err, portInUseHint(err, "listen"))
 	}
 	n.public = &httpServer{lis: lis}
 	n.servers = []*httpServer{n.public}
+
 	n.parts = &parts{cfg: n.cfg, opts: n.opts}
 	if err := n.parts.open(n); err != nil {
 		return advise(err)
 	}
 	n.public.server, n.public.lis = n.parts.api.Server(lis, n.parts.certs.TLS())
+
 	if err := n.openSocket(); err != nil {
 		return err
 	}
@@ -151,38 +176,53 @@ func (n *Node) open() error {
 	if err := n.openMonitor(); err != nil {
 		return err
 	}
+
 	return n.openRedirect()
 }
 
-// listen listens for clients. A host name in the address needs no DNS if an earlier start has resolved it.
+// listen opens a TCP listener for clients. The resolver remembers host names from earlier starts, so the node can bind
+// the address even while DNS is down.
 func (n *Node) listen(address string) (net.Listener, error) {
-	return n.resolver.Bind(address, func(at string) (net.Listener, error) { return n.opts.listen(at, listenTCP) })
+	return n.resolver.Bind(address, func(resolved string) (net.Listener, error) {
+		return n.opts.listen(resolved, listenTCP)
+	})
 }
 
-// Close releases the lock, listeners and files that New opened. It is needed only if Run is never called. Calls after
-// the first do nothing.
+// Close releases the lock, listeners and files that New opened. Run does this before it returns, so Close is needed
+// only for a node that never runs. It is safe to call Close more than once.
 func (n *Node) Close() {
 	if n.parts != nil && !n.abandoned {
 		n.parts.close()
 	}
-	for _, s := range n.servers {
-		s.close()
-	}
+	n.closeServers()
+
 	if n.unlock == nil {
 		return
 	}
+
 	n.resolver.Close()
 	if err := n.unlock(); err != nil {
 		n.opts.Logger.Warn("can't release the data directory", "err", err)
 	}
 }
 
-// Run serves until ctx ends, the node leaves its cluster or joins another one, or a part fails. When ctx ends, it hands
-// leadership over, lets requests finish within the grace period, and returns nil.
+// closeServers closes all listeners and client connections at once, without waiting for requests to finish.
+func (n *Node) closeServers() {
+	for _, s := range n.servers {
+		s.close()
+	}
+}
+
+// Run serves clients until ctx is canceled or the node has to stop, and then closes the node. Call it only once.
+//
+// When ctx is canceled, Run transfers the leadership, gives running requests a grace period to finish, and returns nil.
+// It also returns nil after Kill, and after the node has left its cluster. It returns ErrRestart if the caller should
+// start the node again, and any other error if a part of the node has failed.
 func (n *Node) Run(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
 	defer n.Close()
+
 	for _, s := range n.servers {
 		servers.Go(func() {
 			if err := s.run(); err != nil {
@@ -190,11 +230,14 @@ func (n *Node) Run(ctx context.Context) error {
 			}
 		})
 	}
+
+	// The parts don't run under ctx, because requests still need them during the grace period.
 	runCtx, stop := context.WithCancel(context.Background())
 	defer stop()
 	group, runCtx := errgroup.WithContext(runCtx)
 	group.Go(func() error { return n.parts.run(runCtx) })
 	group.Go(func() error { return n.watchReady(runCtx) })
+
 	tlsCtx, stopTLS := context.WithCancel(runCtx)
 	defer stopTLS()
 	group.Go(func() error { return n.parts.certs.Run(tlsCtx) })
@@ -204,64 +247,94 @@ func (n *Node) Run(ctx context.Context) error {
 	case <-n.ended.Done():
 	case <-runCtx.Done():
 	}
-	result := context.Cause(n.ended)
+
+	cause := context.Cause(n.ended)
+	restarting := errors.Is(cause, ErrRestart)
+
 	switch {
-	case errors.Is(result, errKilled):
-		for _, s := range n.servers {
-			s.close()
-		}
-		n.parts.cluster.Kill()
-		result = nil
-	case result != nil && !errors.Is(result, ErrRestart):
-		result = advise(result)
-		n.opts.Logger.Error("the node has to stop", "err", result)
-		for _, s := range n.servers { // first: without its cluster, the node would answer from old state
-			s.close()
-		}
-		n.parts.cluster.Kill()
+	case errors.Is(cause, errKilled):
+		n.disconnect()
+		cause = nil
+
+	case cause != nil && !restarting:
+		cause = advise(cause)
+		n.opts.Logger.Error("the node has to stop", "err", cause)
+
+		n.disconnect()
 		stop()
-		n.abandon(func() { _ = group.Wait(); n.parts.close() })
-		return result
-	case result != nil || ctx.Err() != nil:
-		stopTLS() // before the cluster stops, since an interrupted ACME order is recorded in the state
+		n.abandon(func() {
+			_ = group.Wait()
+			n.parts.close()
+		})
+		return cause
+
+	case restarting || ctx.Err() != nil:
+		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
+		stopTLS()
 		n.drain(n.servers...)
 	}
+
 	stop()
-	switch err := group.Wait(); {
-	case errors.Is(err, cluster.ErrLeft):
-		n.opts.Logger.Info("this node has left its cluster")
-	case err != nil && !errors.Is(err, context.Canceled):
-		if !errors.Is(result, ErrRestart) {
-			return err
-		}
-		n.opts.Logger.Error("a part of the node failed as it stopped", "err", err)
-	}
-	return result
+	return n.exitError(cause, group.Wait())
 }
 
+// disconnect abruptly cuts the node off from its clients and its cluster. The clients go first, because without its
+// cluster the node would answer them from stale state.
+func (n *Node) disconnect() {
+	n.closeServers()
+	n.parts.cluster.Kill()
+}
+
+// exitError decides what Run returns. cause is ErrRestart or nil, and partsErr is the error with which the parts
+// stopped. A pending restart takes precedence over a part's failure, which is then only logged.
+func (n *Node) exitError(cause, partsErr error) error {
+	if errors.Is(partsErr, cluster.ErrLeft) {
+		n.opts.Logger.Info("this node has left its cluster")
+		return cause
+	}
+
+	if partsErr == nil || errors.Is(partsErr, context.Canceled) {
+		return cause
+	}
+
+	if errors.Is(cause, ErrRestart) {
+		n.opts.Logger.Error("a part of the node failed as it stopped", "err", partsErr)
+		return cause
+	}
+
+	return partsErr
+}
+
+// watchReady waits until the node is ready, and then logs its URLs and any security warning.
 func (n *Node) watchReady(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
+		return nil
 	case <-n.parts.cluster.Ready():
-		n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
-		// Not earlier: the state may lack the cluster's users until now.
-		if problem, remedy := doctor.Exposure(n.cfg, n.parts.state); problem != "" {
-			n.opts.Logger.Warn(problem, "remedy", remedy, "listen", n.cfg.Listen)
-		}
-		if n.cfg.UI {
-			n.opts.Logger.Info("open the web UI in a browser", "url", n.uiURL())
-		}
 	}
+
+	n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
+
+	// This check can't run earlier, because a node that isn't ready may not have received the cluster's users yet.
+	if problem, remedy := doctor.Exposure(n.cfg, n.parts.state); problem != "" {
+		n.opts.Logger.Warn(problem, "remedy", remedy, "listen", n.cfg.Listen)
+	}
+
+	if n.cfg.UI {
+		n.opts.Logger.Info("open the web UI in a browser", "url", n.uiURL())
+	}
+
 	return nil
 }
 
-// Kill ends the node as if its process had been killed. Run then returns.
+// Kill stops the node without a graceful shutdown, as if its process had been killed. It doesn't wait for Run to
+// return.
 func (n *Node) Kill() { n.end(errKilled) }
 
-// Ready is closed once this node is a member of its cluster and accepts pushes.
+// Ready returns a channel that is closed once this node is a member of its cluster and accepts pushes.
 func (n *Node) Ready() <-chan struct{} { return n.parts.cluster.Ready() }
 
-// URL returns the URL for clients.
+// URL returns the base URL of the client port, such as "http://127.0.0.1:5000".
 func (n *Node) URL() string {
 	if n.cfg.Access.Secure() {
 		return "https://" + n.Address()
@@ -269,60 +342,66 @@ func (n *Node) URL() string {
 	return "http://" + n.Address()
 }
 
-// Address returns the host and port for clients.
+// Address returns the HOST:PORT on which the node listens for clients.
 func (n *Node) Address() string { return n.public.address() }
 
-// ClusterAddress returns the host and port of the cluster port.
+// ClusterAddress returns the HOST:PORT on which the node listens for other nodes.
 func (n *Node) ClusterAddress() string { return n.parts.cluster.Addr() }
 
 // ID returns the node's Raft ID.
 func (n *Node) ID() string { return string(n.parts.cluster.ID()) }
 
-// Name returns the setting name.
+// Name returns the node's name, as set with --name.
 func (n *Node) Name() string { return n.cfg.Name }
 
-// Cluster returns the node's consensus part, for tests.
+// Cluster returns the part of the node that handles consensus and membership. It is meant for tests.
 func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 
-// State returns the replicated state, for tests.
+// State returns the node's copy of the replicated state. It is meant for tests.
 func (n *Node) State() *fsm.State { return n.parts.state }
 
-// Disk returns the disk of the data directory, for tests.
+// Disk returns the disk that holds the data directory. It is meant for tests.
 func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }
 
-// Images returns the images of the cluster, as this node serves them.
+// Images returns the part of the node that pushes, pulls and deletes images.
 func (n *Node) Images() *images.Images { return n.parts.images }
 
 // Blobs returns the part of the node that stores and replicates blobs.
 func (n *Node) Blobs() *blobsync.Sync { return n.parts.blobs }
 
-// Mirror returns the upstreams of the cluster, as this node uses them.
+// Mirror returns the part of the node that caches and syncs images from upstream registries.
 func (n *Node) Mirror() *mirror.Mirror { return n.parts.mirror }
 
-// Exposure returns the security problem of this node's access from other machines, or "" if there is none.
+// Exposure returns a warning if other machines can access the node in an insecure way, and "" otherwise. See
+// doctor.Exposure.
 func (n *Node) Exposure() string {
 	problem, _ := doctor.Exposure(n.cfg, n.parts.state)
 	return problem
 }
 
-// CertificateFault returns why the configured certificate isn't in use, or nil. It is for tests of nodes with HTTPS.
+// CertificateFault returns the error that keeps the node from using its configured TLS certificate, or nil if there is
+// none. It is meant for tests, and must be called only on nodes that serve HTTPS.
 func (n *Node) CertificateFault() error { return n.parts.certs.Server.Fault() }
 
-// advise adds the remedy to errors that would recur after a restart.
+// advise appends repair instructions to the errors that a restart wouldn't fix. It returns other errors unchanged.
 func advise(err error) error {
-	switch damaged := new(boltfile.DamagedError); {
-	case errors.As(err, &damaged) && filepath.Base(damaged.Path) != datadir.StateFile:
+	if damaged, ok := errors.AsType[*boltfile.DamagedError](err); ok {
+		if filepath.Base(damaged.Path) == datadir.StateFile {
+			return fmt.Errorf("%w; %s", err, datadir.LostState)
+		}
 		return fmt.Errorf("%w; %s", err, cluster.Repair)
-	case errors.As(err, &damaged):
-		return fmt.Errorf("%w; %s", err, datadir.LostState)
-	case errors.Is(err, fsm.ErrOverwritten), errors.Is(err, raftlog.ErrOverwritten):
+	}
+
+	if errors.Is(err, fsm.ErrOverwritten) || errors.Is(err, raftlog.ErrOverwritten) {
 		return fmt.Errorf("%w: nodes with lost or restored disks formed a majority, and may lack acknowledged "+
 			"changes; keep a copy of this node's data directory, then %s", err, cluster.StartAnew)
 	}
+
 	return err
 }
 
-// portInUseHint names the setting to change if another program uses the port.
+// portInUseHint returns advice to append to an "address already in use" error, and "" for any other error. setting
+// names the flag that selects the port.
 func portInUseHint(err error, setting string) string {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return "; stop the program that uses it, or choose another port with --" + setting

@@ -30,7 +30,7 @@ import (
 	"pier/internal/disk"
 )
 
-// parts holds the connected parts of a node.
+// parts holds the components that make up a node.
 type parts struct {
 	cfg     config.Config
 	opts    Options
@@ -46,55 +46,113 @@ type parts struct {
 	certs   *certs.Set
 	keys    atomic.Pointer[auth.Keys]
 	api     *api.API
-	joined  atomic.Bool // the state has a record of this node
-	leaving atomic.Bool // this node is about to join another cluster
+
+	// joined is set once the replicated state is known to list this node as a member.
+	joined atomic.Bool
+	// leaving is set while this node is giving up its own cluster to join another one.
+	leaving atomic.Bool
 }
 
+// clusterConfig returns the configuration of the cluster part. peers handles the HTTP requests of other nodes.
 func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Handler) cluster.Config {
 	return cluster.Config{
-		DataDir: p.cfg.DataDir, Name: p.cfg.Name, Listen: p.cfg.ClusterListen, Advertise: p.cfg.ClusterAdvertise,
-		API: cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise), Join: p.cfg.Join, BootstrapExpect: p.cfg.BootstrapExpect,
-		Secrets: secrets, SecretFile: p.cfg.SecretFile(), OnSecrets: p.useSecrets,
-		Network: p.opts.Network, Resolver: n.resolver, RaftTimeout: p.cfg.RaftTimeout, MaxVoters: p.cfg.MaxVoters,
-		RepairDelay: p.cfg.RepairDelay, TrailingLogs: p.opts.TrailingLogs, TrailingBytes: p.raftLogBytes(),
-		Zone: p.cfg.Zone, Capacity: p.disks.capacity, NonVoter: !p.cfg.Voter,
+		Name:     p.cfg.Name,
+		Version:  p.opts.Version,
+		Zone:     p.cfg.Zone,
+		Capacity: p.disks.capacity,
+		NonVoter: !p.cfg.Voter,
+
+		Listen:      p.cfg.ClusterListen,
+		Advertise:   p.cfg.ClusterAdvertise,
+		API:         cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise),
+		Network:     p.opts.Network,
+		Resolver:    n.resolver,
+		PeerHandler: peers,
+
+		Secrets:    secrets,
+		SecretFile: p.cfg.SecretFile(),
+		OnSecrets:  p.useSecrets,
+
+		Join:             p.cfg.Join,
+		BootstrapExpect:  p.cfg.BootstrapExpect,
+		RaftTimeout:      p.cfg.RaftTimeout,
+		MaxVoters:        p.cfg.MaxVoters,
+		RepairDelay:      p.cfg.RepairDelay,
 		ReplicationFlags: p.cfg.ReplicationFlags(),
-		Version:          p.opts.Version, PeerHandler: peers, Figures: p.clusterFigures,
-		Disk: p.disks.data.disk, Fatal: n.end, MakeRoom: p.disks.data.space.MakeRoom, Logger: p.opts.Logger,
+
+		DataDir:       p.cfg.DataDir,
+		Disk:          p.disks.data.disk,
+		MakeRoom:      p.disks.data.space.MakeRoom,
+		TrailingLogs:  p.opts.TrailingLogs,
+		TrailingBytes: p.raftLogBytes(),
+
+		Figures: p.clusterFigures,
+		Fatal:   n.end,
+		Logger:  p.opts.Logger,
 	}
 }
 
+// apiConfig returns the configuration of the HTTP API.
 func (p *parts) apiConfig(n *Node) api.Config {
 	settings := p.cfg.Access
 	cfg := api.Config{
 		Node: p.self(),
 		Options: admin.Options{
-			CA: p.certs.CA, Doctor: p.doctor().Examine, SharedSettings: p.sharedSettings, Audit: p.audit,
-			Exposure: n.Exposure, URL: n.uiURL(), Webhooks: p.hooks,
+			CA:             p.certs.CA,
+			Doctor:         p.doctor().Examine,
+			SharedSettings: p.sharedSettings,
+			Audit:          p.audit,
+			Exposure:       n.Exposure,
+			URL:            n.uiURL(),
+			Webhooks:       p.hooks,
 		},
-		Access: access.Config{
-			Network: access.Network{
-				PublicURL: settings.PublicURL, Proxies: settings.Proxies(),
-				Names: p.cfg.CertificateNames, RequireHTTPS: !settings.InsecureHTTP,
-			},
-			Keys: p.keys.Load, ClientCerts: p.certs.Clients, Closed: p.cfg.StartsClosed(),
-			Now: p.opts.Clock, Dial: p.opts.dialer(), TokenTTL: settings.TokenTTL,
-		},
-		MaxInFlight: p.cfg.MaxInFlight, Figures: p.apiFigures, MetricsPublic: settings.MetricsPublic, Ready: p.ready,
-		DiskUsage: p.diskUsage, HistoryFile: filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
-		Resources: p.opts.Resources, UI: p.cfg.UI, Version: p.opts.Version, CORSOrigins: settings.CORSOrigins,
+		Access:      p.accessConfig(),
+		CORSOrigins: settings.CORSOrigins,
+		MaxInFlight: p.cfg.MaxInFlight,
+		Resources:   p.opts.Resources,
+		UI:          p.cfg.UI,
+		Version:     p.opts.Version,
+
+		Ready:         p.ready,
+		CaughtUp:      p.caughtUp,
+		Figures:       p.apiFigures,
+		MetricsPublic: settings.MetricsPublic,
+		DiskUsage:     p.diskUsage,
+		HistoryFile:   filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
 	}
-	cfg.CaughtUp = p.caughtUp
+
 	if settings.PublicURL != "" || len(settings.Hostnames) > 0 {
 		cfg.Options.PublicURL = n.uiURL()
 	}
 	if p.cfg.AccessLog {
 		cfg.AccessLog = p.opts.Logger
 	}
+
 	return cfg
 }
 
-// sharedSettings returns the values in use of the settings that must be the same on all nodes.
+// accessConfig returns the configuration for authenticating clients.
+func (p *parts) accessConfig() access.Config {
+	settings := p.cfg.Access
+
+	return access.Config{
+		Network: access.Network{
+			PublicURL:    settings.PublicURL,
+			Proxies:      settings.Proxies(),
+			Names:        p.cfg.CertificateNames,
+			RequireHTTPS: !settings.InsecureHTTP,
+		},
+		Keys:        p.keys.Load,
+		ClientCerts: p.certs.Clients,
+		Closed:      p.cfg.StartsClosed(),
+		Now:         p.opts.Clock,
+		Dial:        p.opts.dialer(),
+		TokenTTL:    settings.TokenTTL,
+	}
+}
+
+// sharedSettings returns the effective values of the settings that must be the same on all nodes. The replication
+// settings come from the cluster, since the flags only give their initial values.
 func (p *parts) sharedSettings() map[string]string {
 	replication := p.cluster.Replication()
 
@@ -105,68 +163,113 @@ func (p *parts) sharedSettings() map[string]string {
 	return inUse.Shared()
 }
 
-// self returns what the API knows of this node and its peers.
+// self tells the API who this node is and how to reach the other nodes.
 func (p *parts) self() access.Node {
 	return access.Node{
-		ID: p.cluster.ID(), Name: p.cfg.Name, Relay: p.cluster.Transport(), Alive: p.cluster.IsUp, Logger: p.opts.Logger,
+		ID:     p.cluster.ID(),
+		Name:   p.cfg.Name,
+		Relay:  p.cluster.Transport(),
+		Alive:  p.cluster.IsUp,
+		Logger: p.opts.Logger,
 	}
 }
 
+// certsConfig returns the configuration of the TLS certificates for the client port.
 func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
-	a := p.cfg.Access
+	settings := p.cfg.Access
+
 	return certs.Config{
-		Mode: a.TLS, CertFile: a.TLSCert, KeyFile: a.TLSKey, ClientCAFile: a.TLSClientCA, Seeds: secrets.AuthoritySeeds(),
-		Hostnames: p.cfg.CertificateNames, Now: p.opts.Clock, Logger: p.opts.Logger,
+		Mode:         settings.TLS,
+		CertFile:     settings.TLSCert,
+		KeyFile:      settings.TLSKey,
+		ClientCAFile: settings.TLSClientCA,
+		Seeds:        secrets.AuthoritySeeds(),
+		Hostnames:    p.cfg.CertificateNames,
+		Now:          p.opts.Clock,
+		Logger:       p.opts.Logger,
 		ACME: certs.ACMEConfig{
 			Config: acme.Config{
-				Names: a.Hostnames, Directory: a.ACMEDirectory, Email: a.ACMEEmail, HTTP01: a.HTTPListen != "",
+				Names:     settings.Hostnames,
+				Directory: settings.ACMEDirectory,
+				Email:     settings.ACMEEmail,
+				HTTP01:    settings.HTTPListen != "",
 				UserAgent: "pier/" + p.opts.Version,
 			},
-			CAFile: a.ACMECAFile, NodeName: p.cfg.Name,
-			Records: certs.ACMEStore{State: p.state, Log: p.log, Cluster: p.cluster},
+			CAFile:   settings.ACMECAFile,
+			NodeName: p.cfg.Name,
+			Records:  certs.ACMEStore{State: p.state, Log: p.log, Cluster: p.cluster},
 		},
 	}
 }
 
+// doctor returns the checker that examines this node for `pier doctor`.
 func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
-		Config: p.cfg, Cluster: p.cluster, State: p.state, Blobs: p.blobs, Certs: p.certs, Audit: p.audit,
-		DataSpace: p.disks.data.space, BlobSpace: p.disks.blobs.space, Now: p.opts.Clock, Resources: p.opts.Resources,
+		Config:       p.cfg,
+		Cluster:      p.cluster,
+		State:        p.state,
+		Blobs:        p.blobs,
+		Certs:        p.certs,
+		Audit:        p.audit,
+		DataSpace:    p.disks.data.space,
+		BlobSpace:    p.disks.blobs.space,
+		Now:          p.opts.Clock,
+		Resources:    p.opts.Resources,
 		LostLogLines: p.opts.LostLogLines,
 	}
 }
 
-// run runs the parts until ctx ends or one fails.
+// run runs the background work of all parts until ctx is canceled or one of them fails.
 func (p *parts) run(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
-	for _, run := range append(p.disks.workers(),
-		p.blobs.Run, p.audit.Run, p.cluster.Run, p.images.Run, p.images.Reports.Run,
-		p.mirror.Run, p.hooks.Sender.Run, p.api.Run, p.addFirstUser) {
-		group.Go(func() error { return run(ctx) })
-	}
-	if err := group.Wait(); !errors.Is(err, context.Canceled) {
-		return err
-	}
-	return nil
-}
+	workers := append(p.disks.workers(),
+		p.blobs.Run,
+		p.audit.Run,
+		p.cluster.Run,
+		p.images.Run,
+		p.images.Reports.Run,
+		p.mirror.Run,
+		p.hooks.Sender.Run,
+		p.api.Run,
+		p.addFirstUser,
+	)
 
-// addFirstUser adds the administrator of the settings, once this node is a member of its cluster.
-func (p *parts) addFirstUser(ctx context.Context) error {
-	a := p.cfg.Access
-	if a.AdminUser == "" {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, worker := range workers {
+		group.Go(func() error { return worker(ctx) })
+	}
+
+	err := group.Wait()
+	if errors.Is(err, context.Canceled) {
 		return nil
 	}
+
+	return err
+}
+
+// addFirstUser waits until the node is ready, and then creates the administrator that --admin-user names.
+func (p *parts) addFirstUser(ctx context.Context) error {
+	settings := p.cfg.Access
+	if settings.AdminUser == "" {
+		return nil
+	}
+
 	select {
 	case <-ctx.Done():
 		return nil
 	case <-p.cluster.Ready():
 	}
-	return access.FirstUser{
-		Name: a.AdminUser, PasswordFile: a.AdminPasswordFile, State: p.state, Log: p.log, Logger: p.opts.Logger,
-	}.Run(ctx)
+
+	firstUser := access.FirstUser{
+		Name:         settings.AdminUser,
+		PasswordFile: settings.AdminPasswordFile,
+		State:        p.state,
+		Log:          p.log,
+		Logger:       p.opts.Logger,
+	}
+	return firstUser.Run(ctx)
 }
 
-// close releases the files. Call it after run has returned, or if run is never called.
+// close releases the files and locks that the parts hold. It must not be called while run is running.
 func (p *parts) close() {
 	if p.cluster != nil {
 		p.cluster.Close()
@@ -177,54 +280,84 @@ func (p *parts) close() {
 	p.disks.close()
 }
 
-// clusterFigures returns what `pier cluster status` shows of this node.
+// clusterFigures returns the storage statistics that `pier cluster status` shows for this node.
 func (p *parts) clusterFigures() cluster.Figures {
-	f := p.blobs.Stats()
-	out := cluster.Figures{
-		Blobs: f.Blobs, BlobsMissing: f.Missing, MissingFor: f.OldestMissing, Bytes: f.Bytes, DiskFree: f.DiskFree,
-		MissingBytes: f.MissingBytes, Surplus: f.Surplus, Displaced: f.Displaced, CacheBytes: f.CacheBytes,
-		LowOnSpace: p.blobs.LacksRoom(), Fetching: p.blobs.IsFetching(),
+	blobs := p.blobs.Stats()
+	stats := cluster.Figures{
+		Blobs:        blobs.Blobs,
+		BlobsMissing: blobs.Missing,
+		MissingFor:   blobs.OldestMissing,
+		Bytes:        blobs.Bytes,
+		DiskFree:     blobs.DiskFree,
+		MissingBytes: blobs.MissingBytes,
+		Surplus:      blobs.Surplus,
+		Displaced:    blobs.Displaced,
+		CacheBytes:   blobs.CacheBytes,
+		LowOnSpace:   p.blobs.LacksRoom(),
+		Fetching:     p.blobs.IsFetching(),
 	}
+
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
-		out.Room = max(0, usage.Free-usage.Reserve)
+		stats.Room = max(0, usage.Free-usage.Reserve)
 	}
-	if err := p.blobs.CheckDisks(context.Background()); errors.Is(err, disk.ErrNoSpace) {
-		out.Full = true
+
+	err := p.blobs.CheckDisks(context.Background())
+	if errors.Is(err, disk.ErrNoSpace) {
+		stats.Full = true
 	} else if err != nil {
-		out.DiskFault = err.Error()
+		stats.DiskFault = err.Error()
 	}
-	return out
+
+	return stats
 }
 
-// diskUsage returns zero if the disk of the blobs can't be measured.
+// diskUsage returns the usage of the disk that holds the blobs, or the zero value if it can't be measured.
 func (p *parts) diskUsage() disk.Usage {
 	usage, _ := p.disks.blobs.space.Usage()
 	return usage
 }
 
-// apiFigures returns what /metrics shows.
+// apiFigures returns the statistics that /metrics exposes. Values that can't be read from the state are left at zero.
 func (p *parts) apiFigures() api.Figures {
-	f := p.blobs.Stats()
-	// If every node holds all blobs, the state has the exact number. The disk also has blobs that were deleted lately.
-	if counts, err := p.state.Counts(); err == nil && p.cluster.Replication().Replicas == 0 && p.disks.capacity > 0 {
-		f.Wanted = int64(counts.Blobs)
+	// If this node should hold every blob, the state knows exactly how many that is. The count from the disk is less
+	// accurate, because it includes recently deleted blobs.
+	blobs := p.blobs.Stats()
+	holdsAllBlobs := p.cluster.Replication().Replicas == 0 && p.disks.capacity > 0
+	if counts, err := p.state.Counts(); err == nil && holdsAllBlobs {
+		blobs.Wanted = int64(counts.Blobs)
 	}
-	collection, _ := p.state.Collection() // zero if the state can't be read
-	_, hasLeader := p.cluster.Leader()
+
+	collection, _ := p.state.Collection()
 	clusterID, _ := p.state.Setting(fsm.SettingClusterID)
+
+	_, hasLeader := p.cluster.Leader()
 	members := p.cluster.Members()
 	voters := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.Role == "nonvoter" })
+
 	return api.Figures{
-		Version: p.opts.Version, Name: p.cfg.Name, ClusterID: clusterID, HasLeader: hasLeader,
-		Nodes: len(members), Voters: len(voters), Disk: p.diskUsage(), LastBackup: p.state.LastBackup(),
-		Collection: collection, Stats: f, RaftTerm: p.cluster.Term(), RaftRole: p.cluster.Role(),
-		RaftApplied: p.state.AppliedIndex(), StateInstalls: p.state.Installs(),
-		RaftVoting:      p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
+		Version:      p.opts.Version,
+		Name:         p.cfg.Name,
+		Zone:         p.cfg.Zone,
+		LostLogLines: p.opts.LostLogLines(),
+
+		ClusterID:       clusterID,
+		HasLeader:       hasLeader,
+		Nodes:           len(members),
+		Voters:          len(voters),
 		UnresolvedNames: p.cluster.UnresolvedCount(),
-		DiskWritable:    p.blobs.Fault() == nil,
-		DiskWaiting:     max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
-		LostLogLines:    p.opts.LostLogLines(),
-		Zone:            p.cfg.Zone,
-		Capacity:        p.disks.capacity,
+
+		RaftTerm:      p.cluster.Term(),
+		RaftRole:      p.cluster.Role(),
+		RaftVoting:    p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
+		RaftApplied:   p.state.AppliedIndex(),
+		StateInstalls: p.state.Installs(),
+
+		Stats:        blobs,
+		Capacity:     p.disks.capacity,
+		Disk:         p.diskUsage(),
+		DiskWritable: p.blobs.Fault() == nil,
+		DiskWaiting:  max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
+		Collection:   collection,
+		LastBackup:   p.state.LastBackup(),
 	}
 }

@@ -9,25 +9,33 @@ import (
 	"pier/internal/model"
 )
 
-// ready returns nil when this node can serve pulls, or with push also pushes.
+// ready returns nil if this node can serve pulls, and otherwise the reason why it can't. If push is true, the node must
+// also be able to accept pushes.
 func (p *parts) ready(push bool) error {
-	if err := p.serves(); err != nil || !push {
+	if err := p.serves(); err != nil {
 		return err
 	}
-	if err := p.blobs.CheckDisks(context.Background()); err != nil { // first, since it may be why there is no leader
+	if !push {
+		return nil
+	}
+
+	// Check the disks first, because a disk failure may be the reason why there is no leader.
+	if err := p.blobs.CheckDisks(context.Background()); err != nil {
 		return err
 	}
+
 	if _, ok := p.cluster.Leader(); !ok {
 		return errors.New("the cluster has no leader: pushes wait for a majority of its nodes")
 	}
 	if !p.cluster.IsReady() {
 		return errors.New("the cluster has not recorded this node's start yet")
 	}
+
 	return p.blobs.CheckPush(context.Background())
 }
 
-// serves returns nil when this node may answer clients: its state has a record of this node, and the node wasn't
-// removed. Without such a record the state may be empty, which means no users and no images.
+// serves returns nil if this node may answer clients, which requires that it hasn't been removed and that its state
+// lists it as a member. Until then the state may be empty, and the registry would appear to have no users or images.
 func (p *parts) serves() error {
 	if err := p.cluster.MembershipError(); err != nil {
 		return err
@@ -38,19 +46,24 @@ func (p *parts) serves() error {
 	if p.joined.Load() {
 		return nil
 	}
+
 	nodes, err := p.state.Nodes()
 	if err != nil {
 		return err
 	}
+
 	self := p.cluster.ID()
-	if !slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == self }) {
+	isMember := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == self })
+	if !isMember {
 		return api.ErrStarting
 	}
+
 	p.joined.Store(true)
 	return nil
 }
 
-// caughtUp returns nil when this node has the state, the vote and the blobs that it should have after its start.
+// caughtUp returns nil once this node has caught up after starting: its state is current, it votes if it should, and it
+// has the blobs that are assigned to it.
 func (p *parts) caughtUp() error {
 	if err := p.cluster.CheckRejoined(); err != nil {
 		return err

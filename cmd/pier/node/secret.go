@@ -14,7 +14,7 @@ import (
 	"pier/internal/disk"
 )
 
-// warnReadable logs a warning if every user of this machine can use the cluster's secret.
+// warnReadable logs a warning if the cluster secret file is accessible to all users of this machine.
 func warnReadable(cfg config.Config, logger *slog.Logger) {
 	path := cfg.SecretFile()
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o007 != 0 {
@@ -23,57 +23,89 @@ func warnReadable(cfg config.Config, logger *slog.Logger) {
 	}
 }
 
-// loadSecrets reads the cluster's secrets. If the file is missing, it copies initial-secret-file. Without that
-// setting it creates a new secret. But if the cluster has other nodes, it fails, since this node needs their secret.
+// loadSecrets reads the cluster secrets, creating their file first if it doesn't exist. hasOthers says whether the
+// cluster has other members.
 func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 	path := cfg.SecretFile()
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) && cfg.InitialSecretFile != "" {
-		initial, err := transport.LoadSecrets(cfg.InitialSecretFile)
-		if err == nil {
-			err = createSecretFile(path, initial)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("copy initial-secret-file to the data directory: %w", err)
-		}
-	} else if errors.Is(err, os.ErrNotExist) {
-		if hasOthers {
-			return nil, fmt.Errorf("%s with the cluster's secret is missing: copy it from another node; "+
-				"if all nodes have lost it, run `pier cluster recover` on the one with the newest state (`--dry-run` shows it) "+
-				"and start it, run `pier cluster rejoin` on the others, and copy its new secret to them", path)
-		}
-		if err := createSecretFile(path, transport.Secrets{transport.NewSecret()}); err != nil {
-			return nil, fmt.Errorf("make a cluster secret (the file %s is missing): %w", path, err)
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		if err := initSecretFile(cfg, hasOthers); err != nil {
+			return nil, err
 		}
 	}
+
 	secrets, err := transport.LoadSecrets(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster secret: %w", err)
 	}
+
 	return secrets, nil
 }
 
-// createSecretFile never replaces a file, because nodes that share a volume may start at the same time.
-func createSecretFile(path string, secrets transport.Secrets) error {
-	fresh := path + "." + uuid.NewString()
-	defer func() { _ = os.Remove(fresh) }()
-	err := transport.SaveSecrets(fresh, secrets)
-	if err == nil {
-		err = disk.RenameNew(fresh, path)
+// initSecretFile creates the missing secret file, by copying --initial-secret-file or else by generating a new secret.
+// It refuses to generate one if the cluster has other members, because they wouldn't accept it.
+func initSecretFile(cfg config.Config, hasOthers bool) error {
+	path := cfg.SecretFile()
+
+	if cfg.InitialSecretFile != "" {
+		if err := copySecretFile(cfg.InitialSecretFile, path); err != nil {
+			return fmt.Errorf("copy initial-secret-file to the data directory: %w", err)
+		}
+		return nil
 	}
+
+	if hasOthers {
+		return fmt.Errorf("%s with the cluster's secret is missing: copy it from another node; "+
+			"if all nodes have lost it, run `pier cluster recover` on the one with the newest state "+
+			"(`--dry-run` shows it) and start it, run `pier cluster rejoin` on the others, "+
+			"and copy its new secret to them", path)
+	}
+
+	if err := createSecretFile(path, transport.Secrets{transport.NewSecret()}); err != nil {
+		return fmt.Errorf("make a cluster secret (the file %s is missing): %w", path, err)
+	}
+
+	return nil
+}
+
+func copySecretFile(source, destination string) error {
+	secrets, err := transport.LoadSecrets(source)
+	if err != nil {
+		return err
+	}
+
+	return createSecretFile(destination, secrets)
+}
+
+// createSecretFile writes secrets to path, unless that file already exists. Nodes that share a volume may start at the
+// same time, and must all use the secret that was written first.
+func createSecretFile(path string, secrets transport.Secrets) error {
+	tempPath := path + "." + uuid.NewString()
+	defer func() { _ = os.Remove(tempPath) }()
+
+	if err := transport.SaveSecrets(tempPath, secrets); err != nil {
+		return err
+	}
+
+	err := disk.RenameNew(tempPath, path)
 	if errors.Is(err, os.ErrExist) {
 		return nil
 	}
+
 	return err
 }
 
-// useSecrets derives the token keys and the CA of --tls auto from the cluster's secrets.
+// useSecrets updates what is derived from the cluster secrets: the keys that sign tokens, and the CA of --tls auto.
 func (p *parts) useSecrets(secrets transport.Secrets) error {
 	keys, err := auth.NewKeys(secrets.TokenSeeds())
-	if err == nil {
-		err = p.certs.SetSeeds(secrets.AuthoritySeeds())
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		p.keys.Store(keys) // forgets the tokens that were verified with older keys
+
+	if err := p.certs.SetSeeds(secrets.AuthoritySeeds()); err != nil {
+		return err
 	}
-	return err
+
+	// Replacing the keys also drops the cache of tokens that were verified with the old ones.
+	p.keys.Store(keys)
+	return nil
 }

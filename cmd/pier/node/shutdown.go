@@ -9,21 +9,24 @@ import (
 const (
 	// gracePeriod is how long requests may take to finish when the node stops.
 	gracePeriod = 10 * time.Second
-	// reportTime is how long a stopping node tries to report the latest pulls.
+	// reportTime is how long a stopping node may take to tell the cluster which images were pulled recently.
 	reportTime = 2 * time.Second
 )
 
-// drain hands leadership over and lets servers finish their requests, within the grace period. The servers accept no
-// new ones.
+// drain shuts the given servers down gracefully and transfers the leadership to another node. The servers stop
+// accepting requests, and those in progress have until the end of the grace period to finish.
 func (n *Node) drain(servers ...*httpServer) {
 	n.opts.Logger.Info("stopping: finishing the requests in progress")
+
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
-	report, stop := context.WithTimeout(ctx, reportTime)
-	if err := n.parts.images.Leases.ReportPulls(report); err != nil {
+
+	reportCtx, cancelReport := context.WithTimeout(ctx, reportTime)
+	if err := n.parts.images.Leases.ReportPulls(reportCtx); err != nil {
 		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
 	}
-	stop()
+	cancelReport()
+
 	var group sync.WaitGroup
 	group.Go(func() {
 		if err := n.parts.cluster.ResignLeadership(ctx); err != nil {
@@ -36,15 +39,17 @@ func (n *Node) drain(servers ...*httpServer) {
 	group.Wait()
 }
 
-// abandon calls the function end. It returns after the grace period at the latest, even if a broken disk blocks that
-// call.
-func (n *Node) abandon(end func()) {
+// abandon runs cleanup after a fatal error, but waits for it no longer than the grace period, because a broken disk
+// could block it forever.
+func (n *Node) abandon(cleanup func()) {
 	n.abandoned = true
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		end()
+		cleanup()
 	}()
+
 	select {
 	case <-done:
 	case <-time.After(gracePeriod):

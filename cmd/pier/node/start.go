@@ -26,124 +26,196 @@ import (
 	"pier/images/webhook"
 )
 
-// open opens the parts. The caller closes them, also after an error.
+// open creates the parts from the bottom up and connects them. The caller must call close, even if open fails.
 func (p *parts) open(n *Node) error {
 	secrets, err := p.openStorage(n)
 	if err != nil {
 		return err
 	}
-	// The cluster needs the proposer, the blobs and the handlers, and they need the cluster. It uses them only in Run.
+
+	// The cluster depends on the proposer, blob replication and the peer handlers, which in turn depend on the cluster.
+	// It doesn't use them until it runs, so it gets placeholders here that are filled in below.
 	p.log = &images.Proposer{State: p.state}
-	copies, peerMux := new(struct{ *blobsync.Sync }), http.NewServeMux()
+	replicas := new(struct{ *blobsync.Sync })
+	peerMux := http.NewServeMux()
+
 	metadata := records.Records{
-		State: p.state, Log: p.log, DefaultCapacity: !p.cfg.Capacity.Explicit, Booted: p.dropFormerState,
+		State:           p.state,
+		Log:             p.log,
+		DefaultCapacity: !p.cfg.Capacity.Explicit,
+		Booted:          p.dropFormerState,
 	}
-	if p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, metadata, copies); err != nil {
+	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, metadata, replicas)
+	if err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
 	p.log.Cluster = p.cluster
-	if err := p.openImages(); err != nil {
+
+	if err := p.openBlobs(); err != nil {
 		return err
 	}
-	copies.Sync = p.blobs
+	replicas.Sync = p.blobs
+
+	p.openImages()
 	if err := p.openAPI(n, secrets); err != nil {
 		return err
 	}
+
 	peerMux.Handle("/blobs/", p.blobs.Handler())
 	peerMux.Handle(mirror.PeerPrefix, p.mirror.Handler())
 	peerMux.Handle("/", p.api.Peer())
 	return nil
 }
 
-func (p *parts) openImages() error {
+// openBlobs sets up blob replication.
+func (p *parts) openBlobs() error {
 	source, err := openBlobSource(p.cfg, p.opts)
 	if err != nil {
 		return fmt.Errorf("open the blob source: %w", err)
 	}
-	p.blobs, err = blobsync.New(blobsync.Config{
-		Replication: p.cluster.Replication, Rate: int64(p.cfg.ReplicationRate),
-		Source: source, StateDisk: p.disks.data.disk, StateSpace: p.disks.data.space, Logger: p.opts.Logger,
-		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) }, // set below
-	}, p.disks.store, images.BlobIndex{State: p.state, Log: p.log}, p.cluster)
+
+	cfg := blobsync.Config{
+		Replication: p.cluster.Replication,
+		Rate:        int64(p.cfg.ReplicationRate),
+		Source:      source,
+		StateDisk:   p.disks.data.disk,
+		StateSpace:  p.disks.data.space,
+		Logger:      p.opts.Logger,
+		// This has to be a closure, because p.images is still nil.
+		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) },
+	}
+	index := images.BlobIndex{State: p.state, Log: p.log}
+
+	p.blobs, err = blobsync.New(cfg, p.disks.store, index, p.cluster)
 	if err != nil {
 		return fmt.Errorf("set up replication: %w", err)
 	}
-	p.audit = audit.Open(audit.Config{
-		Dir: p.cfg.DataDir, ID: string(p.cluster.ID()), Name: p.cfg.Name, Pulls: p.cfg.AuditPulls,
-		Space: p.disks.data.space.Check, Max: p.auditLogBytes(), Logger: p.opts.Logger,
-	})
-	p.images = images.New(images.Config{
-		ID: p.cluster.ID(), State: p.state, Blobs: p.blobs, Log: p.log, FetchManifest: registry.ManifestFetcher(p.self()),
-		AuditRetention: p.audit.RecordRetention, Logger: p.opts.Logger,
-	})
-	p.mirror = mirror.New(mirror.Config{
-		State: p.state, Log: p.log, Images: p.images, Blobs: p.blobs, Peers: p.cluster, Dial: p.opts.dialer(),
-		Version: p.opts.Version, Logger: p.opts.Logger,
-	})
-	p.hooks = webhook.New(webhook.Config{
-		State: p.state, Log: p.log, Guarded: p.images.Log, Dial: p.opts.dialer(), Version: p.opts.Version,
-		Logger: p.opts.Logger,
-	})
+
 	return nil
 }
 
-func (p *parts) openAPI(n *Node, secrets transport.Secrets) (err error) {
-	if p.certs, err = certs.Open(p.certsConfig(secrets)); err != nil {
+// openImages sets up the audit log, the images, the pull-through cache and the webhooks.
+func (p *parts) openImages() {
+	p.audit = audit.Open(audit.Config{
+		Dir:    p.cfg.DataDir,
+		ID:     string(p.cluster.ID()),
+		Name:   p.cfg.Name,
+		Pulls:  p.cfg.AuditPulls,
+		Space:  p.disks.data.space.Check,
+		Max:    p.auditLogBytes(),
+		Logger: p.opts.Logger,
+	})
+
+	p.images = images.New(images.Config{
+		ID:             p.cluster.ID(),
+		State:          p.state,
+		Blobs:          p.blobs,
+		Log:            p.log,
+		FetchManifest:  registry.ManifestFetcher(p.self()),
+		AuditRetention: p.audit.RecordRetention,
+		Logger:         p.opts.Logger,
+	})
+
+	p.mirror = mirror.New(mirror.Config{
+		State:   p.state,
+		Log:     p.log,
+		Images:  p.images,
+		Blobs:   p.blobs,
+		Peers:   p.cluster,
+		Dial:    p.opts.dialer(),
+		Version: p.opts.Version,
+		Logger:  p.opts.Logger,
+	})
+
+	p.hooks = webhook.New(webhook.Config{
+		State:   p.state,
+		Log:     p.log,
+		Guarded: p.images.Log,
+		Dial:    p.opts.dialer(),
+		Version: p.opts.Version,
+		Logger:  p.opts.Logger,
+	})
+}
+
+// openAPI sets up the TLS certificates, the keys that sign tokens, and the HTTP API.
+func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
+	var err error
+	p.certs, err = certs.Open(p.certsConfig(secrets))
+	if err != nil {
 		return err
 	}
+
 	keys, err := auth.NewKeys(secrets.TokenSeeds())
 	if err != nil {
 		return fmt.Errorf("derive the keys for clients: %w", err)
 	}
 	p.keys.Store(keys)
+
 	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
-	if p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, p.mirror, members); err != nil {
+	p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, p.mirror, members)
+	if err != nil {
 		return fmt.Errorf("set up the API: %w", err)
 	}
+
 	return nil
 }
 
-// openStorage opens the files of the data directory and returns the cluster's secrets.
+// openStorage opens the blob store and the replicated state, and returns the cluster secrets.
 func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
-	dir, logger := p.cfg.DataDir, p.opts.Logger
-	if err := p.disks.open(p.cfg, p.opts, func() { n.end(ErrRestart) }); err != nil {
+	restart := func() { n.end(ErrRestart) }
+	if err := p.disks.open(p.cfg, p.opts, restart); err != nil {
 		return nil, err
 	}
+
 	if err := p.prepareJoin(n); err != nil {
 		return nil, err
 	}
+
 	var err error
 	p.state, err = fsm.Open(fsm.Config{
-		Path: filepath.Join(dir, datadir.StateFile), Disk: p.disks.data.disk, Fatal: n.end,
+		Path:     filepath.Join(p.cfg.DataDir, datadir.StateFile),
+		Disk:     p.disks.data.disk,
+		Fatal:    n.end,
 		MakeRoom: p.disks.data.space.MakeRoom,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
-	// Deletions make the state grow, and a node that was away for long receives a second copy of it.
+
+	// Keep at least the size of the state file free. Even deleting images makes that file grow, and a node that has
+	// been down for long needs space to receive a snapshot next to it.
 	p.disks.data.space.MinReserve = p.state.Size
+
 	nodes, err := p.state.Nodes()
 	if err != nil {
 		return nil, err
 	}
+
 	secrets, err := loadSecrets(p.cfg, len(nodes) > 1)
 	if err != nil {
 		return nil, err
 	}
-	warnReadable(p.cfg, logger)
+	warnReadable(p.cfg, p.opts.Logger)
+
 	return secrets, nil
 }
 
-// prepareJoin gives up this node's own cluster, if the node was invited or its settings now name other nodes.
+// prepareJoin discards this node's single-node cluster if the node is about to join another one, either because it has
+// accepted an invite or because --join now names other nodes.
 func (p *parts) prepareJoin(n *Node) error {
 	dir := p.cfg.DataDir
-	err := cluster.FinishJoin(dir, p.dropOldData)
-	if err != nil || !cluster.WantsOthers(context.Background(), p.clusterConfig(n, nil, nil)) {
+	if err := cluster.FinishJoin(dir, p.dropOldData); err != nil {
 		return err
 	}
+
+	if !cluster.WantsOthers(context.Background(), p.clusterConfig(n, nil, nil)) {
+		return nil
+	}
+
 	if err := repair.Dissolve(dir, p.cfg.Access.AdminUser); err != nil {
 		return err
 	}
+
 	return cluster.FinishJoin(dir, func() error {
 		p.opts.Logger.Warn("this node gives up the empty registry that it had founded alone, and joins as a new node",
 			"join", p.cfg.Join)
@@ -156,11 +228,14 @@ func (p *parts) dropOldData() error {
 	if err := p.disks.store.ReleaseAll(context.Background()); err != nil {
 		return fmt.Errorf("remove the old cluster's blobs: %w", err)
 	}
+
 	for _, name := range []string{datadir.FormerFile, datadir.StateFile} {
-		if err := os.Remove(filepath.Join(p.cfg.DataDir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		err := os.Remove(filepath.Join(p.cfg.DataDir, name))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("remove the old cluster's state: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -169,8 +244,11 @@ func (p *parts) dropFormerState(ctx context.Context) error {
 	if !datadir.HasFormer(p.cfg.DataDir) {
 		return nil
 	}
+
+	// Catch up first, because DropFormer compares the former state with what the cluster has now.
 	if err := p.cluster.ReadIndex(ctx); err != nil {
 		return err
 	}
+
 	return repair.DropFormer(p.cfg.DataDir, p.state)
 }
