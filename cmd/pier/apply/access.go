@@ -14,6 +14,7 @@ import (
 
 const kindRobot = string(auth.KindRobot)
 
+// robot is an entry in the robots section of a file.
 type robot struct {
 	Name     string   `json:"name"`
 	Groups   []string `json:"groups"`
@@ -22,180 +23,259 @@ type robot struct {
 
 func (r robot) name() string { return r.Name }
 
+// subjects returns the subjects whose grants apply to the robot, such as its name and its groups.
 func (r robot) subjects() []string {
 	return auth.Caller{Kind: auth.KindRobot, Name: r.Name, Groups: r.Groups}.Subjects()
 }
 
+// provider is an entry in the providers section of a file.
 type provider struct {
 	client.Provider
-	SecretFile secret `json:"secret_file"` // LDAP's bind password, or OpenID's client secret
+	// SecretFile holds the bind password of an LDAP provider, or the client secret of an OpenID provider.
+	SecretFile secret `json:"secret_file"`
 }
 
-// caller has what the right admin of the command's login depends on. It is empty for a node's socket.
+// caller identifies who runs `pier apply`, so that the plan doesn't lock them out. It is the zero value for commands
+// that use the control socket, which needs no permissions.
 type caller struct {
+	// subjects lists the subjects whose grants apply to the caller.
 	subjects []string
+	// provider names the identity provider that the caller logged in with, if any.
 	provider string
-	unknown  bool // any administrator may be the caller
+	// unknown is set if the caller couldn't be identified. Every administrator is then treated as a possible caller.
+	unknown bool
 }
 
+// findCaller determines which robot or user the client is logged in as.
 func (p *planner) findCaller(ctx context.Context) caller {
 	if !p.Remote {
 		return caller{}
 	}
-	if i := slices.IndexFunc(p.now.Robots, func(r robot) bool { return r.Name == p.Robot }); i >= 0 {
-		return caller{subjects: p.now.Robots[i].subjects()}
+
+	for _, r := range p.now.Robots {
+		if r.Name == p.Robot {
+			return caller{subjects: r.subjects()}
+		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	account, err := client.GetAccount.Do(ctx, p.client, client.None{})
-	if err != nil { // only some kinds of logins can read an account
+	if err != nil {
+		// Only some kinds of credentials are allowed to read their account.
 		return caller{unknown: true}
 	}
+
 	user := auth.Caller{Kind: auth.KindUser, Name: account.Name, Groups: account.Groups}
 	return caller{subjects: user.Subjects(), provider: account.Provider}
 }
 
-func (c caller) mayBe(subject string) bool { return c.unknown || slices.Contains(c.subjects, subject) }
+// mayBe reports whether the grants of a subject might apply to the caller.
+func (c caller) mayBe(subject string) bool {
+	return c.unknown || slices.Contains(c.subjects, subject)
+}
 
+// isAdmin reports whether a grant gives the admin permission on the whole registry.
 func isAdmin(g client.Grant) bool {
 	return g.Right == auth.Admin.String() && g.Pattern == auth.Everything
 }
 
+// hasAdmin reports whether the cluster's current grants make the robot an administrator.
 func (p *planner) hasAdmin(r robot) bool {
 	return slices.ContainsFunc(p.now.Grants, func(g client.Grant) bool {
 		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
 	})
 }
 
-// isOwn reports whether the caller may be a robot, and have the right admin through it.
+// isOwn reports whether the named robot is an administrator that the caller might be logged in as.
 func (p *planner) isOwn(name string) bool {
 	return p.caller.mayBe(name) &&
 		slices.ContainsFunc(p.now.Robots, func(r robot) bool { return r.Name == name && p.hasAdmin(r) })
 }
 
+// isUser reports whether the cluster has a user, as opposed to a robot, with this name.
 func (p *planner) isUser(name string) bool {
 	return slices.ContainsFunc(p.now.access.Principals, func(u client.Principal) bool {
 		return u.Name == name && u.Kind != kindRobot
 	})
 }
 
-// hasRobot returns a function that reports whether a robot exists after the changes.
+// hasRobot returns a function that reports whether a robot will exist once the file is applied. That includes the
+// caller's own robot, which is never pruned.
 func (p *planner) hasRobot() func(name string) bool {
 	robots := remaining(p, p.file.Robots, p.now.Robots, robot.name)
 	return func(name string) bool { return robots[name].Name != "" || p.isOwn(name) }
 }
 
+// robots plans the changes to robot accounts.
 func (p *planner) robots() changes {
 	return section[robot]{
-		kind: kindRobot, want: p.file.Robots, have: p.now.Robots, name: robot.name,
-		put: func(c *Change, old *robot, r robot) error {
-			err := auth.CheckName(r.Name)
-			for _, group := range r.Groups {
-				err = errors.Join(err, auth.CheckName(group))
-			}
-			switch {
-			case p.isUser(r.Name):
-				return errors.New("a user has this name")
-			case p.isOwn(r.Name) && (r.Disabled && !old.Disabled || !p.hasAdmin(r)):
-				return errors.New("this could end your own right admin; run the command on a node")
-			case old == nil:
-				queue(p, c, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
-			}
-			if compare(c, old, r); old != nil || r.Disabled || len(r.Groups) > 0 {
-				groups := append([]string{}, r.Groups...) // null would mean no change
-				queue(p, c, client.ChangePrincipal, client.PrincipalChange{Name: r.Name, Groups: &groups, Disabled: &r.Disabled})
-			}
-			return err
-		},
+		kind: kindRobot,
+		want: p.file.Robots,
+		have: p.now.Robots,
+		name: robot.name,
+		put:  p.putRobot,
 		remove: func(c *Change, r robot) error {
 			if p.isOwn(r.Name) {
 				return errOwn
 			}
+
 			queue(p, c, client.RemovePrincipal, client.RemovalRequest{Name: r.Name, Kind: kindRobot})
 			return nil
 		},
 	}.plan(p)
 }
 
+// putRobot plans the creation of a robot, or its update if old isn't nil.
+func (p *planner) putRobot(c *Change, old *robot, r robot) error {
+	if p.isUser(r.Name) {
+		return errors.New("a user has this name")
+	}
+
+	if p.isOwn(r.Name) {
+		getsDisabled := r.Disabled && !old.Disabled
+		if getsDisabled || !p.hasAdmin(r) {
+			return errors.New("this could end your own right admin; run the command on a node")
+		}
+	}
+
+	nameErrs := []error{auth.CheckName(r.Name)}
+	for _, group := range r.Groups {
+		nameErrs = append(nameErrs, auth.CheckName(group))
+	}
+	if err := errors.Join(nameErrs...); err != nil {
+		return err
+	}
+
+	compare(c, old, r)
+	if old == nil {
+		queue(p, c, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
+	}
+
+	if old != nil || r.Disabled || len(r.Groups) > 0 {
+		// The list must not be nil, because null in a request means "don't change".
+		groups := append([]string{}, r.Groups...)
+		request := client.PrincipalChange{Name: r.Name, Groups: &groups, Disabled: &r.Disabled}
+		queue(p, c, client.ChangePrincipal, request)
+	}
+
+	return nil
+}
+
+// grants plans the changes to grants. A grant is identified by all its fields, so it is only ever added or removed.
 func (p *planner) grants() changes {
 	hasRobot := p.hasRobot()
+
 	return section[client.Grant]{
-		kind: "grant", want: p.file.Grants, have: p.now.Grants,
+		kind: "grant",
+		want: p.file.Grants,
+		have: p.now.Grants,
 		name: func(g client.Grant) string { return g.Subject + " " + g.Right + " " + g.Pattern },
 		put: func(c *Change, _ *client.Grant, g client.Grant) error {
-			right, err := auth.ParseRight(g.Right)
+			permission, err := auth.ParseRight(g.Right)
 			if err != nil {
 				return err
 			}
-			isMany := g.Subject == auth.Anonymous || g.Subject == auth.Authenticated ||
-				strings.HasPrefix(g.Subject, auth.GroupSubject(""))
-			if !isMany && !hasRobot(g.Subject) && !p.isUser(g.Subject) {
+
+			isBuiltIn := g.Subject == auth.Anonymous || g.Subject == auth.Authenticated
+			isGroup := strings.HasPrefix(g.Subject, auth.GroupSubject(""))
+			if !isBuiltIn && !isGroup && !hasRobot(g.Subject) && !p.isUser(g.Subject) {
 				return errors.New("no such user or robot; add it to robots, or with `pier user add`")
 			}
+
 			queue(p, c, client.AddGrant, g)
-			return auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern}.Validate()
+			return auth.Grant{Subject: g.Subject, Right: permission, Pattern: g.Pattern}.Validate()
 		},
 		remove: func(c *Change, g client.Grant) error {
 			if isAdmin(g) && p.caller.mayBe(g.Subject) {
 				return errOwn
 			}
+
 			queue(p, c, client.RevokeGrant, g)
 			return nil
 		},
 	}.plan(p)
 }
 
+// trust plans the changes to trust rules.
 func (p *planner) trust() changes {
 	hasRobot := p.hasRobot()
+
 	return section[client.TrustRule]{
-		kind: "trust", want: p.file.Trust, have: p.now.Trust, name: func(r client.TrustRule) string { return r.Name },
+		kind: "trust",
+		want: p.file.Trust,
+		have: p.now.Trust,
+		name: func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
 				return fmt.Errorf("no robot %.80q; add it to robots", r.Robot)
 			}
+
+			_, ruleErr := identity.ParseRule(r, 0)
+			if err := errors.Join(auth.CheckName(r.Name), ruleErr); err != nil {
+				return err
+			}
+
 			compare(c, old, r)
 			queue(p, c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
-			_, err := identity.ParseRule(r, 0)
-			return errors.Join(auth.CheckName(r.Name), err)
+			return nil
 		},
 		remove: func(c *Change, r client.TrustRule) error {
 			if p.isOwn(r.Robot) {
 				return errOwn
 			}
+
 			queue(p, c, client.RemoveTrustRule, client.NameRequest{Name: r.Name})
 			return nil
 		},
 	}.plan(p)
 }
 
+// providers plans the changes to identity providers.
 func (p *planner) providers() changes {
 	return section[provider]{
-		kind: "provider", want: p.file.Providers, have: p.now.Providers, name: func(e provider) string { return e.Name },
-		put: func(c *Change, old *provider, e provider) (err error) {
-			if compare(c, old, e); !p.needsSecrets(c, e.SecretFile) {
-				return nil
-			}
-			if old != nil {
-				c.Details = append(c.Details, "its users must log in again")
-			}
-			in := e.Shown() // a copy, so that the file gets no secret
-			if in.LDAP != nil {
-				in.LDAP.BindPassword, err = e.SecretFile.line(p.Dir)
-			} else if in.OIDC != nil {
-				in.OIDC.ClientSecret, err = e.SecretFile.line(p.Dir)
-			}
-			if err != nil {
-				return err
-			}
-			queue(p, c, client.AddProvider, client.ProviderRequest{Provider: in, Replace: old != nil})
-			return identity.Check(in)
-		},
-		remove: func(c *Change, e provider) error {
-			if p.caller.unknown || p.caller.provider == e.Name {
+		kind: "provider",
+		want: p.file.Providers,
+		have: p.now.Providers,
+		name: func(entry provider) string { return entry.Name },
+		put:  p.putProvider,
+		remove: func(c *Change, entry provider) error {
+			if p.caller.unknown || p.caller.provider == entry.Name {
 				return errOwn
 			}
-			queue(p, c, client.RemoveProvider, client.NameRequest{Name: e.Name})
+
+			queue(p, c, client.RemoveProvider, client.NameRequest{Name: entry.Name})
 			return nil
 		},
 	}.plan(p)
+}
+
+// putProvider plans the creation of an identity provider, or its replacement if old isn't nil.
+func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
+	compare(c, old, entry)
+	if !p.needsSecrets(c, entry.SecretFile) {
+		return nil
+	}
+
+	if old != nil {
+		c.Details = append(c.Details, "its users must log in again")
+	}
+
+	// Shown returns a copy, which keeps the secret out of the caller's File.
+	settings := entry.Shown()
+
+	var err error
+	switch {
+	case settings.LDAP != nil:
+		settings.LDAP.BindPassword, err = entry.SecretFile.line(p.Dir)
+	case settings.OIDC != nil:
+		settings.OIDC.ClientSecret, err = entry.SecretFile.line(p.Dir)
+	}
+	if err != nil {
+		return err
+	}
+
+	queue(p, c, client.AddProvider, client.ProviderRequest{Provider: settings, Replace: old != nil})
+	return identity.Check(settings)
 }

@@ -1,3 +1,6 @@
-// Package apply compares a YAML file with the configuration of a cluster, and changes the cluster to match. It uses
-// only the calls of the admin API. Parse reads a file, Export writes one, and Plan returns the changes.
+// Package apply implements `pier apply`, which makes the configuration of a cluster match a YAML file. It is an
+// ordinary client of the admin API.
+//
+// Parse reads a file, and Export creates one from a cluster. Start reading at Plan, which compares a file with the
+// cluster and returns the changes to run. Each kind of entry, such as robots or webhooks, is described by a section.
 package apply

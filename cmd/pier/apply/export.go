@@ -9,82 +9,155 @@ import (
 	"pier/images/webhook"
 )
 
-// readTimeout limits the calls that read the configuration.
+// readTimeout limits how long reading the cluster's configuration may take.
 const readTimeout = time.Minute
 
-// cluster is what a cluster has now.
+// cluster is the current configuration of a cluster. Besides the entries of a File, it has the details about users and
+// webhooks that the planner needs.
 type cluster struct {
 	File
 	access client.Access
 	hooks  map[string]client.Webhook
 }
 
-// Export returns the configuration of a cluster. It has all sections, and paths below secrets/ in place of secrets.
+// Export returns the configuration of a cluster as a File with all sections. Secrets can't be read back, so the entries
+// refer to files under secrets/ that the user has to create. Export fails if any call to the admin API fails.
 func Export(ctx context.Context, c *client.Client) (File, error) {
-	now, err := read(ctx, c)
+	current, err := read(ctx, c)
 	if err != nil {
 		return File{}, err
 	}
 
 	status, err := readStatus(ctx, c)
-	now.Replication = status.Settings
-	return now.File, err
+	if err != nil {
+		return File{}, err
+	}
+
+	current.Replication = status.Settings
+	return current.File, nil
 }
 
-// list makes a call unless an earlier one has failed, and converts the elements of its answer.
+// list calls an endpoint that returns a list, and converts each element. An empty list yields an empty slice instead of
+// nil, so that the section still appears in an exported file.
 func list[In, Out any](
-	ctx context.Context, c *client.Client, err *error, call client.Call[client.None, []In], convert func(In) Out,
-) []Out {
-	var all []In
-	if *err == nil {
-		all, *err = call.Do(ctx, c, client.None{})
+	ctx context.Context, c *client.Client, call client.Call[client.None, []In], convert func(In) Out,
+) ([]Out, error) {
+	response, err := call.Do(ctx, c, client.None{})
+	if err != nil {
+		return nil, err
 	}
-	out := []Out{}
-	for _, element := range all {
-		out = append(out, convert(element))
+
+	entries := []Out{}
+	for _, element := range response {
+		entries = append(entries, convert(element))
 	}
-	return out
+
+	return entries, nil
 }
 
 func unchanged[T any](v T) T { return v }
 
-func read(ctx context.Context, c *client.Client) (now cluster, err error) {
+// read fetches the current configuration of the cluster, except for the replication settings.
+func read(ctx context.Context, c *client.Client) (cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	now.access, err = client.ListAccess.Do(ctx, c, client.None{})
-	now.Robots, now.Grants, now.hooks = []robot{}, now.access.Grants, map[string]client.Webhook{}
-	for _, p := range now.access.Principals {
-		if p.Kind == kindRobot {
-			groups := append([]string(nil), p.Groups...) // nil if there are none
-			now.Robots = append(now.Robots, robot{Name: p.Name, Groups: groups, Disabled: p.Disabled})
-		}
+
+	access, err := client.ListAccess.Do(ctx, c, client.None{})
+	if err != nil {
+		return cluster{}, err
 	}
-	now.Trust = list(ctx, c, &err, client.ListTrustRules, unchanged)
-	now.Policies = list(ctx, c, &err, client.ListPolicies, unchanged)
-	now.Signers = list(ctx, c, &err, client.ListSigners, unchanged)
-	now.Providers = list(ctx, c, &err, client.ListProviders, func(p client.Provider) provider {
-		hasSecret := p.LDAP == nil || p.LDAP.BindDN != "" // no answer says whether an OpenID client has one
-		return provider{Provider: p, SecretFile: secretPath(hasSecret, "provider", p.Name, "secret")}
+
+	current := cluster{
+		File:   File{Robots: robotEntries(access), Grants: access.Grants},
+		access: access,
+		hooks:  map[string]client.Webhook{},
+	}
+
+	current.Trust, err = list(ctx, c, client.ListTrustRules, unchanged)
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.Policies, err = list(ctx, c, client.ListPolicies, unchanged)
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.Signers, err = list(ctx, c, client.ListSigners, unchanged)
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.Providers, err = list(ctx, c, client.ListProviders, providerEntry)
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.Upstreams, err = list(ctx, c, client.ListUpstreams, upstreamEntry)
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.Webhooks, err = list(ctx, c, client.ListWebhooks, func(w client.Webhook) hook {
+		current.hooks[w.Name] = w
+		return webhookEntry(w)
 	})
-	now.Upstreams = list(ctx, c, &err, client.ListUpstreams, func(u client.Upstream) upstream {
-		return upstream{u.Name, u.Settings, secretPath(u.Settings["user"] != "", "upstream", u.Name, "password")}
-	})
-	now.Webhooks = list(ctx, c, &err, client.ListWebhooks, func(w client.Webhook) hook {
-		now.hooks[w.Name] = w
-		return hook{
-			Name: w.Name, Format: w.Format, Registry: w.Registry, CA: w.CA, Repositories: w.Repositories, Tags: w.Tags,
-			Types: w.Types, Paused: w.Paused, URLFile: secretPath(true, "webhook", w.Name, "url"),
-			SecretFile: secretPath(w.Format != webhook.FormatSlack, "webhook", w.Name, "secret"),
-			HeaderFile: secretPath(len(w.Headers) > 0, "webhook", w.Name, "headers"),
-		}
-	})
-	return now, err
+	return current, err
 }
 
-// secretPath returns the conventional path of a secret if it is needed, such as secrets/webhook-ci.url.
+func robotEntries(access client.Access) []robot {
+	robots := []robot{}
+	for _, principal := range access.Principals {
+		if principal.Kind != kindRobot {
+			continue
+		}
+
+		// An empty list of groups becomes nil, so that an exported file omits the key.
+		groups := append([]string(nil), principal.Groups...)
+		robots = append(robots, robot{Name: principal.Name, Groups: groups, Disabled: principal.Disabled})
+	}
+
+	return robots
+}
+
+func providerEntry(p client.Provider) provider {
+	// The API doesn't reveal whether an OpenID provider has a client secret, so assume that it does.
+	hasSecret := p.LDAP == nil || p.LDAP.BindDN != ""
+
+	return provider{Provider: p, SecretFile: secretPath(hasSecret, "provider", p.Name, "secret")}
+}
+
+func upstreamEntry(u client.Upstream) upstream {
+	return upstream{
+		Name:         u.Name,
+		Settings:     u.Settings,
+		PasswordFile: secretPath(u.Settings["user"] != "", "upstream", u.Name, "password"),
+	}
+}
+
+func webhookEntry(w client.Webhook) hook {
+	return hook{
+		Name:         w.Name,
+		URLFile:      secretPath(true, "webhook", w.Name, "url"),
+		SecretFile:   secretPath(w.Format != webhook.FormatSlack, "webhook", w.Name, "secret"),
+		HeaderFile:   secretPath(len(w.Headers) > 0, "webhook", w.Name, "headers"),
+		Format:       w.Format,
+		Registry:     w.Registry,
+		CA:           w.CA,
+		Repositories: w.Repositories,
+		Tags:         w.Tags,
+		Types:        w.Types,
+		Paused:       w.Paused,
+	}
+}
+
+// secretPath returns the path that an exported file gives for a secret, such as "secrets/webhook-ci.url". It returns ""
+// if the entry doesn't need the secret.
 func secretPath(needed bool, kind, name, suffix string) secret {
 	if !needed {
 		return ""
 	}
-	return secret("secrets/" + kind + "-" + strings.NewReplacer("/", "+", ":", "_").Replace(name) + "." + suffix)
+
+	safeName := strings.NewReplacer("/", "+", ":", "_").Replace(name)
+	return secret("secrets/" + kind + "-" + safeName + "." + suffix)
 }

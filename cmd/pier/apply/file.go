@@ -19,10 +19,11 @@ import (
 	"pier/internal/units"
 )
 
-// maxFile bounds the bytes of a file, and so the memory of the parser.
+// maxFile is the maximum size of a file in bytes. It bounds the memory that the parser needs.
 const maxFile = 2 << 20
 
-// File is the configuration of a cluster. A section is nil if the file doesn't have it.
+// File is the desired configuration of a cluster. A section that the YAML omits is nil, and Plan leaves that part of
+// the cluster alone. An empty section, in contrast, means that there should be no such entries.
 type File struct {
 	Replication *client.Replication `json:"replication"`
 	Robots      []robot             `json:"robots"`
@@ -35,144 +36,224 @@ type File struct {
 	Webhooks    []hook              `json:"webhooks"`
 }
 
-// hiddenKeys are the fields of the API's types that no entry has: secrets, and what is only in requests or answers.
+// hiddenKeys lists the fields of the admin API's types that an entry in a file can't have. They hold secrets, or make
+// sense only in a request or a response.
 var hiddenKeys = []string{"bind_password", "client_secret", "unset", "used", "fingerprints", "policies"}
 
-// fields returns the fields of a struct that a file can have, by their JSON names.
+// fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.
 func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {
+	// Nothing is hidden at the top level, where "policies" is the name of a section.
+	isEntry := v.Type() != reflect.TypeFor[File]()
+
 	return func(yield func(string, reflect.Value) bool) {
-		for _, f := range reflect.VisibleFields(v.Type()) {
-			key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			hidden := slices.Contains(hiddenKeys, key) && v.Type() != reflect.TypeFor[File]()
-			if key != "" && !hidden && !yield(key, v.FieldByIndex(f.Index)) {
+		for _, field := range reflect.VisibleFields(v.Type()) {
+			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			hidden := isEntry && slices.Contains(hiddenKeys, key)
+			if key == "" || hidden {
+				continue
+			}
+
+			if !yield(key, v.FieldByIndex(field.Index)) {
 				return
 			}
 		}
 	}
 }
 
-// Parse reads a file. It refuses unknown keys and aliases. Its errors repeat no value, since that could be a secret.
-func Parse(r io.Reader) (f File, err error) {
+// Parse reads a file that consists of one YAML document of at most 2 MiB. It fails on unknown or duplicate keys, values
+// of the wrong type, and YAML aliases. Its errors never quote a value, because the value could be a misplaced secret.
+func Parse(r io.Reader) (File, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err != nil {
-		return f, err
+		return File{}, err
 	}
 	if len(data) > maxFile {
-		return f, fmt.Errorf("the file is larger than %s; put its sections into several files", units.FormatSize(maxFile))
+		return File{}, fmt.Errorf("the file is larger than %s; put its sections into several files",
+			units.FormatSize(maxFile))
 	}
+
 	var document yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	switch err := decoder.Decode(&document); {
+	err = decoder.Decode(&document)
+	switch {
 	case errors.Is(err, io.EOF):
-		return f, errors.New("the file is empty; `pier apply --export` prints one to begin with")
-	case err != nil && strings.Contains(err.Error(), "unknown anchor"): // the message has the value
-		return f, errors.New("aliases aren't supported; put quotes around a value that begins with *")
+		return File{}, errors.New("the file is empty; `pier apply --export` prints one to begin with")
+	case err != nil && strings.Contains(err.Error(), "unknown anchor"):
+		// The library's own message would quote the value.
+		return File{}, errors.New("aliases aren't supported; put quotes around a value that begins with *")
 	case err != nil:
-		return f, err
-	case !errors.Is(decoder.Decode(&yaml.Node{}), io.EOF):
-		return f, errors.New("the file has more than one YAML document; join them")
+		return File{}, err
 	}
-	err = decode(document.Content[0], reflect.ValueOf(&f).Elem(), "the file")
-	return f, err
+
+	if err := decoder.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
+		return File{}, errors.New("the file has more than one YAML document; join them")
+	}
+
+	var file File
+	err = decode(document.Content[0], reflect.ValueOf(&file).Elem(), "the file")
+	return file, err
 }
 
-// decode sets v, which has the given key. The decoder of the YAML module knows no JSON names, and quotes wrong values.
+// decode stores the YAML node n in v. key names the value in error messages. The YAML library's own decoder isn't
+// suitable, because it ignores JSON tags and quotes invalid values in its errors.
 func decode(n *yaml.Node, v reflect.Value, key string) error {
-	want := func(what string) error { return fmt.Errorf("line %d: %.40s must be %s", n.Line, key, what) }
 	if n.Kind == yaml.AliasNode {
 		return fmt.Errorf("line %d: aliases aren't supported; write the value out", n.Line)
 	}
+
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		return decode(n, v.Elem(), key)
+
 	case reflect.Struct, reflect.Map:
 		if n.Kind != yaml.MappingNode {
-			return want("keys with values")
+			return wrongType(n, key, "keys with values")
 		}
 		return decodeMapping(n, v)
+
 	case reflect.Slice:
 		if n.Kind != yaml.SequenceNode {
-			return want("a list, such as [] or [a, b]")
+			return wrongType(n, key, "a list, such as [] or [a, b]")
 		}
-		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
-		for _, item := range n.Content {
-			element := reflect.New(v.Type().Elem()).Elem()
-			if err := decode(item, element, "each entry of "+key); err != nil {
-				return err
-			}
-			v.Set(reflect.Append(v, element))
-		}
-	case reflect.String:
-		if n.Kind != yaml.ScalarNode || n.ShortTag() == "!!null" || n.ShortTag() == "!!binary" {
-			return want("a text")
-		}
-		v.SetString(n.Value)
-	case reflect.Bool:
-		if n.ShortTag() != "!!bool" || n.Decode(v.Addr().Interface()) != nil {
-			return want("true or false")
-		}
-	case reflect.Int64: // a quota
-		size, err := units.ParseSize(n.Value)
-		if err != nil {
-			return want("a size, such as 500GiB")
-		}
-		v.SetInt(size)
+		return decodeSequence(n, v, key)
+
 	default:
-		if n.ShortTag() != "!!int" || n.Decode(v.Addr().Interface()) != nil || v.Int() < 0 {
-			return want("a whole number that isn't negative")
-		}
+		return decodeScalar(n, v, key)
 	}
+}
+
+func wrongType(n *yaml.Node, key, expected string) error {
+	return fmt.Errorf("line %d: %.40s must be %s", n.Line, key, expected)
+}
+
+// decodeSequence stores a YAML sequence in the slice v. An empty sequence yields an empty slice, not nil.
+func decodeSequence(n *yaml.Node, v reflect.Value, key string) error {
+	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+
+	for _, item := range n.Content {
+		element := reflect.New(v.Type().Elem()).Elem()
+		if err := decode(item, element, "each entry of "+key); err != nil {
+			return err
+		}
+		v.Set(reflect.Append(v, element))
+	}
+
 	return nil
 }
 
-// decodeMapping sets a struct, or a map of strings.
+// decodeScalar stores a YAML scalar in v, which is a string, a boolean or an integer.
+func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
+	switch v.Kind() {
+	case reflect.String:
+		if n.Kind != yaml.ScalarNode || n.ShortTag() == "!!null" || n.ShortTag() == "!!binary" {
+			return wrongType(n, key, "a text")
+		}
+		v.SetString(n.Value)
+
+	case reflect.Bool:
+		if !decodeTagged(n, v, "!!bool") {
+			return wrongType(n, key, "true or false")
+		}
+
+	case reflect.Int64:
+		// The only int64 in a file is a quota, which is written as a size with a unit.
+		size, err := units.ParseSize(n.Value)
+		if err != nil {
+			return wrongType(n, key, "a size, such as 500GiB")
+		}
+		v.SetInt(size)
+
+	default:
+		ok := decodeTagged(n, v, "!!int")
+		if !ok || v.Int() < 0 {
+			return wrongType(n, key, "a whole number that isn't negative")
+		}
+	}
+
+	return nil
+}
+
+// decodeTagged stores n in v if n has the given YAML type tag, and reports whether it succeeded.
+func decodeTagged(n *yaml.Node, v reflect.Value, tag string) bool {
+	if n.ShortTag() != tag {
+		return false
+	}
+
+	return n.Decode(v.Addr().Interface()) == nil
+}
+
+// decodeMapping stores a YAML mapping in v, which is a struct or a map with string keys.
 func decodeMapping(n *yaml.Node, v reflect.Value) error {
 	seen := map[string]bool{}
+
 	for pair := range slices.Chunk(n.Content, 2) {
+		keyNode, valueNode := pair[0], pair[1]
+
 		var key string
-		if err := decode(pair[0], reflect.ValueOf(&key).Elem(), "a key"); err != nil {
+		if err := decode(keyNode, reflect.ValueOf(&key).Elem(), "a key"); err != nil {
 			return err
 		}
 		if seen[key] {
-			return fmt.Errorf("line %d: the key %.40q is there twice", pair[0].Line, key)
+			return fmt.Errorf("line %d: the key %.40q is there twice", keyNode.Line, key)
 		}
 		seen[key] = true
+
 		if v.Kind() == reflect.Map {
-			if v.IsNil() {
-				v.Set(reflect.MakeMap(v.Type()))
-			}
-			value := reflect.New(v.Type().Elem()).Elem()
-			if err := decode(pair[1], value, key); err != nil {
+			if err := decodeMapEntry(valueNode, v, key); err != nil {
 				return err
 			}
-			v.SetMapIndex(reflect.ValueOf(key), value)
 			continue
 		}
+
 		known := maps.Collect(fields(v))
-		if !known[key].IsValid() {
-			return fmt.Errorf("line %d: unknown key %.40q; want one of %s", pair[0].Line, key,
-				strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+		field, ok := known[key]
+		if !ok {
+			names := strings.Join(slices.Sorted(maps.Keys(known)), ", ")
+			return fmt.Errorf("line %d: unknown key %.40q; want one of %s", keyNode.Line, key, names)
 		}
-		if err := decode(pair[1], known[key], key); err != nil {
+
+		if err := decode(valueNode, field, key); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// Write writes the file as YAML, without the keys that aren't set.
+// decodeMapEntry stores n under key in the map m, and allocates the map if it is nil.
+func decodeMapEntry(n *yaml.Node, m reflect.Value, key string) error {
+	if m.IsNil() {
+		m.Set(reflect.MakeMap(m.Type()))
+	}
+
+	value := reflect.New(m.Type().Elem()).Elem()
+	if err := decode(n, value, key); err != nil {
+		return err
+	}
+
+	m.SetMapIndex(reflect.ValueOf(key), value)
+	return nil
+}
+
+// Write writes the file as YAML that Parse accepts, and omits the keys that aren't set. It fails if w does.
 func (f File) Write(w io.Writer) error {
 	encoder := yaml.NewEncoder(w)
 	encoder.SetIndent(2)
-	return errors.Join(encoder.Encode(encode(reflect.ValueOf(f))), encoder.Close())
+
+	err := encoder.Encode(encode(reflect.ValueOf(f)))
+	return errors.Join(err, encoder.Close())
 }
 
+// pemText matches PEM-encoded keys and certificates.
 var pemText = regexp.MustCompile(`^-----[ -~\n]*-----\n?$`)
 
+// encode converts a value to a YAML node. It is the inverse of decode.
 func encode(v reflect.Value) *yaml.Node {
+	v = reflect.Indirect(v)
 	n := &yaml.Node{}
-	switch v = reflect.Indirect(v); v.Kind() {
+
+	switch v.Kind() {
 	case reflect.Struct, reflect.Map:
 		n.Kind = yaml.MappingNode
 		for key, value := range members(v) {
@@ -180,30 +261,38 @@ func encode(v reflect.Value) *yaml.Node {
 				n.Content = append(n.Content, encode(reflect.ValueOf(key)), encode(value))
 			}
 		}
+
 	case reflect.Slice:
 		n.Kind = yaml.SequenceNode
 		for _, element := range v.Seq2() {
 			n.Content = append(n.Content, encode(element))
 		}
+
 	case reflect.String:
+		// The YAML library can't write every multi-line string correctly as a block scalar, so only PEM gets that style.
 		n.SetString(v.String())
 		if strings.Contains(n.Value, "\n") && !pemText.MatchString(n.Value) {
-			n.Style = yaml.DoubleQuotedStyle // blocks are for PEM; the encoder can't write every text as one
+			n.Style = yaml.DoubleQuotedStyle
 		}
+
 	default:
-		n.Kind, n.Value = yaml.ScalarNode, fmt.Sprint(v)
+		n.Kind = yaml.ScalarNode
+		n.Value = fmt.Sprint(v)
 	}
+
 	return n
 }
 
-// members returns the fields of a struct, or the sorted entries of a map.
+// members iterates over the fields of a struct, or over the entries of a map in the order of their keys.
 func members(v reflect.Value) iter.Seq2[string, reflect.Value] {
 	if v.Kind() == reflect.Struct {
 		return fields(v)
 	}
+
 	return func(yield func(string, reflect.Value) bool) {
 		keys := v.MapKeys()
 		slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
+
 		for _, key := range keys {
 			if !yield(key.String(), v.MapIndex(key)) {
 				return
@@ -212,37 +301,65 @@ func members(v reflect.Value) iter.Seq2[string, reflect.Value] {
 	}
 }
 
-// differences describes the values that differ between two entries, such as "keep_last 10 → 20". It ignores the paths
-// of secret files, which a cluster doesn't know.
-func differences[T any](was, now T) (out []string) {
-	a, b, all := map[string]string{}, map[string]string{}, map[string]string{}
-	flatten(reflect.ValueOf(was), "", a)
-	flatten(reflect.ValueOf(now), "", b)
-	maps.Copy(all, a)
-	maps.Copy(all, b)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		switch both := a[key] + b[key]; {
-		case a[key] == b[key]:
-		case len(both) > 160 || strings.Contains(both, "\n"):
-			out = append(out, key+" differs")
-		case both == "true":
-			out = append(out, key+" "+cmp.Or(a[key], "false")+" → "+cmp.Or(b[key], "false"))
-		default:
-			out = append(out, key+" "+cmp.Or(a[key], "none")+" → "+cmp.Or(b[key], "none"))
+// maxShownDifference is the combined length of an old and a new value, in bytes, up to which differences shows them.
+const maxShownDifference = 160
+
+// differences describes each value that differs between two entries, such as "keep_last 10 → 20". It ignores the paths
+// of secret files, which the cluster doesn't store.
+func differences[T any](before, after T) []string {
+	oldValues := map[string]string{}
+	newValues := map[string]string{}
+	flatten(reflect.ValueOf(before), "", oldValues)
+	flatten(reflect.ValueOf(after), "", newValues)
+
+	union := maps.Clone(oldValues)
+	maps.Copy(union, newValues)
+
+	var details []string
+	for _, key := range slices.Sorted(maps.Keys(union)) {
+		if oldValues[key] != newValues[key] {
+			details = append(details, describeDifference(key, oldValues[key], newValues[key]))
 		}
 	}
-	return out
+
+	return details
 }
 
-// flatten adds the values that are set to out, with keys such as ldap.base.
+// describeDifference formats the change of one value. An empty string stands for a value that isn't set.
+func describeDifference(key, before, after string) string {
+	both := before + after
+	if len(both) > maxShownDifference || strings.Contains(both, "\n") {
+		return key + " differs"
+	}
+
+	// If one side is "true" and the other isn't set, the value is a boolean.
+	unset := "none"
+	if both == "true" {
+		unset = "false"
+	}
+
+	return key + " " + cmp.Or(before, unset) + " → " + cmp.Or(after, unset)
+}
+
+// flatten adds the values within v to out as text, under dotted keys such as "ldap.base". It skips empty values and the
+// paths of secret files.
 func flatten(v reflect.Value, path string, out map[string]string) {
-	switch v = reflect.Indirect(v); {
-	case !v.IsValid() || v.IsZero() || v.Kind() == reflect.Slice && v.Len() == 0 || v.Type() == reflect.TypeFor[secret]():
+	v = reflect.Indirect(v)
+	if !v.IsValid() || v.IsZero() || v.Type() == reflect.TypeFor[secret]() {
+		return
+	}
+
+	isList := v.Kind() == reflect.Slice
+	if isList && v.Len() == 0 {
+		return
+	}
+
+	switch {
 	case v.Kind() == reflect.Struct || v.Kind() == reflect.Map:
 		for key, value := range members(v) {
 			flatten(value, strings.TrimPrefix(path+"."+key, "."), out)
 		}
-	case v.Kind() == reflect.Slice && !strings.Contains(fmt.Sprint(v), "\n"):
+	case isList && !strings.Contains(fmt.Sprint(v), "\n"):
 		out[path] = fmt.Sprintf("%q", v)
 	default:
 		out[path] = fmt.Sprint(v)

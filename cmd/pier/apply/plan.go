@@ -10,30 +10,38 @@ import (
 	"pier/api/client"
 )
 
-// maxFaults bounds the errors that Plan reports.
+// maxFaults is the maximum number of errors that Plan reports.
 const maxFaults = 20
 
-// Options say how to apply a file.
+// Options controls how a file is applied.
 type Options struct {
-	Dir         string // where relative paths of secret files begin
-	Prune       bool   // remove the entries that the file's sections lack
-	SendSecrets bool   // change all entries that have secret files
-	// Remote says that the client uses a login, not a node's socket. Robot is the login's robot, if it names one.
+	// Dir is the directory against which the relative paths of secret files are resolved.
+	Dir string
+	// Prune removes the cluster's entries that the file doesn't list. Sections that the file omits are never pruned.
+	Prune bool
+	// SendSecrets updates every entry that has a secret file, even if nothing else about the entry has changed.
+	SendSecrets bool
+	// Remote says that the client authenticates with credentials instead of using a node's control socket. Plan then
+	// takes care not to remove the caller's own admin permission.
 	Remote bool
-	Robot  string
-	Warn   func(text string)
+	// Robot is the name of the robot that the client logs in as, if that is known.
+	Robot string
+	// Warn shows a warning to the user. It must not be nil.
+	Warn func(text string)
 }
 
-// The actions of changes.
+// These are the values of Change.Action.
 const (
 	actionAdd    = "add"
 	actionChange = "change"
 	actionRemove = "remove"
 )
 
+// signs maps each action to the symbol that marks it in the output.
 var signs = map[string]string{actionAdd: "+", actionChange: "~", actionRemove: "-"}
 
-// Change adds, changes or removes one entry. Its exported fields have no secret.
+// Change adds, updates or removes one entry in the cluster. Its exported fields contain no secrets, and are safe to
+// print.
 type Change struct {
 	Action  string   `json:"action"`
 	Kind    string   `json:"kind"`
@@ -42,6 +50,7 @@ type Change struct {
 	calls   []func(context.Context) error
 }
 
+// String describes the change in one line, such as "~ policy team/**: keep_last 10 → 20".
 func (c Change) String() string {
 	line := signs[c.Action] + " " + c.Kind + " " + c.Name
 	if len(c.Details) > 0 {
@@ -50,7 +59,8 @@ func (c Change) String() string {
 	return line
 }
 
-// Run makes the change.
+// Run carries out the change through the admin API. A change may take several calls, and Run stops at the first one
+// that fails, without undoing the earlier ones.
 func (c Change) Run(ctx context.Context) error {
 	for _, call := range c.calls {
 		if err := call(ctx); err != nil {
@@ -60,7 +70,7 @@ func (c Change) Run(ctx context.Context) error {
 	return nil
 }
 
-// planner compares a file with a cluster.
+// planner compares a file with the current configuration of a cluster, and collects the errors that it finds.
 type planner struct {
 	Options
 	client *client.Client
@@ -70,96 +80,147 @@ type planner struct {
 	faults []error
 }
 
-// Plan checks a whole file, reads the secret files that are needed, and returns the changes in the order in which they
-// must run. It changes nothing.
-func Plan(ctx context.Context, c *client.Client, f File, o Options) ([]Change, error) {
-	now, err := read(ctx, c)
+// Plan compares a file with the cluster, and returns the necessary changes in the order in which they must run. It
+// validates the whole file and reads the secret files that the changes need, but doesn't modify the cluster.
+//
+// It fails if the cluster's configuration can't be read, or with a list of up to 20 invalid entries.
+func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Change, error) {
+	current, err := read(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	p := &planner{Options: o, client: c, file: f, now: now}
+
+	p := &planner{Options: opts, client: c, file: file, now: current}
 	p.caller = p.findCaller(ctx)
-	robots, grants, trust, providers := p.robots(), p.grants(), p.trust(), p.providers()
-	signers, policies, upstreams, hooks := p.signers(), p.policies(ctx), p.upstreams(), p.webhooks()
+
+	robots := p.robots()
+	grants := p.grants()
+	trust := p.trust()
+	providers := p.providers()
+	signers := p.signers()
+	policies := p.policies(ctx)
+	upstreams := p.upstreams()
+	hooks := p.webhooks()
 	replication := p.replication(ctx)
+
 	if len(p.faults) > 0 {
 		return nil, errors.Join(p.faults[:min(len(p.faults), maxFaults)]...)
 	}
+
 	return slices.Concat(
-		replication, // first, since the cluster refuses it if too few nodes work
+		// The replication settings come first, because the cluster refuses them if too few nodes are healthy.
+		replication,
+		// An entry is added before the entries that refer to it, and removed after them.
 		robots.put, grants.put, trust.put, signers.put, policies.put, hooks.put,
-		upstreams.removed, upstreams.put, // a new upstream may need the prefix of an old one
+		// Old upstreams are removed first, because a new upstream may reuse the prefix of an old one.
+		upstreams.removed, upstreams.put,
 		hooks.removed, policies.removed, signers.removed, trust.removed, grants.removed, robots.removed,
-		providers.put, providers.removed, // last, since a changed provider ends the logins of its users
+		// Providers come last, because changing a provider logs out its users, who may include the caller.
+		providers.put, providers.removed,
 	), nil
 }
 
-// section says how to compare and change the entries of one kind.
+// section describes how to compare and change one kind of entry, such as robots or policies.
 type section[T any] struct {
-	kind       string
+	kind string
+	// want holds the entries in the file, and have those in the cluster. want is nil if the file omits the section.
 	want, have []T
-	name       func(T) string
-	// put checks an entry and fills in the change. old is nil for a new entry. If an entry exists and the change gets
-	// no details, the change is dropped.
+	// name returns the key by which an entry in the file is matched with an entry in the cluster.
+	name func(T) string
+	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
+	// nil if there is none. An existing entry counts as unchanged if put adds no details.
 	put func(c *Change, old *T, entry T) error
-	// remove fills in the change that prunes an entry. It can return errOwn.
+	// remove adds the API calls that prune an entry to c. It returns errOwn to keep the entry with a warning.
 	remove func(c *Change, old T) error
 }
 
-// errOwn says that an entry isn't pruned.
+// errOwn reports that an entry must not be pruned, because that could take away the caller's own admin permission.
 var errOwn = errors.New("your own right admin may depend on it")
 
+// changes holds the planned changes for one section: additions and updates in put, and removals in removed.
 type changes struct{ put, removed []Change }
 
-func (s section[T]) plan(p *planner) (out changes) {
-	fault := func(c Change, err error) {
-		p.faults = append(p.faults, fmt.Errorf("%s %.200s: %w", c.Kind, c.Name, err))
-	}
-	have, wanted := map[string]*T{}, map[string]bool{}
+// plan returns the changes for the section, and records its invalid entries in the planner.
+func (s section[T]) plan(p *planner) changes {
+	existing := map[string]*T{}
 	for _, old := range s.have {
-		have[s.name(old)] = &old
+		existing[s.name(old)] = &old
 	}
+
+	var planned changes
+	wanted := map[string]bool{}
+
 	for _, entry := range s.want {
-		c := Change{Action: actionAdd, Kind: s.kind, Name: s.name(entry)}
-		old := have[c.Name]
-		if old != nil {
-			c.Action = actionChange
-		}
 		if len(p.faults) >= maxFaults {
-			return out
-		} else if wanted[c.Name] {
-			fault(c, errors.New("the file has it twice"))
-		} else if err := s.put(&c, old, entry); err != nil {
-			fault(c, err)
-		} else if old == nil || len(c.Details) > 0 {
-			out.put = append(out.put, c)
+			return planned
 		}
-		wanted[c.Name] = true
-	}
-	for _, old := range s.have {
-		c := Change{Action: actionRemove, Kind: s.kind, Name: s.name(old)}
-		if !p.Prune || s.want == nil || wanted[c.Name] {
+
+		change := Change{Action: actionAdd, Kind: s.kind, Name: s.name(entry)}
+		if wanted[change.Name] {
+			p.reject(change, errors.New("the file has it twice"))
 			continue
 		}
-		if err := s.remove(&c, old); errors.Is(err, errOwn) {
-			p.Warn(fmt.Sprintf("%s %s stays: %v", c.Kind, c.Name, err))
-		} else if err != nil {
-			fault(c, err)
-		} else {
-			out.removed = append(out.removed, c)
+		wanted[change.Name] = true
+
+		old := existing[change.Name]
+		if old != nil {
+			change.Action = actionChange
+		}
+
+		if err := s.put(&change, old, entry); err != nil {
+			p.reject(change, err)
+			continue
+		}
+
+		if old == nil || len(change.Details) > 0 {
+			planned.put = append(planned.put, change)
 		}
 	}
-	return out
+
+	if p.Prune && s.want != nil {
+		planned.removed = s.prune(p, wanted)
+	}
+
+	return planned
 }
 
-// compare adds the differences of an existing entry to a change.
+// prune returns the changes that remove the cluster's entries whose names aren't in wanted.
+func (s section[T]) prune(p *planner, wanted map[string]bool) []Change {
+	var removals []Change
+	for _, old := range s.have {
+		change := Change{Action: actionRemove, Kind: s.kind, Name: s.name(old)}
+		if wanted[change.Name] {
+			continue
+		}
+
+		err := s.remove(&change, old)
+		switch {
+		case errors.Is(err, errOwn):
+			p.Warn(fmt.Sprintf("%s %s stays: %v", change.Kind, change.Name, err))
+		case err != nil:
+			p.reject(change, err)
+		default:
+			removals = append(removals, change)
+		}
+	}
+
+	return removals
+}
+
+// reject records why a change is invalid, which makes Plan fail.
+func (p *planner) reject(c Change, err error) {
+	p.faults = append(p.faults, fmt.Errorf("%s %.200s: %w", c.Kind, c.Name, err))
+}
+
+// compare adds the differences between old and entry to the details of c. It does nothing if old is nil.
 func compare[T any](c *Change, old *T, entry T) {
 	if old != nil {
 		c.Details = append(c.Details, differences(*old, entry)...)
 	}
 }
 
-// needsSecrets reports whether a change will run, and so needs its entry's secret file.
+// needsSecrets reports whether a change will run, in which case the entry's secret file must be read. With SendSecrets,
+// it forces the update of any entry that has a secret file, by adding a detail to the change.
 func (p *planner) needsSecrets(c *Change, file secret) bool {
 	if p.SendSecrets && file != "" && c.Action == actionChange {
 		c.Details = append(c.Details, "secrets are sent again")
@@ -167,19 +228,23 @@ func (p *planner) needsSecrets(c *Change, file secret) bool {
 	return c.Action == actionAdd || len(c.Details) > 0
 }
 
-// queue adds a call to a change.
-func queue[In, Out any](p *planner, c *Change, call client.Call[In, Out], in In) {
-	c.calls = append(c.calls, func(ctx context.Context) error { return call.Run(ctx, p.client, in) })
+// queue adds an admin API call to a change. The request isn't sent until the change runs.
+func queue[In, Out any](p *planner, c *Change, call client.Call[In, Out], request In) {
+	c.calls = append(c.calls, func(ctx context.Context) error {
+		return call.Run(ctx, p.client, request)
+	})
 }
 
-// remaining returns the entries of a section after the changes, by name.
+// remaining returns the entries that a section will have once the file is applied, keyed by name.
 func remaining[T any](p *planner, want, have []T, name func(T) string) map[string]T {
 	if p.Prune && want != nil {
 		have = nil
 	}
-	out := map[string]T{}
+
+	entries := map[string]T{}
 	for _, entry := range slices.Concat(have, want) {
-		out[name(entry)] = entry
+		entries[name(entry)] = entry
 	}
-	return out
+
+	return entries
 }

@@ -9,55 +9,77 @@ import (
 	"strings"
 )
 
+// maxSecret is the maximum size of a secret file, in bytes.
 const maxSecret = 64 << 10
 
-// secret is the path of a file with a secret.
+// secret is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
 type secret string
 
-// read returns the content of the file, or "" for an empty path. A relative path begins in dir.
+// read returns the contents of the file, or "" if the path is empty. A relative path is resolved against dir.
 func (s secret) read(dir string) (string, error) {
 	path := string(s)
 	if path == "" {
 		return "", nil
-	} else if strings.Contains(path, "://") {
+	}
+	if strings.Contains(path, "://") {
 		return "", errURLForPath
-	} else if !filepath.IsAbs(path) {
+	}
+	if !filepath.IsAbs(path) {
 		path = filepath.Join(dir, path)
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = f.Close() }()
+
 	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
 	if len(data) > maxSecret {
 		return "", fmt.Errorf("%s is too large for a secret", path)
 	}
+
 	return string(data), err
 }
 
-// line returns the first line of the file.
+// line returns the first line of the file, without its line ending.
 func (s secret) line(dir string) (string, error) {
 	text, err := s.read(dir)
-	text, _, _ = strings.Cut(text, "\n")
-	return strings.TrimRight(text, "\r"), err
+	if err != nil {
+		return "", err
+	}
+
+	line, _, _ := strings.Cut(text, "\n")
+	return strings.TrimRight(line, "\r"), nil
 }
 
 var errURLForPath = errors.New("want the path of a file, not a URL; put the URL into a file")
 
-// ReadHeaders reads a file with lines of NAME: VALUE. It returns no headers for an empty path.
-func ReadHeaders(path string) (map[string]string, error) { return secret(path).headers("") }
+// ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map. It
+// fails if the file can't be read, is larger than 64 KiB, or has a line in another format.
+func ReadHeaders(path string) (map[string]string, error) {
+	return secret(path).headers("")
+}
 
+// headers is like ReadHeaders, but resolves a relative path against dir.
 func (s secret) headers(dir string) (map[string]string, error) {
-	headers := map[string]string{}
 	text, err := s.read(dir)
-	for n, line := range strings.Split(text, "\n") {
-		name, value, ok := strings.Cut(line, ":")
-		if ok {
-			headers[strings.TrimSpace(name)] = strings.TrimSpace(value)
-		} else if strings.TrimSpace(line) != "" {
-			return nil, fmt.Errorf("%s, line %d: want NAME: VALUE", s, n+1)
-		}
+	if err != nil {
+		return nil, err
 	}
-	return headers, err
+
+	headers := map[string]string{}
+	for i, line := range strings.Split(text, "\n") {
+		if strings.TrimSpace(line) == "" {
+			continue
+		}
+
+		name, value, ok := strings.Cut(line, ":")
+		if !ok {
+			return nil, fmt.Errorf("%s, line %d: want NAME: VALUE", s, i+1)
+		}
+		headers[strings.TrimSpace(name)] = strings.TrimSpace(value)
+	}
+
+	return headers, nil
 }

@@ -9,13 +9,15 @@ import (
 	"pier/images/mirror"
 )
 
+// upstream is an entry in the upstreams section of a file.
 type upstream struct {
 	Name         string                  `json:"name"`
 	Settings     client.UpstreamSettings `json:"settings"`
 	PasswordFile secret                  `json:"password_file"`
 }
 
-// name returns the name that a cluster stores. It hides a login, which parse refuses.
+// name returns the normalized name under which the cluster stores the upstream. It strips any "user:password@" prefix,
+// which parse rejects, so that the credentials don't appear in the error message.
 func (e upstream) name() string {
 	return mirror.NewUpstream(e.Name[strings.LastIndexByte(e.Name, '@')+1:]).Name
 }
@@ -25,6 +27,7 @@ func (e upstream) parse() (mirror.Upstream, error) {
 	return mirror.NewUpstream(e.Name).WithSettings(e.Name, e.Settings, "")
 }
 
+// upstreams plans the changes to upstream registries.
 func (p *planner) upstreams() changes {
 	// Pruned upstreams are removed first, so they can't conflict with the entries of the file.
 	kept := remaining(p, p.file.Upstreams, p.now.Upstreams, upstream.name)
@@ -68,7 +71,7 @@ func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstre
 
 	call := client.AddUpstream
 	if old, exists := planned.Named(u.Name); exists {
-		// If the file gives no scheme, the one that the cluster has detected stays.
+		// If the file gives no scheme, keep the scheme that the cluster has detected.
 		if _, host, _ := strings.Cut(old.URL, "://"); host == u.URL {
 			u.URL = old.URL
 		}

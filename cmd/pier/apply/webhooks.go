@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +11,7 @@ import (
 	"pier/images/webhook"
 )
 
-// hook is the entry of a webhook.
+// hook is an entry in the webhooks section of a file.
 type hook struct {
 	Name         string   `json:"name"`
 	URLFile      secret   `json:"url_file"`
@@ -43,10 +42,14 @@ func (h hook) stored(currentRegistry string) webhook.Webhook {
 	return w.WithDefaults(currentRegistry)
 }
 
+// webhooks plans the changes to webhooks.
 func (p *planner) webhooks() changes {
 	return section[hook]{
-		kind: "webhook", want: p.file.Webhooks, have: p.now.Webhooks, name: func(h hook) string { return h.Name },
-		put: p.putWebhook,
+		kind: "webhook",
+		want: p.file.Webhooks,
+		have: p.now.Webhooks,
+		name: func(h hook) string { return h.Name },
+		put:  p.putWebhook,
 		remove: func(c *Change, h hook) error {
 			queue(p, c, client.RemoveWebhook, client.WebhookName{Name: h.Name})
 			return nil
@@ -54,59 +57,101 @@ func (p *planner) webhooks() changes {
 	}.plan(p)
 }
 
-func (p *planner) putWebhook(c *Change, old *hook, h hook) error {
-	if h.URLFile == "" {
+// putWebhook plans the creation of a webhook, or its update if old isn't nil.
+func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
+	if entry.URLFile == "" {
 		return errors.New("add url_file, the path of a file with the URL")
 	}
-	shown := p.now.hooks[h.Name]
-	w := h.stored(shown.Registry)
 
-	// Compare the values as the cluster would show them.
-	h.Format = w.Format
-	h.Registry = w.Registry
-	h.Types = w.Types
+	current := p.now.hooks[entry.Name]
+	w := entry.stored(current.Registry)
 
+	// Fill in the defaults before comparing, because the cluster's entry has them too.
+	entry.Format = w.Format
+	entry.Registry = w.Registry
+	entry.Types = w.Types
+
+	// A missing secret file is an error only if the webhook turns out to need a change.
 	var urlErr, headersErr error
-	w.URL, urlErr = h.URLFile.line(p.Dir)
-	w.Headers, headersErr = h.HeaderFile.headers(p.Dir)
-	for _, err := range []error{urlErr, headersErr} {
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a webhook that doesn't change needs no files
-			return err
+	w.URL, urlErr = entry.URLFile.line(p.Dir)
+	if urlErr != nil && !errors.Is(urlErr, fs.ErrNotExist) {
+		return urlErr
+	}
+	w.Headers, headersErr = entry.HeaderFile.headers(p.Dir)
+	if headersErr != nil && !errors.Is(headersErr, fs.ErrNotExist) {
+		return headersErr
+	}
+
+	if old != nil {
+		compare(c, old, entry)
+
+		// Of the secret values, the cluster reveals only the URL's host and the names of the headers.
+		if urlErr == nil && w.Host() != current.Host {
+			c.Details = append(c.Details, "host "+current.Host+" → "+w.Host())
+		}
+
+		names := slices.Sorted(maps.Keys(w.Headers))
+		namesDiffer := headersErr == nil && !slices.Equal(names, current.Headers)
+		addsHeaderFile := headersErr != nil && len(current.Headers) == 0
+		if namesDiffer || addsHeaderFile {
+			c.Details = append(c.Details, fmt.Sprintf("headers %q → %q", current.Headers, names))
 		}
 	}
-	compare(c, old, h)
-	if old != nil && urlErr == nil && w.Host() != shown.Host {
-		c.Details = append(c.Details, "host "+shown.Host+" → "+w.Host())
-	}
-	names := slices.Sorted(maps.Keys(w.Headers))
-	if old != nil && (headersErr == nil && !slices.Equal(names, shown.Headers) || h.HeaderFile != "" &&
-		headersErr != nil && len(shown.Headers) == 0) {
-		c.Details = append(c.Details, fmt.Sprintf("headers %q → %q", shown.Headers, names))
-	}
-	if !p.needsSecrets(c, h.URLFile) {
+
+	if !p.needsSecrets(c, entry.URLFile) {
 		return nil
 	}
-	key, keyErr := h.SecretFile.line(p.Dir)
-	if err := cmp.Or(urlErr, headersErr, keyErr); err != nil {
-		return err
+	if urlErr != nil {
+		return urlErr
 	}
-	in := client.WebhookRequest{
-		Name: h.Name, URL: &w.URL, Headers: &w.Headers, Format: &h.Format, CA: &h.CA, Registry: &h.Registry,
-		Repositories: &w.Repositories, Tags: &w.Tags, Types: &h.Types,
-	}
-	if h.SecretFile != "" {
-		w.Secret, in.Secret = key, &key
-	}
-	if old == nil {
-		queue(p, c, client.AddWebhook, in)
-	} else {
-		queue(p, c, client.SetWebhook, in)
-	}
-	if h.Paused && !shown.Paused {
-		queue(p, c, client.PauseWebhook, client.WebhookName{Name: h.Name})
-	} else if !h.Paused && shown.Paused {
-		queue(p, c, client.ResumeWebhook, client.WebhookName{Name: h.Name})
+	if headersErr != nil {
+		return headersErr
 	}
 
-	return w.Check()
+	return p.queueWebhook(c, entry, w)
+}
+
+// queueWebhook reads the entry's signing secret, validates the resulting webhook w, and adds the API calls that store
+// it to the change.
+func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
+	request := client.WebhookRequest{
+		Name:         entry.Name,
+		URL:          &w.URL,
+		Headers:      &w.Headers,
+		Format:       &entry.Format,
+		CA:           &entry.CA,
+		Registry:     &entry.Registry,
+		Repositories: &w.Repositories,
+		Tags:         &w.Tags,
+		Types:        &entry.Types,
+	}
+
+	if entry.SecretFile != "" {
+		key, err := entry.SecretFile.line(p.Dir)
+		if err != nil {
+			return err
+		}
+		w.Secret = key
+		request.Secret = &key
+	}
+
+	if err := w.Check(); err != nil {
+		return err
+	}
+
+	current, exists := p.now.hooks[entry.Name]
+	if exists {
+		queue(p, c, client.SetWebhook, request)
+	} else {
+		queue(p, c, client.AddWebhook, request)
+	}
+
+	switch {
+	case entry.Paused && !current.Paused:
+		queue(p, c, client.PauseWebhook, client.WebhookName{Name: entry.Name})
+	case !entry.Paused && current.Paused:
+		queue(p, c, client.ResumeWebhook, client.WebhookName{Name: entry.Name})
+	}
+
+	return nil
 }
