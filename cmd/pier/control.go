@@ -173,9 +173,9 @@ func (o *controlOptions) group(use, short, example string, commands ...*cobra.Co
 type runFunc = func(cmd *cobra.Command, args []string) error
 
 // readTimeout limits read-only API calls. Other calls have no timeout, because they can take very long: for example, a
+// node that leaves the cluster first copies its blobs to the other nodes.
 const readTimeout = 30 * time.Second
 
-// node that leaves the cluster first copies its blobs to the other nodes.
 // callAPI makes an admin API call on the selected node, and returns the response without printing it.
 func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In) (Out, error) {
 	ctx := cmd.Context()
@@ -224,6 +224,7 @@ func printLine(line string) func(io.Writer, client.None) {
 }
 
 // exitUnless returns err if it isn't nil. Otherwise, if ok is false, it returns an error that makes the process exit
+// with the given code without printing a message.
 func exitUnless(ok bool, code int, err error) error {
 	if err != nil || ok {
 		return err
@@ -231,7 +232,6 @@ func exitUnless(ok bool, code int, err error) error {
 	return &exitError{code: code}
 }
 
-// with the given code without printing a message.
 // runAction returns the RunE function of a command that makes a single change. prepare turns the command's arguments
 // into the request, and into the line to print on success.
 func runAction[In any](

@@ -7,9 +7,9 @@ import (
 )
 
 // escapeStripper is a writer that replaces control characters with question marks. Commands print text from servers
+// that may be hostile, and such text must not be able to control the user's terminal.
 type escapeStripper struct{ to io.Writer }
 
-// that may be hostile, and such text must not be able to control the user's terminal.
 // Write replaces the control characters in b and writes the result. It returns the error of the underlying writer.
 func (s escapeStripper) Write(b []byte) (int, error) {
 	if bytes.IndexFunc(b, isControl) < 0 {

@@ -16,6 +16,7 @@ import (
 )
 
 // logins maps server URLs to the credentials that `pier login` has saved. They are stored in a file that only the user
+// can read.
 type logins map[string]client.Login
 
 func loginsPath() (string, error) {
@@ -23,7 +24,6 @@ func loginsPath() (string, error) {
 	return filepath.Join(dir, "pier", "logins.json"), err
 }
 
-// can read.
 // readLogins returns the saved credentials, or an empty map if the user has never logged in.
 func readLogins() (logins, error) {
 	path, err := loginsPath()

@@ -80,10 +80,10 @@ func limitMemory() {
 }
 
 // minThreads is the lowest GOMAXPROCS that Pier chooses, even on a machine with fewer cores. A goroutine in a slow
-const minThreads = 6
-
 // system call, such as fsync, keeps its scheduler slot until the runtime notices that it is blocked. Without spare
 // slots, two such goroutines would leave a two-core machine idle for that time.
+const minThreads = 6
+
 // addThreads raises GOMAXPROCS to minThreads, unless the environment sets it or a CPU limit has lowered it.
 func addThreads() {
 	threads := runtime.GOMAXPROCS(0)

@@ -15,6 +15,7 @@ import (
 )
 
 // restoreOptions holds the flags of `pier restore`. With a REPOSITORY argument, --data-dir selects a running node to
+// talk to. Without that argument, --data-dir is the directory into which a new node is restored.
 type restoreOptions struct {
 	controlOptions
 	keys          backup.Options
@@ -24,7 +25,6 @@ type restoreOptions struct {
 	blobDir       string
 }
 
-// talk to. Without that argument, --data-dir is the directory into which a new node is restored.
 func newRestoreBackup() *cobra.Command {
 	o := &restoreOptions{}
 

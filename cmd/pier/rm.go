@@ -122,9 +122,9 @@ func (d *deletion) totalBytes() int64 {
 }
 
 // deleteBatch is the maximum number of tags that one request deletes. All their names must fit into one line of the
+// audit log.
 const deleteBatch = 200
 
-// audit log.
 // find returns the requests that would delete what an argument selects, and warns about images that are in use.
 func (d *deletion) find(img image) ([]client.DeleteRequest, error) {
 	switch {

@@ -164,9 +164,9 @@ func describeWaiting(s client.SecretStatus) string {
 }
 
 // shortestGrace is the remaining grace period below which `pier cluster secret drop` isn't worth suggesting. The nodes
+// keep the old secret for a few minutes even after that command.
 const shortestGrace = 10 * time.Minute
 
-// keep the old secret for a few minutes even after that command.
 // printExpiry prints when the old cluster secrets expire, and what users and clients must do about it.
 func printExpiry(w io.Writer, s client.SecretStatus) {
 	if len(s.Secrets) < 2 {

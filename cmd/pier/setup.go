@@ -110,9 +110,9 @@ func atPort(nodes []endpoint, port uint16) []endpoint {
 }
 
 // registryHost matches a host with an optional port. A matching name is safe to use in a file path, and inside a quoted
+// TOML or YAML string.
 var registryHost = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?$`)
 
-// TOML or YAML string.
 func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	files, err := openClientFiles(o.root, o.dryRun, cmd.OutOrStdout())
 	if err != nil {

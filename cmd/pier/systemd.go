@@ -13,9 +13,9 @@ import (
 )
 
 // startTimeout is how long `systemctl start` waits for the node to become ready. The wait must be limited, because the
+// first node of a cluster has no quorum until the others are started.
 const startTimeout = 5 * time.Second
 
-// first node of a cluster has no quorum until the others are started.
 // runAsService runs a node, and notifies systemd as soon as the node is ready or startTimeout has passed.
 func runAsService(ctx context.Context, n *node.Node, logger *slog.Logger) error {
 	var notifying sync.WaitGroup

@@ -21,12 +21,12 @@ func newUpstream() *cobra.Command {
 }
 
 // upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
+// the request method looks them up by the names in client.UpstreamSettingNames.
 type upstreamFlags struct {
 	passwordFile string
 	dryRun       bool
 }
 
-// the request method looks them up by the names in client.UpstreamSettingNames.
 func (u *upstreamFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.SortFlags = false

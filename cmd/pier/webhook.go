@@ -66,6 +66,7 @@ func (w *webhookFlags) add(cmd *cobra.Command) {
 }
 
 // ifChanged returns a pointer to value if the flag was given on the command line. Otherwise it returns nil, which tells
+// the admin API to leave the setting unchanged.
 func ifChanged[T any](cmd *cobra.Command, flag string, value T) *T {
 	if cmd.Flags().Changed(flag) {
 		return &value
@@ -73,7 +74,6 @@ func ifChanged[T any](cmd *cobra.Command, flag string, value T) *T {
 	return nil
 }
 
-// the admin API to leave the setting unchanged.
 // request builds a request from the NAME and URL arguments and from the flags that were given on the command line.
 func (w *webhookFlags) request(cmd *cobra.Command, args []string) (client.WebhookRequest, error) {
 	if strings.Contains(args[0], "/") {
