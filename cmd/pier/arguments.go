@@ -33,11 +33,16 @@ func placeholder(cmd *cobra.Command, i int) string {
 // full image names. It modifies args in place, and cobra then passes the same slice to the command.
 func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) error {
 	for i := range args {
-		switch placeholder(cmd, i) {
+		switch kind := placeholder(cmd, i); kind {
 		case "REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME":
 			name, err := o.withoutHost(cmd, args[i])
 			if err != nil {
 				return err
+			}
+
+			// The admin API reads an empty name as "all repositories", so an unset shell variable must not produce one.
+			if kind != "PATTERN" && (name == "" || strings.HasPrefix(name, ":")) {
+				return usageError("the argument %q has no repository name; check that your shell variables are set", args[i])
 			}
 			args[i] = name
 		}

@@ -127,6 +127,10 @@ func newRepoRemove(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string, confirm confirmFlags) error {
+	if !pattern.Pattern(name).IsLiteral() {
+		return usageError("%q is a pattern; name the one repository that you want to delete", name)
+	}
+
 	repos, err := o.repositories(cmd, name, false)
 	if err != nil {
 		return err
