@@ -26,7 +26,7 @@ func TestUpstream(t *testing.T) {
 	b.fill("Registry", there)
 	b.fill("Prefix here", "hq")
 	b.enter("User", "acme")
-	b.see("A login needs a user and a password")
+	b.see("credentials need both a user and a password")
 	b.fill("Password", "secret")
 	b.fill("Tags stay fresh for", "0")
 	b.enter("Delay", "3d")
