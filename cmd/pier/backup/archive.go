@@ -13,9 +13,11 @@ import (
 	"pier/internal/disk"
 )
 
-// archive writes files to a tar archive, one at a time. It begins empty, and can't read files again.
+// archive is the backend that streams a backup into a tar archive. It is write-only, so it always appears to be empty.
+// It isn't safe for concurrent use.
 type archive struct{ tar *tar.Writer }
 
+// lock begins the archive with Pier's marker file. Unlocking writes the end of the archive.
 func (a archive) lock(ctx context.Context) (context.Context, func() error, error) {
 	return ctx, a.tar.Close, write(ctx, a, string(disk.BackupMark), nil)
 }
@@ -29,23 +31,36 @@ func (a archive) list(context.Context, string) (map[string]int64, error) { retur
 func (a archive) remove(context.Context, string) error { return nil }
 
 func (a archive) write(_ context.Context, name string, size int64, fill func(io.Writer) error) error {
-	if err := a.tar.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: modified()}); err != nil {
+	header := &tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: modified()}
+	if err := a.tar.WriteHeader(header); err != nil {
 		return err
 	}
 	if err := fill(a.tar); err != nil {
 		return err
 	}
-	return a.tar.Flush() // fails if fill wrote too few bytes
+
+	// Flush fails if fill wrote fewer bytes than the header announced.
+	return a.tar.Flush()
 }
 
-// modified is rounded down, because tar warns about files from the future.
+// modified returns the modification time for a new archive entry. It rounds down to the second, because tar warns about
+// files from the future.
 func modified() time.Time { return time.Now().Truncate(time.Second) }
 
+// layout adds an OCI layout with the given index.json to the archive. Its blobs folder links to the shared blobs.
 func (a archive) layout(ctx context.Context, name string, index []byte) error {
 	link := &tar.Header{
-		Typeflag: tar.TypeSymlink, Name: path.Join(name, "blobs"), Linkname: sharedBlobs, Mode: 0o777, ModTime: modified(),
+		Typeflag: tar.TypeSymlink,
+		Name:     path.Join(name, "blobs"),
+		Linkname: sharedBlobs,
+		Mode:     0o777,
+		ModTime:  modified(),
 	}
-	return errors.Join(write(ctx, a, path.Join(name, layoutMark), []byte(path.Base(name))), a.tar.WriteHeader(link),
+
+	return errors.Join(
+		write(ctx, a, path.Join(name, layoutMark), []byte(path.Base(name))),
+		a.tar.WriteHeader(link),
 		write(ctx, a, path.Join(name, "oci-layout"), []byte(layoutVersion)),
-		write(ctx, a, path.Join(name, "index.json"), index))
+		write(ctx, a, path.Join(name, "index.json"), index),
+	)
 }

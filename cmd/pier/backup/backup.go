@@ -30,184 +30,302 @@ import (
 )
 
 const (
-	copies    = 4               // of blobs at a time
-	holdHours = 2               // how long one request holds the images; the current hour counts
-	renewal   = 3 * time.Minute // a hold ends ten minutes after its last renewal
+	// copies is how many blobs are backed up or restored in parallel.
+	copies = 4
+	// holdHours is the number of hours, including the current one, for which a backup asks the cluster to keep all images.
+	holdHours = 2
+	// renewal is how often a backup renews its hold on the images. A hold expires ten minutes after its last renewal.
+	renewal = 3 * time.Minute
+	// releaseTimeout limits how long a finished or canceled backup tries to release its hold or its lock.
+	releaseTimeout = 10 * time.Second
 )
 
-// Progress is called with how many bytes of the layers are copied, and how many there are.
+// Progress reports how many bytes of blobs have been processed, out of the total. It may be called concurrently.
 type Progress func(done, total int64)
 
-// run is a backup that is being made.
+// run is a backup in progress.
 type run struct {
-	to     files            // for states and blobs
-	copies int              // of blobs at a time
-	have   map[string]int64 // file name → size, for the blobs that the target had before
-	mu     sync.Mutex
-	point  Point
-	listed map[digest.Digest]int64 // the blobs and manifests of this backup, with their sizes
+	// to receives the state and the blobs, and encrypts them if the target is encrypted.
+	to files
+	// copies is how many blobs are copied in parallel.
+	copies int
+	// have maps the path of each blob file that the target had at the start to its size.
+	have map[string]int64
 
+	// mu guards point and listed while blobs are being copied.
+	mu    sync.Mutex
+	point Point
+	// listed maps each blob and manifest in this backup to its size.
+	listed map[digest.Digest]int64
 }
 
-// Run backs up the cluster that the client talks to, and returns the new point. It copies only blobs that the target
-// lacks. While it runs, the cluster removes no images. Run returns a *disk.ForeignError if the target has other files
-// and no mark, and a *client.Error if the node refuses a call.
-func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress) (p Point, err error) {
+// Run backs up the cluster that the client is connected to, and returns the summary of the new backup. It copies only
+// the blobs that the target doesn't have yet. Garbage collection in the cluster removes no images while it runs.
+//
+// It returns a *disk.ForeignError if the target contains other files but no marker file, and a *client.Error if the
+// node refuses a request. It also fails if another backup is writing to the target.
+func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress) (_ Point, err error) {
 	ctx, unlock, err := t.lock(ctx)
 	if err != nil {
 		return Point{}, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	r := &run{copies: t.copies, have: make(map[string]int64), listed: make(map[digest.Digest]int64)}
-	if r.to, err = t.encrypted(ctx); err != nil {
+
+	to, err := t.encrypted(ctx)
+	if err != nil {
 		return Point{}, err
 	}
+
 	release, err := hold(ctx, from)
 	if err != nil {
 		return Point{}, err
 	}
 	defer release()
-	for _, folder := range blobFolders() {
-		stored, err := r.to.list(ctx, folder)
-		if err != nil {
-			return Point{}, err
-		}
-		for name, size := range stored {
-			r.have[path.Join(folder, name)] = size
-		}
-	}
-	r.point.Time = time.Now().UTC().Truncate(time.Second)
-	if last, err := t.Find(ctx, time.Time{}); err == nil && !r.point.Time.After(last.Time) {
-		if last.Time.Sub(r.point.Time) > 24*time.Hour { // --keep would count all later backups as made on that day
-			return Point{}, fmt.Errorf("the newest backup is from %s: correct this machine's clock, or remove %s from %s",
-				last.Time.Format(time.DateOnly), path.Dir(last.file(summaryFile)), t.name)
-		}
-		r.point.Time = last.Time.Add(time.Second)
-	}
-	temp, err := os.MkdirTemp("", "pier-backup-") // not in the target, where others could replace it by a link
+
+	r, err := t.newRun(ctx, to)
 	if err != nil {
 		return Point{}, err
 	}
-	defer func() { _ = os.RemoveAll(temp) }()
-	if err := r.copy(ctx, from, temp, progress); err != nil {
+
+	// The temporary directory must be outside the target, where other users could replace it with a symbolic link.
+	tempDir, err := os.MkdirTemp("", "pier-backup-")
+	if err != nil {
 		return Point{}, err
 	}
-	if err := r.spool(ctx, t, temp, listFile, r.writeList); err != nil {
+	defer func() { _ = os.RemoveAll(tempDir) }()
+
+	if err := r.copy(ctx, from, tempDir, progress); err != nil {
 		return Point{}, err
 	}
+
+	// The list of blobs and the summary are never encrypted, so that expiring old backups needs no private key.
+	if err := r.spool(ctx, t, tempDir, listFile, r.writeList); err != nil {
+		return Point{}, err
+	}
+
 	summary, err := json.MarshalIndent(r.point, "", "  ")
 	if err != nil {
 		return Point{}, err
 	}
+
 	return r.point, write(ctx, t, r.point.file(summaryFile), summary)
 }
 
-// hold stops the cluster from removing images until the caller calls release.
+// newRun prepares a backup by listing the blobs that the target already has, and by choosing the backup's time.
+func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
+	existing := make(map[string]int64)
+	for _, folder := range blobFolders() {
+		sizes, err := to.list(ctx, folder)
+		if err != nil {
+			return nil, err
+		}
+
+		for name, size := range sizes {
+			existing[path.Join(folder, name)] = size
+		}
+	}
+
+	backupTime, err := t.nextTime(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	return &run{
+		to:     to,
+		copies: t.copies,
+		have:   existing,
+		point:  Point{Time: backupTime},
+		listed: make(map[digest.Digest]int64),
+	}, nil
+}
+
+// nextTime returns the time for a new backup. That is the current second, unless the newest backup has the same or a
+// later time. The new backup then follows it by one second, which keeps the backups in order.
+func (t *Target) nextTime(ctx context.Context) (time.Time, error) {
+	now := time.Now().UTC().Truncate(time.Second)
+
+	newest, err := t.Find(ctx, time.Time{})
+	hasBackups := err == nil
+	if !hasBackups || now.After(newest.Time) {
+		return now, nil
+	}
+
+	// After a backup from far in the future, all later ones would get that same date, and --keep would retain only one.
+	if newest.Time.Sub(now) > 24*time.Hour {
+		return time.Time{}, fmt.Errorf(
+			"the newest backup is from %s: correct this machine's clock, or remove %s from %s",
+			newest.Time.Format(time.DateOnly), newest.folder(), t.name)
+	}
+
+	return newest.Time.Add(time.Second), nil
+}
+
+// hold keeps the cluster's garbage collection from removing images, and renews that request until release is called.
 func hold(ctx context.Context, from *client.Client) (release func(), err error) {
 	request := client.HoldRequest{Backup: uuid.NewString(), Hours: holdHours}
 	if err := client.HoldImages.Run(ctx, from, request); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	finish := renewEvery(ctx, renewal, func() {
+
+	ctx, stopRenewing := context.WithCancel(ctx)
+	waitForRenewal := renewEvery(ctx, renewal, func() {
 		ctx, cancel := context.WithTimeout(ctx, renewal)
 		defer cancel()
-		_ = client.HoldImages.Run(ctx, from, request) // a later renewal may succeed
+
+		_ = client.HoldImages.Run(ctx, from, request) // The hold lasts long enough for the next renewal to try again.
 	})
-	return func() {
-		cancel()
-		finish()
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+
+	release = func() {
+		stopRenewing()
+		waitForRenewal()
+
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
+
+		// A request for zero hours releases the hold. If the request fails, the hold expires by itself.
 		request.Hours = 0
-		_ = client.HoldImages.Run(end, from, request) // if this fails, the hold ends by itself
-	}, nil
+		_ = client.HoldImages.Run(ctx, from, request)
+	}
+	return release, nil
 }
 
-// renewEvery calls renew in the background, after each interval. The function that it returns waits for the last call,
-// and must be called after the end of ctx.
+// renewEvery calls renew periodically in a goroutine, until ctx is canceled. After canceling ctx, the caller must call
+// finish, which waits for that goroutine to exit.
 func renewEvery(ctx context.Context, interval time.Duration, renew func()) (finish func()) {
 	var running sync.WaitGroup
 	running.Go(func() { wait.Every(ctx, interval, renew) })
 	return running.Wait
 }
 
-// copy copies the state and all that it refers to. The directory temp is for temporary files.
-func (r *run) copy(ctx context.Context, from *client.Client, temp string, progress Progress) error {
-	plain := filepath.Join(temp, "state.db")
-	err := writeFile(plain, func(w io.Writer) error { return from.ReadState(ctx, w) })
+// copy downloads a snapshot of the replicated state to tempDir, backs up everything that the snapshot refers to, and
+// finally stores a compacted copy of the snapshot itself.
+func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, progress Progress) error {
+	const compactFile = "compact.db"
+
+	statePath := filepath.Join(tempDir, "state.db")
+	err := writeFile(statePath, func(w io.Writer) error { return from.ReadState(ctx, w) })
 	if err != nil {
 		return fmt.Errorf("copy the state to a temporary file (TMPDIR chooses its directory): %w", err)
 	}
-	state, err := fsm.Open(fsm.Config{Path: plain})
+
+	state, err := fsm.Open(fsm.Config{Path: statePath})
 	if err != nil {
 		return err
 	}
-	err = state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		_, body, err := from.PullManifest(ctx, string(m.Repo), m.Digest) // perhaps another node has it
-		if file := blobFile(m.Digest); err != nil && r.have[file] > 0 {
-			var stored bytes.Buffer // by an earlier backup
-			err = copyFile(ctx, &stored, r.to, file)
-			body = stored.Bytes()
-		}
-		if err == nil {
-			err = state.RepairManifest(m.Repo, m.Digest, body)
-		}
-		if err != nil {
+
+	if err := r.copyImages(ctx, from, state, progress); err != nil {
+		return errors.Join(err, state.Close())
+	}
+
+	// Delete the original right away, to make space for the compressed file.
+	compactErr := state.Compact(filepath.Join(tempDir, compactFile))
+	if err := errors.Join(compactErr, state.Close(), os.Remove(statePath)); err != nil {
+		return err
+	}
+
+	return r.spool(ctx, r.to, tempDir, stateFile, func(w io.Writer) error {
+		return copyFile(ctx, w, directory(tempDir), compactFile)
+	})
+}
+
+// copyImages backs up the blobs that state refers to, writes the OCI layouts if the target supports them, and fills in
+// the summary.
+func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.State, progress Progress) error {
+	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
+		if err := r.repairManifest(ctx, from, state, m.Repo, m.Digest); err != nil {
 			r.point.Missing = append(r.point.Missing, m.Digest)
 		}
 		return ctx.Err()
 	})
 	if err != nil {
-		return errors.Join(err, state.Close())
+		return err
 	}
-	err = eachBlob(ctx, state, r.copies, progress, func(ctx context.Context, b model.Blob) error {
-		err := r.store(ctx, b.Digest, b.Size, func() (io.ReadCloser, error) { return from.OpenBlob(ctx, b.Digest) })
-		if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusNotFound {
-			return r.leaveOut(state, b.Digest)
+
+	err = eachBlob(ctx, state, r.copies, progress, func(ctx context.Context, blob model.Blob) error {
+		return r.copyBlob(ctx, from, state, blob)
+	})
+	if err != nil {
+		return err
+	}
+
+	if to, ok := r.to.(layouts); ok {
+		if err := r.writeLayouts(ctx, state, to); err != nil {
+			return err
 		}
-		return err
-	})
-	if to, ok := r.to.(layouts); ok && err == nil {
-		err = r.writeLayouts(ctx, state, to)
 	}
-	counts, countErr := state.Counts()
-	r.point.Repositories, r.point.Tags = counts.Repositories, counts.Tags
-	var idErr error
-	r.point.Cluster, idErr = state.Setting(fsm.SettingClusterID)
-	if err = errors.Join(err, countErr, idErr); err == nil {
-		err = state.Compact(filepath.Join(temp, "compact.db"))
-	}
-	if err := errors.Join(err, state.Close(), os.Remove(plain)); err != nil {
+
+	counts, err := state.Counts()
+	if err != nil {
 		return err
 	}
-	return r.spool(ctx, r.to, temp, stateFile, func(w io.Writer) error {
-		return copyFile(ctx, w, directory(temp), "compact.db")
-	})
+	r.point.Repositories = counts.Repositories
+	r.point.Tags = counts.Tags
+
+	r.point.Cluster, err = state.Setting(fsm.SettingClusterID)
+	return err
 }
 
-// spool writes a compressed file of a backup. It writes the file to the directory temp first, because the target must
-// know its size.
-func (r *run) spool(ctx context.Context, to files, temp, name string, fill func(io.Writer) error) error {
-	err := writeFile(filepath.Join(temp, name), func(w io.Writer) error {
-		z, err := zstd.NewWriter(w, zstd.WithZeroFrames(true)) // so that decompress can refuse empty files
+// repairManifest replaces a manifest that is corrupt in the downloaded state. It first asks the cluster, where another
+// node may have an intact copy, and then falls back to the file that an earlier backup stored.
+func (r *run) repairManifest(
+	ctx context.Context, from *client.Client, state *fsm.State, repo fsm.Repo, d digest.Digest,
+) error {
+	_, body, err := from.PullManifest(ctx, string(repo), d)
+	if err == nil {
+		return state.RepairManifest(repo, d, body)
+	}
+	if r.have[blobFile(d)] <= 0 {
+		return err
+	}
+
+	var stored bytes.Buffer
+	if err := copyFile(ctx, &stored, r.to, blobFile(d)); err != nil {
+		return err
+	}
+
+	return state.RepairManifest(repo, d, stored.Bytes())
+}
+
+// copyBlob adds one of the cluster's blobs to the backup. If no node has the blob, the backup continues without it.
+func (r *run) copyBlob(ctx context.Context, from *client.Client, state *fsm.State, blob model.Blob) error {
+	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
+		return from.OpenBlob(ctx, blob.Digest)
+	})
+
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
+		return r.leaveOut(state, blob.Digest)
+	}
+
+	return err
+}
+
+// spool compresses what fill writes, and stores it under name in the backup's folder. The data goes through a file in
+// tempDir, because the target needs to know the compressed size in advance.
+func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill func(io.Writer) error) error {
+	tempPath := filepath.Join(tempDir, name)
+	err := writeFile(tempPath, func(w io.Writer) error {
+		// Write a frame even if there is no data, so that decompress can treat an empty file as damaged.
+		encoder, err := zstd.NewWriter(w, zstd.WithZeroFrames(true))
 		if err != nil {
 			return err
 		}
-		return errors.Join(fill(z), z.Close())
+		return errors.Join(fill(encoder), encoder.Close())
 	})
 	if err != nil {
 		return err
 	}
-	info, err := os.Stat(filepath.Join(temp, name))
+
+	info, err := os.Stat(tempPath)
 	if err != nil {
 		return err
 	}
+
 	return to.write(ctx, r.point.file(name), info.Size(), func(w io.Writer) error {
-		return copyFile(ctx, w, directory(temp), name)
+		return copyFile(ctx, w, directory(tempDir), name)
 	})
 }
 
+// writeList writes a "DIGEST SIZE" line for each blob and manifest in the backup, sorted by digest.
 func (r *run) writeList(w io.Writer) error {
 	for _, b := range slices.Sorted(maps.Keys(r.listed)) {
 		if _, err := fmt.Fprintln(w, b, r.listed[b]); err != nil {
@@ -217,17 +335,18 @@ func (r *run) writeList(w io.Writer) error {
 	return nil
 }
 
-// eachBlob calls do for each layer and config of a state, several at a time.
+// eachBlob calls do for each blob in the state, with up to limit calls in parallel. It stops at the first error.
 func eachBlob(
-	ctx context.Context, state *fsm.State, atOnce int, progress Progress, do func(context.Context, model.Blob) error,
+	ctx context.Context, state *fsm.State, limit int, progress Progress, do func(context.Context, model.Blob) error,
 ) error {
 	counts, err := state.Counts()
 	if err != nil {
 		return err
 	}
+
 	var done atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
+	group.SetLimit(limit)
 
 	for b, err := range state.AllBlobs() {
 		if err != nil {
@@ -250,17 +369,23 @@ func eachBlob(
 	return group.Wait()
 }
 
-// leaveOut removes a blob that no node has from the point. It counts the blob as missing only if an image needs it.
-// Otherwise the blob may belong to an unfinished push.
-func (r *run) leaveOut(state *fsm.State, b digest.Digest) error {
-	needed, err := isNeeded(state, b)
+// leaveOut drops a blob that no node has from the backup. The summary reports the blob as missing only if an image
+// refers to it, since any other blob may just be left over from an unfinished push.
+func (r *run) leaveOut(state *fsm.State, d digest.Digest) error {
+	needed, err := isNeeded(state, d)
+	if err != nil {
+		return err
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.listed, b)
+
+	delete(r.listed, d)
 	if needed {
-		r.point.Missing = append(r.point.Missing, b)
+		r.point.Missing = append(r.point.Missing, d)
 	}
-	return err
+
+	return nil
 }
 
 // isNeeded reports whether an image refers to a blob.
@@ -269,35 +394,46 @@ func isNeeded(state *fsm.State, b digest.Digest) (bool, error) {
 	return slices.ContainsFunc(reasons, func(r fsm.Reason) bool { return len(r.Path) > 0 }), err
 }
 
-// store adds a blob or manifest to the point, and writes its file unless the target has it.
-func (r *run) store(ctx context.Context, b digest.Digest, size int64, open func() (io.ReadCloser, error)) error {
+// store adds a blob or manifest to the backup. It calls open and writes the file only if the target doesn't already
+// have an intact copy. It is safe for concurrent use.
+func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func() (io.ReadCloser, error)) error {
 	r.mu.Lock()
-	_, listed := r.listed[b]
-	r.listed[b] = size
+	_, alreadyListed := r.listed[d]
+	r.listed[d] = size
 	r.mu.Unlock()
-	name := blobFile(b)
-	stored, there := r.have[name]
-	_, broken := r.have[name+damaged]
-	if listed || there && stored == size && !broken {
+
+	name := blobFile(d)
+	storedSize, exists := r.have[name]
+	_, markedDamaged := r.have[name+damaged]
+	intact := exists && storedSize == size && !markedDamaged
+	if alreadyListed || intact {
 		return nil
 	}
-	from, err := open()
+
+	content, err := open()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = from.Close() }()
-	err = r.to.write(ctx, name, size, verified(b, func(w io.Writer) error {
-		_, err := io.Copy(w, from)
+	defer func() { _ = content.Close() }()
+
+	fill := verified(d, func(w io.Writer) error {
+		_, err := io.Copy(w, content)
 		return err
-	}))
-	if err == nil && broken {
-		err = r.to.remove(ctx, name+damaged)
+	})
+	if err := r.to.write(ctx, name, size, fill); err != nil {
+		return err
 	}
-	if err == nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.point.NewFiles++
-		r.point.NewBytes += size
+
+	if markedDamaged {
+		if err := r.to.remove(ctx, name+damaged); err != nil {
+			return err
+		}
 	}
-	return err
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.point.NewFiles++
+	r.point.NewBytes += size
+	return nil
 }

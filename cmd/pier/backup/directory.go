@@ -15,33 +15,40 @@ import (
 	"pier/internal/disk"
 )
 
-// directory keeps files in a directory. Other users may write there too, so it follows no links that lead out of it.
-// Only the folder blobs may itself be a link, to another disk.
+// directory is the backend that stores backups in a local directory. Other users may be able to write there too, so it
+// doesn't follow symbolic links that lead outside. The one exception is blobs/, which may be a link to another disk.
 type directory string
 
 func (d directory) at(name string) string { return filepath.Join(string(d), name) }
 
-// root opens the directory or, if the name is below blobs/, that folder. It also returns the rest of the name.
+// root opens the os.Root through which the named file must be accessed, and returns the file's path relative to it.
+// Files under blobs/ get a root of their own, because that folder may be a symbolic link.
 func (d directory) root(name string) (*os.Root, string, error) {
 	folder := string(d)
-	if rest := strings.TrimPrefix(name, "blobs/"); rest != name && rest != "" {
-		folder, name = d.at("blobs"), rest
+	if rest, ok := strings.CutPrefix(name, "blobs/"); ok && rest != "" {
+		folder = d.at("blobs")
+		name = rest
 	}
+
 	root, err := os.OpenRoot(folder)
 	return root, path.Clean(name), err
 }
 
+// linksBlobs reports whether blobs/ is a symbolic link.
 func (d directory) linksBlobs() bool {
 	info, err := os.Lstat(d.at("blobs"))
 	return err == nil && info.Mode().Type() == fs.ModeSymlink
 }
 
-// claim makes and marks the directory. If blobs is a link, claim marks its target too. Two directories must not share
-// their blobs, since each would remove those of the other.
+// claim creates the directory and writes Pier's marker file into it. If blobs/ is a symbolic link, the folder that it
+// points to gets a marker file too.
 func (d directory) claim() error {
 	if !d.linksBlobs() {
 		return disk.Claim(string(d), disk.BackupMark)
 	}
+
+	// A new directory may link only to a folder that isn't marked yet. If two directories shared their blobs, expiring
+	// the backups in one would delete blobs that the other needs.
 	var allowed []string
 	if !disk.BlobsMark.IsIn(d.at("blobs")) {
 		allowed = []string{"blobs"}
@@ -49,38 +56,47 @@ func (d directory) claim() error {
 	if err := disk.Claim(string(d), disk.BackupMark, allowed...); err != nil {
 		return err
 	}
+
 	return disk.Claim(d.at("blobs"), disk.BlobsMark)
 }
 
-// lock returns a function that also gives root's new files to the directory's owner. That user's backups
-// would fail otherwise.
+// lock takes a file lock on the directory. If the process runs as root, unlocking also hands the new files over to the
+// directory's owner, whose own backups would otherwise fail.
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
-	keepOwner, keepBlobsOwner := disk.KeepOwner(string(d)), func() error { return nil }
+	restoreOwner := disk.KeepOwner(string(d))
+	restoreBlobsOwner := func() error { return nil }
 	if d.linksBlobs() {
-		keepBlobsOwner = disk.KeepOwner(d.at("blobs"))
+		restoreBlobsOwner = disk.KeepOwner(d.at("blobs"))
 	}
-	f, err := d.prepare()
+
+	lockFile, err := d.prepare()
 	if errors.Is(err, fs.ErrPermission) {
-		err = fmt.Errorf("%w; the user with the ID %d needs to write to %s: make a directory only for backups, and run "+
-			"`chown -R %[2]d DIRECTORY` as root; for a container, do that on the host, or mount a new volume at /backup",
-			err, os.Geteuid(), d)
+		err = fmt.Errorf("%w; the user with the ID %d needs to write to %s: make a directory only for backups, "+
+			"and run `chown -R %[2]d DIRECTORY` as root; "+
+			"for a container, do that on the host, or mount a new volume at /backup", err, os.Geteuid(), d)
 	}
 	if err != nil {
-		return nil, nil, errors.Join(err, keepOwner(), keepBlobsOwner())
+		return nil, nil, errors.Join(err, restoreOwner(), restoreBlobsOwner())
 	}
-	return ctx, func() error { return errors.Join(keepOwner(), keepBlobsOwner(), disk.Unlock(f), f.Close()) }, nil
+
+	unlock := func() error {
+		return errors.Join(restoreOwner(), restoreBlobsOwner(), disk.Unlock(lockFile), lockFile.Close())
+	}
+	return ctx, unlock, nil
 }
 
-// prepare claims the directory, makes its folders, and returns its locked file.
+// prepare claims and locks the directory, and creates its folders. It returns the open file that holds the lock.
 func (d directory) prepare() (*os.File, error) {
 	if err := d.claim(); err != nil {
 		return nil, fmt.Errorf("can't use the directory for backups: %w", err)
 	}
+
 	root, name, err := d.root("lock")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = root.Close() }()
+
 	f, err := root.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, disk.WithPath(root, err)
@@ -91,7 +107,8 @@ func (d directory) prepare() (*os.File, error) {
 		return nil, errors.Join(fmt.Errorf("another backup is writing to %s", d), f.Close())
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("can't lock %s: %w; use a file system that supports locks", d, err), f.Close())
+		err = fmt.Errorf("can't lock %s: %w; use a file system that supports locks", d, err)
+		return nil, errors.Join(err, f.Close())
 	}
 
 	for _, name := range append(blobFolders(), "points", "images") {
@@ -99,6 +116,7 @@ func (d directory) prepare() (*os.File, error) {
 			return nil, errors.Join(fmt.Errorf("make the directory for backups: %w", err), disk.Unlock(f), f.Close())
 		}
 	}
+
 	return f, nil
 }
 
@@ -108,14 +126,16 @@ func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
 		return nil, err
 	}
 	defer func() { _ = root.Close() }()
+
 	f, err := root.Open(name)
 	if err != nil {
 		return nil, disk.WithPath(root, err)
 	}
+
 	return diskFile{f}, nil
 }
 
-// diskFile reads a file. An unreadable sector counts as damage.
+// diskFile is an open file that reports I/O errors, such as an unreadable sector, as ErrDamaged.
 type diskFile struct{ file *os.File }
 
 func (f diskFile) Read(p []byte) (int, error) {
@@ -134,14 +154,20 @@ func (d directory) write(_ context.Context, name string, _ int64, fill func(io.W
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	if err := root.MkdirAll(path.Dir(name), 0o700); err != nil {
+
+	folder := path.Dir(name)
+	if err := root.MkdirAll(folder, 0o700); err != nil {
 		return disk.WithPath(root, err)
 	}
 	if err := writeIn(root, name, fill); err != nil {
 		return err
 	}
-	folder := filepath.Join(root.Name(), path.Dir(name))
-	return errors.Join(disk.SyncDir(folder), disk.SyncDir(filepath.Join(root.Name(), path.Dir(path.Dir(name)))))
+
+	// Sync the parent folder as well, because the file's own folder may have just been created.
+	return errors.Join(
+		disk.SyncDir(filepath.Join(root.Name(), folder)),
+		disk.SyncDir(filepath.Join(root.Name(), path.Dir(folder))),
+	)
 }
 
 // writeFile writes a file atomically. It fsyncs the content, but not the folder.
@@ -151,10 +177,12 @@ func writeFile(path string, fill func(io.Writer) error) error {
 		return err
 	}
 	defer func() { _ = root.Close() }()
+
 	return writeIn(root, filepath.Base(path), fill)
 }
 
-// writeIn writes within a budget, since a node may use the same disk.
+// writeIn atomically writes a file under root. It limits how much unsynced data piles up, so that it doesn't stall a
+// node that uses the same disk.
 func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 	return disk.WriteIn(root, name, func(f *os.File) error {
 		w := new(disk.Budget).Writer(f, 0)
@@ -168,69 +196,104 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 		return nil, err
 	}
 	defer func() { _ = root.Close() }()
+
 	entries, err := fs.ReadDir(root.FS(), folder)
-	out := make(map[string]int64, len(entries))
-	for _, e := range entries {
-		if e.Type() == fs.ModeSymlink { // a backup makes no links in the folders that it lists
+	if err != nil {
+		return nil, disk.WithPath(root, err)
+	}
+
+	sizes := make(map[string]int64, len(entries))
+	for _, entry := range entries {
+		// Pier creates no symbolic links in the folders that it lists, so any link belongs to someone else.
+		if entry.Type() == fs.ModeSymlink {
 			continue
 		}
-		info, failed := e.Info()
-		if failed != nil {
-			return nil, failed
+
+		info, err := entry.Info()
+		if err != nil {
+			return nil, err
 		}
-		out[e.Name()] = info.Size()
+		sizes[entry.Name()] = info.Size()
 	}
-	return out, disk.WithPath(root, err)
+
+	return sizes, nil
 }
 
-// remove removes a folder only if the name ends with a slash and the folder is empty.
 func (d directory) remove(_ context.Context, name string) error {
-	root, below, err := d.root(name)
+	root, relative, err := d.root(name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
-	info, err := root.Lstat(below)
-	if err == nil && info.IsDir() == strings.HasSuffix(name, "/") {
-		err = root.Remove(below)
-	}
+
+	err = removeIn(root, relative, strings.HasSuffix(name, "/"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
+
 	return disk.WithPath(root, err)
 }
 
-// layout does no fsync, since the next backup writes the layout again. The layout has a symbolic link to the blobs. On
-// exFAT and many network shares, links don't work, so programs that read the layout need the path of the blobs.
+// removeIn deletes an entry under root, but only if it is of the expected kind: a folder if isDir is true, and
+// otherwise a file.
+func removeIn(root *os.Root, name string, isDir bool) error {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return err
+	}
+	if info.IsDir() != isDir {
+		return nil
+	}
+
+	return root.Remove(name)
+}
+
+// layout writes an OCI layout with the given index.json to the named folder. It doesn't fsync, because the next backup
+// rewrites the layout anyway.
 //
-// If the name belongs to a file, or to a folder with other files and no mark, layout writes nothing. It doesn't fail,
-// since any client could then stop backups by its choice of a repository's name.
+// If the name is taken by a file, or by a non-empty folder that Pier didn't create, layout does nothing. That isn't an
+// error, because any client could otherwise break backups by pushing to a repository with that name.
 func (d directory) layout(ctx context.Context, name string, index []byte) error {
 	root, name, err := d.root(name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
+
 	info, err := root.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = root.MkdirAll(name, 0o700)
-	} else if err == nil && !info.IsDir() {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if err := root.MkdirAll(name, 0o700); err != nil {
+			return disk.WithPath(root, err)
+		}
+	case err != nil:
+		return disk.WithPath(root, err)
+	case !info.IsDir():
 		return nil
 	}
-	if err != nil {
-		return disk.WithPath(root, err)
-	}
+
 	if !ownsLayout(ctx, d, name) {
-		if others, err := fs.ReadDir(root.FS(), name); err != nil || len(others) > 0 {
+		entries, err := fs.ReadDir(root.FS(), name)
+		if err != nil {
 			return err
 		}
+		if len(entries) > 0 {
+			return nil
+		}
+
 		if err := createIn(root, path.Join(name, layoutMark), []byte(path.Base(name))); err != nil {
 			return err
 		}
 	}
-	_ = root.Symlink(sharedBlobs, path.Join(name, "blobs")) // an earlier backup may have made it
-	return errors.Join(createIn(root, path.Join(name, "oci-layout"), []byte(layoutVersion)),
-		createIn(root, path.Join(name, "index.json"), index))
+
+	// The error is ignored because the link may exist already, and because exFAT and many network file systems have no
+	// symbolic links. On those, programs that read the layout have to be told where the blobs are.
+	_ = root.Symlink(sharedBlobs, path.Join(name, "blobs"))
+
+	return errors.Join(
+		createIn(root, path.Join(name, "oci-layout"), []byte(layoutVersion)),
+		createIn(root, path.Join(name, "index.json"), index),
+	)
 }
 
 // createIn writes a file without an fsync.
@@ -239,6 +302,7 @@ func createIn(root *os.Root, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(data)
 	return errors.Join(err, f.Close())
 }

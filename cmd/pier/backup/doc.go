@@ -1,16 +1,19 @@
-// Package backup writes backups of a cluster to a target, and restores them. A target is a directory, a path in an S3
-// bucket, or a tar archive. The code calls each backup in a target a point (in time).
+// Package backup makes incremental backups of a cluster, and verifies, expires and restores them. Start with Target.Run
+// and Target.Restore.
 //
-//	blobs/ALGORITHM/HEX   blobs and manifests of all points, each once
-//	images/NAME           an OCI image layout of each repository of the newest point; in NAME, each / becomes +
-//	pier-backups.mark     an empty file that says that Pier owns the target
-//	points/TIME           the compressed state, the list of blobs, and a summary
-//	recipients            age recipients; with this file, states and blobs are encrypted, and there are no images
-//	writers               only in a bucket: a lock file of each process that writes; a directory has a file lock
+// A Target is the place that holds the backups: a directory, a path in an S3 bucket, or a tar archive. Each backup in
+// it is called a Point, as in point in time. A target contains these files:
 //
-// A file under blobs/ is complete and was verified. A point exists once it has a summary, which is written last. After
-// an interrupted backup, the next one copies only the blobs that are still missing.
+//	blobs/ALGORITHM/HEX   the blobs and manifests, which all backups share
+//	images/NAME           an OCI layout for each repository in the newest backup; each / in NAME becomes +
+//	pier-backups.mark     an empty marker file, which says that Pier owns the target
+//	points/TIME           one backup: the compressed state, the list of its blobs, and a summary
+//	recipients            the age recipients, if states and blobs are encrypted; there are no OCI layouts then
+//	writers               in a bucket, a lock object for each process that writes; a directory uses a file lock
 //
-// A target with other files and no mark is refused. Even in a marked target, only names that a backup could have made
-// are removed.
+// Every file under blobs/ is complete and was verified when it was written. A backup exists once it has a summary,
+// which is written last. After an interrupted backup, the next one copies only the blobs that are still missing.
+//
+// Pier refuses to write to a target that contains other files but no marker file. Even in a marked target, it deletes
+// only files whose names it could have created itself.
 package backup

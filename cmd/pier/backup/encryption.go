@@ -16,37 +16,48 @@ import (
 	"filippo.io/age"
 )
 
-// recipientsFile lists the recipients of an encrypted target, so that all runs encrypt to the same recipients.
+// recipientsFile lists the age recipients of an encrypted target. Backups share their blobs, so they must all be
+// encrypted to the same recipients.
 const recipientsFile = "recipients"
 
-// keys are the age keys that a user gave.
+// keys holds the age keys that the user supplied: recipients for encrypting, and identities for decrypting.
 type keys struct {
-	names      []string // of the recipients, sorted
+	names      []string // the recipients in text form, sorted and without duplicates
 	recipients []age.Recipient
 	identities []age.Identity
 }
 
-func (o Options) parse() (k keys, err error) {
+// parse parses the recipients and reads the identity file.
+func (o Options) parse() (keys, error) {
+	var k keys
+
 	if len(o.EncryptTo) > 0 {
 		k.names = slices.Compact(slices.Sorted(slices.Values(o.EncryptTo)))
-		if k.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(k.names, "\n"))); err != nil {
-			return k, fmt.Errorf("a recipient is a public key such as age1…: %w", err)
+
+		recipients, err := age.ParseRecipients(strings.NewReader(strings.Join(k.names, "\n")))
+		if err != nil {
+			return keys{}, fmt.Errorf("a recipient is a public key such as age1…: %w", err)
 		}
+		k.recipients = recipients
 	}
+
 	if o.Identity != "" {
 		f, err := os.Open(o.Identity)
 		if err != nil {
-			return k, err
+			return keys{}, err
 		}
 		defer func() { _ = f.Close() }()
-		if k.identities, err = age.ParseIdentities(f); err != nil {
-			return k, fmt.Errorf("read %s: %w", o.Identity, err)
+
+		k.identities, err = age.ParseIdentities(f)
+		if err != nil {
+			return keys{}, fmt.Errorf("read %s: %w", o.Identity, err)
 		}
 	}
+
 	return k, nil
 }
 
-// encryptedTo returns the recipients of the target's files.
+// encryptedTo returns the recipients that the target lists in its recipientsFile, or nil if it has no such file.
 func (t *Target) encryptedTo(ctx context.Context) ([]string, error) {
 	data, err := read(ctx, t, recipientsFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -55,77 +66,109 @@ func (t *Target) encryptedTo(ctx context.Context) ([]string, error) {
 	return strings.Fields(string(data)), err
 }
 
-// encrypted returns the storage to write states and blobs to. If the user gave recipients, it encrypts what is written.
-// It refuses a target with files that were encrypted differently.
+// encrypted returns the backend for writing states and blobs, which encrypts them if the user supplied recipients. It
+// fails unless the target's existing backups were made with the same recipients.
 func (t *Target) encrypted(ctx context.Context) (files, error) {
-	old, err := t.encryptedTo(ctx)
+	existing, err := t.encryptedTo(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if len(t.names) == 0 && len(old) == 0 {
+
+	switch {
+	case len(existing) == 0 && len(t.names) == 0:
 		return t.files, nil
-	}
-	if len(old) == 0 {
-		for _, folder := range append(blobFolders(), "points") {
-			if there, err := t.list(ctx, folder); err != nil || len(there) > 0 {
-				return nil, errors.Join(err,
-					errors.New("this target has backups that aren't encrypted; use another one for encrypted backups"))
-			}
-		}
-		if err := write(ctx, t, recipientsFile, []byte(strings.Join(t.names, "\n")+"\n")); err != nil {
+	case len(existing) == 0:
+		if err := t.enableEncryption(ctx); err != nil {
 			return nil, err
 		}
-	} else if !slices.Equal(t.names, old) {
+	case !slices.Equal(t.names, existing):
 		return nil, fmt.Errorf("this target is encrypted to %s; use the same --encrypt-to, or another target",
-			strings.Join(old, " and "))
+			strings.Join(existing, " and "))
 	}
-	var empty bytes.Buffer
-	w, err := age.Encrypt(&empty, t.recipients...)
+
+	size, err := measureHeader(t.recipients)
 	if err != nil {
 		return nil, err
 	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	return encryption{files: t.files, keys: t.keys, header: int64(empty.Len()) - tagSize}, nil
+
+	return encryption{files: t.files, keys: t.keys, header: size}, nil
 }
 
-// decrypted returns the storage to read states and blobs from. If the target is encrypted, it decrypts what is read.
-func (t *Target) decrypted(ctx context.Context) (files, error) {
-	recipients, err := t.encryptedTo(ctx)
-	if err != nil || len(recipients) == 0 && len(t.identities) == 0 {
-		return t.files, err
-	}
-	out := encryption{files: t.files, keys: t.keys}
-	for _, i := range t.identities {
-		if slices.Contains(recipients, recipient(i)) {
-			return out, nil
+// enableEncryption records the recipients in a new target. It fails if the target already holds unencrypted data.
+func (t *Target) enableEncryption(ctx context.Context) error {
+	for _, folder := range append(blobFolders(), "points") {
+		entries, err := t.list(ctx, folder)
+		if err != nil || len(entries) > 0 {
+			return errors.Join(err,
+				errors.New("this target has backups that aren't encrypted; use another one for encrypted backups"))
 		}
 	}
-	// The list of recipients may be lost or damaged, so try the identities with the states.
+
+	return write(ctx, t, recipientsFile, []byte(strings.Join(t.names, "\n")+"\n"))
+}
+
+// measureHeader returns the size in bytes of the age header for these recipients. It encrypts an empty file, which
+// consists of the header and a single authentication tag.
+func measureHeader(recipients []age.Recipient) (int64, error) {
+	var ciphertext bytes.Buffer
+	w, err := age.Encrypt(&ciphertext, recipients...)
+	if err != nil {
+		return 0, err
+	}
+	if err := w.Close(); err != nil {
+		return 0, err
+	}
+
+	return int64(ciphertext.Len()) - tagSize, nil
+}
+
+// decrypted returns the backend for reading states and blobs, which decrypts them if the target is encrypted. It fails
+// if the target is encrypted and none of the user's identities matches.
+func (t *Target) decrypted(ctx context.Context) (files, error) {
+	recipients, err := t.encryptedTo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(recipients) == 0 && len(t.identities) == 0 {
+		return t.files, nil
+	}
+
+	decrypting := encryption{files: t.files, keys: t.keys}
+	for _, identity := range t.identities {
+		if slices.Contains(recipients, recipient(identity)) {
+			return decrypting, nil
+		}
+	}
+
+	// The list of recipients may be lost or damaged, so check whether the identities can decrypt any backup's state.
 	points, err := t.list(ctx, "points")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	encrypted := len(recipients) > 0
+
+	isEncrypted := len(recipients) > 0
 	for name := range points {
-		state, err := out.open(ctx, path.Join("points", name, stateFile))
-		if err == nil {
-			return out, state.Close()
-		}
-		if errors.Is(err, ErrDamaged) { // age reports a wrong key and a damaged file in the same way
-			encrypted = true
-		} else if !errors.Is(err, fs.ErrNotExist) {
+		state, err := decrypting.open(ctx, path.Join("points", name, stateFile))
+		switch {
+		case err == nil:
+			return decrypting, state.Close()
+		case errors.Is(err, ErrDamaged):
+			// The age library reports a wrong key in the same way as a damaged file.
+			isEncrypted = true
+		case !errors.Is(err, fs.ErrNotExist):
 			return nil, err
 		}
 	}
-	if !encrypted {
+
+	if !isEncrypted {
 		return t.files, nil
 	}
+
 	return nil, fmt.Errorf("this target is encrypted to %s; add --identity (for a node --blob-source-identity) "+
 		"with the file of a matching private key", cmp.Or(strings.Join(recipients, " and "), "another key"))
 }
 
+// recipient returns the public key that belongs to an age identity, or "" for an unknown kind of identity.
 func recipient(i age.Identity) string {
 	switch i := i.(type) {
 	case *age.X25519Identity:
@@ -136,14 +179,15 @@ func recipient(i age.Identity) string {
 	return ""
 }
 
-// encryption encrypts the content of files. Their names and sizes can be read.
+// encryption wraps a backend to encrypt the contents of its files with age. File names and sizes remain visible.
 type encryption struct {
 	files
 	keys
-	header int64 // size of the header, with the nonce
+	header int64 // the size in bytes of each file's age header, including the nonce
 }
 
-// An encrypted file consists of a header and chunks. Each chunk has a tag.
+// An age file consists of a header and chunks of up to chunkSize bytes, each followed by an authentication tag. The
+// size of the ciphertext can therefore be computed from that of the plaintext. See https://age-encryption.org/v1.
 const (
 	suffix    = ".age"
 	chunkSize = 64 << 10
@@ -151,29 +195,39 @@ const (
 )
 
 func (e encryption) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
-	chunks := max((size+chunkSize-1)/chunkSize, 1)
-	return e.files.write(ctx, name+suffix, e.header+size+chunks*tagSize, func(w io.Writer) error {
-		plain, err := age.Encrypt(w, e.recipients...)
+	chunks := max((size+chunkSize-1)/chunkSize, 1) // Even an empty file has one chunk.
+	encryptedSize := e.header + size + chunks*tagSize
+
+	return e.files.write(ctx, name+suffix, encryptedSize, func(w io.Writer) error {
+		plaintext, err := age.Encrypt(w, e.recipients...)
 		if err != nil {
 			return err
 		}
-		if err := fill(plain); err != nil {
+		if err := fill(plaintext); err != nil {
 			return err
 		}
-		return plain.Close()
+
+		return plaintext.Close()
 	})
 }
 
 // list returns the names and sizes that the files had before they were encrypted.
 func (e encryption) list(ctx context.Context, folder string) (map[string]int64, error) {
+	const encryptedChunkSize = chunkSize + tagSize
+
 	stored, err := e.files.list(ctx, folder)
-	out := make(map[string]int64, len(stored))
-	for name, size := range stored {
-		size -= e.header
-		chunks := (size + chunkSize + tagSize - 1) / (chunkSize + tagSize)
-		out[strings.TrimSuffix(name, suffix)] = size - chunks*tagSize
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+
+	sizes := make(map[string]int64, len(stored))
+	for name, encryptedSize := range stored {
+		payloadSize := encryptedSize - e.header
+		chunks := (payloadSize + encryptedChunkSize - 1) / encryptedChunkSize
+		sizes[strings.TrimSuffix(name, suffix)] = payloadSize - chunks*tagSize
+	}
+
+	return sizes, nil
 }
 
 func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -181,24 +235,28 @@ func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error
 	if err != nil {
 		return nil, err
 	}
+
 	d := &decryption{file: f}
-	if d.plain, err = age.Decrypt(readerFunc(d.readFile), e.identities...); err != nil {
+	d.plain, err = age.Decrypt(readerFunc(d.readFile), e.identities...)
+	if err != nil {
 		return nil, errors.Join(d.explain(err), f.Close())
 	}
+
 	return d, nil
 }
 
-// decryption is an encrypted file that is being read.
+// decryption reads the plaintext of an encrypted file. It distinguishes a corrupt file from a failure to read it.
 type decryption struct {
 	file  io.ReadCloser
 	plain io.Reader
-	err   error // error from reading file
+	err   error // the last error from reading the encrypted file, other than io.EOF
 }
 
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
+// readFile reads the ciphertext, and records any read error for explain.
 func (d *decryption) readFile(p []byte) (n int, err error) {
 	n, err = d.file.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -212,7 +270,7 @@ func (d *decryption) Read(p []byte) (int, error) {
 	return n, d.explain(err)
 }
 
-// explain reports a file as damaged if it could be read, but not decrypted.
+// explain wraps err in ErrDamaged if the file could be read but not decrypted. It returns other errors unchanged.
 func (d *decryption) explain(err error) error {
 	if err == nil || err == io.EOF || d.err != nil {
 		return err

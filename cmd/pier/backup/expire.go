@@ -1,11 +1,11 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,145 +18,212 @@ import (
 	"pier/internal/disk"
 )
 
-// Keep says how many points stay: one for each of the last days, weeks and months. The newest always stays.
+// Keep is a retention policy for backups. It says how many daily, weekly and monthly backups to keep. The newest backup
+// is always kept, and the zero value keeps all backups.
 type Keep struct{ days, weeks, months int }
 
-// ParseKeep parses a list such as 7d,4w,12m.
+// ParseKeep parses a retention policy such as "7d,4w,12m", which keeps 7 daily, 4 weekly and 12 monthly backups. An
+// empty text yields the zero Keep. It fails unless each item is a positive number followed by d, w or m.
 func ParseKeep(text string) (Keep, error) {
-	var k Keep
 	if text == "" {
-		return k, nil
+		return Keep{}, nil
 	}
-	units := map[byte]*int{'d': &k.days, 'w': &k.weeks, 'm': &k.months}
-	for part := range strings.SplitSeq(text, ",") {
-		n, err := strconv.Atoi(part[:max(len(part)-1, 0)])
-		if err != nil || n < 1 || units[part[len(part)-1]] == nil {
-			return k, fmt.Errorf("%q: want numbers of days, weeks and months, such as 7d,4w,12m", text)
+
+	var keep Keep
+	fields := map[string]*int{"d": &keep.days, "w": &keep.weeks, "m": &keep.months}
+
+	for item := range strings.SplitSeq(text, ",") {
+		unitStart := max(len(item)-1, 0)
+		count, err := strconv.Atoi(item[:unitStart])
+		field, isUnit := fields[item[unitStart:]]
+		if err != nil || count < 1 || !isUnit {
+			return Keep{}, fmt.Errorf("%q: want numbers of days, weeks and months, such as 7d,4w,12m", text)
 		}
-		*units[part[len(part)-1]] = n
+
+		*field = count
 	}
-	return k, nil
+
+	return keep, nil
 }
 
-// choose returns the times of the points to keep. The argument points is ordered by time. All points of other clusters
-// stay: these clusters may use the same target with another rule. A damaged point stays, since it may be one of them. A
-// point without a cluster ID was made in the first second of a cluster. It is handled like the points of the given
-// cluster.
+// choose returns the times of the backups to keep. points must be sorted oldest first.
+//
+// The policy applies only to the backups of the given cluster, because other clusters may share the target and have
+// policies of their own. A backup with a damaged summary is kept too, since its cluster is unknown.
 func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
+	kept := make(map[time.Time]bool)
+
 	var own []Point
-	out := make(map[time.Time]bool)
 	for _, p := range points {
-		if cmp.Or(p.Cluster, cluster) == cluster && !p.Damaged {
+		// A backup that was made in the first second of a cluster has no cluster ID, and counts as this cluster's.
+		isOwn := p.Cluster == cluster || p.Cluster == ""
+		if isOwn && !p.Damaged {
 			own = append(own, p)
 		} else {
-			out[p.Time] = true
+			kept[p.Time] = true
 		}
 	}
-	for _, rule := range []struct {
-		n      int
-		period func(t time.Time) string
-	}{
-		{k.days, func(t time.Time) string { return t.Format(time.DateOnly) }},
-		{k.weeks, func(t time.Time) string { year, week := t.ISOWeek(); return fmt.Sprint(year, week) }},
-		{k.months, func(t time.Time) string { return t.Format("2006-01") }},
-	} {
-		seen := make(map[string]bool)
-		for i := len(own) - 1; i >= 0 && len(seen) <= rule.n; i-- {
-			if p := rule.period(own[i].Time); !seen[p] {
-				if seen[p] = true; len(seen) <= rule.n {
-					out[own[i].Time] = true
-				}
-			}
-		}
-	}
-	return out
+
+	keepNewestPerPeriod(kept, own, k.days, dayOf)
+	keepNewestPerPeriod(kept, own, k.weeks, weekOf)
+	keepNewestPerPeriod(kept, own, k.months, monthOf)
+	return kept
 }
 
-// RunAndExpire makes a backup, and then removes the points that k doesn't keep. If the disk is full, it removes them
-// first. It returns the errors of Run and Expire.
-func (t *Target) RunAndExpire(ctx context.Context, from *client.Client, k Keep, progress Progress) (Point, error) {
-	p, err := t.Run(ctx, from, progress)
-	if isFull(err) && k != (Keep{}) {
-		status, failed := client.GetStatus.Do(ctx, from, client.None{})
-		if failed == nil {
-			failed = t.Expire(ctx, k, status.ClusterID)
+// keepNewestPerPeriod adds the newest backup of each of the last count periods to kept. Periods without a backup don't
+// count. points must be sorted oldest first.
+func keepNewestPerPeriod(kept map[time.Time]bool, points []Point, count int, periodOf func(time.Time) string) {
+	seen := make(map[string]bool)
+	for _, p := range slices.Backward(points) {
+		if len(seen) >= count {
+			return
 		}
-		if failed != nil {
-			return p, fmt.Errorf("%w\nold backups can't be removed: %w", err, failed)
+
+		period := periodOf(p.Time)
+		if !seen[period] {
+			seen[period] = true
+			kept[p.Time] = true
 		}
-		p, err = t.Run(ctx, from, progress)
+	}
+}
+
+func dayOf(t time.Time) string { return t.Format(time.DateOnly) }
+
+func weekOf(t time.Time) string {
+	year, week := t.ISOWeek()
+	return fmt.Sprint(year, week)
+}
+
+func monthOf(t time.Time) string { return t.Format("2006-01") }
+
+// RunAndExpire makes a backup, and then deletes the backups that the policy doesn't keep. If the target turns out to be
+// full, it deletes those backups first and tries once more. It returns the errors of Run and Expire.
+func (t *Target) RunAndExpire(ctx context.Context, from *client.Client, keep Keep, progress Progress) (Point, error) {
+	point, err := t.Run(ctx, from, progress)
+	if isFull(err) && keep != (Keep{}) {
+		if expireErr := t.freeSpace(ctx, from, keep); expireErr != nil {
+			return point, fmt.Errorf("%w\nold backups can't be removed: %w", err, expireErr)
+		}
+
+		point, err = t.Run(ctx, from, progress)
 	}
 	if err != nil {
-		return p, err
+		return point, err
 	}
-	if err := t.Expire(ctx, k, p.Cluster); err != nil {
-		return p, fmt.Errorf("remove old backups: %w", err)
+
+	if err := t.Expire(ctx, keep, point.Cluster); err != nil {
+		return point, fmt.Errorf("remove old backups: %w", err)
 	}
-	return p, nil
+
+	return point, nil
 }
 
-// isFull reports whether a write failed because the target is full or has reached a quota.
+// freeSpace expires the old backups of the cluster that the client is connected to.
+func (t *Target) freeSpace(ctx context.Context, from *client.Client, keep Keep) error {
+	status, err := client.GetStatus.Do(ctx, from, client.None{})
+	if err != nil {
+		return err
+	}
+
+	return t.Expire(ctx, keep, status.ClusterID)
+}
+
+// isFull reports whether a write failed because the target is full or has reached a quota. For buckets, it knows the
+// error codes of Ceph and MinIO.
 func isFull(err error) bool {
-	refused, _ := errors.AsType[minio.ErrorResponse](err)
-	switch refused.Code {
-	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull": // of Ceph and MinIO
+	response, _ := errors.AsType[minio.ErrorResponse](err)
+	switch response.Code {
+	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull":
 		return true
 	}
+
 	return disk.IsFull(err)
 }
 
-// Expire removes the points of a cluster that k doesn't keep, the parts of unfinished points, and blobs that no point
-// needs. The zero Keep keeps all. Expire returns a *disk.ForeignError if the target has other files and no mark.
-func (t *Target) Expire(ctx context.Context, k Keep, cluster string) (err error) {
-	if k == (Keep{}) {
+// Expire applies a retention policy to the backups of the cluster with the given ID. It also deletes unfinished
+// backups, and the blobs that no remaining backup needs. With the zero Keep, it does nothing.
+//
+// It returns a *disk.ForeignError if the target contains other files but no marker file. If it can't tell which blobs
+// a retained backup needs, it fails without deleting anything.
+func (t *Target) Expire(ctx context.Context, keep Keep, cluster string) (err error) {
+	if keep == (Keep{}) {
 		return nil
 	}
+
 	ctx, unlock, err := t.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	points, err := t.Points(ctx)
+
+	neededBlobs, err := t.expirePoints(ctx, keep, cluster)
 	if err != nil {
 		return err
 	}
-	stays, needed, folders := k.choose(points, cluster), make(map[string]bool), make(map[string]bool)
-	need := func(b digest.Digest, _ int64) error { needed[blobFile(b)] = true; return nil }
-	for _, p := range points {
-		if !stays[p.Time] {
-			continue
-		}
-		folders[path.Base(p.file(""))] = true
-		if err := t.blobs(ctx, p, need); err != nil {
-			list := p.file(listFile)
-			return fmt.Errorf(
-				"read %s: %w; if `pier backup verify` finds it damaged, no old backup is removed until you delete %s "+
-					"from %s", list, err, path.Dir(list), t.name)
-		}
-	}
-	old, err := t.list(ctx, "points")
-	if err != nil {
-		return err
-	}
-	for name := range old {
-		if !isPointName(name) { // a user may have renamed a point to keep it; other folders have no list
-			_ = t.readList(ctx, path.Join("points", name, listFile), need)
-		} else if !folders[name] {
-			if err := t.removePoint(ctx, path.Join("points", name)); err != nil {
-				return err
-			}
-		}
-	}
+
 	for _, folder := range blobFolders() {
-		if err := t.expireBlobs(ctx, folder, needed); err != nil {
+		if err := t.expireBlobs(ctx, folder, neededBlobs); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// removePoint removes the files that a backup writes to a point's folder. The summary goes first, since a folder
-// without a summary isn't a point.
+// expirePoints deletes the folders of expired and unfinished backups. It returns the paths of the blobs that the
+// remaining backups need.
+func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (map[string]bool, error) {
+	points, err := t.Points(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	neededBlobs := make(map[string]bool)
+	markNeeded := func(d digest.Digest, _ int64) error {
+		neededBlobs[blobFile(d)] = true
+		return nil
+	}
+
+	keptTimes := keep.choose(points, cluster)
+	keptFolders := make(map[string]bool)
+	for _, p := range points {
+		if !keptTimes[p.Time] {
+			continue
+		}
+
+		keptFolders[p.folder()] = true
+		if err := t.blobs(ctx, p, markNeeded); err != nil {
+			return nil, fmt.Errorf("read %s: %w; if `pier backup verify` finds it damaged, "+
+				"no old backup is removed until you delete %s from %s", p.file(listFile), err, p.folder(), t.name)
+		}
+	}
+
+	names, err := t.list(ctx, "points")
+	if err != nil {
+		return nil, err
+	}
+
+	for name := range names {
+		folder := path.Join("points", name)
+
+		switch {
+		case !isPointName(name):
+			// A user may have renamed a backup to preserve it, so keep its blobs. The error is ignored because
+			// unrelated folders have no list of blobs.
+			_ = t.readList(ctx, path.Join(folder, listFile), markNeeded)
+
+		case !keptFolders[folder]:
+			if err := t.removePoint(ctx, folder); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	return neededBlobs, nil
+}
+
+// removePoint deletes a backup's folder, but leaves any files in it that Pier didn't write. The summary is deleted
+// first, so that a partly deleted backup is never mistaken for a complete one.
 func (t *Target) removePoint(ctx context.Context, folder string) error {
 	stored, err := t.list(ctx, folder)
 	if errors.Is(err, syscall.ENOTDIR) {
@@ -165,6 +232,7 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 	if err != nil {
 		return err
 	}
+
 	var names []string
 	for _, file := range []string{summaryFile, listFile, stateFile, stateFile + suffix} {
 		for _, name := range []string{file, file + disk.TempSuffix} {
@@ -173,15 +241,24 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 			}
 		}
 	}
+
 	return removeFolder(ctx, t, folder, names...)
 }
 
+// expireBlobs deletes the blobs in a folder whose paths aren't in needed. It continues if a file can't be deleted.
 func (t *Target) expireBlobs(ctx context.Context, folder string, needed map[string]bool) error {
 	stored, err := t.list(ctx, folder)
+	if err != nil {
+		return err
+	}
+
+	var errs []error
 	for name := range stored {
-		if b, ok := blobOf(path.Join(folder, name)); ok && !needed[blobFile(b)] {
-			err = errors.Join(err, t.remove(ctx, path.Join(folder, name)))
+		file := path.Join(folder, name)
+		if d, ok := blobOf(file); ok && !needed[blobFile(d)] {
+			errs = append(errs, t.remove(ctx, file))
 		}
 	}
-	return err
+
+	return errors.Join(errs...)
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,22 +17,24 @@ import (
 	"pier/internal/model"
 )
 
-// Find returns the newest point that was made at or before a time. With the zero time it returns the newest of all.
+// Find returns the newest backup that was made at or before the given time, or the newest of all if the time is zero.
+// It fails if there is no such backup.
 func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 	points, err := t.Points(ctx)
 	if err != nil {
 		return Point{}, err
 	}
-	for i := len(points) - 1; i >= 0; i-- {
-		if at.IsZero() || !points[i].Time.After(at) {
-			return points[i], nil
+
+	for _, p := range slices.Backward(points) {
+		if at.IsZero() || !p.Time.After(at) {
+			return p, nil
 		}
 	}
+
 	return Point{}, fmt.Errorf("the oldest backup is from %s; choose a later time", points[0].Time.Format(time.RFC3339))
 }
 
-// writeState writes the state of a point to a file, and opens it. It fails if the state isn't the one that the point's
-// summary describes.
+// writeState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
 func writeState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
 	err := writeFile(path, func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
@@ -39,65 +42,89 @@ func writeState(ctx context.Context, from files, p Point, path string) (*fsm.Sta
 			return err
 		})
 	})
-	var state *fsm.State
-	if err == nil {
-		state, err = fsm.Open(fsm.Config{Path: path})
-	}
 	if err != nil {
 		return nil, fmt.Errorf("restore the state: %w", err)
 	}
-	counts, err := state.Counts()
-	switch {
-	case err != nil:
-	case state.AppliedIndex() == 0:
-		err = errors.New("it is empty")
-	case !p.Damaged && (counts.Repositories != p.Repositories || counts.Tags != p.Tags):
-		err = fmt.Errorf("it has %d repositories and %d tags, but the summary says %d and %d",
-			counts.Repositories, counts.Tags, p.Repositories, p.Tags)
-	}
+
+	state, err := fsm.Open(fsm.Config{Path: path})
 	if err != nil {
+		return nil, fmt.Errorf("restore the state: %w", err)
+	}
+
+	if err := checkState(state, p); err != nil {
 		return nil, errors.Join(fmt.Errorf("restore the state: %w", err), state.Close())
 	}
+
 	return state, nil
 }
 
-// Paths returns where to write a layer.
+// checkState returns an error if a restored state is empty, or doesn't match the backup's summary.
+func checkState(state *fsm.State, p Point) error {
+	counts, err := state.Counts()
+	if err != nil {
+		return err
+	}
+	if state.AppliedIndex() == 0 {
+		return errors.New("it is empty")
+	}
+
+	matchesSummary := counts.Repositories == p.Repositories && counts.Tags == p.Tags
+	if !matchesSummary && !p.Damaged {
+		return fmt.Errorf("it has %d repositories and %d tags, but the summary says %d and %d",
+			counts.Repositories, counts.Tags, p.Repositories, p.Tags)
+	}
+
+	return nil
+}
+
+// Paths maps the digest of a blob to the file that Restore should write it to.
 type Paths = func(digest.Digest) string
 
-// Restore writes a point's state to the path state, and each layer to the path that blob returns. If blob is nil, it
-// writes no layers. It skips layers that are missing or damaged in the backup. It returns the skipped layers that an
-// image needs, and the damaged manifests.
+// Restore writes the state of a backup to statePath, and each blob to the path that blobPath returns. If blobPath is
+// nil, it restores only the state.
+//
+// It fails if the state can't be restored or a file can't be written. Blobs that are missing or corrupt in the backup
+// are skipped instead. lost lists the skipped blobs that an image needs, along with any corrupt manifests.
 func (t *Target) Restore(
-	ctx context.Context, p Point, state string, blob Paths, progress Progress,
+	ctx context.Context, p Point, statePath string, blobPath Paths, progress Progress,
 ) (lost []digest.Digest, err error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return nil, err
 	}
-	opened, err := writeState(ctx, from, p, state)
+
+	state, err := writeState(ctx, from, p, statePath)
 	if err != nil {
 		return nil, err
 	}
-	if blob == nil {
-		return nil, opened.Close()
+	if blobPath == nil {
+		return nil, state.Close()
 	}
-	lost, err = restoreBlobs(ctx, opened, progress, func(ctx context.Context, b model.Blob) error {
-		to := blob(b.Digest)
-		if info, err := os.Stat(to); err == nil && info.Size() == b.Size {
-			return nil
-		}
-		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
-			return err
-		}
-		return writeFile(to, verified(b.Digest, func(w io.Writer) error {
-			return copyFile(ctx, w, from, blobFile(b.Digest))
-		}))
+
+	lost, err = restoreBlobs(ctx, state, progress, func(ctx context.Context, blob model.Blob) error {
+		return restoreBlob(ctx, from, blob, blobPath(blob.Digest))
 	})
-	return lost, errors.Join(err, opened.Close())
+	return lost, errors.Join(err, state.Close())
 }
 
-// restoreBlobs calls restore for each blob of a state, several at a time. It returns the damaged manifests, and the
-// blobs that an image needs and for which restore returned ErrDamaged or os.ErrNotExist.
+// restoreBlob copies a blob from the backup to path, and verifies its digest. It keeps an existing file of the right
+// size, so that an interrupted restore resumes where it stopped.
+func restoreBlob(ctx context.Context, from files, blob model.Blob, path string) error {
+	if info, err := os.Stat(path); err == nil && info.Size() == blob.Size {
+		return nil
+	}
+
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+
+	return writeFile(path, verified(blob.Digest, func(w io.Writer) error {
+		return copyFile(ctx, w, from, blobFile(blob.Digest))
+	}))
+}
+
+// restoreBlobs calls restore for each blob in the state, in parallel, and returns the digests of what is lost. A blob
+// is lost if an image needs it and restore returns ErrDamaged or os.ErrNotExist. Corrupt manifests count as lost too.
 func restoreBlobs(
 	ctx context.Context, state *fsm.State, progress Progress, restore func(context.Context, model.Blob) error,
 ) (lost []digest.Digest, err error) {
@@ -108,22 +135,29 @@ func restoreBlobs(
 	if err != nil {
 		return nil, err
 	}
+
 	var mu sync.Mutex
 	err = eachBlob(ctx, state, copies, progress, func(ctx context.Context, b model.Blob) error {
 		err := restore(ctx, b)
 		if !errors.Is(err, ErrDamaged) && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
+
 		needed, err := isNeeded(state, b.Digest)
-		mu.Lock()
-		defer mu.Unlock()
-		if needed {
-			lost = append(lost, b.Digest)
+		if err != nil {
+			return err
 		}
-		return err
+
+		if needed {
+			mu.Lock()
+			lost = append(lost, b.Digest)
+			mu.Unlock()
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("restore the layers: %w", err)
 	}
+
 	return lost, nil
 }

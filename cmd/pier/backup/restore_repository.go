@@ -20,81 +20,120 @@ import (
 	"pier/internal/pattern"
 )
 
-// Restored counts what was restored into a running cluster.
+// Restored summarizes what RestoreRepositories restored into a running cluster.
 type Restored struct {
-	Repositories uint64   `json:"repositories"`
-	Tags         uint64   `json:"tags"`
-	SentBlobs    int64    `json:"sent_blobs"` // that the cluster lacked
-	SentBytes    int64    `json:"sent_bytes"`
-	Lost         []string `json:"lost,omitempty"` // images that are incomplete or damaged in the backup
+	Repositories uint64 `json:"repositories"`
+	Tags         uint64 `json:"tags"`
+	// SentBlobs and SentBytes count the blobs that had to be uploaded because the cluster didn't have them.
+	SentBlobs int64 `json:"sent_blobs"`
+	SentBytes int64 `json:"sent_bytes"`
+	// Lost lists the tagged images that couldn't be restored, because they are incomplete or corrupt in the backup.
+	Lost []string `json:"lost,omitempty"`
 }
 
-// RestoreRepositories pushes the repositories that match a pattern to a running cluster. If the
-// argument as isn't empty, it is the new name of the only matching repository. Only what the cluster lacks is added. If
-// a tag points at another image there, RestoreRepositories fails and changes nothing. After an interruption, call it
-// again. If the node refuses a call, the error is a *client.Error.
+// RestoreRepositories pushes the backed-up repositories that match a pattern to a running cluster. It uploads only what
+// the cluster doesn't have, so it can be run again after an interruption. If newName isn't empty, the pattern must
+// match a single repository, which is restored under that name.
+//
+// It fails without changing anything if one of the tags now points to a different image in the cluster. It returns a
+// *client.Error if the node refuses a request.
 func (t *Target) RestoreRepositories(
-	ctx context.Context, p Point, patternText, as string, to *client.Client, progress Progress,
-) (out Restored, err error) {
-	state, done, err := t.openState(ctx, p)
+	ctx context.Context, p Point, patternText, newName string, to *client.Client, progress Progress,
+) (_ Restored, err error) {
+	state, closeState, err := t.openState(ctx, p)
 	if err != nil {
-		return out, err
+		return Restored{}, err
 	}
-	defer func() { err = errors.Join(err, done()) }()
+	defer func() { err = errors.Join(err, closeState()) }()
+
 	names, err := repositories(state, patternText)
 	if err != nil {
-		return out, err
+		return Restored{}, err
 	}
-	source := pointSource{t, state}
-	var total int64
+
+	source := pointSource{target: t, state: state}
+	var totalBytes int64
 	for _, name := range names {
 		info, err := state.RepoInfo(name)
-		if err == nil {
-			err = source.checkTags(ctx, name, cmp.Or(as, string(name)), to)
-		}
 		if err != nil {
-			return out, err
+			return Restored{}, err
 		}
-		total += info.Bytes
+		totalBytes += info.Bytes
+
+		if err := source.checkTags(ctx, name, cmp.Or(newName, string(name)), to); err != nil {
+			return Restored{}, err
+		}
 	}
-	r, err := transfer.Copy(ctx, source, to, transfer.Options{
-		Selection: transfer.Selection{Patterns: []string{patternText}, As: as},
-		Thorough:  true, Holders: source.holders,
-		Progress: func(r transfer.Result) { progress(int64(r.Fraction()*float64(total)), total) },
+
+	result, copyErr := transfer.Copy(ctx, source, to, transfer.Options{
+		Selection: transfer.Selection{Patterns: []string{patternText}, As: newName},
+		Thorough:  true,
+		Holders:   source.holders,
+		Progress:  func(r transfer.Result) { progress(int64(r.Fraction()*float64(totalBytes)), totalBytes) },
 	})
-	out = Restored{
-		Repositories: uint64(len(names)), Tags: uint64(r.Added + r.Unchanged), SentBlobs: r.Blobs, SentBytes: r.Bytes,
+
+	restored, imageErr := summarize(result, len(names))
+	if copyErr != nil {
+		return restored, copyErr
 	}
-	for _, f := range r.Failures {
-		if !isLost(f.Err) {
-			err = cmp.Or(err, fmt.Errorf("restore %s: %w", f.Image, f.Err))
-		} else if !strings.Contains(f.Image, "@") {
-			out.Lost = append(out.Lost, f.Image)
+
+	return restored, imageErr
+}
+
+// summarize converts the result of a transfer. Images that are incomplete in the backup are reported as lost. If other
+// images failed, it also returns the first of their errors.
+func summarize(result transfer.Result, repositoryCount int) (Restored, error) {
+	restored := Restored{
+		Repositories: uint64(repositoryCount),
+		Tags:         uint64(result.Added + result.Unchanged),
+		SentBlobs:    result.Blobs,
+		SentBytes:    result.Bytes,
+	}
+
+	var firstErr error
+	for _, failure := range result.Failures {
+		lost := isLost(failure.Err)
+		tagged := !strings.Contains(failure.Image, "@")
+
+		if lost && tagged {
+			restored.Lost = append(restored.Lost, failure.Image)
+		}
+		if !lost && firstErr == nil {
+			firstErr = fmt.Errorf("restore %s: %w", failure.Image, failure.Err)
 		}
 	}
-	return out, err
+
+	return restored, firstErr
 }
 
-// isLost reports whether an error says that the backup lacks a part of an image.
+// isLost reports whether err means that a part of an image is missing or corrupt in the backup.
 func isLost(err error) bool {
-	_, damaged := errors.AsType[*fsm.DamagedManifestError](err)
-	return damaged || errors.Is(err, ErrDamaged) || errors.Is(err, transfer.ErrWrongBytes) || errors.Is(err, fs.ErrNotExist)
+	_, corruptManifest := errors.AsType[*fsm.DamagedManifestError](err)
+	corruptBlob := errors.Is(err, ErrDamaged) || errors.Is(err, transfer.ErrWrongBytes)
+
+	return corruptManifest || corruptBlob || errors.Is(err, fs.ErrNotExist)
 }
 
-// openState opens a copy of a point's state. The caller must call done.
-func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, done func() error, err error) {
+// openState extracts the state of a backup to a temporary file and opens it. The caller must call closeState, which
+// also deletes the file.
+func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, closeState func() error, err error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	temp, err := os.MkdirTemp("", "pier-restore-")
+
+	tempDir, err := os.MkdirTemp("", "pier-restore-")
 	if err != nil {
 		return nil, nil, err
 	}
-	if state, err = writeState(ctx, from, p, filepath.Join(temp, "state.db")); err != nil {
-		return nil, nil, errors.Join(err, os.RemoveAll(temp))
+
+	state, err = writeState(ctx, from, p, filepath.Join(tempDir, "state.db"))
+	if err != nil {
+		return nil, nil, errors.Join(err, os.RemoveAll(tempDir))
 	}
-	return state, func() error { return errors.Join(state.Close(), os.RemoveAll(temp)) }, nil
+
+	closeState = func() error { return errors.Join(state.Close(), os.RemoveAll(tempDir)) }
+	return state, closeState, nil
 }
 
 // repositories lists the repositories of a state that match a pattern. It returns an error if there are none.
@@ -121,33 +160,47 @@ func repositories(state *fsm.State, patternText string) ([]fsm.Repo, error) {
 	return names, nil
 }
 
-// pointSource is a point of a backup as a source for transfer.Copy.
+// pointSource lets transfer.Copy read images from a backup. Tags and manifests come from the backup's state, and blobs
+// from the target.
 type pointSource struct {
 	target *Target
 	state  *fsm.State
 }
 
-// checkTags returns an error if a tag of a repository points at another image in the cluster, where its name is as.
-func (s pointSource) checkTags(ctx context.Context, name fsm.Repo, as string, to *client.Client) error {
-	there, err := to.Tags(ctx, as)
-	for _, t := range there {
-		if d, err := s.state.ResolveTag(name, fsm.Tag(t.Name)); err == nil && d != t.Digest {
+// checkTags returns an error if restoring the repository to destination would move a tag that exists in the cluster.
+func (s pointSource) checkTags(ctx context.Context, repo fsm.Repo, destination string, to *client.Client) error {
+	currentTags, err := to.Tags(ctx, destination)
+	if err != nil {
+		return err
+	}
+
+	for _, tag := range currentTags {
+		backedUp, err := s.state.ResolveTag(repo, fsm.Tag(tag.Name))
+		if err == nil && backedUp != tag.Digest {
 			return fmt.Errorf("%s:%s points at another image now, so nothing was changed; "+
-				"restore under another name, such as --as %[1]s-restored", as, t.Name)
+				"restore under another name, such as --as %[1]s-restored", destination, tag.Name)
 		}
 	}
-	return err
+
+	return nil
 }
 
-func (s pointSource) Repositories(context.Context) (all []string, err error) {
-	names, err := repositories(s.state, "**")
-	for _, name := range names {
-		all = append(all, string(name))
+// Repositories returns the names of all repositories in the backup. It fails if there are none.
+func (s pointSource) Repositories(context.Context) ([]string, error) {
+	repos, err := repositories(s.state, "**")
+	if err != nil {
+		return nil, err
 	}
-	return all, err
+
+	var names []string
+	for _, repo := range repos {
+		names = append(names, string(repo))
+	}
+
+	return names, nil
 }
 
-// Images returns the tags, and all manifests without a tag.
+// Images returns the tags of a repository, oldest first, followed by its untagged manifests.
 func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
 	tagged := make(map[digest.Digest]bool)
 	for t, err := range s.state.AllTagsByTime(fsm.Repo(repo)) {
@@ -171,6 +224,7 @@ func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Imag
 	return all, nil
 }
 
+// Manifest returns the media type and body of the manifest with the given digest, or fs.ErrNotExist.
 func (s pointSource) Manifest(_ context.Context, repo, reference string) (string, []byte, error) {
 	m, err := s.state.Manifest(fsm.Repo(repo), digest.Digest(reference))
 	if errors.Is(err, fsm.ErrManifestUnknown) {
@@ -179,6 +233,7 @@ func (s pointSource) Manifest(_ context.Context, repo, reference string) (string
 	return m.MediaType, m.Body, err
 }
 
+// CheckBlob returns fs.ErrNotExist if the blob wasn't part of the repository when the backup was made.
 func (s pointSource) CheckBlob(_ context.Context, repo string, d digest.Digest) error {
 	_, err := s.state.Blob(fsm.Repo(repo), d)
 	if errors.Is(err, fsm.ErrBlobUnknown) {
@@ -187,24 +242,33 @@ func (s pointSource) CheckBlob(_ context.Context, repo string, d digest.Digest) 
 	return err
 }
 
-// Blob is called after CheckBlob, since the copy is thorough.
+// Blob returns the contents of a blob and its size in bytes. It doesn't have to convert unknown blobs to
+// fs.ErrNotExist, because a transfer with the Thorough option calls CheckBlob first.
 func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	b, err := s.state.Blob(fsm.Repo(repo), d)
 	if err != nil {
 		return nil, 0, err
 	}
+
+	// If the caller closes the reader early, the next write fails and the goroutine exits.
 	r, w := io.Pipe()
-	go func() { _ = w.CloseWithError(s.target.ReadBlob(ctx, d, w)) }() // ends when r is closed
+	go func() {
+		err := s.target.ReadBlob(ctx, d, w)
+		_ = w.CloseWithError(err)
+	}()
+
 	return r, b.Size, nil
 }
 
+// Referrers returns nothing, because Images already lists every manifest in the repository.
 func (pointSource) Referrers(context.Context, string, digest.Digest) ([]digest.Digest, error) {
 	return nil, nil
 }
 
-// holders returns the repositories that have a blob in the backup. The cluster may still have it there.
+// holders returns the repositories that contained a blob when the backup was made. If the cluster still has the blob in
+// one of them, the transfer can mount it instead of uploading it.
 func (s pointSource) holders(d digest.Digest) (names []string) {
-	reasons, _ := s.state.Why(d) // without them, the blob is sent
+	reasons, _ := s.state.Why(d) // If the lookup fails, the blob is simply uploaded.
 	for _, reason := range reasons {
 		names = append(names, string(reason.Repo))
 	}

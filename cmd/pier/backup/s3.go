@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"net/http"
 	"net/url"
 	"os"
 	"path"
@@ -22,72 +23,104 @@ import (
 	"pier/internal/disk"
 )
 
-// scheme begins the URL of a path in an S3 bucket.
+// scheme is the URL prefix of targets in an S3 bucket.
 const scheme = "s3://"
 
-// bucket keeps files as objects whose keys begin with folder.
+// bucket is the backend that stores backups in an S3 bucket. Each file is an object whose key begins with folder.
 type bucket struct {
 	minio.Core
 	name, folder string
 }
 
+// openBucket creates the backend for a URL of the form s3://BUCKET/PATH. It sends no requests.
 func (o Options) openBucket(target string) (*bucket, error) {
 	u, err := url.Parse(target)
 	if err != nil || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(target, "?#") {
 		return nil, errors.New("want s3://BUCKET/PATH, without a login, a port or options; " +
 			"set the server in AWS_ENDPOINT_URL and the login in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+
 	server, err := s3Server()
 	if err != nil {
 		return nil, err
 	}
+
 	secure := server.Scheme != "http"
-	transport, err := minio.DefaultTransport(secure)
+	transport, err := o.s3Transport(secure)
 	if err != nil {
 		return nil, err
 	}
-	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" && secure {
-		pem, err := os.ReadFile(file)
-		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
-		if err != nil || !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", cmp.Or(err, fmt.Errorf("%s has no certificate in PEM", file)))
-		}
-	}
-	if o.Dial != nil {
-		transport.DialContext = o.Dial
-	}
+
 	client, err := minio.New(server.Host, &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
 		}),
-		Secure: secure, Transport: transport, Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		Secure:    secure,
+		Transport: transport,
+		Region:    cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the S3 server %s: %w", server, err)
 	}
+
 	return &bucket{Core: minio.Core{Client: client}, name: u.Host, folder: strings.Trim(u.Path, "/")}, nil
 }
 
-// s3Server returns the server's URL from the variables that AWS's tools read. The S3 client can't use a path.
+// s3Transport returns the HTTP transport for S3. If AWS_CA_BUNDLE is set, its certificates replace the system's CAs.
+func (o Options) s3Transport(secure bool) (*http.Transport, error) {
+	transport, err := minio.DefaultTransport(secure)
+	if err != nil {
+		return nil, err
+	}
+	if o.Dial != nil {
+		transport.DialContext = o.Dial
+	}
+
+	caFile := os.Getenv("AWS_CA_BUNDLE")
+	if caFile == "" || !secure {
+		return transport, nil
+	}
+
+	pem, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
+	}
+
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM", caFile)
+	}
+
+	transport.TLSClientConfig.RootCAs = roots
+	return transport, nil
+}
+
+// s3Server returns the S3 endpoint from the standard AWS environment variables, or Amazon's endpoint by default.
 func s3Server() (*url.URL, error) {
 	for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"} {
 		value := strings.TrimSuffix(os.Getenv(name), "/")
 		if value == "" {
 			continue
 		}
+
+		// The S3 client takes only a scheme and a host, so reject a URL with anything that it would ignore.
 		u, err := url.Parse(value)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !strings.EqualFold(value, u.Scheme+"://"+u.Host) {
+		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+		if !isHTTP || !strings.EqualFold(value, u.Scheme+"://"+u.Host) {
 			return nil, fmt.Errorf("%s: want a URL without a path or a login, such as https://minio.lan:9000; "+
 				"the bucket and its path go into s3://BUCKET/PATH", name)
 		}
+
 		return u, nil
 	}
+
 	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
 }
 
+// key converts a file name within the target to an object key.
 func (b *bucket) key(name string) string { return path.Join(b.folder, name) }
 
-// relative is the inverse of key.
+// relative converts an object key to a file name within the target.
 func (b *bucket) relative(key string) string { return strings.TrimPrefix(key, b.folder+"/") }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -98,35 +131,48 @@ func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
 	return object, err
 }
 
+// S3 limits multipart uploads to maxParts parts of at least minPart bytes.
 const (
 	minPart  = 5 << 20
 	maxParts = 10_000
 )
 
-// write keeps one part of the file in memory. While it uploads a part, it reads nothing from the node, and a node ends
-// a download that pauses for a minute. Therefore parts are as small as S3 allows. An empty file is stored even if fill
-// fails.
+// write uploads a file, and buffers one part of it in memory at a time. Unlike other files, an empty file is stored
+// even if fill fails.
 func (b *bucket) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
 	r, w := io.Pipe()
 	filled := make(chan error, 1)
 	go func() {
-		all := &sizedWriter{to: w, left: size}
-		err := fill(all)
-		if err == nil {
-			err = all.finish()
-		}
-		_ = w.CloseWithError(err) // never fails
+		err := writeExactly(w, size, fill)
+		_ = w.CloseWithError(err)
 		filled <- err
 	}()
-	_, err := b.Client.PutObject(ctx, b.name, b.key(name), r, size, minio.PutObjectOptions{
-		SendContentMd5: true, PartSize: uint64(max(minPart, size/maxParts+1)),
-	})
-	_ = r.CloseWithError(err) // never fails
-	return cmp.Or(<-filled, err)
+
+	// The download from the node stalls while a part is uploaded, and the node aborts a download that stalls for a
+	// minute. The parts are therefore as small as S3 allows.
+	options := minio.PutObjectOptions{SendContentMd5: true, PartSize: uint64(max(minPart, size/maxParts+1))}
+	_, uploadErr := b.Client.PutObject(ctx, b.name, b.key(name), r, size, options)
+	_ = r.CloseWithError(uploadErr)
+
+	if err := <-filled; err != nil {
+		return err
+	}
+
+	return uploadErr
 }
 
-// sizedWriter writes a known number of bytes. It holds back the last byte until finish, because a server stores an
-// object as soon as it has all bytes, even if fill fails after that.
+// writeExactly lets fill write to w. The last byte reaches w only if fill succeeds and writes exactly size bytes.
+func writeExactly(w io.Writer, size int64, fill func(io.Writer) error) error {
+	sized := &sizedWriter{to: w, left: size}
+	if err := fill(sized); err != nil {
+		return err
+	}
+
+	return sized.finish()
+}
+
+// sizedWriter passes on a known number of bytes, but holds back the last one until finish is called. An S3 server
+// stores an object as soon as it has all bytes, which must not happen before the blob's digest has been verified.
 type sizedWriter struct {
 	to   io.Writer
 	left int64
@@ -136,22 +182,28 @@ type sizedWriter struct {
 var errSize = errors.New("its size is not the expected one")
 
 func (w *sizedWriter) Write(p []byte) (int, error) {
-	if w.left -= int64(len(p)); w.left < 0 {
+	size := len(p)
+	w.left -= int64(size)
+	if w.left < 0 {
 		return 0, errSize
 	}
-	all := len(p)
-	if w.left == 0 && all > 0 {
-		w.last = []byte{p[all-1]}
-		p = p[:all-1]
+
+	if w.left == 0 && size > 0 {
+		w.last = []byte{p[size-1]}
+		p = p[:size-1]
 	}
-	if len(p) > 0 { // an empty write to a pipe would wait for a reader
+
+	// Skip empty writes, because even they block on a pipe until someone reads.
+	if len(p) > 0 {
 		if n, err := w.to.Write(p); err != nil {
 			return n, err
 		}
 	}
-	return all, nil
+
+	return size, nil
 }
 
+// finish writes the byte that was held back. It returns errSize if the wrong number of bytes was written.
 func (w *sizedWriter) finish() error {
 	if w.left != 0 {
 		return errSize
@@ -159,137 +211,179 @@ func (w *sizedWriter) finish() error {
 	if len(w.last) == 0 {
 		return nil
 	}
+
 	_, err := w.to.Write(w.last)
 	return err
 }
 
-// objects lists a folder, with the content of its subfolders if below is set.
-func (b *bucket) objects(ctx context.Context, folder string, below bool) iter.Seq[minio.ObjectInfo] {
-	prefix := strings.TrimPrefix(b.key(folder)+"/", "/") // empty for the whole bucket
-	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: below})
+// objects iterates over the objects in a folder. A failure is reported in the Err field of an item.
+func (b *bucket) objects(ctx context.Context, folder string, recursive bool) iter.Seq[minio.ObjectInfo] {
+	prefix := strings.TrimPrefix(b.key(folder)+"/", "/") // The prefix for the root of the bucket is "", not "/".
+	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: recursive})
 }
 
 func (b *bucket) list(ctx context.Context, folder string) (map[string]int64, error) {
-	out := make(map[string]int64)
-	for o := range b.objects(ctx, folder, false) {
-		if o.Err != nil {
-			return nil, o.Err
+	sizes := make(map[string]int64)
+	for object := range b.objects(ctx, folder, false) {
+		if object.Err != nil {
+			return nil, object.Err
 		}
-		out[path.Base(o.Key)] = o.Size
+		sizes[path.Base(object.Key)] = object.Size
 	}
-	return out, nil
+
+	return sizes, nil
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
 	if strings.HasSuffix(name, "/") {
-		return nil // a folder exists only while it has objects
+		return nil // In S3, a folder disappears together with its last object.
 	}
 	return b.RemoveObject(ctx, b.name, b.key(name), minio.RemoveObjectOptions{})
 }
 
-// claim marks the prefix, as disk.Claim marks a directory. It ignores the empty objects that consoles make for folders.
+// claim writes Pier's marker file, as disk.Claim does for a directory. It returns a *disk.ForeignError if the target
+// has no marker file yet, but already contains other objects.
 func (b *bucket) claim(ctx context.Context) error {
 	const mark = string(disk.BackupMark)
 	isMarked := func() bool {
 		_, err := read(ctx, b, mark)
 		return err == nil
 	}
+
 	if isMarked() {
 		return nil
 	}
-	for o := range b.objects(ctx, "", true) {
-		switch {
-		case o.Err != nil:
-			return o.Err
-		case strings.HasSuffix(o.Key, "/"):
-		case isMarked(): // another process has marked the prefix meanwhile
-			return nil
-		default:
-			place := scheme + path.Join(b.name, b.folder)
-			return &disk.ForeignError{Place: place, File: b.relative(o.Key), Mark: disk.BackupMark}
+
+	for object := range b.objects(ctx, "", true) {
+		if object.Err != nil {
+			return object.Err
 		}
+		if strings.HasSuffix(object.Key, "/") {
+			continue // Web consoles create such empty objects to represent folders.
+		}
+		if isMarked() {
+			return nil // Another process has claimed the target in the meantime.
+		}
+
+		place := scheme + path.Join(b.name, b.folder)
+		return &disk.ForeignError{Place: place, File: b.relative(object.Key), Mark: disk.BackupMark}
 	}
+
 	return write(ctx, b, mark, nil)
 }
 
 const (
-	writers   = "writers" // the folder with a file of each process that writes
+	// writers is the folder that holds one lock file for each process that writes to the bucket.
+	writers = "writers"
+	// renewLock is how often a process rewrites its lock file to show that it is still alive.
 	renewLock = time.Minute
-	lockEnds  = 5 * time.Minute // after the last renewal
+	// lockEnds is how long after its last renewal a lock file is considered stale.
+	lockEnds = 5 * time.Minute
 )
 
-// lock writes a file for this process, and fails if another process has a file. Two processes that start at the same
-// time may both fail. If this process doesn't renew its file in time, another process may remove it. Then the returned
-// context ends.
+// lock writes a lock file for this process, and then fails if another process has one too. Two processes that start at
+// the same time may therefore both fail.
+//
+// The lock file is renewed in the background. If it goes stale anyway and another process removes it, the returned
+// context is canceled.
 func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error) {
-	own := path.Join(writers, uuid.NewString())
-	err := b.claim(ctx)
-	if err == nil {
-		err = write(ctx, b, own, nil)
-	}
-	if isFull(err) { // removing old backups without the lock could take layers from a backup that is running
-		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; raise the "+
-			"bucket's quota above its size, or free space on its server, and run this again with --keep: %w", scheme, b.name,
-			err)
+	lockFile, err := b.createLockFile(ctx)
+	if isFull(err) {
+		// Freeing space without the lock isn't an option: it could delete blobs that a running backup relies on.
+		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; "+
+			"raise the bucket's quota above its size, or free space on its server, and run this again with --keep: %w",
+			scheme, b.name, err)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("write to %s%s: %w", scheme, b.name, err)
 	}
+
 	locked, stop := context.WithCancel(ctx)
-	var lost error
-	finish := renewEvery(locked, renewLock, func() {
-		if lost = b.renew(locked, own); lost != nil {
+	var lostErr error
+	waitForRenewal := renewEvery(locked, renewLock, func() {
+		lostErr = b.renew(locked, lockFile)
+		if lostErr != nil {
 			stop()
 		}
 	})
+
 	unlock := func() error {
 		stop()
-		finish()
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		waitForRenewal()
+
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
-		return errors.Join(lost, b.remove(end, own))
+
+		return errors.Join(lostErr, b.remove(ctx, lockFile))
 	}
-	if err := b.clean(ctx, own); err != nil {
+
+	if err := b.checkOtherLocks(ctx, lockFile); err != nil {
 		return nil, nil, errors.Join(err, unlock())
 	}
+	b.abortIncompleteUploads(ctx)
+
 	return locked, unlock, nil
 }
 
-func (b *bucket) renew(ctx context.Context, own string) error {
-	if _, err := read(ctx, b, own); errors.Is(err, fs.ErrNotExist) {
+// createLockFile claims the target, writes a lock file with a random name, and returns that name.
+func (b *bucket) createLockFile(ctx context.Context) (string, error) {
+	if err := b.claim(ctx); err != nil {
+		return "", err
+	}
+
+	name := path.Join(writers, uuid.NewString())
+	return name, write(ctx, b, name, nil)
+}
+
+// renew updates the modification time of this process's lock file. It fails only if the file has been removed.
+func (b *bucket) renew(ctx context.Context, lockFile string) error {
+	if _, err := read(ctx, b, lockFile); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("this backup was paused, and another one has begun; run it again")
 	}
-	_ = write(ctx, b, own, nil) // a later renewal may succeed
+
+	_ = write(ctx, b, lockFile, nil) // The lock lasts long enough for the next renewal to try again.
 	return nil
 }
 
-// clean removes what killed processes left, and fails if another process is writing. It compares only times of the
-// server, since clocks differ.
-func (b *bucket) clean(ctx context.Context, own string) error {
-	begun := make(map[string]time.Time)
-	for o := range b.objects(ctx, writers, true) {
-		if o.Err != nil {
-			return o.Err
+// checkOtherLocks fails if another process holds a lock, and removes the stale lock files of killed processes.
+func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error {
+	renewedAt := make(map[string]time.Time)
+	for object := range b.objects(ctx, writers, true) {
+		if object.Err != nil {
+			return object.Err
 		}
-		if uuid.Validate(strings.TrimPrefix(b.relative(o.Key), writers+"/")) == nil {
-			begun[o.Key] = o.LastModified
+
+		name := strings.TrimPrefix(b.relative(object.Key), writers+"/")
+		if uuid.Validate(name) == nil {
+			renewedAt[object.Key] = object.LastModified
 		}
 	}
-	now := begun[b.key(own)]
-	delete(begun, b.key(own))
-	for key, renewed := range begun {
+
+	// The local clock may differ from the server's, so take the current time from the lock file that was just written.
+	now := renewedAt[b.key(ownLockFile)]
+	delete(renewedAt, b.key(ownLockFile))
+
+	for key, renewed := range renewedAt {
 		if now.Sub(renewed) < lockEnds {
 			return fmt.Errorf("another backup is writing to %s%s/%s, or was killed less than %v ago",
 				scheme, b.name, b.folder, lockEnds)
 		}
+
 		if err := b.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}); err != nil {
 			return err
 		}
 	}
+
+	return nil
+}
+
+// abortIncompleteUploads discards the multipart uploads of blobs that killed processes left behind. It ignores errors,
+// because not every server can list uploads, and a leftover upload only wastes space.
+func (b *bucket) abortIncompleteUploads(ctx context.Context) {
 	for upload := range b.Client.ListIncompleteUploads(ctx, b.name, b.key("blobs")+"/", true) {
-		if _, ok := blobOf(b.relative(upload.Key)); ok && upload.Err == nil { // not every server has this list
-			_ = b.RemoveIncompleteUpload(ctx, b.name, upload.Key) // if this fails, the upload only wastes space
+		_, isBlob := blobOf(b.relative(upload.Key))
+		if isBlob && upload.Err == nil {
+			_ = b.RemoveIncompleteUpload(ctx, b.name, upload.Key)
 		}
 	}
-	return nil
 }

@@ -23,109 +23,148 @@ import (
 	"pier/internal/disk"
 )
 
+// Each backup is a folder under points/, which is named after its time in timeFormat and contains these three files.
 const (
-	timeFormat  = "2006-01-02T150405Z" // of the names of points
+	timeFormat  = "2006-01-02T150405Z"
 	stateFile   = "state.zst"
 	listFile    = "blobs.zst"
 	summaryFile = "summary.json"
 )
 
-// files stores files with names such as blobs/sha256/HEX.
+// files is the storage backend of a target. File names are slash-separated paths, such as blobs/sha256/HEX.
 type files interface {
-	// open returns a file's content. The error wraps fs.ErrNotExist if there is no such file.
+	// open returns the contents of a file, or fs.ErrNotExist if there is no such file.
 	open(ctx context.Context, name string) (io.ReadCloser, error)
-	// write stores the size bytes that fill writes, durably and as a whole. If fill fails, it stores nothing.
+
+	// write stores a file atomically and durably. fill must write exactly size bytes. If fill fails, nothing is stored.
 	write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error
-	// list returns the names in a folder, and the sizes of files.
+
+	// list maps the name of each entry in a folder to its size in bytes.
 	list(ctx context.Context, folder string) (map[string]int64, error)
-	// remove removes a file, or an empty folder if the name ends with a slash. It leaves anything else, without an error.
+
+	// remove deletes a file, or an empty folder if the name ends with a slash. If the name refers to anything else,
+	// remove does nothing and returns nil.
 	remove(ctx context.Context, name string) error
-	// lock marks the place as Pier's, and removes what killed processes left. It fails if another process is writing,
-	// and with a *disk.ForeignError if the place has other files and no mark. The returned context ends if the lock is
-	// lost.
+
+	// lock acquires exclusive write access. It also writes Pier's marker file, and cleans up after killed processes.
+	// The returned context is canceled if the lock is lost.
+	//
+	// It fails if another process is writing, and returns a *disk.ForeignError if the target contains other files but
+	// no marker file.
 	lock(ctx context.Context) (locked context.Context, unlock func() error, err error)
 }
 
-// Target is where backups are.
+// Target is a place that holds backups. Create one with Open or Archive.
 type Target struct {
 	files
 	keys
-	copies int    // of blobs at a time
-	name   string // for errors
+	copies int    // how many blobs a backup copies in parallel
+	name   string // the target's path or URL, for use in error messages
 }
 
-// Options are the keys of an encrypted target.
+// Options configures the encryption of a target and the connection to it. All fields are optional.
 type Options struct {
-	EncryptTo []string // recipients such as age1…, for writing
-	Identity  string   // a file with age identities, for reading
-	// Dial connects to S3; nil uses the machine's network.
+	// EncryptTo lists the age recipients (public keys such as "age1…") to which new backups are encrypted.
+	EncryptTo []string
+	// Identity is the path of a file with the age identities (private keys) that decrypt the backups.
+	Identity string
+	// Dial opens the connections to S3. If it is nil, the machine's network is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Open returns the target at s3://BUCKET/PATH, or in a directory, which need not exist yet. The server and credentials
-// of S3 come from the variables and files of AWS's tools.
+// Open returns the target at s3://BUCKET/PATH, or in a directory that doesn't have to exist yet. The S3 endpoint and
+// credentials come from the standard AWS environment variables and files.
+//
+// Open doesn't contact the target. It fails only if the location, the S3 settings or the keys are invalid.
 func Open(target string, o Options) (*Target, error) {
-	if info, err := os.Stat(target); target == "-" || err == nil && !info.IsDir() {
+	info, err := os.Stat(target)
+	isFile := err == nil && !info.IsDir()
+	if isFile || target == "-" {
 		return nil, fmt.Errorf("%s isn't a directory; unpack an archive with `tar -x`, and give its directory", target)
 	}
-	k, err := o.parse()
+
+	ageKeys, err := o.parse()
 	if err != nil {
 		return nil, err
 	}
+
 	if strings.HasPrefix(target, scheme) {
 		b, err := o.openBucket(target)
-		return &Target{files: b, keys: k, copies: copies, name: target}, err
+		if err != nil {
+			return nil, err
+		}
+		return &Target{files: b, keys: ageKeys, copies: copies, name: target}, nil
 	}
-	if kind, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(kind, "/") {
-		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", kind)
+
+	if otherScheme, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(otherScheme, "/") {
+		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", otherScheme)
 	}
-	return &Target{files: directory(target), keys: k, copies: copies, name: target}, nil
+
+	return &Target{files: directory(target), keys: ageKeys, copies: copies, name: target}, nil
 }
 
-// Archive returns a target that writes one backup to w, as a tar archive of a directory with backups. It copies one
-// blob at a time, since other downloads would have to pause meanwhile, and nodes end downloads that pause.
+// Archive returns a target that streams a single backup to w as a tar archive. Unpacking the archive yields a directory
+// that Open accepts. Archive fails if the keys in o are invalid.
 func Archive(w io.Writer, o Options) (*Target, error) {
-	k, err := o.parse()
-	return &Target{files: archive{tar.NewWriter(w)}, keys: k, copies: 1}, err
+	ageKeys, err := o.parse()
+	if err != nil {
+		return nil, err
+	}
+
+	// An archive takes one file at a time. Parallel downloads would have to wait, and nodes abort stalled downloads.
+	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, copies: 1}, nil
 }
 
-// Point is one backup: the content of a cluster at a point in time.
+// Point describes one backup, which holds the contents of a cluster at a point in time. It is stored as the backup's
+// summary file.
 type Point struct {
-	Time         time.Time `json:"time"`
-	Cluster      string    `json:"cluster"` // its ID
-	Repositories uint64    `json:"repositories"`
-	Tags         uint64    `json:"tags"`
-	NewFiles     int       `json:"new_files"` // that the target lacked before
-	NewBytes     int64     `json:"new_bytes"`
-	// Missing are layers and manifests of images that no node had.
+	Time time.Time `json:"time"`
+	// Cluster is the ID of the cluster that was backed up.
+	Cluster      string `json:"cluster"`
+	Repositories uint64 `json:"repositories"`
+	Tags         uint64 `json:"tags"`
+	// NewFiles and NewBytes count the blobs and manifests that this backup added to the target.
+	NewFiles int   `json:"new_files"`
+	NewBytes int64 `json:"new_bytes"`
+	// Missing lists the layers and manifests that images refer to, but that no node could supply.
 	Missing []digest.Digest `json:"missing,omitempty"`
-	// Damaged says that the summary is damaged. Then only Time is known. The rest of the backup may be intact.
+	// Damaged reports that the summary file is corrupt, so that only Time is known. The backup itself may be intact.
 	Damaged bool `json:"damaged,omitempty"`
 }
 
-func (p Point) file(name string) string {
-	return path.Join("points", p.Time.UTC().Format(timeFormat), name)
+// folder returns the path of the backup's folder within the target.
+func (p Point) folder() string {
+	return path.Join("points", p.Time.UTC().Format(timeFormat))
 }
 
-// isPointName reports whether a backup could have made a folder of that name in points/.
+// file returns the path of one of the backup's files within the target.
+func (p Point) file(name string) string {
+	return path.Join(p.folder(), name)
+}
+
+// isPointName reports whether name has the format that Pier uses for the folders under points/.
 func isPointName(name string) bool {
 	t, err := time.Parse(timeFormat, name)
 	return err == nil && t.Format(timeFormat) == name
 }
 
-// blobOf returns the blob that a file below blobs/ belongs to. It returns false unless a backup could have made that
-// name.
+// blobOf returns the digest of the blob that a file under blobs/ belongs to. The file may be the blob, its encrypted
+// form, its damage marker, or a temporary file for one of these. For any other name, blobOf returns false.
 func blobOf(name string) (digest.Digest, bool) {
+	algorithm := digest.Algorithm(path.Base(path.Dir(name)))
 	hex, _, _ := strings.Cut(path.Base(name), ".")
-	b := digest.NewDigestFromEncoded(digest.Algorithm(path.Base(path.Dir(name))), hex)
-	if b.Validate() != nil {
+
+	d := digest.NewDigestFromEncoded(algorithm, hex)
+	if d.Validate() != nil {
 		return "", false
 	}
-	file := blobFile(b)
-	return b, slices.Contains([]string{file, file + suffix, file + damaged}, strings.TrimSuffix(name, disk.TempSuffix))
+
+	file := blobFile(d)
+	ownNames := []string{file, file + suffix, file + damaged}
+	return d, slices.Contains(ownNames, strings.TrimSuffix(name, disk.TempSuffix))
 }
 
-// removeFolder removes the named files of a folder in their order, and then the folder if it is empty.
+// removeFolder deletes the named files from a folder in the given order, and then the folder itself if it is empty.
 func removeFolder(ctx context.Context, from files, folder string, names ...string) error {
 	for _, name := range names {
 		if err := from.remove(ctx, path.Join(folder, name)); err != nil {
@@ -137,87 +176,119 @@ func removeFolder(ctx context.Context, from files, folder string, names ...strin
 
 func blobFolders() []string { return []string{"blobs/sha256", "blobs/sha512"} }
 
-func blobFile(b digest.Digest) string { return path.Join("blobs", string(b.Algorithm()), b.Encoded()) }
+// blobFile returns the path of a blob or manifest within a target.
+func blobFile(d digest.Digest) string {
+	return path.Join("blobs", string(d.Algorithm()), d.Encoded())
+}
 
-// Points lists the points, the oldest first. It is an error if there is none: the path may be wrong.
+// Points lists the completed backups in the target, oldest first. It returns an error if there are none, because that
+// usually means that the path is wrong.
 func (t *Target) Points(ctx context.Context) ([]Point, error) {
 	names, err := t.list(ctx, "points")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the backups at %s: %w", t.name, err)
 	}
-	var out []Point
+
+	var points []Point
 	for name := range names {
 		if !isPointName(name) {
 			continue
 		}
-		var p Point
-		data, err := read(ctx, t, path.Join("points", name, summaryFile))
+
+		point, err := t.readSummary(ctx, name)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-			continue
-		}
-		if err == nil && json.Unmarshal(data, &p) != nil {
-			err = ErrDamaged
+			continue // Without a summary, this is an unfinished backup or an unrelated file.
 		}
 		if errors.Is(err, ErrDamaged) {
-			p = Point{Damaged: true}
-			p.Time, err = time.Parse(timeFormat, name)
+			point = Point{Damaged: true}
+			point.Time, err = time.Parse(timeFormat, name)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the backup %s: %w", name, err)
 		}
-		out = append(out, p)
+
+		points = append(points, point)
 	}
-	if len(out) == 0 {
+
+	if len(points) == 0 {
 		return nil, t.noBackup()
 	}
-	slices.SortFunc(out, func(a, b Point) int { return a.Time.Compare(b.Time) })
-	return out, nil
+
+	slices.SortFunc(points, func(a, b Point) int { return a.Time.Compare(b.Time) })
+	return points, nil
+}
+
+// readSummary reads the summary of the backup in points/NAME. It returns ErrDamaged if the file is corrupt.
+func (t *Target) readSummary(ctx context.Context, name string) (Point, error) {
+	data, err := read(ctx, t, path.Join("points", name, summaryFile))
+	if err != nil {
+		return Point{}, err
+	}
+
+	var point Point
+	if err := json.Unmarshal(data, &point); err != nil {
+		return Point{}, ErrDamaged
+	}
+
+	return point, nil
 }
 
 func (t *Target) noBackup() error {
 	return fmt.Errorf("there is no backup at %s; check the path", t.name)
 }
 
-// ReadBlob writes a blob to w. The caller must check the digest. The error wraps fs.ErrNotExist if the target lacks the
-// blob, but not if the target has no backup at all: perhaps its disk isn't mounted. The error wraps ErrDamaged if the
-// file can't be decrypted or has an unreadable sector.
-func (t *Target) ReadBlob(ctx context.Context, b digest.Digest, w io.Writer) error {
+// ReadBlob copies a blob from the target to w, and decrypts it if necessary. The caller must verify the digest.
+//
+// It returns ErrDamaged if the file can't be decrypted or has an unreadable sector, and fs.ErrNotExist if the target
+// doesn't have the blob. A target without any backups yields a different error, since its disk may just be unmounted.
+func (t *Target) ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) error {
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return err
 	}
-	err = copyFile(ctx, w, from, blobFile(b))
+
+	err = copyFile(ctx, w, from, blobFile(d))
 	if errors.Is(err, fs.ErrNotExist) {
-		if points, failed := t.list(ctx, "points"); failed != nil || len(points) == 0 {
+		points, listErr := t.list(ctx, "points")
+		if listErr != nil || len(points) == 0 {
 			return t.noBackup()
 		}
 	}
+
 	return err
 }
 
+// copyFile streams the contents of a stored file to w.
 func copyFile(ctx context.Context, w io.Writer, from files, name string) error {
 	f, err := from.open(ctx, name)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(w, f)
 	return errors.Join(err, f.Close())
 }
 
-// maxRead limits the memory that read takes, since a node may read from a server that others control. All files that
-// are read with this function are smaller.
+// maxRead is the largest file, in bytes, that read loads into memory. Genuine files are smaller. The limit protects a
+// node that reads from a server which someone else controls.
 const maxRead = 32 << 20
 
+// read returns the contents of a small stored file. It fails if the file is larger than maxRead.
 func read(ctx context.Context, from files, name string) ([]byte, error) {
 	f, err := from.open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := io.ReadAll(io.LimitReader(f, maxRead+1))
-	if err == nil && len(data) > maxRead {
-		err = fmt.Errorf("%s is too large", name)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return nil, err
 	}
-	return data, errors.Join(err, f.Close())
+	if len(data) > maxRead {
+		return nil, fmt.Errorf("%s is too large", name)
+	}
+
+	return data, nil
 }
 
 func write(ctx context.Context, to files, name string, data []byte) error {
@@ -227,48 +298,53 @@ func write(ctx context.Context, to files, name string, data []byte) error {
 	})
 }
 
-// decompress calls fn with the content of a compressed file. The file itself is never empty, see spool.
+// decompress calls fn with the decompressed contents of a zstd file. It returns ErrDamaged if the file is empty,
+// because spool writes at least one frame even when there is no data.
 func decompress(ctx context.Context, from files, name string, fn func(io.Reader) error) error {
 	f, err := from.open(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	in := bufio.NewReader(f)
 	if _, err := in.Peek(1); errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s is empty: %w", name, ErrDamaged)
 	}
-	z, err := zstd.NewReader(in)
+
+	decoder, err := zstd.NewReader(in)
 	if err != nil {
 		return err
 	}
-	defer z.Close()
-	return fn(z)
+	defer decoder.Close()
+
+	return fn(decoder)
 }
 
-// blobs calls fn for each blob and manifest of a point, with its size.
+// blobs calls fn with the digest and size of each blob and manifest in a backup.
 func (t *Target) blobs(ctx context.Context, p Point, fn func(b digest.Digest, size int64) error) error {
 	return t.readList(ctx, p.file(listFile), fn)
 }
 
-// readList calls fn for each line of a point's list of blobs.
-func (t *Target) readList(ctx context.Context, name string, fn func(b digest.Digest, size int64) error) error {
+// readList reads the file that lists a backup's blobs, and calls fn for each of its "DIGEST SIZE" lines.
+func (t *Target) readList(ctx context.Context, name string, fn func(d digest.Digest, size int64) error) error {
 	return decompress(ctx, t, name, func(r io.Reader) error {
-		for lines := bufio.NewScanner(r); ; {
-			if !lines.Scan() {
-				return lines.Err()
-			}
-			var b digest.Digest
+		lines := bufio.NewScanner(r)
+		for lines.Scan() {
+			var d digest.Digest
 			var size int64
-			if _, err := fmt.Sscan(lines.Text(), &b, &size); err != nil {
+			if _, err := fmt.Sscan(lines.Text(), &d, &size); err != nil {
 				return fmt.Errorf("the list of blobs: %w", err)
 			}
-			if err := b.Validate(); err != nil {
+			if err := d.Validate(); err != nil {
 				return fmt.Errorf("the list of blobs: %w", err)
 			}
-			if err := fn(b, size); err != nil {
+
+			if err := fn(d, size); err != nil {
 				return err
 			}
 		}
+
+		return lines.Err()
 	})
 }

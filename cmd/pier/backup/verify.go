@@ -8,52 +8,67 @@ import (
 	"io/fs"
 	"time"
 
-	"pier/internal/model"
-
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
 )
 
-// ErrDamaged means that the content of a backup's file has changed since it was written.
+// ErrDamaged reports that a file in a backup is corrupt: it no longer has the contents that were written.
 var ErrDamaged = errors.New("damaged")
 
-// damaged is the suffix of marker files: the empty file NAME.damaged says that the blob NAME must be copied again.
+// damaged is the suffix of the empty marker file that Verify writes next to a corrupt blob. The marker tells the next
+// backup to copy that blob again.
 const damaged = ".damaged"
 
-// verified returns a function that calls write, and fails if the written bytes don't have the digest.
-func verified(b digest.Digest, write func(io.Writer) error) func(io.Writer) error {
+// verified wraps fill so that it returns ErrDamaged if the bytes that it writes don't match the digest.
+func verified(d digest.Digest, fill func(io.Writer) error) func(io.Writer) error {
 	return func(w io.Writer) error {
-		sum := b.Algorithm().Digester()
-		err := write(io.MultiWriter(w, sum.Hash()))
-		if err == nil && sum.Digest() != b {
-			err = ErrDamaged
+		digester := d.Algorithm().Digester()
+		if err := fill(io.MultiWriter(w, digester.Hash())); err != nil {
+			return err
 		}
-		return err
+
+		if digester.Digest() != d {
+			return ErrDamaged
+		}
+
+		return nil
 	}
 }
 
-// Verification is what Verify read, and what is wrong with it.
+// Verification is the result of Verify: the number and total size of the blobs that it checked, and a description of
+// each problem that it found.
 type Verification struct {
 	Files  int      `json:"files"`
 	Bytes  int64    `json:"bytes"`
 	Faults []string `json:"faults"`
 }
 
-// Verify restores each point without writing its blobs: only the state goes to a temporary file. It also reads the
-// other files of each point. It reports what a restore would lose or fail at in Faults, not as an error.
+// Verify checks that every backup in the target can be restored. It restores each state to a temporary file, and checks
+// each blob against its digest. It marks corrupt blobs, so that the next backup replaces them.
+//
+// Missing and corrupt data is reported in the result's Faults. Verify returns an error only if it can't list or decrypt
+// the backups, or if ctx is canceled.
 func (t *Target) Verify(ctx context.Context) (Verification, error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return Verification{}, err
 	}
+
 	points, err := t.Points(ctx)
+	if err != nil {
+		return Verification{}, errors.Join(err, ctx.Err())
+	}
+
 	v := &verifier{target: t, from: from, checked: make(map[digest.Digest]bool)}
 	for _, p := range points {
 		v.point(ctx, p)
 	}
-	return v.out, errors.Join(err, ctx.Err())
+
+	return v.out, ctx.Err()
 }
 
-// verifier reads each blob of a target once.
+// verifier collects the result of Verify. It reads each blob only once, however many backups share it.
 type verifier struct {
 	target  *Target
 	from    files
@@ -61,55 +76,76 @@ type verifier struct {
 	out     Verification
 }
 
+// note adds a fault to the result, unless the fault is nil. what names the file or backup that is affected.
 func (v *verifier) note(what string, fault error) {
 	if fault != nil {
 		v.out.Faults = append(v.out.Faults, fmt.Sprintf("%s: %v", what, fault))
 	}
 }
 
+// point verifies one backup: its summary, the blobs that it lists, and its state.
 func (v *verifier) point(ctx context.Context, p Point) {
 	name := p.Time.Format(time.RFC3339)
 	if p.Damaged {
 		v.note("the summary of "+name, ErrDamaged)
 	}
+
 	listed := make(map[digest.Digest]bool)
-	badList := v.target.blobs(ctx, p, func(b digest.Digest, size int64) error {
-		listed[b] = true
-		if !v.checked[b] {
-			v.checked[b] = true
-			v.out.Files++
-			v.out.Bytes += size
-			v.note(b.String(), v.target.check(ctx, v.from, b))
-		}
+	listErr := v.target.blobs(ctx, p, func(d digest.Digest, size int64) error {
+		listed[d] = true
+		v.verifyBlob(ctx, d, size)
 		return ctx.Err()
 	})
-	v.note(name, badList)
-	state, done, err := v.target.openState(ctx, p)
+	v.note(name, listErr)
+
+	state, closeState, err := v.target.openState(ctx, p)
 	if err != nil {
 		v.note("the state of "+name, err)
 		return
 	}
-	// A blob that the list lacks is lost too: the expiry of other points would remove its file.
-	lost, err := restoreBlobs(ctx, state, func(_, _ int64) {}, func(_ context.Context, b model.Blob) error {
-		if badList == nil && !listed[b.Digest] {
+
+	// The listed blobs were checked above. A blob that the state needs but the list omits counts as lost even if its
+	// file exists, because expiring other backups would delete that file.
+	checkListed := func(_ context.Context, blob model.Blob) error {
+		if listErr == nil && !listed[blob.Digest] {
 			return fs.ErrNotExist
 		}
-		return nil // the faults of listed blobs are noted above
-	})
-	for _, b := range lost {
-		v.note(b.String(), fmt.Errorf("an image of %s needs it, but that backup lacks it", name))
+		return nil
 	}
-	v.note("the state of "+name, errors.Join(err, done()))
+
+	noProgress := func(_, _ int64) {}
+	lost, err := restoreBlobs(ctx, state, noProgress, checkListed)
+	for _, d := range lost {
+		v.note(d.String(), fmt.Errorf("an image of %s needs it, but that backup lacks it", name))
+	}
+
+	v.note("the state of "+name, errors.Join(err, closeState()))
 }
 
-// check compares a file with its digest.
-func (t *Target) check(ctx context.Context, from files, b digest.Digest) error {
-	err := verified(b, func(w io.Writer) error { return copyFile(ctx, w, from, blobFile(b)) })(io.Discard)
+// verifyBlob checks a blob, unless it was already checked as part of another backup.
+func (v *verifier) verifyBlob(ctx context.Context, d digest.Digest, size int64) {
+	if v.checked[d] {
+		return
+	}
+	v.checked[d] = true
+
+	v.out.Files++
+	v.out.Bytes += size
+	v.note(d.String(), v.target.check(ctx, v.from, d))
+}
+
+// check reads a blob and compares it with its digest. If the blob is corrupt, it writes a marker file next to it.
+func (t *Target) check(ctx context.Context, from files, d digest.Digest) error {
+	copyBlob := verified(d, func(w io.Writer) error { return copyFile(ctx, w, from, blobFile(d)) })
+
+	err := copyBlob(io.Discard)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("missing")
 	}
 	if errors.Is(err, ErrDamaged) {
-		err = errors.Join(err, write(ctx, t, blobFile(b)+damaged, nil))
+		markErr := write(ctx, t, blobFile(d)+damaged, nil)
+		return errors.Join(err, markErr)
 	}
+
 	return err
 }
