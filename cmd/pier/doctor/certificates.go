@@ -9,11 +9,13 @@ import (
 	"pier/api/client"
 )
 
-// certificateWarning is how long before a certificate expires its check warns.
+// certificateWarning is how far in advance the checks warn that a certificate will expire.
 const certificateWarning = 14 * 24 * time.Hour
 
+// checkCertificate checks that the node has a TLS certificate for each of its host names, and that none expires soon.
 func (d *Doctor) checkCertificate() client.Finding {
 	const check = "certificate"
+
 	server := d.Certs.Server
 	if server == nil {
 		return client.Finding{}
@@ -22,10 +24,12 @@ func (d *Doctor) checkCertificate() client.Finding {
 		return client.Problem(check, err.Error(),
 			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
 	}
+
 	names := d.Config.Access.Hostnames
 	if len(names) == 0 {
-		names = []string{""}
+		names = []string{""} // The empty name selects the default certificate.
 	}
+
 	now := d.Now()
 	for _, name := range names {
 		leaf := certificateFor(server.TLS(), name)
@@ -34,13 +38,17 @@ func (d *Doctor) checkCertificate() client.Finding {
 				client.Textf("there is no certificate for %s", name),
 				"see the log for the reason")
 		}
-		// Short-lived certificates are renewed later than certificateWarning, so they need a shorter limit.
-		if left := leaf.NotAfter.Sub(now); left < min(certificateWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
+
+		// It is normal for a short-lived certificate to expire soon, so warn only in the last quarter of its lifetime.
+		lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+		remaining := leaf.NotAfter.Sub(now)
+		if remaining < min(certificateWarning, lifetime/4) {
 			return client.Warning(check,
 				client.Textf("the certificate expires at %s", utc(leaf.NotAfter)),
 				"renew it; no restart is needed")
 		}
 	}
+
 	return client.Fine(check, "the certificate is valid")
 }
 
@@ -55,27 +63,35 @@ func certificateFor(cfg *tls.Config, name string) *x509.Certificate {
 
 func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
+// checkHostnames checks that the node's TLS certificate is valid for every name in --hostnames.
 func (d *Doctor) checkHostnames() client.Finding {
 	const check = "hostnames"
+
 	if d.Certs.Server == nil || len(d.Config.Access.Hostnames) == 0 {
 		return client.Finding{}
 	}
+
 	var missing []string
 	for _, name := range d.Config.Access.Hostnames {
-		if leaf := certificateFor(d.Certs.Server.TLS(), name); leaf == nil || leaf.VerifyHostname(name) != nil {
+		leaf := certificateFor(d.Certs.Server.TLS(), name)
+		if leaf == nil || leaf.VerifyHostname(name) != nil {
 			missing = append(missing, name)
 		}
 	}
-	if missing != nil {
+
+	if len(missing) > 0 {
 		return client.Warning(check,
 			client.Textf("the certificate does not cover %s", strings.Join(missing, ", ")),
 			"get a certificate for all names, or remove the name from the setting hostnames")
 	}
+
 	return client.Fine(check, "the certificate covers all names of the setting hostnames")
 }
 
+// checkClientCAs checks that the --tls-client-ca file can be loaded, and that none of its CAs expires soon.
 func (d *Doctor) checkClientCAs() client.Finding {
 	const check = "client-ca"
+
 	clients := d.Certs.Clients
 	if clients == nil {
 		return client.Finding{}
@@ -85,11 +101,14 @@ func (d *Doctor) checkClientCAs() client.Finding {
 			client.Textf("the previous CAs are still in use: %s", err),
 			"put CA certificates in PEM into the file of tls-client-ca; no restart is needed")
 	}
-	if end := clients.Ends(); end.Sub(d.Now()) < certificateWarning {
+
+	expiry := clients.Ends()
+	if expiry.Sub(d.Now()) < certificateWarning {
 		return client.Warning(check,
 			client.Textf("a CA for client certificates expires at %s; the certificates that it signed expire then "+
-				"too", utc(end)),
+				"too", utc(expiry)),
 			"add the next CA to the file of tls-client-ca, and give the clients new certificates")
 	}
+
 	return client.Fine(check, "the CAs for client certificates are valid")
 }

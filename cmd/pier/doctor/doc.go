@@ -1,3 +1,5 @@
-// Package doctor has the checks of one node: Doctor those of a running node, and Fsck those of a stopped one. Each
-// problem comes with a remedy. The checks that compare nodes are in api/admin, which collects all findings.
+// Package doctor diagnoses problems on a single node, and suggests a remedy for each.
+//
+// Start with Doctor.Examine, which checks a running node, and with Fsck, which checks the files of a stopped one. The
+// checks that compare several nodes are in package api/admin, which also collects the findings of all nodes.
 package doctor

@@ -27,23 +27,43 @@ type Doctor struct {
 	Resources    limits.Resources
 	LostLogLines func() int64
 	Now          func() time.Time
-	// DataSpace and BlobSpace are the same unless the blobs have their own file system.
+	// DataSpace and BlobSpace measure the disks of the data directory and the blob directory. They are the same
+	// pointer unless the blobs are on a separate file system.
 	DataSpace, BlobSpace *disk.Space
 }
 
-// Examine returns the findings of all checks that apply to this node. On a removed node, only its removal matters.
+// Examine runs all checks that apply to this node and returns their findings, including those that found nothing wrong.
+// If the node has been removed from its cluster, that is the only finding.
 func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 	if d.Cluster.MembershipError() != nil {
 		return []client.Finding{d.checkMembership()}
 	}
-	out := []client.Finding{
-		d.checkMembership(), d.checkStrangers(ctx), d.checkExposure(), d.checkCertificate(), d.checkHostnames(),
-		d.checkClientCAs(), d.checkSecret(), d.checkLimits(), d.checkLog(), d.checkVoters(), d.checkNames(ctx),
-		d.checkRotation(), checkMode("data-directory", d.Config.DataDir), checkMode("blob-directory", d.Config.BlobDir),
-		d.checkWrites(ctx), d.checkDisk(), d.checkDataDisk(), d.checkBlobs(), d.checkAudit(), d.checkGossip(ctx),
+
+	findings := []client.Finding{
+		d.checkMembership(),
+		d.checkStrangers(ctx),
+		d.checkExposure(),
+		d.checkCertificate(),
+		d.checkHostnames(),
+		d.checkClientCAs(),
+		d.checkSecret(),
+		d.checkLimits(),
+		d.checkLog(),
+		d.checkVoters(),
+		d.checkNames(ctx),
+		d.checkRotation(),
+		checkMode("data-directory", d.Config.DataDir),
+		checkMode("blob-directory", d.Config.BlobDir),
+		d.checkWrites(ctx),
+		d.checkDisk(),
+		d.checkDataDisk(),
+		d.checkBlobs(),
+		d.checkAudit(),
+		d.checkGossip(ctx),
 		d.checkCapacity(),
 	}
-	out = append(out, d.checkFlags()...)
+	findings = append(findings, d.checkFlags()...)
 
-	return slices.DeleteFunc(out, func(f client.Finding) bool { return f.Check == "" }) // checks that don't apply
+	// A check that doesn't apply, or has nothing to report, returns the zero Finding.
+	return slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Check == "" })
 }

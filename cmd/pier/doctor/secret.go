@@ -9,13 +9,17 @@ import (
 	"pier/api/client"
 )
 
-// oldSecretWarning is how long before clients must trust a new CA its check warns.
+// oldSecretWarning is how far in advance checkRotation warns that an old cluster secret, and with it the old CA,
+// expires.
 const oldSecretWarning = 7 * 24 * time.Hour
 
+// checkSecret checks that the cluster secret file exists and isn't accessible to all users of the machine.
 func (d *Doctor) checkSecret() client.Finding {
 	const check = "secret"
+
 	path := d.Config.SecretFile()
 	mode, err := modeOf(path)
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return client.Problem(check,
@@ -30,30 +34,38 @@ func (d *Doctor) checkSecret() client.Finding {
 			client.Textf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
 			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))
 	}
+
 	return client.Fine(check, "only its user can read the cluster secret")
 }
 
-// checkRotation checks this node's part of a secret rotation. Package admin checks once for the whole cluster which
-// nodes the rotation waits for.
+// checkRotation checks that this node can take part in a rotation of the cluster secret, and warns shortly before the
+// old CA expires. Package admin separately reports which nodes a rotation is waiting for.
 func (d *Doctor) checkRotation() client.Finding {
 	const check = "secret-rotation"
-	r, _, err := d.Cluster.Rotator().State()
-	if err := cmp.Or(err, d.Cluster.Rotator().Fault()); err != nil {
+
+	rotation, _, stateErr := d.Cluster.Rotator().State()
+	if err := cmp.Or(stateErr, d.Cluster.Rotator().Fault()); err != nil {
 		return client.Problem(check,
 			client.Textf("the node can't take part in the secret rotation: %s", err),
-			"check that the node can write the file of the cluster secret and reach the others; the rotation waits for it")
+			"check that the node can write the file of the cluster secret and reach the others; "+
+				"the rotation waits for it")
 	}
-	if r.Step == "" {
+	if rotation.Step == "" {
 		return client.Finding{}
 	}
-	for _, s := range r.Secrets[1:] {
-		end := time.UnixMilli(s.Until)
-		if s.Until != 0 && time.Until(end) < oldSecretWarning && d.Certs.UsesCA() &&
-			r.Keep > oldSecretWarning.Milliseconds() {
+
+	// If the operator chose a short transition, the warning would appear as soon as the rotation begins.
+	longTransition := rotation.Keep > oldSecretWarning.Milliseconds()
+
+	for _, oldSecret := range rotation.Secrets[1:] {
+		expiry := time.UnixMilli(oldSecret.Until)
+		expiresSoon := oldSecret.Until != 0 && time.Until(expiry) < oldSecretWarning
+		if expiresSoon && longTransition && d.Certs.UsesCA() {
 			return client.Warning(check,
-				client.Textf("clients that trust only the old CA can't connect after %s", utc(end)),
+				client.Textf("clients that trust only the old CA can't connect after %s", utc(expiry)),
 				"run `pier ca install HOST:PORT` on all clients")
 		}
 	}
+
 	return client.Fine(check, "the node has the current secrets")
 }

@@ -16,15 +16,18 @@ import (
 )
 
 const (
-	blobsLate = time.Minute // how long a blob may be missing on this node
-	pageSize  = 1000
+	// blobsLate is how long this node may take to replicate a blob before the delay is reported as a problem.
+	blobsLate = time.Minute
+	// maxLostLayers limits how many lost layers are traced back to their images.
+	maxLostLayers = 100
 )
 
-// checkMode checks who can access a directory. An empty path has no finding.
+// checkMode checks that a directory is neither world-readable nor world-writable. It skips the check if path is empty.
 func checkMode(check, path string) client.Finding {
 	if path == "" {
 		return client.Finding{}
 	}
+
 	mode, err := modeOf(path)
 	switch {
 	case err != nil:
@@ -40,6 +43,7 @@ func checkMode(check, path string) client.Finding {
 			client.Textf("every user of this machine can read the images in %s (mode %04o)", path, mode),
 			client.Textf("chmod o= %s", path))
 	}
+
 	return client.Fine(check, "only its user can access the directory")
 }
 
@@ -51,11 +55,15 @@ func modeOf(path string) (fs.FileMode, error) {
 	return info.Mode().Perm(), nil
 }
 
+// checkWrites reports a disk on which writes fail or hang. A disk that is merely full is left to checkDisk.
 func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
 	const check = "writes"
-	if err := d.Blobs.CheckDisks(ctx); errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
+
+	err := d.Blobs.CheckDisks(ctx)
+	if errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
 		return client.Problem(check, client.Textf("the node takes no pushes: %s", err), disk.Remedy(err))
 	}
+
 	return client.Fine(check, "the disk takes writes, unless it is full")
 }
 
@@ -68,65 +76,81 @@ func outOfInodes(check string) client.Finding {
 		"delete files on this disk or enlarge its file system; `df -i` shows the free inodes")
 }
 
-// checkDataDisk checks the disk of the log and the state, if the blobs are on another one.
+// checkDataDisk checks the free space on the disk that holds the Raft log and the state. It applies only if the blobs
+// are on a different disk, since checkDisk covers it otherwise.
 func (d *Doctor) checkDataDisk() client.Finding {
-	const check, remedy = "data-disk", "enlarge the disk of the data directory, or delete other files on it"
+	const (
+		check  = "data-disk"
+		remedy = "enlarge the disk of the data directory, or delete other files on it"
+	)
+
 	if d.DataSpace == d.BlobSpace {
 		return client.Finding{}
 	}
-	switch u, err := d.DataSpace.Usage(); {
-	case err != nil:
+
+	usage, err := d.DataSpace.Usage()
+	if err != nil {
 		return client.Problem(check, client.Textf("can't measure the disk: %s", err), "see the system's log")
-	case u.OutOfInodes:
+	}
+
+	space := describeSpace(usage)
+	switch {
+	case usage.OutOfInodes:
 		return outOfInodes(check)
-	case !u.Fits(0):
-		return client.Problem(check,
-			client.Textf("the disk is full, so the node refuses pushes: %s", describeSpace(u)),
-			remedy)
-	case !u.Fits(u.Reserve):
-		return client.Warning(check, client.Textf("the disk is nearly full: %s", describeSpace(u)), remedy)
+	case !usage.Fits(0):
+		return client.Problem(check, client.Textf("the disk is full, so the node refuses pushes: %s", space), remedy)
+	case !usage.Fits(usage.Reserve):
+		return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
 	default:
-		return client.Fine(check, describeSpace(u).String())
+		return client.Fine(check, space.String())
 	}
 }
 
+// checkCapacity warns if --capacity is larger than the disk that holds the blobs.
 func (d *Doctor) checkCapacity() client.Finding {
 	u, err := d.BlobSpace.Usage()
 	if err != nil || d.Config.Capacity.Bytes <= u.Size {
 		return client.Finding{}
 	}
+
 	return client.Warning("capacity",
 		client.Textf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
 			d.Config.Capacity.String(), units.FormatSize(u.Size)),
 		"lower the setting capacity, or remove it")
 }
 
+// checkDisk checks the free space on the disk that holds the blobs.
 func (d *Doctor) checkDisk() client.Finding {
 	const check = "disk"
-	u, err := d.BlobSpace.Usage()
-	space := describeSpace(u)
-	remedy := client.Textf("delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
-		"the setting disk-reserve is the space to keep free")
-	switch {
-	case err != nil:
+
+	usage, err := d.BlobSpace.Usage()
+	if err != nil {
 		return client.Problem(check, client.Textf("can't measure the disk: %s", err), "see the system's log")
-	case u.OutOfInodes:
+	}
+	if usage.OutOfInodes {
 		return outOfInodes(check)
-	case u.Fits(max(u.Reserve, store.UploadSpace)):
+	}
+
+	space := describeSpace(usage)
+	if usage.Fits(max(usage.Reserve, store.UploadSpace)) {
 		return client.Fine(check, space.String())
 	}
-	if n := d.reclaimable(); n > 0 {
-		remedy = client.Textf("`pier gc --now` frees %s of deleted and replaced images; or %s", units.FormatSize(n), remedy)
+
+	remedy := client.Textf("delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
+		"the setting disk-reserve is the space to keep free")
+	if size := d.reclaimable(); size > 0 {
+		remedy = client.Textf("`pier gc --now` frees %s of deleted and replaced images; or %s",
+			units.FormatSize(size), remedy)
 	}
-	if !u.Fits(store.UploadSpace) {
-		return client.Problem(check,
-			client.Textf("the disk is full, so the node refuses pushes: %s", space),
-			remedy)
+
+	if !usage.Fits(store.UploadSpace) {
+		return client.Problem(check, client.Textf("the disk is full, so the node refuses pushes: %s", space), remedy)
 	}
+
 	return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
 }
 
-// reclaimable returns the size of the blobs that only deleted and replaced images need.
+// reclaimable estimates how many bytes garbage collection could free by removing deleted and replaced images.
 func (d *Doctor) reclaimable() (sum int64) {
 	for name, err := range d.State.AllRepositories("", "") {
 		if err != nil {
@@ -149,56 +173,78 @@ func (d *Doctor) reclaimable() (sum int64) {
 	return sum
 }
 
+// checkBlobs reports images with layers that no node has, and blobs that this node is taking too long to replicate.
 func (d *Doctor) checkBlobs() client.Finding {
 	const check = "blobs"
+
 	if images := d.incompleteImages(); len(images) > 0 {
 		return client.Problem(check,
 			client.Textf("no node has all layers of %s", strings.Join(images, ", ")),
 			"push these images again, restore them with `pier restore TARGET REPOSITORY`, or delete them")
 	}
-	if f := d.Blobs.Stats(); f.Missing > 0 && f.OldestMissing > blobsLate {
-		remedy := client.Textf("start the nodes that have them; the log names the errors")
-		if fault := d.Blobs.Fault(); fault != nil {
-			remedy = client.Text{Format: disk.Remedy(fault)}
-		} else if d.Config.BlobSource != "" {
-			remedy = client.Textf("start the nodes that have them, or make the backup %s readable; the log names the errors",
-				d.Config.BlobSource)
-		}
+
+	stats := d.Blobs.Stats()
+	if stats.Missing > 0 && stats.OldestMissing > blobsLate {
 		return client.Problem("replication",
 			client.Textf("blobs missing on this node: %d, the oldest for %s",
-				f.Missing, f.OldestMissing.Round(time.Second)),
-			remedy)
+				stats.Missing, stats.OldestMissing.Round(time.Second)),
+			d.missingBlobsRemedy())
 	}
+
 	return client.Fine(check, "the node has its blobs, or is copying them")
 }
 
-// incompleteImages returns images with a layer that no node has. It looks at the first 100 such layers.
+// missingBlobsRemedy returns the advice for a node that can't fetch the blobs that it should store.
+func (d *Doctor) missingBlobsRemedy() client.Text {
+	if err := d.Blobs.Fault(); err != nil {
+		return client.Text{Format: disk.Remedy(err)}
+	}
+
+	if d.Config.BlobSource != "" {
+		return client.Textf("start the nodes that have them, or make the backup %s readable; the log names the errors",
+			d.Config.BlobSource)
+	}
+
+	return client.Textf("start the nodes that have them; the log names the errors")
+}
+
+// incompleteImages returns the sorted names of the images that need a layer which no node has. It considers only the
+// first maxLostLayers such layers.
 func (d *Doctor) incompleteImages() []string {
-	var out []string
 	lost := d.Blobs.Lost()
-	for _, layer := range lost[:min(len(lost), 100)] {
+	lost = lost[:min(len(lost), maxLostLayers)]
+
+	var images []string
+	for _, layer := range lost {
 		reasons, err := d.State.Why(layer)
 		if err != nil {
 			return nil
 		}
-		for _, r := range reasons {
-			if len(r.Tags) > 0 {
-				out = append(out, string(r.Repo)+":"+string(r.Tags[0]))
-			} else if len(r.Path) > 0 {
-				out = append(out, string(r.Repo)+"@"+r.Path[len(r.Path)-1].String())
+
+		for _, reason := range reasons {
+			switch {
+			case len(reason.Tags) > 0:
+				images = append(images, string(reason.Repo)+":"+string(reason.Tags[0]))
+			case len(reason.Path) > 0:
+				manifest := reason.Path[len(reason.Path)-1]
+				images = append(images, string(reason.Repo)+"@"+manifest.String())
 			}
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+
+	slices.Sort(images)
+	return slices.Compact(images)
 }
 
+// checkAudit warns if the node has dropped entries from its audit log.
 func (d *Doctor) checkAudit() client.Finding {
 	const check = "audit"
+
 	if n := d.Audit.Dropped(); n > 0 {
 		return client.Warning(check,
 			client.Textf("lines of the audit log lost since the node started: %d", n),
 			"the disk was full, faulty or too slow, or very many requests were refused; see pier_audit_dropped_total")
 	}
+
 	return client.Fine(check, "the audit log is complete")
 }
