@@ -230,9 +230,6 @@ type Capacity struct {
 // leave the node with almost no blobs.
 const minCapacity = 1_000_000
 
-// IsCache reports whether the node holds no share of the blobs.
-func (c Capacity) IsCache() bool { return c.Explicit && c.Bytes == 0 }
-
 // String returns "auto", or the explicit capacity with a unit.
 func (c *Capacity) String() string {
 	if !c.Explicit {

@@ -147,7 +147,7 @@ func TestZoneNames(t *testing.T) {
 func TestCapacity(t *testing.T) {
 	for text, want := range map[string]Capacity{"auto": {}, "0": {0, true}, "2TiB": {2 << 40, true}} {
 		got := Capacity{1, true}
-		if err := got.UnmarshalText([]byte(text)); err != nil || got != want || got.IsCache() != (text == "0") {
+		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
 			t.Errorf("%s: %+v, %v", text, got, err)
 		}
 	}

@@ -310,7 +310,7 @@ func (x *Node) TryStart() error {
 	if err != nil {
 		return err
 	}
-	x.isCache = cfg.Capacity.IsCache()
+	x.isCache = cfg.Capacity.Explicit && cfg.Capacity.Bytes == 0
 
 	scheme := "http://"
 	if cfg.Access.TLS != "" || cfg.Access.TLSCert != "" {
