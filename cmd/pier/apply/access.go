@@ -52,7 +52,7 @@ func (p *planner) findCaller(ctx context.Context) caller {
 		return caller{}
 	}
 
-	for _, r := range p.now.Robots {
+	for _, r := range p.current.Robots {
 		if r.Name == p.Robot {
 			return caller{subjects: r.subjects()}
 		}
@@ -83,20 +83,20 @@ func isAdmin(g client.Grant) bool {
 
 // hasAdmin reports whether the cluster's current grants make the robot an administrator.
 func (p *planner) hasAdmin(r robot) bool {
-	return slices.ContainsFunc(p.now.Grants, func(g client.Grant) bool {
+	return slices.ContainsFunc(p.current.Grants, func(g client.Grant) bool {
 		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
 	})
 }
 
-// isOwn reports whether the named robot is an administrator that the caller might be logged in as.
-func (p *planner) isOwn(name string) bool {
+// isCallersRobot reports whether the named robot is an administrator that the caller might be logged in as.
+func (p *planner) isCallersRobot(name string) bool {
 	return p.caller.mayBe(name) &&
-		slices.ContainsFunc(p.now.Robots, func(r robot) bool { return r.Name == name && p.hasAdmin(r) })
+		slices.ContainsFunc(p.current.Robots, func(r robot) bool { return r.Name == name && p.hasAdmin(r) })
 }
 
 // isUser reports whether the cluster has a user, as opposed to a robot, with this name.
 func (p *planner) isUser(name string) bool {
-	return slices.ContainsFunc(p.now.access.Principals, func(u client.Principal) bool {
+	return slices.ContainsFunc(p.current.access.Principals, func(u client.Principal) bool {
 		return u.Name == name && u.Kind != kindRobot
 	})
 }
@@ -104,8 +104,8 @@ func (p *planner) isUser(name string) bool {
 // hasRobot returns a function that reports whether a robot will exist once the file is applied. That includes the
 // caller's own robot, which is never pruned.
 func (p *planner) hasRobot() func(name string) bool {
-	robots := remaining(p, p.file.Robots, p.now.Robots, robot.name)
-	return func(name string) bool { return robots[name].Name != "" || p.isOwn(name) }
+	robots := remaining(p, p.file.Robots, p.current.Robots, robot.name)
+	return func(name string) bool { return robots[name].Name != "" || p.isCallersRobot(name) }
 }
 
 // robots plans the changes to robot accounts.
@@ -113,12 +113,12 @@ func (p *planner) robots() changes {
 	return section[robot]{
 		kind: kindRobot,
 		want: p.file.Robots,
-		have: p.now.Robots,
+		have: p.current.Robots,
 		name: robot.name,
 		put:  p.putRobot,
 		remove: func(c *Change, r robot) error {
-			if p.isOwn(r.Name) {
-				return errOwn
+			if p.isCallersRobot(r.Name) {
+				return errLockout
 			}
 
 			queue(p, c, client.RemovePrincipal, client.RemovalRequest{Name: r.Name, Kind: kindRobot})
@@ -133,7 +133,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return errors.New("a user has this name")
 	}
 
-	if p.isOwn(r.Name) {
+	if p.isCallersRobot(r.Name) {
 		getsDisabled := r.Disabled && !old.Disabled
 		if getsDisabled || !p.hasAdmin(r) {
 			return errors.New("this could end your own right admin; run the command on a node")
@@ -170,7 +170,7 @@ func (p *planner) grants() changes {
 	return section[client.Grant]{
 		kind: "grant",
 		want: p.file.Grants,
-		have: p.now.Grants,
+		have: p.current.Grants,
 		name: func(g client.Grant) string { return g.Subject + " " + g.Right + " " + g.Pattern },
 		put: func(c *Change, _ *client.Grant, g client.Grant) error {
 			permission, err := auth.ParseRight(g.Right)
@@ -189,7 +189,7 @@ func (p *planner) grants() changes {
 		},
 		remove: func(c *Change, g client.Grant) error {
 			if isAdmin(g) && p.caller.mayBe(g.Subject) {
-				return errOwn
+				return errLockout
 			}
 
 			queue(p, c, client.RevokeGrant, g)
@@ -205,7 +205,7 @@ func (p *planner) trust() changes {
 	return section[client.TrustRule]{
 		kind: "trust",
 		want: p.file.Trust,
-		have: p.now.Trust,
+		have: p.current.Trust,
 		name: func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
@@ -222,8 +222,8 @@ func (p *planner) trust() changes {
 			return nil
 		},
 		remove: func(c *Change, r client.TrustRule) error {
-			if p.isOwn(r.Robot) {
-				return errOwn
+			if p.isCallersRobot(r.Robot) {
+				return errLockout
 			}
 
 			queue(p, c, client.RemoveTrustRule, client.NameRequest{Name: r.Name})
@@ -237,12 +237,12 @@ func (p *planner) providers() changes {
 	return section[provider]{
 		kind: "provider",
 		want: p.file.Providers,
-		have: p.now.Providers,
+		have: p.current.Providers,
 		name: func(entry provider) string { return entry.Name },
 		put:  p.putProvider,
 		remove: func(c *Change, entry provider) error {
 			if p.caller.unknown || p.caller.provider == entry.Name {
-				return errOwn
+				return errLockout
 			}
 
 			queue(p, c, client.RemoveProvider, client.NameRequest{Name: entry.Name})

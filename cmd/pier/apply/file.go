@@ -19,8 +19,8 @@ import (
 	"pier/internal/units"
 )
 
-// maxFile is the maximum size of a file in bytes. It bounds the memory that the parser needs.
-const maxFile = 2 << 20
+// maxFileSize is the maximum size of a file in bytes. It bounds the memory that the parser needs.
+const maxFileSize = 2 << 20
 
 // File is the desired configuration of a cluster. A section that the YAML omits is nil, and Plan leaves that part of
 // the cluster alone. An empty section, in contrast, means that there should be no such entries.
@@ -63,13 +63,13 @@ func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {
 // Parse reads a file that consists of one YAML document of at most 2 MiB. It fails on unknown or duplicate keys, values
 // of the wrong type, and YAML aliases. Its errors never quote a value, because the value could be a misplaced secret.
 func Parse(r io.Reader) (File, error) {
-	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
+	data, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
 	if err != nil {
 		return File{}, err
 	}
-	if len(data) > maxFile {
+	if len(data) > maxFileSize {
 		return File{}, fmt.Errorf("the file is larger than %s; put its sections into several files",
-			units.FormatSize(maxFile))
+			units.FormatSize(maxFileSize))
 	}
 
 	var document yaml.Node

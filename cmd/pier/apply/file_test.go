@@ -34,7 +34,7 @@ func TestBadFilesAreRefused(t *testing.T) {
 	for text, want := range badFiles {
 		check(text, want)
 	}
-	check("robots: []\n"+strings.Repeat("#", maxFile), "larger than 2.0 MiB")
+	check("robots: []\n"+strings.Repeat("#", maxFileSize), "larger than 2.0 MiB")
 	check(strings.Repeat("[", 100_000), "depth")
 }
 

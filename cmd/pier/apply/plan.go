@@ -10,8 +10,8 @@ import (
 	"pier/api/client"
 )
 
-// maxFaults is the maximum number of errors that Plan reports.
-const maxFaults = 20
+// maxErrors is the maximum number of errors that Plan reports.
+const maxErrors = 20
 
 // Options controls how a file is applied.
 type Options struct {
@@ -73,11 +73,11 @@ func (c Change) Run(ctx context.Context) error {
 // planner compares a file with the current configuration of a cluster, and collects the errors that it finds.
 type planner struct {
 	Options
-	client *client.Client
-	file   File
-	now    cluster
-	caller caller
-	faults []error
+	client  *client.Client
+	file    File
+	current cluster
+	caller  caller
+	errs    []error
 }
 
 // Plan compares a file with the cluster, and returns the necessary changes in the order in which they must run. It
@@ -90,7 +90,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		return nil, err
 	}
 
-	p := &planner{Options: opts, client: c, file: file, now: current}
+	p := &planner{Options: opts, client: c, file: file, current: current}
 	p.caller = p.findCaller(ctx)
 
 	robots := p.robots()
@@ -103,8 +103,8 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	hooks := p.webhooks()
 	replication := p.replication(ctx)
 
-	if len(p.faults) > 0 {
-		return nil, errors.Join(p.faults[:min(len(p.faults), maxFaults)]...)
+	if len(p.errs) > 0 {
+		return nil, errors.Join(p.errs[:min(len(p.errs), maxErrors)]...)
 	}
 
 	return slices.Concat(
@@ -130,12 +130,12 @@ type section[T any] struct {
 	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
 	// nil if there is none. An existing entry counts as unchanged if put adds no details.
 	put func(c *Change, old *T, entry T) error
-	// remove adds the API calls that prune an entry to c. It returns errOwn to keep the entry with a warning.
+	// remove adds the API calls that prune an entry to c. It returns errLockout to keep the entry with a warning.
 	remove func(c *Change, old T) error
 }
 
-// errOwn reports that an entry must not be pruned, because that could take away the caller's own admin permission.
-var errOwn = errors.New("your own right admin may depend on it")
+// errLockout reports that an entry must not be pruned, because that could take away the caller's own admin permission.
+var errLockout = errors.New("your own right admin may depend on it")
 
 // changes holds the planned changes for one section: additions and updates in put, and removals in removed.
 type changes struct{ put, removed []Change }
@@ -151,7 +151,7 @@ func (s section[T]) plan(p *planner) changes {
 	wanted := map[string]bool{}
 
 	for _, entry := range s.want {
-		if len(p.faults) >= maxFaults {
+		if len(p.errs) >= maxErrors {
 			return planned
 		}
 
@@ -195,7 +195,7 @@ func (s section[T]) prune(p *planner, wanted map[string]bool) []Change {
 
 		err := s.remove(&change, old)
 		switch {
-		case errors.Is(err, errOwn):
+		case errors.Is(err, errLockout):
 			p.Warn(fmt.Sprintf("%s %s stays: %v", change.Kind, change.Name, err))
 		case err != nil:
 			p.reject(change, err)
@@ -209,7 +209,7 @@ func (s section[T]) prune(p *planner, wanted map[string]bool) []Change {
 
 // reject records why a change is invalid, which makes Plan fail.
 func (p *planner) reject(c Change, err error) {
-	p.faults = append(p.faults, fmt.Errorf("%s %.200s: %w", c.Kind, c.Name, err))
+	p.errs = append(p.errs, fmt.Errorf("%s %.200s: %w", c.Kind, c.Name, err))
 }
 
 // compare adds the differences between old and entry to the details of c. It does nothing if old is nil.

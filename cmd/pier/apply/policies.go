@@ -18,12 +18,12 @@ func policyPattern(p client.Policy) string { return p.Pattern }
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
 func (p *planner) signers() changes {
-	policies := remaining(p, p.file.Policies, p.now.Policies, policyPattern)
+	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{
 		kind: "signer",
 		want: p.file.Signers,
-		have: p.now.Signers,
+		have: p.current.Signers,
 		name: signerName,
 		put: func(c *Change, old *client.Signer, s client.Signer) error {
 			signer, err := images.ParseSigner(s.Name, s.Keys)
@@ -55,8 +55,8 @@ func (p *planner) signers() changes {
 
 // policies plans the changes to repository policies.
 func (p *planner) policies(ctx context.Context) changes {
-	signers := remaining(p, p.file.Signers, p.now.Signers, signerName)
-	policies := remaining(p, p.file.Policies, p.now.Policies, policyPattern)
+	signers := remaining(p, p.file.Signers, p.current.Signers, signerName)
+	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
 
 	// Apply the broadest policies first, because a narrower policy may rely on the signers that it inherits from them.
 	want := slices.Clone(p.file.Policies)
@@ -67,7 +67,7 @@ func (p *planner) policies(ctx context.Context) changes {
 	return section[client.Policy]{
 		kind: "policy",
 		want: want,
-		have: p.now.Policies,
+		have: p.current.Policies,
 		name: policyPattern,
 		put: func(c *Change, old *client.Policy, policy client.Policy) error {
 			if err := checkPolicy(policy, signers, policies); err != nil {

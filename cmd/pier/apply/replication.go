@@ -31,7 +31,7 @@ func (p *planner) replication(ctx context.Context) []Change {
 	}
 
 	if err := errors.Join(model.Replication(*want).Check(), err); err != nil {
-		p.faults = append(p.faults, fmt.Errorf("replication: %w", err))
+		p.errs = append(p.errs, fmt.Errorf("replication: %w", err))
 		return nil
 	}
 
@@ -56,7 +56,7 @@ func (p *planner) replication(ctx context.Context) []Change {
 	}
 
 	if err := changed.CheckNodes(status.StoringNodes()); err != nil {
-		p.faults = append(p.faults, fmt.Errorf("replication: %w", err))
+		p.errs = append(p.errs, fmt.Errorf("replication: %w", err))
 		return nil
 	}
 

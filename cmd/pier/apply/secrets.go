@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// maxSecret is the maximum size of a secret file, in bytes.
-const maxSecret = 64 << 10
+// maxSecretSize is the maximum size of a secret file, in bytes.
+const maxSecretSize = 64 << 10
 
 // secret is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
 type secret string
@@ -34,8 +34,8 @@ func (s secret) read(dir string) (string, error) {
 	}
 	defer func() { _ = f.Close() }()
 
-	data, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
-	if len(data) > maxSecret {
+	data, err := io.ReadAll(io.LimitReader(f, maxSecretSize+1))
+	if len(data) > maxSecretSize {
 		return "", fmt.Errorf("%s is too large for a secret", path)
 	}
 

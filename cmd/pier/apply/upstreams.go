@@ -30,17 +30,17 @@ func (e upstream) parse() (mirror.Upstream, error) {
 // upstreams plans the changes to upstream registries.
 func (p *planner) upstreams() changes {
 	// Pruned upstreams are removed first, so they can't conflict with the entries of the file.
-	kept := remaining(p, p.file.Upstreams, p.now.Upstreams, upstream.name)
+	kept := remaining(p, p.file.Upstreams, p.current.Upstreams, upstream.name)
 
 	var planned mirror.Upstreams
-	for _, entry := range p.now.Upstreams {
+	for _, entry := range p.current.Upstreams {
 		if _, isKept := kept[entry.name()]; !isKept || p.file.Upstreams == nil {
 			continue
 		}
 
 		u, err := entry.parse()
 		if err != nil {
-			p.faults = append(p.faults, fmt.Errorf("read the cluster's upstream %s: %w", entry.Name, err))
+			p.errs = append(p.errs, fmt.Errorf("read the cluster's upstream %s: %w", entry.Name, err))
 			return changes{}
 		}
 		planned = append(planned, u)
@@ -49,7 +49,7 @@ func (p *planner) upstreams() changes {
 	return section[upstream]{
 		kind: "upstream",
 		want: p.file.Upstreams,
-		have: p.now.Upstreams,
+		have: p.current.Upstreams,
 		name: upstream.name,
 		put: func(c *Change, _ *upstream, entry upstream) error {
 			return p.putUpstream(c, &planned, entry)

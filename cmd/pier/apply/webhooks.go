@@ -47,7 +47,7 @@ func (p *planner) webhooks() changes {
 	return section[hook]{
 		kind: "webhook",
 		want: p.file.Webhooks,
-		have: p.now.Webhooks,
+		have: p.current.Webhooks,
 		name: func(h hook) string { return h.Name },
 		put:  p.putWebhook,
 		remove: func(c *Change, h hook) error {
@@ -63,7 +63,7 @@ func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 		return errors.New("add url_file, the path of a file with the URL")
 	}
 
-	current := p.now.hooks[entry.Name]
+	current := p.current.hooks[entry.Name]
 	w := entry.stored(current.Registry)
 
 	// Fill in the defaults before comparing, because the cluster's entry has them too.
@@ -139,7 +139,7 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 		return err
 	}
 
-	current, exists := p.now.hooks[entry.Name]
+	current, exists := p.current.hooks[entry.Name]
 	if exists {
 		queue(p, c, client.SetWebhook, request)
 	} else {

@@ -30,12 +30,13 @@ import (
 )
 
 const (
-	// copies is how many blobs are backed up or restored in parallel.
-	copies = 4
+	// defaultConcurrency is how many blobs are backed up or restored in parallel.
+	defaultConcurrency = 4
 	// holdHours is the number of hours, including the current one, for which a backup asks the cluster to keep all images.
 	holdHours = 2
-	// renewal is how often a backup renews its hold on the images. A hold expires ten minutes after its last renewal.
-	renewal = 3 * time.Minute
+	// holdRenewalInterval is how often a backup renews its hold on the images. A hold expires ten minutes after its last
+	// renewal.
+	holdRenewalInterval = 3 * time.Minute
 	// releaseTimeout limits how long a finished or canceled backup tries to release its hold or its lock.
 	releaseTimeout = 10 * time.Second
 )
@@ -47,10 +48,10 @@ type Progress func(done, total int64)
 type run struct {
 	// to receives the state and the blobs, and encrypts them if the target is encrypted.
 	to files
-	// copies is how many blobs are copied in parallel.
-	copies int
-	// have maps the path of each blob file that the target had at the start to its size.
-	have map[string]int64
+	// concurrency is how many blobs are copied in parallel.
+	concurrency int
+	// existing maps the path of each blob file that the target had at the start to its size.
+	existing map[string]int64
 
 	// mu guards point and listed while blobs are being copied.
 	mu    sync.Mutex
@@ -131,11 +132,11 @@ func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
 	}
 
 	return &run{
-		to:     to,
-		copies: t.copies,
-		have:   existing,
-		point:  Point{Time: backupTime},
-		listed: make(map[digest.Digest]int64),
+		to:          to,
+		concurrency: t.concurrency,
+		existing:    existing,
+		point:       Point{Time: backupTime},
+		listed:      make(map[digest.Digest]int64),
 	}, nil
 }
 
@@ -168,8 +169,8 @@ func hold(ctx context.Context, from *client.Client) (release func(), err error) 
 	}
 
 	ctx, stopRenewing := context.WithCancel(ctx)
-	waitForRenewal := renewEvery(ctx, renewal, func() {
-		ctx, cancel := context.WithTimeout(ctx, renewal)
+	waitForRenewal := renewEvery(ctx, holdRenewalInterval, func() {
+		ctx, cancel := context.WithTimeout(ctx, holdRenewalInterval)
 		defer cancel()
 
 		_ = client.HoldImages.Run(ctx, from, request) // The hold lasts long enough for the next renewal to try again.
@@ -241,7 +242,7 @@ func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.St
 		return err
 	}
 
-	err = eachBlob(ctx, state, r.copies, progress, func(ctx context.Context, blob model.Blob) error {
+	err = eachBlob(ctx, state, r.concurrency, progress, func(ctx context.Context, blob model.Blob) error {
 		return r.copyBlob(ctx, from, state, blob)
 	})
 	if err != nil {
@@ -274,7 +275,7 @@ func (r *run) repairManifest(
 	if err == nil {
 		return state.RepairManifest(repo, d, body)
 	}
-	if r.have[blobFile(d)] <= 0 {
+	if r.existing[blobFile(d)] <= 0 {
 		return err
 	}
 
@@ -403,8 +404,8 @@ func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func(
 	r.mu.Unlock()
 
 	name := blobFile(d)
-	storedSize, exists := r.have[name]
-	_, markedDamaged := r.have[name+damaged]
+	storedSize, exists := r.existing[name]
+	_, markedDamaged := r.existing[name+damagedSuffix]
 	intact := exists && storedSize == size && !markedDamaged
 	if alreadyListed || intact {
 		return nil
@@ -425,7 +426,7 @@ func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func(
 	}
 
 	if markedDamaged {
-		if err := r.to.remove(ctx, name+damaged); err != nil {
+		if err := r.to.remove(ctx, name+damagedSuffix); err != nil {
 			return err
 		}
 	}

@@ -27,8 +27,8 @@ type keys struct {
 	identities []age.Identity
 }
 
-// parse parses the recipients and reads the identity file.
-func (o Options) parse() (keys, error) {
+// parseKeys parses the recipients and reads the identity file.
+func (o Options) parseKeys() (keys, error) {
 	var k keys
 
 	if len(o.EncryptTo) > 0 {
@@ -91,7 +91,7 @@ func (t *Target) encrypted(ctx context.Context) (files, error) {
 		return nil, err
 	}
 
-	return encryption{files: t.files, keys: t.keys, header: size}, nil
+	return encryption{files: t.files, keys: t.keys, headerSize: size}, nil
 }
 
 // enableEncryption records the recipients in a new target. It fails if the target already holds unencrypted data.
@@ -183,22 +183,22 @@ func recipient(i age.Identity) string {
 type encryption struct {
 	files
 	keys
-	header int64 // the size in bytes of each file's age header, including the nonce
+	headerSize int64 // the size in bytes of each file's age header, including the nonce
 }
 
 // An age file consists of a header and chunks of up to chunkSize bytes, each followed by an authentication tag. The
 // size of the ciphertext can therefore be computed from that of the plaintext. See https://age-encryption.org/v1.
 const (
-	suffix    = ".age"
+	ageSuffix = ".age"
 	chunkSize = 64 << 10
 	tagSize   = 16
 )
 
 func (e encryption) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
 	chunks := max((size+chunkSize-1)/chunkSize, 1) // Even an empty file has one chunk.
-	encryptedSize := e.header + size + chunks*tagSize
+	encryptedSize := e.headerSize + size + chunks*tagSize
 
-	return e.files.write(ctx, name+suffix, encryptedSize, func(w io.Writer) error {
+	return e.files.write(ctx, name+ageSuffix, encryptedSize, func(w io.Writer) error {
 		plaintext, err := age.Encrypt(w, e.recipients...)
 		if err != nil {
 			return err
@@ -222,16 +222,16 @@ func (e encryption) list(ctx context.Context, folder string) (map[string]int64, 
 
 	sizes := make(map[string]int64, len(stored))
 	for name, encryptedSize := range stored {
-		payloadSize := encryptedSize - e.header
+		payloadSize := encryptedSize - e.headerSize
 		chunks := (payloadSize + encryptedChunkSize - 1) / encryptedChunkSize
-		sizes[strings.TrimSuffix(name, suffix)] = payloadSize - chunks*tagSize
+		sizes[strings.TrimSuffix(name, ageSuffix)] = payloadSize - chunks*tagSize
 	}
 
 	return sizes, nil
 }
 
 func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	f, err := e.files.open(ctx, name+suffix)
+	f, err := e.files.open(ctx, name+ageSuffix)
 	if err != nil {
 		return nil, err
 	}

@@ -234,7 +234,7 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 	}
 
 	var names []string
-	for _, file := range []string{summaryFile, listFile, stateFile, stateFile + suffix} {
+	for _, file := range []string{summaryFile, listFile, stateFile, stateFile + ageSuffix} {
 		for _, name := range []string{file, file + disk.TempSuffix} {
 			if _, ok := stored[name]; ok {
 				names = append(names, name)

@@ -116,7 +116,7 @@ func testFiles(t *testing.T, at files) {
 	if _, err := read(ctx, at, "blobs/sha256/whole"); err != nil {
 		t.Errorf("a file was removed with its folder: %v", err)
 	}
-	if err := removeFolder(ctx, at, "blobs/sha256", "whole", "whole"+suffix); err != nil {
+	if err := removeFolder(ctx, at, "blobs/sha256", "whole", "whole"+ageSuffix); err != nil {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); !errors.Is(err, fs.ErrNotExist) {
@@ -141,7 +141,7 @@ func TestBucketAfterAKill(t *testing.T) {
 	if _, _, err := b.lock(killed); err != nil {
 		t.Fatal(err)
 	}
-	left, err := b.list(t.Context(), writers)
+	left, err := b.list(t.Context(), locksFolder)
 	if err != nil || len(left) != 1 {
 		t.Fatalf("the writers are %v, %v", left, err)
 	}
@@ -149,14 +149,14 @@ func TestBucketAfterAKill(t *testing.T) {
 	if _, err := b.NewMultipartUpload(t.Context(), b.name, key, minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	clock.Advance(lockEnds)
+	clock.Advance(lockTTL)
 	_, unlock, err := b.lock(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unlock() }()
 	for own := range left {
-		if b.renew(t.Context(), writers+"/"+own) == nil {
+		if b.renew(t.Context(), locksFolder+"/"+own) == nil {
 			t.Error("a paused writer goes on")
 		}
 	}

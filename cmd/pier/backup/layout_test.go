@@ -91,7 +91,7 @@ func TestDeletedSignature(t *testing.T) {
 		}
 		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
 	}
-	r := &run{to: dir, have: map[string]int64{}, listed: map[digest.Digest]int64{}}
+	r := &run{to: dir, existing: map[string]int64{}, listed: map[digest.Digest]int64{}}
 	if err := r.writeLayouts(t.Context(), state, dir); err != nil || r.listed[signature.Digest] == 0 {
 		t.Errorf("the signature is missing among %v: %v", r.listed, err)
 	}

@@ -34,8 +34,8 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 	return Point{}, fmt.Errorf("the oldest backup is from %s; choose a later time", points[0].Time.Format(time.RFC3339))
 }
 
-// writeState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
-func writeState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
+// extractState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
+func extractState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
 	err := writeFile(path, func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
 			_, err := io.Copy(w, r)
@@ -93,7 +93,7 @@ func (t *Target) Restore(
 		return nil, err
 	}
 
-	state, err := writeState(ctx, from, p, statePath)
+	state, err := extractState(ctx, from, p, statePath)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func restoreBlobs(
 	}
 
 	var mu sync.Mutex
-	err = eachBlob(ctx, state, copies, progress, func(ctx context.Context, b model.Blob) error {
+	err = eachBlob(ctx, state, defaultConcurrency, progress, func(ctx context.Context, b model.Blob) error {
 		err := restore(ctx, b)
 		if !errors.Is(err, ErrDamaged) && !errors.Is(err, os.ErrNotExist) {
 			return err

@@ -23,8 +23,8 @@ import (
 	"pier/internal/disk"
 )
 
-// scheme is the URL prefix of targets in an S3 bucket.
-const scheme = "s3://"
+// s3Scheme is the URL prefix of targets in an S3 bucket.
+const s3Scheme = "s3://"
 
 // bucket is the backend that stores backups in an S3 bucket. Each file is an object whose key begins with folder.
 type bucket struct {
@@ -265,7 +265,7 @@ func (b *bucket) claim(ctx context.Context) error {
 			return nil // Another process has claimed the target in the meantime.
 		}
 
-		place := scheme + path.Join(b.name, b.folder)
+		place := s3Scheme + path.Join(b.name, b.folder)
 		return &disk.ForeignError{Place: place, File: b.relative(object.Key), Mark: disk.BackupMark}
 	}
 
@@ -273,12 +273,12 @@ func (b *bucket) claim(ctx context.Context) error {
 }
 
 const (
-	// writers is the folder that holds one lock file for each process that writes to the bucket.
-	writers = "writers"
-	// renewLock is how often a process rewrites its lock file to show that it is still alive.
-	renewLock = time.Minute
-	// lockEnds is how long after its last renewal a lock file is considered stale.
-	lockEnds = 5 * time.Minute
+	// locksFolder is the folder that holds one lock file for each process that writes to the bucket.
+	locksFolder = "writers"
+	// lockRenewalInterval is how often a process rewrites its lock file to show that it is still alive.
+	lockRenewalInterval = time.Minute
+	// lockTTL is how long after its last renewal a lock file is considered stale.
+	lockTTL = 5 * time.Minute
 )
 
 // lock writes a lock file for this process, and then fails if another process has one too. Two processes that start at
@@ -292,15 +292,15 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 		// Freeing space without the lock isn't an option: it could delete blobs that a running backup relies on.
 		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; "+
 			"raise the bucket's quota above its size, or free space on its server, and run this again with --keep: %w",
-			scheme, b.name, err)
+			s3Scheme, b.name, err)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("write to %s%s: %w", scheme, b.name, err)
+		return nil, nil, fmt.Errorf("write to %s%s: %w", s3Scheme, b.name, err)
 	}
 
 	locked, stop := context.WithCancel(ctx)
 	var lostErr error
-	waitForRenewal := renewEvery(locked, renewLock, func() {
+	waitForRenewal := renewEvery(locked, lockRenewalInterval, func() {
 		lostErr = b.renew(locked, lockFile)
 		if lostErr != nil {
 			stop()
@@ -331,7 +331,7 @@ func (b *bucket) createLockFile(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	name := path.Join(writers, uuid.NewString())
+	name := path.Join(locksFolder, uuid.NewString())
 	return name, write(ctx, b, name, nil)
 }
 
@@ -348,12 +348,12 @@ func (b *bucket) renew(ctx context.Context, lockFile string) error {
 // checkOtherLocks fails if another process holds a lock, and removes the stale lock files of killed processes.
 func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error {
 	renewedAt := make(map[string]time.Time)
-	for object := range b.objects(ctx, writers, true) {
+	for object := range b.objects(ctx, locksFolder, true) {
 		if object.Err != nil {
 			return object.Err
 		}
 
-		name := strings.TrimPrefix(b.relative(object.Key), writers+"/")
+		name := strings.TrimPrefix(b.relative(object.Key), locksFolder+"/")
 		if uuid.Validate(name) == nil {
 			renewedAt[object.Key] = object.LastModified
 		}
@@ -364,9 +364,9 @@ func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error 
 	delete(renewedAt, b.key(ownLockFile))
 
 	for key, renewed := range renewedAt {
-		if now.Sub(renewed) < lockEnds {
+		if now.Sub(renewed) < lockTTL {
 			return fmt.Errorf("another backup is writing to %s%s/%s, or was killed less than %v ago",
-				scheme, b.name, b.folder, lockEnds)
+				s3Scheme, b.name, b.folder, lockTTL)
 		}
 
 		if err := b.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}); err != nil {

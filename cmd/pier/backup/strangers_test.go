@@ -114,8 +114,8 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 		}
 		blob := blobFile(digest.FromString("unneeded"))
 		own := []string{
-			old + summaryFile, old + listFile, old + stateFile, unfinished + stateFile + suffix + disk.TempSuffix,
-			blob, blob + suffix, blob + damaged, blob + disk.TempSuffix,
+			old + summaryFile, old + listFile, old + stateFile, unfinished + stateFile + ageSuffix + disk.TempSuffix,
+			blob, blob + ageSuffix, blob + damagedSuffix, blob + disk.TempSuffix,
 		}
 		others := []string{
 			"notes.txt", "points/notes.txt", "points/2019-01-01T000000Z", "points/survey/" + summaryFile, old + "notes.txt",

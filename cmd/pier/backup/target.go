@@ -58,8 +58,8 @@ type files interface {
 type Target struct {
 	files
 	keys
-	copies int    // how many blobs a backup copies in parallel
-	name   string // the target's path or URL, for use in error messages
+	concurrency int    // how many blobs a backup copies in parallel
+	name        string // the target's path or URL, for use in error messages
 }
 
 // Options configures the encryption of a target and the connection to it. All fields are optional.
@@ -83,36 +83,36 @@ func Open(target string, o Options) (*Target, error) {
 		return nil, fmt.Errorf("%s isn't a directory; unpack an archive with `tar -x`, and give its directory", target)
 	}
 
-	ageKeys, err := o.parse()
+	ageKeys, err := o.parseKeys()
 	if err != nil {
 		return nil, err
 	}
 
-	if strings.HasPrefix(target, scheme) {
+	if strings.HasPrefix(target, s3Scheme) {
 		b, err := o.openBucket(target)
 		if err != nil {
 			return nil, err
 		}
-		return &Target{files: b, keys: ageKeys, copies: copies, name: target}, nil
+		return &Target{files: b, keys: ageKeys, concurrency: defaultConcurrency, name: target}, nil
 	}
 
 	if otherScheme, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(otherScheme, "/") {
 		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", otherScheme)
 	}
 
-	return &Target{files: directory(target), keys: ageKeys, copies: copies, name: target}, nil
+	return &Target{files: directory(target), keys: ageKeys, concurrency: defaultConcurrency, name: target}, nil
 }
 
 // Archive returns a target that streams a single backup to w as a tar archive. Unpacking the archive yields a directory
 // that Open accepts. Archive fails if the keys in o are invalid.
 func Archive(w io.Writer, o Options) (*Target, error) {
-	ageKeys, err := o.parse()
+	ageKeys, err := o.parseKeys()
 	if err != nil {
 		return nil, err
 	}
 
 	// An archive takes one file at a time. Parallel downloads would have to wait, and nodes abort stalled downloads.
-	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, copies: 1}, nil
+	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, concurrency: 1}, nil
 }
 
 // Point describes one backup, which holds the contents of a cluster at a point in time. It is stored as the backup's
@@ -160,7 +160,7 @@ func blobOf(name string) (digest.Digest, bool) {
 	}
 
 	file := blobFile(d)
-	ownNames := []string{file, file + suffix, file + damaged}
+	ownNames := []string{file, file + ageSuffix, file + damagedSuffix}
 	return d, slices.Contains(ownNames, strings.TrimSuffix(name, disk.TempSuffix))
 }
 

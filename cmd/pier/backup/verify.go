@@ -16,9 +16,9 @@ import (
 // ErrDamaged reports that a file in a backup is corrupt: it no longer has the contents that were written.
 var ErrDamaged = errors.New("damaged")
 
-// damaged is the suffix of the empty marker file that Verify writes next to a corrupt blob. The marker tells the next
-// backup to copy that blob again.
-const damaged = ".damaged"
+// damagedSuffix is the suffix of the empty marker file that Verify writes next to a corrupt blob. The marker tells the
+// next backup to copy that blob again.
+const damagedSuffix = ".damaged"
 
 // verified wraps fill so that it returns ErrDamaged if the bytes that it writes don't match the digest.
 func verified(d digest.Digest, fill func(io.Writer) error) func(io.Writer) error {
@@ -62,10 +62,10 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 
 	v := &verifier{target: t, from: from, checked: make(map[digest.Digest]bool)}
 	for _, p := range points {
-		v.point(ctx, p)
+		v.verifyPoint(ctx, p)
 	}
 
-	return v.out, ctx.Err()
+	return v.result, ctx.Err()
 }
 
 // verifier collects the result of Verify. It reads each blob only once, however many backups share it.
@@ -73,18 +73,18 @@ type verifier struct {
 	target  *Target
 	from    files
 	checked map[digest.Digest]bool
-	out     Verification
+	result  Verification
 }
 
 // note adds a fault to the result, unless the fault is nil. what names the file or backup that is affected.
 func (v *verifier) note(what string, fault error) {
 	if fault != nil {
-		v.out.Faults = append(v.out.Faults, fmt.Sprintf("%s: %v", what, fault))
+		v.result.Faults = append(v.result.Faults, fmt.Sprintf("%s: %v", what, fault))
 	}
 }
 
-// point verifies one backup: its summary, the blobs that it lists, and its state.
-func (v *verifier) point(ctx context.Context, p Point) {
+// verifyPoint verifies one backup: its summary, the blobs that it lists, and its state.
+func (v *verifier) verifyPoint(ctx context.Context, p Point) {
 	name := p.Time.Format(time.RFC3339)
 	if p.Damaged {
 		v.note("the summary of "+name, ErrDamaged)
@@ -129,13 +129,13 @@ func (v *verifier) verifyBlob(ctx context.Context, d digest.Digest, size int64) 
 	}
 	v.checked[d] = true
 
-	v.out.Files++
-	v.out.Bytes += size
-	v.note(d.String(), v.target.check(ctx, v.from, d))
+	v.result.Files++
+	v.result.Bytes += size
+	v.note(d.String(), v.target.checkBlob(ctx, v.from, d))
 }
 
-// check reads a blob and compares it with its digest. If the blob is corrupt, it writes a marker file next to it.
-func (t *Target) check(ctx context.Context, from files, d digest.Digest) error {
+// checkBlob reads a blob and compares it with its digest. If the blob is corrupt, it writes a marker file next to it.
+func (t *Target) checkBlob(ctx context.Context, from files, d digest.Digest) error {
 	copyBlob := verified(d, func(w io.Writer) error { return copyFile(ctx, w, from, blobFile(d)) })
 
 	err := copyBlob(io.Discard)
@@ -143,7 +143,7 @@ func (t *Target) check(ctx context.Context, from files, d digest.Digest) error {
 		return errors.New("missing")
 	}
 	if errors.Is(err, ErrDamaged) {
-		markErr := write(ctx, t, blobFile(d)+damaged, nil)
+		markErr := write(ctx, t, blobFile(d)+damagedSuffix, nil)
 		return errors.Join(err, markErr)
 	}
 

@@ -57,8 +57,8 @@ func (d *Doctor) checkVoters() client.Finding {
 		"only a voter that is down loses its vote; stop one for a minute, or raise the setting")
 }
 
-// checkNames warns if DNS fails to resolve the host names of cluster nodes.
-func (d *Doctor) checkNames(ctx context.Context) client.Finding {
+// checkDNS warns if DNS fails to resolve the host names of cluster nodes.
+func (d *Doctor) checkDNS(ctx context.Context) client.Finding {
 	names := d.Cluster.Unresolved(ctx)
 	if len(names) == 0 {
 		return client.Finding{}
@@ -70,9 +70,9 @@ func (d *Doctor) checkNames(ctx context.Context) client.Finding {
 		"repair DNS; until then the node can't follow a node that gets another address")
 }
 
-// checkStrangers detects a split brain, in which known nodes belong to a different cluster or use a different secret.
+// checkSplitBrain detects a split brain, in which known nodes belong to a different cluster or use a different secret.
 // This can happen if someone runs `pier cluster recover` while the other nodes are only unreachable, not lost.
-func (d *Doctor) checkStrangers(ctx context.Context) client.Finding {
+func (d *Doctor) checkSplitBrain(ctx context.Context) client.Finding {
 	const check = "other-cluster"
 
 	clusters, secrets := d.Cluster.Strangers(ctx)

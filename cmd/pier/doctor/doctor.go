@@ -41,7 +41,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 
 	findings := []client.Finding{
 		d.checkMembership(),
-		d.checkStrangers(ctx),
+		d.checkSplitBrain(ctx),
 		d.checkExposure(),
 		d.checkCertificate(),
 		d.checkHostnames(),
@@ -50,7 +50,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkLimits(),
 		d.checkLog(),
 		d.checkVoters(),
-		d.checkNames(ctx),
+		d.checkDNS(ctx),
 		d.checkRotation(),
 		checkMode("data-directory", d.Config.DataDir),
 		checkMode("blob-directory", d.Config.BlobDir),

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// blobsLate is how long this node may take to replicate a blob before the delay is reported as a problem.
-	blobsLate = time.Minute
+	// maxReplicationLag is how long this node may take to replicate a blob before the delay is reported as a problem.
+	maxReplicationLag = time.Minute
 	// maxLostLayers limits how many lost layers are traced back to their images.
 	maxLostLayers = 100
 )
@@ -184,7 +184,7 @@ func (d *Doctor) checkBlobs() client.Finding {
 	}
 
 	stats := d.Blobs.Stats()
-	if stats.Missing > 0 && stats.OldestMissing > blobsLate {
+	if stats.Missing > 0 && stats.OldestMissing > maxReplicationLag {
 		return client.Problem("replication",
 			client.Textf("blobs missing on this node: %d, the oldest for %s",
 				stats.Missing, stats.OldestMissing.Round(time.Second)),

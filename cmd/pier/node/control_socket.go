@@ -27,10 +27,10 @@ func (n *Node) openSocket() error {
 	}
 
 	lis, err := n.opts.listen(path, listenSocket)
-	if err != nil && !errors.Is(err, errNoSocket) {
+	if err != nil && !errors.Is(err, errNotSocket) {
 		n.opts.Logger.Info("the data directory can't have the control socket; using the directory for temporary files",
 			"err", err)
-		lis, err = listenElsewhere(pathFile)
+		lis, err = listenInTempDir(pathFile)
 	}
 	if err != nil {
 		return err
@@ -58,9 +58,9 @@ func removeStaleSocket(path, pathFile string) error {
 	return nil
 }
 
-// listenElsewhere binds the control socket in a new temporary directory, and writes the socket's path to pathFile so
+// listenInTempDir binds the control socket in a new temporary directory, and writes the socket's path to pathFile so
 // that commands can find it.
-func listenElsewhere(pathFile string) (net.Listener, error) {
+func listenInTempDir(pathFile string) (net.Listener, error) {
 	// Prefer systemd's runtime directory, because the service has a private /tmp that commands can't see.
 	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pier-socket-")
 	if err != nil {
@@ -74,7 +74,7 @@ func listenElsewhere(pathFile string) (net.Listener, error) {
 		return nil, fmt.Errorf(
 			"%w; set TMPDIR to a local directory with a short path, or use --control-socket=false", err)
 	}
-	lis = folderListener{Listener: lis, dir: dir, pathFile: pathFile}
+	lis = tempDirListener{Listener: lis, dir: dir, pathFile: pathFile}
 
 	err = disk.WriteFile(pathFile, func(f *os.File) error {
 		_, err := f.WriteString(path)
@@ -87,27 +87,27 @@ func listenElsewhere(pathFile string) (net.Listener, error) {
 	return lis, nil
 }
 
-// folderListener listens on a socket in a temporary directory. Closing it also removes that directory, and the file
+// tempDirListener listens on a socket in a temporary directory. Closing it also removes that directory, and the file
 // that points to the socket.
-type folderListener struct {
+type tempDirListener struct {
 	net.Listener
 	dir, pathFile string
 }
 
-func (l folderListener) Close() error {
+func (l tempDirListener) Close() error {
 	_ = os.Remove(l.pathFile)
 	defer func() { _ = os.Remove(l.dir) }()
 	return l.Listener.Close()
 }
 
-// errNoSocket reports that another kind of file occupies the control socket's path. Its text follows that path.
-var errNoSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
+// errNotSocket reports that another kind of file occupies the control socket's path. Its text follows that path.
+var errNotSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
 
 // listenSocket binds a Unix socket at path, with permissions that let only its owner connect.
 func listenSocket(path string) (net.Listener, error) {
 	lis, err := net.Listen("unix", path)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("%s %w", path, errNoSocket)
+		return nil, fmt.Errorf("%s %w", path, errNotSocket)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen on the control socket: %w", err)

@@ -60,7 +60,7 @@ func TestExposure(t *testing.T) {
 			expected{node(here, "", promised), ""})
 		put := func(cmd fsm.Command) {
 			t.Helper()
-			if _, err := inner.parts.log.Propose(t.Context(), cmd); err != nil {
+			if _, err := inner.parts.proposer.Propose(t.Context(), cmd); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -51,7 +51,7 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 		n := run(t, func(*config.Config) {})
 		u := newFirstUser(t, n)
 		for _, err := range []error{fsm.ErrPrincipalExists, nil} {
-			log := &failingLog{Log: n.parts.log}
+			log := &failingLog{Log: n.parts.proposer}
 			if err != nil {
 				log.refusals = []error{err} // another node was faster
 			}
@@ -107,7 +107,7 @@ func newFirstUser(t *testing.T, n *Node) access.FirstUser {
 	if err := os.WriteFile(file, []byte("long enough"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return access.FirstUser{Name: "root", PasswordFile: file, State: n.State(), Log: n.parts.log, Logger: n.opts.Logger}
+	return access.FirstUser{Name: "root", PasswordFile: file, State: n.State(), Log: n.parts.proposer, Logger: n.opts.Logger}
 }
 
 // stoppingLog is the log of a node that stops before a command is answered.

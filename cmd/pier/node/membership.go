@@ -44,7 +44,7 @@ func (l lifecycle) Join(ctx context.Context, r client.JoinRequest) (client.Joine
 
 	joined, err := l.pauseAndJoin(ctx, r)
 	if err != nil {
-		l.parts.log.Resume()
+		l.parts.proposer.Resume()
 		l.parts.leaving.Store(false)
 		return client.Joined{}, err
 	}
@@ -56,7 +56,7 @@ func (l lifecycle) Join(ctx context.Context, r client.JoinRequest) (client.Joine
 // pauseAndJoin waits for the changes in progress, blocks new ones, and then redeems the invite. If it fails, the caller
 // must resume the proposer.
 func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (cluster.Joined, error) {
-	if err := l.parts.log.Pause(ctx); err != nil {
+	if err := l.parts.proposer.Pause(ctx); err != nil {
 		return cluster.Joined{}, err
 	}
 

@@ -163,7 +163,7 @@ func (n *Node) open() error {
 
 	n.parts = &parts{cfg: n.cfg, opts: n.opts}
 	if err := n.parts.open(n); err != nil {
-		return advise(err)
+		return withRemedy(err)
 	}
 	n.public.server, n.public.lis = n.parts.api.Server(lis, n.parts.certs.TLS())
 
@@ -257,7 +257,7 @@ func (n *Node) Run(ctx context.Context) error {
 		cause = nil
 
 	case cause != nil && !restarting:
-		cause = advise(cause)
+		cause = withRemedy(cause)
 		n.opts.Logger.Error("the node has to stop", "err", cause)
 
 		n.disconnect()
@@ -383,8 +383,8 @@ func (n *Node) Exposure() string {
 // none. It is meant for tests, and must be called only on nodes that serve HTTPS.
 func (n *Node) CertificateFault() error { return n.parts.certs.Server.Fault() }
 
-// advise appends repair instructions to the errors that a restart wouldn't fix. It returns other errors unchanged.
-func advise(err error) error {
+// withRemedy appends repair instructions to the errors that a restart wouldn't fix. It returns other errors unchanged.
+func withRemedy(err error) error {
 	if damaged, ok := errors.AsType[*boltfile.DamagedError](err); ok {
 		if filepath.Base(damaged.Path) == datadir.StateFile {
 			return fmt.Errorf("%w; %s", err, datadir.LostState)

@@ -32,20 +32,20 @@ import (
 
 // parts holds the components that make up a node.
 type parts struct {
-	cfg     config.Config
-	opts    Options
-	disks   disks
-	state   *fsm.State
-	cluster *cluster.Cluster
-	blobs   *blobsync.Sync
-	audit   *audit.Log
-	log     *images.Proposer
-	images  *images.Images
-	mirror  *mirror.Mirror
-	hooks   *webhook.Webhooks
-	certs   *certs.Set
-	keys    atomic.Pointer[auth.Keys]
-	api     *api.API
+	cfg      config.Config
+	opts     Options
+	disks    disks
+	state    *fsm.State
+	cluster  *cluster.Cluster
+	blobs    *blobsync.Sync
+	audit    *audit.Log
+	proposer *images.Proposer
+	images   *images.Images
+	mirror   *mirror.Mirror
+	hooks    *webhook.Webhooks
+	certs    *certs.Set
+	keys     atomic.Pointer[auth.Keys]
+	api      *api.API
 
 	// joined is set once the replicated state is known to list this node as a member.
 	joined atomic.Bool
@@ -86,7 +86,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		TrailingLogs:  p.opts.TrailingLogs,
 		TrailingBytes: p.raftLogBytes(),
 
-		Figures: p.clusterFigures,
+		Figures: p.clusterStats,
 		Fatal:   n.end,
 		Logger:  p.opts.Logger,
 	}
@@ -115,7 +115,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 
 		Ready:         p.ready,
 		CaughtUp:      p.caughtUp,
-		Figures:       p.apiFigures,
+		Figures:       p.apiStats,
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,
 		HistoryFile:   filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
@@ -197,7 +197,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 			},
 			CAFile:   settings.ACMECAFile,
 			NodeName: p.cfg.Name,
-			Records:  certs.ACMEStore{State: p.state, Log: p.log, Cluster: p.cluster},
+			Records:  certs.ACMEStore{State: p.state, Log: p.proposer, Cluster: p.cluster},
 		},
 	}
 }
@@ -263,7 +263,7 @@ func (p *parts) addFirstUser(ctx context.Context) error {
 		Name:         settings.AdminUser,
 		PasswordFile: settings.AdminPasswordFile,
 		State:        p.state,
-		Log:          p.log,
+		Log:          p.proposer,
 		Logger:       p.opts.Logger,
 	}
 	return firstUser.Run(ctx)
@@ -280,8 +280,8 @@ func (p *parts) close() {
 	p.disks.close()
 }
 
-// clusterFigures returns the storage statistics that `pier cluster status` shows for this node.
-func (p *parts) clusterFigures() cluster.Figures {
+// clusterStats returns the storage statistics that `pier cluster status` shows for this node.
+func (p *parts) clusterStats() cluster.Figures {
 	blobs := p.blobs.Stats()
 	stats := cluster.Figures{
 		Blobs:        blobs.Blobs,
@@ -317,8 +317,8 @@ func (p *parts) diskUsage() disk.Usage {
 	return usage
 }
 
-// apiFigures returns the statistics that /metrics exposes. Values that can't be read from the state are left at zero.
-func (p *parts) apiFigures() api.Figures {
+// apiStats returns the statistics that /metrics exposes. Values that can't be read from the state are left at zero.
+func (p *parts) apiStats() api.Figures {
 	// If this node should hold every blob, the state knows exactly how many that is. The count from the disk is less
 	// accurate, because it includes recently deleted blobs.
 	blobs := p.blobs.Stats()

@@ -29,14 +29,14 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 		})
 		propose := func(cmd fsm.Command) {
 			t.Helper()
-			if _, err := a.log.Propose(t.Context(), cmd); err != nil {
+			if _, err := a.proposer.Propose(t.Context(), cmd); err != nil {
 				t.Fatal(err)
 			}
 		}
 		wantError := func(text string) {
 			t.Helper()
 			for _, cmd := range []fsm.Command{futureCommand{}, fsm.Guarded{Command: futureCommand{}}} {
-				if _, err := a.log.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
+				if _, err := a.proposer.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
 					t.Errorf("%T: %v, want %q", cmd, err, text)
 				}
 			}

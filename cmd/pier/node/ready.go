@@ -12,7 +12,7 @@ import (
 // ready returns nil if this node can serve pulls, and otherwise the reason why it can't. If push is true, the node must
 // also be able to accept pushes.
 func (p *parts) ready(push bool) error {
-	if err := p.serves(); err != nil {
+	if err := p.checkMember(); err != nil {
 		return err
 	}
 	if !push {
@@ -34,9 +34,10 @@ func (p *parts) ready(push bool) error {
 	return p.blobs.CheckPush(context.Background())
 }
 
-// serves returns nil if this node may answer clients, which requires that it hasn't been removed and that its state
-// lists it as a member. Until then the state may be empty, and the registry would appear to have no users or images.
-func (p *parts) serves() error {
+// checkMember returns nil if this node may answer clients, which requires that it hasn't been removed and that its
+// state lists it as a member. Until then the state may be empty, and the registry would appear to have no users or
+// images.
+func (p *parts) checkMember() error {
 	if err := p.cluster.MembershipError(); err != nil {
 		return err
 	}

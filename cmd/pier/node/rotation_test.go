@@ -42,7 +42,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 			t.Helper()
 			body, err := json.Marshal(r)
 			if err == nil {
-				_, err = n.parts.log.Propose(t.Context(),
+				_, err = n.parts.proposer.Propose(t.Context(),
 					fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindRotation, Name: "secret", Body: body},
 						Overwrite: true})
 			}

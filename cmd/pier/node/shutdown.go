@@ -9,8 +9,8 @@ import (
 const (
 	// gracePeriod is how long requests may take to finish when the node stops.
 	gracePeriod = 10 * time.Second
-	// reportTime is how long a stopping node may take to tell the cluster which images were pulled recently.
-	reportTime = 2 * time.Second
+	// reportTimeout is how long a stopping node may take to tell the cluster which images were pulled recently.
+	reportTimeout = 2 * time.Second
 )
 
 // drain shuts the given servers down gracefully and transfers the leadership to another node. The servers stop
@@ -21,7 +21,7 @@ func (n *Node) drain(servers ...*httpServer) {
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
 
-	reportCtx, cancelReport := context.WithTimeout(ctx, reportTime)
+	reportCtx, cancelReport := context.WithTimeout(ctx, reportTimeout)
 	if err := n.parts.images.Leases.ReportPulls(reportCtx); err != nil {
 		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
 	}

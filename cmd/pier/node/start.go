@@ -35,13 +35,13 @@ func (p *parts) open(n *Node) error {
 
 	// The cluster depends on the proposer, blob replication and the peer handlers, which in turn depend on the cluster.
 	// It doesn't use them until it runs, so it gets placeholders here that are filled in below.
-	p.log = &images.Proposer{State: p.state}
+	p.proposer = &images.Proposer{State: p.state}
 	replicas := new(struct{ *blobsync.Sync })
 	peerMux := http.NewServeMux()
 
 	metadata := records.Records{
 		State:           p.state,
-		Log:             p.log,
+		Log:             p.proposer,
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
 	}
@@ -49,7 +49,7 @@ func (p *parts) open(n *Node) error {
 	if err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
-	p.log.Cluster = p.cluster
+	p.proposer.Cluster = p.cluster
 
 	if err := p.openBlobs(); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (p *parts) openBlobs() error {
 		// This has to be a closure, because p.images is still nil.
 		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) },
 	}
-	index := images.BlobIndex{State: p.state, Log: p.log}
+	index := images.BlobIndex{State: p.state, Log: p.proposer}
 
 	p.blobs, err = blobsync.New(cfg, p.disks.store, index, p.cluster)
 	if err != nil {
@@ -110,7 +110,7 @@ func (p *parts) openImages() {
 		ID:             p.cluster.ID(),
 		State:          p.state,
 		Blobs:          p.blobs,
-		Log:            p.log,
+		Log:            p.proposer,
 		FetchManifest:  registry.ManifestFetcher(p.self()),
 		AuditRetention: p.audit.RecordRetention,
 		Logger:         p.opts.Logger,
@@ -118,7 +118,7 @@ func (p *parts) openImages() {
 
 	p.mirror = mirror.New(mirror.Config{
 		State:   p.state,
-		Log:     p.log,
+		Log:     p.proposer,
 		Images:  p.images,
 		Blobs:   p.blobs,
 		Peers:   p.cluster,
@@ -129,7 +129,7 @@ func (p *parts) openImages() {
 
 	p.hooks = webhook.New(webhook.Config{
 		State:   p.state,
-		Log:     p.log,
+		Log:     p.proposer,
 		Guarded: p.images.Log,
 		Dial:    p.opts.dialer(),
 		Version: p.opts.Version,
