@@ -44,7 +44,7 @@ func run() (err error) {
 
 	semanticVersion := regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
 	if !semanticVersion.MatchString(*version) {
-		return fmt.Errorf("%q is no version; run make release VERSION=v1.2.3", *version)
+		return fmt.Errorf("%q is not a valid version; run make release VERSION=v1.2.3", *version)
 	}
 	r.version = strings.TrimPrefix(*version, "v")
 	r.time = time.Unix(*seconds, 0).UTC()

@@ -348,7 +348,7 @@ func cluster() html.Cluster {
 		{
 			Node: "fir", Level: "warning", Message: "the disk is nearly full: 31 GiB free, 20 GiB of it reserved",
 			Remedy: "`pier gc --now` frees 12 GiB of deleted and replaced images; " +
-				"or delete images (`pier du` shows the largest repositories) or enlarge the disk; the setting disk-reserve is the space to keep free",
+				"or delete images (`pier du` shows the largest repositories) or enlarge the disk; --disk-reserve sets how much space is kept free",
 		},
 		{
 			Node: "elm", Level: "problem", Message: "the certificate expired at 2026-12-18T17:40:00Z",

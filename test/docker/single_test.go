@@ -58,7 +58,7 @@ func TestClassicSteps(t *testing.T) {
 	}
 	// The image has no shell, so a user couldn't correct the mode of the data directory.
 	if out := docker(t, "exec", name, "pier", "doctor", "--all"); !strings.Contains(out,
-		"only its user can access the directory") {
+		"the directory is not world-readable") {
 		t.Errorf("the doctor says %s", out)
 	}
 

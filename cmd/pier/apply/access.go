@@ -130,13 +130,13 @@ func (p *planner) robots() changes {
 // putRobot plans the creation of a robot, or its update if old isn't nil.
 func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 	if p.isUser(r.Name) {
-		return errors.New("a user has this name")
+		return errors.New("a user has this name already; choose another name for the robot")
 	}
 
 	if p.isCallersRobot(r.Name) {
 		getsDisabled := r.Disabled && !old.Disabled
 		if getsDisabled || !p.hasAdmin(r) {
-			return errors.New("this could end your own right admin; run the command on a node")
+			return errors.New("this change could remove your own admin permission; run the command on a node")
 		}
 	}
 
@@ -181,7 +181,8 @@ func (p *planner) grants() changes {
 			isBuiltIn := g.Subject == auth.Anonymous || g.Subject == auth.Authenticated
 			isGroup := strings.HasPrefix(g.Subject, auth.GroupSubject(""))
 			if !isBuiltIn && !isGroup && !hasRobot(g.Subject) && !p.isUser(g.Subject) {
-				return errors.New("no such user or robot; add it to robots, or with `pier user add`")
+				return errors.New("no such user or robot; add it to the robots section, " +
+					"or create it with `pier user add`")
 			}
 
 			queue(p, c, client.AddGrant, g)
@@ -209,7 +210,7 @@ func (p *planner) trust() changes {
 		name: func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
-				return fmt.Errorf("no robot %.80q; add it to robots", r.Robot)
+				return fmt.Errorf("no robot %.80q; add it to the robots section", r.Robot)
 			}
 
 			_, ruleErr := identity.ParseRule(r, 0)

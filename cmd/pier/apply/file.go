@@ -86,7 +86,7 @@ func Parse(r io.Reader) (File, error) {
 	}
 
 	if err := decoder.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
-		return File{}, errors.New("the file has more than one YAML document; join them")
+		return File{}, errors.New("the file has more than one YAML document; merge them into one")
 	}
 
 	var file File
@@ -108,7 +108,7 @@ func decode(n *yaml.Node, v reflect.Value, key string) error {
 
 	case reflect.Struct, reflect.Map:
 		if n.Kind != yaml.MappingNode {
-			return wrongType(n, key, "keys with values")
+			return wrongType(n, key, "a mapping of keys to values")
 		}
 		return decodeMapping(n, v)
 
@@ -147,7 +147,7 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 	switch v.Kind() {
 	case reflect.String:
 		if n.Kind != yaml.ScalarNode || n.ShortTag() == "!!null" || n.ShortTag() == "!!binary" {
-			return wrongType(n, key, "a text")
+			return wrongType(n, key, "a string")
 		}
 		v.SetString(n.Value)
 
@@ -195,7 +195,7 @@ func decodeMapping(n *yaml.Node, v reflect.Value) error {
 			return err
 		}
 		if seen[key] {
-			return fmt.Errorf("line %d: the key %.40q is there twice", keyNode.Line, key)
+			return fmt.Errorf("line %d: the key %.40q appears twice", keyNode.Line, key)
 		}
 		seen[key] = true
 

@@ -10,7 +10,7 @@ var badFiles = map[string]string{
 	"":                                           "the file is empty",
 	"robots: [":                                  "line 1",
 	"robots:":                                    "line 1: robots must be a list",
-	"robots: []\nrobots: []":                     "line 2: the key \"robots\" is there twice",
+	"robots: []\nrobots: []":                     "line 2: the key \"robots\" appears twice",
 	"robots: []\n---\ngrants: []":                "more than one YAML document",
 	"users: []":                                  "unknown key \"users\"",
 	"robots: &a [{name: a}, *a]":                 "aliases aren't supported",

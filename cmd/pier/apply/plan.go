@@ -135,7 +135,7 @@ type section[T any] struct {
 }
 
 // errLockout reports that an entry must not be pruned, because that could take away the caller's own admin permission.
-var errLockout = errors.New("your own right admin may depend on it")
+var errLockout = errors.New("your own admin permission may depend on this entry")
 
 // changes holds the planned changes for one section: additions and updates in put, and removals in removed.
 type changes struct{ put, removed []Change }
@@ -157,7 +157,7 @@ func (s section[T]) plan(p *planner) changes {
 
 		change := Change{Action: actionAdd, Kind: s.kind, Name: s.name(entry)}
 		if wanted[change.Name] {
-			p.reject(change, errors.New("the file has it twice"))
+			p.reject(change, errors.New("the file lists this entry twice"))
 			continue
 		}
 		wanted[change.Name] = true

@@ -43,7 +43,7 @@ func (p *planner) signers() changes {
 		remove: func(c *Change, s client.Signer) error {
 			for _, pattern := range s.Policies {
 				if slices.Contains(policies[pattern].Signers, s.Name) {
-					return fmt.Errorf("it can't be pruned, since the policy of %s names it", pattern)
+					return fmt.Errorf("the signer can't be pruned, because the policy for %s uses it", pattern)
 				}
 			}
 
@@ -120,12 +120,12 @@ func ruleNames(policy client.Policy) []string {
 // checkPolicy validates a policy against the signers and the policies that will exist once the file is applied.
 func checkPolicy(policy client.Policy, signers map[string]client.Signer, policies map[string]client.Policy) error {
 	if len(client.RulesOf(policy)) == 0 {
-		return errors.New("add a rule, such as keep_last: 10")
+		return errors.New("the policy is empty; add a rule, such as keep_last: 10")
 	}
 
 	for _, name := range policy.Signers {
 		if _, ok := signers[name]; !ok {
-			return fmt.Errorf("no signer %.80q; add it to signers", name)
+			return fmt.Errorf("no signer %.80q; add it to the signers section", name)
 		}
 	}
 
@@ -141,7 +141,7 @@ func checkPolicy(policy client.Policy, signers map[string]client.Signer, policie
 		}
 	}
 
-	return errors.New("signed_tags needs signers, in this policy or in one with a shorter pattern")
+	return errors.New("signed_tags needs signers, in this policy or in one with a broader pattern")
 }
 
 // forecast sends a policy to the cluster as a dry run, which validates it. If retention would delete tags, forecast

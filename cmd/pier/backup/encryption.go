@@ -36,7 +36,7 @@ func (o Options) parseKeys() (keys, error) {
 
 		recipients, err := age.ParseRecipients(strings.NewReader(strings.Join(k.names, "\n")))
 		if err != nil {
-			return keys{}, fmt.Errorf("a recipient is a public key such as age1…: %w", err)
+			return keys{}, fmt.Errorf("the recipient must be an age public key such as age1…: %w", err)
 		}
 		k.recipients = recipients
 	}
@@ -164,8 +164,9 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 		return t.files, nil
 	}
 
-	return nil, fmt.Errorf("this target is encrypted to %s; add --identity (for a node --blob-source-identity) "+
-		"with the file of a matching private key", cmp.Or(strings.Join(recipients, " and "), "another key"))
+	return nil, fmt.Errorf("this target is encrypted to %s; "+
+		"add --identity (or --blob-source-identity on a node) with the file of a matching private key",
+		cmp.Or(strings.Join(recipients, " and "), "another key"))
 }
 
 // recipient returns the public key that belongs to an age identity, or "" for an unknown kind of identity.

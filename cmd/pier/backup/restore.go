@@ -65,12 +65,12 @@ func checkState(state *fsm.State, p Point) error {
 		return err
 	}
 	if state.AppliedIndex() == 0 {
-		return errors.New("it is empty")
+		return errors.New("the state in the backup is empty")
 	}
 
 	matchesSummary := counts.Repositories == p.Repositories && counts.Tags == p.Tags
 	if !matchesSummary && !p.Damaged {
-		return fmt.Errorf("it has %d repositories and %d tags, but the summary says %d and %d",
+		return fmt.Errorf("the state has %d repositories and %d tags, but the backup's summary says %d and %d",
 			counts.Repositories, counts.Tags, p.Repositories, p.Tags)
 	}
 

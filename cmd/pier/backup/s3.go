@@ -36,8 +36,8 @@ type bucket struct {
 func (o Options) openBucket(target string) (*bucket, error) {
 	u, err := url.Parse(target)
 	if err != nil || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(target, "?#") {
-		return nil, errors.New("want s3://BUCKET/PATH, without a login, a port or options; " +
-			"set the server in AWS_ENDPOINT_URL and the login in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		return nil, errors.New("want s3://BUCKET/PATH, without credentials, a port or options; " +
+			"set the server in AWS_ENDPOINT_URL and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 
 	server, err := s3Server()
@@ -88,7 +88,7 @@ func (o Options) s3Transport(secure bool) (*http.Transport, error) {
 
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM", caFile)
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM format", caFile)
 	}
 
 	transport.TLSClientConfig.RootCAs = roots
@@ -107,7 +107,7 @@ func s3Server() (*url.URL, error) {
 		u, err := url.Parse(value)
 		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 		if !isHTTP || !strings.EqualFold(value, u.Scheme+"://"+u.Host) {
-			return nil, fmt.Errorf("%s: want a URL without a path or a login, such as https://minio.lan:9000; "+
+			return nil, fmt.Errorf("%s: want a URL without a path or credentials, such as https://minio.lan:9000; "+
 				"the bucket and its path go into s3://BUCKET/PATH", name)
 		}
 
@@ -179,7 +179,7 @@ type sizedWriter struct {
 	last []byte
 }
 
-var errSize = errors.New("its size is not the expected one")
+var errSize = errors.New("the data doesn't have the expected size")
 
 func (w *sizedWriter) Write(p []byte) (int, error) {
 	size := len(p)
@@ -338,7 +338,8 @@ func (b *bucket) createLockFile(ctx context.Context) (string, error) {
 // renew updates the modification time of this process's lock file. It fails only if the file has been removed.
 func (b *bucket) renew(ctx context.Context, lockFile string) error {
 	if _, err := read(ctx, b, lockFile); errors.Is(err, fs.ErrNotExist) {
-		return errors.New("this backup was paused, and another one has begun; run it again")
+		return errors.New("this backup was paused for so long that another one took over its lock; " +
+			"run the backup again")
 	}
 
 	_ = write(ctx, b, lockFile, nil) // The lock lasts long enough for the next renewal to try again.

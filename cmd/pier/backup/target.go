@@ -334,10 +334,10 @@ func (t *Target) readList(ctx context.Context, name string, fn func(d digest.Dig
 			var d digest.Digest
 			var size int64
 			if _, err := fmt.Sscan(lines.Text(), &d, &size); err != nil {
-				return fmt.Errorf("the list of blobs: %w", err)
+				return fmt.Errorf("parse the backup's list of blobs: %w", err)
 			}
 			if err := d.Validate(); err != nil {
-				return fmt.Errorf("the list of blobs: %w", err)
+				return fmt.Errorf("parse the backup's list of blobs: %w", err)
 			}
 
 			if err := fn(d, size); err != nil {

@@ -116,7 +116,7 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point) {
 	noProgress := func(_, _ int64) {}
 	lost, err := restoreBlobs(ctx, state, noProgress, checkListed)
 	for _, d := range lost {
-		v.note(d.String(), fmt.Errorf("an image of %s needs it, but that backup lacks it", name))
+		v.note(d.String(), fmt.Errorf("an image in the backup of %s needs this blob, but the backup lacks it", name))
 	}
 
 	v.note("the state of "+name, errors.Join(err, closeState()))

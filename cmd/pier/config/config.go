@@ -248,7 +248,7 @@ func (c *Capacity) UnmarshalText(text []byte) error {
 	size, err := units.ParseSize(string(text))
 	tooSmall := size > 0 && size < minCapacity
 	if err != nil || tooSmall {
-		return errors.New("want auto, 0 for a cache, or a size of at least 1MB, such as 2TiB")
+		return errors.New("want auto, 0 for a cache node, or a size of at least 1MB, such as 2TiB")
 	}
 
 	*c = Capacity{Bytes: size, Explicit: true}

@@ -214,7 +214,7 @@ func (l *loader) applyFile(path string) {
 		return
 	}
 	if hasMoreDocuments(decoder) {
-		l.report(path, errors.New("want one YAML document; remove the line --- between the settings"))
+		l.report(path, errors.New("want one YAML document; remove the --- line between the settings"))
 	}
 
 	settings := make(map[string]Setting)

@@ -67,7 +67,8 @@ func (c Config) problems() problems {
 	p.require(c.MaxVoters >= 1 && c.MaxVoters <= 9, "max-voters", "want 1 to 9")
 
 	p.require(c.UploadTTL > 0, "upload-ttl", "want more than 0")
-	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity", "needs blob-source")
+	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity",
+		"has no effect without --blob-source")
 	p.require(c.MaxInFlight >= 0, "max-in-flight", "want 0 or more")
 
 	return append(p, c.Access.problems()...)
@@ -99,7 +100,7 @@ func (p *problems) checkCluster(c Config) {
 	p.require(c.BootstrapExpect >= 0 && c.BootstrapExpect <= 7, "bootstrap-expect", "want 0 to 7")
 	if c.BootstrapExpect > 1 {
 		p.require(len(c.Join) > 0, "bootstrap-expect",
-			"%d nodes need the setting join to find each other", c.BootstrapExpect)
+			"a cluster of %d nodes also needs --join, so that the nodes can find each other", c.BootstrapExpect)
 	}
 
 	p.require(c.InitialSecretFile == "" || c.ClusterSecretFile == "", "initial-secret-file",
@@ -107,7 +108,7 @@ func (p *problems) checkCluster(c Config) {
 
 	if c.Zone != "" {
 		p.require(zoneName.MatchString(c.Zone), "zone",
-			"%q is not a name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
+			"%q is not a zone name such as rack-1; want up to 63 letters, digits, dots, dashes and underscores", c.Zone)
 	}
 
 	p.require(c.Replicas >= 0, "replicas", "want 0 or more")
@@ -125,7 +126,7 @@ func (a Access) problems() problems {
 	p.require(a.TLS == "" || a.TLSCert == "", "tls", "use either tls or tls-cert")
 	p.require((a.TLSCert == "") == (a.TLSKey == ""), "tls-key", "use tls-cert and tls-key together")
 	if a.TLSClientCA != "" {
-		p.require(a.Secure(), "tls-client-ca", "needs HTTPS: set tls or tls-cert")
+		p.require(a.Secure(), "tls-client-ca", "needs HTTPS: set --tls or --tls-cert")
 	}
 
 	for _, network := range a.TrustedProxies {
@@ -141,7 +142,7 @@ func (a Access) problems() problems {
 
 	if a.HTTPListen != "" {
 		p.require(isListenAddress(a.HTTPListen), "http-listen", "%q is not HOST:PORT", a.HTTPListen)
-		p.require(a.Secure(), "http-listen", "needs HTTPS: set tls or tls-cert")
+		p.require(a.Secure(), "http-listen", "needs HTTPS: set --tls or --tls-cert")
 	}
 
 	if a.TLS == certs.ModeACME {
@@ -167,10 +168,10 @@ func (a Access) problems() problems {
 
 // checkWithACME checks the host names and the ACME settings of a node that runs with --tls acme.
 func (p *problems) checkWithACME(a Access) {
-	p.require(len(a.Hostnames) > 0, "hostnames", "tls acme needs at least one name")
+	p.require(len(a.Hostnames) > 0, "hostnames", "--tls acme needs at least one host name")
 	for _, name := range a.Hostnames {
 		p.require(acme.IsHostname(name), "hostnames",
-			"ACME servers give no certificate for %q; want a name such as registry.example.org", name)
+			"ACME servers don't issue certificates for %q; want a name such as registry.example.org", name)
 	}
 
 	p.require(isURL(a.ACMEDirectory, "https"), "acme-directory",
@@ -179,14 +180,14 @@ func (p *problems) checkWithACME(a Access) {
 	if a.ACMEEmail != "" {
 		email, err := mail.ParseAddress(a.ACMEEmail)
 		isBareAddress := err == nil && email.Address == a.ACMEEmail
-		p.require(isBareAddress, "acme-email", "%q is not an address such as ops@example.org", a.ACMEEmail)
+		p.require(isBareAddress, "acme-email", "%q is not an email address such as ops@example.org", a.ACMEEmail)
 	}
 }
 
 // checkWithoutACME checks the host names of a node that doesn't use ACME. It also rejects the ACME settings, which
 // would otherwise be silently ignored.
 func (p *problems) checkWithoutACME(a Access) {
-	const unused = "has no effect without tls acme; set that, or remove this setting"
+	const unused = "has no effect without --tls acme; enable ACME, or remove this setting"
 	p.require(a.ACMEDirectory == "" || a.ACMEDirectory == LetsEncrypt, "acme-directory", unused)
 	p.require(a.ACMEEmail == "", "acme-email", unused)
 	p.require(a.ACMECAFile == "", "acme-ca-file", unused)
@@ -194,7 +195,7 @@ func (p *problems) checkWithoutACME(a Access) {
 	for _, name := range a.Hostnames {
 		isBareHost := !strings.ContainsAny(name, ":/@") || net.ParseIP(name) != nil
 		p.require(isBareHost, "hostnames",
-			"%q is not a name or an address; leave out the scheme, the port and the path", name)
+			"%q is not a host name or an IP address; leave out the scheme, the port and the path", name)
 	}
 }
 

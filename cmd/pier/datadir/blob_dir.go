@@ -76,8 +76,9 @@ func ClaimBlobDir(dataDir, dir string) (string, error) {
 	record := filepath.Join(dataDir, blobDirFile)
 	movedBack := store.HasBlobs(dataDir) && !store.HasBlobs(previous) && disk.StoreMark.IsIn(previous)
 	if !movedBack {
-		return "", fmt.Errorf("this node keeps its blobs in %s; start it with --blob-dir %[1]s, "+
-			"or move all blobs from there to %s; to start without what is there, delete %s", previous, dataDir, record)
+		return "", fmt.Errorf("this node keeps its blobs in %s; "+
+			"start it with --blob-dir %[1]s, or move all blobs from there to %s; "+
+			"to start without those blobs, delete %s", previous, dataDir, record)
 	}
 
 	return dataDir, os.Remove(record)
@@ -109,8 +110,9 @@ func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
 			dir, dataDir, ownerPath)
 
 	case !isSame(previous, dir) && store.HasBlobs(previous):
-		return "", fmt.Errorf("%s still has blobs of this node; move its folders blobs, unsynced, aside and "+
-			"quarantine to the blob directory %s, and leave no copy behind", previous, dir)
+		return "", fmt.Errorf("%s still has blobs of this node; "+
+			"move its folders (blobs, unsynced, aside and quarantine) to the blob directory %s, "+
+			"and leave no copy behind", previous, dir)
 
 	case owner != "" || store.HasBlobs(dir):
 		// The operator has moved the blobs to dir, so only the pairing needs to be updated.

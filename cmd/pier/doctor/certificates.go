@@ -82,10 +82,10 @@ func (d *Doctor) checkHostnames() client.Finding {
 	if len(missing) > 0 {
 		return client.Warning(check,
 			client.Textf("the certificate does not cover %s", strings.Join(missing, ", ")),
-			"get a certificate for all names, or remove the name from the setting hostnames")
+			"get a certificate for all names, or remove the name from --hostnames")
 	}
 
-	return client.Fine(check, "the certificate covers all names of the setting hostnames")
+	return client.Fine(check, "the certificate covers all names in --hostnames")
 }
 
 // checkClientCAs checks that the --tls-client-ca file can be loaded, and that none of its CAs expires soon.
@@ -99,7 +99,7 @@ func (d *Doctor) checkClientCAs() client.Finding {
 	if err := clients.Fault(); err != nil {
 		return client.Problem(check,
 			client.Textf("the previous CAs are still in use: %s", err),
-			"put CA certificates in PEM into the file of tls-client-ca; no restart is needed")
+			"put PEM-encoded CA certificates into the --tls-client-ca file; no restart is needed")
 	}
 
 	expiry := clients.Ends()
@@ -107,7 +107,7 @@ func (d *Doctor) checkClientCAs() client.Finding {
 		return client.Warning(check,
 			client.Textf("a CA for client certificates expires at %s; the certificates that it signed expire then "+
 				"too", utc(expiry)),
-			"add the next CA to the file of tls-client-ca, and give the clients new certificates")
+			"add the new CA to the --tls-client-ca file, and give the clients new certificates")
 	}
 
 	return client.Fine(check, "the CAs for client certificates are valid")

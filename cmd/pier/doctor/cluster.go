@@ -34,7 +34,7 @@ func (d *Doctor) checkMembership() client.Finding {
 		return client.Warning(check, "the node has started, and its cluster has not confirmed that yet", startVoters)
 	}
 
-	remedy := "its log names the nodes that it waits for"
+	remedy := "the node's log shows which nodes it is waiting for"
 	if err := d.Cluster.JoinFault(); err != nil {
 		remedy = err.Error()
 	}
@@ -53,7 +53,7 @@ func (d *Doctor) checkVoters() client.Finding {
 	}
 
 	return client.Warning("max-voters",
-		client.Textf("%d nodes vote, but the setting max-voters is %d", len(voters), d.Config.MaxVoters),
+		client.Textf("%d nodes vote, but --max-voters is %d", len(voters), d.Config.MaxVoters),
 		"only a voter that is down loses its vote; stop one for a minute, or raise the setting")
 }
 
@@ -67,7 +67,7 @@ func (d *Doctor) checkDNS(ctx context.Context) client.Finding {
 	return client.Warning("dns",
 		client.Textf("names that don't resolve: %s; the node uses the addresses that it remembers",
 			strings.Join(names, ", ")),
-		"repair DNS; until then the node can't follow a node that gets another address")
+		"repair DNS; until then the node can't find a peer whose address changes")
 }
 
 // checkSplitBrain detects a split brain, in which known nodes belong to a different cluster or use a different secret.
@@ -112,7 +112,7 @@ func (d *Doctor) checkGossip(ctx context.Context) client.Finding {
 
 	return client.Warning(check,
 		client.Textf("UDP does not work to %s, so failures are noticed later", strings.Join(names, ", ")),
-		"open the cluster port for UDP as for TCP, in both directions")
+		"open the cluster port for UDP as well as TCP, in both directions")
 }
 
 // checkFlags warns about each flag that has no effect because a cluster-wide setting overrides it.

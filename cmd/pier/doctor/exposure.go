@@ -27,8 +27,9 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	switch {
 	case !requiresLogin:
 		return "THE REGISTRY IS OPEN: it has no users, so every client that reaches it can push and delete",
-			"`pier user add` adds the first user and closes the registry; --listen 127.0.0.1:5000 refuses other " +
-				"machines. In a container, the published ports decide which clients reach it"
+			"`pier user add` adds the first user and turns on authentication; " +
+				"--listen 127.0.0.1:5000 refuses other machines. In a container, " +
+				"the published ports decide which clients reach it"
 
 	case cfg.Access.Secure() || cfg.ListensOnLoopback():
 		return "", ""

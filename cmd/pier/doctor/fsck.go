@@ -90,13 +90,14 @@ func checkClusterFiles(dir string) []client.Finding {
 	if files.Secret != nil {
 		findings = append(findings, client.Problem(check,
 			files.Secret.Error(),
-			"copy the file from another node; on the only node, delete it, and the node makes a new secret"))
+			"copy the file from another node; "+
+				"if this is the only node, delete the file and the node generates a new secret"))
 	}
 
 	if files.JournalDamage != nil {
 		findings = append(findings, client.Problem(check,
 			files.JournalDamage.Error(),
-			client.Textf("%s; a single node keeps what is in its state", startVoters)))
+			client.Textf("%s; a single-node cluster continues with the data in its state file", startVoters)))
 	}
 
 	if files.Torn {
@@ -124,7 +125,8 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 
 	blobDir, err := datadir.ClaimBlobDir(dir, datadir.BlobDir(dir))
 	if err != nil {
-		return []client.Finding{client.Problem(check, err.Error(), "then check again")}, nil
+		remedy := "fix the blob directory, then run the check again"
+		return []client.Finding{client.Problem(check, err.Error(), remedy)}, nil
 	}
 
 	blobs, err := store.Open(store.Config{Dir: blobDir})
@@ -141,7 +143,7 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 	if missing > 0 {
 		findings = append(findings, client.Warning(check,
 			client.Textf("%s not on this disk", english.Plural(missing, "layer", "")),
-			"start the node; it copies those that it should hold"))
+			"start the node; it fetches the layers that it should store"))
 	}
 
 	err = blobs.Walk(ctx, func(d digest.Digest, _ int64) error {
@@ -150,7 +152,7 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 			return err
 		}
 
-		remedy := "start the node; it copies the layer from another one"
+		remedy := "start the node; it fetches the layer from another node"
 		findings = append(findings, client.Problem(check, err.Error(), remedy))
 		return nil
 	})

@@ -16,9 +16,9 @@ func (d *Doctor) checkLimits() client.Finding {
 	r := d.Resources
 	if r.Files > 0 && r.Files < enoughFiles {
 		return client.Warning(check,
-			client.Textf("the limit of %d open files allows only %d connections of clients", r.Files, r.Connections()),
+			client.Textf("the limit of %d open files allows only %d client connections", r.Files, r.Connections()),
 			"raise it to 65536: LimitNOFILE in systemd, --ulimit nofile in Docker, or ulimit -n")
 	}
 
-	return client.Fine(check, fmt.Sprintf("memory and open files allow %d connections of clients", r.Connections()))
+	return client.Fine(check, fmt.Sprintf("memory and open files allow %d client connections", r.Connections()))
 }

@@ -8,8 +8,8 @@ func (d *Doctor) checkLog() client.Finding {
 
 	if n := d.LostLogLines(); n > 0 {
 		return client.Warning(check,
-			client.Textf("lines of the node's log lost since it started: %d", n),
-			"check the program or the file that gets the node's standard error: it stalled, ended or was full")
+			client.Textf("log lines lost since the node started: %d", n),
+			"check the process or file that receives the node's standard error: it stalled, exited or was full")
 	}
 
 	return client.Fine(check, "the node's log is complete")

@@ -23,7 +23,7 @@ func (d *Doctor) checkSecret() client.Finding {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return client.Problem(check,
-			client.Textf("%s with the cluster secret is missing; the node can't rejoin after a restart", path),
+			client.Textf("the cluster secret file %s is missing; the node can't rejoin after a restart", path),
 			"copy the file from another node before you restart this one")
 	case err != nil:
 		return client.Problem(check,
@@ -35,7 +35,7 @@ func (d *Doctor) checkSecret() client.Finding {
 			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))
 	}
 
-	return client.Fine(check, "only its user can read the cluster secret")
+	return client.Fine(check, "the cluster secret is not world-readable")
 }
 
 // checkRotation checks that this node can take part in a rotation of the cluster secret, and warns shortly before the
@@ -47,8 +47,8 @@ func (d *Doctor) checkRotation() client.Finding {
 	if err := cmp.Or(stateErr, d.Cluster.Rotator().Fault()); err != nil {
 		return client.Problem(check,
 			client.Textf("the node can't take part in the secret rotation: %s", err),
-			"check that the node can write the file of the cluster secret and reach the others; "+
-				"the rotation waits for it")
+			"check that the node can write the cluster secret file and reach the other nodes; "+
+				"the rotation waits for this node")
 	}
 	if rotation.Step == "" {
 		return client.Finding{}

@@ -44,7 +44,7 @@ func checkMode(check, path string) client.Finding {
 			client.Textf("chmod o= %s", path))
 	}
 
-	return client.Fine(check, "only its user can access the directory")
+	return client.Fine(check, "the directory is not world-readable or world-writable")
 }
 
 func modeOf(path string) (fs.FileMode, error) {
@@ -61,10 +61,10 @@ func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
 
 	err := d.Blobs.CheckDisks(ctx)
 	if errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
-		return client.Problem(check, client.Textf("the node takes no pushes: %s", err), disk.Remedy(err))
+		return client.Problem(check, client.Textf("the node can't accept pushes: %s", err), disk.Remedy(err))
 	}
 
-	return client.Fine(check, "the disk takes writes, unless it is full")
+	return client.Fine(check, "the disk accepts writes, unless it is full")
 }
 
 func describeSpace(u disk.Usage) client.Text {
@@ -114,9 +114,9 @@ func (d *Doctor) checkCapacity() client.Finding {
 	}
 
 	return client.Warning("capacity",
-		client.Textf("the setting capacity is %s, but the disk has only %s, so it may fill up before the others",
+		client.Textf("--capacity is %s, but the disk has only %s, so it may fill up before the others",
 			d.Config.Capacity.String(), units.FormatSize(u.Size)),
-		"lower the setting capacity, or remove it")
+		"lower --capacity, or remove the setting")
 }
 
 // checkDisk checks the free space on the disk that holds the blobs.
@@ -137,7 +137,7 @@ func (d *Doctor) checkDisk() client.Finding {
 	}
 
 	remedy := client.Textf("delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
-		"the setting disk-reserve is the space to keep free")
+		"--disk-reserve sets how much space is kept free")
 	if size := d.reclaimable(); size > 0 {
 		remedy = client.Textf("`pier gc --now` frees %s of deleted and replaced images; or %s",
 			units.FormatSize(size), remedy)

@@ -28,7 +28,7 @@ func (n *Node) openSocket() error {
 
 	lis, err := n.opts.listen(path, listenSocket)
 	if err != nil && !errors.Is(err, errNotSocket) {
-		n.opts.Logger.Info("the data directory can't have the control socket; using the directory for temporary files",
+		n.opts.Logger.Info("can't create the control socket in the data directory; using a temporary directory",
 			"err", err)
 		lis, err = listenInTempDir(pathFile)
 	}
@@ -64,7 +64,7 @@ func listenInTempDir(pathFile string) (net.Listener, error) {
 	// Prefer systemd's runtime directory, because the service has a private /tmp that commands can't see.
 	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pier-socket-")
 	if err != nil {
-		return nil, fmt.Errorf("make a folder for the control socket: %w", err)
+		return nil, fmt.Errorf("create a directory for the control socket: %w", err)
 	}
 
 	path := filepath.Join(dir, datadir.SocketFile)
@@ -115,7 +115,7 @@ func listenSocket(path string) (net.Listener, error) {
 
 	if err := os.Chmod(path, 0o600); err != nil {
 		_ = lis.Close()
-		return nil, fmt.Errorf("protect the control socket: %w", err)
+		return nil, fmt.Errorf("set the permissions of the control socket: %w", err)
 	}
 
 	return lis, nil

@@ -107,7 +107,13 @@ func newFirstUser(t *testing.T, n *Node) access.FirstUser {
 	if err := os.WriteFile(file, []byte("long enough"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return access.FirstUser{Name: "root", PasswordFile: file, State: n.State(), Log: n.parts.proposer, Logger: n.opts.Logger}
+	return access.FirstUser{
+		Name:         "root",
+		PasswordFile: file,
+		State:        n.State(),
+		Log:          n.parts.proposer,
+		Logger:       n.opts.Logger,
+	}
 }
 
 // stoppingLog is the log of a node that stops before a command is answered.

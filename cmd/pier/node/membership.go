@@ -27,7 +27,7 @@ type lifecycle struct{ *Node }
 func (l lifecycle) Join(ctx context.Context, r client.JoinRequest) (client.Joined, error) {
 	if l.cfg.ClusterSecretFile != "" {
 		return client.Joined{}, admin.Conflict(
-			"this node uses the setting cluster-secret-file; to join with an invite, remove the setting and restart")
+			"this node uses the cluster-secret-file setting; to join with an invite, remove the setting and restart")
 	}
 	if members := l.parts.cluster.Members(); len(members) > 1 {
 		return client.Joined{}, admin.Conflict("this node is in a cluster of %d nodes; to move it, "+
@@ -109,8 +109,9 @@ func joinError(err error) error {
 	}
 
 	return apierr.New(http.StatusBadGateway, "NOT_JOINED",
-		"%v; check that this machine reaches the cluster port there; if the address is wrong, restart the node that "+
-			"made the invite with other values of --cluster-listen and --cluster-advertise; then make a new invite", err)
+		"%v; check that this machine can reach the cluster port of the inviting node; if the address is wrong, "+
+			"restart the node that made the invite with other values of --cluster-listen and --cluster-advertise; "+
+			"then make a new invite", err)
 }
 
 // Leave hands this node's duties over to the other nodes and removes it from the cluster, which makes Run return. If

@@ -54,10 +54,9 @@ func initSecretFile(cfg config.Config, hasOthers bool) error {
 	}
 
 	if hasOthers {
-		return fmt.Errorf("%s with the cluster's secret is missing: copy it from another node; "+
-			"if all nodes have lost it, run `pier cluster recover` on the one with the newest state "+
-			"(`--dry-run` shows it) and start it, run `pier cluster rejoin` on the others, "+
-			"and copy its new secret to them", path)
+		return fmt.Errorf("the cluster secret file %s is missing: copy it from another node; if all nodes have lost it, "+
+			"run `pier cluster recover` on the one with the newest state (`--dry-run` shows it) and start it, "+
+			"run `pier cluster rejoin` on the others, and copy its new secret to them", path)
 	}
 
 	if err := createSecretFile(path, transport.Secrets{transport.NewSecret()}); err != nil {

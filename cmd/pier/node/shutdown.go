@@ -30,7 +30,7 @@ func (n *Node) drain(servers ...*httpServer) {
 	var group sync.WaitGroup
 	group.Go(func() {
 		if err := n.parts.cluster.ResignLeadership(ctx); err != nil {
-			n.opts.Logger.Debug("can't hand leadership over", "err", err)
+			n.opts.Logger.Debug("can't transfer the leadership", "err", err)
 		}
 	})
 	for _, s := range servers {

@@ -147,7 +147,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 
 	keys, err := auth.NewKeys(secrets.TokenSeeds())
 	if err != nil {
-		return fmt.Errorf("derive the keys for clients: %w", err)
+		return fmt.Errorf("derive the token signing keys: %w", err)
 	}
 	p.keys.Store(keys)
 
@@ -217,7 +217,7 @@ func (p *parts) prepareJoin(n *Node) error {
 	}
 
 	return cluster.FinishJoin(dir, func() error {
-		p.opts.Logger.Warn("this node gives up the empty registry that it had founded alone, and joins as a new node",
+		p.opts.Logger.Warn("this node is discarding its empty single-node cluster, and will join as a new node",
 			"join", p.cfg.Join)
 		return p.dropOldData()
 	})

@@ -109,7 +109,7 @@ func rebuildState(dir string, cause error) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("%w, and can't be rebuilt: %w; use another survivor or a backup", cause, err)
+		return fmt.Errorf("%w, and can't be rebuilt: %w; recover from another node, or restore a backup", cause, err)
 	}
 
 	return disk.Rename(tempPath, filepath.Join(dir, datadir.FormerFile))

@@ -41,7 +41,8 @@ type Cluster struct {
 // can't list all Pods, ReplicaSets, ControllerRevisions and CronJobs.
 func (c Cluster) Read(ctx context.Context) (Images, error) {
 	if c.Host == "" || c.Port == "" {
-		return nil, errors.New("this is no pod of Kubernetes: KUBERNETES_SERVICE_HOST or its port is not set")
+		return nil, errors.New("not running in a Kubernetes pod: " +
+			"KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
 	}
 
 	ca, caErr := os.ReadFile(filepath.Join(c.AccountDir, "ca.crt"))
@@ -92,7 +93,7 @@ func (s apiServer) list(ctx context.Context, path string, images Images) error {
 		continueToken = next
 	}
 
-	return fmt.Errorf("there are more than %d pages", maxPages)
+	return fmt.Errorf("the API server returned more than %d pages", maxPages)
 }
 
 // page reads one page of a resource into images. It returns the continue token of the next page, or "" after the last.
@@ -115,8 +116,8 @@ func (s apiServer) page(ctx context.Context, path, continueToken string, images 
 	case http.StatusOK:
 		return images.readJSON(resp.Body)
 	case http.StatusForbidden:
-		return "", errors.New("the service account needs a ClusterRole with the verb list on this resource")
+		return "", errors.New("the service account needs a ClusterRole that allows it to list this resource")
 	default:
-		return "", fmt.Errorf("the API server answers %s", resp.Status)
+		return "", fmt.Errorf("the API server responded with %s", resp.Status)
 	}
 }

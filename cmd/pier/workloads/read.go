@@ -72,7 +72,7 @@ func Read(r io.Reader) (Images, error) {
 	input := bufio.NewReader(r)
 	start, err := input.Peek(input.Size())
 	if err != nil && err != io.EOF {
-		return nil, fmt.Errorf("read the list: %w", err)
+		return nil, fmt.Errorf("read the list of images: %w", err)
 	}
 
 	images := Images{}
@@ -107,7 +107,8 @@ func (images Images) readWords(r io.Reader) error {
 		word := words.Text()
 		if strings.HasSuffix(word, ":") || strings.ContainsAny(word, `{}"`) {
 			return errors.New(
-				"want names of images, or the output of `kubectl get -o json`; this looks like YAML or a message")
+				"want image references, or the output of `kubectl get -o json`; " +
+					"the input looks like YAML or an error message")
 		}
 
 		if err := images.add(word); err != nil {
@@ -115,7 +116,7 @@ func (images Images) readWords(r io.Reader) error {
 		}
 	}
 	if err := words.Err(); err != nil {
-		return fmt.Errorf("read the list: %w", err)
+		return fmt.Errorf("read the list of images: %w", err)
 	}
 
 	return nil
@@ -143,7 +144,7 @@ func (images Images) readJSON(r io.Reader) (continueToken string, err error) {
 		return "", errors.New("the JSON of the list is incomplete")
 	}
 	if err != nil {
-		return "", fmt.Errorf("read the list: %w", err)
+		return "", fmt.Errorf("read the list of images: %w", err)
 	}
 
 	return j.continueToken, nil
@@ -173,7 +174,7 @@ func (j *jsonReader) readToken() (json.Token, error) {
 
 	token, err := j.decoder.Token()
 	if err != nil && j.input.N == 0 {
-		return nil, fmt.Errorf("a value has more than %d bytes", maxToken)
+		return nil, fmt.Errorf("a JSON value has more than %d bytes", maxToken)
 	}
 
 	return token, err
@@ -196,7 +197,7 @@ func (j *jsonReader) readValue(first json.Token, parentKey, key string, depth in
 
 	case json.Delim:
 		if depth == maxDepth {
-			return fmt.Errorf("it is nested more than %d times", maxDepth)
+			return fmt.Errorf("the JSON is nested more than %d levels deep", maxDepth)
 		}
 		return j.readElements(token == '{', key, depth+1)
 	}
