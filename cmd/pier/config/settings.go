@@ -1,123 +1,201 @@
 package config
 
-// Sections returns all settings, the most common ones first. Each points to its field of c.
+// Sections defines all settings, grouped by topic and with the most common ones first. Each Setting points to its field
+// in c, so calling Set modifies c.
 func (c *Config) Sections() []Section {
-	a := &c.Access
 	return []Section{
-		{"Common", []Setting{
-			{"name", &c.Name, "name of this node"},
-			{"data-dir", &c.DataDir, "directory for all data of this node"},
-			{"listen", &c.Listen, "address for clients"},
-			{"tls", &a.TLS, "HTTPS with the cluster's own CA (auto) or certificates from an ACME server (acme)"},
-			{"hostnames", &a.Hostnames, "host names and addresses of the registry; its certificate covers them"},
-		}, "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
-			"ACME server must reach the nodes by each of the hostnames, on port 443 or on that of http-listen."},
+		c.commonSection(),
 		c.clusterSection(),
-		{"Storage", []Setting{
-			{"blob-dir", &c.BlobDir, "directory for blobs on another disk; by default they are in data-dir"},
-			{"replicas", optionalInt{&c.Replicas, &c.replicasGiven},
-				"initial number of nodes that store each blob; 0 means all"},
-			{"write-quorum", optionalInt{&c.WriteQuorum, &c.writeQuorumGiven},
-				"initial number of replicas that a push waits for; 0 means a majority"},
-			{"replication-rate", &c.ReplicationRate, "bytes per second to copy from other nodes; 0 means no limit"},
-			{"repair-delay", &c.RepairDelay, "time a node may be down before others copy its blobs"},
-			{"disk-reserve", &c.DiskReserve, "disk space to keep free, such as 5% or 10GiB; pushes fail below it"},
-			{"upload-ttl", &c.UploadTTL, "time after which an idle upload is deleted"},
-			{"blob-source", &c.BlobSource, "backup that supplies blobs if no node has them: a directory or s3://BUCKET/PATH"},
-			{"blob-source-identity", &c.BlobSourceKey, "file with the age identity for an encrypted blob-source"},
-		}, "The setting repair-delay has no effect while every node stores all blobs. If blob-dir is on another\n" +
-			"disk, disk-reserve applies to that disk, and the disk of data-dir keeps 5% free."},
+		c.storageSection(),
 		c.zoneSection(),
-		{"HTTPS", []Setting{
-			{"tls-cert", &a.TLSCert, "certificate file (PEM) instead of --tls; reloaded when it changes"},
-			{"tls-key", &a.TLSKey, "key file (PEM) for tls-cert"},
-			{"http-listen", &a.HTTPListen, "address that redirects HTTP to HTTPS and answers ACME servers"},
-			{"acme-directory", &a.ACMEDirectory, "URL of the ACME server; --tls acme accepts its terms of service"},
-			{"acme-email", &a.ACMEEmail, "contact address for the ACME server"},
-			{"acme-ca-file", &a.ACMECAFile, "CA certificates (PEM) to trust for the ACME server"},
-			{"public-url", &a.PublicURL, "URL of the registry for clients, without a path, if a proxy changes it"},
-			{"trusted-proxies", &a.TrustedProxies, "networks of trusted proxies, such as 10.0.0.0/8"},
-		}, "The X-Forwarded headers of trusted proxies count. Without them, all clients of a proxy share the limits\n" +
-			"for one address, and can log in only if the proxy runs on the node's machine. A push gets its last answer\n" +
-			"when its layers have been copied, perhaps after minutes, so let proxies wait: nginx gives up after 60 s\n" +
-			"without a longer `proxy_read_timeout`."},
-		{"Access", []Setting{
-			{"open", &a.Open, "let clients on other machines push and pull without a login until there is a user"},
-			{"admin-user", &a.AdminUser, "administrator to create if the registry never had a user"},
-			{"admin-password-file", &a.AdminPasswordFile, "file with the password of admin-user"},
-			{"tls-client-ca", &a.TLSClientCA, "CA certificates (PEM) for client certificates"},
-			{"insecure-http", &a.InsecureHTTP, "allow logins from other machines without TLS, which exposes passwords"},
-			{"token-ttl", &a.TokenTTL, "lifetime of access tokens; raise it if long pulls fail with 401"},
-			{"cors-origins", &a.CORSOrigins, "origins of web pages that may use /v2, such as https://ui.lan, or *"},
-			{"metrics-listen", &c.MetricsListen, "address that serves only /metrics and the probes, without TLS and logins"},
-			{"metrics-public", &a.MetricsPublic, "serve /metrics without a login"},
-			{"ui", &c.UI, "serve the web UI"},
-			{"control-socket", &c.ControlSocket, "accept commands from users who can access the data directory"},
-		}, "A registry that never had a user is closed if it listens beyond loopback, or has public-url or\n" +
-			"trusted-proxies. Each node with the setting open serves it to everyone.\n\n" +
-			"The common name of a client certificate is the user or robot, so the CAs must issue a name only to its\n" +
-			"owner. Without the control socket, set admin-user to create the first user."},
-		{"Mirror", []Setting{
-			{"mirror-listen", &c.MirrorListen, "address of a mirror of Docker Hub, for Docker before 24.0.8"},
-		}, "Other clients need no port of their own; see [Pull-through cache](mirror.md). The port has the same HTTPS and\n" +
-			"access control as listen, and serves only pulls."},
-		{"Limits", []Setting{
-			{"max-in-flight", &c.MaxInFlight, "requests served at once, without transfers of layers; 0 means up to 1024"},
-		}, "The limits for clients derive from the memory and the open files that the process may have.\n" +
-			"[Security](security.md#overload) lists them."},
-		{"Logs", []Setting{
-			{"log-level", &c.LogLevel, "debug, info, warn or error"},
-			{"log-format", &c.LogFormat, "text or json"},
-			{"access-log", &c.AccessLog, "log every request"},
-			{"audit-pulls", &c.AuditPulls, "record pulls in the audit log, not only changes and refused requests"},
-		}, ""},
+		c.httpsSection(),
+		c.accessSection(),
+		c.mirrorSection(),
+		c.limitsSection(),
+		c.logsSection(),
+	}
+}
+
+func (c *Config) commonSection() Section {
+	return Section{
+		Title: "Common",
+		Settings: []Setting{
+			{"name", &c.Name, "name of this node"},
+			{"data-dir", &c.DataDir, "directory in which this node stores its data"},
+			{"listen", &c.Listen, "address to listen on for clients"},
+			{"tls", &c.Access.TLS, "serve HTTPS, using the cluster's own CA (auto) or an ACME server (acme)"},
+			{"hostnames", &c.Access.Hostnames, "host names and IP addresses that the registry's certificate covers"},
+		},
+		Note: "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
+			"ACME server must be able to reach the nodes under each host name, on port 443 or on the\n" +
+			"`--http-listen` port.",
 	}
 }
 
 func (c *Config) clusterSection() Section {
-	return Section{"Cluster", []Setting{
-		{"join", &c.Join, "cluster addresses of other nodes, such as a:7000,b:7000; a name may have several"},
-		{"bootstrap-expect", &c.BootstrapExpect,
-			"number of nodes that form a new cluster at the first start, including this one"},
-		{"cluster-listen", &c.ClusterListen, "address for other nodes (TCP and UDP)"},
-		{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
-		{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
-		{"initial-secret-file", &c.InitialSecretFile, "file with a secret to copy to the data directory if that has none"},
-		{"max-voters", &c.MaxVoters, "maximum number of nodes that vote; non-voters also serve clients"},
-		{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
-	}, "Without cluster-advertise, other nodes use cluster-listen. Without cluster-secret-file, the secret is\n" +
-		"in cluster.secret in the data directory. `pier cluster secret rotate` replaces the file.\n\n" +
-		"Use initial-secret-file for a read-only file, such as a Secret of Kubernetes. After a rotation, put the\n" +
-		"new secret into that file too, since new nodes start with it."}
+	return Section{
+		Title: "Cluster",
+		Settings: []Setting{
+			{"join", &c.Join, "other nodes to join, such as a:7000,b:7000; a DNS name may list several nodes"},
+			{"bootstrap-expect", &c.BootstrapExpect,
+				"number of nodes, including this one, to wait for before forming a new cluster"},
+			{"cluster-listen", &c.ClusterListen, "address to listen on for other nodes (TCP and UDP)"},
+			{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
+			{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
+			{"initial-secret-file", &c.InitialSecretFile,
+				"file to copy the cluster secret from if the data directory has no secret yet"},
+			{"max-voters", &c.MaxVoters, "maximum number of voting nodes; the other nodes still serve clients"},
+			{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
+		},
+		Note: "If `--cluster-advertise` isn't set, other nodes connect to the `--cluster-listen` address. If\n" +
+			"`--cluster-secret-file` isn't set, the secret is stored in `cluster.secret` in the data directory.\n" +
+			"`pier cluster secret rotate` rewrites the secret file.\n\n" +
+			"Use `--initial-secret-file` if the file is read-only, as a Kubernetes Secret is. After a rotation, put\n" +
+			"the new secret into that file too, because new nodes start with it.",
+	}
+}
+
+func (c *Config) storageSection() Section {
+	return Section{
+		Title: "Storage",
+		Settings: []Setting{
+			{"blob-dir", &c.BlobDir, "directory for storing blobs on another disk, instead of in the data directory"},
+			{"replicas", optionalInt{&c.Replicas, &c.replicasGiven},
+				"initial number of nodes that store each blob; 0 means all"},
+			{"write-quorum", optionalInt{&c.WriteQuorum, &c.writeQuorumGiven},
+				"initial number of replicas that a push waits for; 0 means a majority"},
+			{"replication-rate", &c.ReplicationRate,
+				"maximum bytes per second to replicate from other nodes; 0 means no limit"},
+			{"repair-delay", &c.RepairDelay, "how long a node may be down before its blobs are replicated elsewhere"},
+			{"disk-reserve", &c.DiskReserve, "free disk space below which pushes are refused, such as 5% or 10GiB"},
+			{"upload-ttl", &c.UploadTTL, "time after which an idle upload is deleted"},
+			{"blob-source", &c.BlobSource,
+				"backup to fetch blobs from if no node has them: a directory or s3://BUCKET/PATH"},
+			{"blob-source-identity", &c.BlobSourceKey, "file with the age private key that decrypts --blob-source"},
+		},
+		Note: "`--repair-delay` has no effect while every node stores all blobs. If `--blob-dir` is on another disk,\n" +
+			"`--disk-reserve` applies to that disk, and Pier keeps 5% of the data directory's disk free.",
+	}
 }
 
 func (c *Config) zoneSection() Section {
-	return Section{"Zones", []Setting{
-		{"zone", &c.Zone, "rack, room or site of this node; copies and votes are spread over zones"},
-		{"capacity", &c.Capacity, "weight of this node when blobs are placed, such as 2TiB; 0 makes a cache"},
-		{"voter", &c.Voter, "let this node vote and lead; use --voter=false at a distant site"},
-	}, "A node without a zone is a zone of its own. The capacity is not a limit; auto is the size of the disk\n" +
-		"for blobs, less disk-reserve. A cache keeps only the blobs that its clients use."}
-}
-
-// Settings returns all settings.
-func (c *Config) Settings() []Setting {
-	var out []Setting
-	for _, s := range c.Sections() {
-		out = append(out, s.Settings...)
+	return Section{
+		Title: "Zones",
+		Settings: []Setting{
+			{"zone", &c.Zone, "rack, room or site of this node; replicas and voters are spread across zones"},
+			{"capacity", &c.Capacity, "weight of this node in blob placement, such as 2TiB; 0 makes it a cache node"},
+			{"voter", &c.Voter, "let this node vote and become the leader; use --voter=false at a distant site"},
+		},
+		Note: "A node without a zone counts as a zone of its own. The capacity is a weight, not a limit. `auto` means\n" +
+			"the size of the blob disk minus `--disk-reserve`. A cache node keeps only the blobs that its clients use.",
 	}
-	return out
 }
 
-// Shared returns the values of the settings that must be the same on all nodes, by name. Each node uses its own values,
-// and the leader's decide for the cluster.
+func (c *Config) httpsSection() Section {
+	a := &c.Access
+
+	return Section{
+		Title: "HTTPS",
+		Settings: []Setting{
+			{"tls-cert", &a.TLSCert, "certificate file (PEM) to use instead of --tls; reloaded when it changes"},
+			{"tls-key", &a.TLSKey, "private key file (PEM) for --tls-cert"},
+			{"http-listen", &a.HTTPListen, "address that redirects HTTP to HTTPS and answers ACME challenges"},
+			{"acme-directory", &a.ACMEDirectory, "URL of the ACME server; --tls acme accepts its terms of service"},
+			{"acme-email", &a.ACMEEmail, "contact email address for the ACME account"},
+			{"acme-ca-file", &a.ACMECAFile, "CA certificates (PEM) for verifying the ACME server"},
+			{"public-url", &a.PublicURL, "URL, without a path, at which clients reach the registry through a proxy"},
+			{"trusted-proxies", &a.TrustedProxies, "networks of trusted reverse proxies, such as 10.0.0.0/8"},
+		},
+		Note: "Pier honors the `X-Forwarded` headers of trusted proxies. If a proxy isn't trusted, all its clients\n" +
+			"share the limits for one address, and can log in only if the proxy runs on the node's machine.\n\n" +
+			"The last request of a push returns only after the layers have been replicated, which can take minutes.\n" +
+			"Give your proxy a long timeout: nginx gives up after 60 seconds unless you raise `proxy_read_timeout`.",
+	}
+}
+
+func (c *Config) accessSection() Section {
+	a := &c.Access
+
+	return Section{
+		Title: "Access",
+		Settings: []Setting{
+			{"open", &a.Open, "let other machines push and pull anonymously until the first user is added"},
+			{"admin-user", &a.AdminUser, "administrator to create if the registry has never had a user"},
+			{"admin-password-file", &a.AdminPasswordFile, "file with the password for --admin-user"},
+			{"tls-client-ca", &a.TLSClientCA, "CA certificates (PEM) for verifying client certificates"},
+			{"insecure-http", &a.InsecureHTTP, "allow logins from other machines without TLS, which exposes passwords"},
+			{"token-ttl", &a.TokenTTL, "lifetime of access tokens; raise it if long pulls fail with 401"},
+			{"cors-origins", &a.CORSOrigins, "web origins that may call the /v2 API, such as https://ui.lan, or *"},
+			{"metrics-listen", &c.MetricsListen,
+				"address that serves only /metrics and health probes, without TLS or authentication"},
+			{"metrics-public", &a.MetricsPublic, "serve /metrics without authentication"},
+			{"ui", &c.UI, "serve the web UI"},
+			{"control-socket", &c.ControlSocket, "accept commands from local users who can access the data directory"},
+		},
+		Note: "A registry that has never had a user still requires authentication if it listens on more than the\n" +
+			"loopback interface, or if `--public-url` or `--trusted-proxies` is set. Any node that runs with\n" +
+			"`--open` lets everyone use such a registry.\n\n" +
+			"The common name of a client certificate identifies the user or robot, so the CAs must issue each name\n" +
+			"only to its owner. If you disable the control socket, set `--admin-user` to create the first user.",
+	}
+}
+
+func (c *Config) mirrorSection() Section {
+	return Section{
+		Title: "Mirror",
+		Settings: []Setting{
+			{"mirror-listen", &c.MirrorListen,
+				"address that serves the pull-through cache of Docker Hub to Docker before 24.0.8"},
+		},
+		Note: "Other clients don't need a separate port; see [Pull-through cache](mirror.md). This port serves only\n" +
+			"pulls, with the same HTTPS and access control as `--listen`.",
+	}
+}
+
+func (c *Config) limitsSection() Section {
+	return Section{
+		Title: "Limits",
+		Settings: []Setting{
+			{"max-in-flight", &c.MaxInFlight,
+				"maximum concurrent requests, excluding layer transfers; 0 is automatic (up to 1024)"},
+		},
+		Note: "Pier derives its limits for clients from the memory and the number of open files that the process may\n" +
+			"use. [Security](security.md#overload) lists these limits.",
+	}
+}
+
+func (c *Config) logsSection() Section {
+	return Section{
+		Title: "Logs",
+		Settings: []Setting{
+			{"log-level", &c.LogLevel, "minimum level of log messages: debug, info, warn or error"},
+			{"log-format", &c.LogFormat, "format of log messages: text or json"},
+			{"access-log", &c.AccessLog, "log every request"},
+			{"audit-pulls", &c.AuditPulls, "record pulls in the audit log, not only changes and refused requests"},
+		},
+	}
+}
+
+// Settings returns the settings of all Sections as one list.
+func (c *Config) Settings() []Setting {
+	var settings []Setting
+	for _, section := range c.Sections() {
+		settings = append(settings, section.Settings...)
+	}
+
+	return settings
+}
+
+// Shared returns the values of the settings that should be the same on all nodes, keyed by name. `pier doctor` compares
+// them, because otherwise the cluster's behavior would depend on which node is the leader.
 func (c *Config) Shared() map[string]string {
-	out := make(map[string]string)
-	for _, s := range c.Settings() {
-		switch s.Name {
+	values := make(map[string]string)
+	for _, setting := range c.Settings() {
+		switch setting.Name {
 		case "replicas", "write-quorum", "max-voters", "repair-delay":
-			out[s.Name] = s.String()
+			values[setting.Name] = setting.String()
 		}
 	}
-	return out
+
+	return values
 }
