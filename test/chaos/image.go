@@ -74,7 +74,7 @@ var earlyRejections = []string{
 	"too few nodes have copies",
 	"disk of this node is full",
 	"has not joined its cluster yet",
-	"no node that holds this blob",
+	"no node that has this blob",
 }
 
 // indeterminate reports whether a failed request may still have taken effect, or may do so later.
