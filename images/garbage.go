@@ -63,7 +63,7 @@ func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, 
 		return Collected{}, err
 	}
 
-	if err := r.propose(ctx, caller, bulkCost, fsm.Purge{Repo: repo, Digest: d}); err != nil {
+	if _, err := r.submit(ctx, caller, fsm.Purge{Repo: repo, Digest: d}); err != nil {
 		return Collected{}, err
 	}
 
@@ -105,7 +105,7 @@ func (r *Repositories) sweepRound(ctx context.Context, caller Caller, sweep fsm.
 	sweep.Before = r.state.AppliedIndex() + 1
 
 	for {
-		result, err := r.proposeForResult(ctx, caller, bulkCost, sweep)
+		result, err := r.submit(ctx, caller, sweep)
 		if err != nil {
 			return err
 		}

@@ -160,17 +160,12 @@ func (s *shared) waitTurn(ctx context.Context, caller Caller, cost int64) (*limi
 
 // propose waits for the caller's turn, and then proposes a command.
 func (s *shared) propose(ctx context.Context, caller Caller, cost int64, cmd fsm.Command) error {
-	_, err := s.proposeForResult(ctx, caller, cost, cmd)
-	return err
-}
-
-// proposeForResult is like propose, but also returns the result of the command.
-func (s *shared) proposeForResult(ctx context.Context, caller Caller, cost int64, cmd fsm.Command) (fsm.Answer, error) {
 	turn, err := s.waitTurn(ctx, caller, cost)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer turn.Release()
 
-	return s.log.Propose(ctx, caller, cmd)
+	_, err = s.log.Propose(ctx, caller, cmd)
+	return err
 }

@@ -289,7 +289,13 @@ func (m *Manifests) store(
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 
-	result, err := m.proposeIfSpace(ctx, caller, cost, size, cmd)
+	turn, err := m.waitTurn(ctx, caller, cost)
+	if err != nil {
+		return fsm.PutManifestAnswer{}, err
+	}
+	defer turn.Release()
+
+	result, err := m.proposeIfSpace(ctx, caller, size, cmd)
 	if err != nil {
 		return fsm.PutManifestAnswer{}, err
 	}
@@ -310,14 +316,8 @@ func (m *Manifests) store(
 // have space for this manifest and all others in flight, so that the growing state can't use up the space that
 // deletions need.
 func (m *Manifests) proposeIfSpace(
-	ctx context.Context, caller Caller, cost, size int64, cmd fsm.Command,
+	ctx context.Context, caller Caller, size int64, cmd fsm.Command,
 ) (fsm.Answer, error) {
-	turn, err := m.waitTurn(ctx, caller, cost)
-	if err != nil {
-		return nil, err
-	}
-	defer turn.Release()
-
 	inFlight := m.storing.Add(size)
 	defer m.storing.Add(-size)
 

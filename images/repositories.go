@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 // Mirrors knows which repositories belong to an upstream. Package mirror implements it.
@@ -23,11 +24,35 @@ type Repositories struct {
 	*shared
 	manifests *Manifests
 	mirrors   Mirrors
+
+	// turns is separate from the queue of pushes, so that slow deletions can't stall pushes, and a client that pushes
+	// all the time still gets to change its tags.
+	turns limits.Pool
 }
+
+// maxBulkChanges is how many commands of Repositories may be in the Raft queue at a time. Each can touch thousands of
+// tags, and delays all other changes while it is applied.
+const maxBulkChanges = 2
 
 // NewRepositories returns the Repositories of a node. It is separate from New because mirrors depends on Images.
 func NewRepositories(images *Images, mirrors Mirrors) *Repositories {
-	return &Repositories{shared: images.Manifests.shared, manifests: images.Manifests, mirrors: mirrors}
+	return &Repositories{
+		shared:    images.Manifests.shared,
+		manifests: images.Manifests,
+		mirrors:   mirrors,
+		turns:     limits.Pool{Size: maxBulkChanges, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
+}
+
+// submit waits for the caller's turn, and then proposes a command.
+func (r *Repositories) submit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Answer, error) {
+	turn, err := r.turns.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer turn.Release()
+
+	return r.log.Propose(ctx, caller, cmd)
 }
 
 // Stranded lists a few images that can't be pulled after a change, because they lack layers that only their former
@@ -58,7 +83,7 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.R
 	}
 
 	rename := fsm.RenameRepository{Repo: from, To: to, Force: caller.Rights.MayAdmin(from)}
-	if err := r.propose(ctx, caller, bulkCost, rename); err != nil {
+	if _, err := r.submit(ctx, caller, rename); err != nil {
 		return nil, err
 	}
 	return r.stranded(to), nil
@@ -67,5 +92,6 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.R
 // Delete moves a repository to the trash. It returns fsm.ErrNameUnknown, or fsm.ErrDeletesImmutable if the repository
 // has immutable tags and the caller is not its administrator.
 func (r *Repositories) Delete(ctx context.Context, caller Caller, repo fsm.Repo) error {
-	return r.propose(ctx, caller, bulkCost, fsm.DeleteRepository{Repo: repo, Force: caller.Rights.MayAdmin(repo)})
+	_, err := r.submit(ctx, caller, fsm.DeleteRepository{Repo: repo, Force: caller.Rights.MayAdmin(repo)})
+	return err
 }

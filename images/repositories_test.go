@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -137,5 +139,35 @@ func TestPurgeReportsSharedLayers(t *testing.T) {
 		r.expect(slices.Contains(collected.Shared, artifact.Manifest.Layers[0].Digest), true)
 		r.expect(collected.SharedInRepo, "[]")
 		r.expect(collected.Freed, 0)
+	})
+}
+
+// A deletion can wait for a slow member, and pushes must not queue up behind it.
+func TestDeletionDoesNotHoldUpPushes(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.push("old")
+
+		// Replacing the log also replaces the node's Images.
+		node := r.Nodes[0]
+		log := node.BlockLog()
+		r.all = node.Images
+		r.repos = images.NewRepositories(node.Images, node.Mirror)
+
+		var running sync.WaitGroup
+		running.Go(func() { _ = r.repos.Delete(ctx, r.caller, "app") })
+		synctest.Wait()
+
+		running.Go(func() {
+			push := images.Push{MediaType: fsm.TypeOCIIndex, Body: image.Index{}.Build().Body}
+			_, _ = r.all.Manifests.Put(ctx, r.caller, images.Reference{Repo: "other", Tag: "new"}, push)
+		})
+		synctest.Wait()
+
+		if proposed := log.Came.Load(); proposed != 2 {
+			t.Errorf("%d commands have reached the log, want the deletion and the push", proposed)
+		}
+
+		close(log.Open)
+		running.Wait()
 	})
 }

@@ -70,7 +70,7 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 // delete immutable tags.
 func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt) (int, error) {
 	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Rights.MayAdmin(repo)}
-	result, err := r.proposeForResult(ctx, caller, bulkCost, deletion)
+	result, err := r.submit(ctx, caller, deletion)
 	if err != nil {
 		return 0, err
 	}

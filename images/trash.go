@@ -22,7 +22,7 @@ func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.
 		return nil, err
 	}
 
-	if err := r.propose(ctx, caller, bulkCost, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
+	if _, err := r.submit(ctx, caller, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
 		return nil, err
 	}
 	return r.stranded(as), nil
@@ -69,7 +69,13 @@ func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, resto
 	}
 
 	restore.Body = body
-	_, err = r.manifests.proposeIfSpace(ctx, caller, bulkCost, int64(len(body)), restore)
+	turn, err := r.turns.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return err
+	}
+	defer turn.Release()
+
+	_, err = r.manifests.proposeIfSpace(ctx, caller, int64(len(body)), restore)
 	return err
 }
 
