@@ -138,6 +138,7 @@ type copier struct {
 	platforms  []string // If this is empty, all platforms are copied.
 	dryRun     bool
 	isBundle   bool
+	unlimited  bool // If this is set, maxImages doesn't apply.
 	imageSlots *semaphore.Weighted
 
 	// Both callbacks may be nil, and are called with mu held.

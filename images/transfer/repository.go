@@ -87,7 +87,7 @@ func (r *repository) list(ctx context.Context) error {
 		}
 
 		result.Images += r.imageCount()
-		if result.Images > maxImages {
+		if result.Images > maxImages && !r.unlimited {
 			r.stop(fmt.Errorf("the source has more than %d tags; select some of them with a pattern", maxImages))
 		}
 	})

@@ -46,6 +46,8 @@ type SyncOptions struct {
 	DryRun bool
 	// Concurrency is how many images are copied at a time. The default is 8.
 	Concurrency int
+	// Unlimited lifts the limit of a million tags, which protects against sources that aren't trusted.
+	Unlimited bool
 
 	// Progress is called after each step, and Finished with each Outcome. Only one call runs at a time, and both may be
 	// nil.
@@ -65,7 +67,7 @@ type Outcome struct {
 
 // Sync copies the images in all repositories of a source, and their referrers, to a destination that obtains blobs by
 // itself. Images that fail are listed in the result, which counts no blobs or bytes. Sync returns an error if the
-// repositories can't be listed, if they have more than a million tags, or if ctx ends.
+// repositories can't be listed, if they have more than a million tags and Unlimited isn't set, or if ctx ends.
 func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOptions) (Result, error) {
 	var selection Selection
 	for _, tags := range o.Tags {
@@ -78,6 +80,7 @@ func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOp
 		selection:  selection,
 		platforms:  o.Platforms,
 		dryRun:     o.DryRun,
+		unlimited:  o.Unlimited,
 		imageSlots: semaphore.NewWeighted(int64(cmp.Or(o.Concurrency, imagesAtOnce))),
 		onProgress: o.Progress,
 		onFinished: o.Finished,

@@ -91,7 +91,8 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 	defer abort(nil)
 
 	b := &layoutBuilder{run: r, state: state, repo: name, abort: abort, entries: make(map[string]v1.Descriptor)}
-	if _, err := transfer.Sync(ctx, b, b, transfer.SyncOptions{Concurrency: 1, Finished: b.checkOutcome}); err != nil {
+	options := transfer.SyncOptions{Concurrency: 1, Unlimited: true, Finished: b.checkOutcome}
+	if _, err := transfer.Sync(ctx, b, b, options); err != nil {
 		return nil, err
 	}
 
