@@ -97,6 +97,10 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 			layer, layer)
 	}
 
+	for _, image := range point.NotInLayouts {
+		o.warn("the OCI layouts lack " + image + "; this affects other tools that read the backup, but not a full restore")
+	}
+
 	isComplete := len(point.Missing) == 0
 	if isComplete {
 		if err := client.FinishBackup.Run(cmd.Context(), o.client(), client.None{}); err != nil {

@@ -52,6 +52,8 @@ type run struct {
 	concurrency int
 	// existing maps the path of each blob file that the target had at the start to its size.
 	existing map[string]int64
+	// notInLayouts names the images that were left out of the OCI layouts.
+	notInLayouts []string
 
 	// mu guards point and listed while blobs are being copied.
 	mu    sync.Mutex
@@ -108,6 +110,9 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 	if err != nil {
 		return Point{}, err
 	}
+
+	// This list isn't saved in the summary, because the next backup replaces the layouts.
+	r.point.NotInLayouts = slices.Sorted(slices.Values(r.notInLayouts))
 
 	return r.point, write(ctx, t, r.point.file(summaryFile), summary)
 }

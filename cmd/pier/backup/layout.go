@@ -92,8 +92,13 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 
 	b := &layoutBuilder{run: r, state: state, repo: name, abort: abort, entries: make(map[string]v1.Descriptor)}
 	options := transfer.SyncOptions{Concurrency: 1, Unlimited: true, Finished: b.checkOutcome}
-	if _, err := transfer.Sync(ctx, b, b, options); err != nil {
+	result, err := transfer.Sync(ctx, b, b, options)
+	if err != nil {
 		return nil, err
+	}
+
+	for _, failure := range result.Failures {
+		r.notInLayouts = append(r.notInLayouts, failure.Image)
 	}
 
 	index := v1.Index{

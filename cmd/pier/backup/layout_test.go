@@ -67,6 +67,9 @@ func TestDeepManifests(t *testing.T) {
 	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.listed) != inspect.MaxDepth+1 {
 		t.Errorf("it has %d manifests: %v", len(r.listed), err)
 	}
+	if got := strings.Join(r.notInLayouts, " "); got != "a:1" {
+		t.Errorf("reported %q as left out, want a:1", got)
+	}
 }
 
 // An index may list a signature that was deleted. Another repository with the same index keeps it.

@@ -128,6 +128,9 @@ type Point struct {
 	NewBytes int64 `json:"new_bytes"`
 	// Missing lists the layers and manifests that images refer to, but that no node could supply.
 	Missing []digest.Digest `json:"missing,omitempty"`
+	// NotInLayouts names the images that the OCI layouts lack, for example because they are nested too deeply. Restores
+	// don't use the layouts. Only Target.Run sets this field.
+	NotInLayouts []string `json:"not_in_layouts,omitempty"`
 	// Damaged reports that the summary file is corrupt, so that only Time is known. The backup itself may be intact.
 	Damaged bool `json:"damaged,omitempty"`
 }
