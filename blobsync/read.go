@@ -140,6 +140,10 @@ func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
 
 // Read implements io.Reader. It returns ErrNoHolder if no reachable node has the rest of the blob.
 func (r *Reader) Read(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+
 	part, size, err := r.part(int64(len(p)))
 	if err != nil {
 		return 0, err

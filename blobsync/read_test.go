@@ -261,3 +261,12 @@ func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
 		}
 	})
 }
+
+func TestReadIntoEmptyBuffer(t *testing.T) {
+	r := &Reader{from: removedFile{}} // Any access to the content fails.
+	r.blob.Size = 1
+
+	if n, err := r.Read(nil); n != 0 || err != nil {
+		t.Errorf("Read(nil) = %d, %v; want 0, nil", n, err)
+	}
+}
