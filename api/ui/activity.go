@@ -141,12 +141,13 @@ const maxEventTags = 20
 func mergeTags(before, after []string) []string {
 	var out []string
 	for _, tag := range slices.Concat(before, after) {
+		if slices.Contains(out, tag) {
+			continue
+		}
 		if len(out) == maxEventTags {
 			return append(out, "…")
 		}
-		if !slices.Contains(out, tag) {
-			out = append(out, tag)
-		}
+		out = append(out, tag)
 	}
 	return out
 }

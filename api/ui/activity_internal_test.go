@@ -2,6 +2,8 @@ package ui
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -34,5 +36,21 @@ func TestEvents(t *testing.T) {
 	}
 	if events, _ := eventsOf(lines); len(events) != 0 {
 		t.Errorf("more events: %+v", events)
+	}
+}
+
+func TestMergeTagsMarksOnlyOmittedTags(t *testing.T) {
+	var full []string
+	for i := range maxEventTags {
+		full = append(full, strconv.Itoa(i))
+	}
+
+	if got := mergeTags(full, full); !slices.Equal(got, full) {
+		t.Errorf("with duplicates: got %q, want %q", got, full)
+	}
+
+	want := slices.Concat(full, []string{"…"})
+	if got := mergeTags(full, []string{"new"}); !slices.Equal(got, want) {
+		t.Errorf("with a new tag: got %q, want %q", got, want)
 	}
 }
