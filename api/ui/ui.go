@@ -312,8 +312,12 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *access.Session, err
 		status = http.StatusNotFound
 	}
 
+	// Unknown webhooks and upstreams share their error code with repositories, so the path tells them apart.
+	isSettingsPage := strings.HasPrefix(r.URL.Path, "/-/webhook") || strings.HasPrefix(r.URL.Path, "/-/upstream")
+	isAboutImage := !isSettingsPage && !errors.Is(err, fsm.ErrPrincipalUnknown)
+
 	return p.write(w, r, status, s, html.Failure{
-		Missing: status == http.StatusNotFound && !errors.Is(err, fsm.ErrPrincipalUnknown),
+		Missing: status == http.StatusNotFound && isAboutImage,
 		Change:  r.Method == http.MethodPost,
 		Message: response.Message,
 		Request: info.ID,

@@ -15,6 +15,8 @@ func TestUpstreamPages(t *testing.T) {
 		f.User("alice", "push:hub/**")
 		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
 		f.See(n, "/", 200, alice, "docker push", "!/-/upstream")
+		f.See(n, "/-/upstream?name=unknown", 404, root, "!There is no such image")
+		f.See(n, "/-/webhook?name=unknown", 404, root, "such webhook", "!There is no such image")
 
 		const name, secret = "127.0.0.1:1", "tangerine"
 		form := []string{"name=http://" + name, "as=hub", "user=acme", "password=" + secret}
