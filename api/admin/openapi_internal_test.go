@@ -48,20 +48,20 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 // object is a JSON object. Its keys are encoded in sorted order, so the document is always the same.
 type object = map[string]any
 
-// rightTexts says what each right of a call needs.
+// rightTexts describes the permission that a call requires.
 var rightTexts = map[client.Right]string{
-	client.Admin:           "Needs the right admin on `**`.",
-	client.AdminUnlessOpen: "Needs the right admin on `**`, and nothing while access control is off.",
-	client.MayReadStatus:   "Needs the right monitor or backup on `**`, and nothing while access control is off.",
-	client.MayMonitor:      "Needs the right monitor on `**`.",
-	client.MayBackUp:       "Needs the right backup on `**`.",
-	client.Public:          "Needs no login.",
-	client.LoggedIn:        "Needs a login if access control is on.",
-	client.OwnAccount:      "Needs a user that has logged in with a password or at a provider.",
-	client.MayPull:         "Needs the right pull on the repository.",
-	client.MayPush:         "Needs the right push on the repository.",
-	client.MayDelete:       "Needs the right delete on the repository.",
-	client.MayAdmin:        "Needs the right admin on the repository, or on `**` if the request names none.",
+	client.Admin:           "Needs the `admin` permission on `**`.",
+	client.AdminUnlessOpen: "Needs the `admin` permission on `**`, unless access control is off.",
+	client.MayReadStatus:   "Needs the `monitor` or `backup` permission on `**`, unless access control is off.",
+	client.MayMonitor:      "Needs the `monitor` permission on `**`.",
+	client.MayBackUp:       "Needs the `backup` permission on `**`.",
+	client.Public:          "Needs no authentication.",
+	client.LoggedIn:        "Needs authentication if access control is on.",
+	client.OwnAccount:      "Needs a user who has logged in with a password or through an identity provider.",
+	client.MayPull:         "Needs the `pull` permission on the repository.",
+	client.MayPush:         "Needs the `push` permission on the repository.",
+	client.MayDelete:       "Needs the `delete` permission on the repository.",
+	client.MayAdmin:        "Needs the `admin` permission on the repository, or on `**` if the request names no repository.",
 }
 
 // generator builds the OpenAPI document.
@@ -140,15 +140,15 @@ func (g *generator) document() object {
 		"openapi": "3.1.0",
 		"info": object{
 			"title": "Pier admin API", "version": "1",
-			"description": "Every node answers every call. A GET changes nothing, and has its request in the query. " +
-				"A POST has a JSON body. Unknown fields and parameters are refused. Answers may get more fields.",
+			"description": "Every node serves every call. A GET changes nothing, and has its request in the query. " +
+				"A POST has a JSON body. Unknown fields and parameters are rejected. Responses may gain more fields.",
 		},
 		"servers":  []object{{"url": client.Prefix}},
 		"security": []object{{"basic": []string{}}, {"bearer": []string{}}},
 		"paths":    paths,
 		"components": object{
 			"responses": object{"Refusal": object{
-				"description": "The call was refused or has failed.",
+				"description": "The call was rejected or has failed.",
 				"content":     content("application/json", g.schema(reflect.TypeFor[apierr.Body](), true)),
 			}},
 			"schemas": g.schemas,
@@ -206,7 +206,7 @@ func (g *generator) declaredOperation(e route) object {
 	if e.method == http.MethodGet {
 		parameters = g.query(handle.In(2))
 	} else if e.right >= client.MayPull {
-		const text = "The repository that the body names. The node checks the right before it reads the body."
+		const text = "The repository that the body names. The node checks permissions before it reads the body."
 		parameters = []object{parameter("repository", "query", text, object{"type": "string"})}
 	}
 	answer := object{"content": content("application/json", g.schema(handle.Out(0), true))}

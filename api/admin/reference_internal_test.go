@@ -15,7 +15,8 @@ const referenceHead = `# API reference
 <!-- Generated from api/admin/openapi.json by: go test ./api/admin -run OpenAPI -update -->
 
 All paths are below ` + "`/api/v1`" + `. [Admin API](api.md) shows how to log in and make a call.
-A refusal is an [ErrorBody](#errorbody). A request may leave out any field. An answer always has the fields in **bold**.
+An error response is an [ErrorBody](#errorbody). A request may omit any field.
+A response always has the fields in **bold**.
 `
 
 // apiSchema has the parts of a JSON Schema that the reference shows.
@@ -76,7 +77,7 @@ func (op apiOperation) String() string {
 	if op.RequestBody != nil {
 		text += item("body", op.RequestBody, "")
 	}
-	return text + item("answer", op.Responses["200"], "")
+	return text + item("response", op.Responses["200"], "")
 }
 
 func item(name string, typ fmt.Stringer, description string) string {
