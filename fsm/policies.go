@@ -175,26 +175,40 @@ func (p Policy) matches(name Repo) bool {
 	return string(name) == p.Pattern
 }
 
-// policiesOf returns the policies that match a repository, most specific first. It skips records that can't be decoded.
-func policiesOf(tx *bolt.Tx, name Repo) []PolicyUse {
+// policiesOf returns the policies that match a repository, most specific first. It fails if a record is damaged.
+func policiesOf(tx *bolt.Tx, name Repo) ([]PolicyUse, error) {
 	if !hasPrefix(tx, bucketPolicies, nil) {
-		return nil
+		return nil, nil
 	}
 
 	var policies []PolicyUse
 	for _, candidate := range patternsOf(name) {
 		policy, found, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
-		if found && err == nil {
+		if err != nil {
+			return nil, err
+		}
+		if found {
 			policies = append(policies, policy)
 		}
 	}
 
+	return policies, nil
+}
+
+// policiesOf returns the matching policies while a command is applied. A damaged record stops the node, which would
+// otherwise ignore that policy and diverge from the other nodes.
+func (w *writer) policiesOf(name Repo) []PolicyUse {
+	policies, err := policiesOf(w.tx, name)
+	w.noteError(err)
 	return policies
 }
 
 // policyOf returns the effective rules for a repository, merged from all matching policies. Pattern and Quota aren't
 // set.
-func policyOf(tx *bolt.Tx, r Repo) Policy { return merge(policiesOf(tx, r)) }
+func policyOf(tx *bolt.Tx, name Repo) (Policy, error) {
+	policies, err := policiesOf(tx, name)
+	return merge(policies), err
+}
 
 // merge combines policies, which must be sorted most specific first, into the effective rules. It also modifies the
 // slice by clearing each rule that a more specific policy overrides, so that the slice shows where each effective rule
@@ -243,7 +257,7 @@ func (p *Policy) clearOverridden(specific Policy) {
 // the rules for each of thousands of tags, and a name can match more than a hundred patterns.
 func (c *change) policyOf(name Repo) Policy {
 	if c.rules.index != c.index || c.rules.repo != name {
-		c.rules = cachedRules{index: c.index, repo: name, policy: policyOf(c.tx, name)}
+		c.rules = cachedRules{index: c.index, repo: name, policy: merge(c.policiesOf(name))}
 	}
 
 	return c.rules.policy

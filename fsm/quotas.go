@@ -41,7 +41,7 @@ func (q quotas) checkNewTags(name Repo, repo repoID, tags []Tag) error {
 		return nil
 	}
 
-	return checkQuotas(q.tx, name, size)
+	return q.check(name, size)
 }
 
 // checkNewBlob returns ErrQuota if adding a blob to a repository would exceed a quota. A blob that is already in the
@@ -56,18 +56,18 @@ func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
 		return nil
 	}
 
-	return checkQuotas(q.tx, name, size+entrySize)
+	return q.check(name, size+entrySize)
 }
 
 // appliesTo reports whether any quota applies to a repository.
 func (q quotas) appliesTo(name Repo) bool {
 	hasQuota := func(policy PolicyUse) bool { return policy.Quota > 0 }
-	return q.hasPolicies && slices.ContainsFunc(policiesOf(q.tx, name), hasQuota)
+	return q.hasPolicies && slices.ContainsFunc(q.policiesOf(name), hasQuota)
 }
 
-// checkQuotas returns ErrQuota if adding size bytes to a repository would exceed a quota.
-func checkQuotas(tx *bolt.Tx, name Repo, size int64) error {
-	for _, policy := range policiesOf(tx, name) {
+// check returns ErrQuota if adding size bytes to a repository would exceed a quota.
+func (q quotas) check(name Repo, size int64) error {
+	for _, policy := range q.policiesOf(name) {
 		if policy.Quota > 0 && policy.Used+size > policy.Quota {
 			return ErrQuota
 		}
@@ -81,7 +81,12 @@ func checkQuotas(tx *bolt.Tx, name Repo, size int64) error {
 // true.
 func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) int64) error {
 	return s.view(func(tx *bolt.Tx) error {
-		for _, policy := range policiesOf(tx, name) {
+		policies, err := policiesOf(tx, name)
+		if err != nil {
+			return err
+		}
+
+		for _, policy := range policies {
 			if policy.Quota > 0 && policy.Used+uploading(policy.matches)+entrySize > policy.Quota {
 				return ErrQuota
 			}
@@ -106,7 +111,7 @@ func (q quotas) addUsage(name Repo, delta int64) {
 		return
 	}
 
-	for _, policy := range policiesOf(q.tx, name) {
+	for _, policy := range q.policiesOf(name) {
 		policy.Used += delta
 		q.putRecord(bucketPolicies, []byte(policy.Pattern), &policy)
 	}
@@ -117,7 +122,7 @@ func (q quotas) addUsage(name Repo, delta int64) {
 func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
 	rec := c.repo(repo)
 
-	for _, policy := range policiesOf(c.tx, newName) {
+	for _, policy := range c.policiesOf(newName) {
 		wouldExceed := policy.Quota > 0 && policy.Used+rec.used() > policy.Quota
 		if wouldExceed && !policy.matches(rec.Name) {
 			return ErrQuota

@@ -79,7 +79,12 @@ func (s *State) References(name Repo, parsed Parsed) (References, error) {
 		var refs References
 		repo := findRepo(tx, name)
 
-		missing := missingReferences(tx, repo, required(parsed, policyOf(tx, name)), false)
+		policy, err := policyOf(tx, name)
+		if err != nil {
+			return refs, err
+		}
+
+		missing := missingReferences(tx, repo, required(parsed, policy), false)
 		if len(missing) > 0 {
 			return refs, &MissingError{Digests: missing}
 		}

@@ -110,7 +110,11 @@ func (s *State) EndsSoon(name Repo, d digest.Digest, isBlob bool) (bool, error) 
 
 		hours := uint32(uploadLease)
 		if !isBlob {
-			hours = policyOf(tx, name).untagged()
+			policy, err := policyOf(tx, name)
+			if err != nil {
+				return false, err
+			}
+			hours = policy.untagged()
 		}
 
 		return endsSoon(tx, it, readHour(tx)+hours/2), nil

@@ -1,0 +1,32 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	bolt "go.etcd.io/bbolt"
+)
+
+// The other nodes refuse the blob because of the quota, so this node must not store it.
+func TestDamagedPolicyStopsTheNode(t *testing.T) {
+	s, fatal := stopping(t, filepath.Join(t.TempDir(), "state.db"))
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "app", Quota: 1}})
+
+	err := s.db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketPolicies).Put([]byte("app"), []byte("damaged"))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	data, err := Encode(CommandID{}, LinkBlob{Repo: "app", Digest: blobDigest(1), Size: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Data: data})
+
+	if *fatal == nil {
+		t.Error("the node has applied a command without the policy")
+	}
+}
