@@ -17,7 +17,6 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/inspect"
 	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/units"
@@ -200,24 +199,7 @@ func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	}
 
 	e.Previous = ""
-	return e, !r.revealsOldDigest(e)
-}
-
-// revealsOldDigest reports whether an event could give away the digest of an image that was replaced or deleted.
-func (r *eventReader) revealsOldDigest(e fsm.Event) bool {
-	switch {
-	case inspect.IsAttachmentTag(e.Tag) && e.Type == fsm.EventTagDeleted:
-		return true // The name of an attachment's tag contains the digest of its image.
-	case e.Digest == "":
-		return false
-	case e.Subject != "" && !r.state.IsTagged(e.Repo, e.Subject):
-		return true
-	case e.Tag == "":
-		// The event is about a referrer, which has no tag and is visible for as long as it exists.
-		_, err := r.state.StatManifest(e.Repo, e.Digest)
-		return err != nil
-	}
-	return !r.state.IsTagged(e.Repo, e.Digest)
+	return e, !images.RevealsOldDigest(r.state, e)
 }
 
 func (es events) list(ctx context.Context, s *access.Session, in client.EventsRequest) (client.Events, error) {

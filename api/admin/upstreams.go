@@ -156,18 +156,12 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 		return mirror.Upstream{}, mirror.ErrUnknown
 	}
 
-	upstream, err := old.WithSettings(in.Name, in.Settings, in.Password)
+	changed, err := old.WithSettings(in.Name, in.Settings, in.Password)
 	if err != nil {
 		return mirror.Upstream{}, err
 	}
 
-	if isNew || upstream.URL != old.URL || upstream.Offline {
-		upstream, err = us.mirror.Complete(ctx, upstream)
-		if err != nil {
-			return mirror.Upstream{}, err
-		}
-	}
-	return upstream, us.mirror.Check(upstream)
+	return us.mirror.Prepare(ctx, old, changed)
 }
 
 // put returns a handler that adds an upstream if isNew is true, and changes an existing upstream otherwise.
@@ -224,8 +218,7 @@ func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (client.Ups
 		return client.UpstreamChange{}, err
 	}
 
-	// Clear the generation, so that the test doesn't affect the recorded health of the stored upstream.
-	upstream.Generation = 0
+	upstream = upstream.Draft()
 
 	response, err := us.inspect(ctx, upstream)
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 
 // Policy holds the combined policy rules that apply to a repository. See client.Policy for the meaning of each rule.
 type Policy struct {
+	// Deletes is set if the policy has a retention rule, and therefore deletes old tags.
+	Deletes bool
 	// Immutable holds the patterns of immutable tags.
 	Immutable []string
 
@@ -29,11 +31,6 @@ type Policy struct {
 type Quota struct {
 	Pattern     string
 	Used, Limit int64
-}
-
-// Deletes reports whether the policy has a retention rule, and therefore deletes old tags.
-func (p Policy) Deletes() bool {
-	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed > 0 || len(p.KeepTags) > 0
 }
 
 // PolicyRow is a row on the Policies page, with the rules that are set for one repository pattern.

@@ -6,7 +6,6 @@ import (
 	"io"
 	"mime"
 	"net/http"
-	"path"
 	"strconv"
 	"strings"
 
@@ -55,8 +54,7 @@ func (im imageViews) artifact(
 // fileName returns the name under which a layer is listed and downloaded: its title annotation without any directories,
 // or else its short digest.
 func fileName(layer fsm.Descriptor) string {
-	title := strings.ReplaceAll(layer.Annotations["org.opencontainers.image.title"], `\`, "/")
-	if name := strings.Trim(path.Base(title), "./"); name != "" {
+	if name := inspect.FileName(layer); name != "" {
 		return apierr.OneLine(name)
 	}
 

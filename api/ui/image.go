@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -140,7 +139,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	}
 
 	if page.Platform == "" {
-		page.Type = cmp.Or(selected.Manifest.ArtifactType, selected.Manifest.Config.MediaType, info.MediaType)
+		page.Type = selected.Manifest.Type(info.MediaType)
 	}
 }
 
@@ -168,15 +167,11 @@ func (im imageViews) compareWithPrevious(page *html.Image, ref reference, d dige
 		return
 	}
 
-	manifest := im.inspector.Manifest(ref.repo, replaced, inspect.MaxShownManifest)
-	oldLayers := make(map[string]bool)
-	for _, layer := range im.inspector.Select(ref.repo, manifest, page.Platform).Manifest.Layers {
-		oldLayers[layer.Digest.String()] = true
-	}
+	oldLayers := im.inspector.LayerSet(ref.repo, replaced, page.Platform)
 
 	previous := html.Previous{Reference: im.referenceTo(ref.repo, replaced)}
 	for i, layer := range page.Layers {
-		if oldLayers[layer.Digest] {
+		if oldLayers[digest.Digest(layer.Digest)] {
 			page.Layers[i].Known = true
 			previous.Same += layer.Bytes
 		} else {

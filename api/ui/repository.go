@@ -220,6 +220,7 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	}
 
 	view := html.Policy{
+		Deletes:       rules.HasRetention(),
 		Immutable:     rules.Immutable,
 		KeepLast:      rules.KeepLast,
 		KeepVersions:  rules.KeepVersions,

@@ -109,3 +109,15 @@ func (s BuildStep) instruction() string {
 	}
 	return strings.Replace(text, "RUN /bin/sh -c ", "RUN ", 1)
 }
+
+// LayerSet returns the layers of a stored image. For an index, it uses the platform that Select chooses.
+func (r *Reader) LayerSet(repo fsm.Repo, d digest.Digest, platform string) map[digest.Digest]bool {
+	selected := r.Select(repo, r.Manifest(repo, d, MaxShownManifest), platform)
+
+	layers := make(map[digest.Digest]bool)
+	for _, layer := range selected.Manifest.Layers {
+		layers[layer.Digest] = true
+	}
+
+	return layers
+}

@@ -2,7 +2,9 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"path"
 	"slices"
 	"strings"
 
@@ -111,4 +113,17 @@ func (e Entry) IsAttestation() bool {
 // IsPlatform reports whether the entry is the image for a platform, rather than an attestation or another artifact.
 func (e Entry) IsPlatform() bool {
 	return e.Platform.IsKnown() && !e.IsAttestation()
+}
+
+// Type returns the most specific media type that describes an artifact: its artifactType, the type of its
+// configuration, or else mediaType, which is that of the manifest itself.
+func (m Manifest) Type(mediaType string) string {
+	return cmp.Or(m.ArtifactType, m.Config.MediaType, mediaType)
+}
+
+// FileName returns the name that the author of an artifact has given to a layer, without any directories. It is empty
+// if the layer has no usable title.
+func FileName(layer fsm.Descriptor) string {
+	title := strings.ReplaceAll(layer.Annotations[v1.AnnotationTitle], `\`, "/")
+	return strings.Trim(path.Base(title), "./")
 }

@@ -50,6 +50,29 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	return u, nil
 }
 
+// Prepare makes the changed settings of an upstream ready for Put. It completes them if the upstream is new or has a
+// new address, and then validates them. It returns the errors of Complete and Check.
+func (m *Mirror) Prepare(ctx context.Context, old, changed Upstream) (Upstream, error) {
+	isNew := old.Generation == 0
+	if !isNew && changed.URL == old.URL && !changed.Offline {
+		return changed, m.Check(changed)
+	}
+
+	completed, err := m.Complete(ctx, changed)
+	if err != nil {
+		return Upstream{}, err
+	}
+
+	return completed, m.Check(completed)
+}
+
+// Draft returns the same settings as an upstream that isn't stored. Testing a draft leaves the recorded health and the
+// backoff of the stored upstream alone.
+func (u Upstream) Draft() Upstream {
+	u.Generation = 0
+	return u
+}
+
 // Test checks that an upstream responds and accepts its credentials, and returns how long that took. The settings need
 // not be stored. If they are, the result also updates the upstream's health on this node. Test fails with a
 // *remote.Error.

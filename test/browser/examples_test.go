@@ -57,7 +57,7 @@ func examples() []example {
 			}},
 			Policy: html.Policy{
 				Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
-				KeepVersions: 10, SparseIndexes: true,
+				Deletes: true, KeepVersions: 10, SparseIndexes: true,
 				Quotas: []html.Quota{{Pattern: "platform/**", Used: 9 << 30, Limit: 50 << 30}},
 			},
 		}, nil},
