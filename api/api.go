@@ -41,8 +41,8 @@ type Config struct {
 	// them, and further requests have to wait. If it is 0, it is derived from Resources.
 	MaxInFlight int
 
-	// Figures returns the statistics of the node's other packages, for /metrics.
-	Figures func() Figures
+	// NodeStats returns the statistics of the node's other packages, for /metrics.
+	NodeStats func() NodeStats
 	// DiskUsage measures the disk that stores the blobs. Only Run calls it.
 	DiskUsage func() disk.Usage
 	// HistoryFile is the path at which Run saves the last day's activity, so that the web UI's charts survive a restart.

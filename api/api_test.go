@@ -185,12 +185,12 @@ func TestHealth(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
-			c.Figures = func() api.Figures {
-				return api.Figures{
+			c.NodeStats = func() api.NodeStats {
+				return api.NodeStats{
 					Stats: blobsync.Stats{
 						UploadsOpen: 3, Missing: 4, OldestMissing: 7 * time.Second, DiskFree: 8,
 						Wanted: 9, Blobs: 10, Bytes: 11, FetchedBytes: 12, ServedBytes: 13,
-						Followed: blobsync.FollowStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
+						Tailed: blobsync.TailStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
 					},
 					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14, RaftVoting: true, UnresolvedNames: 15,
 				}

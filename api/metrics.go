@@ -23,8 +23,8 @@ import (
 	"pier/internal/model"
 )
 
-// Figures holds the statistics that /metrics exports on behalf of the node's other packages.
-type Figures struct {
+// NodeStats holds the statistics that /metrics exports on behalf of the node's other packages.
+type NodeStats struct {
 	blobsync.Stats
 
 	Version   string
@@ -48,8 +48,8 @@ type Figures struct {
 
 	UnresolvedNames int // how many host names of other nodes DNS currently fails to resolve
 	LostLogLines    int64
-	Collection      fsm.Collection // the totals of garbage collection
-	LastBackup      time.Time      // the zero time if there has been no backup
+	Collection      fsm.GCStats // the totals of garbage collection
+	LastBackup      time.Time   // the zero time if there has been no backup
 }
 
 // metrics holds a node's Prometheus metrics. It doesn't use the global registry, because one process may run several
@@ -109,7 +109,7 @@ func newMetrics(
 		collectorFunc(m.findings.collect),
 		collectorFunc(m.status.collect),
 		collectorFunc(collectSecurity),
-		nodeCollector(cfg.Figures),
+		nodeCollector(cfg.NodeStats),
 	)
 
 	return m

@@ -59,7 +59,7 @@ func (a *API) refreshFindings(ctx context.Context) {
 		case <-a.metrics.findings.scraped:
 		}
 
-		isLeader := a.cfg.Figures().RaftRole == "leader"
+		isLeader := a.cfg.NodeStats().RaftRole == "leader"
 		findings := a.admin.Doctor.Unattended(ctx, isLeader)
 		a.metrics.findings.last.Store(&findings)
 

@@ -1,7 +1,7 @@
 package api
 
 // nodeCollector exports the statistics of the node's other packages. It calls current once per scrape.
-func nodeCollector(current func() Figures) collectorFunc {
+func nodeCollector(current func() NodeStats) collectorFunc {
 	return func(out metricWriter) {
 		stats := current()
 
@@ -14,7 +14,7 @@ func nodeCollector(current func() Figures) collectorFunc {
 	}
 }
 
-func collectNode(out metricWriter, stats Figures) {
+func collectNode(out metricWriter, stats NodeStats) {
 	build := out.with("version", stats.Version).with("node", stats.Name).with("cluster", stats.ClusterID)
 	build.gauge("pier_build_info", 1, "Always 1. The labels give the node's version and name, and the cluster's ID.")
 
@@ -27,7 +27,7 @@ func collectNode(out metricWriter, stats Figures) {
 		"Log lines that were dropped because the log's consumer was too slow or failed.")
 }
 
-func collectCluster(out metricWriter, stats Figures) {
+func collectCluster(out metricWriter, stats NodeStats) {
 	for _, role := range []string{"leader", "voter", "nonvoter"} {
 		out.with("role", role).boolean("pier_raft_role", role == stats.RaftRole,
 			"1 for the node's current role, and 0 for the others.")
@@ -51,10 +51,10 @@ func collectCluster(out metricWriter, stats Figures) {
 	}
 }
 
-func collectUploads(out metricWriter, stats Figures) {
+func collectUploads(out metricWriter, stats NodeStats) {
 	out.gauge("pier_uploads_in_progress", float64(stats.UploadsOpen), "Uploads in progress on this node.")
 
-	followed := stats.Followed
+	followed := stats.Tailed
 	out.gauge("pier_followed_uploads", float64(followed.Open),
 		"Large uploads to other nodes that this node is replicating while they arrive.")
 	out.counter("pier_followed_uploads_bytes_total", float64(followed.Bytes),
@@ -65,7 +65,7 @@ func collectUploads(out metricWriter, stats Figures) {
 		"Uploads that were replicated while in progress, and then discarded.")
 }
 
-func collectBlobs(out metricWriter, stats Figures) {
+func collectBlobs(out metricWriter, stats NodeStats) {
 	out.gauge("pier_blobs", float64(stats.Blobs), "Blobs on this node's disk.")
 	out.gauge("pier_blobs_bytes", float64(stats.Bytes), "Bytes of the blobs on this node's disk.")
 	out.gauge("pier_cache_bytes", float64(stats.CacheBytes),
@@ -78,7 +78,7 @@ func collectBlobs(out metricWriter, stats Figures) {
 		"Bytes of the blobs that garbage collection has removed.")
 }
 
-func collectReplication(out metricWriter, stats Figures) {
+func collectReplication(out metricWriter, stats NodeStats) {
 	out.gauge("pier_blobs_wanted", float64(stats.Wanted), "Blobs that this node should hold.")
 	out.gauge("pier_blobs_missing", float64(stats.Missing), "Blobs that this node should hold but lacks.")
 	out.gauge("pier_blobs_missing_bytes", float64(stats.MissingBytes),
@@ -93,7 +93,7 @@ func collectReplication(out metricWriter, stats Figures) {
 	out.gauge("pier_replication_lag_seconds", stats.OldestMissing.Seconds(), "Age of the oldest missing blob.")
 }
 
-func collectDisk(out metricWriter, stats Figures) {
+func collectDisk(out metricWriter, stats NodeStats) {
 	out.gauge("pier_disk_size_bytes", float64(stats.Disk.Size), "Size of the disk that stores the blobs.")
 	out.gauge("pier_disk_free_bytes", float64(stats.DiskFree), "Free space on the disk that stores the blobs.")
 	out.gauge("pier_disk_reserve_bytes", float64(stats.Disk.Reserve),

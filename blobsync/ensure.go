@@ -23,8 +23,8 @@ import (
 // unresponsive or full, it asks a substitute. Existing replicas of a large blob on other nodes count too, such as on
 // the node that received the upload. All these nodes keep their replicas until higher-ranking nodes have the blob.
 //
-// Ensure returns a *ShortError if ctx ends or replication makes no progress for 30 seconds, a *LostError if no node has
-// one of the blobs, and ErrNodesFull if too few nodes have free space.
+// Ensure returns a *TooFewReplicasError if ctx ends or replication makes no progress for 30 seconds, a *LostError if no
+// node has one of the blobs, and ErrNodesFull if too few nodes have free space.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	request := &replicationRequest{
 		s:     s,
@@ -94,7 +94,7 @@ func (r *replicationRequest) run(ctx context.Context) error {
 	for {
 		err := r.try(ctx)
 
-		_, tooFewReplicas := errors.AsType[*ShortError](err)
+		_, tooFewReplicas := errors.AsType[*TooFewReplicasError](err)
 		if !tooFewReplicas || ctx.Err() != nil {
 			return err
 		}
@@ -151,8 +151,8 @@ type replicationAttempt struct {
 	cancel    context.CancelFunc
 }
 
-// try makes one attempt to replicate the blobs. It returns a *ShortError after a third of ensureTimeout, or as soon as
-// a node turns out to be full, so that the next attempt can choose other nodes.
+// try makes one attempt to replicate the blobs. It returns a *TooFewReplicasError after a third of ensureTimeout, or as
+// soon as a node turns out to be full, so that the next attempt can choose other nodes.
 func (r *replicationRequest) try(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 
@@ -212,7 +212,7 @@ func (a *replicationAttempt) wait(ctx context.Context) error {
 			if timedOut && a.blockedByFullDisks() {
 				return ErrNodesFull
 			}
-			return &ShortError{Digests: slices.Collect(maps.Keys(a.short)), Need: a.layout.Quorum()}
+			return &TooFewReplicasError{Digests: slices.Collect(maps.Keys(a.short)), Need: a.layout.Quorum()}
 		}
 	}
 

@@ -36,7 +36,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		}
 		g.nodes[1].down.Store(true)
 		b := g.nodes[0].push(payload(100, "c"))
-		var short *ShortError
+		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(context.Background(), []model.Blob{b}); !errors.As(err, &short) ||
 			len(short.Digests) != 1 ||
 			short.Need != 2 {
@@ -73,7 +73,7 @@ func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
 			<-r.Context().Done()
 			return true
 		})
-		var short *ShortError
+		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
 			t.Errorf("a copy got stuck in the middle: %v", err)
 		}

@@ -268,7 +268,7 @@ func TestNodeCountsAsOneCopy(t *testing.T) {
 			return r.URL.Path == "/blobs/ensure"
 		})
 		b := g.nodes[0].push(data)
-		var short *ShortError
+		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) {
 			t.Errorf("two nodes counted as three copies: %v", err)
 		}
@@ -288,7 +288,7 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 				x.down.Store(true)
 			}
 			b := g.nodes[0].push(payload(1000, "majority"))
-			var short *ShortError
+			var short *TooFewReplicasError
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != need {
 				t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
 			}

@@ -169,9 +169,9 @@ func (c *cluster) lacksSpace(layout *placement.Layout, n int64) bool {
 // blobs. It is the space to start one upload, plus 1% of the disk.
 func UploadMargin(usage disk.Usage) int64 { return store.UploadSpace + usage.Size/100 }
 
-// LacksRoom reports whether this node is so low on free space that it leaves new blobs to other nodes. Its disk may
+// LowOnSpace reports whether this node is so low on free space that it leaves new blobs to other nodes. Its disk may
 // still accept small writes.
-func (c *cluster) LacksRoom() bool {
+func (c *cluster) LowOnSpace() bool {
 	return c.cfg.Replication().Replicas > 0 && c.lacksSpace(c.layout(), 0)
 }
 
@@ -280,7 +280,7 @@ func (s server) serveSpace(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 
-	if err != nil || s.LacksRoom() {
+	if err != nil || s.LowOnSpace() {
 		_, _ = io.WriteString(w, fullResponse)
 	}
 }

@@ -43,14 +43,14 @@ var (
 	ErrNoHolder       = errors.New("no reachable node has this blob")
 )
 
-// ShortError reports that blobs didn't get enough replicas in time for a push. Replication continues in the background,
-// so a retry may succeed.
-type ShortError struct {
+// TooFewReplicasError reports that blobs didn't get enough replicas in time for a push. Replication continues in the
+// background, so a retry may succeed.
+type TooFewReplicasError struct {
 	Digests []digest.Digest
 	Need    int // the number of replicas that each blob needs
 }
 
-func (e *ShortError) Error() string {
+func (e *TooFewReplicasError) Error() string {
 	return fmt.Sprintf("there are fewer than %d replicas of %s so far; replication continues, so try again",
 		e.Need, english.Plural(len(e.Digests), "blob", ""))
 }
@@ -398,8 +398,8 @@ type Stats struct {
 
 	// UploadsOpen counts the uploads that are in progress on this node.
 	UploadsOpen int64
-	// Followed describes the uploads that this node has copied while they were in progress on other nodes.
-	Followed FollowStats
+	// Tailed describes the uploads that this node has copied while they were in progress on other nodes.
+	Tailed TailStats
 }
 
 // Stats returns this node's current statistics. It doesn't contact other nodes.
@@ -419,7 +419,7 @@ func (s *Sync) Stats() Stats {
 		WriteBudget:  s.store.Disk.Load().Limit,
 		Damaged:      s.scrubber.damaged.Load(),
 		UploadsOpen:  int64(s.store.Uploads.Open()),
-		Followed:     s.fetches.tailed.stats(),
+		Tailed:       s.fetches.tailed.stats(),
 	}
 
 	s.missing.count(&stats)

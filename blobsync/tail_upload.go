@@ -40,9 +40,9 @@ type tailedUploads struct {
 	all map[string]*tailedUpload // keyed by the upload's name
 }
 
-// FollowStats has statistics, since this node started, about the large uploads that it has copied from other nodes
+// TailStats has statistics, since this node started, about the large uploads that it has copied from other nodes
 // while they were still in progress.
-type FollowStats struct {
+type TailStats struct {
 	Open    int64 // the number of uploads that are being copied now
 	Bytes   int64 // the bytes received in this way, which Stats.FetchedBytes also includes
 	Kept    int64 // the number of copies that became the beginning of a blob's download
@@ -64,8 +64,8 @@ type tailedUpload struct {
 	failed    bool               // whether the store has refused a write or deleted the copy
 }
 
-func (t *tailedUploads) stats() FollowStats {
-	return FollowStats{
+func (t *tailedUploads) stats() TailStats {
+	return TailStats{
 		Open:    t.open.Load(),
 		Bytes:   t.bytes.Load(),
 		Kept:    t.kept.Load(),
@@ -125,7 +125,7 @@ func (u *tailedUpload) renew(notice uploadNotice) error {
 
 // start begins to tail an upload. The caller must hold t.mu.
 func (t *tailedUploads) start(notice uploadNotice) error {
-	if len(t.all) >= maxTailed || t.fetches.leaving.Load() || t.fetches.LacksRoom() {
+	if len(t.all) >= maxTailed || t.fetches.leaving.Load() || t.fetches.LowOnSpace() {
 		return errRefused
 	}
 

@@ -72,7 +72,7 @@ func (u *largeUpload) sendFirstPart() {
 	u.t.Helper()
 	u.send(u.data[:firstPart])
 	for _, x := range u.tailers {
-		u.until(string(x.id)+" tails", func() bool { return x.Stats().Followed.Bytes == firstPart })
+		u.until(string(x.id)+" tails", func() bool { return x.Stats().Tailed.Bytes == firstPart })
 	}
 	time.Sleep(time.Millisecond) // until the bytes are written and counted
 }
@@ -93,8 +93,8 @@ func (u *largeUpload) wantKept(x *testNode, b model.Blob) {
 	u.t.Helper()
 	x.arrives(b)
 	u.wantNoFiles(x)
-	if s := x.Stats(); s.FetchedBytes != b.Size || s.Followed.Kept != 1 {
-		u.t.Errorf("%s has fetched %d of %d bytes: %+v", x.id, s.FetchedBytes, b.Size, s.Followed)
+	if s := x.Stats(); s.FetchedBytes != b.Size || s.Tailed.Kept != 1 {
+		u.t.Errorf("%s has fetched %d of %d bytes: %+v", x.id, s.FetchedBytes, b.Size, s.Tailed)
 	}
 }
 
@@ -102,7 +102,7 @@ func (u *largeUpload) wantNoFiles(x *testNode) {
 	u.t.Helper()
 	u.until(string(x.id)+" removes its files", func() bool {
 		files, _ := filepath.Glob(x.dir + "/f[oe]*/*") // followed/ and fetches/
-		return len(files) == 0 && x.Stats().Followed.Open == 0
+		return len(files) == 0 && x.Stats().Tailed.Open == 0
 	})
 }
 
@@ -139,7 +139,7 @@ func TestTailersFormAChain(t *testing.T) {
 func TestSmallUploadIsNotTailed(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.send(u.data[:99_999])
-		if time.Sleep(noticeInterval); u.tailers[0].Stats().Followed.Open != 0 {
+		if time.Sleep(noticeInterval); u.tailers[0].Stats().Tailed.Open != 0 {
 			u.t.Error("a node tails")
 		}
 	})
@@ -159,7 +159,7 @@ func TestWholeCopyOutlivesItsOrigin(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		x := u.tailers[0]
 		u.send(u.data)
-		u.until("the copy is whole", func() bool { return x.Stats().Followed.Bytes == largeSize })
+		u.until("the copy is whole", func() bool { return x.Stats().Tailed.Bytes == largeSize })
 		time.Sleep(growthPause)
 		x.ignore("/follow")
 		u.origin.down.Store(true)
@@ -238,7 +238,7 @@ func TestFailedTailerIsReplaced(t *testing.T) {
 				}
 				fail(u.tailers[0])
 				u.send(u.data[firstPart : firstPart+1])
-				u.until("another node tails", func() bool { return other.Stats().Followed.Bytes > firstPart })
+				u.until("another node tails", func() bool { return other.Stats().Tailed.Bytes > firstPart })
 				u.tailers[0].down.Store(false) // it doesn't displace its replacement
 				time.Sleep(2 * noticeInterval)
 				u.wantKept(other, u.commit(digest.SHA256))
@@ -274,8 +274,8 @@ func TestTailerKeepsTheRateLimit(t *testing.T) {
 			u.t.Fatal(err)
 		}
 		u.send(u.data)
-		if time.Sleep(10 * time.Second); x.Stats().Followed.Open != 1 || x.Stats().Followed.Bytes > copyBuffer {
-			u.t.Errorf("%+v", x.Stats().Followed)
+		if time.Sleep(10 * time.Second); x.Stats().Tailed.Open != 1 || x.Stats().Tailed.Bytes > copyBuffer {
+			u.t.Errorf("%+v", x.Stats().Tailed)
 		}
 	})
 }

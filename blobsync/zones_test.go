@@ -55,7 +55,7 @@ func TestPushWaitsForAnotherZone(t *testing.T) {
 			x.down.Store(true)
 		}
 		b := g.nodes[0].push(payload(1000, "zones"))
-		if _, short := errors.AsType[*ShortError](g.nodes[0].Ensure(t.Context(), []model.Blob{b})); !short {
+		if _, short := errors.AsType[*TooFewReplicasError](g.nodes[0].Ensure(t.Context(), []model.Blob{b})); !short {
 			t.Error("two copies in a zone that the cluster would survive were enough")
 		}
 		g.nodes[4].down.Store(false)
@@ -291,7 +291,7 @@ func TestPushWithHalfOfTheNodesDown(t *testing.T) {
 		for _, x := range g.nodes[1:] {
 			x.down.Store(true)
 		}
-		var short *ShortError
+		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != 2 {
 			t.Errorf("one copy was enough: %v", err)
 		}

@@ -276,7 +276,7 @@ func TestLostLogAndStateAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.state = newMapState()
-		if err := m.open(); err == nil || !strings.Contains(err.Error(), StartAnew) {
+		if err := m.open(); err == nil || !strings.Contains(err.Error(), RejoinAdvice) {
 			if err == nil {
 				m.cluster.Close()
 				m.cluster = nil

@@ -98,8 +98,8 @@ type ReplicaChecker interface {
 	SetLeaving(leaving bool)
 }
 
-// Figures holds statistics about a node's blobs and its disk. Sizes are in bytes.
-type Figures struct {
+// Stats holds statistics about a node's blobs and its disk. Sizes are in bytes.
+type Stats struct {
 	Blobs        int64         // number of blobs stored on the node, not counting cached blobs
 	BlobsMissing int64         // number of blobs that the node should store but doesn't have yet
 	Bytes        int64         // total size of the stored blobs
@@ -176,8 +176,8 @@ type Config struct {
 	Version string
 	// PeerHandler serves requests from other members, except for this package's RPCs under /cluster/.
 	PeerHandler http.Handler
-	// Figures returns this node's current statistics for the status.
-	Figures func() Figures
+	// Stats returns this node's current statistics for the status.
+	Stats func() Stats
 	// Disk is the disk that holds DataDir.
 	Disk *disk.Disk
 	// Fatal is called with an error after which the process must exit, such as a damaged Raft log.

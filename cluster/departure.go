@@ -46,7 +46,7 @@ type assessment struct {
 	unconfirmed []string
 }
 
-// pulls returns ErrLastCopy if pulls would fail, and another error if that isn't known yet.
+// pulls returns ErrLastReplica if pulls would fail, and another error if that isn't known yet.
 func (a assessment) pulls() error {
 	if len(a.unconfirmed) > 0 {
 		return fmt.Errorf("the replicas on %s are not confirmed yet", english.WordSeries(a.unconfirmed, "and"))
@@ -56,7 +56,7 @@ func (a assessment) pulls() error {
 		return nil
 	}
 
-	return fmt.Errorf("%w: %d, such as %v", ErrLastCopy, a.stranded.Blobs, a.stranded.Examples)
+	return fmt.Errorf("%w: %d, such as %v", ErrLastReplica, a.stranded.Blobs, a.stranded.Examples)
 }
 
 // assess determines whether pushes and pulls would still work after a departure. CheckStop, Drain, Leave and Remove all

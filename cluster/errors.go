@@ -7,13 +7,14 @@ import (
 	"pier/internal/model"
 )
 
-// StartAnew tells the operator how to bring back a node whose data directory can no longer be used. It is meant to be
-// appended to an error message.
-const StartAnew = "stop the node, run `pier cluster rejoin` with its data directory, and start it; " +
+// RejoinAdvice tells the operator how to bring back a node whose data directory can no longer be used. It is meant to
+// be appended to an error message.
+const RejoinAdvice = "stop the node, run `pier cluster rejoin` with its data directory, and start it; " +
 	"it joins its cluster again as a new node"
 
-// Repair tells the operator what to do when a node's identity file or Raft log is damaged.
-const Repair = "if a majority of the cluster's nodes are running, " + StartAnew + "; if not, run `pier cluster recover`"
+// RepairAdvice tells the operator what to do when a node's identity file or Raft log is damaged.
+const RepairAdvice = "if a majority of the cluster's nodes are running, " + RejoinAdvice +
+	"; if not, run `pier cluster recover`"
 
 // These errors mean that this node can't serve a read or commit a command.
 var (
@@ -57,14 +58,14 @@ var (
 
 	// ErrLeft means that the node is no longer part of its cluster, and must be reset before it can start again.
 	ErrLeft = errors.New("this node has left its cluster, was removed, " +
-		"or found another cluster after a recovery or restore; to use it again, " + StartAnew)
+		"or found another cluster after a recovery or restore; to use it again, " + RejoinAdvice)
 )
 
 // These errors reject an operation because it would make pushes or pulls fail. IsUnsafe matches all of them.
 var (
 	ErrWouldLoseQuorum = errors.New("the cluster would have no quorum")
 	ErrWouldStopPushes = errors.New("pushes would fail")
-	ErrLastCopy        = errors.New("some blobs would have no replica left")
+	ErrLastReplica     = errors.New("some blobs would have no replica left")
 )
 
 // These errors are the other reasons for rejecting a change to the cluster's members, leader or settings.
@@ -145,5 +146,5 @@ func AsUnavailable(err error) error {
 
 // IsUnsafe reports whether err means that an operation was rejected because it would make pushes or pulls fail.
 func IsUnsafe(err error) bool {
-	return errors.Is(err, ErrWouldLoseQuorum) || errors.Is(err, ErrWouldStopPushes) || errors.Is(err, ErrLastCopy)
+	return errors.Is(err, ErrWouldLoseQuorum) || errors.Is(err, ErrWouldStopPushes) || errors.Is(err, ErrLastReplica)
 }

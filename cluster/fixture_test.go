@@ -177,7 +177,7 @@ func (m *testNode) config() Config {
 		RaftTimeout:    m.testCluster.raftTimeout,
 		beforeLogWrite: m.waitForLog,
 		PeerHandler:    http.NotFoundHandler(),
-		Figures:        func() Figures { return Figures{} },
+		Stats:          func() Stats { return Stats{} },
 		MakeRoom:       func(bool) bool { return false },
 		Version:        "test",
 		Capacity:       1 << 30,

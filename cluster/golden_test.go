@@ -31,7 +31,7 @@ func TestReleasedPhases(t *testing.T) {
 // Nodes identify an error by its index in sharedErrors, so new errors must be appended.
 func TestReleasedErrorNumbers(t *testing.T) {
 	released := map[int]error{
-		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: ErrWouldLoseQuorum, 6: ErrLastCopy,
+		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: ErrWouldLoseQuorum, 6: ErrLastReplica,
 		7: ErrCantLead, 8: ErrNodeUnknown, 9: rotation.ErrRotating, 10: rotation.ErrNotReady, 11: ErrTokenInvalid,
 		12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied,
 	}

@@ -110,7 +110,7 @@ func (n NodeStatus) lag(newest uint64) string {
 	return ""
 }
 
-func (f Figures) takesPushes() bool { return !f.Full && f.DiskFault == "" }
+func (f Stats) takesPushes() bool { return !f.Full && f.DiskFault == "" }
 
 // DiskFailure returns the error with which the disk rejected a write to the Raft log or the state. It returns nil if no
 // such write has failed.

@@ -173,7 +173,7 @@ func loadIdentity(dir string) (identity, error) {
 	err = json.Unmarshal(data, &id)
 	id.Phase = cmp.Or(id.Phase, phaseNew)
 	if err != nil || !id.isPlausible() {
-		return fresh, fmt.Errorf("the node's identity file %s is damaged: restore it, or, %s", identityFile, Repair)
+		return fresh, fmt.Errorf("the node's identity file %s is damaged: restore it, or, %s", identityFile, RepairAdvice)
 	}
 
 	file, err := fileID(path)

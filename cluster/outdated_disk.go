@@ -495,7 +495,7 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 	}
 	if applied := n.state.AppliedIndex(); first > applied+1 {
 		return "", fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: "+
-			"restore the data directory, or %s", applied, first, StartAnew)
+			"restore the data directory, or %s", applied, first, RejoinAdvice)
 	}
 
 	damage := n.raft.Log.Damage()
@@ -563,7 +563,7 @@ func (n *node) refuseEmptyMember(id identity) error {
 	}
 
 	if id.wasMember() && !hasState {
-		return fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", StartAnew)
+		return fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", RejoinAdvice)
 	}
 
 	return nil

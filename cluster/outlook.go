@@ -92,7 +92,7 @@ func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 		LimitingZone:    layout.LimitingZone(),
 	}
 	if !out.RefusesPushes {
-		out.Room = layout.Room(free)
+		out.Room = layout.FreeSpace(free)
 	}
 
 	// Replicas that aren't confirmed yet are no reason to report that pulls have stopped.

@@ -63,7 +63,7 @@ func TestLostIdentityIsRefused(t *testing.T) {
 			m.cluster.Close()
 			m.cluster = nil
 		}
-		if err == nil || !strings.Contains(err.Error(), Repair) {
+		if err == nil || !strings.Contains(err.Error(), RepairAdvice) {
 			t.Errorf("a start without the identity: %v", err)
 		}
 	})

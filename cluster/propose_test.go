@@ -334,7 +334,7 @@ func TestLostStateIsRefused(t *testing.T) {
 		if err == nil {
 			m.cluster.Close()
 		}
-		if m.cluster = nil; err == nil || !strings.Contains(err.Error(), StartAnew) {
+		if m.cluster = nil; err == nil || !strings.Contains(err.Error(), RejoinAdvice) {
 			t.Errorf("a node without its state: %v", err)
 		}
 	})

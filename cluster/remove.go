@@ -20,7 +20,7 @@ type removeRequest struct {
 // Remove removes a node from the cluster.
 //
 // Unless force is true, it rejects a removal that would lose the quorum (ErrWouldLoseQuorum), make pushes fail
-// (ErrWouldStopPushes) or lose the last replica of a blob (ErrLastCopy). It never removes the last voter
+// (ErrWouldStopPushes) or lose the last replica of a blob (ErrLastReplica). It never removes the last voter
 // (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a *model.UnavailableError if
 // the cluster can't commit the change right now.
 func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
@@ -82,7 +82,7 @@ func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force 
 			return nil // An earlier attempt removed this node, but its response was lost.
 		}
 		return err
-	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrLastCopy)
+	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrLastReplica)
 }
 
 // removeHere checks and carries out the removal of a node. It runs on the leader.

@@ -89,7 +89,7 @@ func TestRemoveRefuses(t *testing.T) {
 		h.replicas.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
 		h.replicas.mu.Unlock()
 		err := nodes[0].cluster.Remove(ctx, id, false)
-		if !errors.Is(err, ErrLastCopy) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
+		if !errors.Is(err, ErrLastReplica) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
 			t.Fatalf("last copies: %v", err)
 		}
 		h.replicas.mu.Lock()

@@ -121,5 +121,5 @@ func (n *node) setRemoved(by model.NodeID) {
 			id.advance(eventLeft)
 		}
 	})
-	n.cfg.Logger.Error("this node was removed from its cluster; to use it again, "+StartAnew, "peer", by, "err", err)
+	n.cfg.Logger.Error("this node was removed from its cluster; to use it again, "+RejoinAdvice, "peer", by, "err", err)
 }

@@ -33,7 +33,7 @@ var sharedErrors = []error{
 	ErrNotMember,
 	ErrOutdatedDisk,
 	ErrWouldLoseQuorum,
-	ErrLastCopy,
+	ErrLastReplica,
 	ErrCantLead,
 	ErrNodeUnknown,
 	rotation.ErrRotating,

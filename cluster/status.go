@@ -40,7 +40,7 @@ type Status struct {
 type NodeStatus struct {
 	Member
 	AppliedIndex uint64
-	Figures
+	Stats
 	Started time.Time
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
@@ -55,7 +55,7 @@ type NodeStatus struct {
 // report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
 type report struct {
 	AppliedIndex uint64
-	Figures      Figures // filled in only by the "figures" RPC
+	Figures      Stats // filled in only by the "figures" RPC
 	Version      string
 	Started      time.Time
 	Member       bool     // whether the node is ready, is able to vote, and hasn't been removed
@@ -133,7 +133,7 @@ func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, error) {
 	if id == n.id {
 		r := n.ownReport()
-		r.Figures = n.cfg.Figures()
+		r.Figures = n.cfg.Stats()
 		r.Waits = n.waits.all()
 		return r, nil
 	}
@@ -276,7 +276,7 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	status.fit = r.Member
 	status.waits = r.Waits
 	status.AppliedIndex = r.AppliedIndex
-	status.Figures = r.Figures
+	status.Stats = r.Figures
 	status.Version = r.Version
 	status.Started = r.Started
 	if member.Role == "voter" {

@@ -17,9 +17,9 @@ func TestBehind(t *testing.T) {
 		want bool
 	}{
 		{"has all", NodeStatus{AppliedIndex: 1000}, false},
-		{"blobs on their way", NodeStatus{AppliedIndex: 1000, Figures: Figures{BlobsMissing: 9, MissingFor: time.Second}},
+		{"blobs on their way", NodeStatus{AppliedIndex: 1000, Stats: Stats{BlobsMissing: 9, MissingFor: time.Second}},
 			false},
-		{"blobs that don't come", NodeStatus{AppliedIndex: 1000, Figures: Figures{BlobsMissing: 1, MissingFor: time.Minute}},
+		{"blobs that don't come", NodeStatus{AppliedIndex: 1000, Stats: Stats{BlobsMissing: 1, MissingFor: time.Minute}},
 			true},
 		{"still marked as away", NodeStatus{AppliedIndex: 1000, Member: Member{Node: model.Node{Away: true}}}, true},
 		{"log on its way", NodeStatus{AppliedIndex: 1000 - raftnet.MaxAppend}, false},

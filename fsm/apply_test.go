@@ -40,7 +40,7 @@ func TestAnswersBeforeTheCommit(t *testing.T) {
 	s.ApplyBatch(log[:1])
 	for i := range log[1:] {
 		answer, _ := s.ApplyBatch(log[i+1 : i+2])[0].([]byte)
-		if got, err := DecodeAnswer(answer); got != (PutManifestAnswer{Digest: one.Digest}) || err != nil {
+		if got, err := DecodeResult(answer); got != (PutManifestResult{Digest: one.Digest}) || err != nil {
 			t.Fatalf("the answer is %v, %v", got, err)
 		}
 	}

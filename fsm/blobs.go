@@ -31,7 +31,7 @@ type LinkBlob struct {
 	Origin model.NodeID
 }
 
-func (cmd LinkBlob) apply(c *change) (Answer, error) {
+func (cmd LinkBlob) apply(c *change) (Result, error) {
 	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ type MountBlob struct {
 	Digest digest.Digest
 }
 
-func (cmd MountBlob) apply(c *change) (Answer, error) {
+func (cmd MountBlob) apply(c *change) (Result, error) {
 	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ type DeleteBlob struct {
 	Since uint64
 }
 
-func (cmd DeleteBlob) apply(c *change) (Answer, error) {
+func (cmd DeleteBlob) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 

@@ -28,7 +28,7 @@ func (s clockedState) at(stamp time.Time, c Command) error {
 		s.t.Fatal(err)
 	}
 	entry := &raft.Log{Index: s.AppliedIndex() + 1, Type: raft.LogCommand, Data: data, AppendedAt: stamp}
-	_, err = DecodeAnswer(s.Apply(entry).([]byte))
+	_, err = DecodeResult(s.Apply(entry).([]byte))
 	return err
 }
 

@@ -21,11 +21,11 @@ type CommandID struct {
 // command is refused with ErrStale if the node that proposed it has stopped waiting for the result.
 type Command interface {
 	// apply validates the command and then changes the state. If it returns an error, it has changed nothing.
-	apply(*change) (Answer, error)
+	apply(*change) (Result, error)
 }
 
-// Answer is what a successful command returns. Its type is Done unless the command's comment names another type.
-type Answer any
+// Result is what a successful command returns. Its type is Done unless the command's comment names another type.
+type Result any
 
 // Done is the result of a successful command that has nothing else to report.
 type Done struct{}

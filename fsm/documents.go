@@ -67,7 +67,7 @@ func (c *change) documentChanged(kind, name string) {
 
 var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
 
-// PutDocument creates or replaces a document, and returns a DocumentAnswer. It is refused with ErrDocumentTooBig if the
+// PutDocument creates or replaces a document, and returns a DocumentResult. It is refused with ErrDocumentTooBig if the
 // body exceeds 256 KiB. If Expected doesn't match, it is refused with ErrDocumentExists, ErrDocumentUnknown or
 // ErrDocumentChanged, all of which IsDocumentConflict recognizes.
 type PutDocument struct {
@@ -78,12 +78,12 @@ type PutDocument struct {
 	Overwrite bool
 }
 
-// DocumentAnswer holds the generation of the document that PutDocument has stored.
-type DocumentAnswer struct {
+// DocumentResult holds the generation of the document that PutDocument has stored.
+type DocumentResult struct {
 	Generation uint64
 }
 
-func (cmd PutDocument) apply(c *change) (Answer, error) {
+func (cmd PutDocument) apply(c *change) (Result, error) {
 	doc := cmd.Document
 	if err := checkID(doc.Kind); err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (cmd PutDocument) apply(c *change) (Answer, error) {
 	c.putRecord(bucketDocuments, k, &doc)
 	c.documentChanged(doc.Kind, doc.Name)
 
-	return DocumentAnswer{Generation: doc.Generation}, nil
+	return DocumentResult{Generation: doc.Generation}, nil
 }
 
 // DeleteDocument removes a document. It is refused with ErrDocumentUnknown if the document doesn't exist, and with
@@ -120,7 +120,7 @@ type DeleteDocument struct {
 	Expected   uint64
 }
 
-func (cmd DeleteDocument) apply(c *change) (Answer, error) {
+func (cmd DeleteDocument) apply(c *change) (Result, error) {
 	k := key(cmd.Kind, cmd.Name)
 
 	var doc Document

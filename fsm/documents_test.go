@@ -19,7 +19,7 @@ func TestDocuments(t *testing.T) {
 	}
 	doc := func(kind, name, body string) Document { return Document{Kind: kind, Name: name, Body: []byte(body)} }
 
-	first := must(t, s, PutDocument{Document: doc(KindProvider, "corp", "1")}).(DocumentAnswer).Generation
+	first := must(t, s, PutDocument{Document: doc(KindProvider, "corp", "1")}).(DocumentResult).Generation
 	if v := version(); v == 0 || v != first {
 		t.Errorf("the version of access is %d after a provider at %d", v, first)
 	}
@@ -35,9 +35,9 @@ func TestDocuments(t *testing.T) {
 	refused(PutDocument{Document: Document{Kind: "k", Name: "n", Body: make([]byte, maxDocument+1)}}, ErrDocumentTooBig)
 	must(t, s, PutDocument{Document: Document{Kind: "k", Name: "n", Body: make([]byte, maxDocument)}})
 	over := must(t, s, PutDocument{Document: doc(KindProvider, "corp", "1"),
-		Overwrite: true}).(DocumentAnswer).Generation
+		Overwrite: true}).(DocumentResult).Generation
 	second := must(t, s, PutDocument{Document: doc(KindProvider, "corp", "2"),
-		Expected: over}).(DocumentAnswer).Generation
+		Expected: over}).(DocumentResult).Generation
 
 	d, ok, err := s.Document(KindProvider, "corp")
 	if err != nil || !ok || string(d.Body) != "2" || d.Generation != second {

@@ -23,8 +23,8 @@ var (
 		tokenCommands, mirrorCommands, replicationCommands,
 	}
 	resultTypes = []numbered{{
-		nil, Done{}, PutManifestAnswer{}, DeleteTagsAnswer{}, SweepAnswer{}, PrincipalAnswer{}, DocumentAnswer{},
-		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyAnswer{},
+		nil, Done{}, PutManifestResult{}, DeleteTagsResult{}, SweepResult{}, PrincipalResult{}, DocumentResult{},
+		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyResult{},
 	}}
 )
 
@@ -140,7 +140,7 @@ func Decode(data []byte) (CommandID, Command, error) {
 
 // encodeResult encodes the result of a command, or err if the command was refused. An error that has neither a type
 // number nor a place in numberedErrors is encoded as ErrCommandInvalid.
-func encodeResult(result Answer, err error) []byte {
+func encodeResult(result Result, err error) []byte {
 	switch err.(type) {
 	case nil:
 	case *MissingError, *ReferencedError, *EpochError:
@@ -155,9 +155,9 @@ func encodeResult(result Answer, err error) []byte {
 	return data
 }
 
-// DecodeAnswer decodes the result of a command, as returned by ApplyBatch. If the state refused the command, it returns
+// DecodeResult decodes the result of a command, as returned by ApplyBatch. If the state refused the command, it returns
 // that error, which callers can test with errors.Is or errors.As. It also fails if the data is malformed.
-func DecodeAnswer(data []byte) (Answer, error) {
+func DecodeResult(data []byte) (Result, error) {
 	result, err := decodeTyped(resultTypes, data)
 	if err != nil {
 		return nil, err

@@ -40,7 +40,7 @@ var (
 	ErrTagImmutable     = errors.New("a policy makes this tag immutable")
 	ErrDeletesImmutable = errors.New("this would delete an immutable tag")
 	ErrRepoExists       = errors.New("a repository already has this name")
-	ErrNotCopy          = errors.New("the repository is not a mirror of this upstream")
+	ErrNotMirrored      = errors.New("the repository is not a mirror of this upstream")
 	ErrMediaType        = errors.New("the repository has this manifest with another media type")
 	ErrQuota            = errors.New("the repository has reached a quota")
 	ErrHeld             = errors.New("a backup is running")
@@ -111,5 +111,5 @@ var numberedErrors = []error{
 	ErrInviteExpired, ErrStale, ErrIDInvalid, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged,
 	ErrGrantUnknown, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged, ErrDocumentTooBig, ErrAccessChanged,
 	ErrTooManyTags, ErrTagExists, ErrTagImmutable, ErrRepoExists, ErrQuota, ErrPolicyInvalid, ErrPolicyUnknown,
-	ErrHeld, ErrMediaType, ErrBlobReplaced, ErrDeletesImmutable, ErrNotCopy,
+	ErrHeld, ErrMediaType, ErrBlobReplaced, ErrDeletesImmutable, ErrNotMirrored,
 }

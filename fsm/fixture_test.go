@@ -43,7 +43,7 @@ func configure(s *State) {
 
 // do applies and commits a command as the next log entry. It returns the command's result, or the error that refused
 // it.
-func do(t testing.TB, s *State, cmd Command) (Answer, error) {
+func do(t testing.TB, s *State, cmd Command) (Result, error) {
 	t.Helper()
 
 	data, err := Encode(CommandID{}, cmd)
@@ -60,11 +60,11 @@ func do(t testing.TB, s *State, cmd Command) (Answer, error) {
 		AppendedAt: time.UnixMilli(int64(1e12 + index)),
 	}
 
-	return DecodeAnswer(s.Apply(entry).([]byte))
+	return DecodeResult(s.Apply(entry).([]byte))
 }
 
 // must is like do, but fails the test if the command is refused.
-func must(t testing.TB, s *State, c Command) Answer {
+func must(t testing.TB, s *State, c Command) Result {
 	t.Helper()
 	a, err := do(t, s, c)
 	if err != nil {
@@ -180,7 +180,7 @@ func pass(t *testing.T, s *State, hours int) {
 		}
 
 		for more := true; more; {
-			result := must(t, s, Sweep{Hour: hour + 1}).(SweepAnswer)
+			result := must(t, s, Sweep{Hour: hour + 1}).(SweepResult)
 			more = result.More
 		}
 	}

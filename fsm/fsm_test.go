@@ -163,7 +163,7 @@ func TestReferrersHoweverPushed(t *testing.T) {
 	base := image("a", []digest.Digest{blobDigest(0)}, "", "v1")
 	must(t, s, base)
 	own := image("a", []digest.Digest{blobDigest(0)}, base.Digest)
-	if got := must(t, s, own).(PutManifestAnswer); got.Subject != base.Digest {
+	if got := must(t, s, own).(PutManifestResult); got.Subject != base.Digest {
 		t.Errorf("subject %s", got.Subject)
 	}
 	plain := image("a", []digest.Digest{blobDigest(0), blobDigest(0)}, "")
@@ -293,7 +293,7 @@ func TestRepeatedCommandGetsTheFirstAnswer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = DecodeAnswer(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: data}).([]byte))
+		_, err = DecodeResult(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: data}).([]byte))
 		return err
 	}
 	invite, created := RedeemInvite{Hash: []byte("h")}, CreateInvite{Hash: []byte("h"), Lifetime: 5}

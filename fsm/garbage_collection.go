@@ -195,7 +195,7 @@ var sweepCommands = numbered{12: Sweep{}}
 
 // Sweep runs one step of garbage collection: it removes about a thousand unreferenced items whose leases have expired.
 // Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
-// them expire. The command returns a SweepAnswer.
+// them expire. The command returns a SweepResult.
 //
 // It is refused with:
 //   - ErrConditionFailed if Before is 0 and Hour is neither the current nor the next cluster hour
@@ -214,21 +214,21 @@ type Sweep struct {
 	Revoked bool
 }
 
-// SweepAnswer reports what a Sweep has removed.
-type SweepAnswer struct {
+// SweepResult reports what a Sweep has removed.
+type SweepResult struct {
 	Removed int   // number of removed items
 	Freed   int64 // total size of the blobs that left the registry, in bytes
 	More    bool  // whether another Sweep is needed to finish the work
 }
 
-func (s Sweep) apply(c *change) (Answer, error) {
+func (s Sweep) apply(c *change) (Result, error) {
 	isForced := s.Before != 0
 	startsNextHour := s.Hour == c.hour+1
 	if !isForced && s.Hour != c.hour && !startsNextHour {
 		return nil, ErrConditionFailed
 	}
 
-	var stats Collection
+	var stats GCStats
 	c.getRecord(bucketMeta, keyCollection, &stats)
 
 	if startsNextHour {
@@ -245,7 +245,7 @@ func (s Sweep) apply(c *change) (Answer, error) {
 		return nil, ErrHeld
 	}
 
-	var result SweepAnswer
+	var result SweepResult
 	if !backupRunning {
 		var err error
 		result, err = s.removeDueItems(c)
@@ -264,13 +264,13 @@ func (s Sweep) apply(c *change) (Answer, error) {
 }
 
 // removeDueItems expires the items that the sweep selects, until it has removed about sweepSize records.
-func (s Sweep) removeDueItems(c *change) (SweepAnswer, error) {
+func (s Sweep) removeDueItems(c *change) (SweepResult, error) {
 	items, more, err := c.dueItems(s)
 	if err != nil {
-		return SweepAnswer{}, err
+		return SweepResult{}, err
 	}
 
-	result := SweepAnswer{More: more}
+	result := SweepResult{More: more}
 	bytesBefore := c.counts.Bytes
 	budget := sweepSize
 
@@ -496,8 +496,8 @@ func readHour(tx *bolt.Tx) uint32 {
 	return uint32(readNumber(tx, keyHour))
 }
 
-// Collection holds the statistics of garbage collection.
-type Collection struct {
+// GCStats holds the statistics of garbage collection.
+type GCStats struct {
 	// Time is when the current cluster hour began, in Unix milliseconds.
 	Time uint64
 	// Removed counts the blobs, manifests and tags that were removed in this hour, and TotalRemoved those of all time.
@@ -506,10 +506,10 @@ type Collection struct {
 	Freed, TotalFreed int64
 }
 
-// Collection returns the statistics of garbage collection. It fails only if the state can't be read.
-func (s *State) Collection() (Collection, error) {
-	return query(s, func(tx *bolt.Tx) (Collection, error) {
-		stats, _, err := read[Collection](tx, bucketMeta, keyCollection)
+// GCStats returns the statistics of garbage collection. It fails only if the state can't be read.
+func (s *State) GCStats() (GCStats, error) {
+	return query(s, func(tx *bolt.Tx) (GCStats, error) {
+		stats, _, err := read[GCStats](tx, bucketMeta, keyCollection)
 		return stats, err
 	})
 }

@@ -14,7 +14,7 @@ import (
 func releasedRecords() map[string]any {
 	return map[string]any{
 		"blob":       blobRecord{Size: 1, Origin: "a", Since: 2, Links: 3, First: 4},
-		"collection": Collection{Time: 1, Removed: 2, TotalRemoved: 3, Freed: 4, TotalFreed: 5},
+		"collection": GCStats{Time: 1, Removed: 2, TotalRemoved: 3, Freed: 4, TotalFreed: 5},
 		"counts":     Counts{Repositories: 1, Manifests: 2, Tags: 3, Blobs: 4, Bytes: 5},
 		"document":   Document{Kind: "a", Name: "b", Body: []byte("c"), Generation: 1},
 		"grant":      Grant{Subject: "a", Right: "b", Pattern: "c"},
@@ -68,16 +68,16 @@ func TestReleasedRecords(t *testing.T) {
 func TestReleasedAnswers(t *testing.T) {
 	golden.Bytes(t, "answers", slices.Concat(
 		encodeResult(Done{}, nil),
-		encodeResult(PutManifestAnswer{Digest: "a", Subject: "b"}, nil),
-		encodeResult(DeleteTagsAnswer{Deleted: 1}, nil),
-		encodeResult(SweepAnswer{Removed: 1, Freed: 2, More: true}, nil),
-		encodeResult(PrincipalAnswer{Generation: 1, First: true}, nil),
-		encodeResult(DocumentAnswer{Generation: 1}, nil),
-		encodeResult(PolicyAnswer{Was: Policy{Pattern: "a"}, Now: Policy{Pattern: "b"}}, nil),
+		encodeResult(PutManifestResult{Digest: "a", Subject: "b"}, nil),
+		encodeResult(DeleteTagsResult{Deleted: 1}, nil),
+		encodeResult(SweepResult{Removed: 1, Freed: 2, More: true}, nil),
+		encodeResult(PrincipalResult{Generation: 1, First: true}, nil),
+		encodeResult(DocumentResult{Generation: 1}, nil),
+		encodeResult(PolicyResult{Was: Policy{Pattern: "a"}, Now: Policy{Pattern: "b"}}, nil),
 		encodeResult(nil, &MissingError{Digests: []digest.Digest{"a"}}),
 		encodeResult(nil, &ReferencedError{Manifests: []digest.Digest{"a"}}),
 		encodeResult(nil, &EpochError{Known: 1}),
-		encodeResult(nil, ErrNotCopy), // the last released error, whose number any insertion or removal would change
+		encodeResult(nil, ErrNotMirrored), // the last released error, whose number any insertion or removal would change
 	))
 }
 

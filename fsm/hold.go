@@ -40,7 +40,7 @@ type Hold struct {
 	Backup string
 }
 
-func (cmd Hold) apply(c *change) (Answer, error) {
+func (cmd Hold) apply(c *change) (Result, error) {
 	var holds []hold
 	c.getRecord(bucketMeta, keyHolds, &holds)
 

@@ -47,7 +47,7 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = DecodeAnswer(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: sweep, AppendedAt: at}).([]byte))
+		_, err = DecodeResult(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: sweep, AppendedAt: at}).([]byte))
 		return err
 	}
 	now := time.UnixMilli(1e12)

@@ -36,7 +36,7 @@ type CreateInvite struct {
 	By       model.Inviter
 }
 
-func (cmd CreateInvite) apply(c *change) (Answer, error) {
+func (cmd CreateInvite) apply(c *change) (Result, error) {
 	if err := checkID(hex.EncodeToString(cmd.Hash)); err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ type RedeemInvite struct {
 	Hash []byte
 }
 
-func (cmd RedeemInvite) apply(c *change) (Answer, error) {
+func (cmd RedeemInvite) apply(c *change) (Result, error) {
 	var invite Invite
 	if !c.getRecord(bucketInvites, cmd.Hash, &invite) {
 		return nil, ErrInviteUnknown

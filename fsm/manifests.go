@@ -59,7 +59,7 @@ type manifestRecord struct {
 var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
 
 // PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
-// manifests that the manifest requires. The command returns a PutManifestAnswer.
+// manifests that the manifest requires. The command returns a PutManifestResult.
 //
 // It is refused with:
 //   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest rejects Body
@@ -95,21 +95,21 @@ type Condition struct {
 	Digest digest.Digest
 }
 
-// PutManifestAnswer holds the digest of the stored manifest, and the digest of its subject if it has one.
-type PutManifestAnswer struct {
+// PutManifestResult holds the digest of the stored manifest, and the digest of its subject if it has one.
+type PutManifestResult struct {
 	Digest, Subject digest.Digest
 }
 
-func (cmd PutManifest) apply(c *change) (Answer, error) {
+func (cmd PutManifest) apply(c *change) (Result, error) {
 	return cmd.store(c, false)
 }
 
 // store validates the command, stores the manifest and moves the tags. A mirrored manifest is accepted even if the
 // repository doesn't have what it references.
-func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestAnswer, error) {
+func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestResult, error) {
 	parsed, err := cmd.parse()
 	if err != nil {
-		return PutManifestAnswer{}, err
+		return PutManifestResult{}, err
 	}
 
 	repo := findRepo(c.tx, cmd.Repo)
@@ -118,10 +118,10 @@ func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestAnswer, error
 
 	missing := missingReferences(c.tx, repo, required(parsed, policy), false)
 	if len(missing) > 0 && !mirrored {
-		return PutManifestAnswer{}, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
+		return PutManifestResult{}, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	if err := cmd.checkAllowed(c, repo, h, parsed); err != nil {
-		return PutManifestAnswer{}, err
+		return PutManifestResult{}, err
 	}
 
 	repo = c.addRepo(cmd.Repo)
@@ -139,7 +139,7 @@ func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestAnswer, error
 	}
 	c.notePush(repo)
 
-	return PutManifestAnswer{Digest: cmd.Digest, Subject: parsed.Subject}, nil
+	return PutManifestResult{Digest: cmd.Digest, Subject: parsed.Subject}, nil
 }
 
 // parse makes the checks that don't depend on the state, and returns the parsed manifest.
@@ -411,7 +411,7 @@ type DeleteManifest struct {
 	Force  bool
 }
 
-func (cmd DeleteManifest) apply(c *change) (Answer, error) {
+func (cmd DeleteManifest) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 

@@ -22,22 +22,23 @@ const cacheLease = 10 * 365 * 24
 
 var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}}
 
-// checkMirrored returns ErrNotCopy if the upstream doesn't exist, or if the repository exists but doesn't mirror it.
+// checkMirrored returns ErrNotMirrored if the upstream doesn't exist, or if the repository exists but doesn't mirror
+// it.
 func (c *change) checkMirrored(upstream string, name Repo) error {
 	if !c.has(bucketDocuments, key(KindUpstream, upstream)) {
-		return ErrNotCopy
+		return ErrNotMirrored
 	}
 
 	repo := findRepo(c.tx, name)
 	if repo != 0 && c.peekRepo(repo).Upstream != upstream {
-		return ErrNotCopy
+		return ErrNotMirrored
 	}
 
 	return nil
 }
 
 // CopyManifest stores a manifest from an upstream in a mirrored repository. It works like PutManifest, with the same
-// result and errors, except that the referenced content may be missing. It is also refused with ErrNotCopy if the
+// result and errors, except that the referenced content may be missing. It is also refused with ErrNotMirrored if the
 // repository doesn't mirror the upstream.
 type CopyManifest struct {
 	Upstream string
@@ -46,7 +47,7 @@ type CopyManifest struct {
 	Cached bool
 }
 
-func (cmd CopyManifest) apply(c *change) (Answer, error) {
+func (cmd CopyManifest) apply(c *change) (Result, error) {
 	if err := c.checkMirrored(cmd.Upstream, cmd.Put.Repo); err != nil {
 		return nil, err
 	}
@@ -72,14 +73,14 @@ func (cmd CopyManifest) apply(c *change) (Answer, error) {
 }
 
 // CopyBlob adds a blob from an upstream to a mirrored repository. It works like LinkBlob, or like a MountBlob from any
-// repository if Link.Origin is empty. It is refused with the errors of those commands, and with ErrNotCopy if the
+// repository if Link.Origin is empty. It is refused with the errors of those commands, and with ErrNotMirrored if the
 // repository doesn't mirror the upstream.
 type CopyBlob struct {
 	Upstream string
 	Link     LinkBlob
 }
 
-func (cmd CopyBlob) apply(c *change) (Answer, error) {
+func (cmd CopyBlob) apply(c *change) (Result, error) {
 	if err := c.checkMirrored(cmd.Upstream, cmd.Link.Repo); err != nil {
 		return nil, err
 	}
@@ -99,14 +100,14 @@ func (cmd CopyBlob) apply(c *change) (Answer, error) {
 }
 
 // EvictBlobs removes blobs from a mirrored repository, even if its manifests reference them. It is refused with
-// ErrNotCopy if the repository doesn't mirror the upstream.
+// ErrNotMirrored if the repository doesn't mirror the upstream.
 type EvictBlobs struct {
 	Upstream string
 	Repo     Repo
 	Digests  []digest.Digest
 }
 
-func (cmd EvictBlobs) apply(c *change) (Answer, error) {
+func (cmd EvictBlobs) apply(c *change) (Result, error) {
 	if err := c.checkMirrored(cmd.Upstream, cmd.Repo); err != nil {
 		return nil, err
 	}
@@ -131,21 +132,21 @@ func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
 	})
 }
 
-// IsWhole reports whether a repository has everything that a client needs to pull an image: the manifest and all its
+// IsComplete reports whether a repository has everything that a client needs to pull an image: the manifest and all its
 // blobs. For an index, one complete image among those that it lists is enough. It returns false if the state can't be
 // read.
-func (s *State) IsWhole(name Repo, d digest.Digest) bool {
+func (s *State) IsComplete(name Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
 		budget := maxReferences
-		return isWhole(tx, name, d, &budget), nil
+		return isComplete(tx, name, d, &budget), nil
 	})
 
 	return whole
 }
 
-// isWhole implements State.IsWhole. The budget limits how many manifests it parses, because nested indexes can list the
-// same manifests a huge number of times.
-func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
+// isComplete implements State.IsComplete. The budget limits how many manifests it parses, because nested indexes can
+// list the same manifests a huge number of times.
+func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 	repo := findRepo(tx, name)
 
 	*budget--
@@ -173,12 +174,12 @@ func isWhole(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 	}
 
 	return slices.ContainsFunc(parsed.Manifests, func(child Descriptor) bool {
-		return isWhole(tx, name, child.Digest, budget)
+		return isComplete(tx, name, child.Digest, budget)
 	})
 }
 
-// IncompleteImages lists the images that a repository doesn't have completely, as defined by IsWhole. It returns up to
-// limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
+// IncompleteImages lists the images that a repository doesn't have completely, as defined by IsComplete. It returns up
+// to limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
 // aren't listed separately. It fails only if the state can't be read.
 func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
@@ -190,7 +191,7 @@ func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []strin
 			if err != nil {
 				return err
 			}
-			if !manifest.Partial || isWhole(tx, name, h.digest(), new(maxReferences)) {
+			if !manifest.Partial || isComplete(tx, name, h.digest(), new(maxReferences)) {
 				continue
 			}
 

@@ -28,7 +28,7 @@ type BootNode struct {
 	NonVoter        bool
 }
 
-func (cmd BootNode) apply(c *change) (Answer, error) {
+func (cmd BootNode) apply(c *change) (Result, error) {
 	if err := checkID(string(cmd.ID)); err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ type ForgetNode struct {
 	ID model.NodeID
 }
 
-func (cmd ForgetNode) apply(c *change) (Answer, error) {
+func (cmd ForgetNode) apply(c *change) (Result, error) {
 	c.del(bucketNodes, []byte(cmd.ID))
 	return Done{}, nil
 }
@@ -88,7 +88,7 @@ type MarkNode struct {
 	Away, Draining bool
 }
 
-func (cmd MarkNode) apply(c *change) (Answer, error) {
+func (cmd MarkNode) apply(c *change) (Result, error) {
 	var node model.Node
 	if !c.getRecord(bucketNodes, []byte(cmd.ID), &node) {
 		return Done{}, nil

@@ -37,7 +37,7 @@ type PutToken struct {
 	Update bool
 }
 
-func (cmd PutToken) apply(c *change) (Answer, error) {
+func (cmd PutToken) apply(c *change) (Result, error) {
 	var user Principal
 	found := c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
 	if !found || user.Robot {
@@ -72,7 +72,7 @@ type DeleteToken struct {
 	User, Name string
 }
 
-func (cmd DeleteToken) apply(c *change) (Answer, error) {
+func (cmd DeleteToken) apply(c *change) (Result, error) {
 	var user Principal
 	c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
 

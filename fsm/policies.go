@@ -282,7 +282,7 @@ func matchesTag(patterns []string, t Tag) bool {
 
 var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
 
-// PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyAnswer. It first clears the rules
+// PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules
 // named in Unset, then applies the rules that Policy sets, and leaves all other rules unchanged. If no rules remain,
 // the policy is removed. The command is refused with ErrPolicyInvalid if a pattern or a rule is invalid.
 type PutPolicy struct {
@@ -290,14 +290,14 @@ type PutPolicy struct {
 	Unset  []string // names of the rules to clear, such as keep-last
 }
 
-// PolicyAnswer holds a policy as it was before a change and as it is now. A policy that doesn't exist is represented by
+// PolicyResult holds a policy as it was before a change and as it is now. A policy that doesn't exist is represented by
 // its Pattern without any rules.
-type PolicyAnswer struct{ Was, Now Policy }
+type PolicyResult struct{ Was, Now Policy }
 
 // result computes the policy that the command would produce, without storing it.
-func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
+func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
 	if err := cmd.Policy.check(); err != nil {
-		return PolicyAnswer{}, err
+		return PolicyResult{}, err
 	}
 
 	stored, _, readErr := read[PolicyUse](tx, bucketPolicies, []byte(cmd.Policy.Pattern))
@@ -306,14 +306,14 @@ func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyAnswer, error) {
 	updated := stored.Policy
 	for _, rule := range cmd.Unset {
 		if !updated.unset(rule) {
-			return PolicyAnswer{}, ErrPolicyInvalid
+			return PolicyResult{}, ErrPolicyInvalid
 		}
 	}
 
-	return PolicyAnswer{Was: stored.Policy, Now: updated.with(cmd.Policy)}, readErr
+	return PolicyResult{Was: stored.Policy, Now: updated.with(cmd.Policy)}, readErr
 }
 
-func (cmd PutPolicy) apply(c *change) (Answer, error) {
+func (cmd PutPolicy) apply(c *change) (Result, error) {
 	k := []byte(cmd.Policy.Pattern)
 	var rec PolicyUse
 	found := c.getRecord(bucketPolicies, k, &rec)
@@ -341,24 +341,24 @@ func (cmd PutPolicy) apply(c *change) (Answer, error) {
 
 // TryPolicy is a dry run of a PutPolicy: it returns the command's result without changing the state. It returns
 // ErrPolicyInvalid if a pattern or a rule is invalid.
-func (s *State) TryPolicy(cmd PutPolicy) (PolicyAnswer, error) {
+func (s *State) TryPolicy(cmd PutPolicy) (PolicyResult, error) {
 	return query(s, cmd.result)
 }
 
-// DeletePolicy removes a policy, and returns a PolicyAnswer. It is refused with ErrPolicyUnknown if no policy has this
+// DeletePolicy removes a policy, and returns a PolicyResult. It is refused with ErrPolicyUnknown if no policy has this
 // pattern.
 type DeletePolicy struct {
 	Pattern string
 }
 
-func (cmd DeletePolicy) apply(c *change) (Answer, error) {
+func (cmd DeletePolicy) apply(c *change) (Result, error) {
 	var rec PolicyUse
 	if !c.getRecord(bucketPolicies, []byte(cmd.Pattern), &rec) {
 		return nil, ErrPolicyUnknown
 	}
 
 	c.del(bucketPolicies, []byte(cmd.Pattern))
-	return PolicyAnswer{Was: rec.Policy, Now: Policy{Pattern: cmd.Pattern}}, nil
+	return PolicyResult{Was: rec.Policy, Now: Policy{Pattern: cmd.Pattern}}, nil
 }
 
 // Policies returns all policies, sorted by pattern. It fails only if the state can't be read.

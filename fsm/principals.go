@@ -72,10 +72,11 @@ func (a Access) HasRules() bool {
 	return len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) > 0
 }
 
-// IsClosed reports whether the registry requires authentication. It does, with two exceptions: an administrator has
-// turned access control off, or the registry is new and has no access rules yet. A node can rule out the second
-// exception by passing true for startsClosed. A node that hasn't received the state yet always requires authentication.
-func (a Access) IsClosed(startsClosed bool) bool {
+// RequiresAuthentication reports whether the registry requires authentication. It does, with two exceptions: an
+// administrator has turned access control off, or the registry is new and has no access rules yet. A node can rule out
+// the second exception by passing true for startsClosed. A node that hasn't received the state yet always requires
+// authentication.
+func (a Access) RequiresAuthentication(startsClosed bool) bool {
 	switch a.Mode {
 	case AccessOpen:
 		return false
@@ -128,7 +129,7 @@ type Guarded struct {
 // socket, which need no permissions, and for changes that the cluster makes by itself.
 const AnyAccess = math.MaxUint64
 
-func (g Guarded) apply(c *change) (Answer, error) {
+func (g Guarded) apply(c *change) (Result, error) {
 	if g.Access != AnyAccess && readNumber(c.tx, keyAccess) != g.Access {
 		return nil, ErrAccessChanged
 	}
@@ -149,7 +150,7 @@ func checkPrincipal(name string) error {
 
 var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}}
 
-// PutPrincipal creates or replaces a user or robot, and returns a PrincipalAnswer. Creating the first user of a new
+// PutPrincipal creates or replaces a user or robot, and returns a PrincipalResult. Creating the first user of a new
 // registry makes that user an administrator and turns on access control.
 //
 // It is refused with ErrPrincipalExists, ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match, and with
@@ -162,13 +163,13 @@ type PutPrincipal struct {
 	Grants []Grant
 }
 
-// PrincipalAnswer holds the new generation of the account that PutPrincipal has stored.
-type PrincipalAnswer struct {
+// PrincipalResult holds the new generation of the account that PutPrincipal has stored.
+type PrincipalResult struct {
 	Generation uint64
 	First      bool // whether the account is the registry's first user, and has become its administrator
 }
 
-func (cmd PutPrincipal) apply(c *change) (Answer, error) {
+func (cmd PutPrincipal) apply(c *change) (Result, error) {
 	account := cmd.Principal
 	if err := checkPrincipal(account.Name); err != nil {
 		return nil, err
@@ -195,7 +196,7 @@ func (cmd PutPrincipal) apply(c *change) (Answer, error) {
 	c.putRecord(bucketPrincipals, []byte(account.Name), &account)
 
 	// Logging in through an identity provider creates a user too, but that must not make the user an administrator.
-	result := PrincipalAnswer{Generation: account.Generation}
+	result := PrincipalResult{Generation: account.Generation}
 	isNewUser := !account.Robot && old.Generation == 0
 	if isNewUser && account.ExternalID == "" {
 		result.First = c.startAccess(account.Name)
@@ -215,7 +216,7 @@ type DeletePrincipal struct {
 	Name string
 }
 
-func (cmd DeletePrincipal) apply(c *change) (Answer, error) {
+func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 	if !c.has(bucketPrincipals, []byte(cmd.Name)) {
 		return nil, ErrPrincipalUnknown
 	}
@@ -253,7 +254,7 @@ type PutGrant struct {
 	Grant Grant
 }
 
-func (cmd PutGrant) apply(c *change) (Answer, error) {
+func (cmd PutGrant) apply(c *change) (Result, error) {
 	if err := checkGrant(cmd.Grant); err != nil {
 		return nil, err
 	}
@@ -275,7 +276,7 @@ type DeleteGrant struct {
 	Grant Grant
 }
 
-func (cmd DeleteGrant) apply(c *change) (Answer, error) {
+func (cmd DeleteGrant) apply(c *change) (Result, error) {
 	k := grantKey(cmd.Grant)
 	if !c.has(bucketGrants, k) {
 		return nil, ErrGrantUnknown

@@ -28,7 +28,7 @@ func (s accessState) access() Access {
 }
 
 // changes applies a command that must change the version of Access.
-func (s accessState) changes(c Command) Answer {
+func (s accessState) changes(c Command) Result {
 	s.Helper()
 	answer := must(s.T, s.state, c)
 	if v := s.access().Version; v != s.state.AppliedIndex() {
@@ -60,13 +60,13 @@ func TestPrincipals(t *testing.T) {
 	if s.access().Mode != AccessNew {
 		t.Error("a robot turned access control on")
 	}
-	first := s.changes(PutPrincipal{Principal: Principal{Name: "root"}}).(PrincipalAnswer)
+	first := s.changes(PutPrincipal{Principal: Principal{Name: "root"}}).(PrincipalResult)
 	a := s.access()
 	if !first.First || a.Mode != AccessOn || len(a.Principals) != 2 || len(a.Grants) != 1 ||
 		a.Grants[0] != firstGrant("root") {
 		t.Errorf("after the first user: %+v, %+v", first, a)
 	}
-	second := s.changes(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalAnswer)
+	second := s.changes(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalResult)
 	if second.First || len(s.access().Grants) != 1 {
 		t.Error("the second user is called the first")
 	}
@@ -74,7 +74,7 @@ func TestPrincipals(t *testing.T) {
 	s.refused(PutPrincipal{Principal: Principal{Name: "bob"}, Expected: 1}, ErrPrincipalUnknown)
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}, Expected: second.Generation - 1}, ErrPrincipalChanged)
 	changed := s.changes(PutPrincipal{Principal: Principal{Name: "alice", Disabled: true},
-		Expected: second.Generation}).(PrincipalAnswer)
+		Expected: second.Generation}).(PrincipalResult)
 	if changed.Generation <= second.Generation {
 		t.Error("the generation did not change")
 	}

@@ -67,7 +67,7 @@ type Purge struct {
 	Digest digest.Digest
 }
 
-func (cmd Purge) apply(c *change) (Answer, error) {
+func (cmd Purge) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 

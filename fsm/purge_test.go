@@ -15,7 +15,7 @@ func sweepAll(t *testing.T, s *State, sweep Sweep) {
 	for {
 		sweep.Before = s.AppliedIndex() + 1
 		answer, err := do(t, s, sweep)
-		if err != nil || answer.(SweepAnswer).Removed == 0 {
+		if err != nil || answer.(SweepResult).Removed == 0 {
 			checkWhole(t, s)
 			return
 		}

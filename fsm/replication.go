@@ -49,7 +49,7 @@ type RecordFlags struct {
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (RecordFlags) Level() int { return 2 }
 
-func (r RecordFlags) apply(c *change) (Answer, error) {
+func (r RecordFlags) apply(c *change) (Result, error) {
 	var node model.Node
 	if !c.getRecord(bucketNodes, []byte(r.ID), &node) {
 		return Done{}, nil
@@ -193,7 +193,7 @@ type SetReplication struct {
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (SetReplication) Level() int { return 2 }
 
-func (s SetReplication) apply(c *change) (Answer, error) {
+func (s SetReplication) apply(c *change) (Result, error) {
 	if s.Settings.Replicas < 0 || s.Settings.WriteQuorum < 0 {
 		return nil, ErrCommandInvalid
 	}

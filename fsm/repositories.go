@@ -144,7 +144,7 @@ type DeleteRepository struct {
 	Force bool
 }
 
-func (cmd DeleteRepository) apply(c *change) (Answer, error) {
+func (cmd DeleteRepository) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 	if repo == 0 {
 		return nil, ErrNameUnknown
@@ -195,7 +195,7 @@ type RenameRepository struct {
 	Force    bool
 }
 
-func (cmd RenameRepository) apply(c *change) (Answer, error) {
+func (cmd RenameRepository) apply(c *change) (Result, error) {
 	if _, err := ParseRepo(string(cmd.To)); err != nil {
 		return nil, err
 	}

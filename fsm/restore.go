@@ -22,7 +22,7 @@ type RestoreRepository struct {
 	Repo, As Repo
 }
 
-func (cmd RestoreRepository) apply(c *change) (Answer, error) {
+func (cmd RestoreRepository) apply(c *change) (Result, error) {
 	if _, err := ParseRepo(string(cmd.As)); err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ type RestoreManifest struct {
 	Body []byte
 }
 
-func (cmd RestoreManifest) apply(c *change) (Answer, error) {
+func (cmd RestoreManifest) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 

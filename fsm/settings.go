@@ -10,7 +10,7 @@ type SetSetting struct {
 	Key, Value string
 }
 
-func (cmd SetSetting) apply(c *change) (Answer, error) {
+func (cmd SetSetting) apply(c *change) (Result, error) {
 	if err := checkID(cmd.Key); err != nil {
 		return nil, err
 	}

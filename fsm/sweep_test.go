@@ -40,7 +40,7 @@ func TestSweep(t *testing.T) {
 	if c, err := s.Counts(); err != nil || c.Manifests != 1 || c.Tags != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if c, err := s.Collection(); err != nil || c.TotalFreed != 1+1+4+8 {
+	if c, err := s.GCStats(); err != nil || c.TotalFreed != 1+1+4+8 {
 		t.Errorf("%+v, %v", c, err)
 	}
 }
@@ -281,7 +281,7 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 	must(t, s, DeleteRepository{Repo: "b"})
 	steps := 0
 	for more := true; more; steps++ {
-		more = must(t, s, Sweep{Before: s.AppliedIndex() + 1, Trash: true}).(SweepAnswer).More
+		more = must(t, s, Sweep{Before: s.AppliedIndex() + 1, Trash: true}).(SweepResult).More
 		if _, err := do(t, s, RestoreRepository{Repo: "b", As: "b"}); !errors.Is(err, ErrNameUnknown) {
 			t.Fatalf("what was left of a repository came back: %v", err)
 		}

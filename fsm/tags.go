@@ -199,7 +199,7 @@ func (c *change) expireTag(repo repoID, tag Tag) bool {
 
 var tagCommands = numbered{3: DeleteTags{}}
 
-// DeleteTags moves tags to the trash, and returns a DeleteTagsAnswer. It considers only the first 10,000 tags, and
+// DeleteTags moves tags to the trash, and returns a DeleteTagsResult. It considers only the first 10,000 tags, and
 // skips those that no longer exist or have moved. It is refused with ErrManifestUnknown if that leaves nothing to
 // delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.
 type DeleteTags struct {
@@ -214,10 +214,10 @@ type TagAt struct {
 	Digest digest.Digest
 }
 
-// DeleteTagsAnswer reports how many tags were deleted.
-type DeleteTagsAnswer struct{ Deleted int }
+// DeleteTagsResult reports how many tags were deleted.
+type DeleteTagsResult struct{ Deleted int }
 
-func (cmd DeleteTags) apply(c *change) (Answer, error) {
+func (cmd DeleteTags) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 
 	var tags []Tag
@@ -244,7 +244,7 @@ func (cmd DeleteTags) apply(c *change) (Answer, error) {
 		c.deleteTag(repo, tag)
 	}
 
-	return DeleteTagsAnswer{Deleted: len(tags)}, nil
+	return DeleteTagsResult{Deleted: len(tags)}, nil
 }
 
 // ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository

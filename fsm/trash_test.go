@@ -14,7 +14,7 @@ import (
 func TestEmptyTrashKeepsUntaggedImages(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
-	pushed := must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "1")).(PutManifestAnswer).Digest
+	pushed := must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "1")).(PutManifestResult).Digest
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "1"}}})
 	must(t, s, Sweep{Before: s.AppliedIndex() + 1, Trash: true})
 	if deleted, _, err := s.Trash("a", "", 10); len(deleted) != 0 || err != nil {
@@ -36,7 +36,7 @@ func TestSweepRemovesManyRepositories(t *testing.T) {
 		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 		must(t, s, DeleteRepository{Repo: "a"})
 	}
-	if done := must(t, s, Sweep{Before: math.MaxUint64}).(SweepAnswer); done.More {
+	if done := must(t, s, Sweep{Before: math.MaxUint64}).(SweepResult); done.More {
 		t.Errorf("%+v", done)
 	}
 }

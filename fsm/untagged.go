@@ -27,7 +27,7 @@ type Use struct {
 	Pull   bool // whether the client pulled the manifest
 }
 
-func (cmd Renew) apply(c *change) (Answer, error) {
+func (cmd Renew) apply(c *change) (Result, error) {
 	for _, use := range cmd.Uses {
 		c.renew(use)
 	}

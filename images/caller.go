@@ -14,8 +14,8 @@ type Caller struct {
 	// Source identifies the caller in queues and limits, for example by its address. Callers with the same Source
 	// share one allowance.
 	Source string
-	// Rights gives access to the caller's permissions. It must not be nil.
-	Rights Rights
+	// Permissions gives access to the caller's permissions. It must not be nil.
+	Permissions Permissions
 	// Relayed is set if another node has authorized the request and forwarded it here. The forwarding node is then
 	// responsible for checking for a majority, for turning to other nodes if a disk is full or a manifest is damaged,
 	// and for retrying after fsm.ErrAccessChanged.
@@ -24,8 +24,8 @@ type Caller struct {
 	Request Request
 }
 
-// Rights describes what a caller may do, and can repeat its authorization after permissions have changed.
-type Rights interface {
+// Permissions describes what a caller may do, and can repeat its authorization after permissions have changed.
+type Permissions interface {
 	// Version returns the version of the permissions under which the caller was authorized to make changes, or
 	// fsm.AnyAccess. It returns an error if the caller may only read.
 	Version() (uint64, error)
@@ -48,7 +48,7 @@ type Request interface {
 // Internal returns a Caller with all permissions, for work that Pier does on its own. The name should contain a space,
 // so that it can't be mistaken for a user name.
 func Internal(name string) Caller {
-	return Caller{Name: name, Source: name, Rights: allPermissions{}}
+	return Caller{Name: name, Source: name, Permissions: allPermissions{}}
 }
 
 type allPermissions struct{}

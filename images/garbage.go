@@ -110,7 +110,7 @@ func (r *Repositories) sweepRound(ctx context.Context, caller Caller, sweep fsm.
 			return err
 		}
 
-		batch := result.(fsm.SweepAnswer)
+		batch := result.(fsm.SweepResult)
 		total.Removed += batch.Removed
 		total.Freed += batch.Freed
 		if !batch.More {

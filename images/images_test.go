@@ -117,7 +117,7 @@ func TestWithoutMajority(t *testing.T) {
 }
 
 // revoked are rights that older permissions have given, and the current ones don't.
-type revoked struct{ images.Rights }
+type revoked struct{ images.Permissions }
 
 var errRevoked = errors.New("revoked")
 
@@ -127,7 +127,7 @@ func (revoked) Recheck() error           { return errRevoked }
 func TestRevokedCallerChangesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		x := harness.Start(t, 1).Nodes[0]
-		who := images.Caller{Name: "mallory", Rights: revoked{}}
+		who := images.Caller{Name: "mallory", Permissions: revoked{}}
 		if err := push(t.Context(), x.Images(), who, harness.NewImage("a", "1", 10)); !errors.Is(err, errRevoked) {
 			t.Errorf("got %v", err)
 		}

@@ -60,7 +60,7 @@ func TestImagesInUseStay(t *testing.T) {
 				t.Errorf("the tags are %v, want %v: %v", got, tags, err)
 			}
 			for name, d := range pushed {
-				if whole := n.State.IsWhole("app", d); whole != slices.Contains(names, name) {
+				if whole := n.State.IsComplete("app", d); whole != slices.Contains(names, name) {
 					t.Errorf("the image %s is there: %v", name, whole)
 				}
 			}

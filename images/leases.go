@@ -63,7 +63,7 @@ func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
 	if err != nil {
 		return err
 	}
-	if !expiresSoon || !caller.Rights.MayPush(use.Repo) {
+	if !expiresSoon || !caller.Permissions.MayPush(use.Repo) {
 		return nil
 	}
 

@@ -31,7 +31,7 @@ type Log interface {
 	// Propose appends a command to the log, and returns its result once a majority has stored it. Except for the layers
 	// and manifests of a push, it also waits up to a few seconds for this node to apply the command. It returns an error
 	// from package fsm if the command is rejected, and model.ErrUnavailable if no leader commits it in time.
-	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
+	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
 
 	// Current waits until the local state includes every change that was acknowledged before the call, or else returns
 	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches ErrBehind.
@@ -82,10 +82,10 @@ func NewGuardedLog(log Log) *GuardedLog { return &GuardedLog{log: log} }
 // falls back to a state that may be outdated, it returns the reason in stale, and err is nil.
 //
 // err is model.ErrUnavailable if the node can't catch up and freshness allows no fallback, cluster.ErrNotMember if this
-// node was removed from the cluster, or the error of Rights.Recheck.
+// node was removed from the cluster, or the error of Permissions.Recheck.
 func (g *GuardedLog) Wait(ctx context.Context, caller Caller, freshness Freshness) (stale, err error) {
 	if freshness == SinceStart && g.caughtUp.Load() {
-		return nil, caller.Rights.Recheck()
+		return nil, caller.Permissions.Recheck()
 	}
 
 	// Waiting for a slow disk is worthwhile only if the read must be current and can't be forwarded to the leader.
@@ -100,7 +100,7 @@ func (g *GuardedLog) Wait(ctx context.Context, caller Caller, freshness Freshnes
 	}
 
 	g.caughtUp.Store(true)
-	return nil, caller.Rights.Recheck()
+	return nil, caller.Permissions.Recheck()
 }
 
 // allowsStaleRead reports whether a read may use the local state, although catching up has failed with err.
@@ -127,7 +127,7 @@ func (g *GuardedLog) waitLatest(ctx context.Context, caller Caller) error {
 	}
 
 	g.caughtUp.Store(true)
-	return caller.Rights.Recheck()
+	return caller.Permissions.Recheck()
 }
 
 // catchUp brings the local state up to date. If this node can reach a majority but lags behind, catchUp keeps trying
@@ -177,14 +177,14 @@ func (g *GuardedLog) current(ctx context.Context) error {
 // The state machine rejects the change if permissions have changed since the caller was authorized, so that outdated
 // permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.
 //
-// It returns the errors of Log.Propose and Rights. It returns fsm.ErrAccessChanged if permissions keep changing for ten
-// seconds, or without retrying if the request was relayed.
-func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Answer, error) {
+// It returns the errors of Log.Propose and Permissions. It returns fsm.ErrAccessChanged if permissions keep changing
+// for ten seconds, or without retrying if the request was relayed.
+func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
 	deadline := time.Now().Add(retryTimeout)
 
 	for {
-		version, err := caller.Rights.Version()
+		version, err := caller.Permissions.Version()
 		if err != nil {
 			return nil, err
 		}

@@ -175,7 +175,7 @@ func (m *Manifests) Delete(ctx context.Context, caller Caller, ref Reference) er
 		return err
 	}
 
-	force := caller.Rights.MayAdmin(ref.Repo)
+	force := caller.Permissions.MayAdmin(ref.Repo)
 	if ref.Tag != "" {
 		tags := []fsm.TagAt{{Tag: ref.Tag}}
 		return m.propose(ctx, caller, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: tags, Force: force})

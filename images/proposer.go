@@ -38,7 +38,7 @@ type Proposer struct {
 //     responds.
 //
 // It returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be committed.
-func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if err := p.CheckLevel(ctx, fsm.LevelOf(cmd)); err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, er
 }
 
 // submit encodes a command, sends it to the leader, and waits as described for Propose.
-func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command) (fsm.Answer, error) {
+func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command) (fsm.Result, error) {
 	data, err := fsm.Encode(id, cmd)
 	if err != nil {
 		return nil, fmt.Errorf("encode the command: %w", err)
@@ -83,7 +83,7 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, cluster.AsUnavailable(err)
 	}
 
-	result, err := fsm.DecodeAnswer(encodedResult)
+	result, err := fsm.DecodeResult(encodedResult)
 	if err != nil {
 		return nil, err
 	}

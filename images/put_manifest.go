@@ -56,32 +56,33 @@ type Push struct {
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
 //   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType or
 //     fsm.ErrQuota.
-//   - A later retry may succeed: ErrNoMajority, *blobsync.ShortError, disk.ErrNoSpace or blobsync.ErrNodesFull.
-func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestAnswer, error) {
+//   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
+//     blobsync.ErrNodesFull.
+func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
 	if err := m.CheckMajority(caller); err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 
 	cmd, err := push.command(ref)
 	if err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 
 	parsed, err := m.parse(ctx, caller, push)
 	if err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 	cmd.MediaType = parsed.MediaType
 
 	if push.If != nil {
 		cmd.If, err = m.checkPrecondition(ctx, caller, ref, push.If)
 		if err != nil {
-			return fsm.PutManifestAnswer{}, err
+			return fsm.PutManifestResult{}, err
 		}
 	}
 
 	if err := m.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags); err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 
 	return m.replicateAndStore(ctx, caller, cmd, parsed)
@@ -170,24 +171,24 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // and both steps are repeated once.
 func (m *Manifests) replicateAndStore(
 	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
-) (fsm.PutManifestAnswer, error) {
+) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
 	for attempt := 1; ; attempt++ {
 		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Repo, parsed)
 		if err != nil {
-			return fsm.PutManifestAnswer{}, err
+			return fsm.PutManifestResult{}, err
 		}
 		cmd.Counted = index
 
 		if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
-			return fsm.PutManifestAnswer{}, err
+			return fsm.PutManifestResult{}, err
 		}
 
 		result, err := m.store(ctx, caller, cmd, len(parsed.Needs))
 		if errors.Is(err, fsm.ErrBlobReplaced) {
 			if err := m.log.waitLatest(ctx, caller); err != nil {
-				return fsm.PutManifestAnswer{}, err
+				return fsm.PutManifestResult{}, err
 			}
 			if attempt < maxAttempts {
 				continue
@@ -270,7 +271,7 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []
 // lags behind can still finish the push.
 func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error {
 	quorumErr := m.log.current(ctx)
-	permissionErr := caller.Rights.Recheck()
+	permissionErr := caller.Permissions.Recheck()
 
 	switch {
 	case errors.Is(quorumErr, ErrBehind):
@@ -285,24 +286,24 @@ func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error
 // store proposes the command that stores a manifest. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
 	ctx context.Context, caller Caller, cmd fsm.PutManifest, references int,
-) (fsm.PutManifestAnswer, error) {
+) (fsm.PutManifestResult, error) {
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 
 	turn, err := m.waitTurn(ctx, caller, cost)
 	if err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 	defer turn.Release()
 
 	result, err := m.proposeIfSpace(ctx, caller, size, cmd)
 	if err != nil {
-		return fsm.PutManifestAnswer{}, err
+		return fsm.PutManifestResult{}, err
 	}
 
-	stored, ok := result.(fsm.PutManifestAnswer)
+	stored, ok := result.(fsm.PutManifestResult)
 	if !ok {
-		return fsm.PutManifestAnswer{}, fmt.Errorf("unexpected result type %T from the state machine", result)
+		return fsm.PutManifestResult{}, fmt.Errorf("unexpected result type %T from the state machine", result)
 	}
 
 	// If the manifest already existed and this node's copy is damaged, the pushed content can repair it.
@@ -317,7 +318,7 @@ func (m *Manifests) store(
 // deletions need.
 func (m *Manifests) proposeIfSpace(
 	ctx context.Context, caller Caller, size int64, cmd fsm.Command,
-) (fsm.Answer, error) {
+) (fsm.Result, error) {
 	inFlight := m.storing.Add(size)
 	defer m.storing.Add(-size)
 

@@ -45,7 +45,7 @@ func NewRepositories(images *Images, mirrors Mirrors) *Repositories {
 }
 
 // submit waits for the caller's turn, and then proposes a command.
-func (r *Repositories) submit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Answer, error) {
+func (r *Repositories) submit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
 	turn, err := r.turns.Acquire(ctx, caller.Source, 1, nil)
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.R
 		return nil, err
 	}
 
-	rename := fsm.RenameRepository{Repo: from, To: to, Force: caller.Rights.MayAdmin(from)}
+	rename := fsm.RenameRepository{Repo: from, To: to, Force: caller.Permissions.MayAdmin(from)}
 	if _, err := r.submit(ctx, caller, rename); err != nil {
 		return nil, err
 	}
@@ -92,6 +92,6 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.R
 // Delete moves a repository to the trash. It returns fsm.ErrNameUnknown, or fsm.ErrDeletesImmutable if the repository
 // has immutable tags and the caller is not its administrator.
 func (r *Repositories) Delete(ctx context.Context, caller Caller, repo fsm.Repo) error {
-	_, err := r.submit(ctx, caller, fsm.DeleteRepository{Repo: repo, Force: caller.Rights.MayAdmin(repo)})
+	_, err := r.submit(ctx, caller, fsm.DeleteRepository{Repo: repo, Force: caller.Permissions.MayAdmin(repo)})
 	return err
 }

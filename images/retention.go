@@ -129,7 +129,7 @@ func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.Ta
 	}
 
 	// The state machine skips tags that were moved in the meantime, so these must be left out of the audit log.
-	allDeleted := result.(fsm.DeleteTagsAnswer).Deleted == len(tags)
+	allDeleted := result.(fsm.DeleteTagsResult).Deleted == len(tags)
 	var deleted []string
 	for _, tag := range tags {
 		_, err := c.state.ResolveTag(repo, tag.Tag)

@@ -52,7 +52,7 @@ func (s *Signatures) admit(
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
-	mayPush := caller.Rights.MayPush(ref.Repo)
+	mayPush := caller.Permissions.MayPush(ref.Repo)
 	if !mayPush {
 		if _, err := s.log.Wait(ctx, caller, Latest); err != nil {
 			return nil, err

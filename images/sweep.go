@@ -126,7 +126,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 			return err
 		}
 
-		batch := result.(fsm.SweepAnswer)
+		batch := result.(fsm.SweepResult)
 		total.Removed += batch.Removed
 		total.Freed += batch.Freed
 		if !batch.More {

@@ -26,7 +26,7 @@ type leaderLog struct {
 
 func (leaderLog) Leading() bool { return true }
 
-func (l leaderLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l leaderLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if err := l.refuses(cmd); err != nil {
 		return nil, err
 	}

@@ -59,7 +59,7 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 		return nil, err
 	}
 
-	if r.state.IsWhole(change.Repo, change.Digest) {
+	if r.state.IsComplete(change.Repo, change.Digest) {
 		return nil, nil
 	}
 	return r.stranded(change.Repo), nil
@@ -69,10 +69,10 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 // points at another image by now. It returns the errors of fsm.DeleteTags; only an administrator of the repository may
 // delete immutable tags.
 func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt) (int, error) {
-	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Rights.MayAdmin(repo)}
+	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Permissions.MayAdmin(repo)}
 	result, err := r.submit(ctx, caller, deletion)
 	if err != nil {
 		return 0, err
 	}
-	return result.(fsm.DeleteTagsAnswer).Deleted, nil
+	return result.(fsm.DeleteTagsResult).Deleted, nil
 }

@@ -67,7 +67,7 @@ func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg
 	}
 
 	mayForward := !caller.Relayed
-	if mayForward && b.sync.LacksRoom() {
+	if mayForward && b.sync.LowOnSpace() {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
 		}

@@ -215,7 +215,7 @@ type revokingLog struct {
 	grant fsm.Grant
 }
 
-func (l *revokingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l *revokingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.once.Do(func() { _, _ = l.Log.Propose(ctx, fsm.DeleteGrant{Grant: l.grant}) })
 	return l.Log.Propose(ctx, cmd)
 }

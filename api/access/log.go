@@ -35,7 +35,7 @@ func (s *Session) Snapshot(ctx context.Context, freshness images.Freshness) (*Sn
 
 // Propose submits a command to the replicated log on the caller's behalf, and returns its result. It returns ErrLogin
 // if the caller has lost the permission in the meantime. See [images.GuardedLog.Propose] for the other errors.
-func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if s.control == nil {
 		return nil, errNoSession
 	}
@@ -45,7 +45,7 @@ func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, err
 
 // Who returns the session's caller in the form that the functions of package images expect.
 func (s *Session) Who() images.Caller {
-	caller := images.Caller{Name: s.caller.Name, Rights: rights{s}, Relayed: s.relayed}
+	caller := images.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed}
 	if s.Request != nil {
 		caller.Source = s.Request.Source
 		caller.Request = s.Request
@@ -54,7 +54,7 @@ func (s *Session) Who() images.Caller {
 	return caller
 }
 
-// rights lets package images query and recheck a session's permissions. It implements images.Rights.
+// rights lets package images query and recheck a session's permissions. It implements images.Permissions.
 type rights struct{ *Session }
 
 // Version returns the version of the permissions that authorized the session. It fails if the session is read-only.

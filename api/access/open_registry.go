@@ -4,5 +4,5 @@ import "pier/fsm"
 
 // IsClosed reports whether this node requires authentication, given the stored access settings and Config.Closed.
 func (c *Control) IsClosed(stored fsm.Access) bool {
-	return stored.IsClosed(c.Closed)
+	return stored.RequiresAuthentication(c.Closed)
 }

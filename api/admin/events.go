@@ -293,7 +293,7 @@ func (r *eventReader) send(ctx context.Context, w *request.Info) error {
 	lastID := ""
 	for {
 		changed := r.state.Changed() // Subscribe before reading, so that no event is missed.
-		if err := r.caller.Who().Rights.Recheck(); err != nil {
+		if err := r.caller.Who().Permissions.Recheck(); err != nil {
 			return err
 		}
 

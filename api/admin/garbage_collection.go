@@ -38,7 +38,7 @@ func (c garbageCollection) routes() []route {
 func (c garbageCollection) getCollection(
 	ctx context.Context, s *access.Session, _ client.None,
 ) (client.Collection, error) {
-	past, err := c.state.Collection()
+	past, err := c.state.GCStats()
 	if err != nil {
 		return client.Collection{}, err
 	}

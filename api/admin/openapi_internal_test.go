@@ -61,7 +61,7 @@ var rightTexts = map[client.Right]string{
 	client.MayPull:         "Needs the `pull` permission on the repository.",
 	client.MayPush:         "Needs the `push` permission on the repository.",
 	client.MayDelete:       "Needs the `delete` permission on the repository.",
-	client.MayAdmin:        "Needs the `admin` permission on the repository, or on `**` if the request names no repository.",
+	client.MayAdmin:        "Needs the `admin` permission on the repository, or on `**` if the request names none.",
 }
 
 // generator builds the OpenAPI document.

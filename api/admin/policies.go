@@ -112,7 +112,7 @@ func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.P
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	return ps.effect(ctx, s, result.(fsm.PolicyAnswer), false)
+	return ps.effect(ctx, s, result.(fsm.PolicyResult), false)
 }
 
 func (ps policies) removePolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
@@ -120,7 +120,7 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	change := result.(fsm.PolicyAnswer)
+	change := result.(fsm.PolicyResult)
 
 	// Record the removed rules in the audit log. The policy is already gone, so a truncated description has to do.
 	removed := clientPolicy(fsm.PolicyUse{Policy: change.Was})
@@ -155,7 +155,7 @@ func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.
 // effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
 // it also lists the tags.
 func (ps policies) effect(
-	ctx context.Context, s *access.Session, change fsm.PolicyAnswer, dryRun bool,
+	ctx context.Context, s *access.Session, change fsm.PolicyResult, dryRun bool,
 ) (client.PolicyEffect, error) {
 	before, _, err := ps.state.PoliciesWith(change.Was, change.Now.Pattern)
 	if err != nil {

@@ -53,7 +53,7 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 
 	// The other nodes reject a removed node, so its status would wrongly show them all as down.
 	if c.Cluster.MembershipError() != nil {
-		return client.Status{}, Conflict("this node was removed from its cluster; to use it again, %s", cluster.StartAnew)
+		return client.Status{}, Conflict("this node was removed from its cluster; to use it again, %s", cluster.RejoinAdvice)
 	}
 	return describeCluster(s), nil
 }
@@ -200,7 +200,7 @@ func ClusterError(err error) error {
 		return refuse(http.StatusConflict, apierr.Conflict, err)
 	case errors.Is(err, cluster.ErrBadSetting):
 		return invalid(err)
-	case errors.Is(err, cluster.ErrLastCopy):
+	case errors.Is(err, cluster.ErrLastReplica):
 		return Conflict("%v; start the node if it is down, and let `pier cluster drain` copy its blobs first; "+
 			"or use --force to continue without them", err)
 	case cluster.IsUnsafe(err):

@@ -59,7 +59,7 @@ func (u users) addUser(ctx context.Context, s *access.Session, in client.UserReq
 		return client.UserAdded{}, err
 	}
 
-	added, _ := result.(fsm.PrincipalAnswer)
+	added, _ := result.(fsm.PrincipalResult)
 	if added.First {
 		return client.UserAdded{First: true, Warning: u.exposure()}, nil
 	}

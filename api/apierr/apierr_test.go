@@ -24,7 +24,7 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 		fsm.ErrManifestInvalid, &fsm.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{},
 		model.ErrUnavailable, &model.UnavailableError{},
 		blobsync.ErrUploadUnknown, blobsync.ErrUploadBusy, blobsync.ErrDigestMismatch, disk.ErrNoSpace,
-		blobsync.ErrNoHolder, &blobsync.ShortError{}, &blobsync.FewHoldersError{},
+		blobsync.ErrNoHolder, &blobsync.TooFewReplicasError{}, &blobsync.FewHoldersError{},
 		&os.PathError{Err: syscall.EIO}, &os.PathError{Err: syscall.EROFS}, &os.PathError{Err: syscall.EMFILE},
 		context.DeadlineExceeded,
 	} {

@@ -79,7 +79,7 @@ var responses = []struct {
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
 	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
 	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
-	{fsm.ErrNotCopy, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
+	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
 		"the repository has reached its quota; delete images and let an administrator run `pier gc --now`, or " +
@@ -248,7 +248,7 @@ func fromCluster(err error) *Error {
 		return New(408, Unavailable, "%v", fewHolders)
 	}
 
-	if short, ok := errors.AsType[*blobsync.ShortError](err); ok {
+	if short, ok := errors.AsType[*blobsync.TooFewReplicasError](err); ok {
 		return &Error{
 			Status:     503,
 			Code:       Unavailable,

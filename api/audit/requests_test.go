@@ -252,7 +252,7 @@ type disconnectingLog struct {
 	leave func()
 }
 
-func (l disconnectingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l disconnectingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	answer, err := l.Log.Propose(ctx, cmd)
 	l.leave()
 	if ctx.Done() != nil {

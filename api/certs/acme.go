@@ -103,7 +103,7 @@ func (s ACMEStore) Put(ctx context.Context, name string, body []byte, generation
 		return 0, err
 	}
 
-	return result.(fsm.DocumentAnswer).Generation, nil
+	return result.(fsm.DocumentResult).Generation, nil
 }
 
 // Gone reports whether a node, given as "NAME ID", is down or has been removed according to gossip. It returns false

@@ -141,7 +141,7 @@ type slowLog struct {
 	done atomic.Int64
 }
 
-func (l *slowLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l *slowLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	time.Sleep(10 * time.Millisecond)

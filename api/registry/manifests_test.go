@@ -29,7 +29,7 @@ type replacingLog struct {
 	came int
 }
 
-func (l *replacingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l *replacingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.came++
 	l.once.Do(func() {
 		_, _ = l.Log.Propose(ctx, fsm.DeleteBlob{Repo: l.blob.Repo, Digest: l.blob.Digest})
@@ -286,7 +286,7 @@ type failingLog struct {
 	err error
 }
 
-func (l failingLog) Propose(context.Context, fsm.Command) (fsm.Answer, error) { return nil, l.err }
+func (l failingLog) Propose(context.Context, fsm.Command) (fsm.Result, error) { return nil, l.err }
 
 func (l failingLog) Current(context.Context) error { return l.err }
 

@@ -103,9 +103,10 @@ func (l *Layout) byZone(nodes []*node) [][]*node {
 // maxNodeBytes caps the space that is counted for one node, so that sums over all nodes don't overflow.
 const maxNodeBytes = 1 << 52
 
-// Room returns how many more bytes of blobs the cluster can store, given that each blob needs all its replicas, spread
-// over as many zones as possible. free maps each node to its free space in bytes. Nodes without an entry are ignored.
-func (l *Layout) Room(free map[model.NodeID]int64) int64 {
+// FreeSpace returns how many more bytes of blobs the cluster can store, given that each blob needs all its replicas,
+// spread over as many zones as possible. free maps each node to its free space in bytes. Nodes without an entry are
+// ignored.
+func (l *Layout) FreeSpace(free map[model.NodeID]int64) int64 {
 	nodes := filter(l.active, func(n *node) bool {
 		_, known := free[n.ID]
 		return known

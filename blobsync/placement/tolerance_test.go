@@ -117,7 +117,7 @@ func TestRoomAgainstAllPlacements(t *testing.T) {
 		for _, n := range l.Nodes() {
 			free[n.ID] = random.Int64N(4)
 		}
-		if got, want := l.Room(free), mostBlobs(holderSets(l), free); got != want {
+		if got, want := l.FreeSpace(free), mostBlobs(holderSets(l), free); got != want {
 			t.Fatalf("%+v, %+v, %v: room for %d, want %d", l.Nodes(), l.settings, free, got, want)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // Log commits commands to the replicated log. It is implemented by images.Proposer.
 type Log interface {
-	Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error)
+	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
 }
 
 // Records implements cluster.Metadata on top of package fsm. The methods that take a context propose a command, and

@@ -203,7 +203,7 @@ func (r *Reader) hasLayers(repo fsm.Repo, d digest.Digest) bool {
 	if err != nil || info.Size > MaxListed || IsIndex(info.MediaType) {
 		return false
 	}
-	return r.state.IsWhole(repo, d)
+	return r.state.IsComplete(repo, d)
 }
 
 // PlatformNames returns up to 20 present platforms of an index, or the single platform of an image, for one row of a

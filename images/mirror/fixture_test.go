@@ -171,7 +171,7 @@ func (s *site) wantStale(img harness.Image, text string) {
 
 // has reports whether the leader's state has the whole image.
 func (s *site) has(img harness.Image) bool {
-	return s.Leader().State().IsWhole(fsm.Repo(img.Repo), img.Digest)
+	return s.Leader().State().IsComplete(fsm.Repo(img.Repo), img.Digest)
 }
 
 func (s *site) status() mirror.Status {

@@ -85,7 +85,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 
 	// The tag is up to date, but the upstream may have failed before it sent all layers.
 	outage := r.upstream.stats.CheckBackoff(remote.Blobs)
-	if outage != nil && !r.m.cfg.State.IsWhole(r.name, local.Digest) {
+	if outage != nil && !r.m.cfg.State.IsComplete(r.name, local.Digest) {
 		return r.fallBack(ctx, caller, ref.Tag, local, outage, fetch)
 	}
 
@@ -145,7 +145,7 @@ func (r *Repository) newestCompleteImage(tag fsm.Tag) (digest.Digest, error) {
 		if entry.Digest == "" {
 			break // The tag was deleted at this point, and its earlier images must not come back.
 		}
-		if r.m.cfg.State.IsWhole(r.name, entry.Digest) {
+		if r.m.cfg.State.IsComplete(r.name, entry.Digest) {
 			return entry.Digest, nil
 		}
 	}

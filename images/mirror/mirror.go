@@ -269,7 +269,7 @@ type blobSource struct{ m *Mirror }
 func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error) {
 	r := s.m.Repository(fsm.Repo(b.CopyIn))
 	if r == nil {
-		return nil, fsm.ErrNotCopy
+		return nil, fsm.ErrNotMirrored
 	}
 	if err := r.upstream.stats.CheckRateLimit(remote.Blobs); err != nil {
 		return nil, err

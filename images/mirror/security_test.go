@@ -181,7 +181,7 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
 				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},
 			} {
-				if _, err := s.Nodes[0].Images().Log.Propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotCopy) {
+				if _, err := s.Nodes[0].Images().Log.Propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotMirrored) {
 					t.Errorf("%T of %s in %s: %v", cmd, name, repo, err)
 				}
 			}

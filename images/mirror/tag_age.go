@@ -43,7 +43,9 @@ func (r *Repository) keepOnePlatform(m fsm.Parsed) fsm.Parsed {
 		return m
 	}
 
-	stored := slices.IndexFunc(m.Manifests, func(d fsm.Descriptor) bool { return r.m.cfg.State.IsWhole(r.name, d.Digest) })
+	stored := slices.IndexFunc(m.Manifests, func(d fsm.Descriptor) bool {
+		return r.m.cfg.State.IsComplete(r.name, d.Digest)
+	})
 	m.Manifests = []fsm.Descriptor{m.Manifests[max(stored, 0)]}
 	return m
 }

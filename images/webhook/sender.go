@@ -195,7 +195,7 @@ func (s *Sender) save(ctx context.Context) {
 		return // Run calls save again shortly.
 	}
 
-	if stored, ok := result.(fsm.DocumentAnswer); ok {
+	if stored, ok := result.(fsm.DocumentResult); ok {
 		s.saved = current
 		s.generation = stored.Generation
 	}

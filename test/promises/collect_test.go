@@ -123,12 +123,12 @@ func TestCollectionUnderPushes(t *testing.T) {
 			},
 		}
 		for _, fault := range faults {
-			before, err := c.Nodes[0].State().Collection()
+			before, err := c.Nodes[0].State().GCStats()
 			c.Must(err)
 			fault(c.Leader())
 			c.Eventually("more is removed", func() bool {
 				skipHour(c)
-				now, err := c.Leader().State().Collection()
+				now, err := c.Leader().State().GCStats()
 				return err == nil && now.TotalRemoved > before.TotalRemoved+20
 			})
 		}

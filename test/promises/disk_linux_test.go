@@ -432,7 +432,7 @@ func TestPushesBeyondTheDisks(t *testing.T) {
 				total -= int64(len(data))
 			}
 		}
-		if done, err := c.Nodes[0].State().Collection(); err != nil || done.TotalFreed != total {
+		if done, err := c.Nodes[0].State().GCStats(); err != nil || done.TotalFreed != total {
 			t.Errorf("%d bytes were freed, not %d, %v", done.TotalFreed, total, err)
 		}
 	})

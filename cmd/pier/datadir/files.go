@@ -22,7 +22,7 @@ const (
 )
 
 // LostState is appended to error messages to tell the operator what to do when a node can't read its state file.
-const LostState = cluster.Repair + "; if that fails, restore a backup"
+const LostState = cluster.RepairAdvice + "; if that fails, restore a backup"
 
 // HasFormer reports whether a data directory still holds the state from before `pier cluster rejoin`. See FormerFile.
 func HasFormer(dir string) bool {

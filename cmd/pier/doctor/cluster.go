@@ -18,7 +18,7 @@ func (d *Doctor) checkMembership() client.Finding {
 	)
 
 	if err := d.Cluster.MembershipError(); err != nil {
-		return client.Problem(check, err.Error(), cluster.StartAnew)
+		return client.Problem(check, err.Error(), cluster.RejoinAdvice)
 	}
 
 	reason := d.Cluster.NotVoting()

@@ -12,7 +12,7 @@ import (
 // It returns a description of the problem and a remedy, or two empty strings if there is nothing to report.
 func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	access, err := state.Access()
-	requiresLogin := access.Mode != "" && access.IsClosed(cfg.StartsClosed())
+	requiresLogin := access.Mode != "" && access.RequiresAuthentication(cfg.StartsClosed())
 
 	if requiresLogin && access.Mode == fsm.AccessNew && cfg.Access.AdminUser == "" {
 		return "the registry is new and has no user, so this node refuses clients",

@@ -59,7 +59,7 @@ func inconsistentStateRemedy(err error) string {
 		return "start the node; if no other node has the manifest, push the image again"
 	}
 
-	return "restore a backup, or, in a cluster, " + cluster.StartAnew
+	return "restore a backup, or, in a cluster, " + cluster.RejoinAdvice
 }
 
 // Left returns a finding if the data directory belongs to a node that has left its cluster, and nil otherwise. Such a
@@ -70,7 +70,7 @@ func Left(dir string) []client.Finding {
 	}
 
 	return []client.Finding{client.Problem("membership",
-		"the node has left its cluster, was removed, or found another cluster after a recovery", cluster.StartAnew)}
+		"the node has left its cluster, was removed, or found another cluster after a recovery", cluster.RejoinAdvice)}
 }
 
 // checkClusterFiles checks the node's identity, its cluster secret and its Raft log.
@@ -84,7 +84,7 @@ func checkClusterFiles(dir string) []client.Finding {
 	findings := Left(dir)
 
 	for _, err := range files.Faults {
-		findings = append(findings, client.Problem(check, err.Error(), cluster.Repair))
+		findings = append(findings, client.Problem(check, err.Error(), cluster.RepairAdvice))
 	}
 
 	if files.Secret != nil {

@@ -21,7 +21,7 @@ type failingLog struct {
 	refusals []error
 }
 
-func (h *failingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (h *failingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if len(h.refusals) > 0 {
 		err := h.refusals[0]
 		h.refusals = h.refusals[1:]
@@ -122,7 +122,7 @@ type stoppingLog struct {
 	end func()
 }
 
-func (p stoppingLog) Propose(context.Context, fsm.Command) (fsm.Answer, error) {
+func (p stoppingLog) Propose(context.Context, fsm.Command) (fsm.Result, error) {
 	p.end()
 	return nil, &model.UnavailableError{Reason: "no leader"}
 }

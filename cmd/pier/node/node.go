@@ -389,12 +389,12 @@ func withRemedy(err error) error {
 		if filepath.Base(damaged.Path) == datadir.StateFile {
 			return fmt.Errorf("%w; %s", err, datadir.LostState)
 		}
-		return fmt.Errorf("%w; %s", err, cluster.Repair)
+		return fmt.Errorf("%w; %s", err, cluster.RepairAdvice)
 	}
 
 	if errors.Is(err, fsm.ErrOverwritten) || errors.Is(err, raftlog.ErrOverwritten) {
 		return fmt.Errorf("%w: nodes with lost or restored disks formed a majority, and may lack acknowledged "+
-			"changes; keep a copy of this node's data directory, then %s", err, cluster.StartAnew)
+			"changes; keep a copy of this node's data directory, then %s", err, cluster.RejoinAdvice)
 	}
 
 	return err

@@ -86,9 +86,9 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		TrailingLogs:  p.opts.TrailingLogs,
 		TrailingBytes: p.raftLogBytes(),
 
-		Figures: p.clusterStats,
-		Fatal:   n.end,
-		Logger:  p.opts.Logger,
+		Stats:  p.clusterStats,
+		Fatal:  n.end,
+		Logger: p.opts.Logger,
 	}
 }
 
@@ -115,7 +115,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 
 		Ready:         p.ready,
 		CaughtUp:      p.caughtUp,
-		Figures:       p.apiStats,
+		NodeStats:     p.apiStats,
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,
 		HistoryFile:   filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
@@ -281,9 +281,9 @@ func (p *parts) close() {
 }
 
 // clusterStats returns the storage statistics that `pier cluster status` shows for this node.
-func (p *parts) clusterStats() cluster.Figures {
+func (p *parts) clusterStats() cluster.Stats {
 	blobs := p.blobs.Stats()
-	stats := cluster.Figures{
+	stats := cluster.Stats{
 		Blobs:        blobs.Blobs,
 		BlobsMissing: blobs.Missing,
 		MissingFor:   blobs.OldestMissing,
@@ -293,7 +293,7 @@ func (p *parts) clusterStats() cluster.Figures {
 		Surplus:      blobs.Surplus,
 		Displaced:    blobs.Displaced,
 		CacheBytes:   blobs.CacheBytes,
-		LowOnSpace:   p.blobs.LacksRoom(),
+		LowOnSpace:   p.blobs.LowOnSpace(),
 		Fetching:     p.blobs.IsFetching(),
 	}
 
@@ -318,7 +318,7 @@ func (p *parts) diskUsage() disk.Usage {
 }
 
 // apiStats returns the statistics that /metrics exposes. Values that can't be read from the state are left at zero.
-func (p *parts) apiStats() api.Figures {
+func (p *parts) apiStats() api.NodeStats {
 	// If this node should hold every blob, the state knows exactly how many that is. The count from the disk is less
 	// accurate, because it includes recently deleted blobs.
 	blobs := p.blobs.Stats()
@@ -327,14 +327,14 @@ func (p *parts) apiStats() api.Figures {
 		blobs.Wanted = int64(counts.Blobs)
 	}
 
-	collection, _ := p.state.Collection()
+	collection, _ := p.state.GCStats()
 	clusterID, _ := p.state.Setting(fsm.SettingClusterID)
 
 	_, hasLeader := p.cluster.Leader()
 	members := p.cluster.Members()
 	voters := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.Role == "nonvoter" })
 
-	return api.Figures{
+	return api.NodeStats{
 		Version:      p.opts.Version,
 		Name:         p.cfg.Name,
 		Zone:         p.cfg.Zone,

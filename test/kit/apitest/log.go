@@ -39,7 +39,7 @@ func noQuorum() error {
 
 // Propose applies a command on this node and on all nodes that aren't lagging, and returns the command's result or
 // error. It returns a *model.UnavailableError if the node has no quorum.
-func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
 
@@ -68,7 +68,7 @@ func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Answer, error) {
 		}
 	}
 
-	return fsm.DecodeAnswer(l.flush())
+	return fsm.DecodeResult(l.flush())
 }
 
 // Current brings the node's state up to date. It returns a *model.UnavailableError if the node has no quorum.
@@ -138,7 +138,7 @@ type BlockingLog struct {
 }
 
 // Propose waits until Open is closed, and then returns the result or error of Log.Propose.
-func (l *BlockingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Answer, error) {
+func (l *BlockingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.Came.Add(1)
 	<-l.Open
 	return l.Log.Propose(ctx, cmd)
