@@ -232,6 +232,8 @@ type Image struct {
 	Subject string
 	// Artifact is nil for container images, which have Layers instead.
 	Artifact *Artifact
+	// NoPlatform is set for an index if none of its platforms is in the repository.
+	NoPlatform bool
 
 	// Platform is the selected platform of the image. The other fields in this group describe only that platform.
 	Platform      string

@@ -122,6 +122,9 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	selected := im.inspector.Select(repo, manifest, r.URL.Query().Get("platform"))
 	page.Platform = selected.Platform.Name
 	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
+	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == ""
+
+	page.Bytes = info.ImageSize
 	if platform, err := im.state.StatManifest(repo, selected.Platform.Digest); err == nil {
 		page.Bytes = platform.ImageSize
 	}

@@ -41,5 +41,10 @@ func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 		if found.Searched != (client.Searched{Images: 2}) {
 			t.Errorf("the search covered %+v, want two fully scanned images", found.Searched)
 		}
+
+		// Without a platform to select, a page shows the size of the whole image.
+		f.PushIndex("hollow", "1", absent)
+		f.See(f.Nodes[0], "/hollow:1", 200, "", "No platform of this image", "!<b>0 B</b>")
+		f.See(f.Nodes[0], "/app@"+present.Digest.String(), 200, "", "!No platform", "!<b>0 B</b>")
 	})
 }
