@@ -99,17 +99,6 @@ func (l *locale) translateFinding(english string, text *client.Text) string {
 // translateError translates an error message that is already formatted. It recovers the values by matching the message
 // against the known formats.
 func (l *locale) translateError(message string) string {
-	// An error about a setting begins with the setting's name, which is the same in every language.
-	if setting, problem, ok := strings.Cut(message, ": "); ok && !strings.Contains(setting, " ") {
-		if translated := l.translateFormatted(problem); translated != problem {
-			return setting + ": " + translated
-		}
-	}
-
-	return l.translateFormatted(message)
-}
-
-func (l *locale) translateFormatted(message string) string {
 	if translation, ok := l.Messages[message]; ok {
 		return translation
 	}
@@ -152,4 +141,33 @@ func valuesOf(format, message string) ([]string, bool) {
 		rest = after
 	}
 	return values, rest == ""
+}
+
+// settingLabels has the labels that the forms of upstreams and webhooks give to their settings.
+var settingLabels = map[string]string{
+	"ahead":    "Copy ahead",
+	"as":       "Prefix here",
+	"ca":       "CA certificate (PEM)",
+	"delay":    "Delay",
+	"every":    "Interval",
+	"format":   "Body",
+	"fresh":    "Tags stay fresh for",
+	"limit":    "Size limit",
+	"platform": "Platforms to copy ahead",
+	"registry": "Registry",
+	"timeout":  "Timeout",
+	"types":    "Events",
+	"url":      "URL",
+	"user":     "User",
+}
+
+// settingError translates the error of a form. If the message begins with the name of a setting, the result begins with
+// the label of that setting's field instead.
+func (l *locale) settingError(message string) string {
+	setting, problem, _ := strings.Cut(message, ": ")
+	if label, ok := settingLabels[setting]; ok {
+		return l.translate(label) + ": " + l.translateError(problem)
+	}
+
+	return l.translate(message)
 }

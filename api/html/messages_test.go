@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/internal/units"
 )
 
 func loadKorean(t *testing.T) *locale {
@@ -122,5 +123,20 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 
 	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
 		t.Errorf("the finding of an older node was translated to %q", got)
+	}
+}
+
+func TestSettingErrorsNameTheirField(t *testing.T) {
+	korean := loadKorean(t)
+
+	got := korean.settingError("limit: " + units.ErrSize.Error())
+	if want := korean.Texts["Size limit"] + ": " + korean.Messages[units.ErrSize.Error()]; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	for setting, label := range settingLabels {
+		if korean.Texts[label] == "" && label != "URL" {
+			t.Errorf("no form has the label %q for the setting %s", label, setting)
+		}
 	}
 }
