@@ -25,6 +25,7 @@ type webhooks struct {
 func (ws webhooks) routes() []route {
 	return []route{
 		callRoute(client.ListWebhooks, latest(get(ws.list))),
+		callRoute(client.GetWebhookDefaults, get(ws.defaults)),
 		callRoute(client.AddWebhook, ws.add),
 		callRoute(client.SetWebhook, ws.set),
 		callRoute(client.TestWebhook, ws.test),
@@ -210,4 +211,8 @@ func (ws webhooks) pause(pause bool) handler[client.WebhookName, client.None] {
 
 func (ws webhooks) remove(ctx context.Context, s *access.Session, in client.WebhookName) (client.None, error) {
 	return client.None{}, ws.all.Remove(ctx, s.Who(), in.Name)
+}
+
+func (ws webhooks) defaults(context.Context) (client.WebhookDefaults, error) {
+	return client.WebhookDefaults{Registry: ws.registry}, nil
 }

@@ -166,6 +166,9 @@ var (
 	// ListWebhooks returns all webhooks, sorted by name.
 	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Read: true}
 
+	// GetWebhookDefaults returns the defaults of new webhooks that depend on the node's configuration.
+	GetWebhookDefaults = Call[None, WebhookDefaults]{Path: "/webhook/defaults", Read: true}
+
 	// AddWebhook adds a webhook, which receives the events that occur from now on.
 	AddWebhook = Call[WebhookRequest, WebhookAdded]{Path: "/webhook/add", Target: WebhookRequest.target}
 
@@ -188,3 +191,9 @@ var (
 	// RemoveWebhook removes a webhook.
 	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Target: WebhookName.target}
 )
+
+// WebhookDefaults holds the settings that a node gives to a webhook whose request leaves them out.
+type WebhookDefaults struct {
+	// Registry is the URL by which receivers know this registry. If it is empty, every webhook must name its own.
+	Registry string `json:"registry,omitempty"`
+}

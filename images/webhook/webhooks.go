@@ -18,6 +18,10 @@ import (
 // maxWebhooks limits how many webhooks a cluster can have.
 const maxWebhooks = 100
 
+// ErrNoRegistry means that a webhook names no registry, and that the node has no default.
+var ErrNoRegistry = model.InvalidSetting("registry",
+	"receivers need the name of this registry, such as registry.lan:5000")
+
 // ErrUnknown is returned if no webhook has the requested name.
 var ErrUnknown = errors.New("no such webhook; `pier webhook ls` lists them")
 
@@ -100,7 +104,7 @@ func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook)
 		return err
 	}
 	if hook.Registry == "" {
-		return model.InvalidSetting("registry", "receivers need the name of this registry, such as registry.lan:5000")
+		return ErrNoRegistry
 	}
 	if err := ws.cfg.Guarded.CheckPatterns(ctx, hook.Repositories); err != nil {
 		return err

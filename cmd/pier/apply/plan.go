@@ -78,6 +78,9 @@ type planner struct {
 	current cluster
 	caller  caller
 	errs    []error
+
+	// needsRegistry is set if the node has no default for the registry of a webhook.
+	needsRegistry bool
 }
 
 // Plan compares a file with the cluster, and returns the necessary changes in the order in which they must run. It
@@ -100,7 +103,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	signers := p.signers()
 	policies := p.policies(ctx)
 	upstreams := p.upstreams()
-	hooks := p.webhooks()
+	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
 
 	if len(p.errs) > 0 {

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -43,7 +44,9 @@ func (h hook) stored(currentRegistry string) webhook.Webhook {
 }
 
 // webhooks plans the changes to webhooks.
-func (p *planner) webhooks() changes {
+func (p *planner) webhooks(ctx context.Context) changes {
+	p.needsRegistry = len(p.file.Webhooks) > 0 && p.lacksDefaultRegistry(ctx)
+
 	return section[hook]{
 		kind: "webhook",
 		want: p.file.Webhooks,
@@ -138,6 +141,9 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	if err := w.Check(); err != nil {
 		return err
 	}
+	if w.Registry == "" && p.needsRegistry {
+		return webhook.ErrNoRegistry
+	}
 
 	current, exists := p.current.hooks[entry.Name]
 	if exists {
@@ -154,4 +160,14 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	}
 
 	return nil
+}
+
+// lacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. A node of version 0.1.0
+// can't be asked, and reports that problem only when the change runs.
+func (p *planner) lacksDefaultRegistry(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+
+	defaults, err := client.GetWebhookDefaults.Do(ctx, p.client, client.None{})
+	return err == nil && defaults.Registry == ""
 }
