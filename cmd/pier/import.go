@@ -59,7 +59,7 @@ func newImport() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVar(&o.copy.As, "as", "",
-		"prefix for the imported names; with a single PATTERN, it replaces the part before the *")
+		"prefix for the imported names; with a single PATTERN, it replaces the segments before the first *")
 	flags.BoolVar(&o.open.FullNames, "full-names", false,
 		"keep the registry host in names from docker save, as in docker.io/library/alpine")
 	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "show how much would be copied without changing anything")

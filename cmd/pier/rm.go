@@ -155,6 +155,10 @@ func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
 // findByTag treats the repository and the tag of img as patterns, and looks up all matching tags. If img also has a
 // digest, only the tags that point at that digest match.
 func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
+	if err := pattern.CheckTag(img.tag); err != nil {
+		return nil, usageError("%v", err)
+	}
+
 	repos, err := d.o.repositories(d.cmd, img.repo, false)
 	if err != nil {
 		return nil, err

@@ -70,7 +70,7 @@ func ParseStrict(text string) (Pattern, error) {
 }
 
 func partialSegmentError(text string) error {
-	return fmt.Errorf("pattern %.255q: ** must be a whole segment; use * for a part of a segment", text)
+	return fmt.Errorf("pattern %.255q: ** must be a whole segment, as in team/**; use * for a part of a segment", text)
 }
 
 // Match reports whether the pattern selects the repository with the given name. It doesn't allocate, and its time is at
