@@ -24,6 +24,9 @@ const (
 	maxFailures = 100
 	// maxOutages is how many images in a row may fail with an outage before a sync run gives up.
 	maxOutages = 16
+	// maxFailedListings is how many listings of referrers in a row may fail with an outage before a sync run continues
+	// without referrers.
+	maxFailedListings = 3
 )
 
 // Progress describes a sync run, while it is in progress or afterwards. The state stores it as JSON.
@@ -66,6 +69,10 @@ type syncRun struct {
 	counted       map[digest.Digest]bool // the blobs that Progress.Bytes includes
 	outages       int                    // how many images in a row have failed with an outage
 	retry         bool                   // A failure may be temporary, so the next run should start soon.
+
+	failedListings  int    // how many listings of referrers in a row have failed with an outage
+	skippedListings int    // how many listings were skipped after maxFailedListings was reached
+	firstSkipped    string // the subject of the first skipped listing, as REPOSITORY@DIGEST
 }
 
 func (m *Mirror) newSyncRun(upstream *client) *syncRun {
@@ -97,6 +104,7 @@ func (s *syncRun) run(ctx context.Context) Progress {
 		s.mu.Unlock()
 	}
 
+	s.reportSkippedListings()
 	return s.snapshot()
 }
 
@@ -228,6 +236,10 @@ func (s *syncRun) recordOutcome(outcome transfer.Outcome) {
 	}
 	if outcome.Err != nil {
 		s.recordFailure(outcome.Name, outcome.Err)
+	}
+
+	if _, isListing := errors.AsType[listingError](outcome.Err); isListing {
+		return // Referrers has counted this failure.
 	}
 
 	failure, fromUpstream := errors.AsType[*remote.Error](outcome.Err)

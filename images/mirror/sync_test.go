@@ -320,3 +320,34 @@ func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
 		}
 	})
 }
+
+func TestSyncSetsTagsWhileReferrersCannotBeListed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const tags = 20
+		s := start(t, 1, nil)
+		for i := range tags {
+			s.publish("app", fmt.Sprint(i), 10)
+		}
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), "/referrers/"))
+
+		s.set(copyAll)
+		last := s.sync()
+		if last.Error != "" || last.Done != last.Tags || len(s.tags("hub/app")) != tags {
+			t.Fatalf("the sync run didn't set all tags: %+v", last)
+		}
+		if last.Failed >= tags || !strings.Contains(fmt.Sprint(last.Failures), "referrers may be missing") {
+			t.Errorf("the sync run didn't report giving up on referrers: %+v", last)
+		}
+
+		requests := s.hub.Count("/referrers/")
+		time.Sleep(70 * time.Second)
+		if s.hub.Count("/referrers/") > requests {
+			t.Error("the next sync run started early")
+		}
+
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/referrers/"))
+		if last := s.sync(); !strings.Contains(last.Error, "429") {
+			t.Errorf("the rate limit didn't end the sync run: %+v", last)
+		}
+	})
+}
