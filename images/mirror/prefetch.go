@@ -60,6 +60,10 @@ func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
 	}
 
 	err = r.fetchAttachments(ctx, image)
+	if remote.IsOutage(err) {
+		return err
+	}
+
 	if index, _ := r.m.cfg.State.NewestParent(r.name, image); index != "" {
 		err = errors.Join(err, r.fetchAttachments(ctx, index))
 	}
@@ -67,11 +71,23 @@ func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
 }
 
 // fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it. If some of them fail,
-// it still fetches the others, and returns one of the errors.
+// it still fetches the others, and returns one of the errors. An outage of the upstream stops it at once.
 func (r *Repository) fetchAttachments(ctx context.Context, subject digest.Digest) error {
 	a := attachments{bridge: r.m.newBridge(r.upstream), repo: r.name, subject: subject}
 
-	result, err := transfer.Sync(ctx, a, a, transfer.SyncOptions{Platforms: r.upstream.Platforms, Concurrency: 1})
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+
+	result, err := transfer.Sync(ctx, a, a, transfer.SyncOptions{
+		Platforms:   r.upstream.Platforms,
+		Concurrency: 1,
+		OneSubject:  true,
+		Finished: func(outcome transfer.Outcome) {
+			if remote.IsOutage(outcome.Err) {
+				stop(outcome.Err)
+			}
+		},
+	})
 	if err != nil {
 		return err
 	}

@@ -50,6 +50,12 @@ func (e *Error) IsRateLimit() bool {
 	return e.Status == http.StatusTooManyRequests
 }
 
+// IsOutage reports whether err is or wraps an *Error that affects the whole registry.
+func IsOutage(err error) bool {
+	failure, ok := errors.AsType[*Error](err)
+	return ok && failure.Outage
+}
+
 // IsUnsupported reports whether the error from a list request means that the registry doesn't offer that list, at least
 // not with these credentials.
 func IsUnsupported(err error) bool {

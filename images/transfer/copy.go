@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
@@ -140,6 +141,10 @@ type copier struct {
 	isBundle   bool
 	unlimited  bool // If this is set, maxImages doesn't apply.
 	imageSlots *semaphore.Weighted
+
+	// If oneSubject is set, the walks of all listed referrers count their manifests together, in visitedByReferrers.
+	oneSubject         bool
+	visitedByReferrers atomic.Int64
 
 	// Both callbacks may be nil, and are called with mu held.
 	onProgress func(Result)

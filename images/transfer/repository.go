@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -229,7 +230,10 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 		return tagChange{}, image.Err
 	}
 
-	w := &walk{repository: r}
+	w := &walk{repository: r, visited: new(atomic.Int64)}
+	if r.oneSubject && image.Subject != "" {
+		w.visited = &r.visitedByReferrers
+	}
 	defer w.copyReferrers(ctx)
 
 	if image.Tag == "" {

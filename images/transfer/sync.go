@@ -48,6 +48,9 @@ type SyncOptions struct {
 	Concurrency int
 	// Unlimited lifts the limit of a million tags, which protects against sources that aren't trusted.
 	Unlimited bool
+	// OneSubject says that the referrers among the source's images all belong to one image. They then share that image's
+	// limit of 20,000 manifests, instead of each having its own.
+	OneSubject bool
 
 	// Progress is called after each step, and Finished with each Outcome. Only one call runs at a time, and both may be
 	// nil.
@@ -81,6 +84,7 @@ func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOp
 		platforms:  o.Platforms,
 		dryRun:     o.DryRun,
 		unlimited:  o.Unlimited,
+		oneSubject: o.OneSubject,
 		imageSlots: semaphore.NewWeighted(int64(cmp.Or(o.Concurrency, imagesAtOnce))),
 		onProgress: o.Progress,
 		onFinished: o.Finished,

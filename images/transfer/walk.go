@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 
@@ -20,15 +21,15 @@ const maxManifests = 20_000
 // isn't safe for concurrent use, but the walks in one repository share their results.
 type walk struct {
 	*repository
-	visited  int
+	visited  *atomic.Int64   // the number of manifests that count towards maxManifests
 	subjects []digest.Digest // queue of the manifests whose referrers have yet to be copied
 }
 
 // copyManifest copies a manifest and everything that it references, unless another walk has done so. depth is the
 // number of indexes above the manifest.
 func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) error {
-	w.visited++
-	if w.visited > maxManifests || depth > inspect.MaxDepth {
+	visited := w.visited.Add(1)
+	if visited > maxManifests || depth > inspect.MaxDepth {
 		return ErrTooManyManifests
 	}
 
@@ -175,7 +176,7 @@ func (w *walk) copyReferrers(ctx context.Context) {
 			if err := w.copyReferrer(ctx, subject, referrer); err != nil {
 				w.failManifest(ctx, referrer, err)
 			}
-			if w.visited > maxManifests {
+			if w.visited.Load() > maxManifests {
 				return
 			}
 		}
