@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -234,5 +236,29 @@ func TestIndexEntriesOfUnknownTypes(t *testing.T) {
 
 		m.run("*")
 		m.has("app", map[string]object{"1": mixed})
+	})
+}
+
+func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		shared := image(2020, layer())
+		m.publish("early", index(shared))
+		m.publish("late", index(shared))
+
+		var recovered atomic.Bool
+		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if strings.HasSuffix(r.URL.Path, "/late") {
+				time.Sleep(10 * time.Second)
+				recovered.Store(true)
+			}
+			if strings.HasSuffix(r.URL.Path, shared.Digest.String()) && !recovered.Load() {
+				w.WriteHeader(http.StatusBadGateway)
+				return
+			}
+			next.ServeHTTP(w, r)
+		})
+
+		m.run("*", "app:early 502")
+		m.hasTags("app", "late=2020")
 	})
 }

@@ -28,7 +28,7 @@ func (p *pusher) addBlobs(
 	group.SetLimit(blobsAtOnce)
 	for i, blob := range blobs {
 		group.Go(func() error {
-			failures[i] = r.blobs.do(blob.Digest, func() error { return p.addBlob(ctx, r, blob) })
+			failures[i] = attempt(&r.blobs, blob.Digest, func() error { return p.addBlob(ctx, r, blob) })
 			return nil
 		})
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/images/inspect"
+	"pier/images/remote"
+	"pier/internal/model"
 )
 
 var (
@@ -45,6 +47,20 @@ func isMissing(err error) bool {
 	_, fatal := errors.AsType[fatalError](err)
 	return !fatal && errors.Is(err, fs.ErrNotExist)
 }
+
+// isTemporary reports whether another attempt might succeed, as it might after a 502 response.
+func isTemporary(err error) bool {
+	if failure, ok := errors.AsType[*remote.Error](err); ok {
+		return failure.Outage
+	}
+	return errors.Is(err, model.ErrUnavailable)
+}
+
+// registryError rewords a *remote.Error for an import, whose source isn't called an upstream.
+type registryError struct{ cause *remote.Error }
+
+func (e registryError) Error() string { return e.cause.Upstream + ": " + e.cause.Reason }
+func (e registryError) Unwrap() error { return e.cause }
 
 // sparseError is the failure of an index that lists a manifest which the source lacks.
 type sparseError struct{ missing digest.Digest }

@@ -32,6 +32,24 @@ func (m *memo[T]) do(d digest.Digest, compute func() T) T {
 	return result.value
 }
 
+// attempt is like m.do, but forgets a temporary error, so that the next caller tries again. Callers that were already
+// waiting still receive the error.
+func attempt(m *memo[error], d digest.Digest, try func() error) error {
+	return m.do(d, func() error {
+		err := try()
+		if isTemporary(err) {
+			m.forget(d)
+		}
+		return err
+	})
+}
+
+func (m *memo[T]) forget(d digest.Digest) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.results, d)
+}
+
 // offer sets the result for d and returns true, unless a result already exists or is being computed.
 func (m *memo[T]) offer(d digest.Digest, value T) bool {
 	result, isFirst := m.claim(d)

@@ -106,7 +106,7 @@ func (r *registry) convertError(ctx context.Context, err error) error {
 	if failure.IsRateLimit() || (failure.Outage && r.client.Ping(ctx) != nil) {
 		return fatalError{fmt.Errorf("%s: %s; %w", r.name, failure.Reason, ErrSourceDown)}
 	}
-	return fmt.Errorf("%s: %s", r.name, failure.Reason)
+	return registryError{failure}
 }
 
 func (r *registry) Repositories(ctx context.Context) ([]string, error) {

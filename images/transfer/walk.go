@@ -34,7 +34,7 @@ func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) err
 	}
 
 	attempted := false
-	err := w.manifests.do(d, func() error {
+	err := attempt(&w.manifests, d, func() error {
 		attempted = true
 		return w.loadAndCopy(ctx, d, depth)
 	})
