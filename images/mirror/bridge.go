@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/internal/model"
@@ -47,11 +48,32 @@ func (b *bridge) repository(name string) *Repository {
 
 // Manifest downloads a manifest only if the mirrored repository lacks it, which spares the upstream's rate limit.
 func (b *bridge) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
-	m, err := b.repository(repo).load(ctx, digest.Digest(reference))
+	m, _, err := b.repository(repo).readManifest(ctx, digest.Digest(reference))
 	if errors.Is(err, remote.ErrNotFound) {
 		return "", nil, fs.ErrNotExist
 	}
-	return m.MediaType, m.body, err
+	return m.MediaType, m.Body, err
+}
+
+var _ transfer.ManifestParser = (*bridge)(nil)
+
+// ParseManifest parses a manifest within the node's memory budget for parsing.
+func (b *bridge) ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error) {
+	m, err := b.repository(repo).parse(ctx, "", mediaType, body)
+	return m.Parsed, err
+}
+
+// ExcludedManifests finds the entries of an index that are for other platforms, within the node's memory budget.
+func (b *bridge) ExcludedManifests(
+	ctx context.Context, index []byte, platforms []string,
+) (map[digest.Digest]bool, error) {
+	permit, err := b.m.cfg.Images.Parsing.Acquire(ctx, b.upstream.caller().Source, int64(len(index)), nil)
+	if err != nil {
+		return nil, err
+	}
+	defer permit.Release()
+
+	return inspect.DecodeManifest(index).Excluded(platforms), nil
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {

@@ -198,21 +198,28 @@ type parsedManifest struct {
 	stored bool // The manifest was read from the mirrored repository, and not from the upstream.
 }
 
-// load reads a manifest from the repository, or downloads it if the repository has no undamaged copy.
+// load reads and parses a manifest.
 func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest, error) {
-	if local, err := r.m.cfg.State.Manifest(r.name, d); err == nil {
-		m, err := r.parse(ctx, d, local.MediaType, local.Body)
-		m.stored = true
-		return m, err
-	}
-
-	fetched, err := share(ctx, &r.m.tasks, r.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
-		return r.upstream.registry.GetManifest(ctx, r.remoteName(), d.String())
-	})
+	raw, stored, err := r.readManifest(ctx, d)
 	if err != nil {
 		return parsedManifest{}, err
 	}
-	return r.parse(ctx, d, fetched.MediaType, fetched.Body)
+
+	m, err := r.parse(ctx, d, raw.MediaType, raw.Body)
+	m.stored = stored
+	return m, err
+}
+
+// readManifest reads a manifest from the repository, or downloads it if the repository has no undamaged copy.
+func (r *Repository) readManifest(ctx context.Context, d digest.Digest) (m remote.Manifest, stored bool, err error) {
+	if local, err := r.m.cfg.State.Manifest(r.name, d); err == nil {
+		return remote.Manifest{MediaType: local.MediaType, Body: local.Body}, true, nil
+	}
+
+	m, err = share(ctx, &r.m.tasks, r.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
+		return r.upstream.registry.GetManifest(ctx, r.remoteName(), d.String())
+	})
+	return m, false, err
 }
 
 // parse parses a manifest from the upstream, within the node's memory budget for parsing.

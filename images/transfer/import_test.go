@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
@@ -264,4 +266,28 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 	}
 	_, err := transfer.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), transfer.OpenOptions{})
 	wantError(t, err, "nor the storage of distribution or zot")
+}
+
+// busySource is a source that has no memory left for parsing.
+type busySource struct{ transfer.Source }
+
+func (busySource) ParseManifest(context.Context, string, string, []byte) (fsm.Parsed, error) {
+	return fsm.Parsed{}, errors.New("busy")
+}
+
+func (busySource) ExcludedManifests(context.Context, []byte, []string) (map[digest.Digest]bool, error) {
+	return nil, errors.New("busy")
+}
+
+func TestParsingIsLeftToASourceThatLimitsIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir := tree{}.distribution("app", map[string]object{"1": image(2020)}).write(t)
+		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})
+		s.Must(err)
+		defer func() { s.Must(source.Close()) }()
+
+		result, err := transfer.Copy(t.Context(), busySource{source}, s.Nodes[0].Control(), transfer.Options{})
+		s.Must(err)
+		wantFailures(t, result, "app:1 busy")
+	})
 }

@@ -320,7 +320,7 @@ func (r *repository) load(ctx context.Context, image Image) (manifest, error) {
 		return manifest{}, err
 	}
 
-	return parseManifest(image.Digest, mediaType, body)
+	return r.parse(ctx, image.Digest, mediaType, body)
 }
 
 // hasManifest validates a digest that came from the source, and reports whether the destination has that manifest.

@@ -42,6 +42,35 @@ type BlobChecker interface {
 	CheckBlob(ctx context.Context, repo string, d digest.Digest) error
 }
 
+// ManifestParser is implemented by a ManifestSource that has to limit the memory used for parsing, as a node does. The
+// transfer then leaves all parsing of the source's manifests to it.
+type ManifestParser interface {
+	// ParseManifest does the work of fsm.ParseManifest.
+	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error)
+	// ExcludedManifests decodes an index, and returns the result of inspect.Manifest.Excluded.
+	ExcludedManifests(ctx context.Context, index []byte, platforms []string) (map[digest.Digest]bool, error)
+}
+
+// defaultParser is a ManifestParser without a memory limit.
+type defaultParser struct{}
+
+func (defaultParser) ParseManifest(_ context.Context, _, mediaType string, body []byte) (fsm.Parsed, error) {
+	return fsm.ParseManifest(mediaType, body)
+}
+
+func (defaultParser) ExcludedManifests(
+	_ context.Context, index []byte, platforms []string,
+) (map[digest.Digest]bool, error) {
+	return inspect.DecodeManifest(index).Excluded(platforms), nil
+}
+
+func parserOf(source ManifestSource) ManifestParser {
+	if parser, ok := source.(ManifestParser); ok {
+		return parser
+	}
+	return defaultParser{}
+}
+
 // Image is a tag or an untagged manifest in a source. Bundles store it as JSON.
 type Image struct {
 	Tag    string        `json:"tag,omitempty"`
@@ -136,15 +165,15 @@ type manifest struct {
 	atDest bool // The destination is known to have the manifest.
 }
 
-// parseManifest verifies and parses a manifest. If d is empty, the digest is computed from the body.
-func parseManifest(d digest.Digest, mediaType string, body []byte) (manifest, error) {
+// parse verifies and parses a manifest. If d is empty, the digest is computed from the body.
+func (r *repository) parse(ctx context.Context, d digest.Digest, mediaType string, body []byte) (manifest, error) {
 	if d == "" {
 		d = digest.FromBytes(body)
 	} else if d.Algorithm().FromBytes(body) != d {
 		return manifest{}, fmt.Errorf("the source has wrong bytes for the manifest %s", d)
 	}
 
-	parsed, err := fsm.ParseManifest(mediaType, body)
+	parsed, err := parserOf(r.from).ParseManifest(ctx, r.name, mediaType, body)
 	if err != nil {
 		return manifest{}, err
 	}

@@ -88,8 +88,13 @@ func (w *walk) copyLoaded(ctx context.Context, m manifest, depth int) error {
 // copyReferences copies the manifests and blobs that a manifest references, and queues the manifest for copyReferrers.
 // For a sparse index, it returns the first manifest that the source lacks.
 func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (digest.Digest, error) {
+	children, err := w.selectPlatforms(ctx, m)
+	if err != nil {
+		return "", err
+	}
+
 	var missingChild digest.Digest
-	for _, child := range w.selectPlatforms(m) {
+	for _, child := range children {
 		err := w.copyManifest(ctx, child.Digest, depth+1)
 		if errors.Is(err, missingManifest(child.Digest.String())) {
 			missingChild = cmp.Or(missingChild, child.Digest)
@@ -113,13 +118,16 @@ func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (diges
 }
 
 // selectPlatforms returns the manifests that an index lists, without those for unwanted platforms.
-func (w *walk) selectPlatforms(m manifest) []fsm.Descriptor {
+func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descriptor, error) {
 	if len(w.platforms) == 0 || len(m.Manifests) == 0 {
-		return m.Manifests
+		return m.Manifests, nil
 	}
 
-	excluded := inspect.DecodeManifest(m.body).Excluded(w.platforms)
-	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d fsm.Descriptor) bool { return excluded[d.Digest] })
+	excluded, err := parserOf(w.from).ExcludedManifests(ctx, m.body, w.platforms)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d fsm.Descriptor) bool { return excluded[d.Digest] }), nil
 }
 
 // copyBlobs copies the configuration and layers of a manifest, and any references of an unknown kind.
