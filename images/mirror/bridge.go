@@ -153,25 +153,26 @@ func (b *bridge) PushManifest(ctx context.Context, repo string, push model.Manif
 
 // FetchBlobs downloads the blobs of a manifest. Like a push, it then waits until enough nodes have replicas.
 func (b *bridge) FetchBlobs(
-	ctx context.Context, repo string, manifest digest.Digest, blobs []fsm.Descriptor,
+	ctx context.Context, repo string, manifest digest.Digest, required, optional []fsm.Descriptor,
 ) ([]digest.Digest, error) {
-	if b.dryRun {
-		b.countDownloads(blobs)
-		return nil, nil
-	}
-
 	r := b.repository(repo)
-	state := b.m.cfg.State
+	if b.dryRun {
+		b.countDownloads(required)
+		return nil, b.countOptionalDownloads(ctx, r, optional)
+	}
 
 	// For an image that is already stored, only the blobs that were never pulled or were evicted need any work.
+	state := b.m.cfg.State
 	if _, err := state.StatManifest(r.name, manifest); err == nil {
-		blobs = slices.DeleteFunc(slices.Clone(blobs), func(d fsm.Descriptor) bool {
+		isLinked := func(d fsm.Descriptor) bool {
 			_, err := state.Blob(r.name, d.Digest)
 			return err == nil
-		})
+		}
+		required = slices.DeleteFunc(slices.Clone(required), isLinked)
+		optional = slices.DeleteFunc(slices.Clone(optional), isLinked)
 	}
 
-	linked, missing, err := b.fetchAll(ctx, r, blobs)
+	linked, missing, err := b.fetchAll(ctx, r, required, optional)
 	if err != nil || len(linked) == 0 {
 		return missing, err
 	}
@@ -187,15 +188,37 @@ func (b *bridge) countDownloads(blobs []fsm.Descriptor) {
 	}
 }
 
+// countOptionalDownloads is like countDownloads, but reports only the blobs that the upstream serves.
+func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blobs []fsm.Descriptor) error {
+	for _, d := range blobs {
+		if _, err := b.m.cfg.State.BlobByDigest(d.Digest); err == nil {
+			continue
+		}
+
+		// A dry run may use settings that aren't stored yet, so it doesn't share its requests with pulls.
+		size, err := b.upstream.registry.StatBlob(ctx, r.remoteName(), d.Digest)
+		if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+
+		b.onDownload(model.Blob{Digest: d.Digest, Size: size})
+	}
+	return nil
+}
+
 // fetchAll fetches blobs concurrently. It returns those that the repository now has, and those that the upstream lacks.
 func (b *bridge) fetchAll(
-	ctx context.Context, r *Repository, blobs []fsm.Descriptor,
+	ctx context.Context, r *Repository, required, optional []fsm.Descriptor,
 ) (linked []model.Blob, missing []digest.Digest, err error) {
 	var mu sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(blobsAtOnce)
 
-	for _, d := range blobs {
+	for i, d := range slices.Concat(required, optional) {
+		isOptional := i >= len(required)
 		group.Go(func() error {
 			blob, downloaded, err := r.fetchBlob(ctx, d.Digest)
 			failure, _ := errors.AsType[*remote.Error](err)
@@ -204,7 +227,7 @@ func (b *bridge) fetchAll(
 			defer mu.Unlock()
 
 			switch {
-			case failure != nil && failure.Status == http.StatusNotFound:
+			case failure != nil && failure.Status == http.StatusNotFound, isOptional && remote.IsRefusal(err):
 				missing = append(missing, d.Digest)
 				return nil
 			case err != nil:

@@ -351,3 +351,21 @@ func TestSyncSetsTagsWhileReferrersCannotBeListed(t *testing.T) {
 		}
 	})
 }
+
+func TestPlanCountsOnlyHostedForeignLayers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.put(edit(harness.NewImage("app", "1", 10, 10_000, 50_000), func(m *v1.Manifest) {
+			for i := range m.Layers {
+				m.Layers[i].URLs = []string{"https://vendor.example/layer"}
+			}
+		}))
+		s.hub.Delete("app", largest(img).String())
+
+		u := s.status().Upstream
+		copyAll(&u)
+		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes < 10_000 || plan.Bytes > 11_000 {
+			t.Errorf("the plan: %+v", plan)
+		}
+	})
+}

@@ -56,6 +56,16 @@ func IsOutage(err error) bool {
 	return ok && failure.Outage
 }
 
+// IsRefusal reports whether a working registry has refused one request with a 4xx status, such as 403. Rate limits and
+// timeouts don't count.
+func IsRefusal(err error) bool {
+	failure, ok := errors.AsType[*Error](err)
+	if !ok || failure.Outage || failure.IsRateLimit() {
+		return false
+	}
+	return failure.Status/100 == 4 && failure.Status != http.StatusRequestTimeout
+}
+
 // IsUnsupported reports whether the error from a list request means that the registry doesn't offer that list, at least
 // not with these credentials.
 func IsUnsupported(err error) bool {

@@ -262,3 +262,16 @@ func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
 		m.hasTags("app", "late=2020")
 	})
 }
+
+func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		refused := layer()
+		m.publish("ordinary", image(2020, refused))
+		refused.URLs = []string{"https://vendor.example/1"}
+		m.publish("foreign", image(2020, refused))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), refused.Digest.String()))
+
+		m.run("*", "app:ordinary 403")
+		m.hasTags("app", "foreign=2020")
+	})
+}

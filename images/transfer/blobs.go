@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/model"
 )
 
@@ -20,8 +21,9 @@ import (
 const maxMounts = 5
 
 func (p *pusher) addBlobs(
-	ctx context.Context, r *repository, _ manifest, blobs []fsm.Descriptor,
+	ctx context.Context, r *repository, _ manifest, required, optional []fsm.Descriptor,
 ) (map[digest.Digest]error, error) {
+	blobs := slices.Concat(required, optional)
 	failures := make([]error, len(blobs))
 
 	var group errgroup.Group
@@ -36,7 +38,8 @@ func (p *pusher) addBlobs(
 
 	missing := make(map[digest.Digest]error)
 	for i, err := range failures {
-		if isMissing(err) {
+		isOptional := i >= len(required)
+		if isMissing(err) || (isOptional && remote.IsRefusal(err)) {
 			missing[blobs[i].Digest] = err
 		} else if err != nil {
 			return nil, err

@@ -123,9 +123,9 @@ type strategy interface {
 	// copyTagged decides whether a tag may be set, and copies the tag's image with w.
 	copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error)
 	// addBlobs adds blobs of the manifest m to the repository. It returns the error for each blob that the source lacks,
-	// and err for any other failure.
+	// and err for any other failure. An optional blob also counts as missing if the source refuses to serve it.
 	addBlobs(
-		ctx context.Context, r *repository, m manifest, blobs []fsm.Descriptor,
+		ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
 	) (missing map[digest.Digest]error, err error)
 	// refusesSparse reports whether an index that lacks some of its manifests fails without being pushed.
 	refusesSparse(r *repository, index manifest) bool

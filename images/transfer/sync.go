@@ -27,9 +27,10 @@ type SyncDestination interface {
 	PlanTag(ctx context.Context, repo, tag string) (current, next digest.Digest, err error)
 
 	// FetchBlobs obtains the blobs that a manifest references, and returns the digests of those that the source lacks.
-	// It is also called in a dry run, so that it can count the blobs.
+	// An optional blob, such as a foreign layer, also counts as missing if the source refuses to serve it. FetchBlobs is
+	// also called in a dry run, so that it can count the blobs.
 	FetchBlobs(
-		ctx context.Context, repo string, manifest digest.Digest, blobs []fsm.Descriptor,
+		ctx context.Context, repo string, manifest digest.Digest, required, optional []fsm.Descriptor,
 	) (missing []digest.Digest, err error)
 
 	// AcceptsSparseIndexes reports whether the repository takes an index although the source lacks some of its manifests.
@@ -116,9 +117,9 @@ func (s syncer) copyTagged(ctx context.Context, w *walk, image Image) (tagChange
 }
 
 func (s syncer) addBlobs(
-	ctx context.Context, r *repository, m manifest, blobs []fsm.Descriptor,
+	ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
 ) (map[digest.Digest]error, error) {
-	digests, err := s.FetchBlobs(ctx, r.destName, m.digest, blobs)
+	digests, err := s.FetchBlobs(ctx, r.destName, m.digest, required, optional)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/remote"
 )
 
 // maxManifests bounds the number of manifests and referrers that belong to one image.
@@ -134,7 +135,7 @@ func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descripto
 func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
 	optional := slices.DeleteFunc(slices.Clone(m.Optional), func(d fsm.Descriptor) bool { return d.Digest == m.Subject })
 
-	missing, err := w.to.addBlobs(ctx, w.repository, m, slices.Concat(m.Blobs, m.Others, optional))
+	missing, err := w.to.addBlobs(ctx, w.repository, m, slices.Concat(m.Blobs, m.Others), optional)
 	if err != nil {
 		return err
 	}
@@ -160,7 +161,9 @@ func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
 		if missing[reference.Digest] == nil {
 			continue
 		}
-		if err := w.copyManifest(ctx, reference.Digest, depth+1); err != nil && !isMissing(err) {
+
+		err := w.copyManifest(ctx, reference.Digest, depth+1)
+		if err != nil && !isMissing(err) && !remote.IsRefusal(err) {
 			return err
 		}
 	}

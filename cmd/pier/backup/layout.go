@@ -178,10 +178,10 @@ func (b *layoutBuilder) PlanTag(_ context.Context, _, tag string) (current, next
 // FetchBlobs copies nothing, because the backup already has all blobs. It reports only those references as missing that
 // are really manifests, so that the transfer follows them.
 func (b *layoutBuilder) FetchBlobs(
-	_ context.Context, _ string, _ digest.Digest, blobs []fsm.Descriptor,
+	_ context.Context, _ string, _ digest.Digest, required, optional []fsm.Descriptor,
 ) ([]digest.Digest, error) {
 	var manifests []digest.Digest
-	for _, d := range blobs {
+	for _, d := range slices.Concat(required, optional) {
 		if _, err := b.state.Blob(b.repo, d.Digest); err == nil {
 			continue
 		}
