@@ -12,15 +12,15 @@ import (
 	"pier/internal/boltfile"
 )
 
-// The push of a layer or a manifest is acknowledged as soon as a majority of nodes have it in their Raft logs, before
-// it reaches the state file. This lets several batches of log entries share one transaction and one fsync. The
-// transaction is committed when a reader waits for one of its changes, when it grows large, or after a short delay. All
-// other commands are committed immediately, so that, for example, a disabled user is locked out at once.
+// The push of a layer or a manifest is acknowledged as soon as a majority of nodes have the command in their Raft logs,
+// before the change reaches the state file. This lets several batches of log entries share one transaction and one
+// fsync. The transaction is committed when a reader waits for one of its changes, when it grows large, or after a short
+// delay. All other commands are committed immediately, so that, for example, a disabled user is locked out at once.
 //
 // Queries see only committed transactions, so a crash can't undo a change that a node has acted on.
 
 const (
-	// commitDelay is how long a transaction stays open if nothing is waiting for it.
+	// commitDelay is how long a transaction stays open if nothing is waiting for its changes.
 	commitDelay = 250 * time.Millisecond
 	// uploadCommitDelay replaces commitDelay if the transaction contains an upload, because a node only starts to
 	// replicate the blob after the commit.
@@ -137,8 +137,8 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	return results
 }
 
-// scheduleCommit runs at the end of a batch. It commits the open transaction if that is urgent, and otherwise brings
-// the commit forward if something is waiting for the changes.
+// scheduleCommit runs at the end of a batch. It commits an urgent transaction immediately. Otherwise it shortens the
+// commit delay if a reader, a webhook or blob replication is waiting for the changes.
 func (a *applier) scheduleCommit() {
 	switch {
 	case a.open.change.urgent:
@@ -202,7 +202,8 @@ func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 // before.
 func (u *uncommitted) add(entry *raft.Log) ([]byte, error) {
 	if entry.Index <= u.last {
-		// Terms never decrease along a log. A higher term means that this log differs from the one that was applied.
+		// Terms never decrease along a log. If a replayed entry has a higher term than the last applied entry, the log
+		// has been overwritten.
 		if entry.Term > u.term {
 			return nil, fmt.Errorf("entry %d of term %d: %w", entry.Index, entry.Term, ErrOverwritten)
 		}
@@ -282,8 +283,8 @@ func (a *applier) commit() {
 // WaitsForSpace reports whether a commit is blocked because the disk is full.
 func (a *applier) WaitsForSpace() bool { return a.waitsForSpace.Load() }
 
-// commitOnce makes one attempt to commit the open transaction. If that fails, the changes are lost. It returns the
-// finished transaction in either case, so that the caller can retry its log entries.
+// commitOnce makes one attempt to commit the open transaction. If that fails, the changes are lost. commitOnce returns
+// the finished transaction in either case, so that the caller can retry its log entries.
 func (a *applier) commitOnce() (*uncommitted, error) {
 	open := a.open
 	a.open = nil

@@ -20,9 +20,9 @@ type blobRecord struct {
 
 var blobCommands = numbered{8: LinkBlob{}, 9: MountBlob{}, 10: DeleteBlob{}}
 
-// LinkBlob adds a blob to a repository after an upload, and sets the blob's Since to the command's log index. It is
-// refused with ErrSizeMismatch if the registry already has the blob with a different size, and with ErrQuota if the
-// blob would exceed a quota.
+// LinkBlob adds a blob to a repository after an upload, and records the command's log index in the blob's Since field.
+// The command is refused with ErrSizeMismatch if the registry already has the blob with a different size, and with
+// ErrQuota if the blob would exceed a quota.
 type LinkBlob struct {
 	Repo   Repo
 	Digest digest.Digest
@@ -64,8 +64,8 @@ func (cmd LinkBlob) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// MountBlob adds an existing blob to a repository, without an upload. It is refused with ErrBlobUnknown if the source
-// repository doesn't have the blob, and with ErrQuota if the blob would exceed a quota.
+// MountBlob adds an existing blob to a repository, without an upload. The command is refused with ErrBlobUnknown if the
+// source repository doesn't have the blob, and with ErrQuota if the blob would exceed a quota.
 type MountBlob struct {
 	Repo Repo
 	// From is the source repository. If it is empty, the blob may come from any repository.
@@ -100,7 +100,8 @@ func (c *change) hasLink(repo repoID, h hash) bool {
 	return c.has(bucketLinks, repo.key(string(h)))
 }
 
-// link adds a blob to a repository, which it creates if necessary. It stores the blob's record and renews its lease.
+// link adds a blob to a repository, creating the repository if necessary. It also stores the blob's record and renews
+// its lease.
 func (c *change) link(name Repo, h hash, blob blobRecord) {
 	repo := c.addRepo(name)
 	rec := c.repo(repo)
@@ -141,8 +142,8 @@ func (c *change) moveLink(from, to repoID, h hash) {
 	}
 }
 
-// unlink removes a blob from a repository or from its trash. If no other repository contains the blob, it also removes
-// the blob's record, which allows the nodes to delete the file.
+// unlink removes a blob from a repository or from its trash. If no other repository contains the blob, unlink also
+// removes the blob's record, which allows the nodes to delete the file.
 func (c *change) unlink(repo repoID, h hash) {
 	var blob blobRecord
 	c.getRecord(bucketBlobs, []byte(h), &blob)
@@ -169,13 +170,13 @@ func (c *change) unlink(repo repoID, h hash) {
 	c.counts.Bytes -= blob.Size
 }
 
-// DeleteBlob removes a blob from a repository. It is refused with ErrBlobUnknown if the repository doesn't have the
-// blob, and with a *ReferencedError if a manifest in the repository references the blob.
+// DeleteBlob removes a blob from a repository. The command is refused with ErrBlobUnknown if the repository doesn't
+// have the blob, and with a *ReferencedError if a manifest in the repository references the blob.
 type DeleteBlob struct {
 	Repo   Repo
 	Digest digest.Digest
-	// Since protects a blob that has been uploaded again in the meantime. Unless it is 0 or the log index of the blob's
-	// latest upload, the command is refused with ErrConditionFailed.
+	// Since is the log index of the blob's latest upload, as the caller last saw it. If the blob has been uploaded
+	// again since then, the command is refused with ErrConditionFailed. A value of 0 disables the check.
 	Since uint64
 }
 
@@ -210,8 +211,8 @@ func (cmd DeleteBlob) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// drop removes a blob from a repository. While a backup is running, it keeps the blob in the trash instead, because the
-// backup may still have to copy it.
+// drop removes a blob from a repository. While a backup is running, drop keeps the blob in the trash instead, because
+// the backup may still have to copy it.
 func (c *change) drop(repo repoID, h hash) {
 	if isHeld(c.tx, c.hour, c.now) {
 		c.keepUntilSweep(repo, h)
@@ -229,8 +230,8 @@ func (c *change) keepUntilSweep(repo repoID, h hash) {
 	c.lease(linkItem(repo.trash(), h), 0)
 }
 
-// checkNames validates the repository name and the digest in a command. The proposing node has already done so, but it
-// may be running a different version of Pier.
+// checkNames validates the repository name and the digest in a command. The proposing node has already validated them,
+// but that node may be running a different version of Pier.
 func checkNames(name Repo, d digest.Digest) error {
 	if _, err := ParseRepo(string(name)); err != nil {
 		return err
@@ -277,7 +278,7 @@ func (rec blobRecord) public(d digest.Digest) model.Blob {
 }
 
 // Blobs lists up to limit blobs from the whole registry, sorted by digest, and reports whether there are more. To get
-// the next page, pass the last returned digest as after. It fails only if the state can't be read.
+// the next page, pass the last returned digest as after. Blobs fails only if the state can't be read.
 func (s *State) Blobs(after digest.Digest, limit int) (blobs []model.Blob, more bool, err error) {
 	afterKey := ""
 	if after != "" {

@@ -21,7 +21,8 @@ type change struct {
 
 	// now is the leader's time at the current command, in Unix milliseconds.
 	now uint64
-	// latest is the highest value that now has ever had. Tags are ordered by it, because it never goes backwards.
+	// latest is the highest value that the now field has ever had. Tags are ordered by latest, because it never goes
+	// backwards.
 	latest uint64
 	// hour is the cluster hour: the number of hours that the cluster has been running. Sweep advances it.
 	hour uint32
@@ -72,8 +73,8 @@ func newChange(tx *bolt.Tx) *change {
 	return c
 }
 
-// applyEntry applies one log entry and returns its encoded result. The refusal of a command is such a result. An error,
-// in contrast, means that this node can't apply the entry, and the state has to stop.
+// applyEntry applies one log entry and returns its encoded result. If the command is refused, the refusal is encoded in
+// that result. A returned error means that this node can't apply the entry, and the state has to stop.
 func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	c.index = entry.Index
 	c.by = ""
@@ -128,8 +129,9 @@ func notBefore(now, last uint64) uint64 {
 	return now
 }
 
-// setTime sets the state's time to the leader's timestamp. The time doesn't go backwards for a small skew between two
-// leaders. It does for a large one, or else a clock that was once far ahead would misdate all later changes.
+// setTime sets the state's time to the leader's timestamp. A small step backwards is ignored as clock skew between two
+// leaders. A large step backwards is accepted, because otherwise a clock that was once far ahead would misdate all
+// later changes.
 func (c *change) setTime(stamp uint64) {
 	c.now = notBefore(stamp, c.now)
 	c.latest = max(c.latest, c.now)

@@ -91,7 +91,7 @@ func (c *checker) largeValues() error {
 func (c *checker) has(bucket, k []byte) bool { return c.tx.Bucket(bucket).Get(k) != nil }
 
 // names checks that each repository is listed either under its name or as deleted. It also makes a copy of each
-// repository's record with all counts at zero, to which the later steps add.
+// repository's record with all counts at zero, so that the later steps can recount its items.
 func (c *checker) names() error {
 	return c.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
 		repo := leadingRepo(k)
@@ -123,8 +123,8 @@ func (c *checker) names() error {
 	})
 }
 
-// repo returns the record in which a repository's items are counted. If the repository has no stored record, it adds a
-// stand-in, which the records step then reports.
+// repo returns the record in which a repository's items are counted. If the repository has no stored record, repo adds
+// a placeholder, which checker.records later reports as an error.
 func (c *checker) repo(id repoID) *repoRecord {
 	if c.repos[id.live()] == nil {
 		c.repos[id.live()] = &repoRecord{Name: "missing"}
@@ -133,7 +133,7 @@ func (c *checker) repo(id repoID) *repoRecord {
 	return c.repos[id.live()]
 }
 
-// manifests checks and counts all manifests, and checks that their indexes have no surplus entries.
+// manifests checks and counts all manifests, and checks that the buckets that index them have no surplus entries.
 func (c *checker) manifests() error {
 	references := map[string]bool{}
 	referrers := 0

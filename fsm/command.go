@@ -4,7 +4,7 @@ import "pier/internal/model"
 
 // CommandID identifies a command, so that it is applied only once even if a retry puts it into the log twice.
 type CommandID struct {
-	// Node is the node that proposed the command. If it is empty, the command isn't deduplicated.
+	// Node is the node that proposed the command. If Node is empty, the command isn't deduplicated.
 	Node model.NodeID
 	// Epoch is the node's boot epoch, which increases each time the node starts.
 	Epoch uint64
@@ -16,7 +16,7 @@ type CommandID struct {
 
 // Command is a change to the replicated state. Each command is one entry in the Raft log.
 //
-// The comment on each command lists the errors with which the state can refuse it. In addition, a command that would
+// The comment on each command lists the errors that the state can refuse it with. In addition, a command that would
 // store a malformed name is refused with ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid or ErrIDInvalid, and any
 // command is refused with ErrStale if the node that proposed it has stopped waiting for the result.
 type Command interface {

@@ -23,7 +23,7 @@ func (l resultLog) store() {
 
 // sender is what the state remembers about a node that proposes commands.
 type sender struct {
-	// Epoch is the highest boot epoch in which the node has proposed a command.
+	// Epoch is the highest CommandID.Epoch among the node's commands. It increases each time the node starts.
 	Epoch uint64
 	// Done is the sequence number up to which the node no longer needs the results of its commands.
 	Done uint64

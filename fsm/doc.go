@@ -4,7 +4,7 @@
 // content and doesn't use the network.
 //
 // A [Command] changes the state, and the methods of [State] query it. Start reading at blobs.go, a typical file with
-// the records, commands and queries of one subject. Then see keys.go for the layout of the file, and apply.go and
+// the records, commands and queries for one topic. Then see keys.go for the layout of the file, and apply.go and
 // change.go for how log entries become transactions. DESIGN.md explains garbage collection.
 //
 // # Terms

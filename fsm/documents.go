@@ -7,12 +7,12 @@ import (
 )
 
 // Document is a small named record that another package stores in the replicated state, such as the configuration of a
-// webhook. The state doesn't interpret the body, which can have up to 256 KiB.
+// webhook. The state doesn't interpret the body, which can be up to 256 KiB long.
 type Document struct {
 	Kind string
 	Name string
 	Body []byte
-	// Generation is the log index of the document's last change.
+	// Generation is the document's version: the log index of its last change.
 	Generation uint64
 }
 
@@ -22,16 +22,16 @@ const (
 	KindProvider = "provider"
 	// KindTrust is a trust rule, which maps OpenID tokens to a robot.
 	KindTrust = "trust"
-	// KindProject binds the trust rule with the same name to the permanent ID of a project.
+	// KindProject binds a trust rule to the permanent ID of a project. The document is named after the rule.
 	KindProject = "project"
-	// KindRemoved records when the user or robot with the same name was removed.
+	// KindRemoved records when a user or robot was removed. The document is named after the account.
 	KindRemoved = "removed"
 
 	// KindACME holds the ACME client's account, certificates and challenges.
 	KindACME = "acme"
 	// KindUpstream configures a registry to mirror. Changing an upstream also changes the version of the access rules.
 	KindUpstream = "upstream"
-	// KindSync describes the last sync run of the upstream with the same name.
+	// KindSync describes the last sync run of an upstream. The document is named after the upstream.
 	KindSync = "sync"
 	// KindWaiting records that a tag has changed at an upstream, while the update waits for the configured delay.
 	KindWaiting = "waiting"
@@ -41,7 +41,7 @@ const (
 	KindInUse = "in-use"
 	// KindWebhook configures a URL to which events are delivered.
 	KindWebhook = "webhook"
-	// KindPaused marks the webhook with the same name as paused. The document has no body.
+	// KindPaused marks a webhook as paused. The document is named after the webhook, and has no body.
 	KindPaused = "paused"
 	// KindDelivery records which events have been delivered to each webhook.
 	KindDelivery = "delivery"
@@ -67,9 +67,9 @@ func (c *change) documentChanged(kind, name string) {
 
 var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}}
 
-// PutDocument creates or replaces a document, and returns a DocumentResult. It is refused with ErrDocumentTooBig if the
-// body exceeds 256 KiB. If Expected doesn't match, it is refused with ErrDocumentExists, ErrDocumentUnknown or
-// ErrDocumentChanged, all of which IsDocumentConflict recognizes.
+// PutDocument creates or replaces a document, and returns a DocumentResult. The command is refused with
+// ErrDocumentTooBig if the body exceeds 256 KiB. If Expected doesn't match the stored document's Generation, the error
+// is ErrDocumentExists, ErrDocumentUnknown or ErrDocumentChanged, all of which IsDocumentConflict recognizes.
 type PutDocument struct {
 	Document Document
 	// Expected is the generation of the document to replace, or 0 to create a new document.
@@ -78,7 +78,7 @@ type PutDocument struct {
 	Overwrite bool
 }
 
-// DocumentResult holds the generation of the document that PutDocument has stored.
+// DocumentResult is the result of PutDocument. It holds the stored document's new version; see Document.Generation.
 type DocumentResult struct {
 	Generation uint64
 }
@@ -113,8 +113,8 @@ func (cmd PutDocument) apply(c *change) (Result, error) {
 	return DocumentResult{Generation: doc.Generation}, nil
 }
 
-// DeleteDocument removes a document. It is refused with ErrDocumentUnknown if the document doesn't exist, and with
-// ErrDocumentChanged if Expected is neither 0 nor the document's current generation.
+// DeleteDocument removes a document. The command is refused with ErrDocumentUnknown if the document doesn't exist, and
+// with ErrDocumentChanged if Expected is neither 0 nor the document's current generation.
 type DeleteDocument struct {
 	Kind, Name string
 	Expected   uint64
@@ -140,8 +140,8 @@ func (cmd DeleteDocument) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// checkGeneration returns one of the given errors if a record doesn't have the generation that a command expects.
-// Generation 0 means that the record doesn't exist.
+// checkGeneration returns one of the given errors if a record doesn't have the generation (version) that a command
+// expects. Generation 0 means that the record doesn't exist.
 func checkGeneration(current, expected uint64, errUnknown, errExists, errChanged error) error {
 	switch {
 	case current == expected:

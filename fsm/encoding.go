@@ -12,7 +12,8 @@ import (
 )
 
 // numbered assigns numbers to the types of commands or results. The element at index n is a value of the type that is
-// encoded as n. These numbers are stored, so they must never change. TestGoldenBytes fails if two commands share one.
+// encoded as n. These numbers are stored, so they must never change. TestGoldenBytes fails if two commands share a
+// number.
 type numbered []any
 
 var (
@@ -76,7 +77,7 @@ func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// decodeTyped is the inverse of encodeTyped. The elements of header must be pointers. It returns an
+// decodeTyped is the inverse of encodeTyped. The elements of header must be pointers. decodeTyped returns an
 // *UnknownCommandError if none of the tables has the encoded type number.
 func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	if len(data) == 0 {
@@ -103,7 +104,7 @@ func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	return target.Elem().Interface(), nil
 }
 
-// guard is the header that a log entry has if its command is wrapped in a Guarded.
+// guard is the log entry header that stores the fields of a Guarded, if the command is wrapped in one.
 type guard struct {
 	Access uint64
 	Name   string
@@ -155,8 +156,9 @@ func encodeResult(result Result, err error) []byte {
 	return data
 }
 
-// DecodeResult decodes the result of a command, as returned by ApplyBatch. If the state refused the command, it returns
-// that error, which callers can test with errors.Is or errors.As. It also fails if the data is malformed.
+// DecodeResult decodes the result of a command, as returned by ApplyBatch. If the state refused the command,
+// DecodeResult returns the refusal as an error, which callers can test with errors.Is or errors.As. DecodeResult also
+// fails if the data is malformed.
 func DecodeResult(data []byte) (Result, error) {
 	result, err := decodeTyped(resultTypes, data)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// These are the errors of commands and queries. An error with which a command is refused keeps its identity when it is
-// sent to the proposing node, so errors.Is works there too.
+// Commands and queries return these errors. When a command is refused, errors.Is recognizes the error even after it has
+// been sent over the network to the proposing node.
 var (
 	ErrNameInvalid      = errors.New("not a repository name")
 	ErrTagInvalid       = errors.New("not a valid tag name")
@@ -85,8 +85,9 @@ func (e *ReferencedError) Error() string {
 	return fmt.Sprintf("the blob or manifest is still part of %v; delete those manifests first", e.Manifests)
 }
 
-// EpochError reports that a node has started with a boot epoch that it used before, which means that its disk was
-// rolled back to an older copy. Known is the last epoch that the cluster recorded for the node.
+// EpochError reports that a node has reused a boot epoch, the counter that increases each time the node starts. This
+// means that the node's disk was rolled back to an older copy. Known is the last epoch that the cluster recorded for
+// the node.
 type EpochError struct{ Known uint64 }
 
 func (e *EpochError) Error() string {

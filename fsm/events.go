@@ -93,7 +93,7 @@ func (e eventRecord) public(sequence uint64) Event {
 // maxEventText is the length in bytes to which an event's media type and artifact type are truncated.
 const maxEventText = 255
 
-// addEvent stores an event with the current time and user. Once there are MaxEvents events, it also removes the oldest.
+// addEvent stores an event with the current time and user. If that exceeds MaxEvents, the oldest event is removed.
 func (c *change) addEvent(eventType string, event eventRecord) {
 	event.Type = slices.Index(EventTypes, eventType)
 	event.Time = c.now
@@ -150,7 +150,7 @@ func eventRange(tx *bolt.Tx) EventRange {
 
 // Events returns up to limit events with sequence numbers greater than after, oldest first, and the range of all stored
 // events. If some of the requested events have already been discarded, the list starts with the oldest remaining one.
-// It fails if the state can't be read, or if an event has an unknown type.
+// Events fails if the state can't be read, or if an event has an unknown type.
 func (s *State) Events(after uint64, limit int) (events []Event, stored EventRange, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		stored = eventRange(tx)
@@ -197,11 +197,11 @@ func (s *State) LastEventBefore(t time.Time) (uint64, error) {
 	})
 }
 
-// EventPrefix returns the text that precedes the sequence number in the ID of an event. It is derived from the
+// EventPrefix returns the text that precedes the sequence number in the ID of an event. The prefix is derived from the
 // cluster's ID, because a cluster that was restored from a backup reuses sequence numbers.
 //
-// A new cluster gets its ID shortly after it elects its first leader, and EventPrefix waits for that. It returns
-// model.ErrUnavailable if ctx is done first.
+// A new cluster gets its ID shortly after it elects its first leader, and EventPrefix waits for that. EventPrefix
+// returns model.ErrUnavailable if ctx is done first.
 func (s *State) EventPrefix(ctx context.Context) (string, error) {
 	for {
 		changed := s.Changed()
@@ -228,8 +228,8 @@ type EventFilter struct {
 	Types []string `json:"types,omitempty"`
 }
 
-// Check validates the filter. It returns an error if a pattern or an event type is invalid, or if there are more than
-// 100.
+// Check validates the filter. It returns an error if a pattern or an event type is invalid, or if the filter has more
+// than 100 entries in total.
 func (f EventFilter) Check() error {
 	for _, kind := range f.Types {
 		if !slices.Contains(EventTypes, kind) {
@@ -262,8 +262,8 @@ func (f EventFilter) Matches(e Event) bool {
 	return len(f.Tags) == 0 || !hasImageTag || matchesTag(f.Tags, e.Tag)
 }
 
-// PauseWebhooks pauses all webhooks, when a backup is restored. It bypasses the log, so call it only while Raft isn't
-// running. It fails if the state file can't be written.
+// PauseWebhooks pauses all webhooks as part of restoring a backup. It bypasses the log, so call it only while Raft
+// isn't running. It fails if the state file can't be written.
 func (s *State) PauseWebhooks() error {
 	return s.db.Update(func(tx *bolt.Tx) error {
 		w := &writer{tx: tx}

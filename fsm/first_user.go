@@ -1,7 +1,7 @@
 package fsm
 
-// startAccess makes the first user of a new registry its administrator, and turns on access control. If the registry is
-// no longer new, it does nothing and returns false.
+// startAccess makes the first user of a new registry its administrator, and turns on access control. If the access mode
+// is no longer AccessNew, startAccess does nothing and returns false.
 func (c *change) startAccess(user string) bool {
 	if string(c.get(bucketSettings, []byte(SettingAccess))) != AccessNew {
 		return false

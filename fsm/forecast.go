@@ -56,7 +56,7 @@ type Reclaimable struct {
 }
 
 // Reclaimable forecasts how much blob data garbage collection will remove from a repository, grouped by day, earliest
-// first. The list is empty for a deleted repository. It fails only if the state can't be read.
+// first. The list is empty for a deleted repository. Reclaimable fails only if the state can't be read.
 func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		repo := findRepo(tx, name)
@@ -108,8 +108,8 @@ func newForecast(tx *bolt.Tx, repo repoID) forecast {
 	return f
 }
 
-// addExpiringManifests adds the manifests that have a lease and that nothing but expiring manifests reference. The
-// location is the repository or its trash.
+// addExpiringManifests adds a manifest to f.expiring if it has a lease and is referenced by nothing except other
+// expiring manifests. location is the ID of the repository or of its trash.
 func (f forecast) addExpiringManifests(location repoID) {
 	keyPrefix := location.key(string(kindManifest))
 
@@ -133,8 +133,8 @@ func (f forecast) addExpiringManifests(location repoID) {
 	}
 }
 
-// earliestRemoval returns the cluster hour until which the manifests that reference h protect it. It returns false if
-// one of those manifests isn't known to expire.
+// earliestRemoval returns the earliest cluster hour in which h can be removed, given when the manifests that reference
+// h will expire. It returns false if one of those manifests isn't known to expire.
 func (f forecast) earliestRemoval(h hash) (hour uint32, ok bool) {
 	for _, location := range []repoID{f.repo, f.repo.trash()} {
 		keyPrefix := location.key(string(h))

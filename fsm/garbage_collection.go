@@ -64,8 +64,8 @@ const leaseBytes = 12
 func expiryHour(lease []byte) uint32 { return binary.BigEndian.Uint32(lease) }
 func grantIndex(lease []byte) uint64 { return binary.BigEndian.Uint64(lease[4:]) }
 
-// leaseKey returns the bucket and the key under which an item's lease is stored. Most blobs have a lease, so theirs is
-// stored as the value of the link instead of under a key of its own.
+// leaseKey returns the bucket and the key under which an item's lease is stored. Most blobs have a lease, so a blob's
+// lease is stored as the value of its entry in bucketLinks instead of under a separate key.
 func (it item) leaseKey() (bucket, k []byte) {
 	if it.kind == kindLink {
 		return bucketLinks, it.repo.key(it.name)
@@ -147,8 +147,8 @@ func isNeeded(tx *bolt.Tx, repo repoID, h hash) bool {
 // Needed filters a list of blobs down to those that a manifest references. Deleted manifests count as long as they can
 // be restored. The other blobs will be garbage collected when their leases expire.
 //
-// Its cost grows with the number of repositories, but not with the number of blobs in the registry. It fails only if
-// the state can't be read.
+// The cost of the query grows with the number of repositories, but not with the number of blobs in the registry. Needed
+// fails only if the state can't be read.
 func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 	candidates := make([]hash, len(blobs))
 	for i, d := range blobs {
@@ -197,14 +197,15 @@ var sweepCommands = numbered{12: Sweep{}}
 // Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
 // them expire. The command returns a SweepResult.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrConditionFailed if Before is 0 and Hour is neither the current nor the next cluster hour
 //   - ErrHeld if Before is set while a backup is running
 //   - ErrNameUnknown if Repo is set and no repository has that name
 type Sweep struct {
 	// Hour is the current cluster hour. Passing the next hour advances the cluster to it.
 	Hour uint32
-	// Before, unless it is 0, ends all leases that were granted before this log index, even if they haven't expired.
+	// Before is a log index. If it isn't 0, the sweep ends all leases that were granted before that index, even if they
+	// haven't expired.
 	Before uint64
 	// Repo, unless it is empty, limits the sweep to the repositories with this name, including deleted ones.
 	Repo Repo
@@ -333,7 +334,8 @@ func (s Sweep) endsLease(lease []byte, hour uint32) bool {
 	return expiryHour(lease) <= hour
 }
 
-// spares reports whether the sweep's Revoked or Trash option excludes an item. Neither excludes a revoked lease.
+// spares reports whether the sweep's Revoked or Trash option excludes an item. An item whose lease has been revoked is
+// never excluded.
 func (s Sweep) spares(it item, lease []byte) bool {
 	if expiryHour(lease) == revokedHour {
 		return false
@@ -484,8 +486,8 @@ func exists(tx *bolt.Tx, it item) bool {
 	return tx.Bucket(bucket).Get(it.repo.key(it.name)) != nil
 }
 
-// Hour returns the cluster hour: the number of hours that the cluster has been running, by which leases expire. It
-// fails only if the state can't be read.
+// Hour returns the cluster hour: the number of hours that the cluster has been running. Garbage collection measures
+// time in cluster hours. Hour fails only if the state can't be read.
 func (s *State) Hour() (uint32, error) {
 	return query(s, func(tx *bolt.Tx) (uint32, error) {
 		return readHour(tx), nil
@@ -500,9 +502,9 @@ func readHour(tx *bolt.Tx) uint32 {
 type GCStats struct {
 	// Time is when the current cluster hour began, in Unix milliseconds.
 	Time uint64
-	// Removed counts the blobs, manifests and tags that were removed in this hour, and TotalRemoved those of all time.
+	// Removed counts the blobs, manifests and tags that were removed in this hour. TotalRemoved is the all-time total.
 	Removed, TotalRemoved int
-	// Freed is the size in bytes of the blobs that were removed in this hour, and TotalFreed that of all time.
+	// Freed is the size in bytes of the blobs that were removed in this hour. TotalFreed is the all-time total.
 	Freed, TotalFreed int64
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 // recentMoves is how many of the newest entries in a tag's history are always kept. An older entry is kept for the undo
-// period, unless a recent entry has the same image. So however often a tag moves, it can be rolled back to any image
-// that it had during the undo period.
+// period, unless a recent entry has the same image. No matter how often a tag moves, it can therefore be rolled back to
+// any image that it pointed at during the undo period.
 const recentMoves = 100
 
 // addHistory records that a tag now points at the manifest h, or was deleted if h is empty. It also prunes old entries.
@@ -107,7 +107,7 @@ func readHistory(tx *bolt.Tx, repo repoID, tag Tag, limit int) ([]move, error) {
 	return moves, nil
 }
 
-// MaxHistory is the largest number of entries of a tag's history that are returned to a client.
+// MaxHistory is the maximum number of tag history entries that are returned to a client.
 const MaxHistory = 10_000
 
 // History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it

@@ -11,7 +11,7 @@ const (
 	maxHold = 24
 	// maxBackup is how many hours a hold can last with renewals, so that a backup that never ends can't fill the disks.
 	maxBackup = 7 * 24
-	// maxHolds is how many holds can exist at the same time.
+	// maxHolds is how many backups can pause garbage collection at the same time.
 	maxHolds = 100
 	// maxRenewal is how long a hold lasts without being renewed, in milliseconds. Without this limit, a backup that was
 	// killed would block garbage collection for hours.
@@ -30,9 +30,9 @@ type hold struct {
 
 var holdCommands = numbered{13: Hold{}}
 
-// Hold pauses garbage collection while a backup is running. Each backup has its own hold, which lapses unless the
-// backup repeats the command within ten minutes. The command is refused with ErrCommandInvalid if a field exceeds its
-// limit, or if there are too many holds.
+// Hold pauses garbage collection while a backup is running. Each backup has its own pause, called a hold, which lapses
+// unless the backup repeats the command within ten minutes. The command is refused with ErrCommandInvalid if a field
+// exceeds its limit, or if there are too many holds.
 type Hold struct {
 	// Hours is the longest time that the hold may last, at most 24. A value of 0 releases the hold.
 	Hours uint32

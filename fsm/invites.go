@@ -28,8 +28,8 @@ func (i Invite) isExpired(now uint64) bool {
 var inviteCommands = numbered{19: CreateInvite{}, 20: RedeemInvite{}}
 
 // CreateInvite stores a new invite, and removes the expired ones. An invite is revoked when its creator's credentials
-// become invalid, or when the creator loses the admin permission on all repositories. If that has already happened, the
-// command is refused with ErrAccessChanged.
+// become invalid, or when the creator loses the admin permission on all repositories. If either has already happened,
+// the command is refused with ErrAccessChanged.
 type CreateInvite struct {
 	Hash     []byte
 	Lifetime uint64 // in milliseconds
@@ -93,8 +93,8 @@ func (c *change) deleteInvites(shouldDelete func(Invite) bool) {
 	}
 }
 
-// RedeemInvite removes an invite, either because a node is using it to join or to revoke it. The command is refused
-// with ErrInviteUnknown or ErrInviteExpired if the invite isn't valid.
+// RedeemInvite removes an invite. It is used both when a node joins with the invite and when the invite is revoked. The
+// command is refused with ErrInviteUnknown or ErrInviteExpired if the invite isn't valid.
 type RedeemInvite struct {
 	Hash []byte
 }

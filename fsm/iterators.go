@@ -15,9 +15,9 @@ const iteratorPage = 1000
 // AllRepositories iterates over the repositories whose names begin with prefix, in byte order, starting after the name
 // prefix+after.
 //
-// Like the other iterators of State, it reads one page in each transaction, and no transaction is open while the body
-// of the loop runs. The body may therefore be slow or propose commands, but the loop doesn't see a consistent snapshot.
-// If a page can't be read, the iterator yields the error and ends.
+// Like the other iterators of State, AllRepositories reads one page in each transaction, and no transaction is open
+// while the body of the loop runs. The body may therefore be slow or propose commands, but the loop doesn't see a
+// consistent snapshot. If a page can't be read, the iterator yields the error and ends.
 func (s *State) AllRepositories(prefix, after string) iter.Seq2[Repo, error] {
 	return paginate(after, func(after string) ([]Repo, string, error) {
 		page, more, err := s.Repositories(prefix, after, iteratorPage)
@@ -50,7 +50,8 @@ func (s *State) AllTagsByTime(repo Repo) iter.Seq2[TagInfo, error] {
 	})
 }
 
-// AllManifests iterates over the manifests of a repository, sorted by digest. It yields the errors of Manifests.
+// AllManifests iterates over the manifests of a repository, sorted by digest. It yields an error if the state can't be
+// read.
 func (s *State) AllManifests(repo Repo) iter.Seq2[digest.Digest, error] {
 	return paginate("", func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
 		page, more, err := s.Manifests(repo, after, iteratorPage)

@@ -12,11 +12,11 @@ import (
 const whitespace = " \t\r\n"
 
 // checkJSON rejects ambiguous JSON, because a digest must mean the same image to every client. Duplicate keys are
-// ambiguous, and so are known keys in the wrong case. It also rejects deep nesting, too many keys, and a top-level
-// value that isn't an object. The body must already be known to be valid JSON.
+// ambiguous, and so are known keys in the wrong case. checkJSON also rejects deep nesting, too many keys, and a
+// top-level value that isn't an object. The body must already be known to be valid JSON.
 //
-// It scans the bytes itself because every node checks every manifest, and a json.Decoder takes half a second for 4 MiB
-// of brackets.
+// checkJSON scans the bytes itself because every node checks every manifest, and a json.Decoder takes half a second for
+// 4 MiB of brackets.
 func checkJSON(body []byte, knownKeys keyNames) error {
 	if nextTokenByte(body) != '{' {
 		return errors.New("the body is not a JSON object")

@@ -12,7 +12,7 @@ import (
 
 // These are the buckets of the state file. In their descriptions, "repo" is a repoID, a digest is stored as a hash, and
 // a lease is encoded as described at leaseBytes. An inverted number has all its bits flipped, so that the newest entry
-// sorts first. The keys of an index have empty values.
+// sorts first. Buckets that serve as indexes have only keys, with empty values.
 var (
 	// bucketMeta holds single values, under the keys that are declared below.
 	bucketMeta = []byte("meta")

@@ -1,10 +1,11 @@
 package fsm
 
 // Level is the version of the command set that this build can apply. A release that adds commands increments it. Each
-// node records its level with BootNode, so that a new command isn't used until all members can apply it.
+// node records its level with BootNode when it starts, so that a new command isn't used until all members can apply it.
 const Level = 2
 
-// LevelOf returns the lowest Level at which a node can apply a command. It is 1 unless the command has a Level method.
+// LevelOf returns the lowest Level at which a node can apply a command. The level is 1 unless the command has a Level
+// method.
 func LevelOf(c Command) int {
 	switch c := c.(type) {
 	case Guarded:

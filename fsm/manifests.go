@@ -20,7 +20,8 @@ import (
 // error.
 const maxMissing = 100
 
-// maxTagsDeleted limits how many tags one command deletes or restores, because it blocks all other commands meanwhile.
+// maxTagsDeleted limits how many tags one command deletes or restores, because all other commands have to wait while it
+// runs.
 const maxTagsDeleted = 10_000
 
 // Manifest is a stored manifest. Body holds exactly the bytes that were pushed.
@@ -61,7 +62,7 @@ var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
 // PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
 // manifests that the manifest requires. The command returns a PutManifestResult.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrManifestInvalid or ErrManifestTooBig if ParseManifest rejects Body
 //   - ErrDigestInvalid if Body doesn't match Digest
 //   - a *MissingError if the repository lacks a required blob or manifest
@@ -81,9 +82,10 @@ type PutManifest struct {
 	// blob has since been deleted and uploaded again, that count is out of date, and the push is refused. A value of 0
 	// disables the check.
 	Counted uint64
-	// Pushed is the original push time of imported tags in Unix milliseconds, or 0 for now. It only determines their order
-	// in TagsByTime; leases and the time since the last use still start now. A time in the future is treated as now. An
-	// existing tag never becomes older, or else a caller who may only push could get a retention policy to delete it.
+	// Pushed is the original push time of imported tags in Unix milliseconds, or 0 for now. It only determines the
+	// tags' order in TagsByTime; leases and the time since the last use still start now. A time in the future is
+	// treated as now. An existing tag's push time never moves backwards. Otherwise a caller with only the push
+	// permission could make a retention policy delete the tag.
 	Pushed uint64
 }
 
@@ -142,7 +144,7 @@ func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestResult, error
 	return PutManifestResult{Digest: cmd.Digest, Subject: parsed.Subject}, nil
 }
 
-// parse makes the checks that don't depend on the state, and returns the parsed manifest.
+// parse runs the checks that don't depend on the state, and returns the parsed manifest.
 func (cmd PutManifest) parse() (Parsed, error) {
 	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
 		return Parsed{}, err
@@ -162,7 +164,7 @@ func (cmd PutManifest) parse() (Parsed, error) {
 }
 
 // checkAllowed checks the push against its preconditions, the repository's policies, and any earlier push of the same
-// manifest. The ID repo is 0 if the repository doesn't exist yet.
+// manifest. repo is 0 if the repository doesn't exist yet.
 func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed Parsed) error {
 	if cmd.Counted > 0 && c.anyBlobNewer(repo, parsed.Needs, cmd.Counted) {
 		return ErrBlobReplaced
@@ -400,7 +402,7 @@ func (c *change) removeManifest(repo repoID, h hash, manifest manifestRecord) {
 // DeleteManifest moves a manifest and its tags to the trash. The blobs and manifests that it references stay in the
 // repository until a sweep removes the manifest from the trash.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrManifestUnknown if the repository doesn't have the manifest
 //   - a *ReferencedError if an index lists the manifest; for a referrer, only indexes that also list its subject count
 //   - ErrTooManyTags if the manifest has more than 10,000 tags
@@ -448,8 +450,8 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// copyBody returns a copy of a manifest's body. If the disk can't read the body, it returns zeros instead of an error,
-// because an error would stop this node every time it tries to apply the manifest's deletion.
+// copyBody returns a copy of a manifest's body. If the disk can't read the body, copyBody returns zeros instead of an
+// error, because an error would stop this node every time it tries to apply the manifest's deletion.
 func (c *change) copyBody(repo repoID, h hash, manifest manifestRecord) []byte {
 	stored := c.get(bucketBodies, repo.key(string(h)))
 
@@ -478,12 +480,13 @@ func referencingManifests(tx *bolt.Tx, repo repoID, h hash) []hash {
 	return manifests
 }
 
-// maxIndexes limits how many indexes are examined when a referrer is deleted, because that blocks all other commands.
+// maxIndexes limits how many indexes are examined when a referrer is deleted, because the search blocks all other
+// commands.
 const maxIndexes = 10_000
 
 // indexesOfBoth returns up to maxParents indexes that list both a referrer and its subject. Only such indexes prevent
-// the referrer from being deleted. If there are too many indexes to examine, it assumes that the next one lists the
-// subject.
+// the referrer from being deleted. If there are too many indexes to examine, indexesOfBoth assumes, to be safe, that
+// the first unexamined index lists the subject.
 func indexesOfBoth(tx *bolt.Tx, repo repoID, referrer, subject hash) []hash {
 	references := tx.Bucket(bucketNeeds)
 
@@ -592,11 +595,11 @@ func (s *State) RepairManifest(name Repo, d digest.Digest, body []byte) error {
 }
 
 // DamagedManifests verifies all manifests in this node's state file, except deleted ones, and calls found for each
-// damaged one. If throttle is true, it sleeps after each manifest for as long as the read took, to leave disk bandwidth
-// for clients.
+// damaged one. If throttle is true, the scan sleeps after each manifest for as long as the read took, to leave disk
+// bandwidth for clients.
 //
-// It returns an error if found does, if ctx is done, or if the manifests can't be listed. Unlike other queries, it
-// doesn't stop the state when it hits a damaged page.
+// DamagedManifests fails if found returns an error, if ctx is done, or if the manifests can't be listed. Unlike other
+// queries, it doesn't stop the state when it hits a damaged page.
 func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(*DamagedManifestError) error) error {
 	next := []byte{0}
 	for next != nil {
@@ -626,7 +629,7 @@ func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(
 }
 
 // checkManifest verifies the first manifest at or after the given key in bucketBodies. It returns the key at which to
-// continue, even with an error, or nil if there are no more manifests.
+// continue, even if it also returns an error. That key is nil if there are no more manifests.
 func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 	k, _ := tx.Bucket(bucketBodies).Cursor().Seek(from)
 	if k == nil {
@@ -648,7 +651,7 @@ func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 }
 
 // Manifests lists the digests of up to limit manifests in a repository, in sorted order, and reports whether there are
-// more. To get the next page, pass the last returned digest as after. It fails only if the state can't be read.
+// more. To get the next page, pass the last returned digest as after. Manifests fails only if the state can't be read.
 func (s *State) Manifests(name Repo, after digest.Digest, limit int) (list []digest.Digest, more bool, err error) {
 	afterKey := ""
 	if after != "" {

@@ -59,7 +59,7 @@ func (h typeHints) guess() string {
 }
 
 // mediaTypeOf determines the media type of a manifest from the Content-Type of its push. If the Content-Type is
-// generic, it detects the type from the body.
+// generic, the type is detected from the body.
 func mediaTypeOf(contentType string, body []byte) (string, error) {
 	if lower := strings.ToLower(contentType); isKnownType(lower) {
 		return lower, nil

@@ -73,8 +73,8 @@ func (cmd CopyManifest) apply(c *change) (Result, error) {
 }
 
 // CopyBlob adds a blob from an upstream to a mirrored repository. It works like LinkBlob, or like a MountBlob from any
-// repository if Link.Origin is empty. It is refused with the errors of those commands, and with ErrNotMirrored if the
-// repository doesn't mirror the upstream.
+// repository if Link.Origin is empty. CopyBlob fails whenever those commands would, and is also refused with
+// ErrNotMirrored if the repository doesn't mirror the upstream.
 type CopyBlob struct {
 	Upstream string
 	Link     LinkBlob
@@ -99,8 +99,8 @@ func (cmd CopyBlob) apply(c *change) (Result, error) {
 	return result, nil
 }
 
-// EvictBlobs removes blobs from a mirrored repository, even if its manifests reference them. It is refused with
-// ErrNotMirrored if the repository doesn't mirror the upstream.
+// EvictBlobs removes blobs from a mirrored repository, even if its manifests reference them. The command is refused
+// with ErrNotMirrored if the repository doesn't mirror the upstream.
 type EvictBlobs struct {
 	Upstream string
 	Repo     Repo
@@ -133,8 +133,8 @@ func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
 }
 
 // IsComplete reports whether a repository has everything that a client needs to pull an image: the manifest and all its
-// blobs. For an index, one complete image among those that it lists is enough. It returns false if the state can't be
-// read.
+// blobs. For an index, one complete image among those that it lists is enough. IsComplete returns false if the state
+// can't be read.
 func (s *State) IsComplete(name Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
 		budget := maxReferences
@@ -178,9 +178,9 @@ func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 	})
 }
 
-// IncompleteImages lists the images that a repository doesn't have completely, as defined by IsComplete. It returns up
+// IncompleteImages lists the images in a repository that are missing content, as defined by IsComplete. It returns up
 // to limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
-// aren't listed separately. It fails only if the state can't be read.
+// aren't listed separately. IncompleteImages fails only if the state can't be read.
 func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
@@ -236,7 +236,8 @@ func seekPastParents(tx *bolt.Tx, keyPrefix []byte) *bolt.Cursor {
 	return cursor
 }
 
-// StoredImage describes a top-level manifest, which no index lists, and those of its blobs that the repository has.
+// StoredImage describes a top-level manifest (one that no index lists), together with the blobs of that image that are
+// present in the repository.
 type StoredImage struct {
 	Digest digest.Digest
 	Tags   []Tag
@@ -287,7 +288,8 @@ func (s *State) StoredImages(name Repo) ([]StoredImage, error) {
 	})
 }
 
-// add adds a blob to the image. If h is a manifest, it updates the image's times and adds everything that h references.
+// add adds a blob to the image. If h is a manifest instead, add updates the image's times and adds everything that h
+// references.
 func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool) error {
 	if seen[h] {
 		return nil

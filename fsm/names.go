@@ -52,7 +52,7 @@ func ParseTag(s string) (Tag, error) {
 }
 
 // checkID returns ErrIDInvalid if an ID or a name can't be used as a key in the state file. Without this check the
-// write would fail, and that log entry would stop every node, again after each restart.
+// write would fail, and that log entry would stop every node, and would stop it again after each restart.
 func checkID(s string) error {
 	if len(s) == 0 || len(s) > maxID || strings.ContainsFunc(s, unicode.IsControl) {
 		return fmt.Errorf("%w: %.80q", ErrIDInvalid, s)

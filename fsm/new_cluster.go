@@ -7,9 +7,9 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Detach prepares the state for disaster recovery, by making server the only member of a new cluster. It removes the
-// old cluster's ID, nodes, invites and backup holds. Images, users, permissions, policies and the progress of a secret
-// rotation remain. It returns the Raft term of the last applied entry.
+// Detach prepares the state for disaster recovery, by making the given server the only member of a new cluster. It
+// removes the old cluster's ID, nodes, invites and backup holds. Images, users, permissions, policies and the progress
+// of a secret rotation remain. Detach returns the Raft term of the last applied entry.
 //
 // Detach bypasses the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (s *State) Detach(server raft.Server) (term uint64, err error) {
@@ -35,8 +35,8 @@ func (s *State) Detach(server raft.Server) (term uint64, err error) {
 	return term, err
 }
 
-// ForgetRotation deletes the record of a rotation of the cluster secret, when a backup is restored. It bypasses the
-// log, so call it only while Raft isn't running. It fails if the state file can't be written.
+// ForgetRotation deletes the stored progress of a cluster secret rotation, as part of restoring a backup. It bypasses
+// the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (s *State) ForgetRotation() error {
 	return s.db.Update(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketDocuments).Delete(key(KindRotation, "secret"))

@@ -10,7 +10,7 @@ import (
 
 var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
 
-// BootNode records that a node has started, with the fields that model.Node describes. It is refused with an
+// BootNode records that a node has started, with the fields that model.Node describes. The command is refused with an
 // *EpochError if the node has started before with a higher Epoch, or with the same Epoch and a different Nonce. Either
 // means that the node's disk was rolled back to an older copy.
 type BootNode struct {
@@ -21,9 +21,9 @@ type BootNode struct {
 	Level                       int // the highest command level that the node can apply
 	Zone                        string
 	Capacity                    int64
-	// DefaultCapacity is true if Capacity was derived from the size of the disk. It then only replaces the recorded
-	// capacity if they differ by at least 10%. Some file systems report a different size at each start, and every change
-	// of capacity moves blobs between nodes.
+	// DefaultCapacity is true if Capacity was derived from the size of the disk. In that case, Capacity replaces the
+	// recorded capacity only if the two differ by at least 10%. Some file systems report a different size at each
+	// start, and every change of capacity moves blobs between nodes.
 	DefaultCapacity bool
 	NonVoter        bool
 }

@@ -108,7 +108,8 @@ var (
 // application/json, the type is detected from the body. A manifest of an unknown type may be any JSON object, and all
 // its references are optional.
 //
-// It returns ErrManifestTooBig if the body is larger than MaxManifest, and a *ManifestError if the body is invalid.
+// ParseManifest returns ErrManifestTooBig if the body is larger than MaxManifest, and a *ManifestError if the body is
+// invalid.
 //
 // The result becomes part of the replicated state, so it must be the same with every version of Go.
 // TestParsingStaysTheSame checks that.

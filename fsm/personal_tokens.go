@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// PersonalToken is an access token that a user has created for a program. The state stores only the hash of its secret.
+// PersonalToken is an access token that a user has created for use in scripts and tools. The state stores only the hash
+// of its secret.
 type PersonalToken struct {
 	ID       string // a random identifier
 	Name     string // the name that the user gave the token
@@ -26,7 +27,7 @@ var tokenCommands = numbered{31: PutToken{}, 32: DeleteToken{}}
 
 // PutToken adds a personal token to a user, or updates one.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrPrincipalUnknown if there is no such user
 //   - ErrDocumentExists if a new token has the same name as another of the user's tokens
 //   - ErrCommandInvalid if a new token would exceed MaxTokens
@@ -67,7 +68,8 @@ func (cmd PutToken) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// DeleteToken revokes a personal token. It is refused with ErrDocumentUnknown if the user has no token with this name.
+// DeleteToken revokes a personal token. The command is refused with ErrDocumentUnknown if the user has no token with
+// this name.
 type DeleteToken struct {
 	User, Name string
 }

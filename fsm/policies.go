@@ -13,8 +13,8 @@ import (
 // Policy holds the rules for the repositories that match a pattern. A rule whose field has the zero value isn't set,
 // and is inherited from policies with less specific patterns.
 //
-// The four Keep fields are the retention rules, which are inherited as a group. If any of them is set, the tags that
-// none of them keeps are deleted.
+// The four Keep fields are the retention rules, which are inherited as a group. If any of them is set, a tag is deleted
+// unless at least one rule keeps it.
 type Policy struct {
 	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
@@ -26,9 +26,9 @@ type Policy struct {
 	// the quotas of all matching policies apply.
 	Quota int64
 
-	// KeepLast keeps the tags of this many most recently pushed images.
+	// KeepLast is how many of the most recently pushed images keep their tags.
 	KeepLast int
-	// KeepVersions keeps the tags of this many releases with the highest version numbers.
+	// KeepVersions is how many releases keep their tags, counting down from the highest version number.
 	KeepVersions int
 	// KeepUsed keeps the tags that were pushed or pulled within this many hours.
 	KeepUsed uint32
@@ -38,8 +38,9 @@ type Policy struct {
 	// SparseIndexes allows an index to be pushed even if some of the manifests that it lists aren't in the repository.
 	SparseIndexes bool
 
-	// Signers lists who must have signed an image. Unless all of them have, only callers with the push permission can pull
-	// it. Package images enforces this rule and SignedTags, because the state can't read the blobs that hold signatures.
+	// Signers lists who must have signed an image. Until all of them have signed, only callers with the push permission
+	// can pull the image. Package images enforces this rule and SignedTags, because the state can't read the blobs that
+	// hold signatures.
 	Signers []string
 	// SignedTags holds patterns for the tags that may only point at images that all Signers have signed.
 	SignedTags []string
@@ -95,7 +96,7 @@ func (p Policy) isEmpty() bool {
 		len(p.SignedTags) == 0
 }
 
-// with returns a copy of p in which each rule that other sets has other's value.
+// with returns a copy of p, overlaid with the rules that are set in other.
 func (p Policy) with(other Policy) Policy {
 	p.Undo = cmp.Or(other.Undo, p.Undo)
 	p.Quota = cmp.Or(other.Quota, p.Quota)
@@ -345,8 +346,8 @@ func (s *State) TryPolicy(cmd PutPolicy) (PolicyResult, error) {
 	return query(s, cmd.result)
 }
 
-// DeletePolicy removes a policy, and returns a PolicyResult. It is refused with ErrPolicyUnknown if no policy has this
-// pattern.
+// DeletePolicy removes a policy, and returns a PolicyResult. The command is refused with ErrPolicyUnknown if no policy
+// has this pattern.
 type DeletePolicy struct {
 	Pattern string
 }
@@ -369,13 +370,14 @@ func (s *State) Policies() ([]PolicyUse, error) {
 }
 
 // PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
-// from them. Overridden rules are cleared in the returned policies. It fails only if the state can't be read.
+// from them. Overridden rules are cleared in the returned policies. PoliciesOf fails only if the state can't be read.
 func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error) {
 	return s.PoliciesWith(Policy{}, string(r))
 }
 
 // PoliciesWith previews a policy change: it returns what PoliciesOf would return if draft replaced the stored policy
-// with the same pattern. The name can be a repository or a policy pattern. It fails only if the state can't be read.
+// with the same pattern. The name can be a repository or a policy pattern. PoliciesWith fails only if the state can't
+// be read.
 func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, rules Policy, err error) {
 	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
 		return policiesWith(tx, draft, name)

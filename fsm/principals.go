@@ -23,7 +23,7 @@ type Principal struct {
 
 	// Generation is the log index of the account's last update. Bearer tokens from before that update are invalid.
 	Generation uint64
-	// Former is an older generation whose bearer tokens are still accepted, or 0 if there is none.
+	// Former is an earlier value of Generation whose bearer tokens are still accepted, or 0 if there is none.
 	Former uint64
 
 	// Provider is the external identity provider that authenticates the user. It is empty for local users.
@@ -72,9 +72,9 @@ func (a Access) HasRules() bool {
 	return len(a.Principals)+len(a.Grants)+len(a.Providers)+len(a.Trusts) > 0
 }
 
-// RequiresAuthentication reports whether the registry requires authentication. It does, with two exceptions: an
-// administrator has turned access control off, or the registry is new and has no access rules yet. A node can rule out
-// the second exception by passing true for startsClosed. A node that hasn't received the state yet always requires
+// RequiresAuthentication reports whether the registry requires authentication. The result is true unless an
+// administrator has turned access control off, or the registry is new and has no access rules yet. If startsClosed is
+// true, even a new registry requires authentication. A node that hasn't received the state yet always requires
 // authentication.
 func (a Access) RequiresAuthentication(startsClosed bool) bool {
 	switch a.Mode {
@@ -88,8 +88,8 @@ func (a Access) RequiresAuthentication(startsClosed bool) bool {
 }
 
 const (
-	// SettingAccess is the cluster setting that says whether clients must authenticate. If it has no value, they must.
-	// That protects a new node whose state is still empty.
+	// SettingAccess is the cluster setting that says whether clients must authenticate. If the setting has no value,
+	// authentication is required, which protects a new node whose state is still empty.
 	SettingAccess = "access"
 
 	// AccessOn means that access control is enforced.
@@ -117,8 +117,8 @@ func isCollective(subject string) bool {
 }
 
 // Guarded wraps a command that a node has authorized, and returns that command's result. If the access rules have
-// changed since the node checked them, it is refused with ErrAccessChanged. A node that lags behind therefore can't act
-// on a permission that has been revoked.
+// changed since the node checked them, the command is refused with ErrAccessChanged. A node that lags behind therefore
+// can't act on a permission that has been revoked.
 type Guarded struct {
 	Access  uint64 // the version of the access rules that authorized the command
 	By      string // the user who sent the command; empty for anonymous callers
@@ -153,8 +153,9 @@ var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: 
 // PutPrincipal creates or replaces a user or robot, and returns a PrincipalResult. Creating the first user of a new
 // registry makes that user an administrator and turns on access control.
 //
-// It is refused with ErrPrincipalExists, ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match, and with
-// ErrPrincipalUnknown if one of the grants is for a different subject.
+// The command is refused with ErrPrincipalExists, ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match
+// the stored account's Generation. It is also refused with ErrPrincipalUnknown if one of the grants is for a different
+// subject.
 type PutPrincipal struct {
 	Principal Principal
 	// Expected is the generation of the account to replace, or 0 to create a new account.
@@ -163,7 +164,7 @@ type PutPrincipal struct {
 	Grants []Grant
 }
 
-// PrincipalResult holds the new generation of the account that PutPrincipal has stored.
+// PrincipalResult is the result of PutPrincipal. It holds the stored account's new version; see Principal.Generation.
 type PrincipalResult struct {
 	Generation uint64
 	First      bool // whether the account is the registry's first user, and has become its administrator
@@ -211,7 +212,7 @@ func (cmd PutPrincipal) apply(c *change) (Result, error) {
 }
 
 // DeletePrincipal removes a user or robot with all its grants, and records the time of the removal for
-// Access.RemovedAt. It is refused with ErrPrincipalUnknown if the account doesn't exist.
+// Access.RemovedAt. The command is refused with ErrPrincipalUnknown if the account doesn't exist.
 type DeletePrincipal struct {
 	Name string
 }
@@ -271,7 +272,7 @@ func (cmd PutGrant) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// DeleteGrant removes a grant. It is refused with ErrGrantUnknown if there is no such grant.
+// DeleteGrant removes a grant. The command is refused with ErrGrantUnknown if there is no such grant.
 type DeleteGrant struct {
 	Grant Grant
 }

@@ -18,7 +18,7 @@ type progress struct {
 
 	// uploads lists the most recently uploaded blobs, oldest first.
 	uploads []model.Blob
-	// from is the log index after which every upload is in that list.
+	// from is the log index at which uploads begins: the list contains every upload after that index.
 	from uint64
 }
 

@@ -61,7 +61,8 @@ var purgeCommands = numbered{40: Purge{}}
 // and referrers that were only kept for this manifest. A tag that used to point at another image stays in the trash,
 // and can be restored to that image.
 //
-// It is refused with ErrHeld while a backup is running, and with the errors of a forced DeleteManifest.
+// Purge is refused with ErrHeld while a backup is running. It also fails whenever a forced DeleteManifest would, except
+// that the manifest may already be in the trash.
 type Purge struct {
 	Repo   Repo
 	Digest digest.Digest

@@ -127,7 +127,8 @@ func (s *State) References(name Repo, parsed Parsed) (References, error) {
 }
 
 // describe looks up the actual size and media type of the content that a descriptor points at. It looks for a manifest
-// first, unless mustBeBlob is true. Blobs have no stored media type, so for a blob it returns the descriptor's own.
+// first, unless mustBeBlob is true. Blobs have no stored media type, so for a blob describe returns the media type of
+// d.
 func describe(tx *bolt.Tx, repo repoID, d Descriptor, mustBeBlob bool) (actual Descriptor, found bool, err error) {
 	h := hashOf(d.Digest)
 

@@ -35,8 +35,8 @@ func (c *change) addReferrer(repo repoID, h hash, parsed Parsed) {
 	c.put(bucketKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h), nil)
 }
 
-// artifactTypeKey returns the key of the referrer h in the index by artifact type. If h is empty, it returns the prefix
-// of all the subject's referrers with that type. The type is hashed because it can be an arbitrary string.
+// artifactTypeKey returns the key of the referrer h in the index by artifact type. If h is empty, the result is the key
+// prefix of all the subject's referrers with that type. The type is hashed because it can be an arbitrary string.
 func artifactTypeKey(repo repoID, subject hash, artifactType string, h hash) []byte {
 	sum := sha256.Sum256([]byte(artifactType))
 	return repo.key(string(subject), string(sum[:]), string(h))
@@ -280,7 +280,7 @@ func attachedTag(h hash, suffix string) Tag {
 }
 
 // AttachedTags returns the tag names, such as sha256-….sig, under which clients may store an image's signatures and
-// other attachments. It returns none for a SHA-512 digest, which is too long for a tag.
+// other attachments. The list is empty for a SHA-512 digest, which is too long for a tag.
 func AttachedTags(d digest.Digest) []Tag {
 	var tags []Tag
 	for _, suffix := range attachmentSuffixes {
@@ -313,8 +313,8 @@ func (s *State) IsTagged(name Repo, d digest.Digest) bool {
 }
 
 // NamesUntagged reports whether a tag is an attachment tag, such as sha256-….sig, whose image is in the trash or isn't
-// reachable from any tag. Showing such a tag would reveal the digest of a deleted or replaced image. To be safe, it
-// returns true for any attachment tag if the state can't be read.
+// reachable from any tag. Showing such a tag would reveal the digest of a deleted or replaced image. To be safe,
+// NamesUntagged returns true for any attachment tag if the state can't be read.
 func (s *State) NamesUntagged(name Repo, tag Tag) bool {
 	subject, ok := SubjectOfTag(tag)
 	if !ok {

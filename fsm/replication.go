@@ -22,7 +22,7 @@ type replicationRecord struct {
 	Settings model.Replication
 	// Upgraded is true if the cluster was upgraded from version 0.1.0.
 	Upgraded bool
-	// Agreed has, for each flag, the last value that all nodes had in common.
+	// Agreed holds, for each flag, the last value that all nodes had in common.
 	Agreed model.ReplicationOptions
 	Nodes  []nodeFlags
 }
@@ -36,9 +36,10 @@ type nodeFlags struct {
 
 // RecordFlags records a node's --replicas and --write-quorum flags. It does nothing if the node isn't a member.
 //
-// When all nodes have recorded their flags for the first time, the safest values become the cluster's settings. Later,
-// a setting changes only when a node's changed flag makes all nodes agree on a new value. A restart with the same flags
-// therefore never undoes a SetReplication, and neither does a node that joins or is removed.
+// When all nodes have recorded their flags for the first time, the safest values (the most replicas and the largest
+// write quorum) become the cluster's settings. Later, a setting changes only when a node's changed flag makes all nodes
+// agree on a new value. A restart with the same flags therefore never undoes a SetReplication, and neither does a node
+// that joins or is removed.
 type RecordFlags struct {
 	ID    model.NodeID
 	Flags model.ReplicationOptions
@@ -100,8 +101,8 @@ func (r *replicationRecord) previousFlags(
 	return flags, known
 }
 
-// followFlags updates the settings once the flags of all members are known. previous has the former flags of the node
-// that has just recorded its own.
+// followFlags updates the settings once the flags of all members are known. previous holds the flags that the reporting
+// node had before its latest start.
 func (r *replicationRecord) followFlags(previous model.ReplicationOptions, members []model.Node) {
 	var replicas, quorums []model.OptionalInt
 	for _, n := range r.Nodes {
@@ -126,9 +127,9 @@ func (r *replicationRecord) followFlags(previous model.ReplicationOptions, membe
 	}
 }
 
-// newAgreement checks whether all nodes have the same value for one flag, and if so stores that value in agreed. It
-// returns the value only if the cluster should adopt it, which requires that it differs both from the last agreed value
-// and from the previous flag of the node that has just started. Otherwise it returns an unset value.
+// newAgreement checks whether all nodes have the same value for one flag, and if so stores that value in agreed. The
+// result is the value that the cluster should adopt, or an unset value if nothing should change. A value is adopted
+// only if it differs both from the last agreed value and from the previous flag of the node that has just started.
 func newAgreement(agreed *model.OptionalInt, previous model.OptionalInt, flags []model.OptionalInt) model.OptionalInt {
 	value := flags[0]
 	if slices.ContainsFunc(flags, func(flag model.OptionalInt) bool { return flag != value }) {
@@ -145,7 +146,7 @@ func newAgreement(agreed *model.OptionalInt, previous model.OptionalInt, flags [
 }
 
 // candidates returns the values from which an initial setting is chosen. In a new cluster, a node without the flag has
-// no say. In an upgraded cluster it has been using the default, so the default is a candidate.
+// no say. In an upgraded cluster, such a node has been using the default, so the default is a candidate.
 func (r *replicationRecord) candidates(flags []model.OptionalInt) []int {
 	var values []int
 	for _, flag := range flags {
@@ -184,8 +185,8 @@ func safestSettings(replicas, quorums []int, members []model.Node) model.Replica
 	return safest
 }
 
-// SetReplication replaces the cluster's replication settings. It is refused with ErrCommandInvalid if a value is
-// negative.
+// SetReplication replaces the cluster's replication settings. The command is refused with ErrCommandInvalid if a value
+// is negative.
 type SetReplication struct {
 	Settings model.Replication
 }

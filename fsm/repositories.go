@@ -185,7 +185,7 @@ func (c *change) wasRestored(repo repoID) bool {
 
 // RenameRepository renames a repository. A mirrored repository becomes an ordinary one.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrNameUnknown if the repository doesn't exist
 //   - ErrRepoExists if the new name is taken
 //   - ErrDeletesImmutable if the repository has immutable tags and Force is false
@@ -259,8 +259,8 @@ func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool)
 }
 
 // Repositories lists up to limit repositories whose names start with prefix, in byte order, and reports whether there
-// are more. To get the next page, pass the last returned name, without the prefix, as after. It fails only if the state
-// can't be read.
+// are more. To get the next page, pass the last returned name, without the prefix, as after. Repositories fails only if
+// the state can't be read.
 func (s *State) Repositories(prefix, after string, limit int) (names []Repo, more bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		names, more = page[Repo](tx, bucketNames, []byte(prefix), after, limit)

@@ -11,10 +11,10 @@ import (
 
 var restoreCommands = numbered{4: RestoreManifest{}, 6: RestoreRepository{}}
 
-// RestoreRepository restores the deleted repository Repo under the name As. If several deleted repositories had that
-// name, it restores the one that was deleted last.
+// RestoreRepository restores the deleted repository Repo under the name As. If several deleted repositories were named
+// Repo, the command restores the one that was deleted last.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrNameUnknown if there is no such repository that can still be restored
 //   - ErrRepoExists if the name As is taken
 //   - ErrQuota if the repository would exceed a quota that applies to the name As
@@ -91,7 +91,7 @@ func (s *State) DeletedBody(name Repo, d digest.Digest) ([]byte, error) {
 // RestoreManifest points tags at a manifest that was pushed earlier. If the manifest has been deleted, the command
 // first takes it out of the trash.
 //
-// It is refused with:
+// The command is refused with:
 //   - ErrManifestUnknown if the manifest is neither in the repository nor in its trash
 //   - ErrTagExists if a tag points at another manifest and Replace is false
 //   - ErrTagImmutable or ErrQuota if a policy forbids a tag
@@ -160,8 +160,8 @@ func (cmd RestoreManifest) checkTags(c *change, repo repoID, h hash) error {
 	return c.quotas.checkNewTags(cmd.Repo, repo, cmd.Tags)
 }
 
-// restoreTag points a tag at the manifest h, and removes the matching deleted tag from the trash.
-// RestoreManifest.Pushed describes the push time.
+// restoreTag points a tag at the manifest h, and removes the matching deleted tag from the trash. pushed has the same
+// meaning as RestoreManifest.Pushed.
 func (c *change) restoreTag(repo repoID, tag Tag, h hash, pushed uint64) {
 	_, trashed := c.tag(repo.trash(), tag)
 	_, previous := c.tag(repo, tag)
@@ -219,8 +219,8 @@ func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 
 	needed := parsed
 	if manifest.Partial {
-		// A mirrored manifest or a sparse index may lack content. It only requires the child manifests that still exist,
-		// so that those in the trash are restored first.
+		// A mirrored manifest or a sparse index may lack content. Require only the child manifests that still exist, so
+		// that children in the trash have to be restored first.
 		needed.Blobs = nil
 		needed.Others = nil
 		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(child Descriptor) bool {
@@ -259,7 +259,8 @@ func (c *change) bodyToRestore(repo repoID, h hash, manifest manifestRecord, pro
 		return stored, nil
 	}
 
-	// Nodes with an intact copy will apply the command, so this node has to stop unless it was told to skip such commands.
+	// Nodes with an intact copy will apply the command, so this node has to stop unless Config.LeaveOut lets it skip
+	// the command.
 	err := &DamagedManifestError{Repo: c.repo(repo).Name, Digest: d}
 	if c.leaveOut == nil {
 		c.noteError(err)

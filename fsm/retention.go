@@ -83,8 +83,8 @@ func (s *State) EachTag(name Repo, visit func(TagAt)) error {
 }
 
 // newRetention works out which versions the KeepVersions rule keeps, given all tags of a repository. Only releases
-// count towards the limit, so a pre-release never displaces a release. A release counts once even if it has several
-// tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+// count towards the limit, so a pre-release never causes a release to be deleted. A release counts once even if it has
+// several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
 func newRetention(policy Policy, tags []TagAt) *Retention {
 	r := &Retention{
 		policy:  policy,
@@ -164,9 +164,9 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 	return keep, reason
 }
 
-// Inversion reports whether the policy deletes a version while it keeps a lower one. Time-based rules do that if old
-// versions were pushed last. It returns the highest deleted version and the next lower version that is kept. Call it
-// after all tags have been passed to Keeps.
+// Inversion reports whether the policy deletes a version while it keeps a lower one. That can happen with time-based
+// rules if old versions were pushed last. Inversion returns the highest deleted version and the next lower version that
+// is kept. Call it after all tags have been passed to Keeps.
 func (r *Retention) Inversion() (deleted, kept Tag, found bool) {
 	if r.deleted.Tag == "" {
 		return "", "", false

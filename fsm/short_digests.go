@@ -29,9 +29,10 @@ func ParseShortDigest(text string) (ShortDigest, error) {
 	return ShortDigest{algorithm: digest.Algorithm(match[1]), digits: match[2]}, nil
 }
 
-// CompleteDigest returns the sorted digests of the manifests and blobs in a repository that start with short. There is
-// usually at most one. An abbreviation only matches content that is reachable from a tag, unless includePast is true,
-// which also searches untagged content and the trash. CompleteDigest fails only if the state can't be read.
+// CompleteDigest returns the sorted digests that start with short, among the manifests and blobs in a repository. There
+// is usually at most one match. An abbreviation normally matches only content that is reachable from a tag. If
+// includePast is true, untagged content and the trash are searched too. CompleteDigest fails only if the state can't be
+// read.
 func (s *State) CompleteDigest(name Repo, short ShortDigest, includePast bool) ([]digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
@@ -54,7 +55,7 @@ func (s *State) CompleteDigest(name Repo, short ShortDigest, includePast bool) (
 	})
 }
 
-// completions returns the digests of the manifests and blobs in a repository, or in a trash, that start with s.
+// completions returns the digests that start with s, among the manifests and blobs in a repository or in a trash.
 func (s ShortDigest) completions(tx *bolt.Tx, repo repoID) []digest.Digest {
 	var found []digest.Digest
 

@@ -33,7 +33,8 @@ const (
 )
 
 // Snapshot implements raft.FSM. It only has to commit the open transaction, because the state file is the snapshot. It
-// returns ErrHalted if the state has stopped, or else Raft would go on to delete log entries that were never applied.
+// returns ErrHalted if the state has stopped, because otherwise Raft would go on to delete log entries that were never
+// applied.
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if err := a.Commit(); err != nil {
 		return nil, err
@@ -122,7 +123,8 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 // openOwn copies the state to a temporary file and returns that file. Without the copy, a read transaction would stay
-// open for as long as a slow follower takes to download the snapshot, and bbolt couldn't reuse freed pages meanwhile.
+// open for as long as a slow follower takes to download the snapshot, and bbolt couldn't reuse freed pages during that
+// time.
 func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	path := a.cfg.Path + sentSuffix + uuid.NewString()
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
@@ -258,7 +260,7 @@ func (s *sink) verifyAndSync() error {
 // Restore replaces the state file with the snapshot that was received last. It ignores the reader and renames the
 // snapshot's file, because the disk may not have space for another copy. Running queries finish on the old file.
 //
-// It returns ErrNewerState if a newer version of Pier wrote the snapshot, and ErrOverwritten if the snapshot ends
+// Restore returns ErrNewerState if a newer version of Pier wrote the snapshot, and ErrOverwritten if the snapshot ends
 // before the last applied entry. Both errors stop the state.
 func (a *applier) Restore(io.ReadCloser) error {
 	if err := a.Commit(); err != nil {
@@ -290,8 +292,8 @@ func (a *applier) Restore(io.ReadCloser) error {
 	return old.Close()
 }
 
-// renameSnapshot renames a snapshot that ends at the given log index to the state file, unless that would undo entries
-// that this node has applied.
+// renameSnapshot makes the snapshot at path the new state file, unless that would undo entries that this node has
+// applied. index is the snapshot's last log index.
 func (a *applier) renameSnapshot(path string, index uint64) error {
 	if applied := a.AppliedIndex(); index < applied {
 		return fmt.Errorf("the snapshot ends at log entry %d, but this node has already applied entry %d: %w",
@@ -336,8 +338,8 @@ func removeLeftovers(statePath string) error {
 // compactBytes limits the memory that Compact uses: it commits its copy each time it has written this many bytes.
 const compactBytes = 16 << 20
 
-// Compact copies the state to a new file at path, without the free pages, which may still contain removed manifests. It
-// doesn't sync the new file. It fails if the state can't be read or the file can't be written.
+// Compact copies the state to a new file at path. The copy omits the free pages, which may still contain removed
+// manifests. Compact doesn't sync the new file. It fails if the state can't be read or the file can't be written.
 func (s *State) Compact(path string) error {
 	target, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
 	if err != nil {

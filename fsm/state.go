@@ -80,8 +80,8 @@ func (s *State) Size() int64 {
 	return size
 }
 
-// Time returns the leader's timestamp on the last applied command. Invites expire according to this time. It fails only
-// if the state can't be read.
+// Time returns the leader's timestamp on the last applied command. Invites expire according to this time. Time fails
+// only if the state can't be read.
 func (s *State) Time() (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		return time.UnixMilli(int64(readNumber(tx, keyTime))), nil

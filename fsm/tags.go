@@ -200,8 +200,8 @@ func (c *change) expireTag(repo repoID, tag Tag) bool {
 var tagCommands = numbered{3: DeleteTags{}}
 
 // DeleteTags moves tags to the trash, and returns a DeleteTagsResult. It considers only the first 10,000 tags, and
-// skips those that no longer exist or have moved. It is refused with ErrManifestUnknown if that leaves nothing to
-// delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.
+// skips those that no longer exist or have moved. The command is refused with ErrManifestUnknown if that leaves nothing
+// to delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.
 type DeleteTags struct {
 	Repo  Repo
 	Tags  []TagAt
@@ -261,7 +261,7 @@ func (s *State) ResolveTag(name Repo, tag Tag) (digest.Digest, error) {
 }
 
 // Tags lists up to limit tags of a repository in byte order, and reports whether there are more. To get the next page,
-// pass the last returned tag as after. It returns ErrNameUnknown if the repository doesn't exist.
+// pass the last returned tag as after. Tags returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) Tags(name Repo, after string, limit int) (tags []Tag, more bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
@@ -373,7 +373,7 @@ type TagInfo struct {
 const pullHours = 25
 
 // TagsByTime lists up to limit tags of a repository, most recently pushed first. To get the following page, pass next
-// as after; next is empty on the last page. It returns ErrNameUnknown if the repository doesn't exist.
+// as after; next is empty on the last page. TagsByTime returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)

@@ -115,8 +115,8 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 }
 
 // DeletedRepositories lists up to limit deleted repositories that can be restored and for which include returns true,
-// sorted by name. To get the following page, pass next as after; next is empty on the last page. It fails only if the
-// state can't be read.
+// sorted by name. To get the following page, pass next as after; next is empty on the last page. DeletedRepositories
+// fails only if the state can't be read.
 func (s *State) DeletedRepositories(
 	after string, limit int, include func(Repo) bool,
 ) (repos []Deleted, next string, err error) {
@@ -160,7 +160,7 @@ func (s *State) DeletedRepositories(
 	return repos, next, err
 }
 
-// defaultUndo is how many hours a deleted item can be restored if no policy sets an undo period.
+// defaultUndo is how many hours a deleted item remains restorable if no policy sets an undo period.
 const defaultUndo = 14 * 24
 
 // undoOf returns how many hours the deleted items of a repository are kept.

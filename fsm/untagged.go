@@ -13,8 +13,9 @@ const pullLease = 2*24 + 1
 
 var renewCommands = numbered{11: Renew{}}
 
-// Renew extends the leases of blobs and manifests that clients have used, so that an item isn't garbage collected right
-// after a client was told that it exists. It also records when manifests were pulled. Unknown items are ignored.
+// Renew postpones garbage collection of the blobs and manifests that clients have used, by extending their leases. This
+// keeps an item from being removed right after a client was told that it exists. It also records when manifests were
+// pulled. Unknown items are ignored.
 type Renew struct {
 	Uses []Use
 }
@@ -95,9 +96,9 @@ func pullTime(pull []byte) uint64 { return binary.BigEndian.Uint64(pull) }
 // pullHour extracts the cluster hour from a value that notePull has stored.
 func pullHour(pull []byte) uint32 { return binary.BigEndian.Uint32(pull[8:]) }
 
-// EndsSoon reports whether a blob or manifest is unreferenced and has less than half of its lease left. If so, propose
-// a Renew before you tell a client that the item exists, or it may be garbage collected while the client still relies
-// on it. EndsSoon fails only if the state can't be read.
+// EndsSoon reports whether a blob or manifest is unreferenced and has less than half of its lease (its protection from
+// garbage collection) left. If so, propose a Renew before you tell a client that the item exists, or it may be garbage
+// collected while the client still relies on it. EndsSoon fails only if the state can't be read.
 func (s *State) EndsSoon(name Repo, d digest.Digest, isBlob bool) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, name), hashOf(d))

@@ -59,7 +59,7 @@ func ParseVersion(tag Tag) (Version, bool) {
 
 // Compare returns -1, 0 or 1 if v is lower than, equal to or higher than w. A pre-release is lower than its release,
 // and a variant such as 3.4-alpine equals 3.4. A plain number such as 20261201 is lower than any version with a dot or
-// a leading "v", so that a date or a build number can't displace a release.
+// a leading "v", so that a date or a build number can't outrank a release.
 func (v Version) Compare(w Version) int {
 	order := cmp.Or(
 		compareBools(w.bare, v.bare),

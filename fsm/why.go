@@ -11,8 +11,8 @@ import (
 // maxNested is how many levels of nested manifests a query follows. No real client nests manifests this deeply.
 const maxNested = 10
 
-// Reason is one reason why a blob or a manifest hasn't been garbage collected: a chain of references that ends at a tag
-// or at a lease.
+// Reason is one reason why a blob or a manifest hasn't been garbage collected: a chain of references that ends at a
+// tag, or at a lease that protects untagged content for a limited time.
 type Reason struct {
 	Repo Repo
 	// Path is a chain of manifests. The first one references the item, and each later one references its predecessor.

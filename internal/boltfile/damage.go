@@ -27,9 +27,9 @@ func (e *DamagedError) Error() string { return fmt.Sprintf("%s is damaged (%v)",
 // Unwrap returns e.Reason.
 func (e *DamagedError) Unwrap() error { return e.Reason }
 
-// Guard calls use, which works with the memory-mapped file at path, and returns its error. If use panics, or faults by
-// reading beyond the end of the file, Guard returns a *DamagedError instead of letting the process crash. It protects
-// only the calling goroutine.
+// Guard calls use, a function that accesses the memory-mapped file at path, and returns that function's error. If use
+// panics, or faults by reading beyond the end of the file, Guard returns a *DamagedError instead of letting the process
+// crash. It protects only the calling goroutine.
 func Guard(path string, use func() error) (err error) {
 	previous := debug.SetPanicOnFault(true)
 	defer debug.SetPanicOnFault(previous)
@@ -86,7 +86,7 @@ func IsFault(err error) bool {
 }
 
 // Open checks a database file with Check and then opens it, creating it if necessary. It returns a *DamagedError if the
-// file is corrupt, and otherwise the errors of bolt.Open.
+// file is corrupt, and passes on any error from bolt.Open.
 func Open(path string, options *bolt.Options) (*bolt.DB, error) {
 	if err := Check(path, options); err != nil {
 		return nil, err

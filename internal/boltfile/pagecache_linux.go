@@ -7,8 +7,8 @@ import (
 )
 
 // DropPageCache syncs a file and evicts it from the page cache, so that the next reads come from the disk. This matters
-// after a failed write, when Linux may go on serving pages that never reached the disk. It returns the error of fsync
-// or fadvise.
+// after a failed write, when Linux may go on serving pages that never reached the disk. DropPageCache fails if fsync or
+// fadvise does.
 func DropPageCache(f *os.File) error {
 	if err := f.Sync(); err != nil {
 		return err

@@ -4,11 +4,11 @@ package boltfile
 
 import "os"
 
-// DropPageCache syncs a file, and returns the error of File.Sync. Only on Linux does it also evict the file from the
+// DropPageCache syncs a file, and returns any error from File.Sync. Only on Linux does it also evict the file from the
 // page cache.
 func DropPageCache(f *os.File) error { return f.Sync() }
 
-// SyncData makes a file's contents durable, and returns the error of File.Sync.
+// SyncData makes a file's contents durable, and returns any error from File.Sync.
 func SyncData(f *os.File) error { return f.Sync() }
 
 func readAhead([]byte) {}

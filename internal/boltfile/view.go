@@ -10,7 +10,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// View opens a database file read-only, calls fn in a transaction, closes the file, and returns the error of fn.
+// View opens a database file read-only, calls fn in a transaction, closes the file, and returns fn's error.
 //
 // If a writer has locked the file, View waits for up to timeout and then returns bbolt's ErrTimeout. A timeout of 0
 // means no limit. Any other failure to open the file is reported as a *DamagedError.

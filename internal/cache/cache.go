@@ -1,5 +1,5 @@
-// Package cache has an in-memory LRU cache whose limit is in bytes, for values that differ widely in size. Start with
-// LRU. A cache whose limit is a number of entries uses hashicorp/golang-lru directly.
+// Package cache provides an in-memory LRU cache whose limit is in bytes, for values that differ widely in size. Start
+// with LRU. To limit a cache by its number of entries instead, use hashicorp/golang-lru directly.
 package cache
 
 import (

@@ -37,7 +37,8 @@ type Budget struct {
 	limit   int64     // the limit for queued; 0 means firstBudget
 	queued  int64     // the total size of the running writes, in bytes
 
-	// Large writes start in order of arrival. Each takes the ticket next, and waits until serving reaches that ticket.
+	// Large writes start in order of arrival. Each write takes a ticket number from next, and waits until serving
+	// reaches that number.
 	next, serving uint64
 
 	running  list.List // the start times of the running writes, oldest first

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// HangTime is how long a write may take before its disk is considered to hang.
+	// HangTime is how long a write may take before its disk is considered hung.
 	HangTime = 10 * time.Second
 
 	// probeInterval is the time between two scheduled probes.
@@ -22,8 +22,8 @@ const (
 	probeAge = 2 * time.Second
 	// probeWait is how long Check waits for the probe that it has requested.
 	probeWait = 500 * time.Millisecond
-	// probeSpace is more bytes than any probe writes. If a probe runs out of space although this much is free, the cause
-	// must be a disk quota.
+	// probeSpace is a size in bytes that exceeds what any probe writes. If a probe runs out of space although this much
+	// is free, the cause must be a disk quota.
 	probeSpace = 1 << 20
 	// recoveryTime is how long probes must keep succeeding after Fail before the disk is considered to work again.
 	recoveryTime = time.Minute
@@ -32,7 +32,7 @@ const (
 // ErrHangs means that a write has been waiting for the disk for HangTime or longer.
 var ErrHangs = errors.New("the disk hangs")
 
-// Disk represents the disk that holds one of a node's directories. It has the disk's write budget, and monitors the
+// Disk represents the disk that holds one of a node's directories. It holds the disk's write budget, and monitors the
 // disk's health with small test writes, called probes. It is safe for concurrent use.
 type Disk struct {
 	Budget
@@ -60,11 +60,11 @@ func New(dir string, logger *slog.Logger) *Disk {
 	return &Disk{dir: dir, logger: logger, wake: make(chan struct{}, 1), next: make(chan struct{})}
 }
 
-// AddProbe registers a function that tests dir by writing to it as a push would; see ProbeFolders. It must be called
-// before the Disk is in use.
+// AddProbe registers a function that tests dir by writing to it as a push would; see ProbeFolders. Call AddProbe before
+// the Disk is in use.
 //
-// If dir has lost its mark, the disk may have been unmounted, so the Disk reports a fault without calling probe. A
-// probe that runs out of space is not a fault as long as space confirms that the disk is full.
+// If the marker file is missing from dir, the disk may have been unmounted, so the Disk reports a fault without calling
+// probe. A probe that runs out of space is not a fault as long as the given Space confirms that the disk is full.
 func (d *Disk) AddProbe(dir string, mark Mark, space *Space, probe func() error) {
 	probeIfMarked := func() error {
 		if _, err := os.Lstat(filepath.Join(dir, string(mark))); err != nil {

@@ -1,5 +1,5 @@
-// Package disk provides the file operations that several parts of Pier share. The parts are largely independent, so
-// start with the one that you need:
+// Package disk provides the file operations that several parts of Pier share. The operations are largely independent,
+// so start with the one that you need:
 //   - WriteFile, Rename and Free replace and remove files in a way that is safe against crashes.
 //   - Claim marks a directory as belonging to Pier.
 //   - Space decides whether a disk has enough free space for a write.

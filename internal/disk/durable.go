@@ -20,9 +20,9 @@ func WriteFile(path string, fill func(*os.File) error) error {
 	return writeFile(path, filepath.Base(path)+TempSuffix, fill)
 }
 
-// WriteSharedFile is like WriteFile, with the same errors, for a directory that other programs write to as well. Its
-// temporary file has a random name, so it can't overwrite anyone's file, and several processes may call it at once. A
-// crash may leave the temporary file behind.
+// WriteSharedFile is like WriteFile, and returns the same errors, but is meant for a directory that other programs also
+// write to. The temporary file has a random name, so it can't overwrite anyone's file, and several processes may call
+// WriteSharedFile at once. A crash may leave the temporary file behind.
 func WriteSharedFile(path string, fill func(*os.File) error) error {
 	return writeFile(path, ".pier-"+rand.Text(), fill)
 }
@@ -42,7 +42,8 @@ func writeFile(path, temp string, fill func(*os.File) error) error {
 }
 
 // WriteIn atomically replaces a file below root with the contents that fill writes. After an error, the old file is
-// still in place. Unlike WriteFile, it doesn't sync the directory, so call SyncDir to make the replacement durable.
+// still in place. Unlike WriteFile, WriteIn doesn't sync the directory, so call SyncDir to make the replacement
+// durable.
 func WriteIn(root *os.Root, name string, fill func(*os.File) error) error {
 	return replace(root, name, name+TempSuffix, fill)
 }
@@ -110,7 +111,7 @@ func Sync(f *os.File) error {
 	return err
 }
 
-// SyncDir syncs a directory, which makes it durable that files were created, renamed or removed there. It fails if the
+// SyncDir syncs a directory, so that the creation, renaming or removal of files in it survives a crash. It fails if the
 // directory can't be opened or synced.
 func SyncDir(dir string) error {
 	d, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
@@ -132,7 +133,7 @@ func CreateIn(root *os.Root, name string) (*os.File, error) {
 }
 
 // WithPath adds root's directory to the path in an *fs.PathError, because the methods of os.Root report only relative
-// paths. It returns nil and other errors unchanged.
+// paths. Any other error, including nil, is returned unchanged.
 func WithPath(root *os.Root, err error) error {
 	if e, ok := err.(*fs.PathError); ok {
 		return &fs.PathError{Op: e.Op, Path: filepath.Join(root.Name(), e.Path), Err: e.Err}
@@ -156,7 +157,7 @@ func create(
 }
 
 // Free removes a file. If path was its last hard link, Free also truncates the file, which frees its space even while
-// readers still have it open. It returns fs.ErrNotExist if there is no such file.
+// readers still have it open. Free returns fs.ErrNotExist if there is no such file.
 func Free(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -178,7 +179,7 @@ func Free(path string) error {
 	return nil
 }
 
-// Links returns the number of hard links to an open file, or the error of f.Stat.
+// Links returns the number of hard links to an open file. It fails if f.Stat does.
 func Links(f *os.File) (int, error) {
 	info, err := f.Stat()
 	if err != nil {

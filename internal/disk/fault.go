@@ -32,7 +32,7 @@ func (e *FaultError) Unwrap() []error { return []error{ErrFaulty, e.Err} }
 var faults = []error{syscall.EROFS, syscall.EIO, syscall.EXDEV, syscall.ESTALE, syscall.ENOTCONN, fs.ErrPermission}
 
 // Wrap classifies the error from a write. The result also matches ErrNoSpace if the disk is full, or ErrFaulty if the
-// disk refuses writes for another reason. Wrap returns nil and all other errors unchanged.
+// disk refuses writes for another reason. Any other error, including nil, is returned unchanged.
 func Wrap(err error) error {
 	switch {
 	case err == nil || IsRefused(err):
@@ -65,8 +65,8 @@ func Remedy(err error) string {
 	return "see the system's log for errors of the disk, and check that it is mounted"
 }
 
-// NameUser extends a file permission error with the name of the user that this process runs as. It returns nil and all
-// other errors unchanged.
+// NameUser extends a file permission error with the name of the user that this process runs as. Any other error,
+// including nil, is returned unchanged.
 func NameUser(err error) error {
 	if _, alreadyNamed := errors.AsType[userError](err); alreadyNamed {
 		return err

@@ -19,7 +19,7 @@ func Lock(f *os.File) error {
 	return err
 }
 
-// Unlock releases the lock on f and leaves f open. It returns the error of flock.
+// Unlock releases the lock on f and leaves f open. It returns any error from flock.
 //
 // Closing f isn't enough to release the lock. Between fork and exec, a child process shares all file descriptors, and
 // the lock is held as long as any of them is open.

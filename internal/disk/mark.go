@@ -15,7 +15,7 @@ import (
 // it, and the name shows what Pier stores there.
 type Mark string
 
-// Each kind of directory that Pier owns has its own mark.
+// Each kind of directory that Pier owns has its own marker file.
 const (
 	DataMark   Mark = "pier-data.mark"    // a node's data directory
 	BackupMark Mark = "pier-backups.mark" // a target of `pier backup`
@@ -41,7 +41,7 @@ var systemNames = []string{
 }
 
 // ForeignError reports that Pier won't use a directory or bucket prefix, because it already contains files but doesn't
-// have the expected mark.
+// have the expected marker file.
 type ForeignError struct {
 	Place string // the directory, or the URL of the prefix
 	File  string // one of the files, relative to Place
@@ -67,12 +67,12 @@ func (m Mark) IsIn(dir string) bool {
 	return err == nil
 }
 
-// Claim takes ownership of a directory for Pier: it creates the directory if necessary, and durably writes the mark.
-// Several processes may claim the same directory at once.
+// Claim takes ownership of a directory for Pier: it creates the directory if necessary, and durably writes the marker
+// file m. Several processes may claim the same directory at once.
 //
-// Claim returns a *ForeignError if the directory contains files but not the mark. It ignores hidden files, system files
-// such as lost+found, empty or marked subdirectories, and names that match one of the allowed patterns (see
-// path.Match).
+// Claim returns a *ForeignError if the directory contains files but not that marker file. It ignores hidden files,
+// system files such as lost+found, empty or marked subdirectories, and names that match one of the allowed patterns
+// (see path.Match).
 func Claim(dir string, m Mark, allowed ...string) error {
 	if m.IsIn(dir) {
 		return nil
@@ -91,7 +91,8 @@ func Claim(dir string, m Mark, allowed ...string) error {
 		}
 	}
 
-	// Look for the mark again, because another process may have claimed the directory and written the file meanwhile.
+	// Look for the marker file again: another process may have just claimed the directory and written the conflicting
+	// file.
 	if conflict != "" && !m.IsIn(dir) {
 		return &ForeignError{Place: dir, File: conflict, Mark: m}
 	}

@@ -11,15 +11,15 @@ import (
 )
 
 // KeepOwner lets a command that runs as root work in another user's directory, such as the service's data directory,
-// without leaving files behind that the user can't open. Call it before the work, and call finish exactly once
+// without leaving behind files that the user can't open. Call KeepOwner before the work, and call finish exactly once
 // afterwards. finish hands the files that root has created to the directory's owner, and returns an error if that
 // fails.
 //
-// If dir doesn't exist, KeepOwner creates it for the owner of the parent directory. It does nothing if the process
-// doesn't run as root, or if root owns the directory.
+// If dir doesn't exist, KeepOwner creates it for the owner of the parent directory. KeepOwner does nothing if the
+// process doesn't run as root, or if root owns the directory.
 //
-// The user must not be able to gain any other file of root's this way. KeepOwner therefore keeps the directory open, in
-// case its path is redirected, and finish skips files that are old or have a second hard link.
+// The user must not be able to take over any other root-owned file this way. KeepOwner therefore keeps the directory
+// open, in case its path is redirected, and finish skips files that are old or have a second hard link.
 func KeepOwner(dir string) (finish func() error) {
 	createForParentOwner(dir)
 
@@ -110,8 +110,8 @@ func Owner(path string) int {
 	return int(statOf(info).Uid)
 }
 
-// walkRootFiles calls fn for each file and directory in a tree that the root user owns. It skips files that are removed
-// during the walk.
+// walkRootFiles calls fn for each root-owned file and directory in a tree. It skips files that are removed during the
+// walk.
 func walkRootFiles(tree *os.Root, fn func(name string, info fs.FileInfo) error) error {
 	return fs.WalkDir(tree.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {

@@ -32,7 +32,7 @@ type Reserve struct {
 }
 
 // Space decides whether the disk of a data directory has enough free space for a write. It is safe for concurrent use,
-// but its exported fields must be set before that use begins.
+// but its exported fields must be set before the first use.
 //
 // There are two kinds of writes. Pushes of blobs and manifests can be refused, so they call Check or Ensure first, and
 // leave the reserve untouched. Writes to the Raft log and the state file can't be refused, so they may use the reserve,
@@ -67,7 +67,7 @@ type Stats struct {
 	Inodes, FreeInodes uint64 // both are 0 on file systems that allocate inodes on demand
 }
 
-// Stat measures the file system that holds dir. It returns the error of statfs, for example if dir doesn't exist.
+// Stat measures the file system that holds dir. It returns any error from statfs, for example if dir doesn't exist.
 func Stat(dir string) (Stats, error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {
@@ -98,8 +98,8 @@ func (u Usage) Fits(n int64) bool { return u.Free-n >= u.Reserve }
 // minFreeInodes is how many inodes must stay free. On a small disk, 5% of all inodes are enough.
 const minFreeInodes = 1000
 
-// Usage measures the disk. Cached files count as free space, because they can be deleted at any time. It fails if the
-// file system can't be queried.
+// Usage measures the disk. Cached files count as free space, because they can be deleted at any time. Usage fails if
+// the file system can't be queried.
 func (s *Space) Usage() (Usage, error) {
 	usage, err := s.measure()
 	if err != nil {

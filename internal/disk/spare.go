@@ -36,7 +36,7 @@ func (s *Space) MakeRoomToStart(usage Usage) {
 // It deletes cached files if it can, and otherwise the spare file.
 //
 // If nothing is left to delete, MakeRoom returns false, unless keepTrying is set. In that case it pauses for a second
-// and returns true, because space may be freed in the meantime. It gives up once Run has returned.
+// and returns true, because space may be freed in the meantime. MakeRoom gives up once Run has returned.
 func (s *Space) MakeRoom(keepTrying bool) bool {
 	if s.Cached != nil {
 		before := s.Cached()

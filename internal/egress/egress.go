@@ -53,7 +53,7 @@ func NetworkOf(addr netip.Addr) Network {
 }
 
 // LookUp resolves a host name or IP address, and returns the most internal Network among its addresses. If the DNS
-// lookup fails, it returns Public and the resolver's error.
+// lookup fails, LookUp returns Public and the resolver's error.
 func LookUp(ctx context.Context, host string) (Network, error) {
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return NetworkOf(addr), nil
@@ -87,8 +87,8 @@ type DialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // checks the resolved address of every connection, so DNS rebinding can't bypass the check.
 //
 // The transport uses the proxy that the environment specifies. It trusts the system's CAs and the PEM certificates in
-// ca, which may be empty. dial is normally nil; tests can set it to replace the network, and with it the check of
-// connections.
+// ca, which may be empty. dial is normally nil; tests can set it to replace the network, which also disables the check
+// of resolved addresses.
 func NewTransport(allowed Network, ca string, dial DialFunc) *http.Transport {
 	g := &guard{allowed: allowed}
 	if dial == nil {
@@ -126,7 +126,8 @@ func rootCAs(ca string) *x509.CertPool {
 // guard checks the destinations of one transport.
 type guard struct {
 	allowed Network
-	// proxies is the set of the host names of the proxies in use. The operator has chosen them, so they may be internal.
+	// proxies holds the host names of the proxies in use. They come from the node's environment, so they are trusted
+	// and may be internal.
 	proxies sync.Map
 }
 

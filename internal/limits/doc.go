@@ -7,7 +7,8 @@
 // A Pool keeps these invariants:
 //   - All callers together hold at most Size units, and no caller holds more than Share.
 //   - Among the waiting callers, the one that would end up holding the fewest units is served first.
-//   - A holder is evicted only if a waiting request needs its units, and only after it has been idle for Patience.
+//   - A Holder (the request, connection or upload that holds units) is evicted only if a waiting request needs its
+//     units, and only after it has been idle for Patience.
 //
 // This package imports no other package of Pier.
 package limits

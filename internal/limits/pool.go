@@ -22,7 +22,7 @@ var (
 // QueueWait is the usual value of Pool.Wait: how long a request may wait for its turn, or for memory.
 const QueueWait = 30 * time.Second
 
-// HalfOfCores returns half of the usable CPU cores, but at least 1. It is the size for a pool of CPU-bound work.
+// HalfOfCores returns half of the usable CPU cores, but at least 1. Use it to size a pool for CPU-bound work.
 func HalfOfCores() int {
 	// GOMAXPROCS may have been set higher than the number of cores.
 	cores := min(runtime.GOMAXPROCS(0), runtime.NumCPU())
@@ -46,8 +46,9 @@ const Ended time.Duration = math.MaxInt64
 // Pool is a weighted semaphore that shares Size units of a resource fairly among named callers. A request that doesn't
 // fit has to wait, and the caller that would hold the fewest units is served first.
 //
-// To make space for a waiting request, the pool evicts holders that have been idle for at least Patience. Among those,
-// it picks the caller that holds the most units, and evicts that caller's longest-idle holder.
+// To make space for a waiting request, the pool evicts permit holders (see Holder) that have been idle for at least
+// Patience. Among the callers with such holders, it picks the one that holds the most units, and evicts that caller's
+// longest-idle holder.
 //
 // Set the exported fields before the first use. A Pool is safe for concurrent use.
 type Pool struct {
@@ -112,8 +113,8 @@ type Permit struct {
 // Acquire takes n units for the named caller, waiting for them if necessary. The caller must release the permit. If n
 // is more than a caller's share, it is reduced to that share. If holder is nil, the permit is never evicted.
 //
-// Acquire returns ErrFlood if the request was dropped from a full queue, ErrBusy if it has waited for p.Wait, or the
-// error of ctx.
+// Acquire returns ErrFlood if the request was dropped from a full queue, ErrBusy if it has waited for p.Wait, or
+// ctx.Err() if ctx is done first.
 func (p *Pool) Acquire(ctx context.Context, name string, n int64, holder Holder) (*Permit, error) {
 	p.mu.Lock()
 	permit := &Permit{
@@ -317,8 +318,8 @@ func (p *Pool) chooseVictim(next *Permit) *Permit {
 	return victim
 }
 
-// Shed drops one request from a queue that has stopped moving; that request's Acquire returns ErrFlood. Shed does
-// nothing unless more than keep requests are waiting and no permit has been granted for the duration stuck.
+// Shed drops one request from a queue that has stopped moving; that request's Acquire returns ErrFlood. Shed acts only
+// if the queue is longer than keep, and the time since the last permit was granted is at least stuck.
 func (p *Pool) Shed(keep int, stuck time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,8 +2,9 @@ package limits
 
 import "net/netip"
 
-// SourceKey returns the key under which limits count a client's IP address. For IPv6 that is the /64 network, because a
-// single machine can use any address in it. IPv4 addresses and all other strings are returned unchanged.
+// SourceKey returns the key that identifies a client's IP address in per-client limits. For IPv6 that is the /64
+// network, because a single machine can use any address in it. IPv4 addresses and all other strings are returned
+// unchanged.
 func SourceKey(source string) string {
 	ip, err := netip.ParseAddr(source)
 	if err != nil || ip.Unmap().Is4() {

@@ -27,8 +27,8 @@ func New(to io.Writer) *Queue {
 	return &Queue{to: to, wake: make(chan struct{}, 1)}
 }
 
-// Write queues p, which must consist of whole lines. If the queue is full, it drops the lines and counts them as lost.
-// It never blocks, and always returns len(p) and a nil error.
+// Write queues p, which must consist of whole lines. If the queue is full, Write drops the lines and counts them as
+// lost. It never blocks, and always returns len(p) and a nil error.
 func (q *Queue) Write(p []byte) (int, error) {
 	q.mu.Lock()
 	if len(q.waiting)+len(p) <= maxBytes {

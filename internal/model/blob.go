@@ -9,6 +9,7 @@ type Blob struct {
 	Origin NodeID        `json:"origin"` // the node that received the blob's most recent upload
 	Since  uint64        `json:"since"`  // the Raft log index of that upload; 0 if the blob isn't in the state yet
 
-	// CopyIn, if it isn't empty, names a mirrored repository from whose upstream the blob can also be downloaded.
+	// CopyIn, if it isn't empty, names a mirrored repository. The blob can also be downloaded from that repository's
+	// upstream.
 	CopyIn string `json:"-"`
 }

@@ -67,8 +67,8 @@ func (r Replication) With(options ReplicationOptions) Replication {
 	return r
 }
 
-// UploadGrace is how long a node may lack a newly uploaded blob and still count as healthy. While clients push, some
-// blobs are always on their way.
+// UploadGrace is how long a node may lack a newly uploaded blob and still count as healthy. While clients are pushing,
+// some blobs are always still being replicated.
 const UploadGrace = 10 * time.Second
 
 // Backlog counts the blobs that a node should hold but doesn't have. Nodes of every version of Pier report these

@@ -3,7 +3,7 @@ package model
 import "fmt"
 
 // SettingError explains why a change to an upstream or a webhook was refused. The same settings come from flags, web
-// forms and YAML files, so the message names a setting without dashes, and the command line adds them.
+// forms and YAML files, so the message names the setting without a flag's leading dashes, which the CLI adds itself.
 type SettingError struct {
 	// Setting is the setting's name in the admin API. It is empty if no single setting is at fault.
 	Setting string

@@ -2,7 +2,8 @@
 // in grants, listings, searches, webhooks, upstreams, exports and restores. Start with Pattern; tags.go has the simpler
 // patterns for tags.
 //
-// Policies accept only the patterns NAME, PREFIX/** and **, because policies must nest.
+// Policies accept only the patterns NAME, PREFIX/** and **, so that when two policies overlap, one is always more
+// specific than the other.
 package pattern
 
 import (

@@ -29,8 +29,8 @@ type loaded[T any] struct {
 	fault error
 }
 
-// New calls load to get the initial value, and returns the error of load if that fails. On later calls, load should
-// return nil, nil if nothing has changed. what names the value in log messages, for example "certificate".
+// New calls load to get the initial value, and returns load's error if that fails. On later calls, load should return
+// nil, nil if nothing has changed. The what argument names the value in log messages, for example "certificate".
 func New[T any](what string, load func() (*T, error), logger *slog.Logger) (*Value[T], error) {
 	v := &Value[T]{what: what, load: load, logger: logger}
 	v.latest.Store(new(loaded[T]))

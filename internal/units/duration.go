@@ -16,7 +16,7 @@ const (
 	maxDays = 36500
 )
 
-// ErrDuration means that a text is not a duration. The caller adds the name of the setting.
+// ErrDuration means that a string is not a valid duration. The caller adds the name of the setting.
 var ErrDuration = errors.New("want a duration such as 30s, 12h or 90d")
 
 // ParseDuration accepts what time.ParseDuration accepts, and also a whole number of days such as 90d. It returns
@@ -50,8 +50,8 @@ func ParsePositiveDuration(text string) (time.Duration, error) {
 	return duration, nil
 }
 
-// FormatDuration formats a duration in the largest unit that divides it, as in 3d or 90m. ParseDuration returns exactly
-// the same duration for the result.
+// FormatDuration formats a duration in the largest unit that divides it, as in 3d or 90m. Parsing the result with
+// ParseDuration yields exactly the same duration.
 func FormatDuration(duration time.Duration) string {
 	switch {
 	case duration <= 0:
@@ -81,7 +81,8 @@ func (f *DurationFlag) Set(text string) error {
 	return nil
 }
 
-// String returns the value in a form that Set accepts. Zero is "0", which help texts don't show as a default.
+// String returns the value in a form that Set accepts. Zero is formatted as "0", so that help output doesn't show it as
+// a default.
 func (f *DurationFlag) String() string {
 	if *f == 0 {
 		return "0"

@@ -12,7 +12,7 @@ import (
 // maxSize is far above any real size, and low enough that adding a real size to it can't overflow.
 const maxSize = 1 << 62
 
-// ErrSize means that a text is not a size. The caller adds the name of the setting.
+// ErrSize means that a string is not a valid size. The caller adds the name of the setting.
 var ErrSize = errors.New("want a size such as 50MiB or 2TB")
 
 // ParseSize returns the number of bytes in a size such as 500GiB, "1.5 TB" or 4096. It returns ErrSize for any other
@@ -32,7 +32,7 @@ func FormatSize(size int64) string {
 }
 
 // FormatExactSize formats a number of bytes so that ParseSize returns exactly that number again. Use it for values that
-// a form or a file sends back.
+// will be read back from a form or a file.
 func FormatExactSize(size int64) string {
 	for _, text := range []string{FormatSize(size), humanize.Bytes(uint64(size))} {
 		if parsed, _ := ParseSize(text); parsed == size {

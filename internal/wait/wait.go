@@ -24,8 +24,8 @@ func Retry(ctx context.Context, pause time.Duration, try func() (done bool)) err
 	return Backoff(ctx, pause, pause, try)
 }
 
-// Backoff is like Retry, but with exponential backoff: the pause starts at first, and doubles after each attempt until
-// it reaches longest. It returns ctx.Err() if ctx is done before try returns true.
+// Backoff is like Retry, but with exponential backoff: first is the initial pause, which doubles after each attempt up
+// to a maximum of longest. It returns ctx.Err() if ctx is done before try returns true.
 func Backoff(ctx context.Context, first, longest time.Duration, try func() (done bool)) error {
 	pause := first
 	for !try() {
