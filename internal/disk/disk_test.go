@@ -41,7 +41,7 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 		d := runDisk(t, &fault, nil)
 		for cause, want := range map[error]string{
 			syscall.EROFS: "mount it for writing", syscall.EXDEV: "--blob-dir", syscall.EACCES: "as the user",
-			syscall.EDQUOT: "quota", syscall.EIO: "errors of the disk",
+			syscall.EDQUOT: "quota", syscall.EIO: "disk errors",
 		} {
 			fault.Store(new(error(&fs.PathError{Op: "open", Path: "/data/uploads", Err: cause})))
 			time.Sleep(probeAge)

@@ -52,17 +52,17 @@ func IsRefused(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(
 func Remedy(err error) string {
 	switch {
 	case errors.Is(err, ErrHangs):
-		return "stop other programs that keep the disk busy, and see the system's log for errors of the disk"
+		return "stop other programs that keep the disk busy, and see the system log for disk errors"
 	case errors.Is(err, syscall.EXDEV):
-		return "these folders must be on one file system; mount the disk elsewhere, and name it with --blob-dir"
+		return "these folders must be on one file system; mount the disk elsewhere, and pass its path to --blob-dir"
 	case errors.Is(err, syscall.EROFS):
-		return "see the system's log for errors of the disk, repair its file system, and mount it for writing"
+		return "see the system log for disk errors, repair the file system, and mount it for writing"
 	case errors.Is(err, fs.ErrPermission):
-		return "give the directory and all files in it to the user that runs pier (chown -R)"
+		return "make the user that runs pier the owner of the directory and all files in it (chown -R)"
 	case IsFull(err):
 		return "raise the disk quota of the user that runs pier, or enlarge the disk"
 	}
-	return "see the system's log for errors of the disk, and check that it is mounted"
+	return "see the system log for disk errors, and check that the disk is mounted"
 }
 
 // NameUser extends a file permission error with the name of the user that this process runs as. Any other error,

@@ -15,7 +15,7 @@ type Replication struct {
 // Check returns an error if the values are negative or contradict each other.
 func (r Replication) Check() error {
 	if r.Replicas < 0 || r.WriteQuorum < 0 {
-		return errors.New("the replicas and the write quorum must be 0 or more")
+		return errors.New("the number of replicas and the write quorum must be 0 or more")
 	}
 
 	if r.Replicas > 0 && r.WriteQuorum > r.Replicas {
@@ -42,7 +42,7 @@ func (o ReplicationOptions) CheckNodes(storing int) error {
 	}
 
 	return fmt.Errorf("the value needs %d nodes that store layers, and the cluster has %d; "+
-		"add nodes first, or store it for later with `pier cluster set --force`", needed, storing)
+		"add nodes first, or save the value for later with `pier cluster set --force`", needed, storing)
 }
 
 // OptionalInt is a number that may have been left out. Value is 0 unless Given is true.
