@@ -35,7 +35,7 @@ type hello struct {
 	WasMember     bool // whether the node has been part of a committed Raft configuration
 	MayForm       bool // whether the node is allowed to form a new cluster
 	BootstrapVote model.NodeID
-	Nonce         string // the nonce of the current boot, which tells clones with the same ID apart
+	Nonce         string // a random value chosen at each start, which tells clones with the same ID apart
 	Traits        traits
 }
 
@@ -78,8 +78,8 @@ func (b *bootstrap) hello() hello {
 func (n *node) inCluster() bool { return len(n.raft.Servers()) > 0 }
 
 // run takes the node through its startup. It forms or joins a cluster if necessary, enables voting once that is safe,
-// and records this boot in the replicated state. It returns ErrCopied if the data directory was copied from a node that
-// is still running.
+// and records this start of the node in the replicated state. run returns ErrCopied if the data directory was copied
+// from a node that is still running.
 func (b *bootstrap) run(ctx context.Context) error {
 	if !b.inCluster() {
 		if err := b.formOrJoin(ctx); err != nil {
@@ -104,8 +104,8 @@ func (b *bootstrap) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// becomeReady records this boot in the replicated state, and marks the node as ready once it may vote. A node with an
-// outdated disk becomes ready without waiting until it may vote.
+// becomeReady records this start in the replicated state, and marks the node as ready once it may vote. A node whose
+// disk may have lost votes or log entries (see outdated_disk.go) becomes ready without waiting until it may vote.
 func (b *bootstrap) becomeReady(ctx context.Context) error {
 	if err := b.votes.recordBoot(ctx); err != nil {
 		return err
@@ -334,8 +334,8 @@ func (b *bootstrap) vote(candidate model.NodeID) error {
 
 // checkVote returns an error if this node has given its bootstrap vote to a node other than candidate.
 //
-// That other node has probably lost its disk, or can't collect all votes. Even so, only the operator may undo the vote,
-// because the other node may instead have moved to a new address and formed a cluster that needs this node.
+// The node that received the vote has probably lost its disk, or can't collect all votes. But it may also have moved to
+// a new address and formed a cluster that needs this node, so the vote is never undone automatically.
 func (b *bootstrap) checkVote(candidate model.NodeID) error {
 	votedFor := b.identity.get().BootstrapVote
 	if votedFor == "" || votedFor == candidate {
@@ -400,9 +400,9 @@ func (b *bootstrap) joinThrough(ctx context.Context, member greeting) error {
 	return nil
 }
 
-// joinGossip keeps this node connected to the gossip pool until ctx is canceled. While gossip knows no live peer, it
-// contacts all known addresses. Otherwise it retries the seemingly dead members every few seconds, so that the two
-// sides of a network partition find each other again.
+// joinGossip keeps this node connected to the gossip pool until ctx is canceled. While no live peer is known,
+// joinGossip contacts all known addresses. Otherwise it retries the seemingly dead members every few seconds, so that
+// the two sides of a network partition find each other again.
 func (b *bootstrap) joinGossip(ctx context.Context) error {
 	var lastRetry time.Time
 	wait.Every(ctx, contactInterval, func() {

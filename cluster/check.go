@@ -22,7 +22,8 @@ type FileReport struct {
 	JournalDamage error
 	// Torn is true if the journal's last record is invalid, as after a power failure. The node will drop that record.
 	Torn bool
-	// Outdated gives the reason if the node already considered its disk outdated when it stopped.
+	// Outdated explains why the disk may have lost votes or log entries, if the node had detected that before it
+	// stopped.
 	Outdated string
 }
 

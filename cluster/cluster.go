@@ -209,8 +209,8 @@ func (n *node) setUpPeers() error {
 }
 
 // Reachable turns the host:port address of a listener into one that other machines can dial. If bound has a wildcard IP
-// address such as 0.0.0.0, Reachable substitutes the host from the address other or, failing that, this machine's host
-// name. Any other address is returned unchanged.
+// address such as 0.0.0.0, Reachable replaces the wildcard with the host part of other, or with this machine's host
+// name if other has no host. Any other address is returned unchanged.
 func Reachable(bound, other string) string {
 	host, port, err := net.SplitHostPort(bound)
 	if err != nil || !net.ParseIP(host).IsUnspecified() {
@@ -270,10 +270,10 @@ func (c *Cluster) handler() http.Handler {
 	return mux
 }
 
-// storeBoot writes the current boot to the identity file before the node announces it to others.
+// storeBoot records this start (the current boot) in the identity file, before the node announces it to its peers.
 //
-// This happens in Run and not in New because the file remembers only maxFormerBoots boots. A long series of failed
-// starts would push out the boot that the other nodes know, and they would then treat this disk as outdated.
+// storeBoot is called by Run rather than by New, because the file remembers only maxFormerBoots boots. A long series of
+// failed starts would push out the boot that the other nodes know, and they would then treat this disk as outdated.
 func (n *node) storeBoot() error {
 	err := n.identity.save()
 	if boltfile.IsFull(err) {
@@ -286,7 +286,7 @@ func (n *node) storeBoot() error {
 }
 
 // Run takes part in the cluster until ctx is canceled. It then hands over leadership, shuts down, and returns once all
-// its goroutines have exited. Each call counts as one boot of the node.
+// its goroutines have exited. Each call is recorded as one start of the node.
 //
 // Run returns ErrLeft after a successful Leave. It stops with ErrCopied, ErrOtherCluster, ErrSecretDiffers or
 // ErrNewCluster if it finds that running with this data directory would be unsafe.
@@ -295,7 +295,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		return err
 	}
 
-	// The goroutines don't run under ctx, because they are still needed to hand over leadership after it is canceled.
+	// The goroutines don't run under ctx, because they are still needed to hand over leadership after ctx is canceled.
 	running, stop := context.WithCancel(c.killed)
 	defer stop()
 

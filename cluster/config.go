@@ -18,7 +18,8 @@ import (
 
 const (
 	// secretGrace is the minimum time for which the old secret stays valid after a rotation. Access tokens with the
-	// default lifetime expire sooner than that. A client with a longer-lived token gets a new one when it is rejected.
+	// default lifetime expire sooner than that. A client with a longer-lived token requests a new token when the old
+	// one is rejected.
 	secretGrace = 6 * time.Minute
 
 	// voterDelay is how long a node must be alive before it becomes a voter, and how long a voter must be dead before it
@@ -41,9 +42,9 @@ type State interface {
 type Metadata interface {
 	rotation.Store
 
-	// Boot records that a node has started. It returns ErrOutdatedDisk if the state already has a later start of that
-	// node, or a different start with the same epoch. It returns ErrNewCluster if this node was reset and has joined a
-	// different cluster, which lacks the node's former images or users.
+	// Boot records that a node has started. It returns ErrOutdatedDisk if a later start of that node is already
+	// recorded, or a different start with the same epoch (sequence number). Boot returns ErrNewCluster if this node was
+	// reset and has joined a different cluster, which lacks the images or users that the node had before the reset.
 	Boot(ctx context.Context, record model.Node) error
 
 	// Forget deletes the record of a node.
@@ -80,8 +81,8 @@ type Metadata interface {
 	// RecordedFlags returns the replication flags that a node recorded last, or false if it has never recorded any.
 	RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
 
-	// RecordFlags records a node's replication flags, which may decide or change the cluster's replication settings.
-	// upgraded is true if the cluster previously ran version 0.1.0.
+	// RecordFlags records a node's replication flags, which may initialize or change the cluster's replication
+	// settings. upgraded is true if the cluster previously ran version 0.1.0.
 	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
 }
 
@@ -94,7 +95,8 @@ type ReplicaChecker interface {
 	// Stranded scans all blobs, and finds those that would have too few replicas without the departing nodes.
 	Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error)
 
-	// SetLeaving sets whether this node is about to leave. While it is, pushes and other nodes don't count its replicas.
+	// SetLeaving sets whether this node is about to leave. While leaving is true, neither pushes nor other nodes count
+	// the replicas on this node.
 	SetLeaving(leaving bool)
 }
 
@@ -113,17 +115,19 @@ type Stats struct {
 	Full         bool          // whether the disk is too full to accept pushes
 	DiskFault    string        // why the disk can't accept pushes although it has free space, or ""
 
-	// LowOnSpace is true if the node leaves new blobs to other nodes, although its disk may still accept small writes.
+	// LowOnSpace is true if the node has so little free space that new blobs go to other nodes. Its disk may still
+	// accept small writes.
 	LowOnSpace bool `json:",omitempty"`
 	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
 }
 
-// Config describes how a node takes part in a cluster. Where a field has a default, its zero value selects it.
+// Config describes how a node takes part in a cluster. Fields left at their zero value use the documented default, if
+// there is one.
 type Config struct {
 	// DataDir is the directory that holds the node's identity and its Raft log.
 	DataDir string
-	// Name is the node's name as operators see it.
+	// Name is the node's human-readable name.
 	Name string
 	// Listen is the host:port address to which the cluster port is bound.
 	Listen string

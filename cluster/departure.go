@@ -23,7 +23,7 @@ type departure struct {
 	Drains bool
 	// Coordinator is the node on which the command runs.
 	Coordinator model.NodeID
-	// Force carries the plan out although it is unsafe.
+	// Force says that the plan is carried out even if it is unsafe.
 	Force bool
 }
 
@@ -33,8 +33,8 @@ func (d departure) includes(n model.Node) bool { return slices.Contains(d.Nodes,
 type replicaCheck struct {
 	skip        bool // don't examine the replicas, and only check that pushes would work
 	trustCensus bool // don't visit all blobs if the census shows that enough replicas remain
-	durable     bool // each blob must keep as many replicas as a push waits for
-	verify      bool // nodes verify the blobs of which they would have the last replica
+	durable     bool // each blob must keep a write quorum of replicas
+	verify      bool // nodes verify each replica that would become the last one of its blob
 }
 
 // assessment says what would stop working after a departure.
@@ -60,10 +60,9 @@ func (a assessment) pulls() error {
 }
 
 // assess determines whether pushes and pulls would still work after a departure. CheckStop, Drain, Leave and Remove all
-// base their decisions on it. Drained nodes count as stopped, because their operators were told that they can stop
-// them.
+// base their decisions on it. Drained nodes count as stopped, because a drained node may be shut down at any moment.
 //
-// It returns ErrNodeUnknown if a node isn't a member, and the errors of ReadIndex.
+// assess returns ErrNodeUnknown if a node isn't a member, and also fails if ReadIndex does.
 func (m *membership) assess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
 	// Catch up first, because another node may have been drained a moment ago.
 	if err := m.reads.ReadIndex(ctx); err != nil {
@@ -149,7 +148,8 @@ func (s Status) checkPushesWithout(d departure) error {
 	return s.explain(checkNoWorse(s.now, after), d)
 }
 
-// checkNoWorse returns an error if pushes work before a change but not after it, with or without the drained nodes.
+// checkNoWorse returns an error if pushes work before a change but not after it. If pushes currently work without the
+// drained nodes, they must also work without them after the change.
 func checkNoWorse(before, after scenario) error {
 	switch {
 	case before.stop(isDrained).checkPushes() == nil:
@@ -226,8 +226,8 @@ func (n NodeStatus) obstacle() string {
 }
 
 // CheckStop returns the reasons why pushes or pulls would fail if the given nodes stopped now. An empty result means
-// that they can stop. Unlike Drain, it reserves nothing, so the result may be out of date immediately. It returns
-// ErrNodeUnknown if one of the nodes isn't a member.
+// that it is safe to stop them. Unlike Drain, CheckStop doesn't keep other nodes from being drained or removed, so the
+// result may be out of date immediately. CheckStop returns ErrNodeUnknown if one of the nodes isn't a member.
 func (m *membership) CheckStop(ctx context.Context, nodes []model.NodeID) (reasons []string, err error) {
 	d := departure{Nodes: nodes}
 	result, err := m.assess(ctx, d, replicaCheck{trustCensus: true})

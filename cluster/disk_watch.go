@@ -70,8 +70,8 @@ func (w *diskWatch) run(ctx context.Context) error {
 }
 
 // handleHang reacts to a hanging disk. It asks another voter to take over as leader, and stops this node if the disk
-// no longer completes any writes. It does neither unless the other voters can carry on without this node, because their
-// disks may be just as slow.
+// no longer completes any writes. The other voters' disks may be just as slow, so handleHang takes these steps only if
+// those voters can carry on without this node.
 func (w *diskWatch) handleHang(ctx context.Context) {
 	hang := w.cfg.Disk.Hang()
 	writers, voters := w.otherWriters(ctx)

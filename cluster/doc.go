@@ -2,14 +2,14 @@
 // replicated log, provides linearizable reads, and adds and removes members. A command is any byte slice that State can
 // apply; the package knows nothing about registries.
 //
-// Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types share the
-// type node:
+// Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types embed the
+// same node struct:
 //
 //   - forwarder (propose.go) sends commands to the leader.
 //   - reader (readindex.go) brings the local state up to date before a read.
 //   - bootstrap (bootstrap.go) forms a cluster or joins one.
 //   - voteKeeper (outdated_disk.go) decides when a restarted node may vote again.
-//   - membership (membership.go) carries out the operator's commands, such as drain and remove.
+//   - membership (membership.go) carries out administrative commands, such as drain and remove.
 //   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
 //
 // DESIGN.md gives the reasons for the main decisions.

@@ -15,18 +15,20 @@ import (
 	"pier/internal/wait"
 )
 
-// stallTime is how long a departure waits without any node fetching blobs before it considers replication stalled. It
-// exceeds the grace period of uploads, because nodes don't report that they are fetching a new upload before then.
+// stallTime is how long a drain or leave waits for some node to fetch blobs before it considers replication stalled.
+// The value exceeds model.UploadGrace, because nodes don't report that they are fetching a new blob until that grace
+// period is over.
 const stallTime = model.UploadGrace + 2*time.Second
 
 // Drain prepares a node for being stopped. The node gives up leadership, and Drain waits until other nodes have copied
-// the blobs that only this node has. A drained node still votes. Until Undrain is called, it receives new blobs only if
-// too few other nodes can take them, and it counts as stopped in the safety checks for all other nodes.
+// the blobs that are stored only on that node. A drained node still votes. Until Undrain is called, the node receives
+// new blobs only if too few other nodes can take them. It also counts as stopped when the cluster checks whether
+// another node can safely stop.
 //
 // Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
 // node, ErrCantLead if no other node can take over its leadership, and ErrDeparting if another command is already
-// draining or removing it. It returns ErrNodeUnknown if the node isn't a member. A failed drain is rolled back, unless
-// the node was already drained before the call.
+// draining or removing it. Drain returns ErrNodeUnknown if the node isn't a member. A failed drain is rolled back,
+// unless the node was already drained before the call.
 func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) error {
 	d := departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
 
@@ -53,11 +55,12 @@ func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 }
 
 // withReservation reserves the departing node by marking it as drained, provided that the cluster can do without it,
-// and then calls do. If do fails, the mark is removed again. The departure must name exactly one node.
+// and then calls do. If do fails, the node is undrained, unless it was drained beforehand. The departure must name
+// exactly one node.
 //
 // The leader grants one reservation at a time, so if two operators make conflicting requests, the second is rejected.
-// Safety can't rely on that alone, because the leader may change. do must therefore assess the departure again, at
-// which point it sees every earlier reservation.
+// Safety can't rely on that alone, because the leader may change. The do function must therefore assess the departure
+// again, at which point it sees every earlier reservation.
 func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
 	id := d.Nodes[0]
 	d.Coordinator = m.id
@@ -132,8 +135,8 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 	})
 }
 
-// awaitVerifiedReplicas is like awaitReplicas, but then has the remaining nodes verify each blob of which they will
-// hold the last replica. Verification reads entire blobs, so it is too expensive to repeat on every poll.
+// awaitVerifiedReplicas is like awaitReplicas, but then has the remaining nodes verify each replica that will become
+// the last one of its blob. Verification reads entire blobs, so it is too expensive to repeat on every poll.
 func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, check replicaCheck) error {
 	verifying := check
 	verifying.verify = true
@@ -164,8 +167,8 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 	}
 }
 
-// awaitReplicas waits until the other nodes have enough replicas of a reserved node's blobs. A forced departure waits
-// only as long as other nodes are fetching blobs.
+// awaitReplicas waits until the other nodes have enough replicas of the departing node's blobs. A forced departure
+// waits only as long as other nodes are fetching blobs.
 func (m *membership) awaitReplicas(ctx context.Context, d departure, check replicaCheck) error {
 	id := d.Nodes[0]
 	m.waits.set(id, "other nodes to list their replicas of its blobs")
@@ -218,9 +221,9 @@ func (n NodeStatus) isFetching() bool {
 	return n.Fetching
 }
 
-// reassess repeats the assessment of a departure whose node is already reserved. It returns ErrUndrained if the
-// reservation is gone. Unless the departure is forced, it also fails if pushes would no longer work, for example
-// because another node has died in the meantime.
+// reassess repeats the assessment of a departure after withReservation has marked the node as drained. It returns
+// ErrUndrained if the node has been undrained since. Unless the departure is forced, it also fails if pushes would no
+// longer work, for example because another node has died in the meantime.
 func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
 	// Retry, so that a leader election doesn't abort a long-running departure.
 	var result assessment

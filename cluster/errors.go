@@ -47,7 +47,7 @@ var (
 		"and run `pier cluster rejoin` on the others before you start them")
 
 	// ErrSecretDiffers means that a node restored from a backup found a peer with a different secret. Without that secret,
-	// it can't ask whether the peer belongs to a running cluster.
+	// the restored node can't ask whether the peer belongs to a running cluster.
 	ErrSecretDiffers = errors.New("the node at that address has a different cluster secret than this restored node; " +
 		"copy that node's cluster.secret to this node's data directory, and start this node again")
 
@@ -119,8 +119,8 @@ func (e *BehindError) Error() string { return fmt.Sprintf("%v (%v)", ErrBehind, 
 // Unwrap returns ErrBehind and the cause, so that errors.Is matches either error.
 func (e *BehindError) Unwrap() []error { return []error{ErrBehind, e.Err} }
 
-// rootCause returns the innermost error that err wraps. It stays the same across retries, whereas the outer errors
-// mention ports and paths that change.
+// rootCause returns the innermost error that err wraps. That error stays the same across retries, whereas the outer
+// errors mention ports and paths that change.
 func rootCause(err error) error {
 	for {
 		inner := errors.Unwrap(err)

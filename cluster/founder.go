@@ -103,7 +103,7 @@ type FounderState interface {
 }
 
 // Dissolve makes a stopped node abandon its single-node cluster, so that it can join other nodes. Call it only if
-// WantsOthers is true. The next call of FinishJoin then turns the node into a new node with the same secrets.
+// WantsOthers returns true. The next call to FinishJoin then turns the node into a new node with the same secrets.
 //
 // Dissolve does nothing if the state or the log shows that another node has joined. Otherwise it applies the whole log
 // and calls checkEmpty. If checkEmpty fails, Dissolve returns its error and the node keeps its cluster.

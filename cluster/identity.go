@@ -83,7 +83,8 @@ type identity struct {
 	// Removed holds the former members. This node rejects them forever, which is safe because IDs are never reused.
 	Removed map[model.NodeID]bool `json:"removed,omitempty"`
 
-	// copied is true if the identity was loaded from a copy of its file, which shows as a mismatch with File.
+	// copied is true if the identity was loaded from a copy of its file, which is detected because the file's ID
+	// differs from File.
 	copied bool
 }
 
@@ -101,8 +102,8 @@ func (id *identity) setOutdated(fault string) {
 	id.advance(eventOutdated)
 }
 
-// successor returns the identity of the new node that takes over this data directory after e. It inherits the peers'
-// addresses, and has no ID yet.
+// successor returns the identity of the new node that takes over this data directory after the event e. The new
+// identity inherits the peers' addresses, and has no ID yet.
 func (id identity) successor(e event) identity {
 	return identity{Phase: id.Phase.after(e), Peers: id.Peers}
 }
@@ -110,7 +111,7 @@ func (id identity) successor(e event) identity {
 func (id identity) outdated() bool { return id.Phase == phaseOutdated }
 
 // wasMember reports whether this node has been part of a committed configuration, in which case it must have a Raft
-// log. For a recovered node, it is false until the node has passed its first check for a second cluster.
+// log. For a recovered node, the result is false until checkOnlyCluster has succeeded once.
 func (id identity) wasMember() bool { return len(id.Members) > 0 }
 
 // mayForm reports whether this node is allowed to form a new cluster.
@@ -123,9 +124,9 @@ func (id identity) mayForm() bool {
 	return id.outdated() && id.BootstrapVote != "" && !id.wasMember()
 }
 
-// chooseID gives the node a fresh ID at every start until it has cast a bootstrap vote or stored log entries. Until
-// then no other node relies on the ID, and the disk may be one of several clones. An ID that Join assigned is kept for
-// the first start.
+// chooseID gives the node a fresh ID at every start until the node has cast a bootstrap vote or stored log entries.
+// Until then no other node relies on the ID, and the disk may be one of several clones. An ID that Join assigned is
+// kept for the first start.
 func (id *identity) chooseID(hasEntries bool) {
 	isNew := id.Phase == phaseNew || id.Phase == phaseJoining
 	uncommitted := isNew && !hasEntries && id.BootstrapVote == ""

@@ -62,7 +62,7 @@ func (t token) String() string {
 }
 
 // keyHash returns the hash under which an invite is stored in the replicated state. The hash covers the fingerprints of
-// all current secrets, so changing the secrets invalidates every open invite. That is deliberate, because an invite
+// all current secrets, so changing the secrets invalidates every unused invite. That is deliberate, because an invite
 // could have been created with a stolen old secret.
 func keyHash(key []byte, secrets transport.Secrets) []byte {
 	prefix := strings.Join(secrets.Fingerprints(), " ") + "\x00"
@@ -108,7 +108,7 @@ func CheckToken(text string, now time.Time) error {
 // means one hour. The token becomes invalid early if its creator's credentials expire or are revoked, or if the
 // cluster's secret is rotated.
 //
-// Invite returns rotation.ErrRotating while a rotation is in progress, and the errors of ReadIndex.
+// Invite returns rotation.ErrRotating while a rotation is in progress, and also fails if ReadIndex does.
 func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inviter) (string, time.Time, error) {
 	if err := m.reads.ReadIndex(ctx); err != nil {
 		return "", time.Time{}, err

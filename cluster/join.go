@@ -104,7 +104,7 @@ func stage(dir string, staged stagedJoin) error {
 // FinishJoin completes a preceding Join or Dissolve in the data directory dir, and does nothing if neither is pending.
 // It calls drop to delete the caller's old data, deletes the old Raft log, and installs the new identity and secrets.
 //
-// It fails if drop or a file operation fails. After an error or a crash, the next call starts over.
+// FinishJoin fails if drop or a file operation fails. After an error or a crash, the next call starts over.
 func FinishJoin(dir string, drop func() error) error {
 	path := filepath.Join(dir, stagedFile)
 	data, err := os.ReadFile(path)
@@ -225,7 +225,8 @@ func (m *membership) vacateAddress(ctx context.Context, joiner memberInfo, isMem
 }
 
 // setAddress adds a server to the Raft configuration, or changes its address, on behalf of joiner. It checks the
-// joiner's secrets once more as part of the change, during which a rotation of the secret can't advance.
+// joiner's secrets again inside the membership change, because a secret rotation can't advance while that change is in
+// progress.
 func (m *membership) setAddress(
 	ctx context.Context, server raft.Server, address raft.ServerAddress, joiner memberInfo,
 ) error {

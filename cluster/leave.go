@@ -9,9 +9,9 @@ import (
 	"pier/internal/wait"
 )
 
-// Leave removes this node from the cluster. It first waits until the other nodes have a write quorum of replicas of
-// every blob, because one of them may fail next. Then it calls finishRequests, which should let client requests finish
-// while this node is still a member. After Leave has succeeded, Run and any later call of New return ErrLeft.
+// Leave removes this node from the cluster. It first waits until every blob has a write quorum of replicas on the other
+// nodes, because one of those nodes may fail next. Then Leave calls finishRequests, which should let client requests
+// finish while this node is still a member. After Leave has succeeded, Run and any later call of New return ErrLeft.
 //
 // Leave returns the same errors as Remove. If force is true, it waits for replicas only while other nodes are still
 // fetching blobs.
@@ -51,8 +51,9 @@ func (m *membership) Leave(ctx context.Context, force bool, finishRequests func(
 }
 
 // handOver waits until the other nodes also have the blobs of the most recent pushes. During that wait, pushes still
-// count this node's replicas, because a small cluster can't reach its write quorum without them. handOver then stops
-// them from being counted, and checks again. If a blob has too few replicas now, it starts over after a random delay.
+// count this node's replicas, because a small cluster can't reach its write quorum without them. handOver then excludes
+// this node's replicas from the count, and checks again. If a blob has too few replicas now, handOver starts over after
+// a random delay.
 func (m *membership) handOver(ctx context.Context, d departure) error {
 	check := replicaCheck{durable: true}
 
@@ -61,7 +62,7 @@ func (m *membership) handOver(ctx context.Context, d departure) error {
 			return err
 		}
 
-		// The assessment reads the latest state, which has every blob for which a push has counted this node's replica.
+		// The assessment reads the latest state, so it sees every blob whose push relied on a replica on this node.
 		began := time.Now()
 		m.replicas.SetLeaving(true)
 		result, err := m.reassess(ctx, d, check)

@@ -184,9 +184,9 @@ func indexOfNode(nodes []model.Node, id model.NodeID) int {
 
 // Nodes returns the nodes on which blobs are placed, or nil if the state can't be read.
 //
-// The list comes from the replicated state, so that all nodes compute the same placement. Other Raft members that have
-// no record yet are added with the smallest possible capacity. Without them, a push could mistake a single node for a
-// majority.
+// The list comes from the replicated state, so that all nodes compute the same placement. Peers that are in the Raft
+// configuration but haven't recorded their start yet are added with the smallest possible capacity. If they were left
+// out, a push could mistake a single node for a majority.
 func (n *node) Nodes() []model.Node {
 	nodes, err := n.records.Nodes()
 	if err != nil {
@@ -280,8 +280,8 @@ func (n *node) answersAt(ctx context.Context, id model.NodeID, address string) b
 
 // checkLeading returns an error unless this node is the leader and the caller is a member.
 //
-// It never tells the caller that it was removed, because an uncommitted removal may still be rolled back. Committed
-// removals are reported by refuseRemoved.
+// checkLeading never tells the caller that it was removed, because an uncommitted removal may still be rolled back.
+// Committed removals are reported by refuseRemoved.
 func (n *node) checkLeading(caller model.NodeID) error {
 	if !n.raft.Leading() {
 		return errNotLeader

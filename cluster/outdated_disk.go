@@ -104,8 +104,8 @@ func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
 	}
 }
 
-// startVoting enables voting if enough voters confirm this boot. Its results are those of advance. With an outdated
-// disk the node isn't done yet, because its votes stay restricted until it has caught up.
+// startVoting enables voting if enough voters confirm this start of the node. The return values mean the same as in
+// advance. With an outdated disk the node isn't done yet, because its votes stay restricted until it has caught up.
 func (v *voteKeeper) startVoting(ctx context.Context, own identity) (done bool, err error) {
 	from, err := v.confirmBoot(ctx, own)
 	switch {
@@ -150,8 +150,9 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// confirmBoot asks the voters whether they know of a boot that this disk has forgotten, and returns the position from
-// which this node may vote. A majority must respond, counting this node. If the disk is outdated, all voters must.
+// confirmBoot asks the voters whether they know of a start of this node that its disk has forgotten, and returns the
+// position from which this node may vote. A majority must respond, counting this node. If the disk is outdated, all
+// voters must respond.
 func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Position, error) {
 	from := raftnet.Position{Term: own.VotesAfter}
 	voters := votersOf(v.raft.Servers())
@@ -215,8 +216,9 @@ func (v *voteKeeper) askAllVoters(ctx context.Context, pending []model.NodeID, n
 	return nil
 }
 
-// announceBoot tells other nodes about this boot, and returns ErrNoQuorum if fewer than required confirm it. It waits
-// up to bootTimeout for all of them, because any single node may know that this disk is outdated.
+// announceBoot tells other nodes that this node has started, and returns ErrNoQuorum if fewer than the required number
+// confirm the start. It waits up to bootTimeout for every node to respond, because any single node may know that this
+// disk is outdated.
 func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, required int) ([]bootReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
@@ -278,8 +280,8 @@ func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots boo
 	return bootReply{Position: position, Voters: votersOf(v.raft.Servers())}, err
 }
 
-// recordBoot records this boot in the replicated state, and retries until it succeeds. Success also proves that this
-// node can commit commands, and therefore accept pushes.
+// recordBoot records this start of the node in the replicated state, and retries until it succeeds. Success also proves
+// that this node can commit commands, and therefore accept pushes.
 func (v *voteKeeper) recordBoot(ctx context.Context) error {
 	for {
 		current := v.identity.get().Boot
@@ -331,9 +333,9 @@ func (v *voteKeeper) skipUsedEpochs() {
 
 // Epoch returns the sequence number of this node's current start, which is part of every command ID.
 //
-// It waits until the start is recorded in the replicated state. Before that, a node with an outdated disk could reuse
-// an epoch, and a new command would be mistaken for a duplicate of an old one. After ten seconds, Epoch gives up with
-// ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
+// Epoch waits until the start is recorded in the replicated state. Before that, a node with an outdated disk could
+// reuse an epoch, and a new command would be mistaken for a duplicate of an old one. After ten seconds, Epoch gives up
+// with ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
 func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -407,9 +409,9 @@ const (
 	deadMemberInterval = 5 * time.Second
 )
 
-// announce tells every member about this boot, and about this node's new address if it has moved. It runs until ctx is
-// canceled. Voting doesn't require all members to know the boot, but each member that does can later detect an old copy
-// of this node's disk.
+// announce tells every member that this node has started, and sends the node's new address if it has moved. announce
+// runs until ctx is canceled. Voting doesn't require all members to know about the start, but each member that does can
+// later detect an old copy of this node's disk.
 func (v *voteKeeper) announce(ctx context.Context) error {
 	informed := make(map[model.NodeID]bool)
 	var savedAt time.Time
@@ -480,9 +482,9 @@ func (h bootHistory) includes(known boot) bool {
 	return known == h.boot || isFormer
 }
 
-// checkLog examines the Raft log at startup, and records its fileID in id. It returns a fault if the log was replaced
-// by a different file or has lost entries, which makes the disk outdated. It returns an error if the node can't start
-// at all, for example because there is a gap between the state and the log.
+// checkLog examines the Raft log at startup, and records its fileID in id. If the log was replaced by a different file
+// or has lost entries, the disk is outdated, and fault gives the reason. checkLog returns an error if the node can't
+// start at all, for example because there is a gap between the state and the log.
 func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 	file, err := fileID(path)
 	if err != nil {

@@ -15,7 +15,7 @@ type Outlook struct {
 	// PullsCanFail is how many more nodes can fail without stopping pulls, or -1 if some pulls already fail.
 	PullsCanFail int
 	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. PullsCanFail and Zones then count only
-	// the replicas on the other nodes, but that alone never makes PullsCanFail -1.
+	// the replicas on the other nodes. Unconfirmed replicas alone never lower PullsCanFail to -1.
 	ReplicasUnknown bool
 	// UnderReplicated is true if some blobs have too few replicas; see placement.Layout.UnderReplicated.
 	UnderReplicated bool

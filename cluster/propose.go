@@ -42,7 +42,7 @@ func (f *forwarder) register(mux *http.ServeMux) {
 type noForwardKey struct{}
 
 // Propose commits a command like Append, and then waits up to five seconds for this node to apply it, so that the
-// caller can read its own write. It returns the same results and errors as Append.
+// caller can read its own write. Propose returns the same results and errors as Append.
 func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
 	result, index, err = f.Append(ctx, cmd)
 	if err != nil {
@@ -60,7 +60,7 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, ind
 // Append commits a command to the replicated log, and returns the state machine's result and the command's log index.
 // If the leader changes, Append sends the same bytes to the new leader. It gives up after ten seconds.
 //
-// If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. It returns
+// If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. Append returns
 // ErrNotMember if this node was removed from the cluster.
 func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)

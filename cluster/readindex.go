@@ -46,10 +46,10 @@ func (r *reader) register(mux *http.ServeMux) {
 // ReadIndex waits until the local state contains every command that any node had acknowledged before the call. Reading
 // the local state afterwards is linearizable. ReadIndex fails with:
 //
-//   - ErrNoQuorum if no leader is confirmed by a majority within five seconds. It doesn't wait if there has already
-//     been no leader for longer than an election takes.
-//   - *BehindError if this node can reach a majority, but doesn't catch up within five seconds. It doesn't wait if this
-//     node's disk is full or rejects writes, or if the disk hangs while another node is the leader.
+//   - ErrNoQuorum if no leader is confirmed by a majority within five seconds. ReadIndex fails without waiting if there
+//     has already been no leader for longer than an election takes.
+//   - *BehindError if this node can reach a majority, but doesn't catch up within five seconds. ReadIndex fails without
+//     waiting if this node's disk is full or rejects writes, or if the disk hangs while another node is the leader.
 //   - ErrNotMember if this node was removed from the cluster.
 //   - *model.UnavailableError if this node is still trying to form or join a cluster.
 func (r *reader) ReadIndex(ctx context.Context) error {
@@ -161,8 +161,8 @@ func (r *reader) readRound() (uint64, error) {
 	return index, err
 }
 
-// votingTerm returns this node's current term, or 0 while the node isn't allowed to vote. Such a node can't vouch for a
-// leader, because its disk may have lost a later term in which it helped to elect a different one.
+// votingTerm returns this node's current term, or 0 while the node isn't allowed to vote. A node that may not vote
+// can't vouch for a leader, because its disk may have lost a later term in which it helped to elect a different one.
 func (r *reader) votingTerm() uint64 {
 	term := r.raft.CurrentTerm()
 	votesFrom := r.raft.Transport.VotesFrom()
@@ -182,8 +182,8 @@ func (r *reader) confirmRound() (uint64, error) {
 	return r.confirmedIndex(ctx, r.raft.CurrentTerm(), "")
 }
 
-// confirmedIndex determines the read index on the leader, following section 6.4 of Ongaro's Raft thesis. confirmed, if
-// not empty, is a voter whose request has already shown that it is in the given term.
+// confirmedIndex determines the read index on the leader, following section 6.4 of Ongaro's Raft thesis. If confirmed
+// isn't empty, it names a voter that is already known, from its own request, to be in the given term.
 func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed model.NodeID) (uint64, error) {
 	if !r.raft.Leading() {
 		return 0, errNotLeader

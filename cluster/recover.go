@@ -30,7 +30,8 @@ type DetachedState interface {
 }
 
 // LastEntry returns the term and index of the last entry that the stopped node in dir would have after Replay, without
-// changing anything. It fails if the state or the log can't be read, but tolerates a missing or damaged log.
+// changing anything. A missing or damaged log isn't an error. LastEntry fails if the log can't be read for another
+// reason, or if the state can't be read.
 func LastEntry(dir string, state DetachedState) (term, index uint64, err error) {
 	index = state.AppliedIndex()
 	term, err = state.Term()

@@ -19,7 +19,7 @@ type removeRequest struct {
 
 // Remove removes a node from the cluster.
 //
-// Unless force is true, it rejects a removal that would lose the quorum (ErrWouldLoseQuorum), make pushes fail
+// Unless force is true, Remove rejects a removal that would lose the quorum (ErrWouldLoseQuorum), make pushes fail
 // (ErrWouldStopPushes) or lose the last replica of a blob (ErrLastReplica). It never removes the last voter
 // (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a *model.UnavailableError if
 // the cluster can't commit the change right now.

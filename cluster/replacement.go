@@ -54,8 +54,8 @@ func canRetire(members []memberHealth, dead memberHealth) bool {
 }
 
 // replacesVoter reports whether m replaces a member that is still a voter, in which case m must not be promoted yet.
-// Their machine would account for two votes, and a three-node cluster would permanently lose its majority if that
-// machine failed again.
+// Otherwise the machine that both members ran on would account for two votes, and a three-node cluster would
+// permanently lose its majority if that machine failed again.
 func replacesVoter(members []memberHealth, m memberHealth) bool {
 	return slices.ContainsFunc(members, func(old memberHealth) bool { return old.voter && m.replaces(old) })
 }

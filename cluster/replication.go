@@ -14,7 +14,8 @@ import (
 const flagInterval = time.Second
 
 // Replication returns the replication settings in effect on this node. These are normally the cluster-wide settings.
-// Until the cluster has decided on those, as during an upgrade from version 0.1.0, each node follows its own flags.
+// Until the cluster has agreed on its settings, as during an upgrade from version 0.1.0, each node follows its own
+// flags.
 func (n *node) Replication() model.Replication {
 	if settings, decided := n.records.Replication(); decided {
 		return settings
@@ -35,12 +36,12 @@ type replicationRequest struct {
 	Force   bool
 }
 
-// SetReplication changes the given replication settings for the whole cluster, and returns all of them. The nodes then
-// copy or release blobs in the background.
+// SetReplication changes the given replication settings for the whole cluster, and returns the complete new settings.
+// The nodes then copy or release blobs in the background.
 //
-// It returns ErrBadSetting if the values contradict each other, and a *model.UnavailableError during an upgrade from
-// version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for the values,
-// and ErrWouldStopPushes if too few of the nodes work.
+// SetReplication returns ErrBadSetting if the values contradict each other, and a *model.UnavailableError during an
+// upgrade from version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for
+// the values, and ErrWouldStopPushes if too few of the nodes are working.
 func (m *membership) SetReplication(
 	ctx context.Context, options model.ReplicationOptions, force bool,
 ) (model.Replication, error) {
@@ -118,7 +119,7 @@ func (n *node) IgnoredFlags() []IgnoredFlag {
 }
 
 // publishFlags records this node's flags in the replicated state, and logs those that the cluster's settings override.
-// It runs until ctx ends.
+// It runs until ctx is canceled.
 func (n *node) publishFlags(ctx context.Context) error {
 	select {
 	case <-ctx.Done():

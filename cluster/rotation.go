@@ -13,7 +13,8 @@ import (
 	"pier/internal/model"
 )
 
-// rotationAdapter adapts a Cluster to the rotation.Cluster interface, where its exported methods are documented.
+// rotationAdapter adapts a Cluster to the rotation.Cluster interface. See that interface for the documentation of the
+// exported methods.
 type rotationAdapter struct{ *Cluster }
 
 func newRotator(c *Cluster) *rotation.Rotator {

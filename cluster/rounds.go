@@ -23,8 +23,9 @@ const (
 
 // roundBatcher lets many concurrent callers share one call of run, which is called a round.
 //
-// Unlike with singleflight, a caller never joins a round that has already started, because its result might be stale.
-// Slow rounds overlap, so that a caller doesn't have to wait for the previous round to finish before its own starts.
+// Unlike with singleflight, a caller never joins a round that has already started, because that round's result might be
+// stale. Slow rounds overlap, so that a caller doesn't have to wait for the previous round to finish before its own
+// starts.
 type roundBatcher struct {
 	tasks *raftnet.Tasks
 	run   func() (uint64, error) // performs one round, and must enforce its own timeout

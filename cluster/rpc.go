@@ -73,8 +73,8 @@ func (e *remoteError) Is(target error) bool {
 
 // handle registers fn as the handler of the RPC with the given name. fn receives the ID of the calling node.
 //
-// Requests and responses are encoded as JSON. A message without a body takes one packet less, so the request travels in
-// the URL's query string, and an empty response isn't encoded at all.
+// Requests and responses are encoded as JSON. A message without a body takes one fewer packet, so the request travels
+// in the URL's query string, and an empty response isn't encoded at all.
 func handle[In, Out any](
 	mux *http.ServeMux, name string, fn func(ctx context.Context, from model.NodeID, request In) (Out, error),
 ) {

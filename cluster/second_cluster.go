@@ -13,7 +13,8 @@ import (
 )
 
 // checkOnlyCluster guards a recovered node against split brain, in which some clients reach one cluster and some reach
-// another. It returns an error if it finds a second cluster at an address in Config.Join or at a former peer.
+// another. checkOnlyCluster returns an error if it finds a second cluster at an address in Config.Join or at a former
+// peer.
 func (b *bootstrap) checkOnlyCluster(ctx context.Context) error {
 	own := b.identity.get()
 	addresses := slices.Clone(b.cfg.Join)

@@ -143,7 +143,8 @@ func (b *bootstrap) othersIn(greetings []greeting) []greeting {
 // followed by its error.
 //
 // At least one address of every seed must respond. The seed's other addresses may belong to further nodes, or to a node
-// that has already responded. They may stay silent only if they are too few to form a second cluster.
+// that has already responded. Those addresses don't have to respond, as long as the silent ones are too few to form a
+// second cluster.
 func silentIn(greetings []greeting, expect int) []string {
 	bySeed := make(map[string][]greeting)
 	for _, g := range greetings {

@@ -17,7 +17,7 @@ var (
 )
 
 // checkSettings returns an error if starting with this node's settings would leave the cluster without any voter, or
-// with too few storage nodes for the replicas of a blob. It relies on what this node knew when it last stopped.
+// with too few storage nodes for the replicas of a blob. The check relies on what this node knew when it last stopped.
 func (b *bootstrap) checkSettings() error {
 	servers := b.raft.Servers()
 	if len(servers) == 0 && !b.formsAlone() {
@@ -50,8 +50,8 @@ func (b *bootstrap) checkSettings() error {
 		}
 	}
 
-	// A node that was already a cache node may start even if storage nodes are lacking. It serves pulls, and keeping it
-	// down wouldn't fix anything.
+	// A node that was already a cache node may start even if there are too few storage nodes. It serves pulls, and
+	// keeping it down wouldn't fix anything.
 	becomesCache := b.cfg.Capacity == 0 && records[b.id].Capacity > 0
 	replicas := max(1, b.Replication().Replicas)
 

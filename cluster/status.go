@@ -44,7 +44,8 @@ type NodeStatus struct {
 	Started time.Time
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
-	// WaitingFor says what a drain, leave or removal of this member is waiting for, whichever node is running it.
+	// WaitingFor says what a drain, leave or removal of this member is waiting for, no matter which node runs the
+	// command.
 	WaitingFor string
 
 	waits   map[model.NodeID]string // what the departures that this member coordinates are waiting for
@@ -145,7 +146,7 @@ func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, er
 
 // Strangers probes the addresses at which this node expects its peers, and returns those where it finds a foreign node.
 // clusters lists the nodes that accept pushes as part of a different cluster, and secrets lists the nodes that have a
-// different cluster secret. It takes up to two seconds.
+// different cluster secret. Strangers takes up to two seconds.
 func (c *Cluster) Strangers(ctx context.Context) (clusters, secrets []string) {
 	ownNonce := c.identity.get().Boot.Nonce
 	greetings := c.bootstrap.greet(ctx, c.bootstrap.seeds())

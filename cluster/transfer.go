@@ -22,8 +22,8 @@ func (m *membership) ResignLeadership(ctx context.Context) error {
 	return m.transferHere(ctx, "")
 }
 
-// Transfer makes the given node the leader. If the ID is empty, it picks the most suitable other voter. It can be
-// called on any member.
+// Transfer makes the given node the leader. If the ID is empty, Transfer picks the most suitable voter other than the
+// current leader. Transfer can be called on any member.
 //
 // Transfer returns ErrNodeUnknown if the node isn't a member, ErrCantLead if the node can't become the leader right
 // now, and a *model.UnavailableError for any other failure.
@@ -111,7 +111,7 @@ func (m *membership) transferToBest(ctx context.Context) error {
 	return m.transferAmong(ctx, candidates)
 }
 
-// transferAmong transfers leadership to the most suitable of the candidates that is up to date and has a working disk.
+// transferAmong transfers leadership to the most suitable candidate that is up to date and has a working disk.
 func (m *membership) transferAmong(ctx context.Context, candidates []model.NodeID) error {
 	writers, _ := m.otherWriters(ctx)
 	for _, id := range writers {

@@ -29,8 +29,8 @@ func (w *leaderWatch) register(mux *http.ServeMux) {
 	})
 }
 
-// dialFailed is called when this node can't connect to a member. If that member is the leader, it triggers a check in
-// the background. It never blocks.
+// dialFailed is called when this node can't connect to a member. If that member is the leader, dialFailed triggers a
+// check in the background. It never blocks.
 func (w *leaderWatch) dialFailed(id model.NodeID) {
 	if leader, _ := w.raft.Leader(); leader != id {
 		return
@@ -66,7 +66,7 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader model.NodeID) bool
 		return false
 	}
 
-	// The poll is canceled as soon as it is lost, or when the leader changes.
+	// The poll is canceled as soon as it can no longer succeed, or when the leader changes.
 	ctx, cancel := w.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
@@ -92,8 +92,8 @@ func (w *leaderWatch) hasMajority(ctx context.Context, leader model.NodeID) bool
 	return ctx.Err() == nil
 }
 
-// supports reports whether this node can reach the candidate but not the leader. Without the check of the candidate,
-// two nodes that both reject incoming connections would keep replacing each other.
+// supports reports whether this node can reach the candidate but not the leader. If the candidate weren't checked, two
+// nodes that both reject incoming connections would keep replacing each other.
 func (w *leaderWatch) supports(ctx context.Context, candidate, leader model.NodeID) bool {
 	for range leaderProbes {
 		if w.reaches(ctx, leader) {

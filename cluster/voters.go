@@ -66,9 +66,10 @@ type action struct {
 
 // decide returns the next action that the leader should take, or false if there is nothing to do.
 //
-// A voter is replaced if it is dead, isn't eligible, or is in a zone with too many voters. Its successor is promoted
-// before it is demoted, so that there are never too few voters. A demoted node remains a member, because it may only be
-// restarting. A dead member is removed ("retired") only after a node with an empty disk has taken over its address.
+// A voter is replaced if it is dead, isn't eligible, or is in a zone with too many voters. The replacement is promoted
+// before the old voter is demoted, so that there are never too few voters. A demoted node remains a member, because it
+// may only be restarting. A dead member is removed ("retired") only after a node with an empty disk has taken over its
+// address.
 func decide(members []memberHealth, maxVoters int, voterDelay, repairDelay time.Duration) (action, bool) {
 	v := newVoterSet(members, maxVoters, voterDelay)
 	dead := slices.DeleteFunc(slices.Clone(v.members), func(m memberHealth) bool { return m.self || !v.isDead(m) })
@@ -287,8 +288,9 @@ func countEligible(members []memberHealth) (nodes int, zones map[string]int) {
 	return nodes, zones
 }
 
-// voterLimit returns how many members should vote. That is normally maxVoters, but it is less if that keeps any single
-// zone from holding half of the votes. For example, with four nodes in three zones, only three nodes vote.
+// voterLimit returns how many members should vote. That is normally maxVoters, but the limit is lowered where that
+// prevents any single zone from holding half of the votes. For example, with four nodes in three zones, only three
+// nodes vote.
 func voterLimit(members []memberHealth, maxVoters int) int {
 	nodes, zones := countEligible(members)
 
@@ -300,7 +302,7 @@ func voterLimit(members []memberHealth, maxVoters int) int {
 		return maxVoters
 	}
 
-	// The loop ends at a limit of three at the latest, because each of three zones can supply one voter.
+	// The loop never goes below a limit of three, because each of three zones can supply one voter.
 	for limit := min(nodes, maxVoters); ; limit-- {
 		maxPerZone := (limit - 1) / 2
 		available := 0

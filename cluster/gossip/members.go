@@ -40,8 +40,8 @@ type Meta struct {
 	Name    string `json:"n"`
 	API     string `json:"a"`
 	Cluster string `json:"c"`
-	// Leaving is set just before the node shuts down gracefully. It is needed because memberlist v0.6.0 doesn't set
-	// Node.State for NotifyLeave, which therefore can't tell a node that has left from one that has stopped responding.
+	// Leaving is set just before the node shuts down gracefully. Without it, NotifyLeave couldn't tell a node that has
+	// left from one that has stopped responding, because memberlist v0.6.0 doesn't set Node.State in that callback.
 	Leaving bool `json:"l,omitempty"`
 }
 
@@ -113,8 +113,8 @@ func New(cfg Config) (*Members, error) {
 	return m, nil
 }
 
-// SetKeys replaces the encryption keys. The first key is used to encrypt, and all are tried to decrypt. It fails if a
-// key isn't a valid AES key.
+// SetKeys replaces the encryption keys. The first key is used to encrypt, and all are tried to decrypt. SetKeys fails
+// if a key isn't a valid AES key.
 func (m *Members) SetKeys(keys [][]byte) error {
 	for _, key := range keys {
 		if err := m.keys.AddKey(key); err != nil {
@@ -145,7 +145,8 @@ func (m *Members) SetKeys(keys [][]byte) error {
 // Keys returns the installed encryption keys, starting with the one that is used to encrypt.
 func (m *Members) Keys() [][]byte { return m.keys.GetKeys() }
 
-// Run blocks until Kill is called or ctx is canceled, in which case it calls Kill itself. Its error is always nil.
+// Run blocks until Kill is called or ctx is canceled. If ctx is canceled, Run calls Kill itself. Run always returns
+// nil.
 func (m *Members) Run(ctx context.Context) error {
 	select {
 	case <-m.killed:

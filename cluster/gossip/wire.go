@@ -142,8 +142,8 @@ func (w *wire) DialAddressTimeout(to memberlist.Address, timeout time.Duration) 
 	return w.DialTimeout(w.locate(to), timeout)
 }
 
-// locate returns the address at which to reach a member. A loopback address may only stand in for a host name, so it is
-// replaced by the address in the member's metadata.
+// locate returns the address at which to reach a member. A loopback address may be just a placeholder for a host name,
+// so it is replaced by the address in the member's metadata.
 func (w *wire) locate(to memberlist.Address) string {
 	host, _, _ := net.SplitHostPort(to.Addr)
 	hint, ok := w.hint(model.NodeID(to.Name))

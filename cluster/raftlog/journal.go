@@ -238,8 +238,8 @@ func (j *journaled) prepare() error {
 	return nil
 }
 
-// checkpoint moves the journal's entries to bbolt. A crash in between loses nothing, but may leave the entries in both
-// files.
+// checkpoint moves the journal's entries to bbolt. A crash during the move loses nothing, but may leave the entries in
+// both files.
 func (j *journaled) checkpoint() error {
 	if j.end == 0 {
 		return nil
@@ -270,7 +270,8 @@ func (j *journaled) reset() error {
 // deleteRange deletes entries from the start or the end of the log. It needs no disk space beyond what bbolt needs.
 //
 // If only some of the journal's entries are deleted, they may reappear after a restart. Raft tolerates that: it deletes
-// from the end only in order to append other entries, and the record of those entries makes the deletion durable.
+// from the end only in order to append replacements, and the journal record that contains the replacements makes the
+// deletion durable.
 func (j *journaled) deleteRange(first, last uint64) error {
 	j.writing.Lock()
 	defer j.writing.Unlock()

@@ -154,8 +154,8 @@ func (s *Store) checkUnapplied() error {
 const keyReplaced = "SnapshotReplacedLog"
 
 // CheckComplete reports whether the log appears to still have all entries and votes that were written to it. If the log
-// ends before the state's last applied entry, CheckComplete also empties it. It fails if the log can't be read or
-// emptied.
+// ends before the state's last applied entry, CheckComplete also empties the log. CheckComplete fails if the log can't
+// be read or emptied.
 func (s *Store) CheckComplete() (bool, error) {
 	term, err := s.GetUint64([]byte(keyTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -172,7 +172,7 @@ func (s *Store) CheckComplete() (bool, error) {
 // reachesState reports whether the log either extends to the state's last applied entry, or was replaced by a snapshot.
 //
 // If the log ends too early, reachesState deletes what is left of it, because appending new entries would leave a gap.
-// A leader with such a gap would send its followers the no-op that GetLog makes up, instead of the real entry.
+// A leader with such a gap would send its followers the no-op that GetLog synthesizes, instead of the real entry.
 func (s *Store) reachesState() (bool, error) {
 	first, last, err := s.bounds()
 	if err != nil {
@@ -237,7 +237,7 @@ func reportStored(cfg Config, options *bolt.Options) error {
 	})
 }
 
-// write calls do, which writes to the log, and handles its failure. If the disk is full, it retries for as long as
+// write calls do, which writes to the log, and handles its failure. If the disk is full, write retries for as long as
 // Config.MakeRoom returns true. If the disk rejects the write, this call and all later ones return a *disk.FaultError.
 // Any other failure is fatal.
 func (s *Store) write(operation string, waitForSpace bool, do func() error) error {
@@ -365,15 +365,15 @@ func (s *Store) Get(key []byte) ([]byte, error) { return s.db.Get(key) }
 func (s *Store) GetUint64(key []byte) (uint64, error) { return s.db.GetUint64(key) }
 
 // Set durably writes a value to the stable store. Raft panics if that fails, so Set waits for free space when the disk
-// is full. It returns a *disk.FaultError once the disk has rejected a write.
+// is full. Set returns a *disk.FaultError once the disk has rejected a write.
 func (s *Store) Set(key, value []byte) error {
 	return s.write("write the raft vote", true, func() error { return s.db.Set(key, value) })
 }
 
 // SetUint64 is like Set, but writes a number.
 //
-// After a disk failure, it silently discards updates of the current term, because an error would make Raft panic. That
-// is safe, since the node can no longer store votes or entries either.
+// After a disk failure, SetUint64 silently discards updates of the current term, because an error would make Raft
+// panic. That is safe, since the node can no longer store votes or entries either.
 func (s *Store) SetUint64(key []byte, value uint64) error {
 	err := s.write("write the raft term", true, func() error { return s.db.SetUint64(key, value) })
 
@@ -388,7 +388,8 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 // keyTerm is the unexported key under which hashicorp/raft stores its current term.
 const keyTerm = "CurrentTerm"
 
-// SetTerm sets the term in which Raft will start, for which the library has no API. It fails like SetUint64.
+// SetTerm sets the term in which Raft will start, for which the library has no API. SetTerm returns the same errors as
+// SetUint64.
 func (s *Store) SetTerm(term uint64) error { return s.SetUint64([]byte(keyTerm), term) }
 
 // IsMonotonic returns true, which makes Raft delete the entire log when it installs a snapshot instead of leaving a
@@ -431,11 +432,12 @@ func (s *Store) damagedEntry(index uint64, cause error) error {
 
 // GetLog reads the entry at index into entry. It returns raft.ErrLogNotFound if there is no such entry.
 //
-// As an exception, it makes up a no-op with the snapshot's term if the entry at the snapshot's index is gone. A leader
-// that can't look up that term would send snapshots forever (hashicorp/raft v1.7.3, setPreviousLog).
+// There is one exception: if the entry at the snapshot's index has been deleted, GetLog synthesizes a no-op entry with
+// the snapshot's term. A leader that can't look up that term would send snapshots forever (hashicorp/raft v1.7.3,
+// setPreviousLog).
 //
 // A damaged entry is fatal, unless this node is the leader and can send a snapshot instead. If Config.Fatal is nil,
-// GetLog returns a *boltfile.DamagedError.
+// GetLog returns a *boltfile.DamagedError for a damaged entry instead.
 func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	err := s.read(index, entry)
 

@@ -16,8 +16,8 @@ import (
 const ChangeTimeout = 10 * time.Second
 
 const (
-	// transferAttempts is how often a leadership transfer is tried. Raft allows each attempt only one election timeout,
-	// which may be too short on a busy machine.
+	// transferAttempts is how many times a leadership transfer is tried. Raft allows each attempt only one election
+	// timeout, which may be too short on a busy machine.
 	transferAttempts = 3
 	// transferRetryInterval is the delay between attempts. After a failed transfer, Raft briefly rejects new ones.
 	transferRetryInterval = 20 * time.Millisecond
@@ -73,7 +73,8 @@ func (r *Raft) HoldChanges(ctx context.Context) (release func(), err error) {
 }
 
 // Transfer hands leadership to the given voter or, if to is nil, to the voter with the most recent log. It succeeds
-// once this node is no longer the leader, and otherwise returns the error of check or of the last attempt.
+// once this node is no longer the leader. Otherwise Transfer returns the error from the check function or from the last
+// attempt.
 //
 // If to is set, check is called before each attempt, and must confirm that the voter is up and has nearly all entries.
 // A hopeless attempt is costly, because the leader rejects all commands until the attempt times out.

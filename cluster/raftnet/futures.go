@@ -63,9 +63,9 @@ func (t *Tasks) Close() <-chan struct{} {
 }
 
 // Append submits a command to Raft and waits until it is applied. timeout limits only the wait for Raft to accept the
-// command. Append returns the errors of Await.
+// command. Append returns the same errors as Await.
 //
-// It fails immediately while the disk is full. More commands would fill Raft's apply queue, and Raft could then no
+// Append fails immediately while the disk is full. More commands would fill Raft's apply queue, and Raft could then no
 // longer transfer leadership.
 func (r *Raft) Append(ctx context.Context, cmd []byte, timeout time.Duration) (raft.ApplyFuture, error) {
 	if r.cfg.State.WaitsForSpace() {

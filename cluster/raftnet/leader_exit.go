@@ -27,8 +27,8 @@ func (c memberConn) Close() error {
 }
 
 // replaceIfExited starts an election if the given node is the leader and its process has exited. The host of such a
-// process closes its connections and refuses new ones, which can be detected much sooner than the one to two timeouts
-// that Raft would wait. A false alarm causes an unnecessary election, but loses no data.
+// process closes its connections and refuses new ones. Detecting that is much faster than waiting for Raft, which takes
+// one to two heartbeat timeouts. A false alarm causes an unnecessary election, but loses no data.
 func (r *Raft) replaceIfExited(id model.NodeID) {
 	<-r.started
 	if !r.leads(id) {

@@ -51,7 +51,8 @@ func (t *logSizeTracker) bytes() int64 {
 }
 
 // entriesFor returns how many of the newest entries, counting back from the index last, add up to roughly the given
-// number of bytes. If the whole log is smaller than that, all is true instead. It discards marks that are now too old.
+// number of bytes. If the whole log is smaller than that, entriesFor returns 0 and true. It also discards the samples
+// in t.marks that are no longer needed.
 func (t *logSizeTracker) entriesFor(bytes int64, last uint64) (entries uint64, all bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -425,7 +425,7 @@ func (r *Raft) Leaderless() time.Duration {
 // Committed returns the servers in the last committed configuration, and that configuration's log index. Passing the
 // index to a membership change makes Raft reject the change if the configuration has changed since.
 //
-// Both come from the state, because GetConfiguration never returns the index (hashicorp/raft v1.7.3).
+// Both values come from the state machine, because GetConfiguration never returns the index (hashicorp/raft v1.7.3).
 func (r *Raft) Committed() (servers []raft.Server, index uint64) {
 	snapshots, err := r.cfg.State.Snapshots().List()
 	if err != nil || len(snapshots) == 0 {
@@ -471,7 +471,8 @@ func (r *Raft) LastPosition() (Position, error) {
 }
 
 // SettleTerm waits until the leader has committed and applied an entry of the given term. Until then, a new leader
-// doesn't know which entries its predecessor committed. After the first success in a term, it returns immediately.
+// doesn't know which entries its predecessor committed. After the first success in a term, SettleTerm returns
+// immediately.
 //
 // SettleTerm returns raft.ErrLeadershipLost if the term is over, and also fails if the disk is full.
 func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
@@ -495,11 +496,11 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	return nil
 }
 
-// LastVisible converts a commit index into an index that a reader can wait for the state to reach. That is the index of
-// the newest command or configuration at or before it, or the state's applied index if that is higher.
+// LastVisible returns the index that the state must reach before a read, given a commit index. The result is the index
+// of the newest command or configuration up to the commit index, or the state's applied index if that is higher.
 //
 // Raft doesn't pass no-ops and barriers to the state, so waiting for the commit index itself might take forever. Raft's
-// own AppliedIndex is no alternative, because it advances before the entries are actually applied.
+// own AppliedIndex can't be used either, because it advances before the entries are actually applied.
 func (r *Raft) LastVisible(index uint64) uint64 {
 	applied := r.cfg.State.AppliedIndex()
 	for i := index; i > applied; i-- {

@@ -48,9 +48,9 @@ func (s *stream) Accept() (net.Conn, error) {
 	return memberConn{progressConn: &progressConn{Conn: conn}, raft: s.raft, from: from}, nil
 }
 
-// Dial connects to an address of the form "ID@host:port". It fails for an address without an ID, which Raft takes from
-// its configuration when ServerAddr fails. A different node may be listening there by now, and Raft would mistake that
-// node's responses for the member's.
+// Dial connects to an address of the form "ID@host:port". It rejects an address without an ID. Raft falls back to such
+// an address, from its configuration, when ServerAddr fails. A different node may be listening there by now, and Raft
+// would mistake that node's responses for the member's.
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, hostPort, found := strings.Cut(string(address), idSeparator)
 	if !found || id == "" {

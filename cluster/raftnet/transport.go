@@ -74,7 +74,7 @@ func newTransport(network *raft.NetworkTransport, pipelines *pipelines) *Transpo
 }
 
 // AllowVotes lets this node take part in elections, but only in terms after from.Term, and only for candidates whose
-// log is at least as up to date as the log that from describes.
+// log is at least as up to date as the log that ends at from.LastTerm and from.LastIndex.
 func (t *Transport) AllowVotes(from Position) { t.votesFrom.Store(&from) }
 
 // DenyVotes keeps this node out of elections until the next call of AllowVotes.
@@ -116,8 +116,8 @@ func (t *Transport) close() {
 	_ = t.NetworkTransport.Close()
 }
 
-// AppendEntries sends entries to a follower. While the follower is unreachable, it keeps retrying instead of returning
-// the error, until this node loses leadership, the follower is removed or Raft shuts down.
+// AppendEntries sends entries to a follower. While the follower is unreachable, AppendEntries keeps retrying instead of
+// returning the error, until this node loses leadership, the follower is removed or Raft shuts down.
 //
 // After errors, Raft would back off for up to ten seconds. A follower that came back during that time would receive
 // only heartbeats, so it would know the leader but lack acknowledged entries. Heartbeats themselves aren't retried,
@@ -172,9 +172,9 @@ func (t *Transport) waitRetry() bool {
 	}
 }
 
-// InstallSnapshot sends a snapshot to a follower. If that fails, it doesn't return the error until the follower
-// responds again or this node loses leadership. Otherwise Raft would copy the entire state for each futile attempt, and
-// back off for up to ten seconds in between.
+// InstallSnapshot sends a snapshot to a follower. If sending fails, InstallSnapshot doesn't return the error until the
+// follower responds again or this node loses leadership. Otherwise Raft would copy the entire state for each futile
+// attempt, and back off for up to ten seconds in between.
 func (t *Transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,

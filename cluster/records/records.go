@@ -101,11 +101,11 @@ func (r Records) RedeemInvite(ctx context.Context, hash []byte) error {
 // Invited reports whether an unused invite with this hash exists. It fails if the state can't be read.
 func (r Records) Invited(hash []byte) (bool, error) { return r.State.HasInvite(hash) }
 
-// rotationName is the name of the document that stores the progress of secret rotation.
+// rotationName is the name of the fsm.Document that stores the progress of secret rotation.
 const rotationName = "secret"
 
-// Rotation returns the progress of secret rotation and the generation of that record, or zero values if the secret has
-// never been rotated. It fails if the record can't be read or decoded.
+// Rotation returns the progress of secret rotation and the record's generation (its version number), or zero values if
+// the secret has never been rotated. Rotation fails if the record can't be read or decoded.
 func (r Records) Rotation() (rotation.State, uint64, error) {
 	doc, found, err := r.State.Document(fsm.KindRotation, rotationName)
 	if err != nil || !found {
@@ -120,8 +120,8 @@ func (r Records) Rotation() (rotation.State, uint64, error) {
 	return state, doc.Generation, nil
 }
 
-// PutRotation stores the progress of secret rotation, provided that the stored record still has the given generation.
-// Otherwise it returns rotation.ErrRotating.
+// PutRotation stores the progress of secret rotation, provided that the stored record still has the given generation
+// (the version number that Rotation returned). Otherwise PutRotation returns rotation.ErrRotating.
 func (r Records) PutRotation(ctx context.Context, next rotation.State, generation uint64) error {
 	body, err := json.Marshal(next)
 	if err != nil {
@@ -163,7 +163,7 @@ func (r Records) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
 }
 
 // RecordFlags records a node's --replicas and --write-quorum flags, which may change the cluster's settings; see
-// fsm.RecordFlags. It returns model.ErrUnavailable if no leader commits the change in time.
+// fsm.RecordFlags. RecordFlags returns model.ErrUnavailable if no leader commits the change in time.
 func (r Records) RecordFlags(
 	ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool,
 ) error {

@@ -20,8 +20,8 @@ const reportTimeout = 2 * time.Second
 
 // Store keeps the rotation's State in the replicated state.
 type Store interface {
-	// Rotation returns this node's copy of the State and its generation, which changes with every update. The generation
-	// is 0 if the secret has never been rotated.
+	// Rotation returns this node's copy of the State and its generation, a version number that changes with every
+	// update. The generation is 0 if the secret has never been rotated.
 	Rotation() (state State, generation uint64, err error)
 	// PutRotation replaces the State if it still has the given generation, and returns ErrRotating otherwise.
 	PutRotation(ctx context.Context, next State, generation uint64) error
@@ -81,7 +81,7 @@ type Rotator struct {
 	fault    atomic.Pointer[error]
 }
 
-// New returns a Rotator that starts out with cfg.Secrets. It follows rotations once Run is called.
+// New returns a Rotator that starts out with cfg.Secrets. The Rotator takes part in rotations once Run is called.
 func New(cfg Config, store Store, cluster Cluster) *Rotator {
 	r := &Rotator{cfg: cfg, store: store, cluster: cluster}
 	r.inUse.Store(&cfg.Secrets)
@@ -95,8 +95,9 @@ func (r *Rotator) Secrets() transport.Secrets { return *r.inUse.Load() }
 // Fault returns the error that keeps this node from following the current rotation, or nil if there is none.
 func (r *Rotator) Fault() error { return *r.fault.Load() }
 
-// State returns this node's copy of the rotation state, and its generation. If the secret has never been rotated, the
-// result lists only this node's secret, which all members share. It fails if the local state can't be read.
+// State returns this node's copy of the rotation state, and its generation (version number). If the secret has never
+// been rotated, the result lists only this node's secret, which all members share. State fails if the local state can't
+// be read.
 func (r *Rotator) State() (State, uint64, error) {
 	state, generation, err := r.store.Rotation()
 	if len(state.Secrets) == 0 {
@@ -116,7 +117,7 @@ type Request struct {
 }
 
 // Rotate starts a rotation to a new random secret, and returns without waiting for it to finish. After all nodes have
-// switched, they accept the old secrets for the duration keep, or for Config.Grace if that is longer.
+// switched, they accept the old secrets for the time given by keep, or for Config.Grace if that is longer.
 //
 // Rotate returns ErrRotating if the nodes are still switching to the secret of an earlier rotation. It returns
 // ErrNotReady if a member isn't ready, or if too many old secrets are still valid.
@@ -190,7 +191,8 @@ func (r *Rotator) advance(ctx context.Context, decide func(state State, members 
 	})
 }
 
-// checkAllDone returns ErrNotReady, with a line for each such member, if any members haven't finished the current step.
+// checkAllDone returns ErrNotReady if any members haven't finished the current step. The error lists each of them on
+// its own line.
 func checkAllDone(members []Member) error {
 	var faults []error
 	for _, member := range members {
@@ -227,8 +229,8 @@ func (r *Rotator) distribute(ctx context.Context, members []Member, secret []byt
 }
 
 // Accept makes this node accept a new secret, without signing with it yet. It keeps all existing secrets, even unused
-// ones, because another leader may have just distributed one of them. It fails if the secret is too short or the secret
-// file can't be written.
+// ones, because another leader may have just distributed one of them. Accept fails if the secret is too short or the
+// secret file can't be written.
 func (r *Rotator) Accept(secret []byte) error {
 	if len(secret) < transport.MinSecret {
 		return errors.New("the new secret is too short")
@@ -309,7 +311,8 @@ func (r *Rotator) Run(ctx context.Context) error {
 }
 
 // reconcile makes this node's secrets and the replicated state agree. It normally changes the secrets, but a standalone
-// node that can't do so overwrites the state instead. It returns the resulting state and the generation that it read.
+// node that can't do so overwrites the state instead. reconcile returns the resulting state and the generation that it
+// read.
 func (r *Rotator) reconcile(ctx context.Context) (State, uint64, error) {
 	state, generation, err := r.State()
 	if r.lostSecret(state) {
@@ -384,9 +387,9 @@ func (r *Rotator) lostSecret(state State) bool {
 	return r.cluster.Standalone() && !state.isCurrent(r.Secrets())
 }
 
-// CheckJoin returns ErrRotating if a joining node, whose secrets have the given fingerprints, lacks one of the
-// cluster's secrets. The node could never get that secret later, because a secret is distributed only when its rotation
-// begins. self is true if the request comes from this node, to change its own address.
+// CheckJoin returns ErrRotating if a joining node lacks one of the cluster's secrets. fingerprints identifies the
+// secrets that the node has. The node could never get a missing secret later, because a secret is distributed only when
+// its rotation begins. self is true if the request comes from this node, to change its own address.
 func (r *Rotator) CheckJoin(self bool, fingerprints []string) error {
 	state, _, err := r.State()
 	if !self && r.lostSecret(state) {
@@ -449,7 +452,7 @@ func (r *Rotator) Status(ctx context.Context) (Status, error) {
 	return Status{State: state, Waits: stepIsDue, Nodes: r.askMembers(ctx, state)}, nil
 }
 
-// askMembers asks every member for its secrets, and marks those members as done whose secrets satisfy state.
+// askMembers asks every member for its secrets, and marks a member as done if its secrets satisfy state.
 func (r *Rotator) askMembers(ctx context.Context, state State) []Member {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

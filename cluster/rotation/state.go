@@ -75,8 +75,8 @@ func (s State) SatisfiedBy(fingerprints []string) bool {
 	return true
 }
 
-// selectFrom picks the secrets that the state lists from a node's own secrets, and returns them in the state's order.
-// It fails if the node lacks one of them.
+// selectFrom returns the secrets in own that the state lists, in the state's order. It fails if the node lacks one of
+// them.
 func (s State) selectFrom(own transport.Secrets) (transport.Secrets, error) {
 	var selected transport.Secrets
 	for _, wanted := range s.Secrets {

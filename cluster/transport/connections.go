@@ -71,7 +71,7 @@ type protocolListener struct {
 func (p *Port) Listener(proto string) net.Listener { return p.listeners[proto] }
 
 // offer queues a connection for Accept, and blocks while the queue is full. If the listener is closed in the meantime,
-// it closes the connection.
+// offer closes the connection.
 func (l *protocolListener) offer(c net.Conn) {
 	select {
 	case l.conns <- c:

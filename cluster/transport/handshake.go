@@ -13,7 +13,7 @@ import (
 const (
 	handshakeTimeout = 10 * time.Second
 	// maxHandshakes limits the number of incoming handshakes in progress. The limit is lower if it would take more than a
-	// sixteenth of the process's file descriptors. A single source address may use half of it.
+	// sixteenth of the process's file descriptors. A single source address may use half of the limit.
 	maxHandshakes = 256
 	// maxHandshakeBytes limits how much a peer may send during the handshake. Real nodes send about 3 KiB.
 	maxHandshakeBytes = 16 << 10

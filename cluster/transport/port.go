@@ -116,8 +116,8 @@ type Port struct {
 	conns map[*trackedConn]struct{}
 }
 
-// New binds a TCP and a UDP socket to cfg.Listen. If the port number is 0, it picks one that is free for both. It fails
-// if cfg.Secrets is empty or the address can't be bound. Connections are accepted once Run is called.
+// New binds a TCP and a UDP socket to cfg.Listen. If the port number is 0, New picks a port that is free for both. New
+// fails if cfg.Secrets is empty or the address can't be bound. Connections are accepted once Run is called.
 func New(cfg Config) (*Port, error) {
 	trust, err := newTrust(cfg.ID, cfg.Secrets)
 	if err != nil {
@@ -239,7 +239,7 @@ func (p *Port) logRefusal(from net.Addr, id model.NodeID, err error) {
 }
 
 // Dial opens a TLS connection for the given protocol to the node at a host:port address. It fails if that node doesn't
-// have the given ID; an empty ID accepts any node. It returns ErrOtherSecret if the node has a different cluster
+// have the given ID; an empty ID accepts any node. Dial returns ErrOtherSecret if the node has a different cluster
 // secret.
 func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
@@ -376,8 +376,8 @@ func (p *Port) Swap(secrets Secrets) error {
 	return nil
 }
 
-// Renew closes the connections of a protocol on which either side was authenticated with a secret other than the
-// current signing secret. The nodes then reconnect with the current one.
+// Renew closes each connection of the given protocol unless both sides were authenticated with the current signing
+// secret. The nodes then reconnect using that secret.
 func (p *Port) Renew(proto string) {
 	current := p.trusted().ownSigner
 	p.closeConns(func(c *trackedConn) bool { return c.proto == proto && c.signers != [2]string{current, current} })

@@ -29,8 +29,9 @@ const (
 
 var errNoAnswer = errors.New("the DNS server has not answered")
 
-// Resolver resolves the host names of nodes, and remembers the results in a file. When DNS is slow or down, it returns
-// the remembered addresses instead. Lookups run in the background until Close is called. It is safe for concurrent use.
+// Resolver resolves the host names of nodes, and remembers the results in a file. When DNS is slow or down, the
+// Resolver returns the remembered addresses instead. Lookups run in the background until Close is called. A Resolver is
+// safe for concurrent use.
 type Resolver struct {
 	network Network
 	path    string
@@ -164,7 +165,8 @@ func (r *Resolver) Route(address string) (netip.AddrPort, error) {
 }
 
 // Bind calls listen with address, after replacing a host name by its first IP address. If a remembered IP address no
-// longer belongs to this machine, Bind waits for DNS and tries once more. It returns the errors of Resolve and listen.
+// longer belongs to this machine, Bind waits for DNS and tries once more. Bind returns any error from Resolve or
+// listen.
 func (r *Resolver) Bind(address string, listen func(string) (net.Listener, error)) (net.Listener, error) {
 	host, isName := nameIn(address)
 	if !isName {
@@ -188,8 +190,8 @@ func (r *Resolver) Bind(address string, listen func(string) (net.Listener, error
 	return listener, err
 }
 
-// Unresolved looks up the host names in the given host:port addresses. It returns the sorted names that have remembered
-// addresses, but that DNS fails to resolve before ctx is canceled.
+// Unresolved looks up the host names in the given host:port addresses. It returns the names, in sorted order, that DNS
+// fails to resolve before ctx is canceled. Names without remembered addresses are left out.
 func (r *Resolver) Unresolved(ctx context.Context, addresses []string) []string {
 	lookups := make(map[string]*lookup)
 	for _, address := range addresses {
@@ -298,7 +300,8 @@ func (r *Resolver) findName(ctx context.Context, host string) (remembered, error
 	return known, nil
 }
 
-// lookUp starts a lookup of host in the background, unless it can return one that is in progress or has just finished.
+// lookUp starts a lookup of host in the background and returns it. If a lookup of host is in progress or has just
+// finished, lookUp returns that lookup instead.
 func (r *Resolver) lookUp(host string) *lookup {
 	r.mu.Lock()
 	defer r.mu.Unlock()

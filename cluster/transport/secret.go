@@ -134,8 +134,8 @@ func (s Secrets) GossipKeys() [][]byte { return s.derive("gossip") }
 // with the key from the first seed.
 func (s Secrets) TokenSeeds() [][]byte { return s.derive("client tokens") }
 
-// AuthoritySeeds returns one 32-byte seed per secret for the CAs behind the certificates that nodes present to clients.
-// New certificates are signed by the CA from the first seed.
+// AuthoritySeeds returns one 32-byte seed per secret for the CAs that issue the certificates that nodes present to
+// clients. New certificates are signed by the CA from the first seed.
 func (s Secrets) AuthoritySeeds() [][]byte { return s.derive("client certificate authority") }
 
 // Fingerprint returns an identifier for a secret that is safe to publish. It is the SHA-256 hash of the public key of
