@@ -271,7 +271,7 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	for _, other := range others {
 		founder, err := b.requestVote(ctx, other)
 		if err != nil {
-			return fmt.Errorf("no vote from %s to form the cluster: %w", other.at, err)
+			return fmt.Errorf("could not get a vote from %s to form the cluster: %w", other.at, err)
 		}
 		founders = append(founders, founder)
 	}
@@ -350,7 +350,7 @@ func (b *bootstrap) checkVote(candidate model.NodeID) error {
 // serveVote gives this node's bootstrap vote to the calling node, which advertises the given address.
 func (b *bootstrap) serveVote(ctx context.Context, from model.NodeID, address string) (hello, error) {
 	if b.inCluster() {
-		return hello{}, errors.New("this node is in a cluster already")
+		return hello{}, errors.New("this node is already in a cluster")
 	}
 	if err := b.checkAdvertised(ctx, from, address); err != nil {
 		return hello{}, err

@@ -173,7 +173,7 @@ func (n *node) beginBoot(id *identity) error {
 	// A node that has entries but has lost its identity would get a new ID, and then wait forever to become a member.
 	hasEntries := lastIndex > 0 || n.state.AppliedIndex() > 0
 	if hasEntries && id.File == "" {
-		return fmt.Errorf("the node's identity file %s is missing: restore it, or, %s", identityFile, RepairAdvice)
+		return fmt.Errorf("the node's identity file %s is missing: restore it; otherwise, %s", identityFile, RepairAdvice)
 	}
 
 	id.chooseID(hasEntries)

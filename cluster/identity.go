@@ -174,7 +174,8 @@ func loadIdentity(dir string) (identity, error) {
 	err = json.Unmarshal(data, &id)
 	id.Phase = cmp.Or(id.Phase, phaseNew)
 	if err != nil || !id.isPlausible() {
-		return fresh, fmt.Errorf("the node's identity file %s is damaged: restore it, or, %s", identityFile, RepairAdvice)
+		return fresh, fmt.Errorf("the node's identity file %s is damaged: restore it; otherwise, %s",
+			identityFile, RepairAdvice)
 	}
 
 	file, err := fileID(path)

@@ -496,7 +496,7 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		return "", err
 	}
 	if applied := n.state.AppliedIndex(); first > applied+1 {
-		return "", fmt.Errorf("the state ends with entry %d, and the raft log begins with %d: "+
+		return "", fmt.Errorf("the state ends with entry %d, but the raft log only begins with entry %d: "+
 			"restore the data directory, or %s", applied, first, RejoinAdvice)
 	}
 

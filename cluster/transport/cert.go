@@ -235,7 +235,7 @@ func pinned(fingerprint string) *tls.Config {
 			leaf, ca := state.PeerCertificates[0], state.PeerCertificates[1]
 			key, ok := ca.PublicKey.(ed25519.PublicKey)
 			if !ok || keyFingerprint(key) != fingerprint {
-				return errors.New("the invite is for another cluster, or the cluster's secret was replaced since")
+				return errors.New("the invite is for another cluster, or was created before the cluster's secret was replaced")
 			}
 
 			return leaf.CheckSignatureFrom(ca)
