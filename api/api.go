@@ -37,8 +37,8 @@ type Config struct {
 
 	// Resources describes the memory and the file descriptors of the process. The limits for clients are derived from it.
 	Resources limits.Resources
-	// MaxInFlight is how many requests are served at once, not counting blob transfers. One client can use at most half of
-	// them, and further requests have to wait. If it is 0, it is derived from Resources.
+	// MaxInFlight is how many requests are served at once, not counting blob transfers. One client can use at most half
+	// of this limit, and further requests have to wait. If MaxInFlight is 0, the limit is derived from Resources.
 	MaxInFlight int
 
 	// NodeStats returns the statistics of the node's other packages, for /metrics.
@@ -145,8 +145,8 @@ func New(
 // and the request limits.
 func (a *API) Handler() http.Handler { return a.router(false) }
 
-// Control returns the handler for the node's control socket. It treats every client as the node's operator, who has all
-// permissions, so it must never be exposed on the network.
+// Control returns the handler for the node's control socket. The handler grants every client all permissions, so it
+// must never be exposed on the network.
 func (a *API) Control() http.Handler { return a.router(true) }
 
 // Peer returns the handler for requests from other nodes. Under /relay/, it serves client requests that another node
@@ -241,9 +241,9 @@ func adminRoute(next http.Handler) http.Handler {
 	})
 }
 
-// methodNotAllowed returns the handler for requests whose path doesn't support their HTTP method. chi also calls it for
-// every method that it doesn't know, even if the path doesn't exist, so the handler has to choose between status 404
-// and 405.
+// methodNotAllowed returns the handler for requests whose path doesn't support their HTTP method. The chi router also
+// calls this handler for every unknown method, even if the path doesn't exist, so the handler has to choose between
+// status 404 and 405.
 func methodNotAllowed(routes chi.Routes, v2 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isRegistryPath(r.URL.Path) {

@@ -30,10 +30,10 @@ const (
 	// maxAhead is how many bytes a client may send while it waits for a response. It is enough for one TLS record.
 	maxAhead = 20 << 10
 
-	// While a request header is being parsed, it takes up to twenty times its size in memory. A connection that has
-	// received more than fewBytes therefore needs a permit whenever it receives a header. A normal TLS handshake stays
-	// below this threshold. The bytes of earlier requests count too, because a pipelined header may have been buffered
-	// along with them.
+	// fewBytes is how many bytes a connection may receive before it needs a permit for each request header. Permits are
+	// needed because parsing a header takes up to twenty times its size in memory. A normal TLS handshake stays below
+	// this threshold. The bytes of earlier requests count too, because a pipelined header may have been buffered along
+	// with them.
 	fewBytes = 4 << 10
 	// headerMemory is roughly how many bytes of memory the largest header takes while it is being parsed.
 	headerMemory = 512 << 10
@@ -41,7 +41,7 @@ const (
 	maxHeaders = 1024
 )
 
-// When a pool is full, it closes connections whose clients have kept them waiting for longer than a grace period. The
+// When a pool is full, it closes connections that have waited for their clients for longer than a grace period. The
 // grace period depends on what the connection is waiting for.
 const (
 	// keepAliveGrace applies between a response and the next request.
@@ -65,8 +65,8 @@ type connections struct {
 }
 
 // newConnections returns limits for the given numbers of open connections and header permits. A single address may use
-// all the connections, because it may be a proxy or a whole site behind NAT. But it is then the first to lose its idle
-// connections when other clients arrive.
+// all the connections, because it may be a proxy or a whole site behind NAT. However, that address is then the first to
+// lose its idle connections when other clients arrive.
 func newConnections(open, headers int64) *connections {
 	return &connections{
 		open: limits.Pool{
@@ -168,7 +168,7 @@ type connection struct {
 	header    atomic.Pointer[limits.Permit] // the header permit, if the connection holds one
 }
 
-// clientWait records since when a connection has been waiting for its client, and which grace period applies.
+// clientWait records when a connection began waiting for its client, and which grace period applies.
 type clientWait struct {
 	since time.Time
 	grace time.Duration
@@ -273,8 +273,8 @@ func trackConnection(next http.Handler) http.Handler {
 	})
 }
 
-// countedBody wraps a request body on a TLS connection. Each read counts as progress, and allows the client to send
-// more bytes.
+// countedBody wraps a request body on a TLS connection. Each read counts as progress, and renews the number of bytes
+// that the client may send; see renewAllowance.
 type countedBody struct {
 	io.ReadCloser
 	conn *connection
@@ -305,7 +305,7 @@ func (c *connection) beginWait(grace time.Duration) {
 	c.wait.Store(&clientWait{since: time.Now(), grace: grace})
 }
 
-// Read reads from the connection. If the bytes belong to a request header, it may have to wait for a header permit
+// Read reads from the connection. If the bytes belong to a request header, Read may have to wait for a header permit
 // before it returns them.
 func (c *connection) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
@@ -324,7 +324,7 @@ func (c *connection) Read(p []byte) (int, error) {
 
 // SetReadDeadline sets the deadline, and also detects pipelined requests. Such a request is already buffered, so it
 // begins without a call of Read. However, net/http sets one deadline when a connection becomes idle, and a second one
-// just before it parses the next request.
+// just before it parses the next request, so the second call marks the start of a request.
 func (c *connection) SetReadDeadline(t time.Time) error {
 	callsLeft := c.deadlines.Add(-1)
 	if callsLeft == 0 {
@@ -383,7 +383,8 @@ func (c *connection) delivered() int64 {
 	return cmp.Or(limits.Delivered(c.Conn), c.written.Load())
 }
 
-// Idle implements limits.Holder. It is negative while a handler is running.
+// Idle implements limits.Holder by reporting how long the connection has waited for its client. The result is negative
+// while a handler is running.
 //
 // The pools compare all connections against one threshold, keepAliveGrace. Idle therefore shifts the real waiting time,
 // so that the result reaches that threshold just when the connection's own grace period expires.
@@ -402,8 +403,8 @@ func (c *connection) Idle(now time.Time) time.Duration {
 	return keepAliveGrace + overdue
 }
 
-// noteStall is called when the connection is closed. It counts a stall against the client's address if the connection
-// had been waiting for at least threshold for the client to complete a request.
+// noteStall is called when the connection is closed. It counts a stall against the client's address if the client had
+// left a request unfinished for threshold or longer.
 func (c *connection) noteStall(threshold time.Duration) {
 	wait := c.wait.Swap(nil)
 	stalled := wait != nil && wait.owesRequest() && time.Since(wait.since) >= threshold

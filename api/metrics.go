@@ -138,7 +138,7 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	}
 }
 
-// getMetrics serves /metrics to the clients that are allowed to see them.
+// getMetrics serves /metrics to authorized clients.
 func (a *API) getMetrics(w http.ResponseWriter, r *http.Request) error {
 	if err := a.authorizeMetrics(request.Of(w), r); err != nil {
 		return err

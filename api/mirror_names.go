@@ -11,8 +11,8 @@ import (
 )
 
 // A client that uses Pier as a mirror can name the upstream registry in three ways: with the "ns" query parameter, with
-// a path prefix before /v2, or by connecting to the port that mirrors Docker Hub. This file translates the other two
-// forms into "ns", so that the handlers need to know only that one.
+// a path prefix before /v2, or by connecting to the port that mirrors Docker Hub. This file translates the last two
+// forms into the first, so that the handlers only have to deal with "ns".
 
 // namespaceFromPath is middleware that rewrites /HOST/v2/… to /v2/…?ns=HOST. As in image names, a host is recognized by
 // its dot or its port.
@@ -30,8 +30,8 @@ func namespaceFromPath(next http.Handler) http.Handler {
 	})
 }
 
-// HubMirror returns the handler for the --mirror-listen port, where requests that don't name an upstream registry refer
-// to Docker Hub. It serves /v2, the token service and the health probes, but neither the admin API nor the web UI.
+// HubMirror returns the handler for the --mirror-listen port. On that port, the upstream registry defaults to Docker
+// Hub. The handler serves /v2, the token service and the health probes, but neither the admin API nor the web UI.
 func (a *API) HubMirror() http.Handler {
 	handler := a.Handler()
 	notFound := a.track(false, http.HandlerFunc(noEndpoint))

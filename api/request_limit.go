@@ -20,8 +20,8 @@ const (
 	// Admin API requests, listings and web pages stay in memory while clients send or read them. clientMemory is how many
 	// bytes they may use together.
 	clientMemory = 64 << 20
-	// memoryQueue is how many requests may wait for that memory, and memoryWait is for how long. The queue is short
-	// because a waiting response already occupies memory.
+	// memoryQueue is how many requests may wait for that memory, and memoryWait is how long they may wait. The queue is
+	// short because a waiting response already occupies memory.
 	memoryQueue = 8
 	memoryWait  = 10 * time.Second
 )

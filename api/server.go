@@ -54,8 +54,8 @@ func (s HTTPSRedirect) Server(
 // NewServer returns an HTTP/1 server with Pier's timeouts. Unlike API.Server, it doesn't limit the number of
 // connections, which suits the control socket. logger may be nil.
 //
-// The TLS handshake and a request header may take 30 seconds each, a header may have 24 KiB, and a connection may be
-// idle for two minutes. Bodies have no fixed deadline; package request checks that they make progress instead.
+// The TLS handshake and a request header may take 30 seconds each, a header may be up to 24 KiB, and a connection may
+// be idle for two minutes. Bodies have no fixed deadline; package request checks that they make progress instead.
 func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)

@@ -12,7 +12,7 @@ const stallMemory = time.Minute
 // stalls counts, for each client address, the recent connections that were closed because the client didn't finish its
 // request. It is safe for concurrent use.
 type stalls struct {
-	limit int64 // the count from which an address gets a shorter grace period
+	limit int64 // the number of stalls at which an address gets a shorter grace period
 
 	mu     sync.Mutex
 	since  time.Time        // when the current window began

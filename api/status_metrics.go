@@ -12,8 +12,8 @@ const (
 	// statusReuse is how long scrapes share one cluster status. Fetching the status queries every node, so public metrics
 	// could otherwise be used to flood the cluster.
 	statusReuse = 500 * time.Millisecond
-	// statusWait is how long a scrape waits for a new status. After that it uses the previous one, so that a peer that
-	// hangs doesn't make this node look down.
+	// statusWait is how long a scrape waits for a new status. After that, the scrape uses the previous status, so that
+	// a peer that hangs doesn't make this node look down.
 	statusWait = 750 * time.Millisecond
 	// statusLifetime is how long a previous status may be used.
 	statusLifetime = 2 * time.Minute

@@ -68,7 +68,8 @@ func (s *Sync) setUpTailing() {
 	}
 }
 
-// grown is called after each write to an upload. It starts announcing the upload once it has reached Config.LargeLayer.
+// grown is called after each write to an upload. It starts announcing the upload once the upload's size reaches
+// Config.LargeLayer.
 func (a *announcer) grown(u *Upload, size int64) {
 	if size < a.cfg.LargeLayer {
 		return
@@ -159,7 +160,8 @@ func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []
 	nodes := a.peers.Nodes()
 	wanted := len(a.layoutOf(nodes).Tailers(name, self))
 
-	// A node that has failed or was down stays excluded after it recovers, because its replacement has more data by then.
+	// A node that has failed or was down stays excluded after it recovers, because by then its replacement has copied
+	// more of the upload.
 	for i, n := range nodes {
 		if !n.Up {
 			failures[n.ID] = maxUnanswered

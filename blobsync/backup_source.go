@@ -104,8 +104,8 @@ func (f *fetcher) usesSource(d digest.Digest) bool {
 	return !damaged || time.Now().After(until.(time.Time))
 }
 
-// unavailable returns the digests of the blobs that are certainly neither on this disk nor in the Source. If the Source
-// can't be read, it assumes that the Source has the blob.
+// unavailable returns the digests of the blobs that are certainly neither on this disk nor in the Source. A Source that
+// can't be read is assumed to have every blob.
 func (f *fetcher) unavailable(ctx context.Context, blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool {
 		// A blob that garbage collection has set aside may still be restored.

@@ -27,7 +27,7 @@ const (
 	settlePause = 10 * time.Millisecond
 )
 
-// errUnconfirmed says that a node can't tell yet where the blobs that it should hold are.
+// errUnconfirmed means that a node can't yet report which blobs it lacks, or where their replicas are.
 var errUnconfirmed = errors.New("this node is still checking which blobs it lacks")
 
 // inventoryRequest asks a node about the blobs that it should hold but lacks.
@@ -37,16 +37,16 @@ type inventoryRequest struct {
 	Nodes     []model.NodeID `json:"nodes"`     // the nodes whose replicas count
 }
 
-// inventory is a node's confirmation that it has all the blobs that it should hold, up to the log index Index. Groups
-// describes the exceptions: it says where the replicas of the node's missing blobs are.
+// inventory is a node's response to an inventoryRequest. It covers the blobs uploaded up to the log index Index. Groups
+// lists where the node's missing blobs have replicas. The node has every other blob that it should hold.
 type inventory struct {
 	Index  uint64            `json:"index"`
 	Groups []placement.Group `json:"groups"`
 }
 
-// Census finds out, within three seconds, where the actual replicas differ from a layout. backlogs must have an entry
-// for each reachable node, because replicas on other nodes aren't counted. A node that can't report in time is listed
-// as unconfirmed.
+// Census asks the nodes how the actual placement of replicas differs from layout, and returns within three seconds.
+// Only replicas on the nodes listed in backlogs are counted, so backlogs must have an entry for each reachable node. A
+// node that can't report in time is listed as unconfirmed.
 //
 // The work grows with the number of missing replicas rather than with the number of blobs, because each node already
 // knows which blobs it lacks.
@@ -84,7 +84,7 @@ func (s *Sync) Census(
 	return census
 }
 
-// groupsOf finds out where the replicas of the blobs that a node lacks are.
+// groupsOf locates the replicas of the blobs that a node lacks.
 func (s *Sync) groupsOf(ctx context.Context, id model.NodeID, request inventoryRequest) ([]placement.Group, error) {
 	own, err := s.askInventory(ctx, id, request)
 	if err != nil || own.Index >= request.Index {
@@ -101,8 +101,8 @@ func (s *Sync) groupsOf(ctx context.Context, id model.NodeID, request inventoryR
 	return append(own.Groups, latest...), err
 }
 
-// legacyGroups is groupsOf for a node with version 0.1.0, which only counts the blobs that it lacks. The node is
-// confirmed if it places blobs as this node does, and lacks nothing but new uploads.
+// legacyGroups replaces groupsOf for a node that runs version 0.1.0, which reports how many blobs it lacks, but not
+// which ones. Such a node counts as confirmed if it uses the same placement as this node, and lacks only new uploads.
 func (s *Sync) legacyGroups(
 	ctx context.Context, id model.NodeID, backlog model.Backlog, request inventoryRequest,
 ) ([]placement.Group, error) {
@@ -110,14 +110,16 @@ func (s *Sync) legacyGroups(
 		return nil, err
 	}
 
-	// This node's own comparison is the best guess of whether the other node has finished its comparison.
+	// The other node doesn't report whether it has finished checking its disk for missing blobs, so use this node's
+	// progress as an estimate.
 	done := s.comparer.progress()
 	stableFor := time.Since(done.since)
 	if done.placement != request.Placement || stableFor < settleTime {
 		return nil, errUnconfirmed
 	}
 
-	// Version 0.1.0 also gives the grace period to the blobs that a change of the nodes has moved.
+	// In version 0.1.0, the grace period for new uploads also covers blobs that were reassigned when the nodes changed.
+	// So check that the oldest missing blob went missing after that change.
 	onlyNewUploads := backlog.Oldest <= model.UploadGrace && backlog.Oldest+settleTime <= stableFor
 	if !onlyNewUploads {
 		return nil, errUnconfirmed
@@ -127,8 +129,8 @@ func (s *Sync) legacyGroups(
 		return nil, nil
 	}
 
-	// Blobs that the node had no space for may stay on other nodes for good. It doesn't report which blobs they are, so
-	// only a survey of all blobs can find them.
+	// Blobs that the node had no space for may stay on other nodes for good. The node doesn't report which blobs they
+	// are, so only a survey of all blobs can find them.
 	var groups []placement.Group
 	if backlog.Displaced > 0 {
 		result := s.surveyor.latest(request, true)

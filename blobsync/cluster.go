@@ -126,7 +126,7 @@ func askJSON[Response any](
 }
 
 // askAll calls ask concurrently for all nodes, and returns the results of the calls that succeed before ctx ends. It
-// doesn't wait for the remaining calls, because one that reads this node's own disk can't be canceled.
+// doesn't wait for the remaining calls, because a call that reads this node's own disk can't be canceled.
 func askAll[T any](ctx context.Context, nodes []model.NodeID, ask func(model.NodeID) (T, error)) map[model.NodeID]T {
 	type reply struct {
 		node   model.NodeID
@@ -188,7 +188,7 @@ func (c *cluster) sendJSON(ctx context.Context, id model.NodeID, endpoint string
 	return c.peers.Transport().RoundTrip(req)
 }
 
-// askHave returns the digests of the blobs of which a node has a durable replica.
+// askHave asks a node which of the blobs it stores as durable replicas, and returns their digests.
 func (c *cluster) askHave(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.have(blobs), nil
@@ -204,7 +204,7 @@ func (c *cluster) askReads(ctx context.Context, id model.NodeID, blobs []model.B
 	return c.askList(ctx, id, "reads", blobs)
 }
 
-// have returns the digests of the blobs of which this node has a durable replica.
+// have returns the digests of the blobs that this node stores as durable replicas.
 func (c *cluster) have(blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool { return c.store.HasReplica(b.Digest, b.Size) })
 }

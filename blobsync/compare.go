@@ -162,8 +162,8 @@ func (c *comparer) update(change func(*comparison)) {
 	change(&c.done)
 }
 
-// compareOne records a blob as missing since the given time if this node should hold it but has no replica. It records
-// the blob as surplus if this node has a replica but shouldn't hold it.
+// compareOne records a blob as missing since the given time if this node should hold the blob but has no replica. It
+// records the blob as surplus if this node has a replica but shouldn't hold it.
 func (s *Sync) compareOne(layout *placement.Layout, b model.Blob, since time.Time) {
 	self := s.peers.ID()
 	wanted := layout.Holds(self, b.Digest)

@@ -10,16 +10,17 @@ import (
 	"pier/internal/model"
 )
 
-// SetLeaving sets whether this node is about to leave the cluster. While it is, neither pushes nor other nodes count
-// its replicas.
+// SetLeaving sets whether this node is about to leave the cluster. Neither pushes nor other nodes count the replicas on
+// a leaving node.
 func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 
-// Stranded counts the blobs that a departing node has, and that have too few replicas on the remaining nodes. Unlike
-// Census, it asks the nodes about every blob, so it is slow in a large registry. It fails if ctx ends or the replicated
-// state can't be read.
+// Stranded counts the blobs on the departing nodes that would have too few replicas after the departure. Unlike Census,
+// it asks the nodes about every blob, so it is slow in a large registry. It fails if ctx ends or the replicated state
+// can't be read.
 //
 // A remaining node that doesn't respond is assumed to have no blobs. A departing node that doesn't respond is assumed
-// to have every blob that an image references. This excludes the blobs of any push that the node's failure interrupted.
+// to have every blob that an image references. The blobs of a push that the node's failure interrupted belong to no
+// image, so they aren't counted.
 func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error) {
 	check := departureCheck{Sync: s, Departure: departure}
 
@@ -54,8 +55,8 @@ type departureCheck struct {
 
 // strandedAmong returns the blobs of one page that the departure would leave with too few replicas.
 func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) ([]model.Blob, error) {
-	// A node that leaves for good relies only on replicas that their nodes promise to keep. For a stop, even a cached
-	// file on the departing node matters, because it may be the last one that serves pulls.
+	// If a node is leaving for good, count only the replicas that the remaining nodes promise to keep. If the node is
+	// only stopping, even its cached files matter, because one of them may be the last file that can serve a blob.
 	askRemaining, askDeparting := c.askHave, c.askReads
 	if c.Successor != nil {
 		askRemaining, askDeparting = c.askKeeps, c.askHave

@@ -15,7 +15,8 @@
 //
 //   - A blob's holders are the nodes that should have a replica of it, as package placement decides.
 //   - Its origin is the node that received its upload.
-//   - A substitute keeps a replica in place of a holder that is down or full. For a full holder, the blob is displaced.
+//   - A substitute keeps a replica in place of a holder that is down or full.
+//   - A blob is displaced if a substitute keeps it because a holder's disk is full.
 //   - A replica is surplus if its node isn't a holder. Releasing it turns it into a cached blob, which may be evicted.
 //   - To tail an upload or a download is to read its file while it is still growing.
 //

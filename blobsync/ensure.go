@@ -19,9 +19,10 @@ import (
 // Ensure waits until each blob has enough verified and fsynced replicas for a push to be acknowledged, as defined by
 // placement.Layout.Durable.
 //
-// It asks each blob's holders to fetch the blob, and retries failed requests. For each holder that is down,
-// unresponsive or full, it asks a substitute. Existing replicas of a large blob on other nodes count too, such as on
-// the node that received the upload. All these nodes keep their replicas until higher-ranking nodes have the blob.
+// Ensure asks each blob's holders (the nodes that should store it) to fetch the blob, and retries failed requests. If a
+// holder is down, unresponsive or full, Ensure asks another node instead. For a large blob, existing replicas on other
+// nodes count too, such as the replica on the node that received the upload. Each of these nodes keeps its replica
+// until the nodes that placement prefers have the blob.
 //
 // Ensure returns a *TooFewReplicasError if ctx ends or replication makes no progress for 30 seconds, a *LostError if no
 // node has one of the blobs, and ErrNodesFull if too few nodes have free space.
@@ -262,7 +263,7 @@ func (a *replicationAttempt) blockedByFullDisks() bool {
 }
 
 // bystanders returns the running nodes that weren't asked to fetch a large blob. They may have the blob anyway, because
-// they received or tailed its upload. For a smaller blob, it returns nil.
+// they received or tailed its upload. For a smaller blob, bystanders returns nil.
 func (b *shortBlob) bystanders(layout *placement.Layout) []model.NodeID {
 	if b.Size < largeBlob {
 		return nil
@@ -304,8 +305,8 @@ type ensureResponse struct {
 	digest digest.Digest // the blob whose replica the node confirms, or else growingResponse or fullResponse
 }
 
-// ensureOn asks one node, which may be this one, for replicas of the blobs, and forwards what it reports to responses.
-// It retries until the node has confirmed all blobs or ctx ends. It modifies the blobs slice.
+// ensureOn asks a node, possibly this one, to replicate the blobs, and sends the node's replies to the responses
+// channel. It retries until the node has confirmed all blobs or ctx ends. It modifies the blobs slice.
 func (s *Sync) ensureOn(
 	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
 	responses chan<- ensureResponse,
@@ -426,7 +427,8 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 		return !c.leaving.Load()
 	}
 
-	// Choose the targets in the same way as the node that handles the push, or that node would wait for this one in vain.
+	// Choose the targets in the same way as the node that handles the push, so that the push doesn't wait for a replica
+	// that this node will never confirm.
 	c.refreshFull(context.Background(), layout)
 	notFull, _ := c.full.split(layout.Storing())
 	targets := c.silentAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
@@ -436,7 +438,8 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	return slices.Contains(targets, self) && !c.leaving.Load()
 }
 
-// counted splits blobs into those of which this node has a replica that a push may count, and all others.
+// counted splits blobs into two lists: present contains the blobs whose local replica a push may count, and others
+// contains the rest.
 func (c *cluster) counted(blobs []model.Blob) (present []digest.Digest, others []model.Blob) {
 	hasReplica := make([]bool, len(blobs))
 	for i, b := range blobs {

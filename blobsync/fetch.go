@@ -25,7 +25,7 @@ const (
 	// copyBuffer is the size in bytes of the buffers that blobs are copied through.
 	copyBuffer = 256 << 10
 
-	// failurePenalty is how long a peer that has failed is tried only after all other peers.
+	// failurePenalty is how long after a peer's failure downloads try all other peers first.
 	failurePenalty = 30 * time.Second
 
 	// pushSlots limits the concurrent downloads that waiting pushes have started. Small and large blobs each have this
@@ -34,7 +34,8 @@ const (
 
 	// A request may start a download only while the total number of running downloads is below one of these limits. Each
 	// download needs an open file and a buffer, and continues after its client has disconnected. Pushes have a higher
-	// limit, so that pulls can't delay them. Their small blobs have the highest, so that they don't wait for large ones.
+	// limit, so that pulls can't delay them. The limit is highest for the small blobs of a push, so that they don't
+	// wait behind large blobs.
 	downloadLimitForPulls      = 256
 	downloadLimitForPushes     = 2 * downloadLimitForPulls
 	downloadLimitForSmallBlobs = 2 * downloadLimitForPushes
@@ -48,7 +49,7 @@ const (
 	maxConnections = 64
 
 	// A download measures its peer's speed for speedSampleTime. If the transfer would take longer than maxRemainingTime
-	// at that speed, it tries the node that the blob was uploaded to instead.
+	// at that speed, the download tries the node that the blob was uploaded to instead.
 	speedSampleTime  = 2 * time.Second
 	maxRemainingTime = 5 * time.Second
 
@@ -188,7 +189,7 @@ func (d *download) wait(ctx context.Context, interval time.Duration, onProgress 
 }
 
 // fetch downloads a blob unless it is already on this disk, and protects it from cache eviction. As long as data
-// arrives, it calls onProgress often enough to keep a waiting push from timing out.
+// arrives, fetch calls onProgress often enough to keep a waiting push from timing out.
 func (f *fetcher) fetch(ctx context.Context, b model.Blob, onProgress func()) error {
 	if !f.store.Has(b.Digest, b.Size) {
 		d, err := f.joinOrStart(b)
@@ -433,7 +434,7 @@ func (f *fetcher) finish(layout *placement.Layout, d *download) error {
 		return d.partial.Finish()
 	}
 
-	// If the marker can't be written, the blob becomes a surplus replica, and is released to the cache later.
+	// If the cache marker can't be written, the blob becomes a surplus replica, and is released to the cache later.
 	_ = f.store.Cache.Expect(b.Digest, b.Size)
 
 	if err := d.partial.Finish(); err != nil {
@@ -520,9 +521,9 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	return senders, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failures...))
 }
 
-// receiveFrom downloads the rest of a blob from one supplier. If minSpeed is above zero, it measures the speed once,
-// after speedSampleTime. If the supplier is slower, it stops, and returns the speed with errSlow. Speeds are in bytes
-// per second.
+// receiveFrom downloads the rest of a blob from one supplier. If minSpeed is above zero, receiveFrom measures the speed
+// once, after speedSampleTime. If that speed is below minSpeed, receiveFrom stops, and returns the speed and errSlow.
+// Speeds are in bytes per second.
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier, minSpeed float64) (float64, error) {
 	if src.id == sourceID {
 		return 0, f.receiveFromSource(ctx, d)

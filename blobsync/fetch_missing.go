@@ -51,7 +51,7 @@ func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	defer m.mu.Unlock()
 
 	if p := m.all[b.Digest]; p != nil {
-		// Retry a displaced blob now, because the node that kept it in this node's place may be gone.
+		// If this node left the blob to another node for lack of space, retry now, because the other node may be gone.
 		if p.displaced {
 			wasWaiting := p.retry.Stop()
 			if wasWaiting {
@@ -80,8 +80,8 @@ func (m *missingBlobs) endGrace() {
 	}
 }
 
-// retryDisplaced queues the blobs that this node left to other nodes for lack of space, as far as they fit on the disk
-// now.
+// retryDisplaced queues the blobs that this node left to other nodes for lack of space. It queues only as many as now
+// fit on the disk.
 func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
 	if m.store.Disk.Fault() != nil || m.lacksSpace(layout, 0) {
 		return
@@ -178,7 +178,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 		err = m.downloadOrRestore(ctx, p, blob)
 	}
 
-	// These steps must run without the lock. Even keepsFile may find damage, and then calls add.
+	// These steps must run without m.mu, because they can call add. Even keepsFile does so if it finds a damaged file.
 	var arrived, displaced bool
 	if err == nil {
 		arrived = m.keepsFile(blob)
@@ -264,8 +264,9 @@ func (m *missingBlobs) reread(p *pending) bool {
 	return err == nil
 }
 
-// resolveLost handles a blob that no supplier could send. Once the blob is confirmed as lost, it fetches the blob from
-// an upstream, or else drops it from the replicated state if no image needs it. It reports whether either succeeded.
+// resolveLost handles a blob that no supplier could send. Once the blob is confirmed as lost, resolveLost tries to
+// fetch it from an upstream. Failing that, the blob is dropped from the replicated state if no image needs it.
+// resolveLost reports whether the blob was fetched or dropped.
 func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob) bool {
 	if !m.confirmLost(ctx, p, b) {
 		return false
@@ -293,8 +294,8 @@ func (m *missingBlobs) resolveLost(ctx context.Context, p *pending, b model.Blob
 	return true
 }
 
-// confirmLost asks all nodes about a blob, and reports whether they have all been denying that they have it for at
-// least compareInterval.
+// confirmLost asks all nodes about a blob, and reports whether it has been missing from all of them for at least
+// compareInterval.
 func (m *missingBlobs) confirmLost(ctx context.Context, p *pending, b model.Blob) bool {
 	lost := m.lostOf(ctx, []model.Blob{b})
 	now := time.Now()
@@ -387,7 +388,7 @@ type missingList struct {
 }
 
 // list returns the missing blobs whose pending.number is greater than after, except lost blobs that only deleted images
-// reference. If there are more than limit, it returns an empty list and false.
+// reference. If there are more than limit such blobs, the result is an empty list and false.
 func (m *missingBlobs) list(after uint64, limit int) (missingList, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -39,8 +39,8 @@ type fullNodes struct {
 	all sync.Map
 }
 
-// split returns the nodes that aren't known to be full, and the subset of them that isn't known to be unresponsive
-// either.
+// split filters nodes by the results of the last poll. notFull omits the nodes whose disks are full, and writable also
+// omits the nodes that didn't respond.
 func (f *fullNodes) split(nodes []model.NodeID) (notFull, writable []model.NodeID) {
 	for _, id := range nodes {
 		isFull, hasProblem := f.all.Load(id)
@@ -96,7 +96,7 @@ func (s *Sync) Fault() error {
 }
 
 // CheckDisks returns nil if this node's disks can accept a push, and otherwise disk.ErrNoSpace, disk.ErrFaulty or
-// disk.ErrHangs. If a disk hasn't been probed recently, it waits briefly for a new probe.
+// disk.ErrHangs. If a disk hasn't been probed recently, CheckDisks waits briefly for a new probe.
 func (s *Sync) CheckDisks(ctx context.Context) error {
 	disks := slices.Compact([]*disk.Disk{s.store.Disk, s.cfg.StateDisk})
 	for _, d := range disks {
@@ -120,9 +120,9 @@ func (s *Sync) checkDisks() error {
 // EnsureSpace checks that the cluster has space for a push that adds n bytes to the replicated state. A node with a
 // full disk must refuse even a manifest, because it needs its remaining space to record deletions.
 //
-// It returns disk.ErrNoSpace if the bytes don't fit on this node's disk, and disk.ErrFaulty if that disk refuses
-// writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the other
-// nodes at most once every five seconds.
+// EnsureSpace returns disk.ErrNoSpace if the bytes don't fit on this node's disk, and disk.ErrFaulty if that disk
+// refuses writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the
+// other nodes at most once every five seconds.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	// Fault is called on a full disk too, because it schedules the disk's next probe.
 	spaceErr := s.cfg.StateSpace.Ensure(n)
@@ -166,7 +166,7 @@ func (c *cluster) lacksSpace(layout *placement.Layout, n int64) bool {
 }
 
 // UploadMargin returns the free space in bytes, beyond the disk's reserve, below which a node may stop taking new
-// blobs. It is the space to start one upload, plus 1% of the disk.
+// blobs. The margin is the space needed to start one upload, plus 1% of the disk.
 func UploadMargin(usage disk.Usage) int64 { return store.UploadSpace + usage.Size/100 }
 
 // LowOnSpace reports whether this node is so low on free space that it leaves new blobs to other nodes. Its disk may
@@ -200,8 +200,8 @@ func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 
 // CheckPush predicts whether a push would fail now, and returns the reason, such as disk.ErrNoSpace or ErrNodesFull.
 //
-// Unlike EnsureSpace, it also fails if too many nodes are unreachable. A real push isn't refused for that reason,
-// because the nodes may recover while it waits for replicas.
+// Unlike EnsureSpace, CheckPush also fails if too many nodes are unreachable. A real push isn't refused for that
+// reason, because the nodes may recover while it waits for replicas.
 func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.checkDisks(); err != nil {
 		return err

@@ -34,8 +34,8 @@ type collector struct {
 	pinned []digest.Digest // has one element for each call of Pin that is still in effect
 }
 
-// Pin protects a blob's file from garbage collection until unpin is called, which must happen exactly once. Use it
-// while a download from an upstream isn't linked to a repository yet.
+// Pin protects a blob's file from garbage collection until unpin is called. The caller must call unpin exactly once.
+// Use Pin for a blob that is being downloaded from an upstream and isn't linked to a repository yet.
 func (s *Sync) Pin(d digest.Digest) (unpin func()) {
 	c := s.collector
 	c.mu.Lock()
@@ -116,7 +116,7 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 		return 0, ctx.Err()
 	}
 
-	// Even if Hide fails, it may have hidden some files, which must be settled.
+	// Even if Hide fails, it may have hidden some files, which Settle must still restore or remove.
 	hideErr := c.store.Aside.Hide(ctx, c.isGarbage)
 
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)

@@ -15,9 +15,9 @@ import (
 // minVerifyRate is the slowest disk speed, in bytes per second, that the timeout for verifying replicas allows for.
 const minVerifyRate = 1 << 20
 
-// dropDamagedLastReplicas finds the blobs for which replicas lists only one node, and asks that node to verify them. It
-// deletes the entries of the blobs that don't pass, so that the caller keeps the replica that it was about to give up.
-// The node with the damaged file can then fetch the blob again.
+// dropDamagedLastReplicas finds the blobs for which replicas lists only one node, and asks that node to verify them.
+// Blobs that fail verification are deleted from the replicas map, so that the caller keeps the replica that it was
+// about to give up. The node with the damaged file can then fetch the blob again.
 func (c *cluster) dropDamagedLastReplicas(
 	ctx context.Context, blobs []model.Blob, replicas map[digest.Digest][]model.NodeID,
 ) {
@@ -68,7 +68,7 @@ func (c *cluster) intact(ctx context.Context, blobs []model.Blob) []digest.Diges
 	})
 }
 
-// serveHas responds with the digests of the listed blobs of which this node has a replica. With the parameter verify=1,
+// serveHas responds with the digests of the listed blobs that have a replica on this node. With the parameter verify=1,
 // it first verifies each replica.
 func (s server) serveHas(w http.ResponseWriter, r *http.Request) {
 	pick := s.have

@@ -25,8 +25,9 @@ const minProgress = 16 << 10
 const fillTime = 10 * time.Millisecond
 
 const (
-	// joinTimeout is how long this node waits for the first byte from a peer that has to download the blob itself. It
-	// then tries other peers, because it may be able to reach a replica that the first peer can't.
+	// joinTimeout is how long this node waits for the first byte from a peer that has to download the blob itself.
+	// After the timeout, this node tries other peers, because it may be able to reach a replica that the first peer
+	// can't.
 	joinTimeout = 2 * time.Second
 
 	// nearJoinTimeout replaces joinTimeout for a peer in this node's zone. Such a peer may be waiting on a slow link
@@ -76,7 +77,8 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 
 	r := newPeerReader(ctx, src.dedicated)
 
-	// The join timeout doesn't apply to a new blob from an upstream, which may take longer, and which no other node has.
+	// The join timeout doesn't apply to a new blob from an upstream: the upstream may take longer to respond, and there
+	// is no other replica to fall back to.
 	if src.join && !isUnlinked(b) {
 		timeout := joinTimeout
 		if src.near {

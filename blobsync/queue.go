@@ -11,7 +11,7 @@ import (
 type pending struct {
 	blob   model.Blob
 	number uint64    // a sequence number, in the order in which blobs were found to be missing
-	since  time.Time // since when the blob counts as missing
+	since  time.Time // when the blob began to count as missing
 
 	backoff time.Duration // how long to wait after the next failed download
 	due     time.Time     // when to retry the download, or zero before the first attempt

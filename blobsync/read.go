@@ -26,7 +26,7 @@ type content interface {
 var errReopen = errors.New("the blob's file or download is no longer available; the blob must be reopened")
 
 // Reader reads a blob from this disk, from a running download, or from another node. If the local file turns out to be
-// damaged, it continues from another node. Only Close may be called concurrently with other methods.
+// damaged, the Reader continues from another node. Only Close may be called concurrently with other methods.
 type Reader struct {
 	s    *Sync
 	ctx  context.Context // the context that was passed to Open
@@ -115,7 +115,7 @@ func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (conten
 
 // Send writes the next n bytes of the blob to w, and returns how many it wrote. Unlike Read, it lets a TCP connection
 // use sendfile for a local file. It returns io.EOF if the blob ends first, ErrNoHolder if no reachable node has the
-// rest of the blob, or the error of w.
+// rest of the blob, or any error from writing to w.
 func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
 	var sent int64
 	for sent < n {
@@ -238,8 +238,9 @@ func (r *Reader) Close() error {
 	return r.from.Close()
 }
 
-// Reachable reports whether this node or another reachable node has a blob. If only Config.Source has the blob, it may
-// be damaged there, so Reachable returns true only if it can download and verify the blob within three seconds.
+// Reachable reports whether this node or another reachable node has a blob. A blob that exists only in the backup
+// (Config.Source) may be damaged, so it counts as reachable only if it can be downloaded and verified within three
+// seconds.
 func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if s.store.Has(b.Digest, b.Size) || s.findFile(ctx, b, nil) != "" {
 		return true

@@ -23,15 +23,15 @@ const (
 	maxReleaseBackoff = 5 * time.Minute
 )
 
-// surplusBlobs tracks the replicas on this disk of blobs that only other nodes should hold. It releases such a replica,
-// by marking it as cached, once the blob has all its replicas on nodes that rank higher for it. Those are the blob's
-// holders or their substitutes.
+// surplusBlobs tracks the replicas that are on this disk although only other nodes should hold them. Such a replica is
+// released, that is, marked as cached, once the blob is fully replicated on nodes that rank higher than this node.
+// Those nodes are the blob's holders, or substitutes for holders that are down or full.
 type surplusBlobs struct {
 	*cluster
 	added chan struct{} // signals to run that a blob was added
 
-	// releasing is the set of digests that this node is about to release. It stops confirming these replicas to other
-	// nodes. Otherwise, two nodes could each release a blob because the other one has it.
+	// releasing is the set of digests that this node is about to release. The node stops confirming these replicas to
+	// other nodes. Otherwise, two nodes could each release a blob because the other one has it.
 	releasing sync.Map
 
 	mu    sync.Mutex
@@ -86,8 +86,8 @@ func (s *surplusBlobs) run(ctx context.Context) {
 	}
 }
 
-// takeDue returns the blobs that are due for a release attempt, and schedules their retries in case it fails. It also
-// returns the time at which the next blob will be due.
+// takeDue returns the blobs that are due for a release attempt, and schedules their retries in case the attempt fails.
+// It also returns the time at which the next blob will be due.
 func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +109,7 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 	return due, next
 }
 
-// release marks this node's replicas of the blobs as cached, as far as the cluster no longer needs them.
+// release checks which of the given replicas the cluster no longer needs, and marks those as cached.
 //
 // It asks the other nodes twice. The first round finds the candidates, while other nodes can still rely on all of this
 // node's replicas. This node then stops confirming the candidates, and the second round makes the final decision.
@@ -175,7 +175,7 @@ func (s *surplusBlobs) unneeded(ctx context.Context, blobs []model.Blob, verify 
 	return slices.DeleteFunc(blobs, needed)
 }
 
-// pruneStale stops tracking the blobs of which this node no longer has a surplus replica, and returns the other blobs.
+// pruneStale stops tracking the blobs that no longer have a surplus replica on this node, and returns the other blobs.
 func (s *surplusBlobs) pruneStale(layout *placement.Layout, blobs []model.Blob) []model.Blob {
 	var surplus []model.Blob
 	for _, b := range blobs {
@@ -192,8 +192,8 @@ func (s *surplusBlobs) pruneStale(layout *placement.Layout, blobs []model.Blob) 
 	return surplus
 }
 
-// isNeeded reports whether the node self must keep its replica of a blob, given the other nodes that have one. It must
-// if the blob has too few replicas, or if self is among the highest-ranking of these nodes.
+// isNeeded reports whether the node self must keep its replica of a blob, given the other nodes that have one. The
+// replica is needed if the blob has too few replicas, or if self is among the highest-ranking of these nodes.
 func isNeeded(layout *placement.Layout, self model.NodeID, d digest.Digest, others []model.NodeID) bool {
 	hasReplica := func(n model.Node) bool { return n.ID == self || slices.Contains(others, n.ID) }
 	targets := layout.Targets(d, hasReplica)
@@ -201,8 +201,8 @@ func isNeeded(layout *placement.Layout, self model.NodeID, d digest.Digest, othe
 	return len(targets) < layout.Replicas() || slices.Contains(targets, self)
 }
 
-// collectKeeps asks the nodes that nodesOf returns for each blob whether they keep a replica of it, and adds those that
-// do to replicas. It skips nodes that are down.
+// collectKeeps finds out which nodes keep a replica of each blob, and records them in replicas. For each blob, it asks
+// the nodes that nodesOf returns, unless they are down.
 func (s *surplusBlobs) collectKeeps(
 	ctx context.Context, layout *placement.Layout, blobs []model.Blob, nodesOf func(model.Blob) []model.NodeID,
 	replicas map[digest.Digest][]model.NodeID,
@@ -231,7 +231,8 @@ func (s *surplusBlobs) collectKeeps(
 }
 
 // askKeeps returns the digests of the blobs that a node has, and won't release without first checking with the other
-// nodes. It fails if the two nodes disagree on the number of replicas, since their decisions could then conflict.
+// nodes. askKeeps fails if that node and this node disagree on the number of replicas, since their decisions could then
+// conflict.
 func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replication().Replicas), blobs)
 }

@@ -9,8 +9,8 @@ import (
 	"pier/internal/model"
 )
 
-// remoteReader reads a blob from the disk of another node, without storing it. If that node fails, it continues with
-// another one.
+// remoteReader reads a blob from the disk of another node, without storing it. If that node fails, the reader switches
+// to another node.
 //
 // A long range is streamed over a dedicated connection. On the connection that all requests to a node share, data that
 // a slow client leaves unread would block the other requests. So a request on that connection asks only for as much as
@@ -84,7 +84,7 @@ func (r *remoteReader) Part(offset, n int64) (io.Reader, int64, error) {
 	}
 }
 
-// read reads up to n bytes into r.buf, and returns their number.
+// read reads up to n bytes into r.buf, and returns how many it read.
 func (r *remoteReader) read(n int64) (int64, error) {
 	if r.stream == nil {
 		if err := r.openStream(n); err != nil {

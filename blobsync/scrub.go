@@ -147,7 +147,7 @@ func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest, size int64) {
 	_ = wait.Sleep(ctx, time.Duration(seconds*float64(time.Second)))
 }
 
-// Scrub is the status of the scrub, which verifies all blobs and manifests on a node.
+// Scrub is the status of a node's scrub, the background check that verifies all blobs and manifests on the node.
 type Scrub struct {
 	Done    float64   // the finished fraction of the current scrub, from 0 to 1
 	Files   int64     // the number of files read since this node started

@@ -81,8 +81,8 @@ func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
 // serveEnsure replicates the listed blobs to this node for a push. It streams a line with each blob's digest as soon as
 // the replica is durable. A line may also be growingResponse or fullResponse.
 //
-// With the parameter arrived=1, it starts no downloads, and considers only the blobs that this node already has or is
-// downloading.
+// With the parameter arrived=1, serveEnsure starts no downloads, and considers only the blobs that this node already
+// has or is downloading.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	blobs, ok := readList(w, r)
 	if !ok {

@@ -180,8 +180,8 @@ func (f *fetcher) nearSupplier(
 		}
 	}
 
-	// Once this download has data, the downloads of other nodes may be reading from it. To avoid waiting for each other,
-	// accept only nodes with a complete file from then on.
+	// Once this download has data, the downloads of other nodes may be reading from it. From then on, accept only nodes
+	// with a complete file, so that two downloads can't wait for each other.
 	endpoint := "sends"
 	if d.partial.Size() > 0 {
 		endpoint = "reads"
@@ -207,8 +207,8 @@ func (f *fetcher) sendable(blobs []model.Blob) []digest.Digest {
 	})
 }
 
-// findFile returns another node that has a blob, as a replica or in its cache, or "" if it finds none. It asks this
-// node's zone before the other zones, and in both cases the blob's holders before the other nodes.
+// findFile returns another node that has a blob, as a replica or in its cache, or "" if it finds none. It asks the
+// nodes in this zone first, and then those in other zones. Within each group, the blob's holders are asked first.
 func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.NodeID) model.NodeID {
 	self := c.peers.ID()
 	layout := c.layout()

@@ -17,12 +17,12 @@ import (
 	"pier/internal/wait"
 )
 
-// In a survey, a node asks the other nodes where the replicas of the blobs that it lacks are. Sync.Census combines the
-// surveys of all nodes for the cluster's status.
+// In a survey, a node finds out which other nodes have the blobs that it lacks. Sync.Census combines the surveys of all
+// nodes for the cluster's status.
 
 const (
-	// maxInstantSurvey is how many missing blobs a node looks up while a census waits. It surveys a larger backlog in the
-	// background.
+	// maxInstantSurvey is how many missing blobs a node looks up while a census waits. A larger backlog is surveyed in
+	// the background.
 	maxInstantSurvey = 500
 
 	// surveyAfter is how many blobs a full node leaves to other nodes before it starts a background survey by itself.
@@ -73,8 +73,8 @@ func locate(
 	return replicas, silent
 }
 
-// survey asks nodes which of the blobs they have, and returns one group for each distinct set of nodes that have a
-// blob. arriving says that the blobs are recent uploads. survey fails if any node doesn't respond.
+// survey asks nodes which of the blobs they have, and groups the blobs by the set of nodes that have them. Set arriving
+// if the blobs are recent uploads. survey fails if any node doesn't respond.
 func (c *cluster) survey(
 	ctx context.Context, nodes []model.NodeID, blobs []model.Blob, arriving bool,
 ) ([]placement.Group, error) {

@@ -89,8 +89,8 @@ type Index interface {
 	// Needed filters blobs down to those that an image references. Deleted images count while they can be restored.
 	Needed(blobs []digest.Digest) ([]digest.Digest, error)
 
-	// Uploads returns the blobs that were uploaded after the given log index, and the last index that the list covers.
-	// complete is false if the list may have gaps.
+	// Uploads returns the blobs that were uploaded after the given Raft log index, and the last index that the list
+	// covers. complete is false if the list may have gaps.
 	Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool)
 
 	// Changed returns a channel that is closed when the state next changes.
@@ -99,8 +99,8 @@ type Index interface {
 	// Current waits until this node has caught up with the cluster's latest state.
 	Current(ctx context.Context) error
 
-	// Drop unlinks a lost blob from the repositories in which no manifest references it, unless it was uploaded again. It
-	// returns an error if a manifest that isn't deleted references the blob.
+	// Drop unlinks a lost blob from every repository where no manifest references it, unless the blob has been uploaded
+	// again. Drop returns an error if the blob is referenced by a manifest that hasn't been deleted.
 	Drop(ctx context.Context, b model.Blob) error
 }
 
@@ -129,16 +129,16 @@ type Config struct {
 	// Source is a backup to fall back to when no reachable node has a blob.
 	Source Source
 
-	// LargeLayer is the size in bytes from which an upload is replicated while it is still in progress. The default is
-	// 64 MiB.
+	// LargeLayer is the size in bytes that an upload must reach to be replicated while it is still in progress. The
+	// default is 64 MiB.
 	LargeLayer int64
 
 	// CheckState checks and repairs this node's copy of the replicated state, and is called once per scrub. It returns
 	// the number of faults that it found, and an error if any may remain.
 	CheckState func(context.Context) (int64, error)
 
-	// StateDisk and StateSpace describe the disk that holds the Raft log and the replicated state, to which a push also
-	// writes. They default to the store's disk.
+	// StateDisk and StateSpace describe the disk that holds the Raft log and the replicated state. A push writes to
+	// that disk too. Both fields default to the store's disk.
 	StateDisk  *disk.Disk
 	StateSpace *disk.Space
 
@@ -298,8 +298,8 @@ func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
 	}
 }
 
-// withoutLiveness clears the Up and Votes fields of the nodes in place. They don't affect which nodes should hold a
-// blob.
+// withoutLiveness clears the Up and Votes fields of the nodes in place. These fields don't affect which nodes should
+// hold a blob.
 func withoutLiveness(nodes []model.Node) []model.Node {
 	for i := range nodes {
 		nodes[i].Up = false
@@ -367,7 +367,7 @@ func (f *fetcher) needsPartial(d digest.Digest, mayHold bool) bool {
 // only deleted images reference.
 func (s *Sync) Lost() []digest.Digest { return s.missing.lost() }
 
-// Stats has one node's blob statistics, for the metrics and the cluster's status. All sizes are in bytes.
+// Stats contains one node's blob statistics, for the metrics and the cluster's status. All sizes are in bytes.
 type Stats struct {
 	// Blobs and Bytes are the number and the total size of the replicas on this disk. They exclude cached blobs, whose
 	// total size is CacheBytes.
@@ -380,7 +380,8 @@ type Stats struct {
 	// Wanted is the sum of Blobs and Missing.
 	Wanted int64
 
-	// Surplus counts the replicas that this node keeps only until the nodes that should hold them have them.
+	// Surplus counts the replicas that this node keeps temporarily, until the blobs have reached the nodes that should
+	// hold them.
 	Surplus int64
 	// Displaced counts the blobs that other nodes keep because this node has no space. They don't count as Missing.
 	Displaced int64

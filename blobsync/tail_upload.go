@@ -40,8 +40,8 @@ type tailedUploads struct {
 	all map[string]*tailedUpload // keyed by the upload's name
 }
 
-// TailStats has statistics, since this node started, about the large uploads that it has copied from other nodes
-// while they were still in progress.
+// TailStats describes the large uploads that this node has copied from other nodes while clients were still sending
+// them. The totals cover the time since this node started.
 type TailStats struct {
 	Open    int64 // the number of uploads that are being copied now
 	Bytes   int64 // the bytes received in this way, which Stats.FetchedBytes also includes
@@ -109,7 +109,8 @@ func (t *tailedUploads) handle(notice uploadNotice) error {
 
 // renew acts on a notice that the upload is still in progress. The caller must hold tailedUploads.mu.
 func (u *tailedUpload) renew(notice uploadNotice) error {
-	// Renew the lease even after a failure. If the upload were forgotten, the next notice would start another copy.
+	// Restart the expiry timer even after a failure. If the upload were forgotten, the next notice would start another
+	// copy.
 	u.lease.Reset(tailLease)
 	if u.failed {
 		return errRefused

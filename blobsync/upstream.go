@@ -41,8 +41,9 @@ func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 
 // Fetch downloads a blob unless it is already on this disk. If ctx ends, Fetch returns, but the download continues.
 //
-// It returns a *DamagedError if the content doesn't match the blob's digest or size, and disk.ErrNoSpace if the blob
-// doesn't fit. If no node or upstream can send the blob, it returns ErrNoHolder, joined with the error of each attempt.
+// Fetch returns a *DamagedError if the content doesn't match the blob's digest or size, and disk.ErrNoSpace if the blob
+// doesn't fit. If no node or upstream can send the blob, Fetch returns ErrNoHolder, joined with the error of each
+// attempt.
 func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
 	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 		return err
@@ -74,7 +75,8 @@ func (s *Sync) fetchOnce(ctx context.Context, b model.Blob) (resumed bool, err e
 		return resumed, err
 	}
 
-	// The download may have been started for another repository, and have proven that b states the wrong size.
+	// This call may have joined a download for another repository. That download was verified, so if the sizes differ,
+	// b.Size is wrong.
 	if d.blob.Size != b.Size {
 		return false, &DamagedError{Digest: b.Digest}
 	}
@@ -107,8 +109,8 @@ func (s *Sync) Layout() *placement.Layout { return s.layout() }
 func (s *Sync) Keeps(b model.Blob) bool { return s.keepsFile(b) }
 
 // EnsureClusterSpace is like EnsureSpace, and returns the same errors, but tolerates a full disk on this node if the
-// other nodes can accept a push without it. Use it for state changes that a pull causes. Refusing those would save no
-// space, because any other node would make them and replicate them to this one.
+// other nodes can accept a push without it. Use it for state changes that a pull causes. Refusing such a change would
+// save no space, because a pull through any other node would make the same change and replicate it to this node.
 func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
 	err := s.EnsureSpace(ctx, n)
 	if !errors.Is(err, disk.ErrNoSpace) {
@@ -165,8 +167,8 @@ func (s *Sync) IsArriving(b model.Blob) bool {
 // supply it only by downloading it themselves.
 func isUnlinked(b model.Blob) bool { return b.CopyIn != "" && b.Since == 0 }
 
-// withUpstream appends the upstream to the suppliers of a mirrored blob. If the blob is new to the cluster, it also
-// removes all suppliers except the holders that would download it on this node's behalf.
+// withUpstream appends the upstream to the suppliers of a mirrored blob. If the blob is new to the cluster,
+// withUpstream also removes all suppliers except the holders that would download it on this node's behalf.
 func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, suppliers []supplier) []supplier {
 	if isUnlinked(b) {
 		holders := layout.Holders(b.Digest)

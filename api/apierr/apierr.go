@@ -40,7 +40,7 @@ type Error struct {
 	Code       string        // an OCI error code, such as BlobUnknown
 	Message    string        // the text that clients show to their users
 	Detail     any           // optional structured data, which is sent as JSON
-	RetryAfter time.Duration // if positive, is sent as the Retry-After header
+	RetryAfter time.Duration // the Retry-After header, which is sent only if positive
 	Challenge  string        // the WWW-Authenticate header, for status 401
 }
 
@@ -52,8 +52,8 @@ func New(status int, code, format string, args ...any) *Error {
 // Error returns the status, the code and the message in one string.
 func (e *Error) Error() string { return fmt.Sprintf("%d %s: %s", e.Status, e.Code, e.Message) }
 
-// BodyError wraps an error from reading a request body. From blames such an error on the client, and responds with a
-// 4xx status.
+// BodyError wraps an error from reading a request body. The From function treats such an error as the client's fault,
+// and maps it to a 4xx status.
 type BodyError struct{ Err error }
 
 func (e *BodyError) Error() string { return "read the request's body: " + e.Err.Error() }
@@ -73,8 +73,8 @@ type Entry struct {
 	Detail  any    `json:"detail,omitempty"`
 }
 
-// Write sends the error as a JSON response. It first removes the headers that a handler may have set for the content
-// that it meant to send.
+// Write sends the error as a JSON response. It first removes headers such as ETag, which the handler may already have
+// set for a successful response.
 func (e *Error) Write(w http.ResponseWriter) {
 	header := w.Header()
 	for _, name := range []string{"ETag", "Cache-Control", "Accept-Ranges", "Docker-Content-Digest"} {

@@ -146,8 +146,9 @@ var responses = []struct {
 	{context.Canceled, 503, Unavailable, retrySoon, "this node is stopping; try again or use another node"},
 }
 
-// From returns the HTTP response for an error, and never returns nil. If err wraps an *Error, that is the response. An
-// error that From doesn't know becomes status 500 with a generic message, so that no internal details reach the client.
+// From returns the HTTP response for an error, and never returns nil. If err wraps an *Error, From returns that *Error.
+// An error that From doesn't know becomes status 500 with a generic message, so that no internal details reach the
+// client.
 func From(err error) *Error {
 	if response, ok := errors.AsType[*Error](err); ok {
 		return response

@@ -86,7 +86,8 @@ func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 func checkRanges(r *http.Request, size int64) (wantsRanges bool, err error) {
 	ranges := r.Header.Get("Range")
 	if size == 0 || !strings.HasPrefix(ranges, "bytes=") {
-		// HTTP ignores ranges of empty content and ranges in unknown units, but http.ServeContent would refuse them.
+		// HTTP lets a server ignore ranges of empty content and ranges in unknown units, but http.ServeContent would
+		// refuse them.
 		r.Header.Del("Range")
 		return false, nil
 	}

@@ -19,7 +19,7 @@ const (
 )
 
 // describeContent sets the response headers for a blob or a manifest, and evaluates If-Match and If-None-Match. If
-// notModified is true, it has already responded with status 304, and the caller must not send the content.
+// notModified is true, describeContent has already responded with status 304, and the caller must not send the content.
 func describeContent(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, mediaType string, d digest.Digest,
 ) (notModified bool, err error) {

@@ -7,7 +7,7 @@
 // manifests.go. A pull continues in manifests.go and then in blobs.go.
 //
 // The package keeps these invariants:
-//   - Blobs are streamed, except for the small ones that relayUpload buffers. Manifests, which have at most 4 MiB, are
+//   - Blobs are streamed, except for the small ones that relayUpload buffers. Manifests, which are at most 4 MiB, are
 //     read into memory.
 //   - Content that has a digest is sent unchanged. It is never compressed, and the client is never redirected.
 //   - An upload belongs to the node that started it, which is called its owner. The upload's ID contains the owner's

@@ -212,7 +212,7 @@ func readManifestBody(r *http.Request) ([]byte, error) {
 	return body, nil
 }
 
-// tagParameters parses the "tag" query parameters, with which a push by digest can set several tags at once.
+// tagParameters parses the "tag" query parameters, which let a push by digest set several tags at once.
 func tagParameters(query url.Values) ([]fsm.Tag, error) {
 	var tags []fsm.Tag
 	for _, text := range query["tag"] {

@@ -15,7 +15,7 @@ import (
 // headerNamespace confirms to the client that the response is about the registry named in its "ns" query parameter.
 const headerNamespace = "OCI-Namespace"
 
-// resolveName replaces the route's repository by the local repository that the client means.
+// resolveName replaces the route's repository with the local repository that the client means.
 //
 // A client that uses Pier as a mirror of another registry adds ns=HOST to its requests. If Pier doesn't mirror HOST,
 // the request fails, because a local image with the same name could be an entirely different image.
@@ -62,7 +62,7 @@ func (h *Registry) isOwnHost(r *http.Request, host string) bool {
 		return true
 	}
 
-	// If the nodes can't be read, the client gets status 404 and simply tries its next mirror.
+	// If the list of nodes can't be read, the client gets status 404 and simply tries its next mirror.
 	nodes, _ := h.state.Nodes()
 	return slices.ContainsFunc(nodes, func(n model.Node) bool { return strings.EqualFold(n.API, host) })
 }

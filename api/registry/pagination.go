@@ -105,8 +105,8 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 	}
 }
 
-// linkNextPage sets the Link header that leads to the next page. The link repeats the request's query, with the page
-// size and with the cursor in the named parameter.
+// linkNextPage sets the Link header that leads to the next page. The link repeats the request's query, but sets "n" to
+// pageSize and the given parameter to cursor.
 func linkNextPage(w http.ResponseWriter, r *http.Request, rt route, pageSize int, parameter, cursor string) {
 	query := r.URL.Query()
 	query.Set("n", strconv.Itoa(pageSize))

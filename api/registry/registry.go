@@ -67,7 +67,8 @@ func New(
 // Serve routes, authorizes and serves a client's request. w must be a *request.Info.
 //
 // Serve doesn't write error responses. It returns the error, and the caller must send it, as request.Handle does. The
-// error is ErrNoEndpoint for an unknown path and ErrMethod for an unsupported method; apierr.From knows all the others.
+// error is ErrNoEndpoint for an unknown path and ErrMethod for an unsupported method; apierr.From converts any error to
+// a response.
 func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	info.Route = "invalid"
@@ -117,8 +118,8 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	return h.access.Challenge(r, err, permission)
 }
 
-// dispatch serves an authorized request on the right node. That is this node, unless another node owns the request's
-// upload, or this node lags so far behind that the leader has to serve a pull.
+// dispatch serves an authorized request locally, with two exceptions. A request for another node's upload is relayed to
+// that node, and a pull is relayed to the leader if this node's state lags too far behind.
 func (h *Registry) dispatch(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, target endpoint,
 ) error {
@@ -205,8 +206,8 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	return flagAccessChange(w, target.serve(w, r, rt, session))
 }
 
-// flagAccessChange returns err. If err is fsm.ErrAccessChanged, it also sets a header by which the relaying node
-// recognizes that its view of the permissions was outdated.
+// flagAccessChange returns err. If err is fsm.ErrAccessChanged, flagAccessChange also sets a header to tell the
+// relaying node that its view of the permissions was outdated.
 func flagAccessChange(w http.ResponseWriter, err error) error {
 	if errors.Is(err, fsm.ErrAccessChanged) {
 		w.Header().Set(access.HeaderVersion, "changed")

@@ -31,7 +31,7 @@ const (
 	// relayConnectTimeout bounds one attempt to connect to the owner of an upload.
 	relayConnectTimeout = 5 * time.Second
 	// relayResponseTimeout is how long the owner may take to respond once it has the whole body. It is long because
-	// committing an upload syncs the file, and may have to read it again.
+	// committing an upload fsyncs the file, and may have to read it again.
 	relayResponseTimeout = 5 * time.Minute
 	// relayRetryPause is the pause between two attempts to reach the owner.
 	relayRetryPause = 100 * time.Millisecond
@@ -113,7 +113,8 @@ func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route,
 // relay sends a request to the owner of its upload, and copies the response to the client.
 //
 // Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
-// body has been consumed. After that it returns errOwnerLost, which makes the client restart the upload.
+// body has been consumed. If the owner doesn't return in time, relay returns errOwnerLost, which makes the client
+// restart the upload.
 func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
 	ctx := r.Context()
 	if !h.isMember(ctx, s, rt.owner) {
@@ -323,8 +324,8 @@ func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content 
 }
 
 // relayBody wraps a client's request body while it is being relayed. An HTTP transport may go on reading a body after
-// RoundTrip has returned, but nothing may use a request after its handler has returned. The stop method cuts the
-// transport off.
+// RoundTrip has returned, but nothing may use a request after its handler has returned. The handler therefore calls
+// stop, which blocks further reads by the transport.
 type relayBody struct {
 	src        io.Reader
 	expected   bool             // the request has a body

@@ -12,8 +12,9 @@ import (
 	"pier/images"
 )
 
-// relayPull has the leader serve a pull that failed here with errBehind, because this node's state lags behind. It
-// returns errBehind if the leader doesn't respond, or if the leader's newer permissions refuse the caller.
+// relayPull relays a pull to the leader because this node's state lags behind. errBehind is the error from the local
+// attempt. relayPull returns errBehind if the leader doesn't respond, or if the leader's newer permissions refuse the
+// caller.
 func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, errBehind error) error {
 	behind, ok := errors.AsType[*images.BehindError](errBehind)
 	if !ok || behind.Leader == "" || r.ContentLength != 0 {

@@ -44,8 +44,9 @@ func warnUnconfirmed(w http.ResponseWriter, reason string) {
 
 // blobOpener opens a blob for reading. ranges is true if the caller will read only parts of it.
 //
-// awaitStored is nil unless the blob comes from an upstream registry. The caller must call it before sending the last
-// byte. It waits briefly until the blob is cached, so that a finished pull can be repeated without the upstream.
+// awaitStored is nil unless the blob comes from an upstream registry. That function waits briefly until the blob is
+// cached. The caller must call it before sending the last byte, so that a finished pull can be repeated without the
+// upstream.
 type blobOpener func(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, awaitStored func(), err error)
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
@@ -57,7 +58,7 @@ func (h *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blo
 
 	find := h.images.Blobs.Stat
 	if r.Method == http.MethodHead {
-		// A pushing client skips the upload after a successful HEAD, so it must be able to rely on the blob.
+		// A pushing client skips the upload after a successful HEAD, so confirm that the blob is really available.
 		find = h.images.Blobs.Confirm
 	}
 

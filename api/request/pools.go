@@ -22,7 +22,7 @@ type Pools struct {
 // Enter subjects the request to the limits of pools, and waits for a permit from pools.Requests. The caller must call
 // Leave when the request is finished. A request for which Enter is never called has no limits.
 //
-// Enter returns limits.ErrBusy or limits.ErrFlood if the node is overloaded, or the error of ctx.
+// Enter returns limits.ErrBusy or limits.ErrFlood if the node is overloaded, or ctx.Err() if ctx ends first.
 func (info *Info) Enter(ctx context.Context, pools *Pools) error {
 	info.pools = pools
 	return info.move(ctx, &pools.Requests)
@@ -38,8 +38,9 @@ func (info *Info) move(ctx context.Context, to *limits.Pool) (err error) {
 	return err
 }
 
-// UseAccount charges the request to the named user or robot from now on, instead of to the client's IP address. It may
-// have to wait for a new permit, and returns limits.ErrBusy, limits.ErrFlood or the error of ctx if it gets none.
+// UseAccount counts the request against the limits of the named user or robot from now on, instead of those of the
+// client's IP address. The request may have to wait for a new permit. If the wait fails, UseAccount returns
+// limits.ErrBusy, limits.ErrFlood or ctx.Err().
 func (info *Info) UseAccount(ctx context.Context, name string) error {
 	// The prefix keeps account names from colliding with IP addresses.
 	source := "@" + name
@@ -54,7 +55,7 @@ func (info *Info) UseAccount(ctx context.Context, name string) error {
 // BeginTransfer moves a request that is about to send or receive a blob into the Transfers pool, unless the blob is
 // small. size is in bytes, and negative if it is unknown. The caller must call done after the blob's last byte.
 //
-// If the request gets no permit, done is nil, and the error is limits.ErrBusy, limits.ErrFlood or that of ctx.
+// If the request gets no permit, done is nil, and the error is limits.ErrBusy, limits.ErrFlood or ctx.Err().
 func (info *Info) BeginTransfer(ctx context.Context, size int64) (done func(), err error) {
 	isSmall := size >= 0 && size <= pieceSize
 	if info.pools == nil || isSmall {

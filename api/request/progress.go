@@ -92,8 +92,8 @@ func (p *progress) Idle(now time.Time) time.Duration {
 }
 
 // Yield makes the request count as idle until stop is called. Use it around a long wait for something other than the
-// client, such as replication, so that a full limits.Pool can abort the request. The pool does that through cancel,
-// which must interrupt the wait. Read the whole request body before calling Yield.
+// client, such as replication, so that a full limits.Pool can abort the request. The pool aborts the request by calling
+// cancel, which must interrupt the wait. Read the whole request body before calling Yield.
 func (p *progress) Yield(cancel context.CancelFunc) (stop func()) {
 	p.cancel.Store(&cancel)
 	p.begin(time.Now())
@@ -119,7 +119,7 @@ func (p *progress) End() {
 	p.extendWrite(deadline)
 }
 
-// extendRead sets the deadline for reading the request body. Once End has been called, it makes reads fail immediately.
+// extendRead sets the deadline for reading the request body. Once End has been called, reads fail immediately.
 func (p *progress) extendRead(deadline time.Time) {
 	_ = p.control.SetReadDeadline(deadline)
 
@@ -151,8 +151,8 @@ type progressReader struct {
 	err        error         // the first error, which all later reads return too
 }
 
-// newProgressReader replaces r.Body by a progressReader, and starts the idle timeout. It returns nil if the request has
-// no body.
+// newProgressReader replaces r.Body with a progressReader, and starts the idle timeout. It returns nil if the request
+// has no body.
 func newProgressReader(p *progress, r *http.Request, idle time.Duration) *progressReader {
 	if r.Body == nil || r.Body == http.NoBody {
 		return nil

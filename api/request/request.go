@@ -24,7 +24,7 @@ const RoutePeer = "relay"
 const maxID = 64
 
 // Info holds what the node knows about one request and its response. Handlers receive it as their http.ResponseWriter,
-// and get at its fields with Of. The middleware and the handlers fill in the fields as they process the request.
+// and call Of to access its fields. The middleware and the handlers fill in the fields as they process the request.
 type Info struct {
 	writer
 	body     *progressReader // nil if the request has no body
@@ -38,7 +38,8 @@ type Info struct {
 	Route string
 	// Address is the client's IP address, without a port.
 	Address string
-	// Source is the key under which limits count the client: its address at first, and its account after authentication.
+	// Source identifies the client for per-client limits: by its address at first, and by its account after
+	// authentication.
 	Source string
 	// Delivered returns how many bytes the client has acknowledged on its connection. It may be nil.
 	Delivered func() int64
@@ -51,7 +52,8 @@ type Info struct {
 	Claimed string
 	// Mirror is true if the client uses Pier as a mirror of another registry.
 	Mirror bool
-	// LoginIgnored is true if the client of a mirror sent invalid credentials, and was served as an anonymous client.
+	// LoginIgnored is true if a client that uses Pier as a mirror sent invalid credentials, and was served as an
+	// anonymous client.
 	LoginIgnored bool
 
 	// Object tells the audit log what the request reads or changes.
@@ -200,8 +202,8 @@ func EncodeJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), err
 }
 
-// WriteJSON responds with status 200 and v as JSON. If the node has no memory to spare for a large response, it returns
-// limits.ErrBusy or limits.ErrFlood without writing anything. It also fails if v can't be encoded or sent.
+// WriteJSON responds with status 200 and v as JSON. If the node has no memory to spare for a large response, WriteJSON
+// returns limits.ErrBusy or limits.ErrFlood without writing anything. It also fails if v can't be encoded or sent.
 func WriteJSON(w http.ResponseWriter, v any) error {
 	body, err := EncodeJSON(v)
 	if err != nil {

@@ -4,8 +4,8 @@ import "context"
 
 type stoppingKey struct{}
 
-// WithStopping returns a context for http.Server.BaseContext, from which handlers can get the channel with Stopping.
-// The server must close the channel when it begins to shut down.
+// WithStopping returns a context for http.Server.BaseContext that carries the stopping channel. Handlers retrieve the
+// channel by calling Stopping. The server must close the channel when it begins to shut down.
 func WithStopping(stopping <-chan struct{}) context.Context {
 	return context.WithValue(context.Background(), stoppingKey{}, stopping)
 }

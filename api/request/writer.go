@@ -35,7 +35,7 @@ type writer struct {
 func (w *writer) SetIdle(d time.Duration) { w.idle = d }
 
 // Status returns the response's status code. Call it only after the handler has returned: if nothing has been written,
-// it settles on 200, as net/http does.
+// Status records and returns 200, as net/http does.
 func (w *writer) Status() int {
 	w.setDefaultStatus()
 	return w.status
@@ -82,8 +82,8 @@ func (w *writer) Write(p []byte) (int, error) {
 	return sent, nil
 }
 
-// ReadFrom sends the contents of src in pieces, using sendfile if src is a file. It fails if src does, or if the client
-// doesn't accept a piece within the idle timeout.
+// ReadFrom sends the contents of src in pieces, using sendfile if src is a file. It fails if reading src fails, or if
+// the client doesn't accept a piece within the idle timeout.
 func (w *writer) ReadFrom(src io.Reader) (int64, error) {
 	limited, ok := src.(*io.LimitedReader)
 	if !ok {

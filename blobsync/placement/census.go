@@ -15,19 +15,19 @@ type Census struct {
 	// Unconfirmed lists the nodes that are reachable, but can't report yet which blobs they lack. The replicas that the
 	// layout assigns to them are not counted.
 	Unconfirmed []model.NodeID
-	// Groups describe the blobs that are missing on at least one of their holders.
+	// Groups describe the blobs that are missing from at least one of the nodes that should hold them.
 	Groups []Group
 }
 
-// Group stands for all blobs that have their confirmed replicas on the same nodes. Nodes send it to each other as JSON.
+// Group represents all blobs whose confirmed replicas are on the same set of nodes. Nodes exchange groups as JSON.
 type Group struct {
 	Nodes []model.NodeID `json:"nodes"`
 	// Arriving is true if the blobs were uploaded so recently that missing replicas are still expected.
 	Arriving bool `json:"arriving,omitempty"`
 }
 
-// Fingerprint identifies the placement: layouts with the same fingerprint give each blob the same holders, and have
-// the same write quorum.
+// Fingerprint returns a hash of the placement. Layouts with the same fingerprint assign each blob to the same nodes,
+// and have the same write quorum.
 func (l *Layout) Fingerprint() string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, l.Replicas(), l.Quorum())
@@ -57,9 +57,9 @@ func (l *Layout) fewestReplicas(health map[model.NodeID]Health, census Census) i
 	return fewest
 }
 
-// UnderReplicated reports whether blobs are less safe than the layout intends: a holder is down, a blob has too few
-// replicas, or all of a blob's replicas are in one zone although they should span several. It ignores blobs that were
-// uploaded a moment ago.
+// UnderReplicated reports whether blobs are less safe than the layout intends: an active storage node is down, a blob
+// has too few replicas, or all of a blob's replicas are in one zone although they should span several. Blobs that have
+// only just been uploaded are ignored.
 func (l *Layout) UnderReplicated(health map[model.NodeID]Health, census Census) bool {
 	if slices.ContainsFunc(l.active, func(n *node) bool { return !health[n.ID].Serves }) {
 		return true

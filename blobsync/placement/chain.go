@@ -7,8 +7,9 @@ import (
 	"pier/internal/model"
 )
 
-// chain returns the order in which nodes replicate a new blob, beginning with its origin unless that is nil. Each node
-// downloads from the node before it, which may still be downloading the blob itself.
+// chain returns the order in which nodes replicate a new blob, beginning with origin, the node that received the
+// upload. origin may be nil. Each node downloads from the node before it, which may still be downloading the blob
+// itself.
 //
 // The nodes of a zone are adjacent, so that the blob enters each zone only once. Non-voters are assumed to be far away,
 // so their zones come last.
@@ -30,12 +31,12 @@ func chain(origin *node, nodes []*node) []*node {
 
 // Sources returns all other nodes in the order in which the node id should ask them for a blob.
 //
-// The nodes in ahead may be asked to download the blob and pass it on. They come before id in the blob's replication
-// chain, which leads from the origin through the holders, so no two nodes wait for each other. The nodes in rest are
-// asked only for a file that they already have.
+// The nodes in ahead may be asked to download the blob and pass it on. They precede id in the blob's replication chain,
+// so no two nodes wait for each other. The chain starts at the node that received the upload, and continues through the
+// blob's Holders. The nodes in rest are asked only for a file that they already have.
 //
-// A node outside the chain starts with a holder in its own zone. If the zone has no holder, all its nodes start with
-// the same remote holder, which can then refer them to each other.
+// A node outside the chain first asks a holder in its own zone. If a zone has no holder, all nodes in that zone first
+// ask the same remote holder, which can then refer them to each other.
 func (l *Layout) Sources(id model.NodeID, b model.Blob) (ahead, rest []model.NodeID) {
 	self := l.find(id)
 	isNear := func(n *node) bool { return self != nil && n.zone == self.zone }

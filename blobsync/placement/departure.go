@@ -11,10 +11,10 @@ type Departure struct {
 	Departing []model.NodeID
 	// Remaining lists the nodes whose replicas will still be available after the departure.
 	Remaining []model.NodeID
-	// Successor is the layout after the departure, under which the remaining replicas of each blob must be Durable. If
-	// it is nil, one remaining replica is enough.
+	// Successor is the layout after the departure. The remaining replicas of each blob must satisfy Successor.Durable.
+	// If Successor is nil, one remaining replica is enough.
 	Successor *Layout
-	// Verify makes a node read and hash each blob of which it would have the last replica.
+	// Verify requires a node that would be left with a blob's only replica to read that replica and check its digest.
 	Verify bool
 }
 
@@ -22,7 +22,7 @@ type Departure struct {
 type Stranded struct {
 	Blobs int
 	Bytes int64
-	// Examples has the digests of up to three stranded blobs.
+	// Examples contains the digests of up to three stranded blobs.
 	Examples []digest.Digest
 	// Unverified counts the blobs that are stranded because their last replica failed verification.
 	Unverified int
@@ -30,7 +30,7 @@ type Stranded struct {
 
 const maxExamples = 3
 
-// Add counts b as stranded, and keeps its digest as an example if there are fewer than three.
+// Add counts b as stranded, and keeps its digest as an example unless there are three examples already.
 func (s *Stranded) Add(b model.Blob) {
 	s.Blobs++
 	s.Bytes += b.Size

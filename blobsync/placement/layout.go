@@ -115,7 +115,8 @@ func (l *Layout) Nodes() []model.Node {
 func (l *Layout) Storing() []model.NodeID { return ids(l.storing) }
 
 // Active returns the sorted IDs of the nodes that blobs are currently placed on: the storage nodes that are neither
-// away nor draining. If those are too few to hold a majority of a blob's replicas, it returns all storage nodes.
+// away nor draining. If there are too few such nodes to hold a majority of a blob's replicas, Active returns all
+// storage nodes.
 func (l *Layout) Active() []model.NodeID { return ids(l.active) }
 
 // IsCache reports whether a node is a cache node, which holds no replicas. It returns false for an unknown ID.
@@ -140,7 +141,7 @@ func (l *Layout) replicasOn(nodes int) int {
 }
 
 // Holders returns the nodes that should hold a blob. It picks the highest-scoring active node of each zone first, and
-// then the highest-scoring of the remaining nodes, until it has as many as there are Replicas.
+// then the highest-scoring of the remaining nodes, until it has picked l.Replicas() nodes.
 func (l *Layout) Holders(d digest.Digest) []model.NodeID { return ids(l.holders(d)) }
 
 func (l *Layout) holders(d digest.Digest) []*node {

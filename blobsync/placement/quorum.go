@@ -14,15 +14,15 @@ import (
 func (l *Layout) majority() int { return l.replicasOn(len(l.storing))/2 + 1 }
 
 // Quorum returns how many replicas of a blob a push waits for. This is the WriteQuorum setting, or by default a
-// majority of the replicas. It is limited to the current number of holders per blob, but is always at least 1.
+// majority of the replicas. The result never exceeds l.Replicas(), except that it is always at least 1.
 func (l *Layout) Quorum() int {
 	wanted := cmp.Or(l.settings.WriteQuorum, l.majority())
 	return min(wanted, max(l.Replicas(), 1))
 }
 
-// Durable reports whether replicas on the given nodes are enough to acknowledge a push. The nodes must form a Quorum.
-// Unless the quorum is 1, they must also not all be in a single zone whose loss the cluster would otherwise tolerate.
-// Cache nodes, unknown IDs and duplicates are ignored.
+// Durable reports whether replicas on the given nodes are enough to acknowledge a push. There must be at least
+// l.Quorum() replicas. Unless the quorum is 1, replicas that are all in one zone aren't enough if the cluster could
+// otherwise survive the loss of that zone. Cache nodes, unknown IDs and duplicates are ignored.
 func (l *Layout) Durable(replicas []model.NodeID) bool {
 	storing := filter(l.storing, func(n *node) bool { return slices.Contains(replicas, n.ID) })
 	return l.durable(storing)
@@ -61,9 +61,9 @@ func (l *Layout) lacksZone(replicas []*node) bool {
 	return votersOutside > votersInside
 }
 
-// Targets returns the nodes that should store a blob when only the nodes for which usable returns true can take it.
-// Each unusable holder is replaced by a substitute, which is the next node in the blob's ranking. Nodes that are away
-// or draining are considered only if the replicas wouldn't be Durable without them.
+// Targets is like Holders, but skips the nodes for which usable returns false. Each skipped node is replaced by the
+// next node in the blob's ranking. Nodes that are away or draining are considered only if the replicas wouldn't be
+// Durable without them.
 func (l *Layout) Targets(d digest.Digest, usable func(model.Node) bool) []model.NodeID {
 	all := filter(l.storing, func(n *node) bool { return usable(n.Node) })
 	active := filter(all, func(n *node) bool { return slices.Contains(l.active, n) })

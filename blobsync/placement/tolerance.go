@@ -150,9 +150,8 @@ func canStore(zones [][]*node, replicas int, free func(*node) int64, amount int6
 	return replicas > 0 && total/int64(replicas) >= amount
 }
 
-// LimitingZone detects unbalanced zones. If spreading replicas over zones costs more than a fifth of the space that the
-// same nodes would offer without zones, it returns the name of the zone with the least capacity. Otherwise it returns
-// an empty string.
+// LimitingZone detects unbalanced zones. It returns the name of the zone with the least capacity if spreading replicas
+// over zones reduces the cluster's usable space by more than a fifth. Otherwise it returns an empty string.
 func (l *Layout) LimitingZone() string {
 	capacity := func(n *node) int64 { return min(n.Capacity, maxNodeBytes) }
 	zones := l.byZone(l.active)

@@ -38,7 +38,7 @@ type Cache struct {
 type cachedBlob struct {
 	size     int64
 	used     time.Time // when the blob was last read
-	recorded time.Time // the last-use time that the marker file has
+	recorded time.Time // the last-use time stored in the marker file
 }
 
 // load reads the markers in cached/, and removes those of blobs that no longer exist.
@@ -72,8 +72,8 @@ func (c *Cache) Add(d digest.Digest, size int64) error {
 // Expect marks a blob as cached before it is stored, so that it doesn't count as a replica even for a moment. If
 // storing the blob then fails, call Keep to remove the marker.
 //
-// Expect does nothing if the blob already exists, because a push may have counted that file as a replica. It fails if
-// the marker file can't be created.
+// Expect does nothing if the blob already exists, because a push may have counted that file as a replica. Expect fails
+// if the marker file can't be created.
 func (c *Cache) Expect(d digest.Digest, size int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,8 +139,8 @@ func (c *Cache) Use(d digest.Digest) {
 	b.recorded = b.used
 }
 
-// Keep protects a blob from eviction by durably removing its marker, and fails if the disk refuses that. Success
-// doesn't prove that the blob exists, because it may have been evicted just before the call.
+// Keep protects a blob from eviction by durably removing its marker file from cached/. Keep fails if the removal or its
+// fsync fails. Success doesn't prove that the blob exists, because it may have been evicted just before the call.
 func (c *Cache) Keep(d digest.Digest) error {
 	if !c.Has(d) {
 		return nil
@@ -178,7 +178,7 @@ func (c *Cache) forget(d digest.Digest) {
 }
 
 // evict deletes the least recently used blobs for as long as lacks reports a shortage of space. Sorting many blobs is
-// slow, so it frees an extra sixteenth of the cache to put off the next eviction.
+// slow, so evict frees an extra sixteenth of the cache to put off the next eviction.
 func (c *Cache) evict(lacks func(n int64) bool) {
 	total := c.bytes.Load()
 	if total == 0 || !lacks(0) {

@@ -70,7 +70,8 @@ type pieceChecksums struct {
 	// file, pieces may be loaded from the disk again, and the disk may return damaged data.
 	suspect []atomic.Bool
 
-	// stored is true if the checksums were loaded from checksums/, so that this process hasn't hashed the file itself.
+	// stored is true if the checksums were loaded from checksums/, which means that this process hasn't hashed the file
+	// itself.
 	stored bool
 }
 
@@ -145,7 +146,7 @@ func (s *verifier) readSmall(d digest.Digest) *File {
 // Part returns a reader for between 1 and n bytes starting at offset, and the number of bytes that it will yield. The
 // caller must drain the reader before calling Part again.
 //
-// Part returns io.EOF at the end of the blob. If the file is damaged, it quarantines the file and returns a
+// Part returns io.EOF at the end of the blob. If the file is damaged, Part quarantines the file and returns a
 // *DamagedError.
 func (f *File) Part(offset, n int64) (io.Reader, int64, error) {
 	leftInPiece := pieceSize - offset%pieceSize

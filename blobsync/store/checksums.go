@@ -21,8 +21,8 @@ import (
 // is really damaged.
 
 const (
-	// defaultLargeSize is the size in bytes from which a blob's checksums are stored. Hashing a smaller blob again takes
-	// less than 0.1 seconds.
+	// defaultLargeSize is the minimum size in bytes of a blob whose checksums are stored. Hashing a smaller blob again
+	// takes less than 0.1 seconds.
 	defaultLargeSize = 64 << 20
 
 	// maxRecord is the most bytes that readRecord reads, which is enough for the checksums of a 5 TB blob.
@@ -103,7 +103,8 @@ func writeRecord(path string, v any) error {
 	return errors.Join(err, f.Close())
 }
 
-// readRecord decodes a file that writeRecord wrote into v. It returns false if the file is missing or damaged.
+// readRecord reads a file written by writeRecord, and decodes its content into v. It returns false if the file is
+// missing or damaged.
 func readRecord(path string, v any) bool {
 	f, err := openPath(path, os.O_RDONLY|syscall.O_NOFOLLOW)
 	if err != nil {

@@ -20,7 +20,8 @@ type appender struct {
 }
 
 // write writes p at offset, which must be the end of the file. Before the first write, and again after every
-// UploadSpace bytes, it checks that the disk accepts needed more bytes. After ErrLost, the caller must remove the file.
+// UploadSpace bytes, it checks that the disk can take the number of bytes given by needed. After ErrLost, the caller
+// must remove the file.
 func (a *appender) write(p []byte, offset, needed int64) (int, error) {
 	if a.allowance < int64(len(p)) {
 		if err := a.s.Accepts(needed); err != nil {
@@ -46,8 +47,8 @@ func (a *appender) write(p []byte, offset, needed int64) (int, error) {
 	return n, nil
 }
 
-// wait waits for the background writes to the file. If one has failed, it returns ErrLost, and the caller must remove
-// the file.
+// wait waits for the background writes to the file. If any write has failed, wait returns ErrLost, and the caller must
+// remove the file.
 func (a *appender) wait() error {
 	if a.writer == nil {
 		return nil
@@ -63,9 +64,9 @@ func (a *appender) wait() error {
 // Commit checks that the upload's content has the digest d, and turns the upload into a blob. Repeating a Commit with
 // the same digest succeeds. The caller must hold the upload's Lock, and should call Linked afterwards.
 //
-// Commit returns ErrDigestMismatch if the digest is wrong, in which case the client can continue the upload. It returns
-// ErrUploadUnknown if the upload was removed, ErrLost if the disk lost the data, and disk.ErrNoSpace if the disk is
-// full.
+// Commit returns ErrDigestMismatch if the digest is wrong, in which case the client can continue the upload. Commit
+// returns ErrUploadUnknown if the upload was removed, ErrLost if the disk lost the data, and disk.ErrNoSpace if the
+// disk is full.
 func (u *Upload) Commit(d digest.Digest) error {
 	if err := d.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrDigestMismatch, err)

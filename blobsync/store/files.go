@@ -32,7 +32,7 @@ type files struct {
 	fsync func(*os.File) error
 	cache *Cache
 
-	// verified has the checksums of recently verified files. A file that is moved loses its entry.
+	// verified caches the checksums of recently verified files. A file that is moved loses its entry.
 	verified *lru.Cache[digest.Digest, *pieceChecksums]
 
 	blobs atomic.Int64 // the number of files in blobs/
@@ -42,7 +42,7 @@ type files struct {
 	// is used concurrently.
 	Quarantined func(digest.Digest)
 
-	// largeSize is the size in bytes from which a blob's checksums are stored on disk. Only tests change it.
+	// largeSize is the minimum size in bytes of a blob whose checksums are stored on disk. Only tests change it.
 	largeSize int64
 }
 
@@ -256,12 +256,12 @@ func (s *files) Walk(ctx context.Context, fn func(d digest.Digest, size int64) e
 	return nil
 }
 
-// Folders is the number of directories that the blobs of each algorithm are spread over, by the first byte of their
-// digests.
+// Folders is the number of blob directories per digest algorithm. The first byte of a blob's digest selects its
+// directory.
 const Folders = 256
 
-// WalkFolder is like Walk, and fails in the same cases, but visits only the blobs whose digest begins with the byte
-// folder, from 0 to Folders-1.
+// WalkFolder is like Walk, and fails in the same cases, but visits only the blobs whose digest has folder as its first
+// byte. folder ranges from 0 to Folders-1.
 func (s *files) WalkFolder(ctx context.Context, folder int, fn func(d digest.Digest, size int64) error) error {
 	for _, algorithm := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
 		entries, err := os.ReadDir(s.path("blobs", string(algorithm), fmt.Sprintf("%02x", folder)))

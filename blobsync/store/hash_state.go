@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// hashStateSuffix is appended to the name of an upload's file to name the file that stores its hashState.
+	// hashStateSuffix is the extension of the file that stores an upload's hashState, next to the upload's own file.
 	hashStateSuffix = ".hash"
 
 	// hashStateInterval is how much data an upload receives between two checkpoints of its hash, in multiples of
@@ -23,8 +23,8 @@ const (
 )
 
 // hashState is a checkpoint of the hash of an upload's first Length bytes, which saves rereading them after a restart.
-// It is written only after those bytes were fsynced, and removed before they change. So after a power failure it is
-// either correct or unreadable.
+// The checkpoint is written only after those bytes were fsynced, and removed before they change. So after a power
+// failure it is either correct or unreadable.
 type hashState struct {
 	Upload    string // the name of the upload's file
 	Algorithm digest.Algorithm

@@ -14,9 +14,9 @@ import (
 	"pier/internal/disk"
 )
 
-// Partial is a blob that is being downloaded. One goroutine writes it: it calls Resume, then Write, then Finish or
-// Flush, and finally End. Any number of goroutines may read the bytes received so far, which are unverified until
-// Finish succeeds. The file stays open until Close.
+// Partial is a blob that is being downloaded. A single goroutine writes the blob by calling Resume, then Write, then
+// Finish or Flush, and finally End. Any number of goroutines may read the bytes received so far, which are unverified
+// until Finish succeeds. The file stays open until Close.
 type Partial struct {
 	appender
 	d        digest.Digest
@@ -154,7 +154,8 @@ func (p *Partial) ReadAt(b []byte, offset int64) (int, error) {
 }
 
 // WaitFor blocks until more than offset bytes have been received or the download has ended. It returns the number of
-// bytes received, and whether the download has ended. The error is the one passed to End, or that of ctx.
+// bytes received, and whether the download has ended. The error is the one passed to End, or ctx.Err() if ctx ends
+// first.
 func (p *Partial) WaitFor(ctx context.Context, offset int64) (size int64, done bool, err error) {
 	for {
 		p.mu.Lock()
@@ -176,9 +177,9 @@ func (p *Partial) WaitFor(ctx context.Context, offset int64) (size int64, done b
 	}
 }
 
-// Finish verifies the digest, and turns the download into a blob. If the digest doesn't match, it removes the file and
-// returns a *DamagedError. It returns io.ErrUnexpectedEOF if the download is incomplete, ErrLost if the disk lost the
-// data, and disk.ErrNoSpace if the disk is full.
+// Finish verifies the digest, and turns the download into a blob. If the digest doesn't match, Finish removes the file
+// and returns a *DamagedError. It returns io.ErrUnexpectedEOF if the download is incomplete, ErrLost if the disk lost
+// the data, and disk.ErrNoSpace if the disk is full.
 func (p *Partial) Finish() error {
 	if err := p.Flush(); err != nil {
 		return err
@@ -202,7 +203,7 @@ func (p *Partial) Finish() error {
 }
 
 // Flush waits for the background writes to the file. If one has failed, Flush removes the file and returns ErrLost.
-// Call it before End if you don't call Finish.
+// A caller that doesn't call Finish must call Flush before End.
 func (p *Partial) Flush() error {
 	if err := p.wait(); err != nil {
 		p.Discard()
@@ -241,7 +242,7 @@ func (p *Partial) End(err error) {
 // Close closes the file, and returns the error of os.File.Close. Call it after End, once all readers have finished.
 func (p *Partial) Close() error { return p.f.Close() }
 
-// Remove deletes the files of unfinished downloads, except those for whose digest keep returns true. If a file can't be
+// Remove deletes the files of unfinished downloads, unless keep returns true for the file's digest. If a file can't be
 // deleted, Remove continues, and returns all errors.
 func (ps *Partials) Remove(keep func(digest.Digest) bool) error {
 	blobs, err := ps.s.list("fetches")

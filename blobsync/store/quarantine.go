@@ -47,7 +47,7 @@ func (q Quarantine) hashFromDisk(path string, algorithm digest.Algorithm) (*hash
 	return hashAll(algorithm, f)
 }
 
-// Discard moves the quarantined files to removed/, except those for whose digest keep returns true. If a file can't be
+// Discard moves the quarantined files to removed/, unless keep returns true for the file's digest. If a file can't be
 // moved, Discard continues, and returns all errors.
 func (q Quarantine) Discard(keep func(digest.Digest) bool) error {
 	blobs, err := q.s.list("quarantine")

@@ -9,9 +9,9 @@ import (
 	"pier/internal/disk"
 )
 
-// keepRepeatedBody checks whether the last request body alone has the digest d, and if so discards everything before it
-// in the upload's file f. After an interrupted request, containerd, regctl and Jib send the whole blob again to the
-// same upload. Each body is checked only once, because the check reads it back from the disk.
+// keepRepeatedBody handles clients that resend the whole blob to the same upload after an interrupted request, as
+// containerd, regctl and Jib do. If the last request body alone has the digest d, keepRepeatedBody discards all earlier
+// data from the upload's file f. Each body is checked only once, because the check reads it back from the disk.
 func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, err error) {
 	start := u.lastBodyStart
 	if start == 0 {

@@ -10,17 +10,17 @@ import (
 
 const scrubFile = "scrub.json"
 
-// ScrubProgress records how far a requested scrub, which verifies every blob on the disk, has come. It is stored as
-// JSON, so that the scrub can resume after a restart.
+// ScrubProgress records the progress of a manually requested scrub, which verifies every blob on the disk. The progress
+// is stored as JSON, so that the scrub can resume after a restart.
 type ScrubProgress struct {
 	Running bool
-	Next    int       // the number of the directory to read next, as WalkFolder takes it
+	Next    int       // the number of the directory to read next, as passed to WalkFolder
 	Failed  bool      // whether this scrub has failed to check or repair something
 	Checked time.Time // when the last scrub without failures ended
 }
 
 // ScrubProgress returns the progress that SaveScrubProgress has stored, or the zero value if the file can't be read. If
-// the file is damaged, the result restarts the scrub from the beginning.
+// the file is damaged, ScrubProgress returns a value that makes the scrub start over.
 func (s *Store) ScrubProgress() ScrubProgress {
 	data, err := os.ReadFile(s.path(scrubFile))
 	if err != nil {

@@ -48,7 +48,7 @@ type Config struct {
 }
 
 // Store holds the blobs on one disk. Its methods work on complete blobs, while fields such as Uploads and Quarantine
-// manage the files that aren't blobs yet, or are no longer blobs. It is safe for concurrent use.
+// manage the files that aren't blobs yet, or are no longer blobs. A Store is safe for concurrent use.
 type Store struct {
 	*syncer
 	Uploads    *Uploads
@@ -171,7 +171,8 @@ func (s *Store) Run(ctx context.Context) error {
 }
 
 // Accepts returns nil if n more bytes can be written. To make space for them, it may delete expendable files, such as
-// cached blobs. It returns disk.ErrNoSpace if they still don't fit, and a *disk.FaultError if the disk refuses writes.
+// cached blobs. Accepts returns disk.ErrNoSpace if the bytes still don't fit, and a *disk.FaultError if the disk
+// refuses writes.
 func (s *Store) Accepts(n int64) error {
 	if err := s.Space.Ensure(n); err != nil {
 		return err

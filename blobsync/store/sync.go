@@ -18,15 +18,15 @@ import (
 )
 
 // A push has to be durable only when its manifest is acknowledged. So a new blob is readable at once, and is fsynced
-// later, in a batch with all other new blobs. Until then it has a marker in unsynced/, which tells the store to verify
-// the file after a crash.
+// later, in a batch with all other new blobs. Until then, the blob has a marker in unsynced/, which tells the store to
+// verify the file after a crash.
 
 const (
 	// syncInterval is how often new blobs are fsynced if no caller needs them to be durable sooner.
 	syncInterval = time.Second
 
-	// maxUnsynced is how many blobs may wait for their fsync, and maxUnsyncedSize is how many bytes each may have. They
-	// limit how long syncAll takes, and how long startup takes after a crash.
+	// maxUnsynced is how many blobs may wait for their fsync, and maxUnsyncedSize is the maximum size of each in bytes.
+	// They limit how long syncAll takes, and how long startup takes after a crash.
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
 
@@ -153,8 +153,8 @@ func (s *syncer) startSyncs(blobs map[digest.Digest]*unsyncedFile) map[string]fu
 	return syncs
 }
 
-// finishSync acts on err, the result of the fsyncs for a blob's file. Another file may have replaced that file in the
-// meantime, and then still needs its own fsync.
+// finishSync acts on err, the result of the fsyncs for a blob's file. If the file has been replaced in the meantime,
+// the blob stays unsynced, because the replacement needs its own fsync.
 func (s *syncer) finishSync(d digest.Digest, file *unsyncedFile, err error) {
 	if errors.Is(err, ErrLost) {
 		s.cfg.Logger.Error("can't sync a new blob; moving it to quarantine", "digest", d, "err", err)
@@ -204,8 +204,8 @@ func (s *syncer) loadUnsynced() error {
 	return err
 }
 
-// commitFile turns a complete, verified file into a blob. If an intact file of that blob already exists, it removes the
-// new file instead. After ErrLost, the caller must remove the file.
+// commitFile turns a complete, verified file into a blob. If an intact file of that blob already exists, commitFile
+// removes the new file instead. After ErrLost, the caller must remove the file.
 func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	large := h.length > maxUnsyncedSize
 	if large {

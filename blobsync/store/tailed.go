@@ -10,8 +10,8 @@ import (
 	"pier/internal/disk"
 )
 
-// UploadState describes an upload to the nodes that tail it, that is, copy it while it is still growing. Nodes send it
-// to each other as JSON.
+// UploadState describes an upload to the nodes that tail it, that is, copy it while it is still growing. Nodes exchange
+// the state as JSON.
 type UploadState struct {
 	Name      string // the name that identifies the upload on all nodes
 	Algorithm digest.Algorithm
@@ -151,7 +151,8 @@ func (t *Tailed) New(upload UploadState) (*TailedFile, error) {
 	return f, nil
 }
 
-// removeOld removes the files that are left from before a restart. It ignores errors, since it runs at every startup.
+// removeOld removes the files that are left from before a restart. It ignores errors, because the next startup tries
+// again.
 func (t *Tailed) removeOld() {
 	entries, _ := os.ReadDir(t.s.path("followed"))
 	for _, entry := range entries {
@@ -217,7 +218,7 @@ func (f *TailedFile) Write(p []byte) (int, error) {
 func (f *TailedFile) Remove() { _ = f.leave(disk.Free) }
 
 // leave takes the file out of followed/ by calling move, which renames or deletes it. It returns ErrUploadUnknown if
-// that has already happened.
+// the file is already gone.
 func (f *TailedFile) leave(move func(path string) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -243,12 +244,12 @@ func (f *TailedFile) Close() error {
 	return f.f.Close()
 }
 
-// Adopt takes over the copy of a tailed upload as the beginning of this download, and reports whether it did so. It
-// also takes the file's hash, so that Resume doesn't have to read the file unless the algorithms differ. Call it before
-// Resume, and after the last Write to f.
+// Adopt uses f, this node's copy of another node's upload, as the beginning of the download, and reports whether it did
+// so. The download also takes over the file's hash, so that Resume doesn't have to read the file unless the algorithms
+// differ. Call Adopt before Resume, and after the last Write to f.
 //
-// Adopt refuses a file that is larger than the blob. It also refuses if an earlier download has left at least as many
-// bytes, or bytes that are already hashed.
+// Adopt refuses a file that is larger than the blob. It also refuses the file if the data left by an earlier download
+// is at least as long, or has already been hashed.
 func (p *Partial) Adopt(f *TailedFile) bool {
 	size := f.Size()
 	preferEarlierDownload := size <= p.Found() || p.Size() > 0

@@ -34,7 +34,7 @@ const (
 	maxCommitted = 10_000
 
 	// idleTTLWhenFull is how long an upload may be idle before it is removed to free space on a full disk. After this
-	// time, it also stops counting toward quotas.
+	// time, the upload also stops counting toward quotas.
 	idleTTLWhenFull = 10 * time.Minute
 
 	// labelHashLength is how many hex digits of the hash of an upload's label are part of its file name.
@@ -161,9 +161,8 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 	return u, nil
 }
 
-// Bytes returns the total size of the uploads in progress for whose label match returns true. It leaves out uploads
-// that have been idle for more than ten minutes: clients rarely resume those, and they are removed if the disk fills
-// up.
+// Bytes returns the total size of the uploads in progress whose label satisfies match. It leaves out uploads that have
+// been idle for more than ten minutes: clients rarely resume those, and they are removed if the disk fills up.
 func (us *Uploads) Bytes(match func(label string) bool) int64 {
 	now := time.Now()
 
@@ -239,8 +238,8 @@ func (us *Uploads) forget(u *Upload) {
 	}
 }
 
-// hashers holds the running hashes of an upload, by algorithm. If a client commits the upload with another algorithm
-// than it started with, the file is read once more to compute that hash.
+// hashers holds the running hashes of an upload, by algorithm. If a client commits the upload with a different
+// algorithm than it started with, the file is read once more to compute that hash.
 type hashers map[digest.Algorithm]*hasher
 
 // Upload is a blob that a client is sending. Its data survives a restart. Only the request that holds the upload's Lock
@@ -253,7 +252,7 @@ type Upload struct {
 
 	// Only the request that holds the Lock uses these fields.
 	hashes        hashers
-	lastBodyStart int64 // where the last request body that came without an explicit offset begins in the file
+	lastBodyStart int64 // the file position of the last request body that was sent without an offset
 
 	// mu points to Uploads.mu, and guards the fields below. Only the request that holds the Lock changes size, algorithm
 	// and digest, so that request can read them without mu.
@@ -315,8 +314,8 @@ func (u *Upload) isOpen() bool { return !u.gone && u.digest == "" }
 
 func (u *Upload) isLocked() bool { return len(u.writer) > 0 }
 
-// Lock gives the caller exclusive write access until Unlock. If another request holds the lock, Lock waits for it, and
-// returns ErrUploadBusy after the timeout, or the error of ctx if that ends first.
+// Lock gives the caller exclusive write access until Unlock. If another request holds the lock, Lock waits. It returns
+// ErrUploadBusy if the timeout expires, or ctx.Err() if ctx ends first.
 func (u *Upload) Lock(ctx context.Context, timeout time.Duration) error {
 	// Take a free lock even if ctx has ended, because the client may have sent its whole request before disconnecting.
 	select {

@@ -31,7 +31,7 @@ type verifier struct {
 }
 
 // Has reports whether a blob of size bytes is on this disk, even if it is only cached or not yet durable. If the file
-// has another size, Has verifies it, and quarantines it if it is damaged.
+// has a different size, Has verifies it, and quarantines it if it is damaged.
 func (s *verifier) Has(d digest.Digest, size int64) bool {
 	actualSize, err := s.Stat(d)
 	if err != nil {
@@ -159,8 +159,8 @@ func (s *verifier) openFile(d digest.Digest) (*os.File, error) {
 }
 
 // moveToQuarantine quarantines a damaged file, and returns a *DamagedError, which tells the caller to fetch the blob
-// again. If the move fails, it returns a different error, because a new replica couldn't be stored anyway. The file
-// stays in quarantine until Quarantine.Reread or Quarantine.Discard moves it.
+// again. If the move fails, moveToQuarantine returns a different error, because a new replica couldn't be stored
+// anyway. The file stays in quarantine until Quarantine.Reread or Quarantine.Discard moves it.
 func (s *verifier) moveToQuarantine(d digest.Digest) error {
 	if err := s.moveOut(d, "quarantine"); err != nil {
 		return fmt.Errorf("can't move a damaged file to quarantine: %w", err)
