@@ -82,7 +82,7 @@ var responses = []struct {
 	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
-		"the repository has reached its quota; delete images and let an administrator run `pier gc --now`, or " +
+		"the repository has reached its quota; delete images and have an administrator run `pier gc --now`, or " +
 			"raise the quota"},
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
@@ -128,7 +128,7 @@ var responses = []struct {
 	{disk.ErrNoSpace, 408, Unavailable, retryMuchLater,
 		"the disk of this node is full; free space or push to another node"},
 	{blobsync.ErrLost, 503, Unavailable, retrySoon,
-		"the disk of this node lost the upload; start it again, preferably at another node"},
+		"the disk of this node lost the upload; start it again, preferably on another node"},
 	{disk.ErrFaulty, 408, Unavailable, retryMuchLater,
 		"the disk of this node refuses writes; push to another node, and run `pier doctor` to see the cause"},
 	{blobsync.ErrNoHolder, 503, Unavailable, retrySoon, "no node that has this blob can be reached; try again later"},

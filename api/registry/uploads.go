@@ -241,7 +241,7 @@ func (b *rangeBody) Read(p []byte) (int, error) {
 		extra, err := io.CopyN(io.Discard, b.body, 1)
 		if extra > 0 {
 			return 0, apierr.New(400, apierr.SizeInvalid,
-				"the body is longer than its Content-Range; the upload has only the bytes of the range")
+				"the body is longer than its Content-Range; only the bytes within the range were added to the upload")
 		}
 		return 0, err
 	}

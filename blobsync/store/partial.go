@@ -51,7 +51,7 @@ func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 
 	f, found, err := openPartial(ps.s.pathIn("fetches", d), size)
 	if err != nil {
-		return nil, fmt.Errorf("begin to download %s: %w", d, disk.Wrap(err))
+		return nil, fmt.Errorf("start downloading %s: %w", d, disk.Wrap(err))
 	}
 
 	p := &Partial{
