@@ -18,7 +18,7 @@ const maxTextBytes = 64 << 20
 
 // isAttachment reports whether a manifest is attached to another manifest and can't be run as a container. Such
 // manifests are exempt from signature policies: clients need signatures and other attachments to verify an image, and
-// these aren't signed themselves.
+// attachments aren't signed themselves.
 //
 // The content has to be inspected, because names and media types prove nothing. Docker and Podman run an image even if
 // it has a subject, and Podman unpacks a layer even if it has the media type of a signature.
@@ -58,7 +58,7 @@ func (c *check) hasAttachmentTag(d digest.Digest) bool {
 }
 
 // cannotRun reports whether a manifest is certain not to be a runnable image. It caches the result, and reports false
-// once the check has used up its maxReads.
+// once the check has made maxReads reads.
 func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 	key := resultKey{manifest: d}
 	if inert, ok := c.results.Get(key); ok {
@@ -104,7 +104,8 @@ func (c *check) hasInertContent(ctx context.Context, manifest inspect.Manifest, 
 	return c.areJSON(ctx, manifest.Layers)
 }
 
-// imageConfigTypes are the media types that Docker accepts for the configuration of an image, besides its own.
+// imageConfigTypes are the media types that Docker accepts for the configuration of an image, in addition to Docker's
+// own media types.
 var imageConfigTypes = []string{
 	"application/vnd.oci.image.config.v1+json", "application/octet-stream", "application/json", "text/html", "",
 }

@@ -26,9 +26,9 @@ func (x BlobIndex) Blob(d digest.Digest) (model.Blob, error) {
 	return b, err
 }
 
-// Drop unlinks a lost blob from every repository in which no manifest references it. Where a manifest does, the link
-// stays and the returned error includes an *fsm.ReferencedError. This applies to mirrored repositories too, because a
-// node that rejoins later may bring the blob back.
+// Drop unlinks a lost blob from every repository in which no manifest references it. If a manifest still references the
+// blob, the link stays and the returned error includes an *fsm.ReferencedError. This applies to mirrored repositories
+// too, because a node that rejoins later may bring the blob back.
 func (x BlobIndex) Drop(ctx context.Context, blob model.Blob) error {
 	reasons, err := x.Why(blob.Digest)
 	errs := []error{err}

@@ -24,7 +24,7 @@ const (
 )
 
 // Blobs uploads, finds and deletes the blobs of repositories. In addition to the errors that they document, its methods
-// can return the errors of GuardedLog. It is safe for concurrent use.
+// can return the errors of GuardedLog. Blobs is safe for concurrent use.
 type Blobs struct {
 	*shared
 	open limits.Pool // limits the number of unfinished uploads on this node
@@ -36,10 +36,10 @@ func (b *Blobs) Stat(ctx context.Context, caller Caller, repo fsm.Repo, d digest
 	return lookUp(ctx, b.log, caller, func() (model.Blob, error) { return b.state.Blob(repo, d) })
 }
 
-// Confirm is like Stat, for a client that will skip its upload if the blob exists. It renews the blob's lease, so that
-// garbage collection doesn't remove the blob before the manifest arrives.
+// Confirm is like Stat, for a client that will skip its upload if the blob exists. Confirm renews the blob's lease,
+// which keeps garbage collection from removing the blob before the manifest arrives.
 //
-// It also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
+// Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
 // again, which repairs it.
 func (b *Blobs) Confirm(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
 	blob, err := b.Stat(ctx, caller, repo, d)
@@ -115,8 +115,8 @@ func (b *Blobs) Put(ctx context.Context, caller Caller, repo fsm.Repo, d digest.
 // Mount links a blob from one repository into another, so that the client doesn't have to upload it. If from is empty,
 // the blob may come from any repository.
 //
-// It returns fsm.ErrBlobUnknown if the blob can't be found or reached, in which case the client should upload it. It
-// can also return ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace or blobsync.ErrNodesFull.
+// Mount returns fsm.ErrBlobUnknown if the blob can't be found or reached, in which case the client should upload it.
+// Mount can also return ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace or blobsync.ErrNodesFull.
 func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d digest.Digest) error {
 	if err := b.CheckMajority(caller); err != nil {
 		return err

@@ -24,7 +24,7 @@ type Caller struct {
 	Request Request
 }
 
-// Permissions describes what a caller may do, and can repeat its authorization after permissions have changed.
+// Permissions describes what a caller may do, and can authorize the caller again after permissions have changed.
 type Permissions interface {
 	// Version returns the version of the permissions under which the caller was authorized to make changes, or
 	// fsm.AnyAccess. It returns an error if the caller may only read.
@@ -40,8 +40,8 @@ type Permissions interface {
 
 // Request is a client request that holds limited resources, such as memory or a connection.
 type Request interface {
-	// Yield announces a wait that may take minutes. Until stop is called, the implementation may abort the wait with
-	// cancel if other requests need the resources.
+	// Yield announces a wait that may take minutes. Until stop is called, the implementation may call cancel to abort
+	// the wait if other requests need the resources.
 	Yield(cancel context.CancelFunc) (stop func())
 }
 

@@ -36,8 +36,8 @@ type Viewer interface {
 }
 
 // Catalog answers the queries behind lists and pages. It reads this node's state without waiting for newer changes.
-// Callers of a method that takes a repository must have checked that the client may pull it. Besides the errors that
-// they name, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
+// Callers of a method that takes a repository must have checked that the client may pull it. In addition to their
+// documented errors, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
 type Catalog struct {
 	state     *fsm.State
 	inspector *inspect.Reader
@@ -58,7 +58,8 @@ func (c *Catalog) CompleteDigest(viewer Viewer, repo fsm.Repo, short fsm.ShortDi
 	return found[0], nil
 }
 
-// Lookup returns the digest of the manifest that ref names. If it doesn't exist, the error satisfies IsUnknown.
+// Lookup returns the digest of the manifest that ref names. If the manifest doesn't exist, the error satisfies
+// IsUnknown.
 func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 	if ref.Tag != "" {
 		return c.state.ResolveTag(ref.Repo, ref.Tag)
@@ -183,8 +184,8 @@ func (c *Catalog) Subject(viewer Viewer, repo fsm.Repo, d digest.Digest, manifes
 	return subject
 }
 
-// Description returns the description of a repository, which is that of the image tagged latest, or else of the newest
-// image. It returns "" if that image has no description or can't be read.
+// Description returns the description of a repository. The text comes from the image tagged latest or, if there is no
+// such tag, from the newest image. Description returns "" if that image has no description or can't be read.
 func (c *Catalog) Description(ctx context.Context, repo fsm.Repo) string {
 	if d, err := c.state.ResolveTag(repo, "latest"); err == nil {
 		return c.inspector.Description(ctx, repo, d)

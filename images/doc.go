@@ -1,7 +1,8 @@
 // Package images implements the registry's operations as plain Go calls: uploading blobs, and pushing, pulling and
-// deleting manifests. It waits for the replicas that a push needs, enforces quotas and signature policies, renews
-// leases, and repairs damaged manifests. On the leader, it also runs garbage collection and applies retention policies.
-// It knows nothing about HTTP; the packages under api translate requests into these calls.
+// deleting manifests. It waits for the replicas that a push needs, enforces quotas and signature policies, renews the
+// leases that protect content from garbage collection, and repairs damaged manifests. On the leader, it also runs
+// garbage collection and applies retention policies. It knows nothing about HTTP; the packages under api translate
+// requests into these calls.
 //
 // To follow a push, read Blobs.StartUpload, Upload.Commit and Manifests.Put. To follow a pull, read Manifests.Resolve
 // and Blobs.Open. Repositories changes tags and repositories that are already stored, Signers manages public keys, and
@@ -14,5 +15,5 @@
 //   - A manifest enters the Raft log only after enough nodes have synced its blobs to disk.
 //   - A proposed change continues even if its caller disconnects, so that its outcome is known.
 //   - Without a quorum, pulling something that this node doesn't know fails with model.ErrUnavailable, never with "not
-//     found", because it may have been pushed through another node.
+//     found", because the content may have been pushed through another node.
 package images

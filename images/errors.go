@@ -21,8 +21,8 @@ var ErrBehind = cluster.ErrBehind
 // BehindError is the concrete type of errors that match ErrBehind. It identifies the leader to forward a read to.
 type BehindError = cluster.BehindError
 
-// ElsewhereError means that this node's disk can't accept an upload, for the reason in Err, but the node Other can. The
-// content of the blob hasn't been read yet, so the request can still be forwarded.
+// ElsewhereError means that an upload should go to the node named in Other, because this node's disk can't accept it.
+// Err gives the reason. The content of the blob hasn't been read yet, so the request can still be forwarded.
 type ElsewhereError struct {
 	Other model.NodeID
 	Err   error

@@ -17,16 +17,17 @@ const (
 
 // Forecast describes what a policy would do to the tags that exist now.
 type Forecast struct {
-	// Tags counts the tags that were examined, and Deletes those of them that retention would delete.
+	// Tags counts the tags that were examined, and Deletes counts how many of them retention would delete.
 	Tags    int
 	Deletes int
-	// Checked counts the tags whose signatures were verified, and Blocks those of them that could not be pulled.
+	// Checked counts the tags whose signatures were verified, and Blocks counts how many of them the policy would block
+	// from being pulled.
 	Checked int
 	Blocks  int
 	// Incomplete reports that some tags were not examined.
 	Incomplete bool
 
-	// Decisions has up to 1,000 kept tags and 1,000 deleted tags. Only a detailed forecast fills it.
+	// Decisions lists up to 1,000 kept tags and 1,000 deleted tags. It is filled in only for a detailed forecast.
 	Decisions  []Decision
 	Unsigned   []UnsignedTag
 	Inversions []Inversion
@@ -54,9 +55,9 @@ type Inversion struct {
 	Kept    fsm.Tag
 }
 
-// Forecast works out what would happen to the repositories that the viewer may pull, if policy replaced the stored
-// policy with the same pattern. Unless detailed is set, it skips repositories without retention rules or signers. If
-// the state can't be read or ctx ends, it may return an error together with a partial result.
+// Forecast predicts what would happen if policy replaced the stored policy with the same pattern. It examines only the
+// repositories that the viewer may pull. Unless detailed is set, it skips repositories without retention rules or
+// signers. If the state can't be read or ctx ends, it may return an error together with a partial result.
 func (i *Images) Forecast(ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool) (Forecast, error) {
 	state := i.Catalog.state
 	usage, err := ReadUsage(state)

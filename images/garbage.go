@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxSweepRounds limits how often a requested sweep is repeated. While clients are pushing, every round may find
-	// layers that have just arrived.
+	// maxSweepRounds limits how many times a requested sweep is repeated. While clients are pushing, every round may
+	// find layers that have just arrived.
 	maxSweepRounds = 10
 	// maxPurgedLayers limits how many layers of a purged image are checked for other uses.
 	maxPurgedLayers = 20_000
@@ -24,15 +24,16 @@ const (
 type Collected struct {
 	Removed int   // the number of manifests, blobs and other records
 	Freed   int64 // the size of the removed blobs in bytes, counting each blob once
-	// Shared lists the layers of a purged image that remain, because other images use them. SharedInRepo lists those of
-	// them that remain in the same repository.
+	// Shared lists the layers of a purged image that remain, because other images use them. SharedInRepo lists the
+	// subset that remains in the same repository.
 	Shared       []digest.Digest
 	SharedInRepo []digest.Digest
 }
 
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
-// all repositories. It returns fsm.ErrNameUnknown, fsm.ErrHeld during a backup, and a *RequestError if an image that is
-// in use has no tag, since only the grace period protects such an image.
+// all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
+// backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
+// image.
 func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool) (Collected, error) {
 	usage, err := ReadUsage(r.state)
 	if err != nil {
@@ -55,8 +56,8 @@ func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo
 	return collected, err
 }
 
-// Purge permanently removes an image from a repository or its trash, together with the layers that no other image
-// uses. It returns the errors of fsm.Purge.
+// Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
+// Purge fails whenever the fsm.Purge command does.
 func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (Collected, error) {
 	layers, err := r.state.LayersOf(repo, d, maxPurgedLayers)
 	if err != nil {

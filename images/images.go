@@ -133,8 +133,8 @@ func (i *Images) Run(ctx context.Context) error {
 }
 
 // ApplyRetention deletes the tags that retention policies don't keep. On the leader, Run does the same once an hour.
-// It returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository are only
-// logged.
+// ApplyRetention returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository
+// are only logged.
 func (i *Images) ApplyRetention(ctx context.Context) error {
 	return i.collector.applyRetention(ctx)
 }
@@ -152,8 +152,8 @@ func (s *shared) CheckMajority(caller Caller) error {
 // leader, because most outages are shorter.
 const maxLeaderless = 10 * time.Second
 
-// waitTurn waits until the caller may propose a change. The change occupies cost bytes of the changes pool, and at
-// least changeCost, until the permit is released.
+// waitTurn waits until the caller may propose a change. Until the permit is released, the change occupies max(cost,
+// changeCost) bytes of the changes pool.
 func (s *shared) waitTurn(ctx context.Context, caller Caller, cost int64) (*limits.Permit, error) {
 	return s.changes.Acquire(ctx, caller.Source, max(cost, changeCost), nil)
 }

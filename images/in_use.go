@@ -107,7 +107,7 @@ func (l *Leases) renewInUse(ctx context.Context) error {
 	return nil
 }
 
-// addExpiring adds the manifest ref and each of its parent indexes to the set, if its lease expires soon.
+// addExpiring checks the manifest ref and its parent indexes, and adds those whose leases expire soon to the set.
 func (l *Leases) addExpiring(expiring map[fsm.Use]bool, ref Reference) error {
 	indexes, err := indexesInUse(l.state, ref)
 	if err != nil {
@@ -139,13 +139,13 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 type Usage struct {
 	// listed maps each reported tag or digest, and each parent index of such a digest, to the lists that report it.
 	listed map[Reference][]*InUseList
-	// tagged maps the digest that a reported tag points to, to the lists that report the tag.
+	// tagged maps the current target of each reported tag to the lists that report the tag.
 	tagged map[Reference][]*InUseList
 	lists  []InUseList
 }
 
 // ReadUsage reads all lists of images in use. This takes a few milliseconds per list, so reuse the result when checking
-// many images. It fails if the state can't be read or a list can't be decoded.
+// many images. ReadUsage fails if the state can't be read or a list can't be decoded.
 func ReadUsage(state *fsm.State) (Usage, error) {
 	lists, err := InUseLists(state)
 	if err != nil {
@@ -196,8 +196,8 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 	return nil
 }
 
-// Of returns the lists that report the image d as in use. A list counts if it names d, a manifest inside the index d,
-// or the given tag, which must point to d. If tag is empty, any tag that points to d counts.
+// Of returns the lists that report the image d as in use. A list counts if it names d itself, a manifest that d
+// contains, or the given tag. That tag must point to d. If tag is empty, any tag that points to d counts.
 func (u Usage) Of(repo fsm.Repo, tag fsm.Tag, d digest.Digest) []*InUseList {
 	image := Reference{Repo: repo, Digest: d}
 
@@ -216,7 +216,7 @@ func (u Usage) Of(repo fsm.Repo, tag fsm.Tag, d digest.Digest) []*InUseList {
 }
 
 // Untagged returns the manifests that are in use but not reachable from any tag, sorted by repository and digest. An
-// empty repo selects all repositories. It fails only if the state can't be read.
+// empty repo selects all repositories. Untagged fails only if the state can't be read.
 func (u Usage) Untagged(state *fsm.State, repo fsm.Repo) ([]Reference, error) {
 	var untagged []Reference
 

@@ -43,7 +43,7 @@ func (l InUseList) IsOld(now time.Time) bool {
 type InUseReport struct {
 	Name string
 	Time time.Time
-	// Images has references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
+	// Images contains references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
 	Images []string
 	// Resolve maps a reported repository name to the name in this registry, which can differ for a mirrored repository.
 	Resolve func(fsm.Repo) fsm.Repo
@@ -52,11 +52,11 @@ type InUseReport struct {
 }
 
 // Report replaces a list of images in use, and returns the new list and the entries that it skipped. It skips images
-// that the client may not pull, and invalid references, because one mistyped image must not stop the reports of a whole
-// cluster. The caller must check that the client may replace this list.
+// that the client may not pull. It also skips invalid references, because one mistyped image name must not block the
+// report of a whole cluster. The caller must check that the client may replace this list.
 //
-// It returns a *RequestError, and keeps the old list, if the new one would be empty or too large, or if there are too
-// many lists. It also returns the errors of Log.Propose.
+// Report returns a *RequestError, and keeps the old list, if the new one would be empty or too large, or if there are
+// too many lists. It also returns the errors of Log.Propose.
 func (l *Leases) Report(ctx context.Context, reported InUseReport) (InUseList, []string, error) {
 	all, err := InUseLists(l.state)
 	if err != nil {
@@ -118,7 +118,7 @@ func (l *Leases) storeList(ctx context.Context, list InUseList) error {
 	return err
 }
 
-// InUseScope returns the scope for a search of only the images in use. It fails only if the state can't be read.
+// InUseScope returns a scope that limits a search to the images in use. It fails only if the state can't be read.
 func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
 	usage, err := ReadUsage(c.state)
 	if err != nil {

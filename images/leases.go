@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// pullResolution is the precision of a manifest's last pull time. A pull this soon after the stored one is ignored.
+	// pullResolution is the precision of a manifest's last pull time. A pull within this interval of the stored time is
+	// not recorded.
 	pullResolution = time.Minute
 	// maxPulls limits how many pulls wait in memory to be reported. Further pulls are dropped.
 	maxPulls = 100_000
@@ -20,8 +21,8 @@ const (
 )
 
 // Leases records in the replicated state which content is being used, so that garbage collection and retention policies
-// keep it. Renewing a lease needs no permission, because it neither removes nor reveals anything. Leases is safe for
-// concurrent use.
+// keep it. A lease is the period during which unreferenced content is safe from garbage collection. Renewing a lease
+// needs no permission, because it neither removes nor reveals anything. Leases is safe for concurrent use.
 type Leases struct {
 	state *fsm.State
 	log   Log
@@ -31,9 +32,9 @@ type Leases struct {
 	reporting chan struct{}
 }
 
-// ReportPulls writes this node's recent pulls to the replicated state. It is called periodically by Images.Run, before
-// the admin API shows pull times, and before the node stops. It returns the errors of Log.Propose and ctx, and then
-// keeps the unreported pulls for the next call.
+// ReportPulls writes this node's recent pulls to the replicated state. Images.Run calls it periodically. It is also
+// called before the admin API shows pull times, and before the node stops. If Log.Propose fails or ctx ends,
+// ReportPulls returns the error and keeps the unreported pulls for the next call.
 func (l *Leases) ReportPulls(ctx context.Context) error {
 	select {
 	case l.reporting <- struct{}{}:
@@ -56,8 +57,8 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 }
 
 // renew postpones the garbage collection of an unreferenced blob or manifest. Call it before telling a client that the
-// content exists, because the client will then skip its upload. It proposes a command at most twice a day for the same
-// content, and only for callers that may push.
+// content exists, because the client will then skip its upload. renew proposes a command at most twice a day for the
+// same content, and only for callers that may push.
 func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
 	expiresSoon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
 	if err != nil {

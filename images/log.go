@@ -37,8 +37,8 @@ type Log interface {
 	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches ErrBehind.
 	Current(ctx context.Context) error
 
-	// CheckLevel returns the error of model.NeedsUpgrade unless every member runs a version with at least the given
-	// command level.
+	// CheckLevel returns the error of model.NeedsUpgrade unless every member runs a version of Pier that can apply
+	// commands of the given level (see fsm.LevelOf).
 	CheckLevel(ctx context.Context, level int) error
 
 	// Leading reports whether this node is the leader.
@@ -177,8 +177,8 @@ func (g *GuardedLog) current(ctx context.Context) error {
 // The state machine rejects the change if permissions have changed since the caller was authorized, so that outdated
 // permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.
 //
-// It returns the errors of Log.Propose and Permissions. It returns fsm.ErrAccessChanged if permissions keep changing
-// for ten seconds, or without retrying if the request was relayed.
+// Propose returns the errors of Log.Propose and Permissions. It gives up with fsm.ErrAccessChanged if permissions keep
+// changing for ten seconds. For a relayed request, it returns that error without retrying.
 func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
 	deadline := time.Now().Add(retryTimeout)
@@ -221,7 +221,7 @@ func lookUp[T any](ctx context.Context, log *GuardedLog, caller Caller, query fu
 }
 
 // CheckPatterns returns the error of model.NeedsUpgrade if a member still runs version 0.1.0 and would misread one of
-// the repository patterns. Call it before storing patterns that every node matches for itself.
+// the repository patterns. Call it before storing patterns that each node evaluates on its own.
 func (g *GuardedLog) CheckPatterns(ctx context.Context, patterns []string) error {
 	const levelOfInnerDoubleStar = 2
 

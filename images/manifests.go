@@ -13,13 +13,13 @@ import (
 	"pier/internal/model"
 )
 
-// bulkCost is what a command reserves in the shared.changes pool if it may touch thousands of tags or layers, as
-// deleting a manifest can. It equals a client's whole share of the pool, so each client has at most one such command in
-// the Raft queue.
+// bulkCost is how many bytes of the shared.changes pool are reserved by a command that may touch thousands of tags or
+// layers, such as a manifest deletion. The value equals a client's whole share of the pool, so each client has at most
+// one such command in the Raft queue.
 const bulkCost = fsm.MaxManifest
 
 // Manifests stores, resolves and deletes manifests and tags. In addition to the errors that they document, its methods
-// can return the errors of GuardedLog. It is safe for concurrent use.
+// can return the errors of GuardedLog. Manifests is safe for concurrent use.
 type Manifests struct {
 	*shared
 	parsing    *limits.Pool
@@ -79,7 +79,7 @@ func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (
 // Find looks up a manifest without checking signatures or recording a pull. A tag is resolved in the latest state, or
 // in the local state if there is no quorum. A digest needs a quorum only if it is missing from the local state.
 //
-// It returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and ErrBehind if this node can
+// Find returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and ErrBehind if this node can
 // reach a majority but lags behind it.
 func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
 	if ref.Tag != "" {
@@ -99,7 +99,7 @@ func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Res
 // recorded here because a client that already has the image makes no further requests. upstream is nil unless the
 // repository is mirrored.
 //
-// It returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
+// Admit returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
 // can't be read now, or ErrBehind.
 func (m *Manifests) Admit(
 	ctx context.Context, caller Caller, ref Reference, found Resolved, upstream Upstream,
@@ -165,9 +165,9 @@ func (m *Manifests) Read(ctx context.Context, caller Caller, repo fsm.Repo, d di
 	return body, err
 }
 
-// Delete moves a tag to the trash or, if ref is a digest, a manifest together with all its tags. It returns
-// fsm.ErrManifestUnknown, fsm.ErrTooManyTags, an *fsm.ReferencedError if an index still references the manifest, or
-// fsm.ErrDeletesImmutable if a tag is immutable and the caller lacks the admin permission.
+// Delete moves a tag to the trash. If ref is a digest, it moves the manifest and all its tags there instead. Delete
+// returns fsm.ErrManifestUnknown, fsm.ErrTooManyTags, an *fsm.ReferencedError if an index still references the
+// manifest, or fsm.ErrDeletesImmutable if a tag is immutable and the caller lacks the admin permission.
 func (m *Manifests) Delete(ctx context.Context, caller Caller, ref Reference) error {
 	// Check for a quorum before queueing. During an outage, each deletion would otherwise wait for the previous one to
 	// time out.

@@ -17,7 +17,8 @@ import (
 )
 
 // Proposer implements Log with Raft. It gives each command a sequence number, counted from the start of the node, so
-// that the state machine can recognize a retried command and return its original result. It is safe for concurrent use.
+// that the state machine can recognize a retried command and return its original result. A Proposer is safe for
+// concurrent use.
 type Proposer struct {
 	// Cluster and State must be set before the first call.
 	Cluster *cluster.Cluster
@@ -37,7 +38,8 @@ type Proposer struct {
 //   - For a push, it waits only for the commit, because a node that can't find a layer or manifest catches up before it
 //     responds.
 //
-// It returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be committed.
+// Propose returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be
+// committed.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if err := p.CheckLevel(ctx, fsm.LevelOf(cmd)); err != nil {
 		return nil, err
@@ -164,7 +166,7 @@ func readError(err error) error {
 }
 
 // Pause makes Propose reject new commands with model.ErrUnavailable, and waits for the commands in flight. A node calls
-// it before joining another cluster. It fails only if ctx ends first.
+// it before joining another cluster. Pause fails only if ctx ends first.
 func (p *Proposer) Pause(ctx context.Context) error {
 	return wait.Retry(ctx, 10*time.Millisecond, func() bool {
 		p.mu.Lock()

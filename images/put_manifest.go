@@ -41,8 +41,8 @@ type Push struct {
 	Body      []byte
 	// Tags lists tags to set in addition to the tag in the Reference.
 	Tags []fsm.Tag
-	// If is an optional precondition for the push. It is called with the digest that the reference currently resolves
-	// to, or with "" if the reference doesn't exist yet.
+	// If holds an optional precondition for the push. It is called with the digest that the reference currently
+	// resolves to, or with "" if the reference doesn't exist yet.
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
@@ -237,7 +237,8 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []
 	go func() { done <- m.sync.Ensure(copying, blobs) }()
 
 	// Replicating large layers takes minutes, but requests that are queued behind this one time out after
-	// limits.QueueWait. Well before that, allow this request to be canceled if they need its resources.
+	// limits.QueueWait. Well before that timeout, allow this request to be canceled if the queued requests need its
+	// resources.
 	timeToYield := time.After(limits.QueueWait / 2)
 
 	quorumCheck := time.NewTicker(quorumCheckInterval)

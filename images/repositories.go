@@ -18,15 +18,15 @@ type Mirrors interface {
 }
 
 // Repositories changes content that is already stored: it sets and deletes tags, and renames, deletes and restores
-// repositories. Besides the errors that they name, its methods return those of GuardedLog and of Mirrors. It is safe
-// for concurrent use.
+// repositories. In addition to their documented errors, its methods can return the errors of GuardedLog and Mirrors.
+// Repositories is safe for concurrent use.
 type Repositories struct {
 	*shared
 	manifests *Manifests
 	mirrors   Mirrors
 
-	// turns is separate from the queue of pushes, so that slow deletions can't stall pushes, and a client that pushes
-	// all the time still gets to change its tags.
+	// turns is the queue for these changes. It is separate from the queue of pushes, so that slow deletions can't stall
+	// pushes, and a client that pushes all the time still gets to change its tags.
 	turns limits.Pool
 }
 
@@ -34,7 +34,8 @@ type Repositories struct {
 // tags, and delays all other changes while it is applied.
 const maxBulkChanges = 2
 
-// NewRepositories returns the Repositories of a node. It is separate from New because mirrors depends on Images.
+// NewRepositories returns the Repositories of a node. It is separate from New because the implementation of Mirrors
+// itself depends on Images.
 func NewRepositories(images *Images, mirrors Mirrors) *Repositories {
 	return &Repositories{
 		shared:    images.Manifests.shared,
@@ -67,8 +68,8 @@ func (r *Repositories) stranded(repo fsm.Repo) Stranded {
 	return images
 }
 
-// Rename gives a repository a new name. It returns fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota, and
-// fsm.ErrDeletesImmutable if the repository has immutable tags and the caller is not its administrator.
+// Rename gives a repository a new name. It can fail with fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota. It
+// returns fsm.ErrDeletesImmutable if the repository has immutable tags and the caller is not its administrator.
 func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.Repo) (Stranded, error) {
 	if err := r.mirrors.CheckPush(ctx, to); err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// MaxSignatures is how many signatures of a manifest are read in each format, that of cosign 2 and that of cosign 3.
+	// MaxSignatures is how many signatures of a manifest are read in each of the two formats (cosign 2 and cosign 3).
 	MaxSignatures = 100
 	// maxReads limits how many layers one check reads, for a manifest and all its parent indexes together.
 	maxReads = 4 * MaxSignatures
@@ -47,7 +47,7 @@ type Signatures struct {
 }
 
 // resultKey identifies a cached fact about a manifest. These facts never change, so the cache needs no invalidation.
-// The fields that are set determine the question:
+// The generation field identifies one version of a signer's keys. The fields that are set determine the question:
 //   - All three: does the manifest hold a signature for the subject by the signer with this generation?
 //   - manifest and subject: does the manifest hold a signature for the subject by any key?
 //   - Only manifest: is the manifest impossible to run?

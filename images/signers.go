@@ -21,7 +21,7 @@ var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 // Signer is a named set of public keys. A signature by any of the keys counts, so that keys can be rotated.
 type Signer struct {
 	Name string
-	// Keys holds the public keys in PEM format, and Fingerprints the SHA-256 of each key.
+	// Keys holds the public keys in PEM format, and Fingerprints holds the SHA-256 of each key.
 	Keys         []string
 	Fingerprints []string
 	// Policies holds the patterns of the policies that require this signer.
@@ -31,7 +31,7 @@ type Signer struct {
 }
 
 // ParseSigner validates the name and the keys of a signer. Each element of pemKeys may hold several keys. The error is
-// a *RequestError, and never quotes the keys, which may be private by mistake.
+// a *RequestError, and never quotes the keys, in case the user has supplied a private key by mistake.
 func ParseSigner(name string, pemKeys []string) (Signer, error) {
 	if !plainName.MatchString(name) {
 		return Signer{}, refuse(Invalid, "a signer name must consist of up to 64 lower-case letters, digits and . _ -")
@@ -56,8 +56,8 @@ func newSigner(name string, keys []signature.Key) Signer {
 	return signer
 }
 
-// Signers manages the signers that policies can require. Besides the errors that they name, its methods return those
-// of GuardedLog. It is safe for concurrent use.
+// Signers manages the signers that policies can require. In addition to their documented errors, its methods can return
+// the errors of GuardedLog. Signers is safe for concurrent use.
 type Signers struct{ *shared }
 
 // List returns all signers, sorted by name. It fails only if the state can't be read.
@@ -191,8 +191,8 @@ func (s *Signers) Unknown(names []string) ([]string, error) {
 	return unknown, nil
 }
 
-// CheckPolicy returns a *RequestError if a change of a policy names an unknown signer, or demands signed tags although
-// no signer applies to its repositories.
+// CheckPolicy returns a *RequestError if a policy change names an unknown signer, or requires signed tags although no
+// signer applies to its repositories.
 func (s *Signers) CheckPolicy(change fsm.PutPolicy) error {
 	unknown, err := s.Unknown(change.Policy.Signers)
 	if err != nil {

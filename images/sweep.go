@@ -9,9 +9,10 @@ import (
 	"pier/internal/wait"
 )
 
-// collector does the periodic background work. Every node reports its pulls. The leader also advances the cluster hour,
-// by which leases expire, removes unreferenced manifests and blobs from the state, and applies retention policies. Each
-// node then deletes the files of removed blobs on its own; see package blobsync.
+// collector does the periodic background work. Every node reports its pulls. The leader also removes unreferenced
+// manifests and blobs from the state, applies retention policies, and advances the cluster hour, a replicated counter
+// that determines when leases expire. Each node then deletes the files of removed blobs on its own; see package
+// blobsync.
 type collector struct {
 	state  *fsm.State
 	log    Log

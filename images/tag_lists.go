@@ -63,8 +63,8 @@ func (c *Catalog) NewestTags(repo fsm.Repo, cursor string, n int) ([]fsm.TagInfo
 	return tags, cursor, nil
 }
 
-// FilterTags takes the first n tags by name that contain text, ignoring case, and returns them newest first. It
-// returns fsm.ErrNameUnknown if the repository doesn't exist.
+// FilterTags finds the tags that contain text, ignoring case. It keeps the first n in name order, and returns them
+// newest first. It returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) ([]fsm.TagInfo, error) {
 	text = strings.ToLower(text)
 

@@ -9,7 +9,7 @@ import (
 	"pier/fsm"
 )
 
-// TagChange asks to point tags at an image that is in a repository or in its trash.
+// TagChange is a request to point tags at an image that is in a repository or in its trash.
 type TagChange struct {
 	Repo   fsm.Repo
 	Digest digest.Digest
@@ -23,16 +23,16 @@ type TagChange struct {
 }
 
 // SetTags points tags at an image, and first restores the image if it is in the trash. The change passes the same
-// checks of signatures and free space as a push.
+// signature and free space checks as a push.
 //
-// It returns ErrTagLimit, an *UnsignedError, the errors of fsm.RestoreManifest, disk.ErrNoSpace or
-// blobsync.ErrNodesFull, and a *RequestError if this node's copy of a deleted manifest is damaged.
+// SetTags can fail with ErrTagLimit, an *UnsignedError, disk.ErrNoSpace, blobsync.ErrNodesFull, or any error of
+// fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged.
 func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagChange) (Stranded, error) {
 	if len(change.Tags) > MaxTags {
 		return nil, ErrTagLimit
 	}
 
-	// A mirrored repository may get a deleted tag back, but its upstream would undo any other move.
+	// A deleted tag may be restored in a mirrored repository, but the upstream would undo any other move.
 	if change.Replace {
 		if err := r.mirrors.CheckPush(ctx, change.Repo); err != nil {
 			return nil, err
@@ -65,9 +65,9 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 	return r.stranded(change.Repo), nil
 }
 
-// DeleteTags moves tags to the trash, and returns how many it moved. A tag that comes with a digest is skipped if it
-// points at another image by now. It returns the errors of fsm.DeleteTags; only an administrator of the repository may
-// delete immutable tags.
+// DeleteTags moves tags to the trash, and returns how many it moved. If a tag is given with a digest but now points at
+// another image, it is skipped. DeleteTags returns the errors of fsm.DeleteTags; only an administrator of the
+// repository may delete immutable tags.
 func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt) (int, error) {
 	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Permissions.MayAdmin(repo)}
 	result, err := r.submit(ctx, caller, deletion)

@@ -15,8 +15,8 @@ import (
 // maxScannedTrash limits how many entries of a repository's trash DeletedTags reads.
 const maxScannedTrash = 1000
 
-// Restore takes a deleted repository out of the trash, under the name as. It returns fsm.ErrNameUnknown,
-// fsm.ErrRepoExists or fsm.ErrQuota.
+// Restore takes a deleted repository out of the trash, and gives it the name in the "as" parameter. It returns
+// fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota.
 func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.Repo) (Stranded, error) {
 	if err := r.mirrors.CheckPush(ctx, as); err != nil {
 		return nil, err
@@ -28,8 +28,8 @@ func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.
 	return r.stranded(as), nil
 }
 
-// restoreImage restores a manifest together with all manifests below it. The state machine refuses an index until its
-// entries are back, and names the missing ones, so each index is tried again after them.
+// restoreImage restores a manifest together with all manifests below it. The state machine rejects an index whose
+// entries are missing, and its error lists them. restoreImage then restores those entries, and tries the index again.
 //
 // A push may nest indexes to any depth, so a restore must too. Manifests refer to each other by digest, and therefore
 // can't form a cycle.
@@ -80,13 +80,14 @@ func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, resto
 }
 
 // Trash returns a page of up to n deleted items, from the selected repositories that the viewer may push to. Deleted
-// repositories come first, followed by the deleted tags and images of existing repositories. It also returns the cursor
-// for the next page, which is binary, and is empty after the last page. It fails if ctx ends.
+// repositories come first, followed by the deleted tags and images of existing repositories. Trash also returns the
+// cursor for the next page, which may contain arbitrary bytes and is empty after the last page. Trash fails if ctx
+// ends.
 func (c *Catalog) Trash(
 	ctx context.Context, viewer Viewer, selected pattern.Pattern, cursor string, n int,
 ) ([]fsm.Deleted, string, error) {
-	// A cursor is the name of a repository and a position in its trash. The name is empty while the list is still at
-	// the deleted repositories.
+	// A cursor is the name of a repository and a position in its trash. The name is empty while deleted repositories
+	// are still being listed.
 	const separator = "\x00"
 	first, position, _ := strings.Cut(cursor, separator)
 	isVisible := func(repo fsm.Repo) bool { return selected.Match(string(repo)) && viewer.MayPush(repo) }

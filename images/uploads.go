@@ -44,9 +44,9 @@ const AtEnd = -1
 // StartUpload starts an upload to a repository. The content is hashed with alg as it arrives, or with SHA-256 if alg is
 // empty.
 //
-// If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can, or
-// else disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if too many uploads are open,
-// and ErrNoMajority during an outage.
+// If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can. If
+// there is no such node, it returns disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if
+// too many uploads are open, and ErrNoMajority during an outage.
 func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
 	upload, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
@@ -125,7 +125,7 @@ func (u Upload) Cancel() error { return u.file.Cancel() }
 
 // Append adds a chunk to the upload. If reading the chunk fails, the upload keeps the bytes that were read.
 //
-// It returns blobsync.ErrOffset if the chunk doesn't start where the upload ends, blobsync.ErrUploadBusy if another
+// Append returns blobsync.ErrOffset if the chunk doesn't start where the upload ends, blobsync.ErrUploadBusy if another
 // request is still writing, blobsync.ErrUploadUnknown if the upload has ended, or disk.ErrNoSpace. If a quota is
 // exceeded, it cancels the upload and returns fsm.ErrQuota.
 func (u Upload) Append(ctx context.Context, chunk Chunk) error {
@@ -155,7 +155,8 @@ func (u Upload) append(chunk Chunk) error {
 // A client that didn't receive the response can safely retry. For that reason, Commit ignores the cancellation of ctx
 // once all bytes have arrived; otherwise the retry would append the same bytes again.
 //
-// It returns the errors of Append, blobsync.ErrDigestMismatch, blobsync.ErrLost or blobsync.ErrNodesFull.
+// In addition to the errors of Append, Commit can return blobsync.ErrDigestMismatch, blobsync.ErrLost or
+// blobsync.ErrNodesFull.
 func (u Upload) Commit(ctx context.Context, caller Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)

@@ -16,8 +16,8 @@ type Reason struct {
 	InUse []*InUseList
 }
 
-// WhyTag returns the reason why a tag is kept. IsUnknown is true for the error if the tag doesn't exist, or if the
-// viewer may not see it.
+// WhyTag returns the reason why a tag is kept. If the tag doesn't exist or the viewer may not see it, WhyTag returns an
+// error that satisfies IsUnknown.
 func (c *Catalog) WhyTag(viewer Viewer, repo fsm.Repo, tag fsm.Tag) (Reason, error) {
 	if !viewer.MayPull(repo) || viewer.HidesTag(repo, tag) {
 		return Reason{}, fsm.ErrManifestUnknown

@@ -18,7 +18,8 @@ const (
 )
 
 // IsAttachmentTag reports whether a tag is named after a digest, like sha256-….sig. Clients use such tags to attach
-// signatures and other artifacts to an image. The rule itself is fsm.SubjectOfTag, since the state machine needs it.
+// signatures and other artifacts to an image. The rule is implemented in fsm.SubjectOfTag, because the state machine
+// needs it too.
 func IsAttachmentTag(tag fsm.Tag) bool {
 	_, ok := fsm.SubjectOfTag(tag)
 	return ok
@@ -42,13 +43,14 @@ var rolesBySuffix = map[string]TagRole{
 	"":      RoleReferrers,
 }
 
-// TaggedAttachment is a manifest that a tag attaches to an image.
+// TaggedAttachment is a manifest that is attached to an image through a tag such as sha256-….sig.
 type TaggedAttachment struct {
 	Role   TagRole
 	Digest digest.Digest
 }
 
-// TaggedAttachments returns the manifests that tags attach to the image d. The index of referrers comes last.
+// TaggedAttachments returns the manifests that are attached to the image d through tags. The index of referrers comes
+// last.
 func (r *Reader) TaggedAttachments(repo fsm.Repo, d digest.Digest) []TaggedAttachment {
 	var attachments, referrers []TaggedAttachment
 	for _, tag := range fsm.AttachedTags(d) {
@@ -82,13 +84,13 @@ type Attachment struct {
 	Digest digest.Digest
 }
 
-// Attachments returns up to 20 referrers of an image, followed by the artifacts under cosign's tags. The result more
+// Attachments returns up to 20 referrers of an image, followed by the artifacts under cosign's tags. The second result
 // is true if the image may have further referrers.
 func (r *Reader) Attachments(repo fsm.Repo, d digest.Digest) (attachments []Attachment, more bool) {
 	var tagged []Attachment
 	for _, found := range r.TaggedAttachments(repo, d) {
 		if found.Role == RoleReferrers {
-			// Listing the referrers decodes this whole index, so they are skipped if it is large.
+			// Listing the referrers decodes this whole index, so skip the referrers if the index is large.
 			info, err := r.state.StatManifest(repo, found.Digest)
 			more = err != nil || info.Size > MaxListed
 			continue
@@ -130,7 +132,7 @@ func PredicateType(referrer fsm.Descriptor) string {
 	return referrer.Annotations["dev.sigstore.bundle.predicateType"]
 }
 
-// IsCosignSignature reports whether a referrer is a cosign 3 signature. Those have the same artifact type as
+// IsCosignSignature reports whether a referrer is a cosign 3 signature. Such signatures have the same artifact type as
 // attestations, and differ only in their predicate type.
 func IsCosignSignature(referrer fsm.Descriptor) bool {
 	return strings.HasSuffix(PredicateType(referrer), "/cosign/sign/v1")

@@ -22,9 +22,9 @@ type Source struct {
 	Blob func(context.Context, digest.Digest) (io.ReadCloser, error)
 }
 
-// Created returns when an image was built, according to its annotation or else its configuration. An index without
-// the annotation has the time of the first entry that source can load. Created returns the zero time if the image
-// doesn't say, can't be read, or claims a time before 2000, as reproducible builds do.
+// Created returns when an image was built, according to its annotation or else its configuration. For an index without
+// the annotation, Created uses the time of the first entry that source can load. Created returns the zero time if the
+// image records no time, can't be read, or claims a time before 2000, as reproducible builds do.
 func Created(ctx context.Context, source Source, manifest fsm.Parsed) time.Time {
 	for range MaxDepth + 1 {
 		if created, ok := parseCreated(manifest.Annotations[v1.AnnotationCreated]); ok {
@@ -38,7 +38,7 @@ func Created(ctx context.Context, source Source, manifest fsm.Parsed) time.Time 
 	return time.Time{}
 }
 
-// CreatedAt applies the rule of Created to an image whose configuration is already decoded.
+// CreatedAt is like Created, but for an image whose configuration is already decoded.
 func (m Manifest) CreatedAt(config Config) time.Time {
 	if created, ok := parseCreated(m.Annotations[v1.AnnotationCreated]); ok {
 		return created

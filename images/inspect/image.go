@@ -11,8 +11,8 @@ import (
 	"pier/fsm"
 )
 
-// MaxShownManifest and MaxShownConfig are the byte limits for a view of a single image, which can afford to decode
-// more than a row of a list.
+// MaxShownManifest and MaxShownConfig are the byte limits for displaying a single image. They are higher than the
+// limits for a row in a list, because only one image has to be decoded.
 const (
 	MaxShownManifest = 256 << 10
 	MaxShownConfig   = 1 << 20
@@ -20,7 +20,7 @@ const (
 
 // Selection is the result of narrowing an image or an index down to a single manifest.
 type Selection struct {
-	// Manifest is the selected manifest. It is empty for an index that has no platform present.
+	// Manifest is the selected manifest. It is empty if the repository contains none of the index's platforms.
 	Manifest Manifest
 	// Platform is the selected platform, and Platforms lists all platforms of the index. Both are empty if the
 	// selection was not made from an index.

@@ -121,7 +121,7 @@ func (m Manifest) Type(mediaType string) string {
 	return cmp.Or(m.ArtifactType, m.Config.MediaType, mediaType)
 }
 
-// FileName returns the name that the author of an artifact has given to a layer, without any directories. It is empty
+// FileName returns the name that the author of an artifact has given to a layer, without any directories. It returns ""
 // if the layer has no usable title.
 func FileName(layer fsm.Descriptor) string {
 	title := strings.ReplaceAll(layer.Annotations[v1.AnnotationTitle], `\`, "/")

@@ -132,8 +132,9 @@ type PlatformImage struct {
 	Present bool
 }
 
-// Platforms returns each platform of an index once, in the order of the index. If the index lists several images for
-// a platform, the first one that is present stands for it. At most limit bytes of nested indexes are read.
+// Platforms returns each platform of an index once, in the order of the index. If the index lists several images for a
+// platform, Platforms picks the first image that the repository contains. At most limit bytes of nested indexes are
+// read.
 func (r *Reader) Platforms(repo fsm.Repo, index Manifest, limit int64) []PlatformImage {
 	var platforms []PlatformImage
 	positions := make(map[string]int)

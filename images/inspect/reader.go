@@ -55,7 +55,7 @@ func (r *Reader) Config(ctx context.Context, repo fsm.Repo, image Manifest, limi
 
 // readBlob returns the contents of a blob, or nil if the blob is unavailable or larger than limit bytes.
 func (r *Reader) readBlob(ctx context.Context, repo fsm.Repo, d digest.Digest, limit int64) []byte {
-	// Look only in this repository: a manifest could name a private blob of another one.
+	// Look only in this repository: a manifest could name a private blob in another repository.
 	blob, err := r.state.Blob(repo, d)
 	if err != nil || blob.Size > limit {
 		return nil

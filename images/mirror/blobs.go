@@ -29,7 +29,7 @@ const (
 	blobsAtOnce = 3
 )
 
-// Stat looks a blob up in the mirrored repository, and then at the upstream. If only the upstream has the blob, CopyIn
+// Stat looks up a blob in the mirrored repository, and then at the upstream. If only the upstream has the blob, CopyIn
 // is set in the result. Stat returns fsm.ErrBlobUnknown if neither has it, and a *remote.Error if the upstream fails.
 func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Digest) (model.Blob, error) {
 	b, err := r.m.cfg.Images.Blobs.Stat(ctx, caller, r.name, d)
@@ -71,7 +71,8 @@ func (r *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blo
 
 // Open opens a blob that Stat has returned. If only the upstream has the blob, the reader streams it while it is being
 // downloaded, and the rest of its image is fetched in the background. Open returns a *remote.Error if the upstream
-// fails, and fsm.ErrBlobUnknown if the upstream no longer has the blob. It also fails on a full quota or full disks.
+// fails, and fsm.ErrBlobUnknown if the upstream no longer has the blob. It also fails if a quota is exceeded or the
+// disks are full.
 //
 // If awaitStored isn't nil, call it before sending the last byte. It waits briefly until the blob is linked, so that a
 // finished pull no longer depends on the upstream. Also call it before breaking the connection after a failed read, so
@@ -225,8 +226,8 @@ func (r *Repository) explainDownload(d digest.Digest, err error) error {
 	return failure
 }
 
-// fetchBlob makes sure that the repository has a blob, and reports whether that took a download. If the upstream lacks
-// the blob, it returns a *remote.Error with the status 404.
+// fetchBlob makes sure that the repository has a blob, and reports whether the blob had to be downloaded. If the
+// upstream lacks the blob, it returns a *remote.Error with the status 404.
 func (r *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, downloaded bool, err error) {
 	if linked, err := r.m.cfg.State.Blob(r.name, d); err == nil {
 		return linked, false, nil

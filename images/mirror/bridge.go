@@ -22,7 +22,8 @@ import (
 // bridge connects transfer.Sync to an upstream and its mirrored repositories. It implements transfer.SyncDestination,
 // and the methods of transfer.ManifestSource that don't choose what to copy. Both sides use the local repository names.
 //
-// It fetches and stores content with the same functions as pulls do, so a sync and a pull share their downloads.
+// The bridge fetches and stores content with the same functions as pulls do, so a sync and a pull share their
+// downloads.
 type bridge struct {
 	m         *Mirror
 	upstream  *client
@@ -46,7 +47,8 @@ func (b *bridge) repository(name string) *Repository {
 	return &Repository{m: b.m, upstream: b.upstream, name: fsm.Repo(name)}
 }
 
-// Manifest downloads a manifest only if the mirrored repository lacks it, which spares the upstream's rate limit.
+// Manifest downloads a manifest only if the mirrored repository lacks it, to use as little of the upstream's rate limit
+// as possible.
 func (b *bridge) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
 	m, _, err := b.repository(repo).readManifest(ctx, digest.Digest(reference))
 	if errors.Is(err, remote.ErrNotFound) {
@@ -80,7 +82,8 @@ func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Dige
 	return b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
 }
 
-// PlanTag looks a tag up at the upstream. It vetoes a tag that was deleted locally, or whose update is being delayed.
+// PlanTag looks up a tag at the upstream. It returns transfer.ErrSkipTag for a tag that was deleted locally, or whose
+// update is being delayed.
 func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next digest.Digest, err error) {
 	r := b.repository(repo)
 	tag := fsm.Tag(name)
@@ -118,8 +121,9 @@ func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next 
 	return current, latest.Digest, nil
 }
 
-// AcceptsSparseIndexes applies the same policy as a push does. The state machine can't do that for mirrored
-// repositories, where a pull stores an index before any of its platforms.
+// AcceptsSparseIndexes reports whether the repository's policy allows indexes that lack some platforms. The state
+// machine checks this policy for a push, but can't do so for mirrored repositories, where a pull stores an index before
+// any of its platforms.
 func (b *bridge) AcceptsSparseIndexes(repo string) bool {
 	_, rules, err := b.m.cfg.State.PoliciesOf(fsm.Repo(repo))
 	return err == nil && rules.SparseIndexes

@@ -6,8 +6,8 @@ import (
 	"pier/images/remote"
 )
 
-// client is this node's access to an upstream. It is replaced whenever the upstream's settings change, and is safe for
-// concurrent use.
+// client holds what this node needs to query one upstream. It is replaced whenever the upstream's settings change, and
+// is safe for concurrent use.
 type client struct {
 	Upstream
 	registry  *remote.Client

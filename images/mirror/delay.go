@@ -20,7 +20,8 @@ import (
 )
 
 // PendingUpdate is a tag that has moved at the upstream, but keeps its old image in Pier until the upstream's delay has
-// passed. The first pull or sync run after that applies the update. The state stores it as JSON.
+// passed. The first pull or sync run after that applies the update. A PendingUpdate is stored in the replicated state
+// as JSON.
 type PendingUpdate struct {
 	Upstream string   `json:"upstream"`
 	Repo     fsm.Repo `json:"repo"`
@@ -37,8 +38,8 @@ func (u PendingUpdate) reference() string {
 // PendingUpdates keeps track of delayed tag updates in the replicated state. It is safe for concurrent use.
 type PendingUpdates struct{ m *Mirror }
 
-// documentOf returns the name of the document for a tag's pending update. The name is a hash, because a repository name
-// and a tag together can be too long.
+// documentOf returns the name of the fsm.Document that stores a tag's pending update. The name is a hash, because a
+// repository name and a tag together can be too long.
 func documentOf(repo fsm.Repo, tag fsm.Tag) string {
 	return digest.FromString(string(repo) + ":" + string(tag)).Encoded()
 }
@@ -53,9 +54,10 @@ func (p *PendingUpdates) find(repo fsm.Repo, tag fsm.Tag) (update PendingUpdate,
 	return update, true, err
 }
 
-// hold returns how much longer a tag must keep the image current, although the upstream now has the image next. It
-// records the pending update. The delay restarts whenever the upstream's tag changes, so an image that is withdrawn in
-// time never arrives. New tags and attachment tags, such as signatures, aren't delayed.
+// hold returns how much longer a tag must stay at its current image, now that the upstream's tag points at next. It
+// also records the pending update. The delay restarts whenever the upstream's tag changes, so an image that is
+// withdrawn during the delay never gets the tag in Pier. New tags and attachment tags, such as signatures, aren't
+// delayed.
 func (p *PendingUpdates) hold(
 	ctx context.Context, r *Repository, tag fsm.Tag, current, next digest.Digest,
 ) (time.Duration, error) {

@@ -23,7 +23,7 @@ type blobRequest struct {
 	Background bool          `json:"background,omitempty"` // This is set if no client is waiting for the blob.
 }
 
-// delegate lets another node store a blob that doesn't fit on this node's disk. When it returns nil, the local state
+// delegate asks another node to store a blob that doesn't fit on this node's disk. When it returns nil, the local state
 // has the blob. It returns disk.ErrNoSpace if no other node answers.
 func (r *Repository) delegate(ctx context.Context, b model.Blob) error {
 	_, err := share(ctx, &r.m.tasks, r.key("delegate", b.Digest), func(ctx context.Context) (any, error) {

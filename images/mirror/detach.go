@@ -23,7 +23,7 @@ func (all Upstreams) without(name string) Upstreams {
 	return slices.DeleteFunc(slices.Clone(all), func(u Upstream) bool { return u.Name == name })
 }
 
-// With returns the upstreams after u has been added or replaced.
+// With returns a copy of the list that contains u, in place of any upstream with the same name.
 func (all Upstreams) With(u Upstream) Upstreams {
 	next := append(all.without(u.Name), u)
 	slices.SortFunc(next, func(a, b Upstream) int { return strings.Compare(a.Name, b.Name) })
@@ -51,8 +51,8 @@ func (m *Mirror) checkTransition(changed Upstream, next Upstreams, remedy string
 	})
 }
 
-// checkDetach guards every change that turns a mirrored repository into an ordinary one. It returns a
-// *model.SettingError that ends with the remedy if a tag can only be pulled with the upstream's help.
+// checkDetach guards every change that turns a mirrored repository into an ordinary one. If a tag can't be pulled
+// without the upstream, checkDetach returns a *model.SettingError whose message ends with remedy.
 func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
 	tagged, _, err := m.cfg.State.IncompleteImages(name, maxExamples)
 	if err != nil || len(tagged) == 0 {

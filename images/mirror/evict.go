@@ -94,8 +94,8 @@ func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 var errNothingToEvict = errors.New(
 	"the remaining layers belong to a scheduled sync, or their upstream is down or no longer has them")
 
-// keepFree frees space if this disk would be low on it after size more bytes. It first removes this node's files of
-// deleted blobs, and evicts layers only if the cluster as a whole is out of space.
+// keepFree frees space if storing size more bytes would leave this disk low on space. It first removes this node's
+// files of deleted blobs, and evicts layers only if the cluster as a whole is out of space.
 func (e *evictor) keepFree(ctx context.Context, size int64) error {
 	release, err := acquire(ctx, e.lock)
 	if err != nil {
@@ -118,7 +118,8 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 		return err
 	}
 
-	// While other nodes have space, the cache is only given up if that gets this disk above its reserve.
+	// While other nodes have space, evict cached layers only if doing so raises this disk's free space above its
+	// reserve.
 	var least int64
 	if size > 0 || extent == quorumShortage {
 		least = size + usage.Reserve - usage.Free
@@ -131,7 +132,7 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 }
 
 // evictUntilSpare evicts layers until this disk has the given number of spare bytes. usage is the disk's current usage.
-// Nothing is evicted if that would free fewer than least bytes.
+// The parameter least is the smallest number of bytes worth freeing: if fewer can be freed, nothing is evicted.
 func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, least int64) error {
 	upstreams := slices.Collect(maps.Values(e.m.settings().clients))
 
@@ -225,7 +226,7 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 // evictOldest evicts the least recently pulled candidates until it has freed the given number of bytes. It skips the
 // images of upstreams that turn out to be down.
 func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error {
-	// Pulls that were reported together have the same time, so the time of storing breaks ties.
+	// Pulls that were reported together have the same time, so ties are broken by when the images were stored.
 	slices.SortStableFunc(candidates, func(a, b candidate) int {
 		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))
 	})

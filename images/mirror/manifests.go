@@ -152,7 +152,8 @@ func (r *Repository) newestCompleteImage(tag fsm.Tag) (digest.Digest, error) {
 	return "", nil
 }
 
-// tagMove asks to move a tag, on condition that the tag still points at the digest from. The zero value moves no tag.
+// tagMove is a conditional request to move a tag: the tag must still point at the digest in the from field. The zero
+// value moves no tag.
 type tagMove struct {
 	tag  fsm.Tag
 	from digest.Digest // If this is empty, the tag must not exist yet.

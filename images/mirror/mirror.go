@@ -205,7 +205,7 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 		return m.checkReserved(name)
 	}
 
-	// An upstream without a prefix covers every name, so it gives up the names that it says it doesn't have.
+	// An upstream without a prefix covers every name, so allow pushes to the names that don't exist at the upstream.
 	if !r.exists && r.upstream.As == "" {
 		if _, err := r.remoteTags(ctx); errors.Is(err, remote.ErrNotFound) {
 			return nil

@@ -20,7 +20,7 @@ const minBareLimit = 1 << 20
 // namePrefix is the type of the setting "as". Users write the empty prefix as a slash.
 type namePrefix string
 
-// fields returns pointers to the settings of an upstream, by the names that users know.
+// fields returns pointers to the settings of an upstream, keyed by their user-facing names.
 func (u *Upstream) fields() map[string]any {
 	return map[string]any{
 		"url":      &u.URL,
@@ -41,7 +41,7 @@ func (u *Upstream) fields() map[string]any {
 }
 
 // Settings returns the settings in the form that WithSettings accepts. It leaves out the password, and settings that
-// are empty or have no effect. Equal values have equal texts: both 60m and 1h come back as 1h.
+// are empty or have no effect. Values are normalized: both 60m and 1h come back as 1h.
 func (u Upstream) Settings() map[string]string {
 	settings := map[string]string{}
 	for name, field := range u.fields() {
@@ -64,9 +64,9 @@ func (u Upstream) Settings() map[string]string {
 	return settings
 }
 
-// WithSettings parses changes to the settings, and returns the changed upstream. A setting that isn't in the map stays,
-// and an empty one gets its default. The defaults depend on typedName, the name as the user wrote it, which may have a
-// scheme. An empty password keeps the stored one.
+// WithSettings parses changes to the settings, and returns the changed upstream. A setting that isn't in the map keeps
+// its value, and an empty string resets a setting to its default. The defaults depend on typedName, the name as the
+// user wrote it, which may have a scheme. An empty password keeps the stored one.
 //
 // The error is a *model.SettingError. Upstreams.Admit checks whether the resulting settings fit together.
 func (u Upstream) WithSettings(typedName string, changes map[string]string, password string) (Upstream, error) {

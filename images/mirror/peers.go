@@ -106,7 +106,7 @@ func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest)
 	return result, err == nil
 }
 
-// post sends in as JSON to another node, and decodes the response into out.
+// post encodes the value in as JSON, sends it to another node, and decodes the response into out.
 func (m *Mirror) post(ctx context.Context, to model.NodeID, path string, timeout time.Duration, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

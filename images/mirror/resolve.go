@@ -128,8 +128,8 @@ func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) re
 		return unchanged
 	}
 
-	// With a delay, even a HEAD request must store a new tag. Otherwise its next image would count as its first, and
-	// wouldn't be delayed.
+	// If updates are delayed, even a HEAD request must store a new tag. Otherwise the tag would still look new after
+	// its next move at the upstream, and that move wouldn't be delayed.
 	move := tagMove{tag: tag, from: current}
 	mustStore := fetch || (r.upstream.Delay > 0 && move.addsTag())
 
@@ -157,7 +157,8 @@ type tagCheck struct {
 func (r *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
 	key := r.key("check", ref)
 
-	// If a sync run or another node has moved the tag since then, the cached response must not move it back.
+	// If a sync run or another node has moved the tag since the response was cached, the response must not move it
+	// back.
 	earlier, ttl, ok := cached[tagCheck](r.upstream.responses, key)
 	if ok && (current == earlier.local || current == earlier.Digest) {
 		earlier.TTL = ttl

@@ -74,7 +74,7 @@ func cached[T any](c *responseCache, key string) (value T, ttl time.Duration, ok
 }
 
 // ttlFor returns how long to cache the result of a request that ended with err, which may be nil. An outage isn't
-// cached, because the backoff already keeps further requests from the upstream.
+// cached, because the backoff already prevents further requests to the upstream.
 func (c *client) ttlFor(err error) time.Duration {
 	failure, fromUpstream := errors.AsType[*remote.Error](err)
 

@@ -27,8 +27,8 @@ func (m *Mirror) latest(ctx context.Context, caller images.Caller, name string) 
 	return Upstream{}, ErrUnknown
 }
 
-// Complete validates an upstream, sets its Network, and adds a scheme to its URL if that has none; see remote.Locate.
-// Call it for a new upstream, and whenever the URL changes. It fails with a *model.SettingError.
+// Complete validates an upstream, sets its Network, and adds a scheme to its URL if the scheme is missing; see
+// remote.Locate. Call it for a new upstream, and whenever the URL changes. Any error is a *model.SettingError.
 func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 	u.URL = strings.TrimRight(u.URL, "/")
 	if err := u.Check(); err != nil {
@@ -66,7 +66,7 @@ func (m *Mirror) Prepare(ctx context.Context, old, changed Upstream) (Upstream, 
 	return completed, m.Check(completed)
 }
 
-// Draft returns the same settings as an upstream that isn't stored. Testing a draft leaves the recorded health and the
+// Draft returns a copy of u that is treated as not yet stored. Testing a draft leaves the recorded health and the
 // backoff of the stored upstream alone.
 func (u Upstream) Draft() Upstream {
 	u.Generation = 0
@@ -74,7 +74,7 @@ func (u Upstream) Draft() Upstream {
 }
 
 // Test checks that an upstream responds and accepts its credentials, and returns how long that took. The settings need
-// not be stored. If they are, the result also updates the upstream's health on this node. Test fails with a
+// not be stored. If they are stored, the result also updates the upstream's health on this node. Test fails with a
 // *remote.Error.
 func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 	s := &stats{}
@@ -94,8 +94,9 @@ func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 }
 
 // Put stores an upstream that Complete has returned. If its Generation is 0, Put adds the upstream, and fails with
-// fsm.ErrDocumentExists if the name is taken. Otherwise it replaces that generation, and fails with
-// fsm.ErrDocumentChanged after a concurrent change. Put also returns the errors of Check and of images.GuardedLog.
+// fsm.ErrDocumentExists if the name is taken. Otherwise Put replaces the stored version of the settings that Generation
+// identifies, and fails with fsm.ErrDocumentChanged after a concurrent change. Put also returns the errors of Check and
+// of images.GuardedLog.
 func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) error {
 	log := m.cfg.Images.Log
 	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
@@ -130,8 +131,9 @@ func (m *Mirror) Check(u Upstream) error {
 		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
 }
 
-// Admit checks whether u can join the list, or replace the upstream with its name. It returns a *model.SettingError if
-// u is invalid or conflicts with another upstream. It needs no cluster, so `pier apply` can check a whole file with it.
+// Admit checks whether u can join the list, or replace the upstream that has the same name. It returns a
+// *model.SettingError if u is invalid or conflicts with another upstream. It needs no cluster, so `pier apply` can
+// check a whole file with it.
 func (all Upstreams) Admit(u Upstream) error {
 	if err := u.Check(); err != nil {
 		return err
@@ -159,8 +161,9 @@ func (all Upstreams) Admit(u Upstream) error {
 	return nil
 }
 
-// Collisions returns up to limit existing repositories whose names an upstream covers, but that it will never update
-// because they have other content. It fails only if this node's state can't be read.
+// Collisions returns up to limit existing repositories that conflict with an upstream. The upstream covers their names,
+// but will never update them, because their content came from elsewhere. Collisions fails only if this node's state
+// can't be read.
 func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]fsm.Repo, error) {
 	if u.Offline {
 		return nil, nil
@@ -224,7 +227,8 @@ func (m *Mirror) Remove(ctx context.Context, caller images.Caller, name string, 
 	return nil
 }
 
-// checkRemoval returns a *model.SettingError if removing an upstream could leave images behind.
+// checkRemoval returns a *model.SettingError if removing an upstream could leave some of its images missing or
+// incomplete in Pier.
 func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
 	record, err := m.Syncer.record(u)
 	if err != nil {

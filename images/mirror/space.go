@@ -12,8 +12,9 @@ import (
 	"pier/internal/model"
 )
 
-// spareBytes returns how many more bytes a disk can take before it is low on space. The result is negative if it is low
-// already. A disk is low before its node refuses pushes, so that eviction can prevent the refusal.
+// spareBytes returns how many more bytes a disk can take before it is low on space. The result is negative if the disk
+// is already low. This threshold is reached before the node starts to refuse pushes, which gives eviction time to free
+// space.
 func spareBytes(usage disk.Usage) int64 {
 	return usage.Free - usage.Reserve - max(usage.Reserve/4, blobsync.UploadMargin(usage))
 }
@@ -67,7 +68,8 @@ func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
 	return spare
 }
 
-// peerWithMostSpace returns the other storing node with the most spare bytes, or "" if no such node answers.
+// peerWithMostSpace returns the peer with the most spare bytes, among those that store blobs. It returns "" if none of
+// them answers.
 func (m *Mirror) peerWithMostSpace(ctx context.Context) model.NodeID {
 	spare := m.peerSpace(ctx)
 
@@ -80,7 +82,7 @@ func (m *Mirror) peerWithMostSpace(ctx context.Context) model.NodeID {
 	return best
 }
 
-// shortage says how much of the cluster is low on space, given that this node is.
+// shortage says how much of the rest of the cluster is affected when this node is low on space.
 type shortage int
 
 const (
@@ -88,13 +90,13 @@ const (
 	localShortage shortage = iota
 	// quorumShortage means that some nodes have space, but too few for a write quorum.
 	quorumShortage
-	// totalShortage means that no storing node that answers has space.
+	// totalShortage means that all responding nodes that store blobs are low on space.
 	totalShortage
 )
 
 // measureShortage asks the other nodes whether they have space for size more bytes. A node that doesn't answer is
-// assumed to have space, so that an outage causes no eviction. The exception is a node that has been down for so long
-// that it is marked as away, while all remaining nodes are low on space.
+// assumed to have space, so that an outage causes no eviction. However, if all remaining nodes are low on space, nodes
+// that have been down long enough to be marked as away are ignored.
 func (m *Mirror) measureShortage(ctx context.Context, size int64) shortage {
 	self, layout := m.cfg.Peers.ID(), m.cfg.Blobs.Layout()
 	if !slices.Contains(layout.Storing(), self) {

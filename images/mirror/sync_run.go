@@ -44,7 +44,8 @@ type Progress struct {
 	Bytes int64 `json:"Bytes"`
 	// Failures lists up to 100 of the failed images.
 	Failures []Failure `json:"Failures"`
-	// Collisions lists up to 100 repositories that were skipped because a pushed repository already has their name.
+	// Collisions lists up to 100 repositories that were skipped because clients have already pushed to a repository of
+	// the same name.
 	Collisions []fsm.Repo `json:"Collisions"`
 	// Error explains why the run ended early. It is empty otherwise.
 	Error string `json:"Error"`
@@ -57,8 +58,8 @@ type Failure struct {
 	Reason string `json:"Reason"`
 }
 
-// syncRun copies everything that an upstream's settings select, once. transfer.Sync does the copying; the run tells it
-// which repositories and tags exist, and tracks the progress.
+// syncRun is a single run of a scheduled sync, which copies everything that an upstream's settings select.
+// transfer.Sync does the copying; the run tells it which repositories and tags exist, and tracks the progress.
 type syncRun struct {
 	*bridge
 	stop context.CancelCauseFunc

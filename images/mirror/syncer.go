@@ -25,10 +25,12 @@ const (
 
 // SyncState describes the scheduled sync of an upstream.
 type SyncState struct {
-	// Last is the result of the latest finished sync run, and Ended is when it finished. Both are zero before the first.
+	// Last is the result of the latest finished sync run, and Ended is when it finished. Both are zero until the first
+	// run finishes.
 	Last  Progress  `json:"Last"`
 	Ended time.Time `json:"Ended"`
-	// Due is set when a run is requested or the settings change, until a run that started afterwards has finished.
+	// Due is set when a run is requested or the settings change. It stays set until a run that started afterwards has
+	// finished.
 	Due bool `json:"Due"`
 }
 
@@ -259,7 +261,7 @@ func (s *Syncer) isDue(c *client) bool {
 func (s *Syncer) runAndRecord(ctx context.Context, current *syncRun) {
 	u := current.upstream.Upstream
 
-	// Check again with the latest state, which may not have included the previous run's result yet.
+	// Catch up and check again, because the local state may not have included the previous run's result.
 	if err := s.m.cfg.Log.Current(ctx); err != nil || !s.isDue(current.upstream) {
 		return
 	}

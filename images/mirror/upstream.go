@@ -18,7 +18,8 @@ const DockerHub = remote.DockerHub
 
 // Upstream holds the settings for a registry from which Pier mirrors repositories. The state stores it as JSON.
 //
-// The repository patterns in Allow and Ahead (see pattern.Pattern) may be written with or without the prefix As.
+// The repository patterns in Allow and Ahead (see pattern.Pattern) may be written with or without the prefix in the As
+// field.
 type Upstream struct {
 	// Name is a host, such as docker.io or old.lan:5000. If a path follows, as in hq.example.org/team, only the
 	// repositories below that path are mirrored, and As replaces the path in their names.
@@ -48,8 +49,8 @@ type Upstream struct {
 	// Limit is the total size in bytes above which cached layers are evicted, or 0 for no limit.
 	Limit int64 `json:"limit,omitempty"`
 
-	// Ahead selects the repositories for the scheduled sync, which runs at the interval Every. Tags (patterns such as v*)
-	// and Platforms (such as linux/amd64) narrow the selection.
+	// Ahead selects the repositories for the scheduled sync, and Every is the interval between its runs. Tags (patterns
+	// such as v*) and Platforms (such as linux/amd64) narrow the selection.
 	Ahead     []string      `json:"ahead,omitempty"`
 	Tags      []string      `json:"tags,omitempty"`
 	Platforms []string      `json:"platforms,omitempty"`
@@ -185,8 +186,8 @@ func (u Upstream) home(repo fsm.Repo) string {
 	return u.Host() + "/" + remote.Name(u.Name).Absolute(u.remoteName(repo))
 }
 
-// selects reports whether one of the patterns matches a mirrored repository. For docker.io/library/alpine, that is true
-// of the full name, of library/alpine, and of alpine.
+// selects reports whether one of the patterns matches a mirrored repository. For example, docker.io/library/alpine is
+// matched by its full name, by library/alpine, and by alpine.
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name := u.remoteName(repo)
 

@@ -55,8 +55,8 @@ func (c *Client) StatManifest(ctx context.Context, repo, ref string) (Manifest, 
 	return m, nil
 }
 
-// GetManifest downloads a manifest by tag or by digest, without parsing it. It fails with ErrNotFound or an *Error,
-// which includes a manifest that exceeds fsm.MaxManifest or doesn't match the requested digest.
+// GetManifest downloads a manifest by tag or by digest, without parsing it. It fails with ErrNotFound or an *Error. A
+// manifest that exceeds fsm.MaxManifest or doesn't match the requested digest results in an *Error.
 func (c *Client) GetManifest(ctx context.Context, repo, ref string) (Manifest, error) {
 	var m Manifest
 	err := c.fetch(ctx, Manifests, func(ctx context.Context) error {

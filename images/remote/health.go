@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// DefaultBackoff is how long a registry gets no requests after an outage, unless it sends a Retry-After header.
+	// DefaultBackoff is how long Pier stops sending requests to a registry after an outage, unless the registry sends a
+	// Retry-After header.
 	DefaultBackoff = 30 * time.Second
 	// maxBackoff bounds the backoff that a registry can ask for.
 	maxBackoff = 6 * time.Hour

@@ -22,7 +22,8 @@ const (
 	maxPages = 2000
 	// maxReferrers bounds the number of referrers of one manifest.
 	maxReferrers = 1000
-	// maxListBytes bounds one page of tags or repositories. It is large because distribution sends all tags at once.
+	// maxListBytes bounds one page of tags or repositories. It is large because the distribution registry (registry:2)
+	// sends all tags at once.
 	maxListBytes = 8 << 20
 )
 
@@ -158,8 +159,9 @@ type ReferrerFinder struct {
 	unsupported sync.Map // set of the repositories that lack the referrers API
 }
 
-// Find returns the digests of the manifests that have the given subject. A repository without the referrers API has
-// none, and is queried only once. On failure, Find returns an *Error together with the digests received so far.
+// Find returns the digests of the manifests that have the given subject. If a repository lacks the referrers API, Find
+// returns no digests and doesn't query that repository again. On failure, Find returns an *Error together with the
+// digests received so far.
 func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
 	if _, unsupported := f.unsupported.Load(repo); unsupported {
 		return nil, nil

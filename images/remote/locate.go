@@ -11,8 +11,8 @@ import (
 	"pier/internal/egress"
 )
 
-// Locate returns cfg with its Network set, and with a scheme added to its URL if that has none. The scheme is https,
-// unless a server on a private network responds with plain HTTP.
+// Locate returns cfg with its Network set, and with a scheme added to its URL if the scheme is missing. The scheme is
+// https, unless a server on a private network responds with plain HTTP.
 //
 // Locate fails if the URL is invalid, if it leads to a link-local or cloud metadata address, or if falling back to
 // plain HTTP would send credentials to another machine. An unreachable registry is not an error.

@@ -25,7 +25,7 @@ const (
 	maxReferrers     = 4000
 )
 
-// Attached is a document that is attached to an image.
+// Attached is a parsed document, such as a scan report or an SBOM, that is attached to an image.
 type Attached struct {
 	*Report
 	// Manifest is the manifest that contains the document. Pushed and By say when it was pushed, and by which user.
@@ -87,9 +87,9 @@ func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 	return r.Summarize(ended, repo, d)
 }
 
-// Summarize returns the Summary of an image. For an index, the summaries of its present platforms follow. It looks for
-// documents among the referrers, under cosign's tags, and in BuildKit's attestation manifests. Once ctx has ended, it
-// uses only cached documents.
+// Summarize returns the Summary of an image. For an index, that summary is followed by one for each platform that the
+// repository contains. Summarize looks for documents among the referrers, under cosign's tags, and in BuildKit's
+// attestation manifests. Once ctx has ended, it uses only cached documents.
 func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) []Summary {
 	w := &walk{Reader: r, repo: repo, bytesLeft: maxManifestBytes, referrersLeft: maxReferrers}
 	summaries := []Summary{w.summarize(ctx, w.attachments(d, nil))}

@@ -48,7 +48,8 @@ func (d cycloneDX) report() (*Report, error) {
 
 	report := &Report{Format: "CycloneDX", Tool: d.tool(), Packages: packages}
 
-	// An empty list of vulnerabilities proves a clean scan only for Grype. Trivy writes one even if it hasn't scanned.
+	// An empty list of vulnerabilities proves a clean scan only for Grype. Trivy writes an empty list even if it hasn't
+	// scanned.
 	report.Scanned = len(d.Vulnerabilities) > 0 || strings.HasPrefix(report.Tool, "grype")
 
 	for _, v := range d.Vulnerabilities {

@@ -56,7 +56,7 @@ func (s source) parse(data []byte) (*Report, error) {
 	return Parse(data)
 }
 
-// NewReader returns a Reader that uses the function open to read blobs. Call Run to enable parsing in the background.
+// NewReader returns a Reader that calls open to read blobs. Call Run to enable parsing in the background.
 func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
 	return &Reader{
 		state:       state,

@@ -32,7 +32,7 @@ type Scope struct {
 	Includes func(fsm.Repo, digest.Digest) bool
 	// Untagged returns the images without a tag that should be searched too, sorted by digest.
 	Untagged func(fsm.Repo) ([]digest.Digest, error)
-	// MaySeeUntagged reports whether the client may learn the digests of those images. If it may not, they count as
+	// MaySeeUntagged reports whether the client may learn the digests of those images. If not, the images count as
 	// unreadable.
 	MaySeeUntagged func(fsm.Repo) bool
 }
@@ -61,7 +61,7 @@ type Coverage struct {
 }
 
 // Search collects one page of results from the newest scan reports and SBOMs of images. Call Repository for each
-// repository until the page is full, and then read the fields. It is not safe for concurrent use.
+// repository until the page is full, and then read the fields. A Search is not safe for concurrent use.
 type Search struct {
 	Matches  []Match
 	Coverage Coverage
@@ -74,8 +74,8 @@ type Search struct {
 	deadline time.Time
 }
 
-// NewSearch starts a page of a search for the ID of a vulnerability, or for part of a package name. A nil scope selects
-// all tagged images. The only error is ErrSearchText.
+// NewSearch returns a Search that collects one page of results for text, which is a vulnerability ID or part of a
+// package name. A nil scope selects all tagged images. The only error is ErrSearchText.
 func (r *Reader) NewSearch(text string, scope *Scope) (*Search, error) {
 	text = strings.TrimSpace(text)
 	if text == "" || len(text) > maxSearchText {
@@ -181,7 +181,7 @@ func (s *Search) searchTag(ctx context.Context, repo fsm.Repo, tag fsm.Tag) erro
 	return ctx.Err()
 }
 
-// searchImage adds the matches in one image. The argument image has the fields that all of these matches share.
+// searchImage adds the matches in one image. The image argument holds the fields that all of these matches share.
 func (s *Search) searchImage(ctx context.Context, image Match) {
 	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxArtifactLayers limits the layers that ReadArtifact looks at, and maxArtifactDocuments the documents that it
-	// returns.
+	// maxArtifactLayers limits the layers that ReadArtifact looks at, and maxArtifactDocuments limits the documents
+	// that it returns.
 	maxArtifactLayers    = 20
 	maxArtifactDocuments = 4
 )
@@ -75,7 +75,7 @@ type Artifact struct {
 	Documents []*Attached
 	// Pending reports that a layer could not be read yet.
 	Pending bool
-	// Invalid explains why a layer is malformed or too large. It is nil if no layer is.
+	// Invalid explains why a layer is malformed or too large. It is nil if there is no such layer.
 	Invalid error
 }
 

@@ -19,7 +19,7 @@ type Key struct {
 }
 
 // ParseKeys parses one or more ECDSA P-256 public keys in PEM format, and fails for any other kind of key. Its errors
-// never quote the text, which may be a private key by mistake.
+// never quote the text, in case the user has supplied a private key by mistake.
 func ParseKeys(text string) ([]Key, error) {
 	var keys []Key
 

@@ -104,7 +104,8 @@ func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob fsm.Descri
 	return p.send(ctx, r, blob)
 }
 
-// mount links a blob from the destination repository holder, and reports whether that was possible.
+// mount links a blob from holder, another destination repository that already contains it, and reports whether that was
+// possible.
 func (p *pusher) mount(ctx context.Context, r *repository, d digest.Digest, holder string) (bool, error) {
 	// Without this check, a manifest could obtain another repository's private layer just by naming its digest.
 	if err := p.checkSource(ctx, r, d); err != nil {

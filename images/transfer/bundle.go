@@ -30,7 +30,8 @@ type bundleList struct {
 	Previous *delivery `json:"previous,omitempty"`
 	// Borrowed lists the blobs that this bundle's images need, but that an earlier bundle delivered.
 	Borrowed map[digest.Digest]origin `json:"borrowed,omitempty"`
-	// Repositories and Blobs describe everything that the receiver has after this bundle, so that the next can omit it.
+	// Repositories and Blobs describe everything that the receiver has after this bundle, so that the next bundle can
+	// omit that content.
 	Repositories map[string]delivered     `json:"repositories"`
 	Blobs        map[digest.Digest]origin `json:"blobs"`
 }
@@ -191,8 +192,8 @@ func (b *bundle) holders(d digest.Digest, s Selection) []string {
 }
 
 // checkOrder returns an *OrderError if the bundle's predecessor hasn't been imported. The destination keeps no record
-// of bundles, so this looks for the predecessor's changes. Finding one is enough, since a retention policy may have
-// deleted the others.
+// of bundles, so checkOrder looks for the predecessor's changes. Finding one is enough, since a retention policy may
+// have deleted the others.
 func (b *bundle) checkOrder(ctx context.Context, to Destination, o ImportOptions) error {
 	previous := b.list.Previous
 	if previous == nil || o.AnyOrder {

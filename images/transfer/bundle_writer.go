@@ -80,7 +80,7 @@ func (w *bundleWriter) Tags(_ context.Context, repo string) ([]model.Tag, error)
 }
 
 // HasBlob reports whether this bundle or an earlier one contains a blob. It also notes that the source repository has
-// the blob, which a thorough transfer has just checked.
+// the blob, which the transfer has just checked because Options.Thorough is set.
 func (w *bundleWriter) HasBlob(_ context.Context, repo string, d digest.Digest) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

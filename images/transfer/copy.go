@@ -37,11 +37,12 @@ const (
 type ManifestStore interface {
 	// HasManifest reports whether the repository has the manifest, undamaged.
 	HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error)
-	// PushManifest stores a manifest, and points m.Tag at it unless that is empty.
+	// PushManifest stores a manifest, and points m.Tag at it if m.Tag is set.
 	PushManifest(ctx context.Context, repo string, m model.ManifestPush) error
 }
 
-// Destination receives the images of a Copy. *client.Client implements it. It must be safe for concurrent use.
+// Destination receives the images of a Copy. *client.Client implements it. A Destination must be safe for concurrent
+// use.
 //
 // If an error has a StatusCode method that returns a 4xx status other than 401, only the current image fails. Any other
 // error ends the transfer.
@@ -122,8 +123,9 @@ type strategy interface {
 	begin(ctx context.Context, r *repository) error
 	// copyTagged decides whether a tag may be set, and copies the tag's image with w.
 	copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error)
-	// addBlobs adds blobs of the manifest m to the repository. It returns the error for each blob that the source lacks,
-	// and err for any other failure. An optional blob also counts as missing if the source refuses to serve it.
+	// addBlobs adds blobs of the manifest m to the repository. The missing map holds an error for each blob that the
+	// source lacks, and err reports any other failure. An optional blob also counts as missing if the source refuses to
+	// serve it.
 	addBlobs(
 		ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
 	) (missing map[digest.Digest]error, err error)

@@ -62,7 +62,7 @@ type registryError struct{ cause *remote.Error }
 func (e registryError) Error() string { return e.cause.Upstream + ": " + e.cause.Reason }
 func (e registryError) Unwrap() error { return e.cause }
 
-// sparseError is the failure of an index that lists a manifest which the source lacks.
+// sparseError means that an index couldn't be copied, because the source lacks one of its manifests.
 type sparseError struct{ missing digest.Digest }
 
 func (e sparseError) Error() string {

@@ -35,8 +35,8 @@ type OpenOptions struct {
 	Dial egress.DialFunc
 }
 
-// IsRegistry reports whether Open treats a name as a registry. That is so if the name is a URL or begins with a host
-// and a port, and no file has that name.
+// IsRegistry reports whether Open treats a name as a registry. This is the case if the name is a URL or begins with a
+// host and a port, and no file has that name.
 func IsRegistry(name string) bool {
 	if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
 		return false

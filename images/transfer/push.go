@@ -83,7 +83,7 @@ func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChang
 	return change, err
 }
 
-// completeExisting copies whatever the destination lacks of an image whose tag it already has.
+// completeExisting copies any missing parts of an image that is already tagged in the destination.
 func (p *pusher) completeExisting(ctx context.Context, w *walk, m manifest) error {
 	m.atDest = true
 	if p.Thorough {

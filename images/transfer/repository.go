@@ -161,7 +161,7 @@ func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
 }
 
 // wantsAttachmentsOf reports whether a manifest's attachments should be copied. If the transfer is limited to some tags
-// or platforms, that is so only for the manifests that the destination has.
+// or platforms, attachments are copied only for the manifests that the destination has.
 func (r *repository) wantsAttachmentsOf(ctx context.Context, subject digest.Digest) bool {
 	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0
 	if selectsEverything || r.complete.has(subject) {

@@ -43,7 +43,7 @@ type BlobChecker interface {
 }
 
 // ManifestParser is implemented by a ManifestSource that has to limit the memory used for parsing, as a node does. The
-// transfer then leaves all parsing of the source's manifests to it.
+// transfer then uses these methods for all parsing of the source's manifests.
 type ManifestParser interface {
 	// ParseManifest does the work of fsm.ParseManifest.
 	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error)
@@ -77,7 +77,8 @@ type Image struct {
 	Digest digest.Digest `json:"digest"`
 	// Pushed is when the tag was pushed. If it is zero, the tag gets the creation time of its image.
 	Pushed time.Time `json:"pushed,omitzero"`
-	// Replaces is the tag's previous image. If the destination's tag still points there, it moves regardless of times.
+	// Replaces is the tag's previous image. If the destination's tag still points at that image, the tag is moved
+	// without comparing push times.
 	Replaces digest.Digest `json:"replaces,omitempty"`
 	// Subject is set for an untagged referrer.
 	Subject digest.Digest `json:"subject,omitempty"`

@@ -16,14 +16,15 @@ import (
 var ErrSkipTag = errors.New("skip this tag")
 
 // SyncDestination receives the images of a Sync. Unlike a Destination, it has its own access to the source, so no blobs
-// pass through the transfer. It must be safe for concurrent use.
+// pass through the transfer. A SyncDestination must be safe for concurrent use.
 //
 // An error fails only the current image. To end the whole transfer, cancel its context.
 type SyncDestination interface {
 	ManifestStore
 
-	// PlanTag returns the digest that a tag has in the destination, which is empty for a new tag, and the digest that it
-	// should get. It returns ErrSkipTag to veto the tag, and fs.ErrNotExist if the source lacks the tag.
+	// PlanTag returns a tag's current digest in the destination, and the digest that the tag should point at next. For
+	// a new tag, current is empty. PlanTag returns ErrSkipTag to leave the tag unchanged, and fs.ErrNotExist if the
+	// source lacks the tag.
 	PlanTag(ctx context.Context, repo, tag string) (current, next digest.Digest, err error)
 
 	// FetchBlobs obtains the blobs that a manifest references, and returns the digests of those that the source lacks.
@@ -33,7 +34,8 @@ type SyncDestination interface {
 		ctx context.Context, repo string, manifest digest.Digest, required, optional []fsm.Descriptor,
 	) (missing []digest.Digest, err error)
 
-	// AcceptsSparseIndexes reports whether the repository takes an index although the source lacks some of its manifests.
+	// AcceptsSparseIndexes reports whether the repository accepts an index even if the source lacks some of its
+	// manifests.
 	AcceptsSparseIndexes(repo string) bool
 }
 
@@ -47,7 +49,7 @@ type SyncOptions struct {
 	DryRun bool
 	// Concurrency is how many images are copied at a time. The default is 8.
 	Concurrency int
-	// Unlimited lifts the limit of a million tags, which protects against sources that aren't trusted.
+	// Unlimited lifts the limit of a million tags. That limit exists to protect against untrusted sources.
 	Unlimited bool
 	// OneSubject says that the referrers among the source's images all belong to one image. They then share that image's
 	// limit of 20,000 manifests, instead of each having its own.
@@ -98,8 +100,8 @@ type syncer struct{ SyncDestination }
 
 func (syncer) begin(context.Context, *repository) error { return nil }
 
-// copyTagged stores the manifest at once, and not only when its tag is set. If a rate limit interrupts the transfer,
-// the next one then doesn't have to download the manifest again.
+// copyTagged stores the manifest immediately, rather than waiting until its tag is set. That way, if a rate limit
+// interrupts the transfer, the next transfer doesn't have to download the manifest again.
 func (s syncer) copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error) {
 	current, next, err := s.PlanTag(ctx, w.destName, image.Tag)
 	if isMissing(err) {

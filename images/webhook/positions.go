@@ -54,7 +54,8 @@ type positions map[string]Position
 
 const positionsName = "positions"
 
-// readPositions returns the saved positions, and the generation of their document, which is 0 before the first save.
+// readPositions returns the saved positions, and the generation (version number) of the fsm.Document that stores them.
+// The generation is 0 before the first save.
 func readPositions(state *fsm.State) (positions, uint64, error) {
 	saved := positions{}
 

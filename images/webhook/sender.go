@@ -171,8 +171,8 @@ func (s *Sender) startDelivery(ctx context.Context, hook Webhook, from Position)
 	return &delivery{generation: hook.Generation, stop: stop}
 }
 
-// save writes the positions to the replicated state if they have changed, at most once per saveInterval. The write is
-// conditional on the document's generation, so that a deposed leader can't move the positions back.
+// save writes the positions to the replicated state if they have changed, at most once per saveInterval. The write
+// fails if another node has saved positions in the meantime, so that a deposed leader can't move the positions back.
 func (s *Sender) save(ctx context.Context) {
 	s.mu.Lock()
 	current := maps.Clone(s.current)

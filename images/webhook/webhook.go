@@ -85,8 +85,8 @@ func (w Webhook) network() egress.Network {
 
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
-// WithDefaults returns the webhook in the form in which it is stored: empty settings get their defaults, and the others
-// their canonical spelling. defaultRegistry is used if the webhook names no registry, and may be empty.
+// WithDefaults returns the webhook in the form in which it is stored: empty settings get their defaults, and the other
+// settings are normalized. defaultRegistry is used if the webhook names no registry, and may be empty.
 func (w Webhook) WithDefaults(defaultRegistry string) Webhook {
 	w.Format = cmp.Or(w.Format, FormatCloudEvents)
 

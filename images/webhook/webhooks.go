@@ -97,7 +97,7 @@ func (ws *Webhooks) Get(ctx context.Context, caller images.Caller, name string) 
 // Put adds a webhook if its Generation is 0, and otherwise updates it. A new webhook receives only future events, and
 // an updated webhook keeps its position.
 //
-// It returns a *model.SettingError for invalid settings, fsm.ErrDocumentExists if the name of a new webhook is taken,
+// Put returns a *model.SettingError for invalid settings, fsm.ErrDocumentExists if the name of a new webhook is taken,
 // and fsm.ErrDocumentChanged if the webhook was changed since it was read.
 func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook) error {
 	if err := hook.Check(); err != nil {
@@ -151,7 +151,7 @@ func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, name strin
 }
 
 // Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
-// It returns ErrUnknown if the webhook doesn't exist.
+// Pause returns ErrUnknown if the webhook doesn't exist.
 func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, name string, pause bool) error {
 	hook, err := ws.Get(ctx, caller, name)
 	if err != nil {
