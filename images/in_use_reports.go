@@ -22,8 +22,8 @@ const (
 // ErrListTooLarge is returned for a report of more images in use than one list can hold.
 var ErrListTooLarge error = &RequestError{
 	Reason: TooLarge,
-	Message: "the list is too large, so the old one stays; report each namespace or each group of hosts in a list of " +
-		"its own",
+	Message: "the list is too large, so the old list stays in effect; report each namespace or each group of hosts " +
+		"in a list of its own",
 }
 
 // CheckListName returns a *RequestError if name is not valid for a list of images in use.
@@ -73,7 +73,8 @@ func (l *Leases) Report(ctx context.Context, reported InUseReport) (InUseList, [
 
 	list, skipped := reported.toList(old)
 	if len(list.Tags) == 0 && len(list.Digests) == 0 {
-		return InUseList{}, nil, refuse(Invalid, "the list has no image that you may pull, so the old list stays")
+		return InUseList{}, nil, refuse(Invalid,
+			"the list has no image that you may pull, so the old list stays in effect")
 	}
 	return list, skipped, l.storeList(ctx, list)
 }

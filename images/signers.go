@@ -109,7 +109,7 @@ func (s *Signers) Add(ctx context.Context, caller Caller, signer Signer) (SavedS
 	}
 
 	if _, exists := findSigner(all, signer.Name); exists {
-		return SavedSigner{}, refuse(Conflict, "%s is a signer already; `pier signer set` replaces its keys", signer.Name)
+		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier signer set` replaces its keys", signer.Name)
 	}
 	if len(all) >= maxSigners {
 		return SavedSigner{}, refuse(Conflict, "there are %d signers already; remove one first", maxSigners)

@@ -103,7 +103,7 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 	case !isDir && exists(in, v1.ImageLayoutFile):
 		return nil, errTruncated
 	case !isDir:
-		return nil, errors.New("the archive is truncated, or is not a bundle, an OCI layout or from `docker save`")
+		return nil, errors.New("the archive is truncated, or is not a bundle, an OCI layout or a `docker save` archive")
 	}
 
 	if source, ok := openDistribution(dir); ok {
