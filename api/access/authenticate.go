@@ -15,7 +15,7 @@ import (
 	"pier/internal/model"
 )
 
-// authenticator works out who sent a request. It has one method for each kind of credentials, such as byPassword.
+// authenticator determines who sent a request. It has one method for each kind of credentials, such as byPassword.
 type authenticator struct {
 	Config
 	logger    *slog.Logger

@@ -21,13 +21,15 @@ var errNoSession = errors.New("the request was not authorized for this operation
 type Session struct {
 	// Request holds the request's ID and resource limits.
 	Request *request.Info
-	// Stale is set if Wait couldn't reach a quorum and fell back on the local state. It holds the reason.
+	// Stale holds the error that made Wait fall back on the local state because it couldn't reach a quorum. It is nil
+	// if that hasn't happened.
 	Stale error
 
 	control *Control
 	caller  auth.Caller
 	needs   Permission
-	// snapshot holds the permissions that authorized the request. It is nil for the operator and for relayed pushes.
+	// snapshot holds the permissions that authorized the request. It is nil for requests from the local Unix socket,
+	// and for pushes that another node has relayed.
 	snapshot *Snapshot
 	relayed  bool
 	// version is the version of the permissions that authorized the request, on this node or on the relaying node.
@@ -37,8 +39,8 @@ type Session struct {
 // Authorize authenticates a request, and returns a session if the caller has the permission p. Call it before reading
 // the request body.
 //
-// It returns an *apierr.Error, such as ErrLogin, if the request is denied, and model.ErrUnavailable if an identity
-// provider or token issuer doesn't respond.
+// Authorize returns an *apierr.Error, such as ErrLogin, if the request is denied, and model.ErrUnavailable if an
+// identity provider or token issuer doesn't respond.
 func (c *Control) Authorize(info *request.Info, r *http.Request, p Permission) (*Session, error) {
 	isMirrorRequest := p.Namespace != ""
 
@@ -58,7 +60,8 @@ func (c *Control) Authorize(info *request.Info, r *http.Request, p Permission) (
 		return s, nil
 	}
 
-	// Any caller meets the Login and Catalog needs, but clients rely on a 401 to discover the token service.
+	// Endpoints that need only Login or Catalog are open to any caller. They still send a 401 to a client without a
+	// token, because that is how clients discover the token service.
 	enforced := s.snapshot != nil && s.snapshot.Permissions.On()
 	if p.Need <= Catalog && enforced && needsToken(r, s.caller, p.Need) {
 		return nil, p.denial(s.snapshot.Permissions, s.caller)
@@ -178,11 +181,12 @@ func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 	return ok
 }
 
-// Also extends the session to a second repository. It checks that both the caller's grants and its token's scopes meet
-// need on repo. From then on, any change made through the session requires this permission as well as the original one.
+// Also extends the session to a second repository. It checks that both the caller's grants and its token's scopes allow
+// the needed access to repo. From then on, any change made through the session requires this permission as well as the
+// original one.
 //
-// It returns ErrLogin if logging in or using a token with more scopes could help, and an *apierr.Error with status 403
-// if the caller lacks the permission.
+// The error is ErrLogin if logging in or using a token with more scopes could help, and an *apierr.Error with status
+// 403 if the caller lacks the permission.
 func (s *Session) Also(need Need, repo fsm.Repo) error {
 	extra := Permission{Need: need, Repo: repo}
 	switch {
@@ -229,8 +233,9 @@ func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
 	return nil, nil
 }
 
-// HeaderVersion is the header in which a relayed request carries the version of the permissions that authorized it, or
-// the word "operator". In a response, the header means that the permissions have changed and the request had no effect.
+// HeaderVersion is the header that tells another node how a relayed request was authorized. Its value is the version of
+// the permissions that were checked, or "operator" for a request with unrestricted permissions. In a response, the
+// header means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
 // headerCaller is the header in which a relayed pull carries its caller, as a JSON-encoded relayedCaller.
@@ -245,7 +250,7 @@ type relayedCaller struct {
 }
 
 // AuthorizeRelayedPull authorizes a relayed pull again with this node's permissions, because the relaying node lags
-// behind and may have used outdated ones. The session must come from FromPeer. AuthorizeRelayedPull returns
+// behind and may have used outdated permissions. The session must come from FromPeer. AuthorizeRelayedPull returns
 // fsm.ErrAccessChanged if the caller may no longer pull the repository.
 func (s *Session) AuthorizeRelayedPull(r *http.Request, repo fsm.Repo) error {
 	if s.IsOperator() {
@@ -298,7 +303,7 @@ func (c *Control) FromPeer(info *request.Info, r *http.Request) (*Session, error
 }
 
 // Relay prepares the headers of a request that is about to be relayed to another node. It removes the client's
-// credentials, and states instead how this node authorized the request.
+// credentials, and adds headers that say how this node authorized the request.
 func (s *Session) Relay(h http.Header) {
 	h.Del("Authorization")
 	h.Del(headerCaller)
@@ -315,8 +320,8 @@ func (s *Session) Relay(h http.Header) {
 	}
 }
 
-// SetOperator gives a request to another node the operator's unrestricted permissions. Use it for requests that this
-// node sends on its own behalf, rather than for a client.
+// SetOperator sets the header that gives a node-to-node request every permission, as if it came from the local Unix
+// socket. Use SetOperator for requests that this node sends on its own behalf, rather than for a client.
 func SetOperator(h http.Header) { h.Set(HeaderVersion, string(auth.KindOperator)) }
 
 // MayMonitor reports whether the caller has the monitor permission, which is needed to run the checks of `pier doctor`.

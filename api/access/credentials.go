@@ -53,8 +53,8 @@ var placeholderNames = []string{
 }
 
 // accountOf returns the name of the account that a client is logging in to. If name is a placeholder, the account is
-// derived from the token in the password field. For a CI job's ID token the result is then empty, because the trust
-// rules determine the robot.
+// derived from the token in the password field. If that token is a CI job's ID token, accountOf returns an empty
+// string, because the trust rules determine the robot.
 func (a *authenticator) accountOf(snap *Snapshot, name, password string) string {
 	if !slices.Contains(placeholderNames, name) {
 		return name
@@ -77,9 +77,9 @@ func (a *authenticator) accountOf(snap *Snapshot, name, password string) string 
 	return name
 }
 
-// tokenForm returns the normalized form of a POST to the token service. It accommodates clients that omit the grant
-// type, put the scope in the query string, or send the password in the Authorization header. It ignores secrets in the
-// query string, because proxies log them.
+// tokenForm normalizes the form values of a POST request to the token service, and returns them. It accommodates
+// clients that omit the grant type, put the scope in the query string, or send the password in the Authorization
+// header. It ignores secrets in the query string, because proxies log them.
 func tokenForm(r *http.Request) url.Values {
 	form := r.PostForm
 	form["scope"] = r.Form["scope"]

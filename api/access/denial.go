@@ -75,9 +75,9 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 		caller.Name, p.right(), p.Repo, caller.Name, missing, p.Repo)
 }
 
-// Challenge adds a WWW-Authenticate challenge to a 401 error, which tells the client how to log in or get a token for
-// p. The token service itself passes the zero Permission. If the registry has no user yet, the error's message is
-// replaced with NoUser. Other errors are returned unchanged.
+// Challenge adds a WWW-Authenticate challenge to a 401 error. The challenge tells the client how to log in, or how to
+// get a token that covers p. The token service itself passes the zero Permission. If the registry has no user yet, the
+// error's message is replaced with NoUser. Other errors are returned unchanged.
 func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	err = c.challenge(r, err, p)
 
@@ -95,8 +95,9 @@ func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	response := apierr.New(401, apierr.Unauthorized, NoUser)
 	response.Challenge = denied.Challenge
 
-	// Clients hide the message of a 401 that has no challenge, but they do print errors from the token service. So send
-	// them there even over plain HTTP, as long as the registry has no credentials that they could expose.
+	// Clients hide the message of a 401 that has no challenge, but they do print errors from the token service. So
+	// point clients to the token service even over plain HTTP, as long as the registry has no accounts whose
+	// credentials could be exposed.
 	isTokenService := p == Permission{}
 	if snap.empty && response.Challenge == "" && !isTokenService {
 		response.Challenge = c.bearerChallenge(r, p)

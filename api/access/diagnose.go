@@ -14,9 +14,9 @@ import (
 	"pier/fsm"
 )
 
-// Lookup returns the caller that a login with the given name would yield, without checking any credentials. The name
-// may belong to a stored user or robot, or to a user in an LDAP directory. Lookup returns false if nobody can log in
-// with the name, and model.ErrUnavailable if a directory doesn't respond.
+// Lookup returns the identity that someone would have after logging in with the given name. It doesn't check any
+// credentials. The name may belong to a stored user or robot, or to a user in an LDAP directory. Lookup returns false
+// if nobody can log in with the name, and model.ErrUnavailable if a directory doesn't respond.
 func (c *Control) Lookup(ctx context.Context, snap *Snapshot, name string) (auth.Caller, bool, error) {
 	principal, hasRecord := snap.Permissions.Find(name)
 	recorded, active := snap.Permissions.Active(name, c.Now())

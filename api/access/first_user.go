@@ -16,8 +16,9 @@ import (
 	"pier/internal/wait"
 )
 
-// FirstUser creates the initial administrator from the admin-user and admin-password-file settings, unless the cluster
-// has ever had a user. It is safe to configure this on every node, because only one of them will add the user.
+// FirstUser creates the initial administrator from the admin-user and admin-password-file settings, but only if the
+// cluster has never had a user. It is safe to use these settings on every node, because only one node will add the
+// user.
 type FirstUser struct {
 	Name         string
 	PasswordFile string

@@ -22,8 +22,8 @@ type Namespaces interface {
 	Resolve(ns string, name fsm.Repo) (fsm.Repo, bool)
 }
 
-// withoutLogin returns the caller to fall back on when the login of a mirror request has failed. This is the owner of
-// the client certificate if there is a valid one, and otherwise the anonymous caller.
+// withoutLogin returns the caller to fall back on when the login of a mirror request has failed. It returns the owner
+// of the client certificate if the request has a valid certificate, and otherwise the anonymous caller.
 func (a *authenticator) withoutLogin(info *request.Info, r *http.Request, snap *Snapshot) auth.Caller {
 	if a.hasClientCert(r) {
 		if caller, err := a.byCertificate(info, r, snap); err == nil {
@@ -34,7 +34,7 @@ func (a *authenticator) withoutLogin(info *request.Info, r *http.Request, snap *
 	return auth.AnonymousCaller()
 }
 
-// authorizeAtMirror is like authorize, but ignores a failed login if the request is allowed without it.
+// authorizeAtMirror is like authorize, but ignores a failed login if the request is allowed without logging in.
 func (c *Control) authorizeAtMirror(info *request.Info, r *http.Request, p Permission) (*Session, error) {
 	info.Mirror = true
 
@@ -109,7 +109,8 @@ func (c *Control) resolveScopes(ns string, scopes []auth.Scope) []auth.Scope {
 }
 
 // tokenCallerWithoutLogin returns the caller to fall back on when a mirror client's login to the token service has
-// failed. If that caller has access to none of the requested repositories, it returns loginErr instead.
+// failed. If that caller can't access any of the requested repositories, tokenCallerWithoutLogin returns loginErr
+// instead.
 func (c *Control) tokenCallerWithoutLogin(
 	info *request.Info, r *http.Request, scopeParams []string, loginErr error,
 ) (auth.Caller, error) {

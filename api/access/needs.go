@@ -9,7 +9,7 @@ import (
 type Need int
 
 // The order of these constants matters: only a session with Push or a later need may change the replicated state. The
-// pattern ** stands for all repositories.
+// pattern ** stands for all repositories, and the operator is whoever connects through the node's local Unix socket.
 const (
 	// Login requires credentials or an anonymous token. The 401 response tells clients how to log in.
 	Login Need = iota + 1

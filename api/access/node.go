@@ -21,7 +21,7 @@ type Node struct {
 	Logger *slog.Logger
 }
 
-// Get sends a GET request with operator permissions to another node, and returns up to limit bytes of the response
+// Get sends a GET request with unrestricted permissions to another node, and returns up to limit bytes of the response
 // body. It returns an error if the node is unreachable, or responds with any status other than 200.
 func (n Node) Get(ctx context.Context, id model.NodeID, path string, limit int64) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+string(id)+path, nil)

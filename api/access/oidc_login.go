@@ -74,7 +74,8 @@ func (a *authenticator) userFromClaims(
 		return auth.Caller{}, err
 	}
 
-	// Personal tokens are stored under the user's name in Pier, which may differ from the name at the provider.
+	// Personal tokens are stored under the user's name in Pier, which may differ from the name that the identity
+	// provider reports.
 	external.Name = user.Name
 	a.bindings.updateTokens(ctx, snap, external)
 

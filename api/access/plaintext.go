@@ -17,9 +17,9 @@ var errPlaintext error = apierr.New(426, apierr.Denied,
 // isExposed reports whether others on the network could read a password sent with this request. It always returns false
 // if RequireHTTPS is off.
 //
-// Plain HTTP is safe only for clients on this machine, which are recognized by requesting localhost or a loopback
-// address. The client's own address is no guide, because it may belong to a proxy on this machine, or to the gateway of
-// a container's published port.
+// Plain HTTP is safe only for clients on this machine. A client counts as local if its request is addressed to
+// localhost or a loopback address. The connection's source address can't be used for this, because it may belong to a
+// proxy on this machine, or to the gateway of a container's published port.
 func (n Network) isExposed(r *http.Request) bool {
 	if !n.RequireHTTPS {
 		return false

@@ -31,8 +31,9 @@ func (n Network) origin(r *http.Request) string {
 	return scheme + "://" + host
 }
 
-// ClaimedOrigin returns the registry's base URL in the form scheme://host, believing the forwarding headers even of
-// untrusted proxies. A client can forge those headers, so use the result only in an uncached response to that client.
+// ClaimedOrigin returns the registry's base URL in the form scheme://host, based on the forwarding headers even if they
+// don't come from a trusted proxy. A client can forge those headers, so use the result only in an uncached response to
+// that client.
 func (n Network) ClaimedOrigin(r *http.Request) string {
 	if n.PublicURL != "" {
 		return n.origin(r)

@@ -14,7 +14,7 @@ import (
 // It begins with the first name greater than after, and stops when visit returns false. It reads only names that a
 // grant can match, so hidden repositories cost nothing.
 //
-// It returns the first error of ParsePattern, visit, the state or ctx.
+// EachRepository returns an error if the pattern is invalid, visit fails, the state can't be read, or ctx is done.
 func (s *Session) EachRepository(
 	ctx context.Context, patternText, after string, visit func(fsm.Repo) (next bool, err error),
 ) error {
@@ -50,8 +50,8 @@ func (s *Session) EachRepository(
 	return ctx.Err()
 }
 
-// searchRange returns the arguments for State.AllRepositories that cover the names which begin with both granted and
-// requested, and are greater than after. It reports false if no such name is possible.
+// searchRange computes the arguments for State.AllRepositories. They select the names that have both granted and
+// requested as prefixes, and that sort later than after. ok is false if no such name can exist.
 func searchRange(granted, requested, after string) (prefix, position string, ok bool) {
 	switch {
 	case strings.HasPrefix(requested, granted):
@@ -80,9 +80,9 @@ func ParsePattern(text string) (pattern.Pattern, error) {
 	return parsed, nil
 }
 
-// HidesTag reports whether a tag must be left out of listings for this caller. A tag such as sha256-DIGEST.sig can
-// reveal the digest of a deleted or replaced image, so it is then listed only for callers who may push. Other callers
-// can still pull the tag, to verify an image whose digest they already know.
+// HidesTag reports whether a tag must be left out of listings for this caller. A tag such as sha256-DIGEST.sig reveals
+// the digest of an image. If that image has been deleted or replaced, the tag is listed only for callers who may push.
+// Other callers can still pull the tag, to verify an image whose digest they already know.
 func (s *Session) HidesTag(repo fsm.Repo, t fsm.Tag) bool {
 	return strings.HasPrefix(string(t), "sha") && !s.MayPush(repo) && s.control.state.NamesUntagged(repo, t)
 }

@@ -57,7 +57,8 @@ func forwardedParameter(r *http.Request, name string) string {
 	return ""
 }
 
-// firstForwarded returns the first entry of a comma-separated header, which the proxy nearest to the client has added.
+// firstForwarded returns the first entry of a comma-separated header. That entry was added by the proxy nearest to the
+// client.
 func firstForwarded(r *http.Request, header string) string {
 	first, _, _ := strings.Cut(r.Header.Get(header), ",")
 	return strings.TrimSpace(first)

@@ -33,8 +33,8 @@ type tokenRequest struct {
 // ServeToken handles a request to the token service. A GET request carries Basic credentials, or no credentials to get
 // an anonymous token. A POST request carries an OAuth 2.0 form.
 //
-// It returns an *apierr.Error if the request is denied, and model.ErrUnavailable if an identity provider or token
-// issuer doesn't respond.
+// ServeToken returns an *apierr.Error if the request is denied, and model.ErrUnavailable if an identity provider or
+// token issuer doesn't respond.
 func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 
@@ -122,8 +122,8 @@ func (c *Control) tokenCaller(
 		return auth.Caller{}, params, err
 	}
 
-	// A request with a user name but no scope comes from a command such as `docker login`. If it received an anonymous
-	// token, it would report that the login succeeded.
+	// A request with a user name but no scope comes from a command such as `docker login`. Given an anonymous token,
+	// the command would wrongly report that the login succeeded.
 	namesUser := params.Get("account") != "" || params.Get("username") != ""
 	if caller.Kind == auth.KindAnonymous && namesUser && params.Get("scope") == "" {
 		return auth.Caller{}, params, unauthorized("the password is empty")
@@ -197,8 +197,8 @@ func (c *Control) byForm(info *request.Info, r *http.Request, snap *Snapshot, fo
 		"unknown grant_type; use password, refresh_token, %s or %s", grantCode, grantExchange)
 }
 
-// sendToken responds with an access token for those of the requested scopes that the caller has permissions for. A
-// missing permission isn't an error at this point; the client is denied when it uses the token.
+// sendToken responds with an access token that covers the requested scopes, except for any that the caller lacks
+// permission for. A missing permission isn't an error at this point; the client is denied when it uses the token.
 func (c *Control) sendToken(w http.ResponseWriter, keys *auth.Keys, req tokenRequest) error {
 	if keys == nil {
 		return apierr.New(404, apierr.Unsupported, "this node has no key to sign tokens with")

@@ -94,7 +94,8 @@ func (n Network) loginCookie(r *http.Request) *http.Cookie {
 // LogInFromProvider handles the callback from an OpenID provider, and starts a browser session. It returns the page
 // that the visitor originally asked for.
 //
-// It returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the provider can't be reached.
+// LogInFromProvider returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the provider can't be
+// reached.
 func (c *Control) LogInFromProvider(w http.ResponseWriter, r *http.Request) (to string, err error) {
 	info := request.Of(w)
 	info.Login = true

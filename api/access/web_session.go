@@ -64,8 +64,8 @@ func (c *Control) LogOut(w http.ResponseWriter, r *http.Request) {
 // LogIn checks the name and password from the login form, and starts a browser session that is valid on all nodes. Call
 // ReadForm first.
 //
-// It returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the user's identity provider doesn't
-// respond.
+// LogIn returns an *apierr.Error if the login is denied, and model.ErrUnavailable if the user's identity provider
+// doesn't respond.
 func (c *Control) LogIn(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	info.Login = true

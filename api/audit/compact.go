@@ -11,7 +11,7 @@ import (
 
 // makeRoom compacts the file as needed, so that n more bytes fit within its maximum size. A compaction takes seconds
 // and shouldn't hold up new lines, so it starts in the background when the file is seven eighths full. makeRoom waits
-// for it only if the file fills up in the meantime.
+// for the compaction only if the file fills up in the meantime.
 func (f *file) makeRoom(n int64) error {
 	if f.done == nil {
 		nearlyFull := f.size+n > f.max/8*7
@@ -52,8 +52,8 @@ func (f *file) startCompaction() error {
 	return nil
 }
 
-// finishCompaction waits for the running compaction, and switches to the new file. If the compaction has failed, it
-// discards the new file.
+// finishCompaction waits for the running compaction, and switches to the new file. If the compaction has failed, the
+// new file is discarded instead.
 func (f *file) finishCompaction() error {
 	err := f.installCompacted()
 	if err != nil {

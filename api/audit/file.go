@@ -20,7 +20,7 @@ type file struct {
 	path  string
 	space func(n int64) error // see Config.Space
 	max   int64               // the maximum size in bytes; the file is compacted before it gets there
-	f     *os.File            // is open for appending, or nil
+	f     *os.File            // the handle for appending; nil while the file is closed
 	size  int64
 
 	// These fields describe a compaction, during which a goroutine copies the newest lines to a new file.
@@ -44,10 +44,10 @@ func (f *file) end() {
 	f.close()
 }
 
-// append writes one line. When the disk is full, it still writes changes, such as the deletions that free up space, but
-// only until the file has reached its maximum size.
+// append writes one line. When the disk is full, append writes only lines that record changes, such as the deletions
+// that free up space, and only until the file reaches its maximum size.
 func (f *file) append(line client.AuditLine) error {
-	// The HTML escapes of json.Marshal could make a line longer than maxLine.
+	// Avoid json.Marshal, because its HTML escaping could make a line longer than maxLine.
 	data, err := request.EncodeJSON(line)
 	if err != nil {
 		return err
@@ -75,7 +75,8 @@ func (f *file) append(line client.AuditLine) error {
 	n, err := f.f.Write(append(data, '\n'))
 	f.size += int64(n)
 	if err != nil {
-		// Part of the line may have been written. Reopening the file will terminate that part.
+		// Part of the line may have been written. Close the file, so that the next open ends the partial line with a
+		// newline.
 		f.close()
 	}
 

@@ -86,7 +86,7 @@ func Open(cfg Config) *Log {
 func (l *Log) Dropped() uint64 { return l.dropped.Load() }
 
 // Record logs a finished request if it tried to change something, downloaded the cluster's state, or was denied access.
-// If Config.Pulls is set, it logs pulls too. Record only queues the line, and never waits for the disk.
+// If Config.Pulls is set, Record logs pulls too. Record only queues the line, and never waits for the disk.
 func (l *Log) Record(info *request.Info, r *http.Request) {
 	// A relayed request is recorded by the node that received it from the client.
 	if info.Route == request.RoutePeer {

@@ -23,7 +23,8 @@ const (
 	// A single line may list thousands of tags. If a query asks for more than defaultLimit lines, each such list is
 	// truncated to shortList bytes.
 	shortList = 1 << 10
-	// A client that follows the log always gets whole lines. Instead, its page ends once it is larger than followBytes.
+	// Lines are never truncated for a client that follows the log. Instead, that client's page ends once it exceeds
+	// followBytes.
 	followBytes = 2 << 20
 
 	// firstRead is how many bytes at the end of the file a query examines before it looks further back.
@@ -115,7 +116,7 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 }
 
 // Merge combines the pages that several nodes have returned for a request into one page, ordered by time. The cursor
-// doesn't advance for a node that didn't respond, so a later page will have that node's lines. Merge returns an
+// doesn't advance for a node that didn't respond, so a later page will contain that node's lines. Merge returns an
 // *apierr.Error if the request is invalid.
 func Merge(r client.AuditRequest, pages []client.AuditPage) (client.AuditPage, error) {
 	merged := client.AuditPage{Lines: []client.AuditLine{}}
@@ -147,7 +148,8 @@ func lastLines(lines []client.AuditLine, n int) []client.AuditLine {
 }
 
 // find returns the lines that a query selects, oldest first. It searches the end of the file first, and widens the
-// search only if necessary. If a following client's page fills up, find returns that page together with errPageFull.
+// search only if necessary. If the query follows the log and its page fills up, find returns that page together with
+// errPageFull.
 func (f *file) find(q query) ([]client.AuditLine, error) {
 	info, err := os.Stat(f.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -232,7 +234,8 @@ func (s *search) visit(encoded []byte) error {
 	return s.add(line, len(encoded))
 }
 
-// add appends a matching line to the results. It returns errPageFull if that completes the page of a following client.
+// add appends a matching line to the results. It returns errPageFull if the query follows the log and its page is now
+// full.
 func (s *search) add(line client.AuditLine, size int) error {
 	if !s.follow && s.limit > defaultLimit {
 		line.Target = truncateList(line.Target)

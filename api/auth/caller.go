@@ -4,7 +4,7 @@ import (
 	"time"
 )
 
-// Kind distinguishes users, robots, anonymous callers and the operator.
+// Kind is the type of a caller: a user, a robot, an anonymous client, or the operator on the node's local Unix socket.
 type Kind string
 
 // These are the kinds of callers. The operator is whoever connects to a node's local Unix socket, and may do anything.
@@ -26,16 +26,18 @@ type Principal struct {
 	Secrets []Secret
 	// Provider names the identity provider that authenticates the user. It is empty for local accounts.
 	Provider string
-	// ExternalID ties the account to one person at the provider; see Caller.ExternalID. It is set at the first login.
+	// ExternalID ties the account to one of the provider's users; see Caller.ExternalID. It is set at the first login.
 	ExternalID string
 	Tokens     []PersonalToken
 	Groups     []string
 	Disabled   bool
 	// Expires is when a robot account expires. The zero time means never.
 	Expires time.Time
-	// Generation increases with every change to the account that revokes previously issued tokens.
+	// Generation is the account's version number. It increases with every change to the account that revokes previously
+	// issued tokens.
 	Generation uint64
-	// Former is an earlier generation whose tokens are still accepted, or 0 if there is none.
+	// Former is an earlier value of Generation whose tokens are still accepted, as in the grace period after a robot's
+	// secret is rotated. It is 0 if there is none.
 	Former uint64
 }
 
@@ -60,9 +62,11 @@ type Caller struct {
 	// provider's settings. Both are empty for local accounts.
 	Provider           string `json:"provider,omitempty"`
 	ProviderGeneration uint64 `json:"pgen,omitempty"`
-	// ExternalID is a hash of the user's permanent ID at the provider. Unlike a name, it never passes to someone else.
+	// ExternalID is a hash of the permanent ID that the provider has assigned to the user. Unlike a name, the ID is
+	// never reassigned to someone else.
 	ExternalID string `json:"xid,omitempty"`
-	// ExternalName is the user's name at the provider. It is set only if the user was renamed after the first login.
+	// ExternalName is the user name that the provider reports. It is set only if the user was renamed after the first
+	// login.
 	ExternalName string `json:"xname,omitempty"`
 
 	// PersonalToken is the ID of the personal token that the user logged in with, if any.
@@ -80,7 +84,8 @@ type Caller struct {
 // AnonymousCaller returns the caller for requests that have no credentials.
 func AnonymousCaller() Caller { return Caller{Kind: KindAnonymous} }
 
-// Operator returns the caller for requests that arrive on the node's local Unix socket. It has every permission.
+// Operator returns the caller for requests that arrive on the node's local Unix socket. That caller has every
+// permission.
 func Operator() Caller { return Caller{Kind: KindOperator, Name: "operator"} }
 
 // Unlimited returns a copy of the caller that isn't restricted to the scopes of its access token.

@@ -11,8 +11,8 @@ func Rule(name, robot string, generation uint64) Provider {
 const rulePrefix = "rule:"
 
 // WorkloadCaller returns the robot that a CI job acts as, once a trust rule has accepted the job's ID token. until is
-// when that token expires, and limits the login. WorkloadCaller returns false if the rule has been changed or removed,
-// or if the robot isn't active.
+// that token's expiry time, at which the login expires too. WorkloadCaller returns false if the rule has been changed
+// or removed, or if the robot isn't active.
 func (p *Permissions) WorkloadCaller(rule Provider, until, now time.Time) (Caller, bool) {
 	robot, ok := p.Active(rule.Robot, now)
 	if !ok || robot.Kind != KindRobot || p.providers[rule.Name] != rule {

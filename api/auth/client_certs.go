@@ -73,8 +73,8 @@ const certRejectionTTL = time.Minute
 // ErrCertificate is wrapped by every error that rejects a client certificate. These errors are safe to show to clients.
 var ErrCertificate = errors.New("the client certificate is not accepted")
 
-// ClientsFromFile returns a verifier that trusts the CA certificates in a PEM file. It returns an error if the file is
-// unusable. If the file becomes unusable later, the previous CAs stay in use, and Fault returns the reason.
+// ClientsFromFile returns a verifier that trusts the CA certificates in a PEM file. ClientsFromFile fails if the file
+// is unusable. If the file becomes unusable later, the previous CAs stay in use, and Fault returns the reason.
 func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, error) {
 	var loaded []byte
 	load := func() (*caBundle, error) {
@@ -242,7 +242,7 @@ func checkSize(state tls.ConnectionState) error {
 // robot name in that certificate, and the time at which the certificate or one of its CAs expires. source is the
 // client's address without a port.
 //
-// It returns ErrCertificate if the chain is rejected, and a *TooManyLoginsError if the verification queue is full.
+// Verify returns ErrCertificate if the chain is rejected, and a *TooManyLoginsError if the verification queue is full.
 func (c *ClientCertVerifier) Verify(
 	ctx context.Context, chain []*x509.Certificate, source string, now time.Time,
 ) (name string, until time.Time, err error) {

@@ -71,7 +71,7 @@ func (p *Permissions) Find(name string) (Principal, bool) {
 
 // Decide reports whether the caller has a permission on a repository, and returns the grant that confers it. It checks
 // the caller's own grants first, then those of the caller's groups, of "authenticated" and of "anonymous". The returned
-// grant is empty if access control is off, or if the caller is the operator.
+// grant is empty if access control is off, or if the caller is the [Operator], who needs no grants.
 //
 // Delete also requires Pull, because the response to a deletion reveals whether something exists.
 func (p *Permissions) Decide(caller Caller, want Right, repo string) (Grant, bool) {
@@ -158,7 +158,7 @@ func (p *Permissions) HasOnAll(caller Caller, want Right) bool {
 func (p *Permissions) IsAdmin(caller Caller) bool { return p.HasOnCluster(caller, Admin) }
 
 // HasOnCluster reports whether the caller has a cluster-wide permission: Admin, Backup or Monitor, granted on the
-// pattern **. While access control is off, only the operator has these permissions.
+// pattern **. While access control is off, only callers on the local Unix socket have these permissions.
 func (p *Permissions) HasOnCluster(caller Caller, want Right) bool {
 	if caller.Kind == KindOperator {
 		return true

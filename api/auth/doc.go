@@ -3,9 +3,9 @@
 // HTTP requests.
 //
 // [Permissions] is an immutable snapshot of the cluster's users, robots, groups and grants, and makes every access
-// decision. A token carries the caller's name, the generation of the caller's account, and the requested scopes. Each
-// time the token is used, the request is checked again against the current Permissions. Token keys are derived from the
-// cluster secret, so any node can verify any other node's tokens without a quorum.
+// decision. A token carries the caller's name, the version number (generation) of the caller's account, and the
+// requested scopes. Each time the token is used, the request is checked again against the current Permissions. Token
+// keys are derived from the cluster secret, so any node can verify any other node's tokens without a quorum.
 //
 // The package stores nothing, sends nothing, and logs nothing about callers. Its errors never contain a password or a
 // token.

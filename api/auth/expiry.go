@@ -10,7 +10,7 @@ import (
 // ExpiryNotice is how far in advance Pier warns that credentials will expire.
 const ExpiryNotice = 14 * 24 * time.Hour
 
-// Expiry says when credentials expire, and what their holder can do about it.
+// Expiry says when credentials expire, and how their owner can renew them.
 type Expiry struct {
 	// What names the credentials, for example "the robot ci".
 	What string

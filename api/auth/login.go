@@ -11,7 +11,7 @@ import (
 // Login checks a name and a password or robot secret, and returns the authenticated caller. source is the client's
 // address without a port.
 //
-// It returns ErrWrongLogin if the name is unknown or the password is wrong, a *TooManyLoginsError if the client must
+// Login returns ErrWrongLogin if the name is unknown or the password is wrong, a *TooManyLoginsError if the client must
 // back off, and ErrNoAnswer if the user's identity provider doesn't respond.
 func (a *Authenticator) Login(ctx context.Context, perms *Permissions, name, password, source string) (Caller, error) {
 	provider, externalName, isExternal := perms.providerFor(name)
@@ -25,8 +25,8 @@ func (a *Authenticator) Login(ctx context.Context, perms *Permissions, name, pas
 }
 
 // HasAccount reports whether an account with the given name exists, either in Pier or in an LDAP directory. It calls
-// find to search the directories. It returns a *TooManyLoginsError if too many searches are queued, and ErrNoAnswer if
-// a directory doesn't respond.
+// find to search the directories. HasAccount returns a *TooManyLoginsError if too many searches are queued, and
+// ErrNoAnswer if a directory doesn't respond.
 func (a *Authenticator) HasAccount(
 	ctx context.Context, perms *Permissions, name, source string, find func(context.Context, string) (Caller, error),
 ) (bool, error) {

@@ -41,10 +41,12 @@ const (
 	// providerCacheTTL is how long a password that an identity provider has confirmed is accepted without asking again.
 	providerCacheTTL = time.Minute
 	maxCachedLogins  = 10_000
-	// maxMisses is the number of failed logins to an account from one address after which the cached login is ignored.
+	// maxMisses is the number of failed logins to an account from one address after which that address's cached
+	// successful login is ignored.
 	maxMisses = 20
 
-	// maxQueue is how many logins may wait in each of the Authenticator's pools, and queueWait is how long.
+	// maxQueue is how many logins may wait in each of the Authenticator's pools, and queueWait is how long they may
+	// wait.
 	maxQueue  = 256
 	queueWait = 30 * time.Second
 
@@ -110,7 +112,8 @@ type Authenticator struct {
 	// Each kind of check has its own concurrency limit.
 	bcryptPool limits.Pool
 	ldapPool   limits.Pool
-	// recheckPool is for LDAP requests about users who have a token or a cached login, so password guesses can't fill it.
+	// recheckPool is for LDAP requests about users who already have a token or a cached login. It is separate from
+	// ldapPool so that password guesses can't block those users.
 	recheckPool limits.Pool
 	oidcPool    limits.Pool
 
@@ -384,7 +387,8 @@ func (a *Authenticator) digest(principal Principal, password, from string) [sha2
 }
 
 // cachedLogin looks for a recent successful login with the same digest. It ignores the cache after maxMisses failures.
-// Otherwise an attacker at the same address could keep guessing during the backoff, which the cached password bypasses.
+// A cached password is accepted even during the backoff, so without that limit an attacker at the same address could
+// keep guessing.
 func (a *Authenticator) cachedLogin(digest [sha256.Size]byte, account, from string) (verified, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

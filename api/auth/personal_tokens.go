@@ -50,7 +50,7 @@ func (p Principal) tokenOf(caller Caller) (PersonalToken, bool) {
 // LoginWithToken authenticates a user by a personal token. known is false if the user isn't active, or if text isn't
 // one of the user's tokens. An LDAP user must also still exist in the directory.
 //
-// It returns an *ExpiredError if the token has expired, and otherwise the same errors as Revalidate.
+// LoginWithToken returns an *ExpiredError if the token has expired, and otherwise the same errors as Revalidate.
 func (a *Authenticator) LoginWithToken(
 	ctx context.Context, perms *Permissions, name, text, source string,
 ) (caller Caller, known bool, err error) {
@@ -76,8 +76,8 @@ func (a *Authenticator) LoginWithToken(
 	return caller, true, err
 }
 
-// ProviderGroups returns the groups that must be stored with the caller's personal tokens, which are those that only an
-// OpenID provider knows about. Groups from Pier and from LDAP are instead looked up whenever a token is used.
+// ProviderGroups returns the caller's groups that only an OpenID provider knows about. These groups must be stored with
+// the caller's personal tokens. Groups from Pier and from LDAP are instead looked up whenever a token is used.
 func (p *Permissions) ProviderGroups(caller Caller) []string {
 	if caller.Provider == "" || p.providers[caller.Provider].Passwords {
 		return nil

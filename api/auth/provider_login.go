@@ -14,7 +14,7 @@ import (
 // ErrNoAnswer if the provider doesn't respond.
 type ExternalUsers interface {
 	// Check returns the user with this name and password. If provider is empty, it uses the first provider that knows
-	// the name. It must reject an empty password, which some directories would accept.
+	// the name. Check must reject an empty password, which some directories would accept.
 	Check(ctx context.Context, provider, name, password string) (Caller, error)
 	// Revalidate returns the user with up-to-date groups, or ErrWrongLogin if the provider no longer knows the user.
 	Revalidate(ctx context.Context, caller Caller) (Caller, error)
@@ -94,12 +94,12 @@ func (a *Authenticator) LoginExternal(
 	return a.attempt(ctx, &a.oidcPool, account, from, [sha256.Size]byte{}, check)
 }
 
-// Revalidate checks that the holder of a refresh token or personal token may still log in, and returns the up-to-date
+// Revalidate checks that the owner of a refresh token or personal token may still log in, and returns the up-to-date
 // caller. An LDAP user must still exist in the directory. An OpenID provider can't be asked without the user's browser,
 // so an OpenID login stays valid until caller.Until.
 //
-// It returns ErrWrongLogin if the user has been removed or changed, a *TooManyLoginsError if too many checks are
-// queued, and ErrNoAnswer if the directory doesn't respond.
+// Revalidate returns ErrWrongLogin if the user has been removed or changed, a *TooManyLoginsError if too many checks
+// are queued, and ErrNoAnswer if the directory doesn't respond.
 func (a *Authenticator) Revalidate(
 	ctx context.Context, perms *Permissions, caller Caller, source string,
 ) (Caller, error) {
@@ -132,9 +132,10 @@ func (a *Authenticator) Revalidate(
 	return current.withLimitsOf(caller), nil
 }
 
-// FromProvider matches a user whom an identity provider has authenticated to an account in Pier, and adds that
-// account's groups. If an account is bound to the user's external ID, the user keeps that account's name even after a
-// rename at the provider. Otherwise the name must be unused, or belong to an unbound account of the same provider.
+// FromProvider takes a user who was authenticated by an identity provider, finds the matching account in Pier, and adds
+// that account's groups to the user. If an account is bound to the user's external ID, the user keeps that account's
+// name even if the provider has since renamed the user. Otherwise the name must be unused, or belong to an unbound
+// account of the same provider.
 //
 // FromProvider returns false if the name is taken, the account isn't active, or the provider's settings have changed.
 func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {

@@ -10,7 +10,8 @@ type Provider struct {
 	Name string
 	// Generation increases whenever the provider's settings change, which invalidates earlier logins.
 	Generation uint64
-	// Passwords is true if the provider checks passwords, as LDAP does. Logins with unknown names are passed on to it.
+	// Passwords is true if the provider checks passwords, as LDAP does. Logins with names that Pier doesn't know are
+	// passed on to such providers.
 	Passwords bool
 	// Robot is the only robot that a trust rule can authenticate. It is empty for other kinds of providers.
 	Robot string
@@ -25,7 +26,8 @@ const (
 	maxTokenGroupBytes = 1 << 10
 )
 
-// Granted returns those of the given groups that have at least one grant. An access token needs to list only these.
+// Granted filters groups down to the ones that have at least one grant. An access token doesn't need to list any other
+// groups.
 func (p *Permissions) Granted(groups []string) []string {
 	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return !p.hasGrants(group) })
 }

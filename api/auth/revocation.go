@@ -2,9 +2,9 @@ package auth
 
 import "time"
 
-// Renew brings a caller from a token or an earlier login up to date with these permissions. It returns false if the
-// login has been revoked since: the account or its identity provider was removed, disabled or changed, or the personal
-// token was deleted.
+// Renew checks a caller from a token or an earlier login against the current permissions, and returns the up-to-date
+// caller. It returns false if the login has since been revoked, because the account or its identity provider was
+// removed, disabled or changed, or the personal token was deleted.
 func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
 	if caller.Kind == KindAnonymous {
 		return caller, true

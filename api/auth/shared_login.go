@@ -8,16 +8,18 @@ import (
 	"time"
 )
 
-// sharedGuesses is how many different wrong passwords may be compared with an account's sharedLogin per failureWindow.
-// It is roughly the number of guesses that the account's backoff would allow in that time.
+// sharedGuesses limits password guessing against a sharedLogin. It is the number of distinct wrong passwords allowed
+// per account in each failureWindow. That is roughly the number of guesses that the account's backoff would allow in
+// that time.
 const sharedGuesses = 100
 
 // sharedLogin holds the most recent check of an account's password. Logins with the same password reuse its result,
 // whatever their address, so a fleet of machines that share a password costs only one check.
 //
 // Reusing a result bypasses the queue and the backoff, which would let an attacker test passwords for free. To prevent
-// that, every different password is counted as soon as it arrives. Sharing stops for an address that has sent
-// accountFailures such passwords, and for everyone after sharedGuesses. The counts are reset after failureWindow.
+// that, every password that differs from the shared one is counted as soon as it arrives. Sharing stops for an address
+// that has sent accountFailures such passwords, and for everyone after sharedGuesses. The counts are reset after
+// failureWindow.
 type sharedLogin struct {
 	check *passwordCheck
 	// others maps the digest of each different password to the first address that sent it. An outdated password that
@@ -107,7 +109,7 @@ func (a *Authenticator) share(
 }
 
 // findCheck returns a running or recent check of the same password, or nil if the caller must run its own check. If the
-// account has no usable check, findCheck registers own, so that later logins can share it.
+// account has no usable check, findCheck registers the caller's check, own, so that later logins can share it.
 func (a *Authenticator) findCheck(own *passwordCheck, account, from string) *passwordCheck {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -145,9 +145,9 @@ func (k *Keys) Issue(use Use, caller Caller, scopes []Scope, now time.Time, ttl 
 	return Token{Text: text, Issued: issued, Expiry: expiry}, nil
 }
 
-// ThatSigned returns Keys that sign with the key that signed the given token. Tokens issued with the result become
-// invalid together with the given token when that key is dropped. If text isn't a token that names a known key,
-// ThatSigned returns k. It doesn't verify the token.
+// ThatSigned finds the key that signed the token in text, and returns a copy of k that signs with the same key. When
+// that key is dropped, tokens issued by the copy become invalid along with the original token. If text isn't a token
+// that names a known key, ThatSigned returns k. It doesn't verify the token.
 func (k *Keys) ThatSigned(text string) *Keys {
 	token, _, err := jwt.NewParser().ParseUnverified(text, &claims{})
 	if err != nil {
@@ -163,9 +163,9 @@ func (k *Keys) ThatSigned(text string) *Keys {
 	return &Keys{sign: key, signID: id, all: k.all, seen: k.seen}
 }
 
-// Verify checks a token, and returns its caller as of the time of issue; use [Permissions.Renew] to bring the caller up
-// to date. The caller of an access token is restricted to the token's scopes. Signature checks are cached, but the
-// token's use and validity period are checked on every call.
+// Verify checks a token, and returns the caller as it was when the token was issued. Use [Permissions.Renew] to bring
+// the caller up to date. For an access token, the returned caller is restricted to the token's scopes. Signature checks
+// are cached, but the token's use and validity period are checked on every call.
 //
 // The error is ErrTokenExpired or ErrTokenInvalid. A nil *Keys rejects every token.
 func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {

@@ -104,7 +104,8 @@ func parseScope(text string) (Scope, bool) {
 // nextScope matches a comma that separates two scopes, as opposed to two actions within a scope.
 var nextScope = regexp.MustCompile(`,((?:repository|registry)[:(])`)
 
-// TokenScope is the most that an access token allows. It doesn't grow if the caller is granted more permissions later.
+// TokenScope holds the scopes of an access token, which limit what the token can be used for. The scopes don't grow if
+// the caller is granted more permissions later.
 type TokenScope struct {
 	// Repositories maps each repository name to a bit set of permissions.
 	Repositories map[string]Right

@@ -47,7 +47,7 @@ func fromACME(cfg ACMEConfig, logger *slog.Logger) (*acme.Manager, error) {
 	return acme.New(cfg.Config)
 }
 
-// systemRootsWith returns a pool of the system's CAs, if it has any, and the CAs in a PEM file.
+// systemRootsWith returns a pool that contains the CAs in a PEM file, plus the system's CAs if they are available.
 func systemRootsWith(caFile string) (*x509.CertPool, error) {
 	pem, err := os.ReadFile(caFile)
 	if err != nil {
@@ -66,15 +66,16 @@ func systemRootsWith(caFile string) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// ACMEStore implements acme.Store by keeping the documents in the replicated state.
+// ACMEStore implements acme.Store by keeping the ACME account and certificates as named documents in the replicated
+// state.
 type ACMEStore struct {
 	State   *fsm.State
 	Log     images.Log
 	Cluster *cluster.Cluster
 }
 
-// Get returns a document and its generation from this node's local state. The generation is 0 if the document doesn't
-// exist. Get fails only if the state can't be read.
+// Get returns the named document and its generation (version number) from this node's local state. The generation is 0
+// if the document doesn't exist. Get fails only if the state can't be read.
 func (s ACMEStore) Get(name string) ([]byte, uint64, error) {
 	doc, _, err := s.State.Document(fsm.KindACME, name)
 	return doc.Body, doc.Generation, err
@@ -87,8 +88,9 @@ func (s ACMEStore) WaitLatest(ctx context.Context) {
 	_ = s.Log.Current(ctx)
 }
 
-// Put writes a document if its stored generation still equals generation, and returns the new generation. It returns
-// acme.ErrChanged if the generations differ, and model.ErrUnavailable if the cluster can't accept the write.
+// Put is a compare-and-swap: it writes a document only if the stored version number equals generation, and returns the
+// new generation. It returns acme.ErrChanged if the generations differ, and model.ErrUnavailable if the cluster can't
+// accept the write.
 func (s ACMEStore) Put(ctx context.Context, name string, body []byte, generation uint64) (uint64, error) {
 	if !s.Cluster.IsReady() {
 		return 0, &model.UnavailableError{Reason: "this node has not joined its cluster yet"}

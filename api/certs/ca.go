@@ -89,7 +89,7 @@ func newRoot(seed []byte) (*CA, error) {
 	return &CA{cert: cert, key: key}, nil
 }
 
-// crossSign issues a DER certificate for the next CA's key, so that clients that trust this CA also accept the next.
+// crossSign issues a DER certificate for the next CA's key, so that clients that trust this CA also accept the next CA.
 func (a *CA) crossSign(next *CA) ([]byte, error) {
 	id := keyID(&next.key.PublicKey)
 	template := authorityTemplate(&next.key.PublicKey)
@@ -140,7 +140,7 @@ func sign(
 }
 
 // authorityKey derives a private key by hashing a counter and the seed. About one hash in 2^32 isn't a valid P-256 key,
-// in which case it increments the counter and tries again.
+// in which case authorityKey increments the counter and tries again.
 func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 	for i := range byte(8) {
 		sum := sha256.Sum256(append([]byte{i}, seed...))

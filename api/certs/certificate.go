@@ -69,9 +69,9 @@ func checkValidity(leaf *x509.Certificate, at time.Time) error {
 	return nil
 }
 
-// FromCA has the cluster's CA issue a certificate for the hosts, and renews it before it expires. authority and hosts
-// are functions because the cluster secret and the node's addresses can change, which also causes a renewal. FromCA
-// returns an error if the first certificate can't be issued.
+// FromCA returns a certificate for the hosts that is issued by the cluster's CA and renewed before it expires.
+// authority and hosts are functions because the cluster secret and the node's addresses can change. Such a change also
+// causes a renewal. FromCA returns an error if the first certificate can't be issued.
 func FromCA(
 	authority func() (*CA, error), hosts func() []string, now func() time.Time, logger *slog.Logger,
 ) (*Certificate, error) {

@@ -13,23 +13,25 @@ import (
 const (
 	// Step is the length of the interval that one Point covers.
 	Step = 15 * time.Minute
-	// Points is the number of such intervals in a day.
+	// Points is the number of Step intervals in a day.
 	Points = int(24 * time.Hour / Step)
 )
 
-// Point holds a node's activity during the interval of length Step that starts at Time. Nodes exchange points as JSON.
+// Point is one data point in the charts. It holds a node's activity during the interval that starts at Time and lasts
+// for Step. Nodes exchange points as JSON.
 type Point struct {
 	Time   time.Time `json:"time"`
 	Pushes int64     `json:"pushes"` // the number of manifests pushed
 	Pulls  int64     `json:"pulls"`  // the number of manifests pulled
 
-	// Size and Free are the disk's total and free bytes, not counting its reserve. They come from the last measurement in
-	// the interval, and are both 0 if there was none.
+	// Size and Free are the disk's total and free bytes, not counting the space that Pier keeps in reserve. They come
+	// from the last measurement in the interval, and are both 0 if there was none.
 	Size int64 `json:"size"`
 	Free int64 `json:"free"`
 }
 
-// Recorder keeps the most recent points of one node. The zero value is ready to use, and it is safe for concurrent use.
+// Recorder records one node's activity over the last day, as a series of data points. The zero value is ready to use. A
+// Recorder is safe for concurrent use.
 type Recorder struct {
 	mu     sync.Mutex
 	points []Point

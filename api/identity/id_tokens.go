@@ -171,7 +171,8 @@ var compact = regexp.MustCompile(`^[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]
 // Verify checks the signature, issuer and validity period of an ID token, and returns its claims. It leaves the
 // audience for [Rule.Admits] or [Provider.Person] to check.
 //
-// It returns a *RejectedError if the token is invalid, and an *UnreachableError if the issuer's keys can't be fetched.
+// Verify returns a *RejectedError if the token is invalid, and an *UnreachableError if the issuer's keys can't be
+// fetched.
 func (s *Issuers) Verify(ctx context.Context, issuer Issuer, token string) (Claims, error) {
 	if len(token) > maxToken {
 		return Claims{}, rejected("the token has more than %d bytes", maxToken)

@@ -139,7 +139,7 @@ func (c *issuerCache) ensureFresh(ctx context.Context) ([]jose.SignatureAlgorith
 }
 
 // refresh fetches the issuer's discovery document and keys. Concurrent callers share one fetch. If the previous fetch
-// finished less than minRefreshInterval ago, refresh returns its result instead.
+// finished less than minRefreshInterval ago, refresh returns the result of that fetch instead.
 func (c *issuerCache) refresh(ctx context.Context) error {
 	if recent, err := c.recentResult(); recent {
 		return err
@@ -350,8 +350,8 @@ func verifyWithAny(signed *jose.JSONWebSignature, keys []jose.JSONWebKey) ([]byt
 	return nil, false
 }
 
-// Endpoint returns the issuer's OAuth authorization and token URLs, and the way it expects to receive the client
-// secret. It returns an *UnreachableError if discovery fails or yields no usable URLs.
+// Endpoint returns the issuer's OAuth authorization and token URLs, and says how the client secret must be sent to the
+// issuer. Endpoint returns an *UnreachableError if discovery fails or yields no usable URLs.
 func (s *Issuers) Endpoint(ctx context.Context, issuer Issuer) (oauth2.Endpoint, error) {
 	cache := s.cacheFor(issuer)
 	if _, err := cache.ensureFresh(ctx); err != nil {

@@ -121,7 +121,8 @@ type loginRequest struct {
 	note func(format string, args ...any)
 }
 
-// login tries the servers in turn until one accepts or rejects the login. It starts with the last server to respond.
+// login tries the servers in turn until one accepts or rejects the login. It starts with the server that responded most
+// recently.
 func (d *ldapProvider) login(ctx context.Context, request loginRequest) (auth.Caller, error) {
 	if !request.lookupOnly && !isSafeBindPassword(request.password) {
 		reason := fmt.Sprintf("the password has %d bytes; 1 to %d bytes without NUL are allowed",

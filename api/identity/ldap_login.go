@@ -10,10 +10,10 @@ import (
 )
 
 // Check verifies a name and password against an LDAP provider, and returns the user. If provider is empty, Check uses
-// the first provider that knows the name. It stops at a provider that doesn't respond, because an outage must not
-// change which user a name refers to.
+// the first provider that knows the name. If a provider doesn't respond, Check fails instead of trying the next one,
+// because an outage must not change which user a name refers to.
 //
-// It returns auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
+// Check returns auth.ErrWrongLogin for an unknown name or a wrong password, and auth.ErrNoAnswer if a provider doesn't
 // respond.
 func (p *Providers) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
 	return p.loginAtFirstMatch(ctx, provider, loginRequest{user: name, password: password})

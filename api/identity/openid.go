@@ -39,7 +39,7 @@ func (p Provider) Scopes() []string {
 	return scopes
 }
 
-// Person returns the user whom a verified ID token from this provider identifies. It returns a *RejectedError if the
+// Person converts the verified claims of an ID token from this provider into a user. It returns a *RejectedError if the
 // token was issued to another OAuth client, or if it lacks a subject or a usable user name.
 func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	if !claims.issuedTo(p.OIDC.ClientID) {

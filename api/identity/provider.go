@@ -18,7 +18,7 @@ import (
 // Provider holds the settings of an LDAP or OpenID identity provider.
 type Provider struct {
 	client.Provider
-	// Generation changes whenever the settings change.
+	// Generation is the version number of the settings, and changes whenever they do.
 	Generation uint64
 }
 
@@ -82,8 +82,8 @@ func checkMapping(mapping map[string]string, prefix string) []error {
 	return errs
 }
 
-// rootsOf parses PEM-encoded CA certificates. For empty text it returns nil, which makes crypto/tls use the system's
-// CAs. On error it returns an empty pool, so a caller that ignores the error trusts no server.
+// rootsOf parses PEM-encoded CA certificates. For an empty string it returns nil, which makes crypto/tls use the
+// system's CAs. On error it returns an empty pool, so a caller that ignores the error trusts no server.
 func rootsOf(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil

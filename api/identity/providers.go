@@ -13,7 +13,7 @@ import (
 	"pier/api/client"
 )
 
-// Providers is the set of configured providers. The zero value is an empty set. It is safe for concurrent use.
+// Providers is the set of configured providers. The zero value is an empty set. Providers is safe for concurrent use.
 type Providers struct {
 	// Dial connects to LDAP servers. If it is nil, a default net.Dialer is used.
 	Dial DialFunc
@@ -29,7 +29,7 @@ type provider struct {
 }
 
 // Set replaces the configured providers with the given ones, which must be sorted by name. An LDAP provider whose
-// generation hasn't changed keeps its preferred server and its backoff.
+// settings haven't changed (same Generation) keeps its preferred server and its backoff.
 func (p *Providers) Set(providers []Provider) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -25,10 +25,10 @@ const (
 // Rule is a parsed trust rule. A trust rule lets CI jobs log in as a robot account if their ID tokens match it.
 type Rule struct {
 	client.TrustRule
-	// Generation changes whenever the rule's settings change.
+	// Generation is the version number of the rule's settings, and changes whenever they do.
 	Generation uint64
-	// Project pins the rule to the project of the first job that logged in, in the CLAIM=ID form that ProjectOf
-	// returns. It is empty until a job has logged in.
+	// Project is the permanent ID of the CI project whose job first logged in through the rule. From then on, the rule
+	// accepts only that project. Project has the form CLAIM=ID (see ProjectOf), and is empty until a job has logged in.
 	Project string
 	claims  []claim
 }
@@ -181,8 +181,9 @@ func (r Rule) Admits(claims Claims) error {
 	return nil
 }
 
-// projectClaims lists the claims in which GitHub and GitLab give the name and the permanent ID of a project, followed
-// by those for the project's owner. The ID matters because anyone can register a name after a rename or a deletion.
+// projectClaims pairs each claim that holds a name with the claim that holds the matching permanent ID, for GitHub and
+// GitLab. The pairs for a project come before those for its owner. The ID matters because anyone can register a name
+// that has been freed by a rename or a deletion.
 var projectClaims = []struct{ name, id string }{
 	{"repository", "repository_id"},
 	{"project_path", "project_id"},

@@ -13,7 +13,7 @@ import (
 
 // account is the cluster's ACME account, as it is stored in the replicated state.
 type account struct {
-	// Number counts how many times an operator has replaced the account.
+	// Number counts how many times an administrator has replaced the account.
 	Number int `json:"number,omitempty"`
 	// Key is the account's private key in DER format.
 	Key []byte `json:"key"`
@@ -23,7 +23,8 @@ type account struct {
 
 func (m *Manager) accountName() string { return "account" + m.suffix }
 
-// loadAccount reads the stored account and its generation. Generation 0 means that there is no account yet.
+// loadAccount reads the stored account and its generation (version number). Generation 0 means that there is no account
+// yet.
 func (m *Manager) loadAccount() (account, uint64, error) {
 	body, generation, err := m.cfg.Store.Get(m.accountName())
 	if err != nil || generation == 0 {

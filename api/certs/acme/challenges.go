@@ -36,8 +36,8 @@ func (m *Manager) alpnChallengeCert(ctx context.Context, host string) (*tls.Cert
 	return &certificate, err
 }
 
-// ServeHTTP answers http-01 challenges, whichever node started the order. It responds with 404 if the request doesn't
-// match a pending challenge.
+// ServeHTTP answers http-01 challenges, regardless of which node started the order. It responds with 404 if the request
+// doesn't match a pending challenge.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	host := normalize((&url.URL{Host: r.Host}).Hostname())
 	token := strings.TrimPrefix(r.URL.Path, challengePath)

@@ -85,7 +85,7 @@ type hostState struct {
 }
 
 // New creates a Manager, which doesn't order certificates until Run is called. New fails only if it can't generate the
-// self-signed certificate that is served in the meantime.
+// self-signed certificate that is served until a real one has been issued.
 func New(cfg Config) (*Manager, error) {
 	placeholder, err := newPlaceholderCert(time.Now())
 	if err != nil {
@@ -167,7 +167,8 @@ func (m *Manager) load(host string) hostState {
 	return *state
 }
 
-// decodeRecord decodes a stored record. If the record is damaged, it returns the readable fields along with an error.
+// decodeRecord decodes a stored record. If the record is damaged, decodeRecord returns the readable fields along with
+// an error.
 func decodeRecord(body []byte) (record, error) {
 	var r record
 	if len(body) == 0 {
@@ -195,7 +196,8 @@ func (m *Manager) loadOrder(host string) (hostState, error) {
 		state.record.Account = acct.Number
 	}
 
-	// A time this far in the future must come from a node with a wrong clock. Ignore it, or no node could order.
+	// A time this far in the future must come from a node with a wrong clock. Ignore it, because it would keep every
+	// node from ordering.
 	limit := time.Now().Add(2 * maxRateLimitDelay)
 	if state.record.Lease.After(limit) || state.record.RetryAt.After(limit) {
 		state.record.Lease = time.Time{}
@@ -227,7 +229,7 @@ func (m *Manager) Fault() error {
 	return errors.Join(errs...)
 }
 
-// problems describes what is wrong with the host's certificate, in phrases for the operator.
+// problems describes what is wrong with the host's certificate, in phrases for administrators to read.
 func (s hostState) problems(now time.Time) []string {
 	var problems []string
 	switch {

@@ -104,8 +104,8 @@ func (m *Manager) isBackingOff(r record, self string, now time.Time) bool {
 		retryAt = retryAt.Add(otherNodesFirst)
 	}
 
-	// Ignore a failure from before this node started, because the operator may have fixed the settings since. Also
-	// ignore a failure dated in the future, which comes from a node with a wrong clock.
+	// Ignore a failure from before this node started, because an administrator may have fixed the settings since then.
+	// Also ignore a failure dated in the future, which comes from a node with a wrong clock.
 	failureCounts := r.Failed.After(m.started) && r.Failed.Before(now.Add(time.Hour))
 	return failureCounts && now.Before(retryAt)
 }
@@ -179,8 +179,8 @@ func (a *attempt) obtain(ctx context.Context) (*record, error) {
 	return nil, errors.Join(errs...)
 }
 
-// issue finalizes an authorized order: it generates a key and fetches the certificate for it. The returned record has
-// no lease, so storing it also releases this node's claim.
+// issue finalizes an authorized order: it generates a key and fetches the certificate for it. The returned record's
+// Lease is zero, so storing the record also releases this node's claim on the order.
 func (a *attempt) issue(ctx context.Context, client *acme.Client, orderURL, challengeType string) (*record, error) {
 	order, err := client.WaitOrder(ctx, orderURL)
 	if err != nil {

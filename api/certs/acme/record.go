@@ -11,14 +11,15 @@ import (
 	"time"
 )
 
-// ErrChanged means that another node changed a document since it was read.
+// ErrChanged means that a write to the Store failed because another node changed the document after this node read it.
 var ErrChanged = errors.New("another node changed the document")
 
-// Store keeps named documents in the replicated state. Every write gives a document a new generation number.
+// Store keeps the ACME account and the certificates in the replicated state, as named JSON documents. Each document has
+// a generation, which is a version number that changes with every write.
 type Store interface {
 	// Get returns a document from this node's local state. Generation 0 means that the document doesn't exist.
 	Get(name string) (body []byte, generation uint64, err error)
-	// Put writes a document if its stored generation still equals generation, and otherwise returns ErrChanged. Pass
+	// Put writes a document only if the stored generation matches the given one, and otherwise returns ErrChanged. Pass
 	// generation 0 to create a document. Put returns the new generation once this node has applied the write.
 	Put(ctx context.Context, name string, body []byte, generation uint64) (uint64, error)
 	// WaitLatest waits until this node has applied all writes that completed before the call. It gives up if the
@@ -36,11 +37,12 @@ type record struct {
 	// Account is the Number of the account that placed the most recent order.
 	Account int `json:"account,omitempty"`
 
-	// Renew is true if an operator has asked for a new certificate.
+	// Renew is true if an administrator has asked for a new certificate.
 	Renew bool `json:"renew,omitempty"`
 	// Node is the node that claimed the current or most recent order.
 	Node string `json:"node,omitempty"`
-	// Lease is the time until which no other node may order. It is zero if no order is in progress.
+	// Lease is when Node's claim on the order expires. Until then, no other node may order the certificate. Lease is
+	// zero if no order is in progress.
 	Lease time.Time `json:"lease,omitzero"`
 	// Token is the token of the pending challenge.
 	Token string `json:"token,omitempty"`

@@ -17,12 +17,12 @@ var (
 	ErrNotIssued = errors.New("no certificate was issued")
 )
 
-// Renew replaces the certificates for the given names ahead of schedule. If names is empty, it replaces the ACME
+// Renew replaces the certificates for the given names ahead of schedule. If names is empty, Renew replaces the ACME
 // account and the certificates of all nodes. It waits until this node has its new certificates, and returns their
 // expiry times by name.
 //
-// It returns ErrUnknownName if a name isn't configured, and ErrNotIssued if an order fails. The cluster keeps trying to
-// renew the certificates after a failed order, and after ctx is done.
+// Renew returns ErrUnknownName if a name isn't configured, and ErrNotIssued if an order fails. Even if an order fails
+// or ctx is done, the cluster keeps trying to renew the certificates.
 func (m *Manager) Renew(ctx context.Context, names []string) (map[string]time.Time, error) {
 	for _, name := range names {
 		if !m.Covers(name) {
@@ -54,8 +54,8 @@ func (m *Manager) Renew(ctx context.Context, names []string) (map[string]time.Ti
 	return expiries, errors.Join(errs...)
 }
 
-// requestRenewal records that host needs a new certificate. It clears earlier failures, because the operator may have
-// fixed their cause. It does nothing if an order is already in progress.
+// requestRenewal records that host needs a new certificate. It clears earlier failures, because an administrator may
+// have fixed their cause. requestRenewal does nothing if an order is already in progress.
 func (m *Manager) requestRenewal(ctx context.Context, host string) error {
 	for {
 		m.cfg.Store.WaitLatest(ctx)

@@ -17,7 +17,7 @@ import (
 // It isn't safe for concurrent use.
 type archive struct{ tar *tar.Writer }
 
-// lock begins the archive with Pier's marker file. Unlocking writes the end of the archive.
+// lock begins the archive with Pier's marker file. The returned unlock function writes the end of the archive.
 func (a archive) lock(ctx context.Context) (context.Context, func() error, error) {
 	return ctx, a.tar.Close, write(ctx, a, string(disk.BackupMark), nil)
 }
@@ -47,7 +47,8 @@ func (a archive) write(_ context.Context, name string, size int64, fill func(io.
 // files from the future.
 func modified() time.Time { return time.Now().Truncate(time.Second) }
 
-// layout adds an OCI layout with the given index.json to the archive. Its blobs folder links to the shared blobs.
+// layout adds an OCI layout with the given index.json to the archive. The layout's blobs folder links to the shared
+// blobs.
 func (a archive) layout(ctx context.Context, name string, index []byte) error {
 	link := &tar.Header{
 		Typeflag: tar.TypeSymlink,

@@ -34,14 +34,15 @@ const (
 	defaultConcurrency = 4
 	// holdHours is the number of hours, including the current one, for which a backup asks the cluster to keep all images.
 	holdHours = 2
-	// holdRenewalInterval is how often a backup renews its hold on the images. A hold expires ten minutes after its last
-	// renewal.
+	// holdRenewalInterval is how often a backup renews its hold, which keeps garbage collection from removing images. A
+	// hold expires ten minutes after its last renewal.
 	holdRenewalInterval = 3 * time.Minute
 	// releaseTimeout limits how long a finished or canceled backup tries to release its hold or its lock.
 	releaseTimeout = 10 * time.Second
 )
 
-// Progress reports how many bytes of blobs have been processed, out of the total. It may be called concurrently.
+// Progress is a callback that is told how many bytes of blobs have been processed, out of the total. It may be called
+// concurrently.
 type Progress func(done, total int64)
 
 // run is a backup in progress.
@@ -50,7 +51,7 @@ type run struct {
 	to files
 	// concurrency is how many blobs are copied in parallel.
 	concurrency int
-	// existing maps the path of each blob file that the target had at the start to its size.
+	// existing holds the sizes of the blob files that were in the target when the backup started, keyed by path.
 	existing map[string]int64
 	// notInLayouts names the images that were left out of the OCI layouts.
 	notInLayouts []string
@@ -63,9 +64,9 @@ type run struct {
 }
 
 // Run backs up the cluster that the client is connected to, and returns the summary of the new backup. It copies only
-// the blobs that the target doesn't have yet. Garbage collection in the cluster removes no images while it runs.
+// the blobs that the target doesn't have yet. Garbage collection in the cluster removes no images during the backup.
 //
-// It returns a *disk.ForeignError if the target contains other files but no marker file, and a *client.Error if the
+// Run returns a *disk.ForeignError if the target contains other files but no marker file, and a *client.Error if the
 // node refuses a request. It also fails if another backup is writing to the target.
 func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress) (_ Point, err error) {
 	ctx, unlock, err := t.lock(ctx)
@@ -145,8 +146,8 @@ func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
 	}, nil
 }
 
-// nextTime returns the time for a new backup. That is the current second, unless the newest backup has the same or a
-// later time. The new backup then follows it by one second, which keeps the backups in order.
+// nextTime returns the timestamp for a new backup, which is normally the current second. If the newest backup has the
+// same or a later timestamp, nextTime returns that timestamp plus one second, to keep the backups in order.
 func (t *Target) nextTime(ctx context.Context) (time.Time, error) {
 	now := time.Now().UTC().Truncate(time.Second)
 
@@ -156,7 +157,8 @@ func (t *Target) nextTime(ctx context.Context) (time.Time, error) {
 		return now, nil
 	}
 
-	// After a backup from far in the future, all later ones would get that same date, and --keep would retain only one.
+	// If a backup is dated far in the future, all later backups would get that same date, and --keep would retain only
+	// one of them.
 	if newest.Time.Sub(now) > 24*time.Hour {
 		return time.Time{}, fmt.Errorf(
 			"the newest backup is from %s: correct this machine's clock, or remove %s from %s",
@@ -375,8 +377,8 @@ func eachBlob(
 	return group.Wait()
 }
 
-// leaveOut drops a blob that no node has from the backup. The summary reports the blob as missing only if an image
-// refers to it, since any other blob may just be left over from an unfinished push.
+// leaveOut omits a blob from the backup because no node has it. The summary reports the blob as missing only if an
+// image refers to it, since any other blob may just be left over from an unfinished push.
 func (r *run) leaveOut(state *fsm.State, d digest.Digest) error {
 	needed, err := isNeeded(state, d)
 	if err != nil {

@@ -15,8 +15,9 @@ import (
 	"pier/internal/disk"
 )
 
-// directory is the backend that stores backups in a local directory. Other users may be able to write there too, so it
-// doesn't follow symbolic links that lead outside. The one exception is blobs/, which may be a link to another disk.
+// directory is the backend that stores backups in a local directory. Other users may be able to write there too, so the
+// backend doesn't follow symbolic links that lead out of the directory. The one exception is blobs/, which may be a
+// link to another disk.
 type directory string
 
 func (d directory) at(name string) string { return filepath.Join(string(d), name) }
@@ -47,8 +48,8 @@ func (d directory) claim() error {
 		return disk.Claim(string(d), disk.BackupMark)
 	}
 
-	// A new directory may link only to a folder that isn't marked yet. If two directories shared their blobs, expiring
-	// the backups in one would delete blobs that the other needs.
+	// A new directory may link only to a folder that has no marker file yet. If two directories shared their blobs,
+	// expiring the backups in one would delete blobs that the other needs.
 	var allowed []string
 	if !disk.BlobsMark.IsIn(d.at("blobs")) {
 		allowed = []string{"blobs"}

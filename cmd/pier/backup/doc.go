@@ -1,8 +1,8 @@
 // Package backup makes incremental backups of a cluster, and verifies, expires and restores them. Start with Target.Run
 // and Target.Restore.
 //
-// A Target is the place that holds the backups: a directory, a path in an S3 bucket, or a tar archive. Each backup in
-// it is called a Point, as in point in time. A target contains these files:
+// A Target is the place that holds the backups: a directory, a path in an S3 bucket, or a tar archive. Each backup in a
+// target is called a Point, as in point in time. A target contains these files:
 //
 //	blobs/ALGORITHM/HEX   the blobs and manifests, which all backups share
 //	images/NAME           an OCI layout for each repository in the newest backup; each / in NAME becomes +
@@ -14,6 +14,6 @@
 // Every file under blobs/ is complete and was verified when it was written. A backup exists once it has a summary,
 // which is written last. After an interrupted backup, the next one copies only the blobs that are still missing.
 //
-// Pier refuses to write to a target that contains other files but no marker file. Even in a marked target, it deletes
-// only files whose names it could have created itself.
+// Pier refuses to write to a target that contains other files but no marker file. Even if the marker file is present,
+// Pier deletes only files whose names it could have created itself.
 package backup

@@ -66,8 +66,8 @@ func (t *Target) encryptedTo(ctx context.Context) ([]string, error) {
 	return strings.Fields(string(data)), err
 }
 
-// encrypted returns the backend for writing states and blobs, which encrypts them if the user supplied recipients. It
-// fails unless the target's existing backups were made with the same recipients.
+// encrypted returns the backend for writing states and blobs. The backend encrypts them if the user supplied age
+// recipients (public keys). encrypted fails unless the target's existing backups were made with the same recipients.
 func (t *Target) encrypted(ctx context.Context) (files, error) {
 	existing, err := t.encryptedTo(ctx)
 	if err != nil {
@@ -122,8 +122,8 @@ func measureHeader(recipients []age.Recipient) (int64, error) {
 	return int64(ciphertext.Len()) - tagSize, nil
 }
 
-// decrypted returns the backend for reading states and blobs, which decrypts them if the target is encrypted. It fails
-// if the target is encrypted and none of the user's identities matches.
+// decrypted returns the backend for reading states and blobs. The backend decrypts them if the target is encrypted. In
+// that case, decrypted fails unless one of the user's age identities (private keys) matches.
 func (t *Target) decrypted(ctx context.Context) (files, error) {
 	recipients, err := t.encryptedTo(ctx)
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 type Keep struct{ days, weeks, months int }
 
 // ParseKeep parses a retention policy such as "7d,4w,12m", which keeps 7 daily, 4 weekly and 12 monthly backups. An
-// empty text yields the zero Keep. It fails unless each item is a positive number followed by d, w or m.
+// empty string yields the zero Keep. ParseKeep fails unless each item is a positive number followed by d, w or m.
 func ParseKeep(text string) (Keep, error) {
 	if text == "" {
 		return Keep{}, nil
@@ -55,7 +55,8 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 
 	var own []Point
 	for _, p := range points {
-		// A backup that was made in the first second of a cluster has no cluster ID, and counts as this cluster's.
+		// A backup that was made within a second of a cluster's creation has no cluster ID, and counts as this
+		// cluster's.
 		isOwn := p.Cluster == cluster || p.Cluster == ""
 		if isOwn && !p.Damaged {
 			own = append(own, p)
@@ -70,8 +71,8 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 	return kept
 }
 
-// keepNewestPerPeriod adds the newest backup of each of the last count periods to kept. Periods without a backup don't
-// count. points must be sorted oldest first.
+// keepNewestPerPeriod adds the newest backup in each day, week or month to kept, going back count such periods. Periods
+// without a backup are skipped. points must be sorted oldest first.
 func keepNewestPerPeriod(kept map[time.Time]bool, points []Point, count int, periodOf func(time.Time) string) {
 	seen := make(map[string]bool)
 	for _, p := range slices.Backward(points) {
@@ -97,7 +98,7 @@ func weekOf(t time.Time) string {
 func monthOf(t time.Time) string { return t.Format("2006-01") }
 
 // RunAndExpire makes a backup, and then deletes the backups that the policy doesn't keep. If the target turns out to be
-// full, it deletes those backups first and tries once more. It returns the errors of Run and Expire.
+// full, RunAndExpire deletes those backups first and tries once more. It fails if Run or Expire fails.
 func (t *Target) RunAndExpire(ctx context.Context, from *client.Client, keep Keep, progress Progress) (Point, error) {
 	point, err := t.Run(ctx, from, progress)
 	if isFull(err) && keep != (Keep{}) {
@@ -141,10 +142,10 @@ func isFull(err error) bool {
 }
 
 // Expire applies a retention policy to the backups of the cluster with the given ID. It also deletes unfinished
-// backups, and the blobs that no remaining backup needs. With the zero Keep, it does nothing.
+// backups, and the blobs that no remaining backup needs. If keep is the zero value, Expire does nothing.
 //
-// It returns a *disk.ForeignError if the target contains other files but no marker file. If it can't tell which blobs
-// a retained backup needs, it fails without deleting anything.
+// Expire returns a *disk.ForeignError if the target contains other files but no marker file. If it can't tell which
+// blobs a retained backup needs, it fails without deleting anything.
 func (t *Target) Expire(ctx context.Context, keep Keep, cluster string) (err error) {
 	if keep == (Keep{}) {
 		return nil
@@ -245,7 +246,8 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 	return removeFolder(ctx, t, folder, names...)
 }
 
-// expireBlobs deletes the blobs in a folder whose paths aren't in needed. It continues if a file can't be deleted.
+// expireBlobs deletes every blob in a folder unless the blob's path is in needed. It continues if a file can't be
+// deleted.
 func (t *Target) expireBlobs(ctx context.Context, folder string, needed map[string]bool) error {
 	stored, err := t.list(ctx, folder)
 	if err != nil {

@@ -69,8 +69,8 @@ func (r *run) writeLayouts(ctx context.Context, state *fsm.State, to layouts) er
 	return errors.Join(errs...)
 }
 
-// ownsLayout reports whether a backup wrote the layout in a folder. An empty mark counts, because a power cut can leave
-// one behind.
+// ownsLayout reports whether a backup wrote the layout in a folder. An empty layoutMark file is accepted too, because a
+// power failure can leave the file empty.
 func ownsLayout(ctx context.Context, in files, folder string) bool {
 	mark, err := read(ctx, in, path.Join(folder, layoutMark))
 	return err == nil && (len(mark) == 0 || string(mark) == path.Base(folder))
@@ -112,8 +112,8 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 	return json.Marshal(index)
 }
 
-// layoutBuilder is both ends of a transfer.Sync: it reads one repository from the state, and writes the manifests to
-// the backup. It handles one image at a time.
+// layoutBuilder is both the source and the destination of a transfer.Sync: it reads one repository from the state, and
+// writes the manifests to the backup. It handles one image at a time.
 type layoutBuilder struct {
 	run     *run
 	state   *fsm.State
@@ -122,8 +122,9 @@ type layoutBuilder struct {
 	entries map[string]v1.Descriptor // the entries of index.json, by tag or by the digest of a referrer
 }
 
-// checkOutcome aborts the backup unless a failure is caused by the image itself. Such an image is only left out of the
-// layout: restores read manifests from the saved state, and the backup reports damaged manifests separately.
+// checkOutcome aborts the backup if an image couldn't be added to the layout, unless the image itself is unusable. An
+// unusable image is simply left out of the layout. That is safe because restores read manifests from the saved state,
+// and the backup reports damaged manifests separately.
 func (b *layoutBuilder) checkOutcome(outcome transfer.Outcome) {
 	isUnusable := errors.Is(outcome.Err, fs.ErrNotExist) || errors.Is(outcome.Err, transfer.ErrTooManyManifests)
 	if outcome.Err != nil && !isUnusable {
@@ -175,8 +176,8 @@ func (b *layoutBuilder) PlanTag(_ context.Context, _, tag string) (current, next
 	return "", next, err
 }
 
-// FetchBlobs copies nothing, because the backup already has all blobs. It reports only those references as missing that
-// are really manifests, so that the transfer follows them.
+// FetchBlobs copies nothing, because the backup already has all blobs. If a blob reference actually points to a
+// manifest, FetchBlobs reports it as missing, so that the transfer copies it as a manifest.
 func (b *layoutBuilder) FetchBlobs(
 	_ context.Context, _ string, _ digest.Digest, required, optional []fsm.Descriptor,
 ) ([]digest.Digest, error) {

@@ -83,8 +83,9 @@ type Paths = func(digest.Digest) string
 // Restore writes the state of a backup to statePath, and each blob to the path that blobPath returns. If blobPath is
 // nil, it restores only the state.
 //
-// It fails if the state can't be restored or a file can't be written. Blobs that are missing or corrupt in the backup
-// are skipped instead. lost lists the skipped blobs that an image needs, along with any corrupt manifests.
+// Restore fails if the state can't be restored or a file can't be written. Blobs that are missing or corrupt in the
+// backup are skipped, and don't cause an error. The lost result lists the skipped blobs that an image needs, along with
+// any corrupt manifests.
 func (t *Target) Restore(
 	ctx context.Context, p Point, statePath string, blobPath Paths, progress Progress,
 ) (lost []digest.Digest, err error) {
@@ -123,7 +124,7 @@ func restoreBlob(ctx context.Context, from files, blob model.Blob, path string) 
 	}))
 }
 
-// restoreBlobs calls restore for each blob in the state, in parallel, and returns the digests of what is lost. A blob
+// restoreBlobs calls restore for each blob in the state, in parallel, and returns the digests of the lost blobs. A blob
 // is lost if an image needs it and restore returns ErrDamaged or os.ErrNotExist. Corrupt manifests count as lost too.
 func restoreBlobs(
 	ctx context.Context, state *fsm.State, progress Progress, restore func(context.Context, model.Blob) error,

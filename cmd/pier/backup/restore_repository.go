@@ -35,8 +35,8 @@ type Restored struct {
 // the cluster doesn't have, so it can be run again after an interruption. If newName isn't empty, the pattern must
 // match a single repository, which is restored under that name.
 //
-// It fails without changing anything if one of the tags now points to a different image in the cluster. It returns a
-// *client.Error if the node refuses a request.
+// RestoreRepositories fails without changing anything if one of the tags now points to a different image in the
+// cluster. It returns a *client.Error if the node refuses a request.
 func (t *Target) RestoreRepositories(
 	ctx context.Context, p Point, patternText, newName string, to *client.Client, progress Progress,
 ) (_ Restored, err error) {
@@ -80,8 +80,8 @@ func (t *Target) RestoreRepositories(
 	return restored, imageErr
 }
 
-// summarize converts the result of a transfer. Images that are incomplete in the backup are reported as lost. If other
-// images failed, it also returns the first of their errors.
+// summarize converts the result of a transfer. Images that are incomplete in the backup are reported as lost. If any
+// image failed for another reason, summarize also returns the first such error.
 func summarize(result transfer.Result, repositoryCount int) (Restored, error) {
 	restored := Restored{
 		Repositories: uint64(repositoryCount),

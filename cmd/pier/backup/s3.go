@@ -284,8 +284,8 @@ const (
 // lock writes a lock file for this process, and then fails if another process has one too. Two processes that start at
 // the same time may therefore both fail.
 //
-// The lock file is renewed in the background. If it goes stale anyway and another process removes it, the returned
-// context is canceled.
+// The lock file is renewed in the background. If the file goes stale anyway and another process removes it, the
+// returned context is canceled.
 func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error) {
 	lockFile, err := b.createLockFile(ctx)
 	if isFull(err) {
@@ -378,8 +378,8 @@ func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error 
 	return nil
 }
 
-// abortIncompleteUploads discards the multipart uploads of blobs that killed processes left behind. It ignores errors,
-// because not every server can list uploads, and a leftover upload only wastes space.
+// abortIncompleteUploads discards unfinished multipart uploads of blobs, which are left behind when a process is
+// killed. It ignores errors, because not every server can list uploads, and a leftover upload only wastes space.
 func (b *bucket) abortIncompleteUploads(ctx context.Context) {
 	for upload := range b.Client.ListIncompleteUploads(ctx, b.name, b.key("blobs")+"/", true) {
 		_, isBlob := blobOf(b.relative(upload.Key))

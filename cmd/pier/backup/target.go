@@ -23,7 +23,8 @@ import (
 	"pier/internal/disk"
 )
 
-// Each backup is a folder under points/, which is named after its time in timeFormat and contains these three files.
+// Each backup is a folder under points/. The folder's name is the backup's time in timeFormat, and the folder contains
+// these three files.
 const (
 	timeFormat  = "2006-01-02T150405Z"
 	stateFile   = "state.zst"
@@ -49,7 +50,7 @@ type files interface {
 	// lock acquires exclusive write access. It also writes Pier's marker file, and cleans up after killed processes.
 	// The returned context is canceled if the lock is lost.
 	//
-	// It fails if another process is writing, and returns a *disk.ForeignError if the target contains other files but
+	// lock fails if another process is writing, and returns a *disk.ForeignError if the target contains other files but
 	// no marker file.
 	lock(ctx context.Context) (locked context.Context, unlock func() error, err error)
 }
@@ -68,12 +69,12 @@ type Options struct {
 	EncryptTo []string
 	// Identity is the path of a file with the age identities (private keys) that decrypt the backups.
 	Identity string
-	// Dial opens the connections to S3. If it is nil, the machine's network is used.
+	// Dial opens the connections to S3. If it is nil, the default dialer is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Open returns the target at s3://BUCKET/PATH, or in a directory that doesn't have to exist yet. The S3 endpoint and
-// credentials come from the standard AWS environment variables and files.
+// Open returns the Target for a backup location, which is either s3://BUCKET/PATH or a directory. The directory doesn't
+// have to exist yet. The S3 endpoint and credentials come from the standard AWS environment variables and files.
 //
 // Open doesn't contact the target. It fails only if the location, the S3 settings or the keys are invalid.
 func Open(target string, o Options) (*Target, error) {
@@ -115,8 +116,8 @@ func Archive(w io.Writer, o Options) (*Target, error) {
 	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, concurrency: 1}, nil
 }
 
-// Point describes one backup, which holds the contents of a cluster at a point in time. It is stored as the backup's
-// summary file.
+// Point describes one backup, which holds the contents of a cluster at a point in time. A Point is stored as JSON in
+// the backup's summary file.
 type Point struct {
 	Time time.Time `json:"time"`
 	// Cluster is the ID of the cluster that was backed up.
@@ -242,8 +243,9 @@ func (t *Target) noBackup() error {
 
 // ReadBlob copies a blob from the target to w, and decrypts it if necessary. The caller must verify the digest.
 //
-// It returns ErrDamaged if the file can't be decrypted or has an unreadable sector, and fs.ErrNotExist if the target
-// doesn't have the blob. A target without any backups yields a different error, since its disk may just be unmounted.
+// ReadBlob returns ErrDamaged if the file can't be decrypted or has an unreadable sector, and fs.ErrNotExist if the
+// target doesn't have the blob. A target without any backups yields a different error, since its disk may just be
+// unmounted.
 func (t *Target) ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) error {
 	from, err := t.decrypted(ctx)
 	if err != nil {

@@ -134,7 +134,8 @@ func (v *verifier) verifyBlob(ctx context.Context, d digest.Digest, size int64) 
 	v.note(d.String(), v.target.checkBlob(ctx, v.from, d))
 }
 
-// checkBlob reads a blob and compares it with its digest. If the blob is corrupt, it writes a marker file next to it.
+// checkBlob reads a blob and compares it with its digest. If the blob is corrupt, checkBlob writes a marker file next
+// to it.
 func (t *Target) checkBlob(ctx context.Context, from files, d digest.Digest) error {
 	copyBlob := verified(d, func(w io.Writer) error { return copyFile(ctx, w, from, blobFile(d)) })
 

@@ -4,6 +4,6 @@
 // that it joins a cluster as a new member, and Restore fills an empty directory from a backup. Each of them can be run
 // again after an interruption.
 //
-// Rejoin keeps the node's former state until the node has received the state of a cluster. DropFormer decides when it
-// is safe to delete the former state.
+// Rejoin doesn't delete the node's copy of the replicated state, but sets the file aside. This "former state" is kept
+// until the node has received the state of a cluster. DropFormer decides when it is safe to delete.
 package repair

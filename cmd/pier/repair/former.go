@@ -23,7 +23,8 @@ func (c Contents) Empty() bool { return !c.Images && !c.Users && !c.Policies }
 // ContentsOf reports which kinds of data a state holds. Identity providers and trust rules count as users, and the user
 // named ignoredUser doesn't count.
 //
-// If parts of the state are unreadable, it returns the first error together with what it found in the other parts.
+// If parts of the state are unreadable, ContentsOf returns the first error together with what it found in the other
+// parts.
 func ContentsOf(state *fsm.State, ignoredUser string) (Contents, error) {
 	counts, countErr := state.Counts()
 	access, accessErr := state.Access()
@@ -41,8 +42,8 @@ func ContentsOf(state *fsm.State, ignoredUser string) (Contents, error) {
 	return contents, cmp.Or(countErr, accessErr, idErr, policyErr)
 }
 
-// Former reports which kinds of data the node held before Rejoin reset it. The result is empty if the data directory
-// has no former state, or if that state can't be opened.
+// Former reports which kinds of data the node held before Rejoin reset it. The result is empty if Rejoin hasn't set a
+// state file aside in dir, or if that file can't be opened.
 func Former(dir string) Contents {
 	if !datadir.HasFormer(dir) {
 		return Contents{}
@@ -60,8 +61,8 @@ func Former(dir string) Contents {
 
 // DropFormer deletes the state that Rejoin set aside, once the node has received the latest state of its cluster.
 //
-// It keeps the file and returns cluster.ErrNewCluster if the former state has images or users, but the node has joined
-// a different cluster that has none. The former state may then be their only copy.
+// If the old state contains images or users, but the node has joined a different cluster that has none, the file may
+// hold the only copy of that data. DropFormer then keeps the file and returns cluster.ErrNewCluster.
 func DropFormer(dir string, latest *fsm.State) error {
 	current, err := ContentsOf(latest, "")
 	if err != nil {

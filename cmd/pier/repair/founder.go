@@ -13,8 +13,8 @@ import (
 // Dissolve discards the empty single-node cluster that a node formed on its own, so that the node can join another
 // cluster. See cluster.Dissolve. Call it before the node starts, with the data directory locked.
 //
-// It returns cluster.ErrFoundedAlone if the node has a repository, a user or a policy, which would be lost. The user
-// named adminUser doesn't count, because --admin-user creates that user in every new registry.
+// Dissolve returns cluster.ErrFoundedAlone if the node has a repository, a user or a policy, which would be lost. The
+// user named adminUser doesn't count, because --admin-user creates that user in every new registry.
 func Dissolve(dir, adminUser string) error {
 	var fatalErr error
 	state, err := fsm.Open(fsm.Config{

@@ -14,8 +14,8 @@ import (
 	"pier/internal/disk"
 )
 
-// Survivor describes the state on a stopped node's disk. The node with the highest Term has the newest state. If
-// several nodes have this Term, it is the node with the highest Entry.
+// Survivor describes the state on a stopped node's disk, for choosing the node to recover a cluster from. The node with
+// the highest Raft Term has the newest state. If several nodes have the same Term, the highest Entry breaks the tie.
 type Survivor struct {
 	Term  uint64    `json:"term"`
 	Entry uint64    `json:"entry"` // index of the last log entry
@@ -29,8 +29,8 @@ type Survivor struct {
 	LeftOut []string `json:"left_out,omitempty"`
 }
 
-// Examine describes the state on a stopped node's disk, so that the operator can choose the best node to recover from.
-// Unlike after Recover, the node is still a member of its cluster afterwards. It returns the same errors as Recover.
+// Examine describes the state on a stopped node's disk, so that an administrator can choose the best node to recover
+// from. Unlike Recover, Examine doesn't change the node's cluster membership. It returns the same errors as Recover.
 func Examine(dir string) (Survivor, error) {
 	return withState(dir, func(string, *fsm.State) error { return nil })
 }
@@ -38,15 +38,16 @@ func Examine(dir string) (Survivor, error) {
 // Recover makes a stopped node the only member of a new cluster, and keeps all the data on its disk. If Rejoin has
 // reset the node and it hasn't joined a cluster since, Recover brings back the state from before the reset.
 //
-// It returns the errors of datadir.LockStopped, and a *boltfile.DamagedError if the state is damaged and can't be
-// rebuilt from the Raft log.
+// Recover fails if it can't lock the data directory; see datadir.LockStopped. It returns a *boltfile.DamagedError if
+// the state is damaged and can't be rebuilt from the Raft log.
 func Recover(dir string) (Survivor, error) {
 	return withState(dir, func(dir string, state *fsm.State) error {
 		if !datadir.HasFormer(dir) {
 			return cluster.Recover(dir, state)
 		}
 
-		// The Raft log on disk doesn't belong to the former state, so it must not be applied to it.
+		// The Raft log on disk doesn't belong to the state that was set aside, so discard the log instead of applying
+		// it.
 		if err := cluster.Forget(dir); err != nil {
 			return err
 		}
@@ -62,7 +63,7 @@ func Recover(dir string) (Survivor, error) {
 type changeFunc func(dir string, state *fsm.State) error
 
 // withState locks a data directory and calls change with the node's state. It prefers the state that Rejoin set aside,
-// if there is one. If the state file is missing or damaged, it tries to rebuild the state from the Raft log.
+// if there is one. If the state file is missing or damaged, withState tries to rebuild the state from the Raft log.
 func withState(dir string, change changeFunc) (_ Survivor, err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {
@@ -151,7 +152,8 @@ func changeState(dir, path string, change changeFunc) (_ Survivor, err error) {
 	term, entryErr := state.Term()
 	entry := state.AppliedIndex()
 	if filepath.Base(path) == datadir.StateFile {
-		// The Raft log may have newer entries, but they count only for the current state file, not for a former one.
+		// The Raft log may have newer entries, but they count only for the current state file, not for a state that was
+		// set aside.
 		term, entry, entryErr = cluster.LastEntry(dir, state)
 	}
 

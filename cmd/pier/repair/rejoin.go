@@ -13,7 +13,8 @@ import (
 )
 
 // Rejoin resets a stopped node, so that it joins a cluster as a new member at its next start. The node keeps its blobs,
-// and its state is set aside as datadir.FormerFile. Rejoin returns the errors of datadir.LockStopped.
+// and its state is set aside as datadir.FormerFile. Rejoin fails if it can't lock the data directory; see
+// datadir.LockStopped.
 func Rejoin(dir string) (err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {
@@ -30,7 +31,8 @@ func Rejoin(dir string) (err error) {
 		}
 	}
 
-	// Never overwrite a former state, whether it comes from an earlier Rejoin or has just been rebuilt.
+	// Never overwrite a state that has already been set aside, whether it comes from an earlier Rejoin or has just been
+	// rebuilt.
 	statePath := filepath.Join(dir, datadir.StateFile)
 	if datadir.HasFormer(dir) {
 		err = os.Remove(statePath)

@@ -17,7 +17,8 @@ import (
 )
 
 // Restore fills an empty data directory from a backup, so that a node can start there as the only member of a new
-// cluster. An empty blobDir puts the blobs into the data directory. An interrupted Restore can be run again.
+// cluster. If blobDir is an empty string, the blobs go into the data directory. An interrupted Restore can be run
+// again.
 //
 // The caller supplies the data through write, which must write the state file to statePath, and each blob to the path
 // that blobPath returns.
