@@ -20,7 +20,7 @@ func rejectCrossSite(r *http.Request) error {
 }
 
 var errOtherSite error = apierr.New(403, apierr.Denied,
-	"a web page of another site sent this request; anonymous cross-site writes are not allowed")
+	"a web page on another site sent this request; anonymous cross-site writes are not allowed")
 
 // CheckHost protects unauthenticated endpoints from malicious web pages. It rejects cross-site writes. To prevent DNS
 // rebinding, it also rejects any public host name that isn't one of the registry's own. The error is an *apierr.Error

@@ -43,7 +43,7 @@ func (a *authenticator) byExchange(ctx context.Context, snap *Snapshot, form url
 	case isUser:
 		return auth.Caller{}, a.idTokenError(userErr)
 	default:
-		return auth.Caller{}, unauthorized("no provider or trust rule accepts ID tokens of this issuer; " +
+		return auth.Caller{}, unauthorized("no provider or trust rule accepts ID tokens from this issuer; " +
 			"users log in with `pier login --oidc`, and `pier robot trust ls` lists the trust rules")
 	}
 }

@@ -164,7 +164,7 @@ func ReadForm(w http.ResponseWriter, r *http.Request) error {
 	if err != nil || request.CountValues(r.Form) > request.MaxValues {
 		r.Form, r.PostForm = nil, nil
 		return apierr.New(400, apierr.Unsupported,
-			"the form is invalid, came too slowly, or has more than 32 KiB or %d fields", request.MaxValues)
+			"the form is invalid, arrived too slowly, or has more than 32 KiB or %d fields", request.MaxValues)
 	}
 
 	return nil

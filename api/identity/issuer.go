@@ -476,7 +476,7 @@ func isIssuerURL(address string) bool {
 // checkKeys returns an error unless a key set contains a usable public key. It rejects a set that contains private
 // keys, because listing the trust rules would reveal them.
 func checkKeys(text string) error {
-	const malformed = "--keys: %w; want a key set such as `kubectl get --raw /openid/v1/jwks` prints"
+	const malformed = "--keys: %w; want a key set such as the output of `kubectl get --raw /openid/v1/jwks`"
 
 	if _, err := parseKeys(strings.NewReader(text)); err != nil {
 		return fmt.Errorf(malformed, err)

@@ -61,7 +61,7 @@ func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
 
 	if settings.Audience == "" || len(settings.Audience) > maxAudience {
 		errs = append(errs, fmt.Errorf("set an audience of 1 to %d bytes: "+
-			"the one that the job requests its token for, such as the registry's name", maxAudience))
+			"the audience that the job requests for its token, such as the registry's name", maxAudience))
 	}
 
 	if len(settings.Claims) > maxClaims {
@@ -76,7 +76,7 @@ func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
 
 	restrictsJobs := slices.ContainsFunc(rule.claims, func(c claim) bool { return c.text != "*" })
 	if !settings.AnyJob && !restrictsJobs {
-		errs = append(errs, errors.New("without a claim any job of the issuer could log in; "+
+		errs = append(errs, errors.New("without a claim any job from this issuer could log in; "+
 			"add one, such as repository=team/app, or set --any-job"))
 	}
 

@@ -213,7 +213,7 @@ func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, pro
 	statePath := filepath.Join(tempDir, "state.db")
 	err := writeFile(statePath, func(w io.Writer) error { return from.ReadState(ctx, w) })
 	if err != nil {
-		return fmt.Errorf("copy the state to a temporary file (TMPDIR chooses its directory): %w", err)
+		return fmt.Errorf("copy the state to a temporary file (set TMPDIR to use another directory): %w", err)
 	}
 
 	state, err := fsm.Open(fsm.Config{Path: statePath})

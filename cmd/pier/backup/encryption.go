@@ -165,7 +165,7 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 	}
 
 	return nil, fmt.Errorf("this target is encrypted to %s; "+
-		"add --identity (or --blob-source-identity on a node) with the file of a matching private key",
+		"add --identity (or --blob-source-identity on a node) with the path to a matching private key",
 		cmp.Or(strings.Join(recipients, " and "), "another key"))
 }
 

@@ -81,7 +81,7 @@ func Open(target string, o Options) (*Target, error) {
 	info, err := os.Stat(target)
 	isFile := err == nil && !info.IsDir()
 	if isFile || target == "-" {
-		return nil, fmt.Errorf("%s isn't a directory; unpack an archive with `tar -x`, and give its directory", target)
+		return nil, fmt.Errorf("%s isn't a directory; unpack an archive with `tar -x`, and use that directory", target)
 	}
 
 	ageKeys, err := o.parseKeys()
