@@ -37,8 +37,8 @@ func (a accounts) routes() []route {
 	}
 }
 
-// asUser wraps a handler that acts on the caller's own account. It rejects requests that arrive on the node's local
-// socket, because those are made as the operator, who has no account.
+// asUser wraps a handler that acts on the caller's own account. The wrapper rejects requests that arrive on the node's
+// control socket, because they aren't associated with any account.
 func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		if s.IsOperator() {

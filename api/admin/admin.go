@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// maxCalls limits how many of the calls that ordinary users can make run at once, since each may take a long time.
-	// A single client gets at most half of the slots.
+	// maxCalls is the number of slots for running calls that ordinary users can make. Such calls may take a long time,
+	// so their concurrency is limited. A single client gets at most half of the slots.
 	maxCalls = 8
 	// maxWaiting is how many calls may queue for a slot.
 	maxWaiting = 4096
@@ -35,7 +35,7 @@ const (
 
 // Options contains the settings and services of the node that individual calls depend on.
 type Options struct {
-	// CA returns the cluster's own certificate authority, which signs the HTTPS certificates with --tls auto.
+	// CA returns the cluster's own certificate authority, which signs the HTTPS certificates when --tls auto is set.
 	CA func() (*certs.CA, error)
 	// URL is the address at which clients reach the registry.
 	URL string

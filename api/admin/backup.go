@@ -37,14 +37,14 @@ func holdImages(ctx context.Context, s *access.Session, in client.HoldRequest) (
 	return client.None{}, err
 }
 
-// finishBackup records the current time as that of the last complete backup.
+// finishBackup records the current time as the time of the last complete backup.
 func finishBackup(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
 	now := time.Now().UTC().Format(time.RFC3339)
 	_, err := s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingLastBackup, Value: now})
 	return client.None{}, err
 }
 
-// downloadRoute returns a route that responds with a file instead of JSON. It requires the backup permission.
+// downloadRoute returns a route that responds with a file instead of JSON. The route requires the backup permission.
 func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) error) route {
 	required := access.Permission{Need: access.Backup}
 
@@ -70,8 +70,8 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 	return route{method: http.MethodGet, path: path, serve: serve}
 }
 
-// getState sends a copy of the replicated state. It reads a Raft snapshot, which consists of a SHA-256 checksum
-// followed by the state file, and sends the checksum in a header and the file as the body.
+// getState sends a copy of the replicated state. The copy comes from a Raft snapshot, which consists of a SHA-256
+// checksum followed by the state file. The checksum is sent in a header, and the file as the body.
 func (b backup) getState(w http.ResponseWriter, _ *http.Request) error {
 	_, snapshot, err := b.state.Snapshots().Open("state")
 	if err != nil {

@@ -57,8 +57,8 @@ func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) 
 	return route{method: method, path: call.Path, handle: handle, right: call.Right, serve: serve}
 }
 
-// authorize checks that the sender of r may make a call, and returns the sender's session. It returns the required
-// permission even if it fails, so that the response can tell the client which token to request.
+// authorize checks that the sender of r may make a call, and returns the sender's session. It also returns the required
+// permission, even on failure, so that the response can tell the client which token to request.
 func (a *Admin) authorize(
 	info *request.Info, r *http.Request, right client.Right,
 ) (*access.Session, access.Permission, error) {
@@ -170,8 +170,8 @@ func needsSlot(right client.Right) bool {
 	return right >= client.LoggedIn || right == client.AdminUnlessOpen || right == client.MayReadStatus
 }
 
-// setAuditTarget records the description of a change for the audit log. If the description is too long, it is
-// truncated, and setAuditTarget returns an error with which to reject the change.
+// setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
+// records a truncated version and returns an error, so that the caller can reject the change.
 func setAuditTarget(s *access.Session, target string) error {
 	target = apierr.Printable(target)
 	s.Request.Object.Target = target[:min(len(target), maxTarget)]
@@ -184,8 +184,8 @@ func setAuditTarget(s *access.Session, target string) error {
 }
 
 // CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it
-// had arrived through the API. CallFromPage returns access.ErrLogin if the visitor must log in first, and otherwise
-// the errors of the call.
+// had arrived through the API. CallFromPage returns access.ErrLogin if the visitor must log in first. Errors from the
+// call itself are returned unchanged.
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
@@ -224,21 +224,21 @@ func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	}
 }
 
-// do turns a function that needs no session into a handler.
+// do builds a handler from a function that needs no session.
 func do[In, Out any](f func(context.Context, In) (Out, error)) handler[In, Out] {
 	return func(ctx context.Context, _ *access.Session, in In) (Out, error) {
 		return f(ctx, in)
 	}
 }
 
-// run turns a function that needs no session and returns only an error into a handler.
+// run builds a handler from a function that needs no session and returns only an error.
 func run[In any](f func(context.Context, In) error) handler[In, client.None] {
 	return func(ctx context.Context, _ *access.Session, in In) (client.None, error) {
 		return client.None{}, f(ctx, in)
 	}
 }
 
-// get turns a function that needs neither a session nor a request into a handler.
+// get builds a handler from a function that needs neither a session nor a request.
 func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
 	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) {
 		return f(ctx)
@@ -283,8 +283,8 @@ func repositoryPermission(right client.Right, name string) (access.Permission, e
 }
 
 // readRequest returns the parameters of a request as JSON: the body of a POST, or the converted query string of a GET.
-// It always reads the body to its end, because that clears the connection's read deadline, which a slow call such as a
-// drain would otherwise exceed.
+// It always reads the body to its end, which clears the connection's read deadline. Otherwise a slow call, such as a
+// drain, would exceed the deadline.
 func readRequest(r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {

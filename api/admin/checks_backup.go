@@ -10,7 +10,7 @@ import (
 const maxBackupAge = 8 * 24 * time.Hour
 
 // checkBackup warns if the last backup is too old. It reports nothing for a cluster that has never been backed up,
-// since that may be just a pull-through cache or a trial installation.
+// since such a cluster may be just a pull-through cache or a trial installation.
 func (d Doctor) checkBackup() []client.Finding {
 	lastBackup := d.state.LastBackup()
 	if lastBackup.IsZero() {

@@ -67,7 +67,7 @@ func checkVersions(nodes []model.Node) client.Finding {
 }
 
 // checkRotation warns if a rotation of the cluster secret is waiting for some nodes. If the rotation's status is
-// unavailable, it returns no finding and leaves it to checkQuorum to report the cause.
+// unavailable, there is no finding, because checkQuorum reports the cause.
 func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Finding {
 	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {

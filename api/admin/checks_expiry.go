@@ -20,9 +20,9 @@ func expiryState(expires, now time.Time) string {
 	return client.StateActive
 }
 
-// checkExpiry warns about robots, personal tokens, and the CA certificates of providers and trust rules that expire
-// soon. It also warns about robots and certificates that have already expired. Expired personal tokens are not
-// reported, because only their owner knows whether they are still needed.
+// checkExpiry warns about credentials that expire soon: robot accounts, personal tokens, and the CA certificates of
+// identity providers and trust rules. It also warns about robots and certificates that have already expired. Expired
+// personal tokens are not reported, because only their owner knows whether they are still needed.
 func (d Doctor) checkExpiry() []client.Finding {
 	snapshot, err := d.access.Snapshot()
 	if err != nil {

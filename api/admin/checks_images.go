@@ -41,7 +41,7 @@ func (ss signers) check(control *access.Control) []client.Finding {
 	return findings
 }
 
-// check warns about lists of images in use that are no longer being reported.
+// check warns about in-use lists that their cluster or host has stopped updating.
 func (u inUse) check() []client.Finding {
 	lists, _ := images.InUseLists(u.state) // If the state can't be read, other checks report it.
 

@@ -50,7 +50,7 @@ func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 
 // checkUpstream warns if an upstream fails the connection test, or if the last request to it failed recently.
 func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last remote.Contact) client.Finding {
-	// Test the settings as if they weren't stored, so that a successful test doesn't reset the upstream's backoff.
+	// Test an unsaved copy of the settings, so that a successful test doesn't reset the upstream's backoff.
 	failure := us.ping(ctx, u.Draft()).Failure
 	if failure == "" && time.Since(last.Time) < recentFailure {
 		failure = last.Failure

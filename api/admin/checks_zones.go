@@ -79,8 +79,8 @@ func checkReplicas(s client.Status) []client.Finding {
 }
 
 // checkZoneFailures warns if a healthy multi-zone cluster would stop accepting pushes after losing a single zone. Zones
-// that contain only cache nodes or non-voting nodes don't make a cluster multi-zone, because the operator doesn't
-// expect it to fail over to them.
+// that contain only cache nodes or non-voting nodes don't make a cluster multi-zone, because nobody expects the cluster
+// to fail over to such a zone.
 func checkZoneFailures(s client.Status) []client.Finding {
 	zones := make(map[string]bool)
 	for _, node := range s.Nodes {

@@ -20,7 +20,8 @@ type Cluster interface {
 	Leave(ctx context.Context, r client.LeaveRequest) error
 	// Remove removes another node from the cluster.
 	Remove(ctx context.Context, r client.RemoveRequest) error
-	// Drain moves a node's blobs and leadership to other nodes. With r.End, it returns the node to service instead.
+	// Drain moves a node's blobs and leadership to other nodes. If r.End is set, Drain returns the node to service
+	// instead.
 	Drain(ctx context.Context, r client.DrainRequest) error
 	// CheckStop reports whether it is safe to stop the given nodes now.
 	CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error)

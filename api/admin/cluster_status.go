@@ -103,7 +103,7 @@ func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
 		remaining.Missing += node.BlobsMissing
 		remaining.MissingBytes += node.MissingBytes
 
-		// Replicas that were displaced from a full node stay where they are, so they aren't pending work.
+		// Replicas that other nodes store on behalf of a full node stay where they are, so they aren't pending work.
 		remaining.Surplus += node.Surplus - node.Displaced
 	}
 	remaining.Surplus = max(0, remaining.Surplus)

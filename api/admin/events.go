@@ -23,11 +23,12 @@ import (
 )
 
 const (
-	// eventPageSize is how many events are read for one page. The page has fewer if some are filtered out.
+	// eventPageSize is how many events are read for one page. Filtering may make the page shorter.
 	eventPageSize = 1000
 	// maxStreams limits the number of open event streams on a node. A single client gets at most half of them.
 	maxStreams = 256
-	// maxStreamDuration is how long an event stream stays open, so that it doesn't outlive the caller's token.
+	// maxStreamDuration is how long an event stream stays open. The limit keeps a stream from outliving the caller's
+	// token.
 	maxStreamDuration = 5 * time.Minute
 	// keepAlive is the interval at which a stream sends a comment line to keep its connection open.
 	keepAlive = 15 * time.Second
@@ -183,8 +184,8 @@ func (r *eventReader) cursor() string {
 
 // redact clears the fields of an event that the caller may not see, and reports whether to show the event at all.
 //
-// As in a tag's history, seeing the digests of replaced and deleted images requires the push permission, because a
-// client that knows the digest can still pull the image.
+// Seeing the digest of a replaced or deleted image requires the push permission, because a client that knows the digest
+// can still pull the image. The same rule applies to a tag's history.
 func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	if e.To != "" && !r.caller.MayPull(e.To) {
 		e.To = ""
@@ -318,8 +319,9 @@ func (r *eventReader) send(ctx context.Context, w *request.Info) error {
 	}
 }
 
-// encodeEvents formats a page as server-sent events. lastID is the last ID that the client has received. If the page
-// ends at a position that the client wouldn't otherwise learn, a message with only an ID advances the client's cursor.
+// encodeEvents formats a page as server-sent events. lastID is the last ID that the client has received. If the page's
+// cursor is beyond the last ID sent, for example because events were filtered out, encodeEvents appends a message that
+// contains only an ID, to advance the client's cursor.
 func encodeEvents(page client.Events, lastID string) []byte {
 	var text []byte
 	for _, event := range page.Events {

@@ -85,7 +85,7 @@ func (c garbageCollection) purge(
 	return c.finish(ctx, s, collected)
 }
 
-// finish has all nodes remove the files of the collected blobs, and builds the response.
+// finish asks all nodes to remove the files of the collected blobs, and builds the response.
 func (c garbageCollection) finish(
 	ctx context.Context, s *access.Session, result images.Collected,
 ) (client.Collected, error) {
@@ -108,7 +108,8 @@ func (c garbageCollection) finish(
 	return response, nil
 }
 
-// removeFiles asks the nodes to remove the files of deleted blobs, and returns the sorted names of those that failed.
+// removeFiles asks the nodes to remove the files of deleted blobs, and returns the sorted names of the nodes that
+// failed.
 func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node) []string {
 	errs := make([]error, len(nodes))
 	var requests sync.WaitGroup

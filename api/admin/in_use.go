@@ -59,8 +59,8 @@ func clientUses(lists []*images.InUseList) []client.InUse {
 	return uses
 }
 
-// listName returns the name of the in-use list that a request replaces, which defaults to the caller's own name. Only
-// administrators may request a different name, unless access control is off.
+// listName returns the name of the in-use list that a request replaces, which defaults to the caller's own name. While
+// access control is on, only administrators may request a different name.
 func (u inUse) listName(s *access.Session, requested string) (string, error) {
 	snapshot, err := u.access.Snapshot()
 	if err != nil {

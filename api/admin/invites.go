@@ -17,8 +17,9 @@ import (
 	"pier/internal/model"
 )
 
-// maxExternalInviteLifetime limits the invites of callers who were authenticated by an identity provider, a CI system
-// or a client certificate. The cluster isn't told when such a caller loses access, so it can't revoke their invites.
+// maxExternalInviteLifetime limits the lifetime of invites created by callers who were authenticated by an identity
+// provider, a CI system or a client certificate. The cluster isn't told when such a caller loses access, so it can't
+// revoke their invites.
 const maxExternalInviteLifetime = 12 * time.Hour
 
 // invites serves the calls that create, list and revoke the invites with which new nodes join the cluster.
@@ -94,7 +95,8 @@ func (v invites) capLifetime(lifetime time.Duration, caller auth.Caller, perms *
 	return lifetime
 }
 
-// inviteID returns a short identifier for an invite. It is safe to display, because it can't be used to join.
+// inviteID returns a short identifier for an invite. The identifier is safe to display, because it can't be used to
+// join.
 func inviteID(invite fsm.Invite) string {
 	return hex.EncodeToString(invite.Hash[:min(len(invite.Hash), 6)])
 }
@@ -138,7 +140,7 @@ func (v invites) revoke(ctx context.Context, s *access.Session, in client.NameRe
 	return client.None{}, nil
 }
 
-// revokeMatching revokes the matching invites by redeeming them. It reports whether any of them was still valid.
+// revokeMatching revokes the matching invites by marking them as used. It reports whether any of them was still valid.
 func (v invites) revokeMatching(ctx context.Context, s *access.Session, matches func(fsm.Invite) bool) (bool, error) {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return false, err
@@ -167,8 +169,8 @@ func (v invites) revokeMatching(ctx context.Context, s *access.Session, matches 
 	return found, nil
 }
 
-// rotateSecret starts a rotation of the cluster secret. Existing invites don't work with the new secret, so it also
-// revokes them, which removes them from the list of open invites.
+// rotateSecret starts a rotation of the cluster secret. Existing invites don't work with the new secret, so
+// rotateSecret also revokes them, to remove them from the list of open invites.
 func (v invites) rotateSecret(
 	ctx context.Context, s *access.Session, in client.RotateSecretRequest,
 ) (client.SecretStatus, error) {

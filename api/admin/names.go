@@ -14,8 +14,8 @@ import (
 	"pier/internal/model"
 )
 
-// names serves the calls that help the pier command resolve what users paste: abbreviated digests, and image references
-// that begin with the registry's host name.
+// names serves the calls that help the pier command resolve user input: abbreviated digests, and image references that
+// begin with the registry's host name.
 type names struct {
 	state   *fsm.State
 	catalog *images.Catalog

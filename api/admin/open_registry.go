@@ -35,8 +35,8 @@ func (g accessGuard) enableCommand() (string, error) {
 	return "`pier access enable`", err
 }
 
-// enforced wraps a handler that adds an access rule, such as a grant. It rejects the call while access control is off,
-// because the rule would not be enforced.
+// enforced wraps a handler that adds an access rule, such as a grant. The wrapper rejects the call while access control
+// is off, because the rule would not be enforced.
 func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		var zero Out

@@ -14,9 +14,10 @@ import (
 // maxPeerResponse limits a response from another node, in bytes. It is enough for the largest page of the audit log.
 const maxPeerResponse = 64 << 20
 
-// Peer serves requests from other nodes for this node's share of a cluster-wide call, such as its audit log or its
-// doctor findings. It does no authorization, so it must only be reachable through the cluster port. It returns the
-// handler's error, or an *apierr.Error with status 404 for an unknown path.
+// Peer serves requests from other nodes. A node that handles a cluster-wide call sends them to collect each node's part
+// of the result, such as its audit log or its `pier doctor` findings. Peer performs no authorization, so it must only
+// be reachable through the cluster port. It returns the handler's error, or an *apierr.Error with status 404 for an
+// unknown path.
 func (a *Admin) Peer(w http.ResponseWriter, r *http.Request) error {
 	for _, route := range a.routes {
 		if route.peer && route.path == r.URL.Path {

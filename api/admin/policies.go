@@ -122,7 +122,8 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 	}
 	change := result.(fsm.PolicyResult)
 
-	// Record the removed rules in the audit log. The policy is already gone, so a truncated description has to do.
+	// Record the removed rules in the audit log. The policy is already gone, so it is too late to reject the call if
+	// the description gets truncated.
 	removed := clientPolicy(fsm.PolicyUse{Policy: change.Was})
 	_ = setAuditTarget(s, removed.Describe())
 
@@ -167,7 +168,7 @@ func (ps policies) effect(
 		return client.PolicyEffect{}, err
 	}
 
-	// Once the change has been made, a failed forecast must not make the call fail.
+	// Once the change has been made, the call must succeed even if its effect on the tags can't be computed.
 	forecast, err := ps.images.Forecast(ctx, s, change.Now, dryRun)
 	if err != nil && dryRun {
 		return client.PolicyEffect{}, err

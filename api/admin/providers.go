@@ -26,8 +26,8 @@ func (p providers) routes() []route {
 	}
 }
 
-// removeProvider removes an identity provider and its users, so that another provider can reuse their names. It keeps
-// the users that are disabled, or have grants or groups.
+// removeProvider removes an identity provider and its users, so that another provider can reuse their names. Users who
+// are disabled, have grants or belong to groups are kept.
 func (p providers) removeProvider(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
 	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
 		return client.None{}, err
@@ -100,7 +100,8 @@ func putDocument(ctx context.Context, s *access.Session, kind, name string, sett
 	return err
 }
 
-// removeDocument returns a handler that deletes a document of the given kind, such as a trust rule, by its name.
+// removeDocument returns a handler that deletes a named configuration record of the given kind, such as a trust rule,
+// from the replicated state.
 func removeDocument(kind string) handler[client.NameRequest, client.None] {
 	return func(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
 		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: kind, Name: in.Name})

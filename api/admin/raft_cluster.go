@@ -19,15 +19,15 @@ import (
 )
 
 // RaftCluster implements the Cluster interface on top of package cluster, and translates that package's errors with
-// ClusterError. Requests may identify a node by its name or its ID. An unknown node causes an error with status 404,
-// and an ambiguous name one with status 409.
+// ClusterError. Requests may identify a node by its name or its ID. The methods fail with status 404 if the node is
+// unknown, and with status 409 if several nodes share the name.
 type RaftCluster struct {
 	Cluster *cluster.Cluster
 	Certs   *certs.Set
 	Lifecycle
 }
 
-// Lifecycle contains the methods of Cluster that have to stop or restart this node.
+// Lifecycle is the part of the Cluster interface whose methods have to stop or restart this node.
 type Lifecycle interface {
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	Leave(ctx context.Context, r client.LeaveRequest) error
@@ -80,7 +80,7 @@ func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
 }
 
 // Drain moves a node's blobs and leadership to other nodes. Unless r.Force is set, it fails with status 409 if the
-// cluster can't safely do without the node. With r.End, Drain returns a drained node to service instead.
+// cluster can't safely do without the node. If r.End is set, Drain returns a drained node to service instead.
 func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
 	id, err := c.findNode(r.Node)
 	if err != nil {
@@ -179,8 +179,9 @@ func (c RaftCluster) findNode(nameOrID string) (model.NodeID, error) {
 	}
 }
 
-// ClusterError translates the errors of package cluster that a client can act on into an *apierr.Error, or into a
-// *model.UnavailableError if a retry may succeed. It returns nil and all other errors unchanged.
+// ClusterError translates an error from package cluster for API clients. An error that the client can act on becomes an
+// *apierr.Error, and a temporary failure becomes a *model.UnavailableError. Any other error, including nil, is returned
+// unchanged.
 func ClusterError(err error) error {
 	switch {
 	case errors.Is(err, cluster.ErrTokenInvalid),

@@ -15,7 +15,7 @@ import (
 	"pier/images/mirror"
 )
 
-// pageSize is how many entries one page of a list has.
+// pageSize is the maximum number of entries on one page of a listing.
 const pageSize = 1000
 
 // Repositories serves the calls that list and change repositories, their tags and their trash.
@@ -42,8 +42,8 @@ func (rs Repositories) routes() []route {
 	}
 }
 
-// List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. It
-// returns the errors of access.Session.EachRepository.
+// List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. List
+// fails if access.Session.EachRepository does, for example because the pattern is invalid.
 func (rs Repositories) List(
 	ctx context.Context, s *access.Session, in client.ListRequest,
 ) (client.Repositories, error) {
@@ -94,8 +94,8 @@ func (rs Repositories) describe(name fsm.Repo, withReclaimable bool) (client.Rep
 	return repository, err
 }
 
-// Origin returns the upstream of a mirrored repository, which need not exist yet, and the repository's name at that
-// upstream. Both are empty for an ordinary repository.
+// Origin returns the name of the upstream that a repository is mirrored from, and the repository's name at that
+// upstream. The repository need not exist locally yet. Both results are empty if the repository isn't mirrored.
 func (rs Repositories) Origin(repo fsm.Repo) (upstream, home string) {
 	if c := rs.mirror.Repository(repo); c != nil {
 		return c.Upstream(), c.Home()
@@ -154,9 +154,9 @@ func warnIfStranded(s *access.Session, stranded images.Stranded) {
 		" can't be pulled, because they lack layers and have no upstream; push or import them again")
 }
 
-// authorizeRename checks the permissions for renaming a repository. The caller needs push on the new name, and delete
-// on the old name, because other users can no longer pull from there. The new name must not gain the caller the admin
-// permission, which would let it purge the images.
+// authorizeRename checks the permissions for renaming a repository. The caller needs the push permission on the new
+// name. It also needs the delete permission on the old name, because other users can no longer pull from there. A
+// rename is refused if it would give the caller the admin permission on the images, which allows purging them.
 func authorizeRename(s *access.Session, in client.RepositoryRequest) error {
 	from := fsm.Repo(in.Repository)
 	to, err := fsm.ParseRepo(in.To)
@@ -193,8 +193,8 @@ func (rs Repositories) listTrash(ctx context.Context, s *access.Session, in clie
 	return client.Trash{Deleted: convertAll(items, clientDeleted), Next: encodeCursor(next)}, err
 }
 
-// DeletedTags returns the n most recently deleted tags of a repository, for a visitor who may push to it. It fails
-// only if the state can't be read.
+// DeletedTags returns the n most recently deleted tags of a repository. The caller must have checked that the visitor
+// may push to that repository. DeletedTags fails only if the state can't be read.
 func (rs Repositories) DeletedTags(repo fsm.Repo, n int) ([]client.Deleted, error) {
 	tags, err := rs.images.Catalog.DeletedTags(repo, n)
 	return convertAll(tags, clientDeleted), err

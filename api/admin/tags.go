@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// platformsPageSize is how many tags a page has if it includes their platforms, which are slow to read.
+	// platformsPageSize is the number of tags per page when a listing includes their platforms, which are slow to read.
 	platformsPageSize = 50
 	// platformsTimeout is how long a page waits for image configurations that must be fetched from other nodes.
 	platformsTimeout = 2 * time.Second

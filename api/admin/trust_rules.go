@@ -65,7 +65,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 	return client.None{}, putDocument(ctx, s, fsm.KindTrust, rule.Name, rule, in.Replace)
 }
 
-// testTrustRules checks an ID token against each trust rule for its issuer, and reports why any of them rejects it.
+// testTrustRules checks an ID token against each trust rule for its issuer, and reports the reason for each rejection.
 func (t trustRules) testTrustRules(
 	ctx context.Context, _ *access.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {

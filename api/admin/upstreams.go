@@ -16,7 +16,8 @@ import (
 	"pier/images/remote"
 )
 
-// maxCollisions limits how many local repositories a response lists whose names collide with those of an upstream.
+// maxCollisions is the maximum number of name collisions that a response lists. A collision is a locally pushed
+// repository whose name an upstream also covers.
 const maxCollisions = 100
 
 // upstreams serves the calls that manage and test upstreams, which are the registries that Pier mirrors.
@@ -79,7 +80,8 @@ func clientUpstream(s mirror.Status) client.Upstream {
 	return upstream
 }
 
-// clientSyncRun converts the progress of a sync run to its API representation. ended is zero if it is still running.
+// clientSyncRun converts the progress of a sync run to its API representation. ended is zero while the run is in
+// progress.
 func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 	syncRun := &client.Pass{
 		Began:        p.Began,
@@ -107,7 +109,7 @@ func repoNames(repos []fsm.Repo) (names []string) {
 	return names
 }
 
-// describe returns the status of one upstream, including the tag updates that are waiting for its delay to pass.
+// describe returns the status of one upstream, including the tag updates that its delay setting is holding back.
 func (us upstreams) describe(ctx context.Context, in client.NameRequest) (client.Upstream, error) {
 	all, err := us.list(ctx)
 	if err != nil {
@@ -176,7 +178,8 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 			return client.UpstreamChange{}, err
 		}
 
-		// Test the stored version, which has the new generation, so that the result is recorded as the upstream's health.
+		// Test the upstream as it was stored, with its new version number. Only then is the result recorded as the
+		// upstream's health.
 		if stored, ok := us.mirror.Upstreams().Named(upstream.Name); ok {
 			upstream = stored
 		}
@@ -184,8 +187,8 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 	}
 }
 
-// inspect tests the connection to an upstream, and lists the local repositories whose names collide with the
-// upstream's.
+// inspect tests the connection to an upstream, and lists the locally pushed repositories whose names the upstream also
+// covers.
 func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.UpstreamChange, error) {
 	response := client.UpstreamChange{Name: u.Name, Settings: u.Settings(), Registry: us.registry}
 	if !u.Offline {

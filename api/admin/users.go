@@ -87,9 +87,9 @@ func parseUser(in client.UserRequest) (fsm.Principal, error) {
 	return user, errors.Join(auth.CheckName(in.Name), checkNames(in.Groups), credentialsErr)
 }
 
-// adopt handles a request to add a provider's user who already exists because they have logged in before. It refuses to
-// assign groups, since someone other than the intended person may have claimed the name. If the existing user has not
-// logged in through that provider, adopt returns fsm.ErrPrincipalExists.
+// adopt handles a request to add a user who already exists because they have logged in through their identity provider
+// before. adopt refuses to assign groups, since someone other than the intended person may have claimed the name. If
+// the existing user has not logged in through that provider, adopt returns fsm.ErrPrincipalExists.
 func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
 	snapshot, err := s.Snapshot(ctx, images.Latest)
 	if err != nil {
@@ -109,8 +109,8 @@ func (u users) adopt(ctx context.Context, s *access.Session, in client.UserReque
 	return editPrincipal(ctx, s, u.state, in.Name, func(*fsm.Principal) error { return nil })
 }
 
-// checkImport refuses to import users into a registry that has never had one. The first user becomes the administrator,
-// and an import must not make that choice by accident.
+// checkImport refuses to import users into a registry that has never had a user. The first user becomes the
+// administrator, and an import must not make that choice by accident.
 func (u users) checkImport(ctx context.Context, s *access.Session) error {
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return err
@@ -164,8 +164,8 @@ func checkNames(names []string) error {
 }
 
 // editPrincipal reads a user or robot, applies change to it, and stores the result. This invalidates the account's
-// bearer tokens, unless change sets Former. An error from change is reported with status 400. editPrincipal also fails
-// if another request modifies the account concurrently.
+// bearer tokens, unless change keeps them valid by setting Principal.Former. An error from change is reported with
+// status 400. editPrincipal also fails if another request modifies the account concurrently.
 func editPrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {

@@ -82,7 +82,8 @@ func replace[T any](field, value *T) {
 	}
 }
 
-// changed returns a copy of w with the settings from a request applied, and with defaults for those that are empty.
+// changed returns a copy of w with the settings from a request applied. Settings that are still empty get their
+// defaults.
 func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.Webhook {
 	replace(&w.URL, in.URL)
 	replace(&w.Secret, in.Secret)

@@ -26,7 +26,7 @@ type Principal struct {
 	Disabled bool `json:"disabled"`
 	// State is `active`, `expiring` (within two weeks), `expired` or `disabled`.
 	State string `json:"state"`
-	// Bound is true once the user has logged in through its identity provider. From then on, no other account at that
+	// Bound is true once the user has logged in through the identity provider. From then on, no other account at that
 	// provider can use the name.
 	Bound bool `json:"bound,omitempty"`
 	// Tokens lists a user's personal tokens.
@@ -70,7 +70,7 @@ func (g Grant) target() string { return g.Subject + " " + g.Right + " " + g.Patt
 
 // ExplainRequest asks whether a subject has a permission on a repository, and why.
 type ExplainRequest struct {
-	// Subject names whose access to check, such as a user or a robot.
+	// Subject is the user, robot or other subject whose access is checked.
 	Subject string `json:"subject"`
 	// Right is the permission to check, such as `pull` or `push`.
 	Right string `json:"right"`

@@ -12,12 +12,14 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// HoldRequest pauses garbage collection during a backup. The hold expires unless the request is repeated within ten
-// minutes.
+// HoldRequest pauses garbage collection during a backup. The pause, called a hold, expires unless the request is
+// repeated within ten minutes.
 type HoldRequest struct {
-	// Backup is an ID of up to 64 bytes that the caller chooses. Each ID has its own hold.
+	// Backup is an ID of up to 64 bytes that the caller chooses for its backup. Each backup pauses garbage collection
+	// independently.
 	Backup string `json:"backup"`
-	// Hours is the longest time that the hold may last, in hours, up to 24. A value of 0 releases the hold.
+	// Hours is the longest time that garbage collection may stay paused, in hours, up to 24. A value of 0 ends the
+	// pause.
 	Hours uint32 `json:"hours"`
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// LoginStart holds the parameters that a program needs to start a browser login at an OpenID Connect provider.
+// LoginStart holds the parameters that a program needs to start a browser login through an OpenID Connect provider.
 type LoginStart struct {
 	// Provider is the provider's name in Pier.
 	Provider string `json:"provider"`
@@ -45,11 +45,11 @@ type LoginRequest struct {
 	Provider string `json:"provider,omitempty"`
 }
 
-// StartLogin returns the parameters for a browser login at an OpenID Connect provider.
+// StartLogin returns the parameters for a browser login through an OpenID Connect provider.
 var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, Read: true}
 
-// FinishLogin exchanges an authorization code for a refresh token. It returns an *Error if the node rejects the code,
-// and also fails if the node issues no refresh token.
+// FinishLogin completes a browser login by exchanging its authorization code for a refresh token. It returns an *Error
+// if the node rejects the code, and also fails if the node issues no refresh token.
 func (c *Client) FinishLogin(ctx context.Context, code LoginCode) (Login, error) {
 	form := url.Values{
 		"grant_type":    {"authorization_code"},
@@ -72,8 +72,8 @@ func (c *Client) FinishLogin(ctx context.Context, code LoginCode) (Login, error)
 	return Login{Token: response.RefreshToken}, nil
 }
 
-// User reads the user name and the expiry time from the token, without verifying its signature. For a robot's secret,
-// it returns the robot's name and the zero time. For a malformed token, it returns zero values.
+// User reads the user name and the expiry time from the token, without verifying its signature. If the token is a
+// robot's secret, User returns the robot's name and the zero time. For a malformed token, it returns zero values.
 func (l Login) User() (user string, expires time.Time) {
 	if l.Robot != "" {
 		return l.Robot, time.Time{}

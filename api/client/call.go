@@ -13,23 +13,25 @@ const Prefix = "/api/v1"
 // PathOpenAPI is the path of the OpenAPI document, relative to Prefix. Reading it requires no authentication.
 const PathOpenAPI = "/openapi.json"
 
-// Right is the permission that a call requires. The operator, meaning whoever connects through the node's control
-// socket, passes every permission check.
+// Right is the permission that a call requires. A client that connects through the node's control socket passes every
+// permission check.
 type Right int
 
-// These are the permissions that a call can require.
+// These are the permissions that a call can require. The pattern ** stands for all repositories.
 const (
-	// Admin requires the admin permission on **. While access control is off, only the operator can make the call.
+	// Admin requires the admin permission on **. While access control is off, the call can be made only through the
+	// control socket.
 	Admin Right = iota
 	// AdminUnlessOpen requires the admin permission on **. While access control is off, anyone can make the call.
 	AdminUnlessOpen
 	// MayReadStatus requires the monitor or backup permission on **. While access control is off, anyone can make the
 	// call.
 	MayReadStatus
-	// MayMonitor requires the monitor permission on **. While access control is off, only the operator can make the
-	// call.
+	// MayMonitor requires the monitor permission on **. While access control is off, the call can be made only through
+	// the control socket.
 	MayMonitor
-	// MayBackUp requires the backup permission on **. While access control is off, only the operator can make the call.
+	// MayBackUp requires the backup permission on **. While access control is off, the call can be made only through
+	// the control socket.
 	MayBackUp
 	// Public allows anyone to make the call without authenticating.
 	Public
@@ -38,7 +40,7 @@ const (
 	LoggedIn
 	// OwnAccount requires a user who has logged in with a password or through an identity provider.
 	OwnAccount
-	// MayPull and the three values after it require the corresponding permission on the repository that the request
+	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
 	// names. If the request names no repository, they require the admin permission on **.
 	MayPull
 	MayPush
@@ -56,13 +58,14 @@ type Call[In, Out any] struct {
 	Path string
 	// Right is the permission that the caller needs. The default is Admin.
 	Right Right
-	// Read marks a call that changes nothing. It is sent as a GET with the request in the query string, so every field
-	// of the request must encode as a JSON string. All other calls are sent as a POST with a JSON body.
+	// Read marks a call that changes nothing. Such a call is sent as a GET with the request in the query string, so
+	// every field of the request must encode as a JSON string. All other calls are sent as a POST with a JSON body.
 	Read bool
-	// Repo returns the repository on which the caller needs the permission. The client also sends it as the
+	// Repo returns the repository on which the caller needs the permission. The client also sends that name as the
 	// "repository" query parameter. Repo is nil for calls that aren't authorized per repository.
 	Repo func(In) string
-	// To returns the new name of a renamed repository, on which the caller also needs permissions. It may be nil.
+	// To returns the new name of a renamed repository, on which the caller also needs permissions. The function may be
+	// nil.
 	To func(In) string
 	// Target summarizes what a request changes, for the audit log. The result must not contain secrets. Target may be
 	// nil.
@@ -133,7 +136,7 @@ func (call Call[In, Out]) Query(in In) (url.Values, error) {
 }
 
 // DecodeQuery converts URL query parameters to a JSON object, so that the server can decode them like a request body.
-// It uses the first value of a repeated parameter. The only possible error is one from json.Marshal.
+// If a parameter is repeated, its first value is used. DecodeQuery fails only if json.Marshal does.
 func DecodeQuery(query url.Values) ([]byte, error) {
 	fields := make(map[string]string, len(query))
 	for name := range query {

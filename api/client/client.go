@@ -19,7 +19,8 @@ import (
 const (
 	// maxResponseSize is the maximum number of bytes of a response that the client reads into memory.
 	maxResponseSize = 16 << 20
-	// maxIdleConns is the number of idle connections kept for reuse. It covers the 24 concurrent requests of an import.
+	// maxIdleConns is the number of idle connections kept for reuse. It is enough for the 24 concurrent requests that
+	// an import makes.
 	maxIdleConns = 32
 )
 
@@ -278,7 +279,8 @@ type Error struct {
 	Code string
 	// Message is the human-readable explanation.
 	Message string
-	// Setting is the name of the invalid setting that Message begins with. It is empty for other errors.
+	// Setting names the setting that the node rejected, in which case Message begins with that name. Setting is empty
+	// if the error isn't about a setting.
 	Setting string
 }
 

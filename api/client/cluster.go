@@ -111,10 +111,11 @@ type ZoneStatus struct {
 	Limits bool `json:"limits,omitempty"`
 }
 
-// HasOneCopy reports whether pushes are acknowledged with a single replica, even though several nodes store layers.
+// HasOneCopy reports whether a push is acknowledged as soon as one replica exists, even though several nodes store
+// layers.
 func (s Status) HasOneCopy() bool { return s.WriteQuorum == 1 && s.StoringNodes() > 1 }
 
-// StoringNodes counts the members that aren't cache nodes.
+// StoringNodes returns the number of members that store replicas, which excludes cache nodes.
 func (s Status) StoringNodes() int {
 	storing := 0
 	for _, n := range s.Nodes {
@@ -171,8 +172,8 @@ type NodeStatus struct {
 	Started time.Time `json:"started"`
 	// Zone is the name of the node's zone, if it has been assigned to one.
 	Zone string `json:"zone,omitempty"`
-	// Capacity determines the node's share of the layers, in bytes. It is a weight rather than a limit, and is 0 for a
-	// cache node.
+	// Capacity is a size in bytes that determines the node's share of the layers. It is a weight rather than a limit,
+	// and is 0 for a cache node.
 	Capacity int64 `json:"capacity"`
 	// NeverVotes is true if the node runs with `--voter=false`.
 	NeverVotes bool `json:"never_votes,omitempty"`
@@ -180,12 +181,12 @@ type NodeStatus struct {
 	MissingBytes int64 `json:"missing_bytes,omitempty"`
 	// Surplus is the number of blobs that the node keeps only until the nodes responsible for them have a replica.
 	Surplus int64 `json:"surplus,omitempty"`
-	// Displaced is the number of blobs that other nodes store on this node's behalf, because it is out of space.
+	// Displaced is the number of blobs that other nodes store on this node's behalf, because this node is out of space.
 	Displaced int64 `json:"displaced,omitempty"`
 	// CacheBytes is the total size of the blobs that the node has cached for its clients, in bytes. They don't count as
 	// replicas.
 	CacheBytes int64 `json:"cache_bytes,omitempty"`
-	// WaitingFor says what a running drain, leave or removal of the node is waiting for.
+	// WaitingFor explains what is holding up the node while it is being drained, is leaving or is being removed.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }
 
@@ -220,7 +221,7 @@ type Invite struct {
 
 // OpenInvite describes an invite that hasn't been used yet.
 type OpenInvite struct {
-	// ID identifies the invite in order to revoke it. A node can't join with the ID.
+	// ID identifies the invite when revoking it. The ID can't be used to join the cluster.
 	ID string `json:"id"`
 	// By is the user or robot that created the invite, or `operator` if it was created through the control socket.
 	By string `json:"by"`
@@ -364,7 +365,7 @@ var (
 	// DrainNode drains a node, or cancels a drain. A drain returns once the node can be stopped safely.
 	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target}
 
-	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, it doesn't reserve the stop,
+	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, the check reserves nothing,
 	// so the result can become outdated at any time.
 	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true}
 

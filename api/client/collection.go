@@ -61,13 +61,14 @@ func (r PurgeRequest) target() string { return r.Repository + "@" + r.Digest }
 type Collected struct {
 	// Removed is the number of manifests, blobs and other records that were removed.
 	Removed int `json:"removed"`
-	// Freed is the size of the removed blobs in bytes, counting each blob once regardless of its replicas. It reveals
-	// whether other repositories share the blobs, so it is omitted unless the caller may pull from `**`.
+	// Freed is the size of the removed blobs in bytes, counting each blob once regardless of its replicas. It is
+	// omitted unless the caller may pull from all repositories, because it reveals whether other repositories share the
+	// blobs.
 	Freed int64 `json:"freed,omitempty"`
 	// Waiting names the nodes that didn't respond. They remove their files within an hour of coming back.
 	Waiting []string `json:"waiting,omitempty"`
 	// Shared lists the digests of a purged image's layers that remain because other images use them. Unless the caller
-	// may pull from `**`, it covers only images in the same repository.
+	// may pull from all repositories, only images in the same repository are considered.
 	Shared []string `json:"shared,omitempty"`
 }
 

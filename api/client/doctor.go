@@ -28,13 +28,14 @@ type Finding struct {
 	RemedyText *Text `json:"remedy_text,omitempty"`
 }
 
-// Fine returns the finding for a check that passed.
+// Fine returns a Finding with LevelOK, which reports that the named check passed.
 func Fine(check, message string) Finding {
 	return Finding{Check: check, Level: LevelOK, Message: message}
 }
 
-// Warning returns a finding that may need an administrator's attention later. Constant texts and error messages can be
-// passed as strings. Build any other message or remedy with Textf, so that the web UI can translate it.
+// Warning returns a finding that may need an administrator's attention later. The message and the remedy can be plain
+// strings if they are constants or error messages. Otherwise, build them with Textf, so that the web UI can translate
+// it.
 func Warning[M, R string | Text](check string, message M, remedy R) Finding {
 	return Finding{
 		Check:       check,

@@ -92,8 +92,8 @@ const streamIdleTimeout = time.Minute
 // StreamEvents opens an event stream and calls handle for each event. When the node skips events that the request
 // doesn't select, handle receives an Event with only its ID set, so that the caller can advance its cursor.
 //
-// StreamEvents returns nil when the node closes the stream. Otherwise, it returns the first error from handle or from
-// the connection. A cursor that is too old results in an *Error with status 410.
+// StreamEvents returns nil when the node closes the stream. Otherwise, the result is the first error from handle or
+// from the connection. A cursor that is too old results in an *Error with status 410.
 func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func(Event) error) error {
 	query, err := ListEvents.Query(in)
 	if err != nil {

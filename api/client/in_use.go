@@ -34,7 +34,7 @@ type InUseList struct {
 	// Missing lists the reported references that don't exist in the registry. The response to `/in-use/set` also
 	// includes references that weren't stored because the caller may not pull them.
 	Missing []string `json:"missing,omitempty"`
-	// Old is true if the list hasn't been updated for more than a day. It still protects its images.
+	// Old is true if the list hasn't been updated for more than a day. An old list still protects its images.
 	Old bool `json:"old,omitempty"`
 }
 

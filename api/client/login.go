@@ -34,7 +34,8 @@ const AnyAccount = "<token>"
 type tokenCache struct {
 	credentials Login
 
-	// lock guards tokens. It is held during token requests, so it is a channel on which waiting can be canceled.
+	// lock guards tokens. It stays locked during token requests, so it is a channel rather than a mutex, which lets a
+	// waiting request be canceled.
 	lock chan struct{}
 	// tokens maps each scope to its most recent access token.
 	tokens map[string]accessToken
@@ -52,7 +53,7 @@ const ID = "pier"
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
 // LogIn verifies a user's password or a robot's secret, and returns credentials for later use: a refresh token for a
-// user, or the secret itself for a robot. If the name or password is wrong, it returns an *Error with status 401.
+// user, or the secret itself for a robot. If the name or password is wrong, LogIn returns an *Error with status 401.
 func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error) {
 	credentials := Login{Robot: user, Token: password}
 	form := credentials.form()
@@ -94,8 +95,8 @@ type TokenAnswer struct {
 	Type string `json:"token_type,omitempty"`
 }
 
-// requestToken asks the token endpoint for a token with the given scope. The form holds the credentials, and is
-// modified.
+// requestToken asks the token endpoint for a token with the given scope. form must contain the credentials;
+// requestToken adds the other parameters to it.
 func (c *Client) requestToken(ctx context.Context, form url.Values, scope string) (TokenAnswer, error) {
 	form.Set("service", "pier")
 	form.Set("client_id", ID)
@@ -181,7 +182,8 @@ const connectTimeout = 10 * time.Second
 func (l Login) transport() *http.Transport {
 	tlsConfig := &tls.Config{}
 
-	// Loading the system's CAs takes longer than most commands do, so load them here only to add another CA.
+	// Loading the system's CAs takes longer than running most pier commands, so do it here only if a CA has to be added
+	// to them.
 	if strings.TrimSpace(l.CA) != "" {
 		roots, err := x509.SystemCertPool()
 		if err != nil {

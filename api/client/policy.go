@@ -11,9 +11,9 @@ import (
 )
 
 // Policy sets rules for the repositories that match a pattern. A rule that is zero or empty is not set. If several
-// policies match a repository, all their quotas apply, and every other rule comes from the policy with the longest
-// pattern that sets it. The four `keep_` rules control retention: once any of them is set, tags that none of them keeps
-// are deleted, unless they are immutable or in use.
+// policies match a repository, all their quotas apply. For any other rule that several of them set, the policy with the
+// longest pattern wins. The four `keep_` rules control retention: once any of them is set, a tag is deleted unless a
+// `keep_` rule protects it, or it is immutable or in use.
 type Policy struct {
 	// Pattern is a repository name, `PREFIX/**` or `**`. Policies accept no other wildcards.
 	Pattern string `json:"pattern"`
@@ -129,8 +129,8 @@ func CompareRules(before, after []Policy) RuleChange {
 	}
 }
 
-// subtractRules returns the rules of policies, minus the values that others set for the same rule. Rules that have no
-// values left are omitted.
+// subtractRules returns the rules in the first list of policies, without the values that the second list sets for the
+// same rule. Rules that have no values left are omitted.
 func subtractRules(policies, others []Policy) []Rule {
 	otherValues := make(map[string][]string)
 	for _, rule := range RulesOf(others...) {
@@ -220,8 +220,8 @@ var (
 	}
 )
 
-// Hours converts Undo and KeepUsed to whole hours, rounding down, which is how the cluster stores them. A rule that
-// isn't set yields 0. Hours returns an error if a duration is invalid or shorter than an hour.
+// Hours returns Undo and KeepUsed in the form that the cluster stores: as whole hours, rounded down. A rule that isn't
+// set yields 0. Hours returns an error if a duration is invalid or shorter than an hour.
 func (p Policy) Hours() (undo, keepUsed uint32, err error) {
 	undo, err = parseHours("undo", p.Undo)
 	if err != nil {
@@ -245,7 +245,8 @@ func parseHours(rule, text string) (uint32, error) {
 	return uint32(duration / time.Hour), nil
 }
 
-// FormatHours returns the value of Policy.Undo or Policy.KeepUsed for a number of hours. It is empty for 0.
+// FormatHours formats a number of hours as a duration string for Policy.Undo or Policy.KeepUsed. It returns an empty
+// string for 0.
 func FormatHours(hours uint32) string {
 	if hours == 0 {
 		return ""

@@ -71,8 +71,8 @@ type OIDC struct {
 	ClientID string `json:"client_id"`
 	// ClientSecret is Pier's OAuth client secret. Responses never include it.
 	ClientSecret string `json:"client_secret,omitempty"`
-	// IDTokens also accepts ID tokens that other programs obtained from the provider. Use it with care: if the issuer
-	// lets CI jobs choose the audience of their tokens, such a job could log in as a user.
+	// IDTokens makes Pier also accept ID tokens that other programs obtained from the provider. Use it with care: if
+	// the issuer lets CI jobs choose the audience of their tokens, such a job could log in as a user.
 	IDTokens bool `json:"id_tokens,omitempty"`
 	// Scopes lists the OAuth scopes to request in addition to `openid`.
 	Scopes []string `json:"scopes,omitempty"`
@@ -121,13 +121,13 @@ func (p Provider) Shown() Provider {
 type ProviderRequest struct {
 	// Provider is the complete configuration of the provider.
 	Provider Provider `json:"provider"`
-	// Replace allows overwriting a provider with the same name, which revokes the sessions that it authenticated.
+	// Replace allows overwriting a provider with the same name. Doing so revokes the sessions of that provider's users.
 	Replace bool `json:"replace,omitempty"`
 }
 
 func (r ProviderRequest) target() string { return r.Provider.Name + " " + r.Provider.Kind() }
 
-// ProviderTest describes a test login at an identity provider.
+// ProviderTest describes a test login through an identity provider.
 type ProviderTest struct {
 	// Name is the name of the provider.
 	Name string `json:"name"`
@@ -141,7 +141,7 @@ type ProviderTest struct {
 
 func (r ProviderTest) target() string { return r.Name + " user=" + r.User }
 
-// ProviderReport is the result of a test login at an identity provider.
+// ProviderReport is the result of a test login through an identity provider.
 type ProviderReport struct {
 	// OK is true if the test succeeded.
 	OK bool `json:"ok"`
@@ -163,6 +163,6 @@ var (
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.
 	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}
 
-	// TestProvider attempts a login at an identity provider from the node that receives the call.
+	// TestProvider attempts a login through an identity provider. The test runs on the node that receives the call.
 	TestProvider = Call[ProviderTest, ProviderReport]{Path: "/access/provider/test", Target: ProviderTest.target}
 )

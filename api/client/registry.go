@@ -21,8 +21,8 @@ const (
 	retryDelay  = time.Second
 )
 
-// Repositories returns the sorted names of all repositories that the caller may pull from. If a request fails, it
-// returns the names that it has read so far along with the error.
+// Repositories returns the sorted names of all repositories that the caller may pull from. If a request fails,
+// Repositories returns the names that it has read so far along with the error.
 func (c *Client) Repositories(ctx context.Context) ([]string, error) {
 	var names []string
 	var request ListRequest
@@ -44,8 +44,8 @@ func (c *Client) Repositories(ctx context.Context) ([]string, error) {
 	}
 }
 
-// Tags returns all tags of a repository, newest first. If the repository doesn't exist, it returns no tags and no
-// error. If a request fails, it returns the tags that it has read so far along with the error.
+// Tags returns all tags of a repository, newest first. If the repository doesn't exist, Tags returns no tags and no
+// error. If a request fails, Tags returns the tags that it has read so far along with the error.
 func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
 	var tags []model.Tag
 	request := ListRequest{Repository: repo}
@@ -115,7 +115,7 @@ func discard(resp *http.Response, err error) error {
 }
 
 // MountBlob links a blob from another repository into repo without uploading it. It returns false and no error if the
-// node can't mount the blob, in which case the caller must push it. An error status is returned as an *Error.
+// node can't mount the blob, in which case the caller must push the blob. An error status is returned as an *Error.
 func (c *Client) MountBlob(ctx context.Context, repo, from string, d digest.Digest) (bool, error) {
 	resp, err := c.sendWithRetries(ctx, registryRequest{
 		method: http.MethodPost,
@@ -136,7 +136,7 @@ func (c *Client) MountBlob(ctx context.Context, repo, from string, d digest.Dige
 }
 
 // PushBlob uploads a blob in a single request, calling open to read the content for each attempt. If the content
-// doesn't match the digest, it returns an *Error with status 400.
+// doesn't match the digest, PushBlob returns an *Error with status 400.
 func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, open func() (io.ReadCloser, error)) error {
 	request := registryRequest{
 		method: http.MethodPost,
@@ -149,9 +149,9 @@ func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, ope
 	return discard(c.sendWithRetries(ctx, request))
 }
 
-// PushManifest uploads a manifest, and tags it if push.Tag is set. It returns an *Error with status 400 if the
-// repository lacks content that the manifest references, and with status 412 if the tag doesn't currently point at
-// push.Replaces. That precondition is checked only for manifests with a SHA-256 digest.
+// PushManifest uploads a manifest, and tags it if push.Tag is set. If the repository lacks content that the manifest
+// references, PushManifest returns an *Error with status 400. If the tag doesn't currently point at push.Replaces, the
+// status is 412. The tag's current digest is checked only for manifests with a SHA-256 digest.
 func (c *Client) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
 	request := newManifestRequest(repo, push)
 	err := discard(c.sendWithRetries(ctx, request))
@@ -231,8 +231,8 @@ func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io
 	return resp.Body, resp.ContentLength, nil
 }
 
-// Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails, it
-// returns the digests that it has read so far along with the error.
+// Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails,
+// Referrers returns the digests that it has read so far along with the error.
 func (c *Client) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
 	var referrers []digest.Digest
 	var query string

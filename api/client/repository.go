@@ -38,7 +38,7 @@ type ListRequest struct {
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
 	// Platforms adds each image's platforms to a listing of tags, which makes the call slower.
 	Platforms bool `json:"platforms,string,omitempty"`
-	// InUse adds the in-use lists that contain each image to a listing of tags.
+	// InUse makes a listing of tags show which in-use lists contain each image.
 	InUse bool `json:"in_use,string,omitempty"`
 	// Fold omits attachment tags, such as `sha256-….sig`, from a listing of tags, and reports them in the `attached`
 	// field of their image instead.
@@ -47,7 +47,7 @@ type ListRequest struct {
 
 func (r ListRequest) repo() string { return r.Repository }
 
-// Repositories is one page of repositories.
+// Repositories is one page of a repository listing.
 type Repositories struct {
 	// Repositories lists up to 1,000 repositories, sorted by name.
 	Repositories []Repository `json:"repositories"`
@@ -227,8 +227,8 @@ var (
 	// ListTags lists a repository's tags, most recently pushed first.
 	ListTags = Call[ListRequest, Tags]{Path: "/tags", Right: MayPull, Repo: ListRequest.repo, Read: true}
 
-	// TagHistory lists the changes to a tag, newest first. The history is visible only to callers that could restore
-	// its images.
+	// TagHistory lists the changes to a tag, newest first. The history is visible only to callers that may push, since
+	// only they can restore earlier images.
 	TagHistory = Call[TagRequest, []Move]{Path: "/tag/history", Right: MayPush, Repo: TagRequest.repo, Read: true}
 
 	// SetTags points tags at an existing image. Use it to add, roll back or restore a tag.

@@ -41,7 +41,8 @@ type Verification struct {
 	Policy string `json:"policy,omitempty"`
 }
 
-// UnsignedTag is a tag whose image lacks a required signature. Only callers with the `push` permission can pull it.
+// UnsignedTag is a tag whose image lacks a required signature. Only callers with the `push` permission can pull the
+// image.
 type UnsignedTag struct {
 	// Repository is the name of the tag's repository.
 	Repository string `json:"repository"`

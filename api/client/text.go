@@ -7,7 +7,7 @@ import (
 
 // Text is an English message whose format is kept separate from its values, so that it can be translated.
 type Text struct {
-	// Format contains `%s` in place of each value. If there are no values, it is literal text.
+	// Format contains `%s` in place of each value. If there are no values, the format is the complete message.
 	Format string `json:"format"`
 	// Values lists the texts to substitute into the format, in order.
 	Values []Text `json:"values,omitempty"`

@@ -23,7 +23,7 @@ type TrustRule struct {
 	// Audience must appear in the token's `aud` claim.
 	Audience string `json:"audience"`
 	// Claims lists conditions of the form `NAME=PATTERN`, all of which the token must satisfy. A `*` at the end of a
-	// pattern matches any text. Elsewhere, it matches any text that contains neither `/` nor `:`.
+	// pattern matches any text. A `*` anywhere else matches any text that contains neither `/` nor `:`.
 	Claims []string `json:"claims,omitempty"`
 	// AnyJob allows `claims` to be empty. The rule then accepts every token with the right issuer and audience.
 	AnyJob bool `json:"any_job,omitempty"`
@@ -33,7 +33,7 @@ type TrustRule struct {
 type TrustRequest struct {
 	// Rule is the complete definition of the trust rule.
 	Rule TrustRule `json:"rule"`
-	// Replace allows overwriting a rule with the same name, which revokes the sessions that it allowed.
+	// Replace allows overwriting a rule with the same name. Doing so revokes the sessions that the old rule allowed.
 	Replace bool `json:"replace,omitempty"`
 }
 
@@ -71,7 +71,7 @@ var (
 	// RemoveTrustRule removes a trust rule, and revokes the sessions that it allowed.
 	RemoveTrustRule = Call[NameRequest, None]{Path: "/access/trust/remove", Target: NameRequest.target}
 
-	// TestTrustRules checks an ID token against each trust rule for its issuer. The check runs on the node that
-	// receives the call.
+	// TestTrustRules checks an ID token against each trust rule that names the token's issuer. The check runs on the
+	// node that receives the call.
 	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test"}
 )

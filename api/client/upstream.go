@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// UpstreamSettings maps the names in UpstreamSettingNames to values, written as for the flags of `pier upstream add`.
-// Lists are separated by spaces, and the "offline" setting is either "true" or empty.
+// UpstreamSettings maps the names in UpstreamSettingNames to values, which have the same syntax as the flags of `pier
+// upstream add`. Lists are separated by spaces, and the "offline" setting is either "true" or empty.
 type UpstreamSettings map[string]string
 
 // UpstreamSettingNames lists the names of all upstream settings, in display order.
@@ -61,7 +61,7 @@ func withoutCredentials(text string) string {
 	return text
 }
 
-// PlanRequest describes a change to an upstream that should only be previewed.
+// PlanRequest describes an upstream change to preview without applying it.
 type PlanRequest struct {
 	UpstreamRequest
 	// New previews adding the upstream, rather than changing an existing one.
@@ -127,7 +127,8 @@ type Upstream struct {
 	Moves []WaitingMove `json:"moves,omitempty"`
 }
 
-// Offline reports whether Pier never contacts the upstream, and only maps its names to local repositories.
+// Offline reports whether the upstream is configured as offline. Pier never contacts such an upstream, and only maps
+// its image names to local repositories.
 func (u Upstream) Offline() bool { return u.Settings["offline"] != "" }
 
 // CopiesAhead reports whether the upstream has a scheduled sync, which mirrors images before clients request them.
@@ -278,7 +279,7 @@ var (
 	AcceptMove = Call[MoveRequest, WaitingMove]{Path: "/upstream/accept", Target: MoveRequest.target}
 
 	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
-	// set, it fails if a mirrored tag lacks layers, or if the upstream has a scheduled sync that is pending or whose
-	// last run was incomplete.
+	// set, the call fails if a mirrored tag lacks layers, if a scheduled sync is pending, or if the last scheduled sync
+	// was incomplete.
 	RemoveUpstream = Call[UpstreamName, None]{Path: "/upstream/remove", Target: UpstreamName.target}
 )

@@ -33,7 +33,8 @@ func (r UserRequest) target() string {
 
 // UserAdded is the result of adding a user.
 type UserAdded struct {
-	// First is true if this is the registry's first user, who becomes an administrator and turns access control on.
+	// First is true if this is the registry's first user. Adding the first user makes them an administrator and turns
+	// access control on.
 	First bool `json:"first"`
 	// Warning describes a problem with how clients connect to the node, if there is one. It is returned only for the
 	// first user.
@@ -52,8 +53,8 @@ type PrincipalChange struct {
 	Disabled *bool `json:"disabled,omitempty"`
 	// TTL is a robot's new lifetime, counted from now. It is a duration such as `90d`, or `never`.
 	TTL *string `json:"ttl,omitempty"`
-	// Unbind detaches the user from its account at the identity provider. The next account that logs in under this name
-	// becomes the user.
+	// Unbind detaches the user from their account at the identity provider. The user is then linked to the next account
+	// that logs in under this name.
 	Unbind bool `json:"unbind,omitempty"`
 }
 
@@ -89,7 +90,7 @@ type RemovalRequest struct {
 
 func (r RemovalRequest) target() string { return r.Name }
 
-// RobotRequest describes a robot to add. A robot is an account for a program.
+// RobotRequest describes a robot to add. A robot is an account for a program, such as a CI job.
 type RobotRequest struct {
 	// Name is the user name with which the robot logs in.
 	Name string `json:"name"`
@@ -130,7 +131,7 @@ type RobotSecret struct {
 }
 
 var (
-	// AddUser adds a user. The first user becomes an administrator, and turns access control on.
+	// AddUser adds a user. Adding the first user makes them an administrator and turns access control on.
 	AddUser = Call[UserRequest, UserAdded]{Path: "/access/user/add", Target: UserRequest.target}
 
 	// ChangePrincipal changes a user or a robot. This revokes the account's access and refresh tokens, unless only

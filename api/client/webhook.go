@@ -58,8 +58,8 @@ func (r WebhookRequest) target() string {
 	return strings.Join(words, " ")
 }
 
-// webhookTarget returns a webhook's name for the audit log. If the user passed a URL as the name by mistake, it returns
-// a placeholder, because the URL may contain a secret.
+// webhookTarget returns a webhook's name for the audit log. If the user passed a URL as the name by mistake,
+// webhookTarget returns a placeholder, because the URL may contain a secret.
 func webhookTarget(name string) string {
 	if strings.Contains(name, "/") {
 		return "invalid"
@@ -67,7 +67,7 @@ func webhookTarget(name string) string {
 	return name
 }
 
-// Webhook describes a webhook's settings, without its secrets, and its delivery status. The status can be a second out
+// Webhook describes a webhook's settings and delivery status. It never includes secrets. The status can be a second out
 // of date.
 type Webhook struct {
 	// Name identifies the webhook.
@@ -166,7 +166,7 @@ var (
 	// ListWebhooks returns all webhooks, sorted by name.
 	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Read: true}
 
-	// GetWebhookDefaults returns the defaults of new webhooks that depend on the node's configuration.
+	// GetWebhookDefaults returns the default webhook settings that depend on the node's configuration.
 	GetWebhookDefaults = Call[None, WebhookDefaults]{Path: "/webhook/defaults", Read: true}
 
 	// AddWebhook adds a webhook, which receives the events that occur from now on.
@@ -192,8 +192,9 @@ var (
 	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Target: WebhookName.target}
 )
 
-// WebhookDefaults holds the settings that a node gives to a webhook whose request leaves them out.
+// WebhookDefaults holds the values that a node uses for settings that a webhook request omits.
 type WebhookDefaults struct {
-	// Registry is the URL by which receivers know this registry. If it is empty, every webhook must name its own.
+	// Registry is the URL by which receivers know this registry. If it is empty, every webhook must set `registry`
+	// itself.
 	Registry string `json:"registry,omitempty"`
 }

@@ -44,8 +44,8 @@ type Tab struct {
 	Count       int
 }
 
-// Question is the form that asks whether a subject has a permission on a repository. If Asked is set, Explanation holds
-// the answer.
+// Question is the form on the Access page that checks whether a subject has a permission on a repository. Once the
+// visitor has submitted the form, Asked is true and Explanation holds the result.
 type Question struct {
 	Subject, Right, Repository string
 	Asked                      bool
@@ -68,19 +68,20 @@ type Access struct {
 	Providers []Provider
 }
 
-// Open replaces the Access page while access control is off.
+// Open is the page shown instead of the Access page while access control is off.
 type Open struct {
 	// New reports that the registry has never had a user.
 	New bool
 }
 
-// SubjectPage shows one subject and its grants. If MayChange is set, the page includes the forms to edit them.
+// SubjectPage is the page that shows one user, robot, group or public subject, and its grants. If MayChange is set, the
+// page includes the forms to edit them.
 type SubjectPage struct {
 	Subject
 	MayChange bool
 }
 
-// Secret is the page that displays a new password, robot secret or personal token. No later page can show it again.
+// Secret is the page that displays a new password, robot secret or personal token. The value is shown only once.
 type Secret struct {
 	Name, Secret string
 	Robot        bool

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Event is an action that a caller performed or attempted. It may cover several similar requests.
+// Event is an entry on the Activity page: an action that a caller performed or attempted. One event may stand for
+// several similar requests.
 type Event struct {
 	// Time is when the most recent of the requests was made.
 	Time time.Time

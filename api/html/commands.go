@@ -2,8 +2,8 @@ package html
 
 import "strings"
 
-// commands returns the ways to pull an image, chart or file that a visitor can copy, starting with the most common one.
-// Except for charts, the list ends with the bare image name. The reference is ":TAG" or "@DIGEST".
+// commands returns the commands that a visitor can copy to pull an image, chart or file, starting with the most common
+// one. Except for charts, the list ends with the bare image name. The reference is ":TAG" or "@DIGEST".
 func commands(host string, kind Kind, repository, reference string) []string {
 	name := host + "/" + repository + reference
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// CSV is a table that the browser downloads as a file with the given name.
+// CSV is a Body that the browser downloads as a CSV file instead of displaying it. Name is the file name.
 type CSV struct {
 	Name string
 	Rows [][]string

@@ -36,7 +36,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"clip":          clip,
 		"initial":       func(name string) string { return string([]rune(name)[:1]) },
 
-		// These functions split a text into pieces that get their own markup.
+		// These functions split a string into pieces that get their own markup.
 		"parts":    parts,
 		"elements": func(path string) []string { return strings.SplitAfter(path, "/") },
 		"split":    splitCode,
@@ -83,7 +83,7 @@ func capitalize(text string) string {
 	return strings.ToUpper(text[:size]) + text[size:]
 }
 
-// splitCode splits a text at its backticks. The pieces at odd indexes are code, and the others are prose.
+// splitCode splits a string at its backticks. The pieces at odd indexes are code, and the others are prose.
 func splitCode(text string) []string {
 	return strings.Split(text, "`")
 }

@@ -48,7 +48,7 @@ func (s Series) Last() int64 {
 }
 
 // Bars draws the series as a bar chart, and returns the "d" attribute for an SVG path. The vertical axis runs from 0 to
-// top, and is extended if any value is larger.
+// top, or to the largest value if that exceeds top.
 func (s Series) Bars(top int64) string {
 	for _, value := range s {
 		top = max(top, value)

@@ -2,7 +2,7 @@ package html
 
 import "time"
 
-// InUse is the page that shows which images clusters and hosts have reported as running.
+// InUse is the page that shows the running images reported by clusters and hosts.
 type InUse struct {
 	Lists     []InUseList
 	MayChange bool

@@ -18,7 +18,7 @@ var localeFiles embed.FS
 // locale holds the translations for one language, as read from locales/LANGUAGE.json. English is the source language,
 // so its locale is empty. Any text without a translation stays in English.
 type locale struct {
-	// Texts translates the texts of the templates, keyed by their English.
+	// Texts maps each English string in the templates to its translation.
 	Texts map[string]string `json:"texts"`
 	// Messages translates API errors and the findings of `pier doctor`. Each key is the English format, with %s in
 	// place of every value.
@@ -34,7 +34,8 @@ type locale struct {
 
 // grammar turns a translated predicate into a sentence.
 type grammar struct {
-	// User, Address and Retention are the subjects for a named user, an anonymous client and a retention policy.
+	// User, Address and Retention are the grammatical subjects used for a named user, an anonymous client and a
+	// retention policy.
 	User      string `json:"user"`
 	Address   string `json:"address"`
 	Retention string `json:"retention"`
@@ -64,7 +65,7 @@ func loadLocale(language string) (*locale, error) {
 	return l, nil
 }
 
-// translate translates an English text, and then formats it with the values, if there are any.
+// translate translates an English string, and then formats it with the values, if there are any.
 func (l *locale) translate(text string, values ...any) string {
 	translation, ok := l.Texts[text]
 	if !ok {
@@ -77,8 +78,9 @@ func (l *locale) translate(text string, values ...any) string {
 	return fmt.Sprintf(translation, values...)
 }
 
-// translateFinding translates the message or the remedy of a finding. The argument text is nil if the English is a
-// constant or an error message, or if it comes from an older node.
+// translateFinding translates the message or the remedy of a finding. english is the formatted message, and text is the
+// same message split into a format and values. text is nil for constant strings, error messages, and findings from
+// older nodes.
 func (l *locale) translateFinding(english string, text *client.Text) string {
 	if text == nil || len(text.Values) == 0 {
 		return l.translateError(english)
@@ -143,7 +145,7 @@ func valuesOf(format, message string) ([]string, bool) {
 	return values, rest == ""
 }
 
-// settingLabels has the labels that the forms of upstreams and webhooks give to their settings.
+// settingLabels maps the name of each upstream or webhook setting to the label of its form field.
 var settingLabels = map[string]string{
 	"ahead":    "Copy ahead",
 	"as":       "Prefix here",

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Notice is a flash message that tells the visitor what a form has done. It reaches the next page in a cookie rather
-// than in the URL, so that a crafted link can't make a page report a change that never happened.
+// Notice is a flash message that tells the visitor the result of submitting a form. The message reaches the next page
+// in a cookie rather than in the URL, so that a crafted link can't make a page report a change that never happened.
 type Notice []Line
 
 // Line is a sentence of a Notice. Text is one of the constants below, and Values has a value for each %s in it.
@@ -65,7 +65,7 @@ const (
 )
 
 // SetNotice stores a notice in a cookie, so that the visitor's next page shows it. Values that are too long for the
-// cookie are truncated in place. Call it before writing the response header.
+// cookie are truncated in place. Call SetNotice before writing the response header.
 func SetNotice(w http.ResponseWriter, notice Notice) {
 	for _, line := range notice {
 		for i, value := range line.Values {
@@ -91,8 +91,8 @@ func setNoticeCookie(w http.ResponseWriter, value string, maxAge int) {
 	})
 }
 
-// TakeNotice returns the notice that SetNotice has stored, and deletes its cookie so that it is shown only once. It
-// returns nil if the cookie is missing or malformed.
+// TakeNotice returns the notice that SetNotice has stored, and deletes its cookie so that the notice is shown only
+// once. TakeNotice returns nil if the cookie is missing or malformed.
 func TakeNotice(w http.ResponseWriter, r *http.Request) Notice {
 	cookie, err := r.Cookie(noticeCookie)
 	if err != nil {

@@ -112,7 +112,8 @@ type Repositories struct {
 
 // First is the welcome page for visitors who can't see any repository. It explains how to push a first image.
 type First struct {
-	// Repository is the name to use in the example commands. It is empty if none was found that the visitor may push to.
+	// Repository is the name to use in the example commands. It is empty if Pier found no name that the visitor may
+	// push to.
 	Repository string
 	// CA reports whether clients have to trust the registry's own certificate authority.
 	CA bool
@@ -193,7 +194,7 @@ func (c Confirmation) Count() int {
 	return count
 }
 
-// Raw is a JSON document, such as a manifest. It is sent unchanged.
+// Raw is a Body that consists of JSON, such as a manifest. It is sent to the browser unchanged, without a template.
 type Raw []byte
 
 // Layer is one step in the build history of an image.
@@ -206,7 +207,7 @@ type Layer struct {
 	Known bool
 }
 
-// Previous compares an image with its predecessor, which is the image that one of its tags pointed at before.
+// Previous is the result of comparing an image with its predecessor: the image that it replaced under one of its tags.
 type Previous struct {
 	// Reference names the predecessor, as ":TAG" or "@DIGEST".
 	Reference string
@@ -260,7 +261,8 @@ type Image struct {
 // Node is a member of the cluster, as the Cluster page shows it.
 type Node struct{ client.NodeStatus }
 
-// Condition sums up the node's status in one label, choosing the most serious one that applies.
+// Condition sums up the node's status in one label, such as "up", "draining" or "down". If several labels apply,
+// Condition returns the most serious.
 func (n Node) Condition() string {
 	switch {
 	case n.State == "left":
@@ -311,19 +313,19 @@ type Cluster struct {
 	Self string
 	Day  *Day
 
-	// MayChange shows the replication settings. Like Invites, it is set only for administrators.
+	// MayChange makes the page show the replication settings. Like Invites, it is set only for administrators.
 	MayChange bool
 	Invites   []client.OpenInvite
 
-	// MayCheck reports that the visitor may run the checks of `pier doctor`, and Checked that they have run. Findings
-	// holds the warnings and problems, and Passed counts the other checks.
+	// MayCheck reports that the visitor may run the checks of `pier doctor`. Checked reports that the checks have run.
+	// Findings holds the warnings and problems, and Passed counts the checks that passed.
 	MayCheck bool
 	Checked  bool
 	Findings []client.Finding
 	Passed   int
 }
 
-// Members returns the nodes of the cluster, with the methods that the templates need.
+// Members returns the nodes of the cluster, wrapped in the Node type, whose methods the templates call.
 func (c Cluster) Members() []Node {
 	members := make([]Node, len(c.Nodes))
 	for i, status := range c.Nodes {

@@ -39,7 +39,7 @@ type PolicyRow struct {
 	Rules   []client.Rule
 }
 
-// Policies lists all policies.
+// Policies is the page that lists all policies.
 type Policies struct {
 	Rows      []PolicyRow
 	MayChange bool
@@ -56,10 +56,10 @@ type PolicyForm struct {
 	Preview *Preview
 }
 
-// Preview shows what a change of a policy would do. Its Results hold only tags that would be deleted.
+// Preview shows what a policy change would do. Its Results hold only tags that would be deleted.
 type Preview struct {
 	client.PolicyEffect
-	// Changes holds the new text of each rule that the form changes. An empty text removes the rule.
+	// Changes maps the name of each changed rule to its new value. An empty string removes the rule.
 	Changes map[string]string
 }
 

@@ -27,7 +27,7 @@ var choices = map[string][]string{
 }
 
 // PreferencesOf reads the visitor's preferences from the request's cookies, ignoring invalid values. If the visitor
-// hasn't chosen a language, it uses the browser's language, or English if that isn't supported.
+// hasn't chosen a language, PreferencesOf uses the browser's language, or English if that isn't supported.
 func PreferencesOf(r *http.Request) Preferences {
 	preferences := Preferences{
 		Language: readPreference(r, "language"),

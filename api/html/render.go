@@ -32,8 +32,8 @@ var assetTypes = map[string]string{
 
 // Renderer renders pages. It is safe for concurrent use.
 type Renderer struct {
-	// templates has a function for each language, which parses the templates on its first call. Parsing is the most
-	// expensive step of starting an empty node, and many nodes never serve a page.
+	// templates maps each language to a function that parses the templates on first use. Parsing is deferred because it
+	// is the most expensive step of starting an empty node, and many nodes never serve a page.
 	templates map[string]func() (*template.Template, error)
 	// version is a hash of the assets. It is part of their URLs, so that browsers fetch them again when they change.
 	version  string
@@ -128,7 +128,7 @@ func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
 	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, nil
 }
 
-// maxPage is the maximum size of a rendered page, in bytes. An image's configuration can contain long texts, and HTML
+// maxPage is the maximum size of a rendered page, in bytes. An image's configuration can contain long strings, and HTML
 // escaping makes some characters five times as long.
 const maxPage = 6 << 20
 

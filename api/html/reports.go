@@ -34,22 +34,22 @@ type Rows[T any] struct {
 	Next  string
 }
 
-// SeverityCount is the number of findings of a severity: critical, high, medium, low or unknown.
+// SeverityCount is the number of scan findings that have one severity: critical, high, medium, low or unknown.
 type SeverityCount struct {
 	Severity string
 	Count    int
 }
 
-// Vulnerability is a finding of a scan.
+// Vulnerability is one finding in a scan report. Fixed names the package versions that fix it.
 type Vulnerability struct{ ID, Severity, Package, Version, Fixed, Title string }
 
-// Package is a piece of software in an image.
+// Package is a software package that an image contains, as listed in its SBOM or scan report.
 type Package struct{ Name, Version, License string }
 
 // Chart describes a Helm chart.
 type Chart struct{ Description, AppVersion, Readme, Values string }
 
-// Reports holds the newest document of each kind that is attached to an image. Any of them may be nil.
+// Reports holds the newest scan report, SBOM and provenance attestation attached to an image. Any of them may be nil.
 type Reports struct {
 	Scan, SBOM, Provenance *Document
 	// Pending reports that an attached document hasn't been read yet.
@@ -70,7 +70,7 @@ type Artifact struct {
 	Annotations []Fact
 }
 
-// File is a layer of an artifact. Address is its download URL.
+// File is a layer of an artifact, presented as a downloadable file. Address is its download URL.
 type File struct {
 	Name, Type, Address string
 	Bytes               int64

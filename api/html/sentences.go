@@ -126,8 +126,8 @@ var predicates = map[string]predicate{
 	"GET /api/v1/backup/state": {"copy", "copied", "the cluster's state"},
 }
 
-// predicateKey returns the key in predicates that describes the event. It also returns the words of the event's target,
-// except for a last word that the key already expresses.
+// predicateKey returns the key in predicates that describes the event. It also returns the words of the event's target.
+// If the key includes the target's last word, that word is left out.
 func (e Event) predicateKey() (string, []string) {
 	words := strings.Fields(e.Target)
 	if e.Status == http.StatusUnauthorized {

@@ -12,7 +12,7 @@ type Signed struct {
 	Unread bool
 }
 
-// Signers lists all signers.
+// Signers is the page that lists all signers.
 type Signers struct {
 	Rows      []client.Signer
 	MayChange bool

@@ -7,13 +7,14 @@ import (
 	"pier/api/client"
 )
 
-// Upstreams lists all upstreams.
+// Upstreams is the page that lists all upstream registries.
 type Upstreams struct {
 	Rows      []client.Upstream
 	MayChange bool
 }
 
-// UpstreamPage shows one upstream registry. If Removing is set, the page asks the visitor to confirm its removal.
+// UpstreamPage is the page that shows one upstream registry. If Removing is set, the page asks the visitor to confirm
+// its removal.
 type UpstreamPage struct {
 	client.Upstream
 	MayChange, Removing bool
@@ -37,7 +38,7 @@ func (f UpstreamForm) Field(name, label, hint string) Field {
 // Field is a text field with a label, and a hint below it.
 type Field struct{ Name, Value, Label, Hint string }
 
-// Origin tells where a mirrored repository comes from. Home is the repository's name at the upstream registry.
+// Origin describes where a mirrored repository comes from. Home is the repository's name at the upstream registry.
 type Origin struct{ Upstream, Home string }
 
 func (Upstreams) page() string    { return "upstreams" }

@@ -2,10 +2,10 @@ package html
 
 import "pier/api/client"
 
-// Webhooks lists all webhooks.
+// Webhooks is the page that lists all webhooks.
 type Webhooks struct{ Rows []client.Webhook }
 
-// WebhookPage shows one webhook.
+// WebhookPage is the page that shows one webhook's settings and delivery status.
 type WebhookPage struct {
 	client.Webhook
 	// Secret is the webhook's generated secret. It is set only right after the webhook has been added.

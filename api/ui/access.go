@@ -62,7 +62,8 @@ func parseChange(form url.Values) client.PrincipalChange {
 	return change
 }
 
-// addUser creates a user. Unless the user logs in through an identity provider, it generates and displays a password.
+// addUser creates a user. Unless the user logs in through an identity provider, addUser generates and displays a
+// password.
 func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 	user := client.UserRequest{
 		Name:     r.PostForm.Get("name"),

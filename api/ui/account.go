@@ -65,7 +65,7 @@ func (p accountPage) changePassword(w http.ResponseWriter, r *http.Request) erro
 		return err
 	}
 
-	// Changing the password revokes all of the user's sessions, so log this browser in again with the new one.
+	// Changing the password revokes all of the user's sessions, so log this browser in again with the new password.
 	form.Set("name", info.Caller.Name)
 	return p.access.LogIn(w, r)
 }

@@ -69,8 +69,8 @@ func fileName(layer fsm.Descriptor) string {
 	}
 }
 
-// fileDownloads lets browsers download the files of artifacts. They can't use the /v2 API for that, because it doesn't
-// accept session cookies.
+// fileDownloads lets browsers download the files of artifacts. Browsers can't use the /v2 API for that, because the API
+// doesn't accept session cookies.
 type fileDownloads struct {
 	*UI
 	images imageViews

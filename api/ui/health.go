@@ -40,8 +40,8 @@ func (h *healthCache) update(status client.Status) {
 
 	h.updated = time.Now()
 
-	// A lost quorum isn't cached. Each page detects that by itself, and the warning must disappear as soon as the quorum
-	// is back.
+	// A lost quorum isn't cached. Each page request checks the quorum itself, and the warning must disappear as soon as
+	// the quorum is back.
 	if !status.Quorum && len(status.Nodes) > 0 {
 		h.last = html.Problem{}
 		h.requested = time.Time{}

@@ -32,8 +32,8 @@ func (p homePage) route() {
 	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(access.Catalog), p.repositories)))
 }
 
-// repositories lists the repositories that the visitor may pull, most recently pushed first. If there are none, it
-// shows the welcome page.
+// repositories lists the repositories that the visitor may pull, most recently pushed first. If there are none, the
+// visitor gets the welcome page.
 func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, error) {
 	if len(s.PullPrefixes()) == 0 {
 		return p.welcome(r, s)
@@ -51,7 +51,7 @@ func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, e
 	return page, nil
 }
 
-// list returns one page of the repositories whose names start with prefix. If the prefix is empty, it searches
+// list returns one page of the repositories whose names start with prefix. If the prefix is empty, list searches
 // repositories and tags for the text in the "q" parameter.
 func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.Repositories, error) {
 	page := html.Repositories{Prefix: prefix}

@@ -25,7 +25,7 @@ const (
 	maxDescription = 500
 )
 
-// imageViews builds what pages show about images and their tags. Its callers check that the visitor may pull them.
+// imageViews builds the view data for images and their tags. Callers must check that the visitor may pull the images.
 type imageViews struct {
 	state      *fsm.State
 	catalog    *images.Catalog
@@ -73,7 +73,8 @@ func (im imageViews) resolve(s *access.Session, ref reference) (digest.Digest, e
 	return im.catalog.CompleteDigest(s, ref.repo, short)
 }
 
-// heading starts the page of an image with its names, its history, and the actions that the visitor may take.
+// heading returns an image page with only its top part filled in: the image's names, its history, and the actions that
+// the visitor may take.
 func (im imageViews) heading(s *access.Session, ref reference, info fsm.ManifestInfo) html.Image {
 	isRequestedTag := func(name string) bool { return name == string(ref.tag) }
 	page := html.Image{
@@ -102,7 +103,8 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 	return page
 }
 
-// addContents adds what is in the image, and what is attached to it. For an index, it shows one platform.
+// addContents adds the image's contents and attachments to the page. For a multi-platform index, the page shows only
+// the selected platform.
 func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.Image, info fsm.ManifestInfo) {
 	repo := fsm.Repo(page.Repository)
 	manifest := im.inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)

@@ -51,8 +51,9 @@ func parseReference(name string) (reference, error) {
 	return ref, nil
 }
 
-// needsForPath requires the pull permission if the URL path names an image. A name without a tag or digest may be just
-// a prefix of other repositories, so in that case repositoryPages.named checks the pull permission itself.
+// needsForPath returns the permission needed to view a URL path, which is the pull permission if the path names an
+// image. A name without a tag or digest may be just a prefix of other repositories, so in that case
+// repositoryPages.named checks the pull permission itself.
 func needsForPath(r *http.Request) (access.Permission, error) {
 	ref, err := parseReference(strings.TrimSuffix(r.PathValue("name"), "/"))
 	if err != nil || !ref.isImage() {

@@ -19,7 +19,7 @@ const (
 	imageFindings = 15
 )
 
-// listedScan returns what a list of tags shows about the scan of an image. It uses only reports that are cached.
+// listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
 func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
 	return reportsOf(repo, report.Worst(im.reports.Cached(repo, d)), 0)
 }
@@ -30,7 +30,7 @@ func (im imageViews) imageReports(ctx context.Context, repo fsm.Repo, d digest.D
 	return reportsOf(repo, summary, imageFindings)
 }
 
-// reportsOf converts a summary for a page that shows up to maxFindings findings of the scan.
+// reportsOf converts a summary of an image's reports for display. The result includes up to maxFindings scan findings.
 func reportsOf(repo fsm.Repo, summary report.Summary, maxFindings int) *html.Reports {
 	return &html.Reports{
 		Scan:       documentOf(repo, summary.Scan, 0, maxFindings),

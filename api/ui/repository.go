@@ -29,8 +29,8 @@ func (p repositoryPages) route() {
 	p.mux.Handle("GET /-/r/{name...}", p.page(needsForPath, p.named))
 }
 
-// named shows the repository or image that the URL path names. If the path ends with a slash, or the visitor can't see
-// such a repository, it lists the repositories nested under that name, provided that there are any.
+// named shows the repository or image that the URL path names. If the path ends with a slash, or names no repository
+// that the visitor can see, the page instead lists the repositories nested under that name, if any exist.
 func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, error) {
 	name, endsWithSlash := strings.CutSuffix(r.PathValue("name"), "/")
 	ref, err := parseReference(name)
@@ -128,8 +128,8 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	return page, nil
 }
 
-// addImages adds one row to the page for each distinct image among tags. When the visitor pages through older tags, it
-// skips images that also have a newer tag, because those have already been listed.
+// addImages adds one row to the page for each distinct image among tags. When the visitor pages through older tags,
+// addImages skips images that also have a newer tag, because those have already been listed.
 func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []fsm.TagInfo, isOlderPage bool) {
 	repo := fsm.Repo(page.Name)
 	shown := map[digest.Digest]bool{}
@@ -154,8 +154,8 @@ func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []
 	}
 }
 
-// rows returns the tags for one page, in the order that the visitor asked for. It also sets the fields of page that
-// say how the list continues.
+// rows returns the tags for one page, in the order that the visitor asked for. It also sets the pagination fields of
+// page.
 func (p repositoryPages) rows(r *http.Request, s *access.Session, page *html.Tags) ([]fsm.TagInfo, error) {
 	repo := fsm.Repo(page.Name)
 	query := r.URL.Query()

@@ -13,7 +13,7 @@ import (
 	"pier/fsm"
 )
 
-// repositoryForms changes repositories and their tags.
+// repositoryForms handles the forms that change repositories and their tags.
 type repositoryForms struct{ *UI }
 
 func (p repositoryForms) route() {

@@ -12,11 +12,11 @@ import (
 	"pier/images/inspect"
 )
 
-// historyRows is how many entries a page shows of a tag's history, and of a repository's recently deleted tags.
+// historyRows is the number of rows shown in a tag's history, and in a repository's list of recently deleted tags.
 const historyRows = 6
 
-// tag returns the row for the image of a tag. The row is named after the image's most specific tag, which may be a
-// different one, and lists the remaining tags as aliases.
+// tag returns the row for the image of a tag. The row is named after the image's most specific tag, which may differ
+// from the given tag. The remaining tags are listed as aliases.
 func (im imageViews) tag(ctx context.Context, repo fsm.Repo, tag fsm.TagInfo) html.Tag {
 	row := html.Tag{
 		Repository: string(repo),
@@ -82,7 +82,8 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *htm
 	return history
 }
 
-// mayChange reports whether the visitor can push to a repository now. Nobody can while the cluster has no majority.
+// mayChange reports whether the visitor can push to a repository now. The result is always false while the cluster has
+// no quorum.
 func mayChange(s *access.Session, repo fsm.Repo) bool {
 	return s.Stale == nil && s.MayPush(repo)
 }

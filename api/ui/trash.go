@@ -69,7 +69,7 @@ func (p trashPage) item(s *access.Session, deleted client.Deleted) html.TrashIte
 	ref := images.Reference{Repo: repo, Tag: fsm.Tag(deleted.Tag), Digest: digest.Digest(deleted.Digest)}
 	taken := p.catalog.IsTaken(ref)
 
-	// A repository whose name has been reused must be restored under a new name, which takes the delete permission.
+	// A repository whose name has been reused must be restored under a new name, which requires the delete permission.
 	isRepository := deleted.Digest == ""
 	needsRename := isRepository && taken
 

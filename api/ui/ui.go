@@ -136,8 +136,9 @@ func Handles(r *http.Request) bool {
 	return (read || post) && !html.IsTaken(strings.TrimPrefix(r.URL.Path, "/"))
 }
 
-// Serve responds to a request that Handles has accepted. Until the node is ready, it serves only assets and an error
-// page. Failures are shown to the visitor as pages, so Serve returns an error only if it can't send that error page.
+// Serve responds to a request for which Handles returned true. Until the node is ready, every request except those for
+// assets gets an error page. Failures are shown to the visitor as pages, so Serve returns an error only if it can't
+// send that error page.
 func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 	request.Of(w).Route = "ui"
 
@@ -154,7 +155,7 @@ func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 // an error together with the permission that is needed to see that error.
 type permission func(*http.Request) (access.Permission, error)
 
-// needs requires the same permission for every request to a page.
+// needs returns a permission function that requires the same permission for every request.
 func needs(need access.Need) permission {
 	return func(*http.Request) (access.Permission, error) {
 		return access.Permission{Need: need}, nil
@@ -208,7 +209,8 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, s
 	}
 
 	if s.Stale == nil && p.health.claimRefresh() {
-		// All visitors share the result, so the refresh continues if this one disconnects. Status has its own timeout.
+		// All visitors share the result, so the refresh continues if this visitor disconnects. Status has its own
+		// timeout.
 		if status, err := p.cfg.Status(context.WithoutCancel(r.Context())); err == nil {
 			p.health.update(status)
 		}

@@ -15,8 +15,8 @@ import (
 	"pier/fsm"
 )
 
-// upstreamPages lists and edits upstream registries. If an upstream has a scheduled sync, its page runs a final sync
-// before it offers to remove the upstream.
+// upstreamPages lists and edits upstream registries. If an upstream has a scheduled sync, the visitor is offered the
+// option to remove it only after a final sync run.
 type upstreamPages struct{ *UI }
 
 func (p upstreamPages) route() {
