@@ -49,7 +49,7 @@ func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[I
 			return zero, err
 		}
 		if command != "" {
-			return zero, Conflict("%s, and this would have no effect; run %s first", openNotice, command)
+			return zero, Conflict("%s, and this change would have no effect; run %s first", openNotice, command)
 		}
 
 		return handle(ctx, s, in)

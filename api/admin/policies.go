@@ -34,7 +34,7 @@ func policyCommand(in client.Policy) (fsm.PutPolicy, error) {
 	for _, name := range in.Unset {
 		if !slices.Contains(client.RuleNames, name) {
 			known := strings.Join(client.RuleNames, ", ")
-			return fsm.PutPolicy{}, invalid(fmt.Errorf("no rule %.40q; the rules are %s", name, known))
+			return fsm.PutPolicy{}, invalid(fmt.Errorf("unknown rule %.40q; the rules are %s", name, known))
 		}
 	}
 

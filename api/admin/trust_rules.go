@@ -53,7 +53,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 	principal, found := snapshot.Permissions.Find(rule.Robot)
 	if !found || principal.Kind != auth.KindRobot {
 		return client.None{}, apierr.New(400, apierr.Invalid,
-			"no robot %s; `pier robot add %s --no-secret` adds it", rule.Robot, rule.Robot)
+			"there is no robot %s; add it with `pier robot add %s --no-secret`", rule.Robot, rule.Robot)
 	}
 
 	count := len(snapshot.Rules)

@@ -151,7 +151,7 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 	old, exists := us.mirror.Upstreams().Named(upstreamName(in.Name))
 	switch {
 	case isNew && exists:
-		return mirror.Upstream{}, Conflict("%s is an upstream already; `pier upstream set` changes it", old.Name)
+		return mirror.Upstream{}, Conflict("%s is already an upstream; change it with `pier upstream set`", old.Name)
 	case isNew:
 		old = mirror.NewUpstream(in.Name)
 	case !exists:

@@ -229,7 +229,8 @@ func (u users) changePrincipal(
 func (u users) applyChange(p *fsm.Principal, in client.PrincipalChange, caller auth.Caller) error {
 	if in.Disabled != nil {
 		if *in.Disabled && p.Name == caller.Name {
-			return errors.New("this would lock you out; ask another administrator, or run the command on a node")
+			return errors.New("disabling your own account would lock you out; " +
+				"ask another administrator, or run the command on a node")
 		}
 		p.Disabled = *in.Disabled
 	}
@@ -316,7 +317,7 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 			return client.None{}, Conflict("%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
 		}
 		if p.Disabled && p.Provider != "" {
-			return client.None{}, Conflict("%s is disabled, and could log in again at the provider %s if removed; "+
+			return client.None{}, Conflict("%s is disabled; removing this user would let them log in again through %s; "+
 				"to allow that, run `pier user enable %s` first", p.Name, p.Provider, p.Name)
 		}
 	}

@@ -104,7 +104,7 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 
 	err := ws.all.Put(ctx, s.Who(), hook)
 	if errors.Is(err, fsm.ErrDocumentExists) {
-		return client.WebhookAdded{}, Conflict("%s is a webhook already; `pier webhook set` changes it", in.Name)
+		return client.WebhookAdded{}, Conflict("%s is already a webhook; change it with `pier webhook set`", in.Name)
 	}
 	if err != nil {
 		return client.WebhookAdded{}, err
