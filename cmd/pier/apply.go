@@ -127,8 +127,8 @@ func (o *applyOptions) apply(cmd *cobra.Command) error {
 	return exitUnless(isInSync, exitDiffers, printErr)
 }
 
-// makeChanges makes the changes in order, and stops at the first failure. It returns the changes that succeeded, and
-// prints each of them unless the output is JSON. A dry run reports all changes without making them.
+// makeChanges makes the changes in order, stops at the first failure, and returns the changes that succeeded. Unless
+// the output is JSON, each successful change is also printed. A dry run reports all changes without making them.
 func (o *applyOptions) makeChanges(cmd *cobra.Command, changes []apply.Change) ([]apply.Change, error) {
 	done := []apply.Change{}
 

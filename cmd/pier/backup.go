@@ -76,8 +76,8 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		return usageError("a backup contains password hashes; encrypt it with --encrypt-to, or add --in-clear")
 	}
 
-	// If the reader of a pipe exits, the process must live long enough to release the backup's hold on the cluster's
-	// blobs.
+	// If the reader of a pipe exits, the process must live long enough to tell the cluster that it no longer has to keep
+	// blobs for this backup.
 	signal.Ignore(syscall.SIGPIPE)
 
 	target, err := openTarget(cmd, args[0], o.keys)
@@ -128,7 +128,7 @@ func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.T
 	return backup.Archive(os.Stdout, keys)
 }
 
-// describeContents returns a text such as "3 repositories with 12 tags".
+// describeContents returns a phrase such as "3 repositories with 12 tags".
 func describeContents(repositories, tags uint64) string {
 	return counted(int(repositories), "repository") + " with " + counted(int(tags), "tag")
 }

@@ -21,13 +21,14 @@ import (
 	"pier/api/client"
 )
 
-// browserTimeout is how long the user has to log in at the OpenID provider.
+// browserTimeout is how long the user has to log in through the OpenID provider.
 const browserTimeout = 5 * time.Minute
 
 const callbackPath = "/callback"
 
-// browserLogin is one login at an OpenID provider, using the authorization code flow with PKCE. The provider redirects
-// the browser to a local port of this process with a code. The state, nonce and verifier bind that code to this login.
+// browserLogin is one attempt to log in through an OpenID provider, using the authorization code flow with PKCE. The
+// provider delivers the code by redirecting the browser to a local port of this process. The state, nonce and verifier
+// bind the code to this attempt.
 type browserLogin struct {
 	start    client.LoginStart
 	redirect string
@@ -148,8 +149,8 @@ func (l *browserLogin) authURL() string {
 	return cfg.AuthCodeURL(l.state, oauth2.S256ChallengeOption(l.verifier), oauth2.SetAuthURLParam("nonce", l.nonce))
 }
 
-// ServeHTTP receives the browser's redirect. It rejects a request that doesn't belong to this login with status 400,
-// and the login then keeps waiting for the real redirect. It is safe for concurrent use.
+// ServeHTTP receives the browser's redirect. A request that doesn't belong to this login gets status 400, and the login
+// keeps waiting for the real redirect. ServeHTTP is safe for concurrent use.
 func (l *browserLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")

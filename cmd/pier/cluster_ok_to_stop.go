@@ -41,8 +41,8 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// checkStop prints whether the nodes can be stopped safely. If the timeout expires while it waits for a positive
-// verdict, it prints the last negative one.
+// checkStop prints whether the nodes can be stopped safely. With waitForOK, checkStop waits until they can. If the
+// timeout expires first, the last negative verdict is printed.
 func (o *controlOptions) checkStop(cmd *cobra.Command, nodes []string, waitForOK bool, timeout time.Duration) error {
 	ctx := cmd.Context()
 	if timeout != 0 {
@@ -72,7 +72,8 @@ func (o *controlOptions) checkStop(cmd *cobra.Command, nodes []string, waitForOK
 	return exitUnless(verdict.OK, exitDegraded, err)
 }
 
-// awaitStop repeats the check until the nodes can be stopped. If it fails, it returns the last verdict with the error.
+// awaitStop repeats the check until the nodes can be stopped. On failure, awaitStop returns the last verdict along with
+// the error.
 func awaitStop(
 	ctx context.Context, api *client.Client, request client.StopRequest, verdict client.StopVerdict, notices io.Writer,
 ) (client.StopVerdict, error) {

@@ -18,8 +18,8 @@ import (
 // pollInterval is how often a waiting command polls the cluster.
 const pollInterval = time.Second
 
-// waitNotice tells the user what a command is waiting for. It prints the first text immediately, and later texts only
-// if they have changed, at most once per noticeInterval.
+// waitNotice tells the user what a command is waiting for. The first message is printed immediately. Later messages are
+// printed at most once per noticeInterval, and only if they differ from the previous message.
 type waitNotice struct {
 	to    io.Writer
 	last  string
@@ -67,7 +67,8 @@ func depart[In any](
 	return o.print(cmd, result, func(w io.Writer) { fmt.Fprintln(w, outcome) })
 }
 
-// describeWaits returns a sentence for each node whose drain, leave or removal is under way.
+// describeWaits says what each node is waiting for, with one sentence per node that is draining, leaving or being
+// removed.
 func describeWaits(status client.Status) []string {
 	var lines []string
 	for _, n := range status.Nodes {

@@ -15,7 +15,7 @@ import (
 const (
 	// completionTimeout is how long a shell completion waits for the node.
 	completionTimeout = 3 * time.Second
-	// maxCompletedTags limits the completion of tags to this many of the most recently pushed ones.
+	// maxCompletedTags is the maximum number of tags to offer as completions. The most recently pushed tags are chosen.
 	maxCompletedTags = 5000
 )
 
@@ -63,7 +63,8 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 	return slices.Compact(names), directive
 }
 
-// candidates returns the possible values for an argument of the given kind. They need not all begin with typed.
+// candidates returns the possible values for an argument of the given kind. The result may include values that don't
+// begin with what the user has typed.
 func (o *controlOptions) candidates(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
 	const noFiles = cobra.ShellCompDirectiveNoFileComp
 

@@ -21,7 +21,7 @@ import (
 // controlOptions holds the flags and credentials that are common to all commands that talk to a node.
 type controlOptions struct {
 	output
-	// dataDir is the data directory of a local node, which the command reaches through the Unix socket in it.
+	// dataDir is the data directory of a local node. The command connects to the Unix socket in that directory.
 	dataDir string
 	// server is the URL of a node to reach over the network. If it is empty, the command uses dataDir.
 	server string
@@ -205,8 +205,8 @@ func nameFlag(cmd *cobra.Command, err error) {
 	}
 }
 
-// callAndPrint makes an admin API call, and prints and returns the response. It prints JSON if the user has asked for
-// that, and otherwise uses printText.
+// callAndPrint makes an admin API call, prints the response, and returns it. The response is printed as JSON with -o
+// json, and by printText otherwise.
 func callAndPrint[In, Out any](
 	cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In, printText func(io.Writer, Out),
 ) (Out, error) {

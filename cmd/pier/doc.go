@@ -4,7 +4,7 @@
 // node runs a node, and package api/client calls a node's admin API.
 //
 // Start with newRoot in main.go, which lists all commands. Most of them are in a file of the same name, and du.go is a
-// short example. control.go has what the commands share: it selects the node to talk to, and makes the API calls.
+// short example. The shared code is in control.go, which selects the node to talk to, and makes the API calls.
 //
 // Only the main function exits the process. A command that needs a specific exit code returns an exitError.
 //

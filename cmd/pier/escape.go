@@ -27,8 +27,8 @@ func (s escapeStripper) Write(b []byte) (int, error) {
 	return len(b), err
 }
 
-// isControl reports whether a terminal would interpret r instead of displaying it. That includes the marks that change
-// the direction of text, but not newlines and tabs.
+// isControl reports whether a terminal would interpret r instead of displaying it. Unicode characters that change the
+// direction of text count as control characters, but newlines and tabs don't.
 func isControl(r rune) bool {
 	// Printable ASCII is checked first for speed, because a node's whole request log passes through here.
 	if ' ' <= r && r <= '~' {

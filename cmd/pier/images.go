@@ -83,10 +83,12 @@ func userName(by string) string { return cmp.Or(by, "anonymous") }
 // day formats the date of t in the local time zone.
 func day(t time.Time) string { return t.Local().Format(time.DateOnly) }
 
-// listMatching returns the items whose repository matches a pattern. list asks the node, which does the filtering.
+// listMatching returns the items whose repository matches the pattern in text. The list function sends a pattern to the
+// node, which does the filtering.
 //
-// A node of version 0.1.0 understands no wildcard but a final **, and returns an empty list for other patterns. So that
-// the result is also right during an upgrade, an empty list is confirmed with a pattern that every version understands.
+// Nodes that run version 0.1.0 support only a trailing ** as a wildcard, and return an empty list for other patterns.
+// To stay correct during an upgrade, listMatching retries an empty result with a broader pattern that every version
+// supports, and then filters the items itself.
 func listMatching[T any](text string, list func(string) ([]T, error), repository func(T) string) ([]T, error) {
 	selected, err := pattern.Parse(cmp.Or(text, pattern.All))
 	if err != nil {

@@ -200,7 +200,7 @@ func printInUseLists(w io.Writer, lists []client.InUseList) {
 	}
 }
 
-// inUseIn returns a text such as "in use in prod, reported 12 minutes ago".
+// inUseIn returns a phrase such as "in use in prod, reported 12 minutes ago".
 func inUseIn(lists []client.InUse) string {
 	var parts []string
 	for _, l := range lists {

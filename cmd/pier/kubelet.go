@@ -20,7 +20,8 @@ const (
 	maxKubeletRequest = 1 << 20
 )
 
-// kubeletRequest mirrors CredentialProviderRequest in k8s.io/kubelet, which is too large a dependency for two structs.
+// kubeletRequest mirrors CredentialProviderRequest in k8s.io/kubelet. That module is too large to import for just two
+// structs.
 type kubeletRequest struct {
 	APIVersion  string            `json:"apiVersion"`
 	Kind        string            `json:"kind"`

@@ -50,9 +50,9 @@ func lastServer() string {
 	return server
 }
 
-// usesLastLogin reports whether a command without --server and --data-dir talks to the server of the most recent login.
-// A node on this machine takes precedence, even if it is stopped. Commands that act on "this node" never go to another
-// machine unless the user names it.
+// usesLastLogin reports whether a command that has neither --server nor --data-dir should talk to the server of the
+// most recent login. A node on this machine takes precedence, even if it is stopped. Commands that act on "this node",
+// such as `pier cluster leave`, never contact another machine unless the user names it.
 func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
 	switch cmd.CommandPath() {
 	case "pier login", "pier logout", "pier token":

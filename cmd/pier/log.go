@@ -17,8 +17,9 @@ import (
 // logFlushTimeout is how long an exiting process waits for its remaining log lines to be written.
 const logFlushTimeout = 3 * time.Second
 
-// withLog calls run with a logger that drops lines rather than block on w, and with a function that counts the dropped
-// lines. If run fails, withLog prints the error through the same queue, so that a stalled w can't prevent the exit.
+// withLog calls run with a logger that writes to w through a queue, and drops lines instead of blocking. The lost
+// function returns the number of dropped lines. If run fails, withLog prints the error through the same queue, so that
+// a stalled w can't keep the process from exiting.
 func withLog(w io.Writer, cfg config.Config, run func(logger *slog.Logger, lost func() int64) error) error {
 	// SIGPIPE would kill the process when it logs to a closed pipe, and SIGTTOU would suspend it when it logs to a
 	// terminal from the background.

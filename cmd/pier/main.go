@@ -216,7 +216,8 @@ func flagError(cmd *cobra.Command, err error) error {
 	return usageError("%w%s%s", err, hint, seeHelp)
 }
 
-// group makes cmd a parent of the given commands, and returns it. Run without a subcommand, cmd prints its help.
+// group makes cmd the parent of the given commands, and returns cmd. When run without a subcommand, cmd prints its
+// help.
 func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	cmd.AddCommand(commands...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
@@ -296,8 +297,8 @@ func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
 	}
 }
 
-// orInterrupted returns err, unless the user has interrupted the command. In that case it returns an error that reports
-// the interrupt together with the advice, and sets the exit code to exitInterrupted.
+// orInterrupted returns err, unless the user has interrupted the command. After an interrupt, the returned error reads
+// "interrupted; " followed by the advice, and makes the process exit with exitInterrupted.
 func orInterrupted(cmd *cobra.Command, err error, advice string) error {
 	if cmd.Context().Err() != nil {
 		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}

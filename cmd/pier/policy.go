@@ -267,7 +267,7 @@ func describeDeletions(effect client.PolicyEffect) string {
 	return ofTags(effect.Deletes, effect.Tags, effect.Incomplete)
 }
 
-// ofTags returns a text such as "3 of 12 tags". incomplete means that the node didn't examine all tags.
+// ofTags returns a phrase such as "3 of 12 tags". incomplete means that the node didn't examine all tags.
 func ofTags(n, tags int, incomplete bool) string {
 	of := "of"
 	if incomplete {

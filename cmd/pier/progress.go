@@ -22,7 +22,7 @@ const (
 )
 
 // progress shows the progress of a long-running command, as a bar on a terminal and as separate lines elsewhere. A
-// command that finishes within the first interval shows nothing. It is safe for concurrent use.
+// command that finishes within the first interval shows nothing. The methods are safe for concurrent use.
 type progress struct {
 	to io.Writer
 	// columns is the width of the terminal, or 0 if the output is not a terminal.
@@ -57,7 +57,8 @@ func newProgress(cmd *cobra.Command) *progress {
 	return p
 }
 
-// update reports that done out of total units of work are finished. The text describes them, as in "12 of 640 tags".
+// update reports how many units of work are done, out of the given total. text describes the progress, as in "12 of 640
+// tags".
 func (p *progress) update(done, total int64, text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

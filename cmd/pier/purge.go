@@ -138,7 +138,8 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 	return requests, nil
 }
 
-// describeWithTags returns one line for each image to purge, which includes the tags that will be removed with it.
+// describeWithTags returns one line for each image to purge. Each line also lists the tags that will be removed with
+// the image.
 func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.PurgeRequest) (string, error) {
 	var lines []string
 

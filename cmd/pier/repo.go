@@ -37,8 +37,8 @@ func newRepoRename(o *controlOptions) *cobra.Command {
 	}
 }
 
-// printRenamed returns a printer for callAndPrint. It prints the line, followed by the policy rules that stop or start
-// applying because of the repository's new name.
+// printRenamed returns a printer for callAndPrint. The printer writes the given line, followed by the policy rules that
+// stop or start applying because of the repository's new name.
 func printRenamed(line string) func(io.Writer, client.RuleChange) {
 	return func(w io.Writer, change client.RuleChange) {
 		fmt.Fprintln(w, line)
@@ -49,7 +49,7 @@ func printRenamed(line string) func(io.Writer, client.RuleChange) {
 	}
 }
 
-// repoOrders has the comparison function for each value of `pier repo ls --sort`.
+// repoOrders holds the comparison function for each value of `pier repo ls --sort`.
 var repoOrders = map[string]func(a, b client.Repository) int{
 	"name":   func(a, b client.Repository) int { return cmp.Compare(a.Name, b.Name) },
 	"size":   func(a, b client.Repository) int { return cmp.Compare(b.Bytes, a.Bytes) },

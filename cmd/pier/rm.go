@@ -199,8 +199,8 @@ func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 	}
 }
 
-// usesOf returns the in-use lists that contain an image, which it looks up by digest. The result is only used for a
-// warning, so a failed request counts as no lists.
+// usesOf looks up an image by digest, and returns the in-use lists that contain it. The result is only used for a
+// warning, so usesOf returns nil if the request fails.
 func (d *deletion) usesOf(i image) []client.InUse {
 	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
 	for _, r := range reasons {

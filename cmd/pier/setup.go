@@ -214,8 +214,8 @@ func parseEndpoint(arg string) (endpoint, error) {
 	return endpoint{address: address, plain: plain}, nil
 }
 
-// installCAs installs the nodes' CA certificates for all container tools. It writes nothing if that would overwrite a
-// certificate that pier didn't install, or if the user doesn't confirm a new fingerprint.
+// installCAs installs the nodes' CA certificates for all container tools. Nothing is written if a certificate that pier
+// didn't install would be overwritten, or if the user doesn't confirm a new fingerprint.
 func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes []endpoint) error {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n endpoint) bool { return n.ca == nil })
 	if len(nodes) == 0 {

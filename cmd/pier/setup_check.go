@@ -37,8 +37,8 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 	return slices.Compact(warnings)
 }
 
-// probeMirror sends the node the first request of a client that uses it as a mirror of the registry. The body of the
-// returned response is already closed.
+// probeMirror sends the first request that a client would make when using the node as a mirror of the registry. The
+// body of the returned response is already closed.
 func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{}}
 	if e.ca != nil {

@@ -81,8 +81,9 @@ func (o *controlOptions) rollbackTarget(cmd *cobra.Command, img image, to string
 	return client.Move{Digest: digest}, nil
 }
 
-// chooseMove returns the entry of a tag's history that --to selects, or the entry of the previous image if to is empty.
-// The history is sorted newest first. It is an error if there is no such entry, or if its image was removed.
+// chooseMove returns the history entry that --to selects. Without --to, the result is the entry for the tag's previous
+// image. moves is the tag's history, newest first. chooseMove fails if there is no such entry, or if the entry's image
+// was removed.
 func chooseMove(moves []client.Move, to string) (client.Move, error) {
 	i := findMove(moves, to)
 
@@ -142,7 +143,7 @@ func previousMove(moves []client.Move) int {
 		stack = append(stack, i)
 	}
 
-	// Skip the tag's current image. A deleted tag has none, and returns to the image that it had last.
+	// Skip the tag's current image. A deleted tag has no current image, so it rolls back to its most recent image.
 	if len(stack) > 0 && moves[0].Digest != "" {
 		stack = stack[:len(stack)-1]
 	}

@@ -174,7 +174,8 @@ func (o *controlOptions) upstreamEffect(c client.UpstreamChange) string {
 	return fmt.Sprintf("%s/%s is now also %s", c.Name, example, localName)
 }
 
-// warnOfUpstream warns if the upstream is failing, or if local repositories have the same names as some of its own.
+// warnOfUpstream warns if the upstream is failing, or if some of its repositories have the same names as local
+// repositories.
 func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {
 	if c.Failure != "" {
 		o.warn(fmt.Sprintf("%s fails: %s; `pier upstream set %[1]s` changes its settings", c.Name, c.Failure))

@@ -57,8 +57,8 @@ func (o *controlOptions) syncAndReport(cmd *cobra.Command, name string) error {
 	return exitUnless(result.Complete(), exitFailure, err)
 }
 
-// syncUpstream requests a sync run, and shows its progress until it ends. It returns the upstream's new status, in
-// which LastPass holds the result of the run and is never nil.
+// syncUpstream requests a sync run, and shows the progress until the run ends. The result is the upstream's new status,
+// whose LastPass field describes the run and is never nil.
 func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.Upstream, error) {
 	if _, err := callAPI(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
 		return client.Upstream{}, err
@@ -130,7 +130,8 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced one last time first.
+// syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced once more before it is
+// removed.
 func (o *controlOptions) syncAndRemove(cmd *cobra.Command, name string, force, dryRun bool) error {
 	upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
 	if err != nil {

@@ -24,7 +24,8 @@ func newWebhook() *cobra.Command {
 		newWebhookAction(o, client.RemoveWebhook, "rm", "removed", "Remove a webhook"))
 }
 
-// newWebhookAction returns a subcommand that takes only a webhook's name. outcome is the word that reports its success.
+// newWebhookAction returns a subcommand that takes only a webhook's name. outcome is the word to print on success, such
+// as "paused".
 func newWebhookAction(
 	o *controlOptions, call client.Call[client.WebhookName, client.None], verb, outcome, short string,
 ) *cobra.Command {

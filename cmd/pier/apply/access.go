@@ -35,8 +35,8 @@ type provider struct {
 	SecretFile secret `json:"secret_file"`
 }
 
-// caller identifies who runs `pier apply`, so that the plan doesn't lock them out. It is the zero value for commands
-// that use the control socket, which needs no permissions.
+// caller identifies the user or robot that runs `pier apply`, so that the plan doesn't lock them out. The zero value
+// stands for a caller on the control socket, where no permissions are needed.
 type caller struct {
 	// subjects lists the subjects whose grants apply to the caller.
 	subjects []string
@@ -101,8 +101,8 @@ func (p *planner) isUser(name string) bool {
 	})
 }
 
-// hasRobot returns a function that reports whether a robot will exist once the file is applied. That includes the
-// caller's own robot, which is never pruned.
+// hasRobot returns a function that reports whether a robot will exist once the file is applied. The caller's own robot
+// always counts as existing, because it is never pruned.
 func (p *planner) hasRobot() func(name string) bool {
 	robots := remaining(p, p.file.Robots, p.current.Robots, robot.name)
 	return func(name string) bool { return robots[name].Name != "" || p.isCallersRobot(name) }

@@ -151,8 +151,8 @@ func webhookEntry(w client.Webhook) hook {
 	}
 }
 
-// secretPath returns the path that an exported file gives for a secret, such as "secrets/webhook-ci.url". It returns ""
-// if the entry doesn't need the secret.
+// secretPath returns the path that an exported file uses for a secret, such as "secrets/webhook-ci.url", or "" if the
+// entry doesn't need the secret.
 func secretPath(needed bool, kind, name, suffix string) secret {
 	if !needed {
 		return ""

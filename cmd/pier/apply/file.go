@@ -19,7 +19,7 @@ import (
 	"pier/internal/units"
 )
 
-// maxFileSize is the maximum size of a file in bytes. It bounds the memory that the parser needs.
+// maxFileSize is the maximum size of the YAML file, in bytes. The limit bounds the parser's memory use.
 const maxFileSize = 2 << 20
 
 // File is the desired configuration of a cluster. A section that the YAML omits is nil, and Plan leaves that part of
@@ -36,8 +36,8 @@ type File struct {
 	Webhooks    []hook              `json:"webhooks"`
 }
 
-// hiddenKeys lists the fields of the admin API's types that an entry in a file can't have. They hold secrets, or make
-// sense only in a request or a response.
+// hiddenKeys lists the fields of the admin API's types that aren't allowed in a file's entries. These fields either
+// hold secrets, or make sense only in a request or a response.
 var hiddenKeys = []string{"bind_password", "client_secret", "unset", "used", "fingerprints", "policies"}
 
 // fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.
@@ -236,7 +236,8 @@ func decodeMapEntry(n *yaml.Node, m reflect.Value, key string) error {
 	return nil
 }
 
-// Write writes the file as YAML that Parse accepts, and omits the keys that aren't set. It fails if w does.
+// Write writes the file as YAML that Parse accepts, and omits the keys that aren't set. Write returns an error if
+// writing to w fails.
 func (f File) Write(w io.Writer) error {
 	encoder := yaml.NewEncoder(w)
 	encoder.SetIndent(2)
@@ -301,7 +302,8 @@ func members(v reflect.Value) iter.Seq2[string, reflect.Value] {
 	}
 }
 
-// maxShownDifference is the combined length of an old and a new value, in bytes, up to which differences shows them.
+// maxShownDifference limits the combined length of an old and a new value, in bytes. For longer values,
+// describeDifference says only that they differ.
 const maxShownDifference = 160
 
 // differences describes each value that differs between two entries, such as "keep_last 10 → 20". It ignores the paths

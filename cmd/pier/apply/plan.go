@@ -40,8 +40,8 @@ const (
 // signs maps each action to the symbol that marks it in the output.
 var signs = map[string]string{actionAdd: "+", actionChange: "~", actionRemove: "-"}
 
-// Change adds, updates or removes one entry in the cluster. Its exported fields contain no secrets, and are safe to
-// print.
+// Change is a planned addition, update or removal of one entry in the cluster. Its exported fields contain no secrets,
+// and are safe to print.
 type Change struct {
 	Action  string   `json:"action"`
 	Kind    string   `json:"kind"`
@@ -79,14 +79,15 @@ type planner struct {
 	caller  caller
 	errs    []error
 
-	// needsRegistry is set if the node has no default for the registry of a webhook.
+	// needsRegistry is set if each webhook must name the registry's host, because the node has no default for it.
 	needsRegistry bool
 }
 
 // Plan compares a file with the cluster, and returns the necessary changes in the order in which they must run. It
 // validates the whole file and reads the secret files that the changes need, but doesn't modify the cluster.
 //
-// It fails if the cluster's configuration can't be read, or with a list of up to 20 invalid entries.
+// Plan fails if the cluster's configuration can't be read, or if the file has invalid entries. The error lists up to 20
+// of those entries.
 func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Change, error) {
 	current, err := read(ctx, c)
 	if err != nil {
@@ -126,14 +127,15 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 // section describes how to compare and change one kind of entry, such as robots or policies.
 type section[T any] struct {
 	kind string
-	// want holds the entries in the file, and have those in the cluster. want is nil if the file omits the section.
+	// want lists the file's entries, and have lists the cluster's entries. want is nil if the file omits the section.
 	want, have []T
 	// name returns the key by which an entry in the file is matched with an entry in the cluster.
 	name func(T) string
 	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
 	// nil if there is none. An existing entry counts as unchanged if put adds no details.
 	put func(c *Change, old *T, entry T) error
-	// remove adds the API calls that prune an entry to c. It returns errLockout to keep the entry with a warning.
+	// remove adds to c the API calls that prune an entry. If remove returns errLockout, the entry is kept and the user
+	// gets a warning.
 	remove func(c *Change, old T) error
 }
 
@@ -222,8 +224,9 @@ func compare[T any](c *Change, old *T, entry T) {
 	}
 }
 
-// needsSecrets reports whether a change will run, in which case the entry's secret file must be read. With SendSecrets,
-// it forces the update of any entry that has a secret file, by adding a detail to the change.
+// needsSecrets reports whether a change will run, in which case the entry's secret file must be read. If SendSecrets is
+// set and an existing entry has a secret file, needsSecrets first adds a detail to the change, which forces the change
+// to run.
 func (p *planner) needsSecrets(c *Change, file secret) bool {
 	if p.SendSecrets && file != "" && c.Action == actionChange {
 		c.Details = append(c.Details, "secrets are sent again")

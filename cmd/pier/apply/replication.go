@@ -16,8 +16,8 @@ func readStatus(ctx context.Context, c *client.Client) (client.Status, error) {
 	return client.GetStatus.Do(ctx, c, client.None{})
 }
 
-// replication plans the change to the replication settings. Unlike the entries of other sections, they can only be
-// updated, not added or pruned.
+// replication plans the change to the replication settings. Unlike the entries of other sections, these settings can
+// only be updated, not added or pruned.
 func (p *planner) replication(ctx context.Context) []Change {
 	want := p.file.Replication
 	if want == nil {

@@ -55,8 +55,8 @@ func (s secret) line(dir string) (string, error) {
 
 var errURLForPath = errors.New("want the path of a file, not a URL; put the URL into a file")
 
-// ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map. It
-// fails if the file can't be read, is larger than 64 KiB, or has a line in another format.
+// ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map.
+// ReadHeaders fails if the file can't be read, is larger than 64 KiB, or contains a line in another format.
 func ReadHeaders(path string) (map[string]string, error) {
 	return secret(path).headers("")
 }

@@ -16,8 +16,8 @@ type upstream struct {
 	PasswordFile secret                  `json:"password_file"`
 }
 
-// name returns the normalized name under which the cluster stores the upstream. It strips any "user:password@" prefix,
-// which parse rejects, so that the credentials don't appear in the error message.
+// name returns the normalized name under which the cluster stores the upstream. Any "user:password@" prefix is
+// stripped, so that the credentials don't appear in the error message when parse rejects the entry.
 func (e upstream) name() string {
 	return mirror.NewUpstream(e.Name[strings.LastIndexByte(e.Name, '@')+1:]).Name
 }
@@ -61,8 +61,8 @@ func (p *planner) upstreams() changes {
 	}.plan(p)
 }
 
-// putUpstream plans the change for one entry. planned has the upstreams that the cluster will have when the change
-// runs, and putUpstream updates it for the next entry.
+// putUpstream plans the change for one entry. planned lists the upstreams that the cluster will have just before the
+// change runs. putUpstream updates that list for the next entry.
 func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstream) error {
 	u, err := entry.parse()
 	if err != nil {
@@ -94,7 +94,7 @@ func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstre
 	}
 	*planned = planned.With(u)
 
-	// The request names every setting, so that those which the file leaves out return to their defaults.
+	// The request names every setting, so that any setting that the file omits is reset to its default.
 	request := client.UpstreamRequest{Name: entry.Name, Settings: client.UpstreamSettings{}, Password: u.Password}
 	for _, name := range client.UpstreamSettingNames {
 		request.Settings[name] = entry.Settings[name]

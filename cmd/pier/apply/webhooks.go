@@ -114,8 +114,8 @@ func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	return p.queueWebhook(c, entry, w)
 }
 
-// queueWebhook reads the entry's signing secret, validates the resulting webhook w, and adds the API calls that store
-// it to the change.
+// queueWebhook reads the entry's signing secret into the webhook w, and validates w. It then adds to c the API calls
+// that store the webhook.
 func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	request := client.WebhookRequest{
 		Name:         entry.Name,
@@ -162,8 +162,8 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	return nil
 }
 
-// lacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. A node of version 0.1.0
-// can't be asked, and reports that problem only when the change runs.
+// lacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. Nodes that run version
+// 0.1.0 don't support this query, so their refusal appears only when the change runs.
 func (p *planner) lacksDefaultRegistry(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

@@ -18,7 +18,8 @@ import (
 	"pier/internal/units"
 )
 
-// Config holds the settings of a node, with one field for each setting. Sections gives their names and meanings.
+// Config holds the settings of a node, with one field for each setting. See the Sections method for the name and
+// meaning of each setting.
 type Config struct {
 	Name              string
 	DataDir           string
@@ -208,7 +209,7 @@ type Size int64
 // String formats the size with a unit.
 func (s *Size) String() string { return units.FormatSize(int64(*s)) }
 
-// UnmarshalText parses a size such as "50MiB". It returns the errors of units.ParseSize.
+// UnmarshalText parses a size such as "50MiB". It fails if units.ParseSize rejects the text.
 func (s *Size) UnmarshalText(text []byte) error {
 	n, err := units.ParseSize(string(text))
 	if err != nil {
@@ -219,8 +220,9 @@ func (s *Size) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Capacity is the value of --capacity: the node's weight when blobs are placed. The zero value means "auto", which is
-// the size of the disk minus the reserve. An explicit capacity of 0 bytes makes the node a cache node.
+// Capacity is the value of --capacity: a weight that determines the node's share of the blobs. The zero value means
+// "auto", which is the size of the disk minus --disk-reserve. An explicit capacity of 0 bytes makes the node a cache
+// node, which keeps only the blobs that its clients use.
 type Capacity struct {
 	Bytes    int64
 	Explicit bool
@@ -289,8 +291,9 @@ func (r *Reserve) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// FilesInDataDir returns the top-level entries of the data directory that the settings refer to, so that the node
-// doesn't mistake them for another program's files. For example, it returns "tls" for --tls-cert DATA/tls/cert.pem.
+// FilesInDataDir returns the names of the data directory's top-level entries that appear in a configured path. For
+// example, the result includes "tls" for --tls-cert DATA/tls/cert.pem. The node needs this list so that it doesn't
+// mistake these entries for another program's files.
 func (c Config) FilesInDataDir() []string {
 	files := []string{
 		c.BlobDir, c.ClusterSecretFile, c.BlobSource, c.BlobSourceKey, c.Access.TLSCert, c.Access.TLSKey,

@@ -15,8 +15,9 @@ func (c Config) ListensOnLoopback() bool {
 
 // StartsClosed reports whether the node requires authentication even before the registry has its first user.
 //
-// That is the case if authentication is configured, or if other machines can reach the node and --open isn't set. A
-// node whose disk isn't mounted starts without any users, and it must not let everyone in because of that.
+// The result is true if authentication is configured, or if other machines can reach the node and --open isn't set.
+// This protects a node whose disk failed to mount: such a node starts without any users, and would otherwise let
+// everyone in.
 func (c Config) StartsClosed() bool {
 	if c.Access.AdminUser != "" || c.Access.TLSClientCA != "" {
 		return true

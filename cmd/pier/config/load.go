@@ -34,7 +34,8 @@ func AddFlags(flags *pflag.FlagSet) {
 	}
 }
 
-// flagValue stores the unparsed text of a flag. Load parses it, so that it can report all invalid settings together.
+// flagValue stores the unparsed text of a flag. Parsing is left to Load, so that all invalid settings can be reported
+// together.
 type flagValue struct {
 	text, kind string
 	set        bool
@@ -97,8 +98,9 @@ func pierVariables(environment []string) map[string]string {
 	return variables
 }
 
-// FromEnvironment loads the settings from environment variables and from the file that PIER_CONFIG names. It is meant
-// for commands that only need to find a node's directories, so it ignores invalid settings. `pier serve` reports them.
+// FromEnvironment loads the settings from environment variables and from the file that PIER_CONFIG names.
+// FromEnvironment is meant for commands that only need to find a node's directories, so it ignores invalid settings and
+// leaves them for `pier serve` to report.
 func FromEnvironment(environment []string) Config {
 	cfg, _ := Load(new(pflag.FlagSet), environment)
 	cfg.DataDir = cmp.Or(cfg.DataDir, Default().DataDir)
@@ -158,8 +160,8 @@ func (l *loader) set(setting Setting, source, value string) {
 	l.invalid[setting.Name] = err != nil
 }
 
-// applyVariablesAndFlags applies the environment variables and then the flags. It records each value from the
-// configuration file that they change.
+// applyVariablesAndFlags applies the environment variables and then the flags. Whenever a variable or flag changes a
+// value from the configuration file, the change is recorded in Config.Overrides.
 func (l *loader) applyVariablesAndFlags(variables map[string]string, flags *pflag.FlagSet) {
 	for _, setting := range l.cfg.Settings() {
 		fileKey := l.source[setting.Name]
@@ -199,7 +201,7 @@ func (l *loader) reportUnknownVariables(variables map[string]string) {
 	}
 }
 
-// applyFile applies the settings in a YAML configuration file. It reports their errors in the order of their lines.
+// applyFile applies the settings in a YAML configuration file, and reports any errors in line order.
 func (l *loader) applyFile(path string) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -274,8 +276,8 @@ func flagText(value yaml.Node, list bool) (string, error) {
 	return value.Value, nil
 }
 
-// DidYouMean suggests a correction for a misspelled name. It returns "; did you mean X?", to be appended to an error
-// message, where X is the most similar of the known names. It returns "" if no known name is similar enough.
+// DidYouMean suggests a correction for a misspelled name, as a suffix for an error message. The result is "; did you
+// mean X?", where X is the most similar known name, or "" if no known name is similar enough.
 func DidYouMean(name string, known []string) string {
 	best := ""
 	bestDistance := 1 + len(name)/3

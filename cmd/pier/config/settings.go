@@ -187,7 +187,7 @@ func (c *Config) Settings() []Setting {
 }
 
 // Shared returns the values of the settings that should be the same on all nodes, keyed by name. `pier doctor` compares
-// them, because otherwise the cluster's behavior would depend on which node is the leader.
+// these values across nodes. If they differ, the cluster's behavior depends on which node is the leader.
 func (c *Config) Shared() map[string]string {
 	values := make(map[string]string)
 	for _, setting := range c.Settings() {

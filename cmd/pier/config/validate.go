@@ -237,7 +237,7 @@ func isListenAddress(s string) bool {
 	return err == nil
 }
 
-// isAddress reports whether s is an address that can be dialed, which takes both a host and a nonzero port.
+// isAddress reports whether s is an address that can be dialed, which requires both a host and a nonzero port.
 func isAddress(s string) bool {
 	host, port, _ := net.SplitHostPort(s)
 	return isListenAddress(s) && host != "" && port != "0"

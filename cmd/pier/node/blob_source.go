@@ -12,8 +12,8 @@ import (
 	"pier/cmd/pier/config"
 )
 
-// openBlobSource opens the backup that --blob-source names, from which the node fetches the blobs that no other node
-// has. It returns nil if the flag isn't set. The backup doesn't have to be reachable yet.
+// openBlobSource opens the backup that --blob-source names, or returns nil if the flag isn't set. The node falls back
+// to this backup for blobs that no other node has. The backup doesn't have to be reachable yet.
 func openBlobSource(cfg config.Config, opts Options) (blobsync.Source, error) {
 	if cfg.BlobSource == "" {
 		return nil, nil

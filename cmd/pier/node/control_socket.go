@@ -13,8 +13,8 @@ import (
 	"pier/internal/disk"
 )
 
-// openSocket binds the control socket, unless the settings disable it. If the data directory can't hold a socket, it
-// falls back to a temporary directory.
+// openSocket binds the control socket, unless the settings disable it. If the data directory can't hold a socket,
+// openSocket falls back to a temporary directory.
 func (n *Node) openSocket() error {
 	path := filepath.Join(n.cfg.DataDir, datadir.SocketFile)
 	pathFile := filepath.Join(n.cfg.DataDir, datadir.SocketPathFile)
@@ -100,7 +100,8 @@ func (l tempDirListener) Close() error {
 	return l.Listener.Close()
 }
 
-// errNotSocket reports that another kind of file occupies the control socket's path. Its text follows that path.
+// errNotSocket reports that another kind of file occupies the control socket's path. Callers put the path in front of
+// the message.
 var errNotSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
 
 // listenSocket binds a Unix socket at path, with permissions that let only its owner connect.

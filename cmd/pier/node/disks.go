@@ -16,8 +16,8 @@ type volume struct {
 	disk  *disk.Disk
 }
 
-// capacity returns the node's capacity in bytes. For --capacity auto, that is the size of the volume minus its reserve,
-// but at least 1, because a capacity of 0 would turn the node into a cache node.
+// capacity returns the node's capacity in bytes. With --capacity auto, the result is the size of the volume minus its
+// reserve. An automatic capacity is at least 1, because 0 would turn the node into a cache node.
 func (v volume) capacity(setting config.Capacity) (int64, error) {
 	if setting.Explicit {
 		return setting.Bytes, nil
@@ -27,7 +27,7 @@ func (v volume) capacity(setting config.Capacity) (int64, error) {
 	return max(1, usage.Size-usage.Reserve), err
 }
 
-// disks holds a node's blob store and the volumes beneath its directories.
+// disks holds a node's blob store and the volumes that contain the data and blob directories.
 type disks struct {
 	// data and blobs are the same volume, unless the blob directory is on a separate file system.
 	data, blobs volume
@@ -96,7 +96,7 @@ func newVolumes(cfg config.Config, opts Options, blobDir string) (data, blobs vo
 		return shared, shared
 	}
 
-	// --disk-reserve applies only to the blob disk, because it may be larger than the whole data disk.
+	// --disk-reserve applies only to the blob disk, because the reserve may be larger than the whole data disk.
 	defaultReserve := disk.Reserve(config.Default().DiskReserve)
 	blobs = volume{space: opts.newSpace(blobDir, reserve), disk: disk.New(blobDir, opts.Logger)}
 	data = volume{space: opts.newSpace(cfg.DataDir, defaultReserve), disk: disk.New(cfg.DataDir, opts.Logger)}

@@ -119,7 +119,8 @@ func (n *Node) openRedirect() error {
 	return nil
 }
 
-// HTTPAddress returns the HOST:PORT that was bound for --http-listen, which must be set. It is meant for tests.
+// HTTPAddress returns the HOST:PORT that was bound for --http-listen. The method is meant for tests, and must be called
+// only if that flag is set.
 func (n *Node) HTTPAddress() string { return n.redirect.address() }
 
 // openHubMirror binds the --mirror-listen port, if it is set. That port is a pull-through cache of Docker Hub, for old

@@ -22,7 +22,7 @@ type lifecycle struct{ *Node }
 // Join makes this node a member of the cluster that issued the invite. It stores the node's new identity and makes Run
 // return ErrRestart. The old data is deleted at the next start.
 //
-// It returns a conflict error if the node's current cluster has other members, or if the node has images, users or
+// Join returns a conflict error if the node's current cluster has other members, or if the node has images, users or
 // policies and the request doesn't allow discarding them.
 func (l lifecycle) Join(ctx context.Context, r client.JoinRequest) (client.Joined, error) {
 	if l.cfg.ClusterSecretFile != "" {
@@ -79,7 +79,7 @@ func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (clus
 
 // checkDataLoss returns a conflict error if joining would delete data that the request doesn't allow discarding.
 func (l lifecycle) checkDataLoss(r client.JoinRequest) error {
-	// The user from --admin-user is no loss, because that flag creates it in every new registry.
+	// Don't count the --admin-user account as lost data, because the flag creates it in every new registry.
 	current, err := repair.ContentsOf(l.parts.state, l.cfg.Access.AdminUser)
 	if err != nil {
 		return err
@@ -98,8 +98,8 @@ func (l lifecycle) checkDataLoss(r client.JoinRequest) error {
 	return nil
 }
 
-// joinError converts an error from cluster.Join for the admin API. An error that isn't a known refusal most likely
-// means that the other cluster is unreachable, so it gets advice about the network.
+// joinError converts an error from cluster.Join into an admin API error. Unless the error is a known refusal, the other
+// cluster is most likely unreachable, so joinError adds advice about the network.
 func joinError(err error) error {
 	err = admin.ClusterError(err)
 

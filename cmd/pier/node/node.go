@@ -62,7 +62,8 @@ func (o Options) newSpace(dir string, reserve disk.Reserve) *disk.Space {
 	return space
 }
 
-// listen opens a listener on o.Network. If that is nil, it calls system to listen on the machine's own network.
+// listen opens a listener on o.Network. If o.Network is nil, listen calls the system function, which uses the machine's
+// own network.
 func (o Options) listen(address string, system func(string) (net.Listener, error)) (net.Listener, error) {
 	if o.Network == nil {
 		return system(address)
@@ -70,8 +71,8 @@ func (o Options) listen(address string, system func(string) (net.Listener, error
 	return o.Network.Listen(address)
 }
 
-// dialer returns the DialContext function for the node's HTTP clients. It returns nil, which selects their default, if
-// the node uses the machine's network.
+// dialer returns the DialContext function for the node's HTTP clients. If the node uses the machine's network, the
+// result is nil, so the clients use their default dialer.
 func (o Options) dialer() func(context.Context, string, string) (net.Conn, error) {
 	if o.Network == nil {
 		return nil
@@ -112,14 +113,15 @@ type Node struct {
 	end   context.CancelCauseFunc
 	ended context.Context
 
-	// abandoned keeps Close from closing the parts after a fatal error, since an unresponsive disk could block that.
+	// abandoned is set after a fatal error. Close then skips the parts, because closing them could block on an
+	// unresponsive disk.
 	abandoned bool
 }
 
 // New locks the data directory, binds the listeners and opens all parts of a node. The caller must then call either Run
 // or Close.
 //
-// It fails if the settings are invalid, if a port or the data directory is in use, or if the node's files can't be
+// New fails if the settings are invalid, if a port or the data directory is in use, or if the node's files can't be
 // read. Callers can test for ErrLeft and ErrFoundedAlone.
 func New(cfg config.Config, opts Options) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
@@ -144,7 +146,7 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 	return n, nil
 }
 
-// open acquires the node's lock, files and listeners. If it fails, Close releases those that it had acquired.
+// open acquires the node's lock, files and listeners. If open fails, Close releases whatever was acquired so far.
 func (n *Node) open() error {
 	unlock, err := datadir.Open(n.cfg.DataDir, n.cfg.BlobDir, n.cfg.FilesInDataDir()...)
 	if err != nil {
@@ -188,7 +190,7 @@ func (n *Node) listen(address string) (net.Listener, error) {
 	})
 }
 
-// Close releases the lock, listeners and files that New opened. Run does this before it returns, so Close is needed
+// Close releases the lock, listeners and files that New opened. Run calls Close before returning, so callers need Close
 // only for a node that never runs. It is safe to call Close more than once.
 func (n *Node) Close() {
 	if n.parts != nil && !n.abandoned {
@@ -380,7 +382,7 @@ func (n *Node) Exposure() string {
 }
 
 // CertificateFault returns the error that keeps the node from using its configured TLS certificate, or nil if there is
-// none. It is meant for tests, and must be called only on nodes that serve HTTPS.
+// no problem. The method is meant for tests, and must be called only on nodes that serve HTTPS.
 func (n *Node) CertificateFault() error { return n.parts.certs.Server.Fault() }
 
 // withRemedy appends repair instructions to the errors that a restart wouldn't fix. It returns other errors unchanged.

@@ -34,9 +34,9 @@ func (p *parts) ready(push bool) error {
 	return p.blobs.CheckPush(context.Background())
 }
 
-// checkMember returns nil if this node may answer clients, which requires that it hasn't been removed and that its
-// state lists it as a member. Until then the state may be empty, and the registry would appear to have no users or
-// images.
+// checkMember returns nil if this node may answer clients: the node must not have been removed, and its replicated
+// state must list it as a member. Before the node is listed, the state may be empty, and the registry would appear to
+// have no users or images.
 func (p *parts) checkMember() error {
 	if err := p.cluster.MembershipError(); err != nil {
 		return err

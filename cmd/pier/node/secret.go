@@ -42,7 +42,7 @@ func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 }
 
 // initSecretFile creates the missing secret file, by copying --initial-secret-file or else by generating a new secret.
-// It refuses to generate one if the cluster has other members, because they wouldn't accept it.
+// If the cluster has other members, initSecretFile fails instead of generating a secret that they wouldn't accept.
 func initSecretFile(cfg config.Config, hasOthers bool) error {
 	path := cfg.SecretFile()
 

@@ -39,8 +39,8 @@ func (n *Node) drain(servers ...*httpServer) {
 	group.Wait()
 }
 
-// abandon runs cleanup after a fatal error, but waits for it no longer than the grace period, because a broken disk
-// could block it forever.
+// abandon runs cleanup after a fatal error. Because a broken disk could block cleanup forever, abandon stops waiting
+// after the grace period.
 func (n *Node) abandon(cleanup func()) {
 	n.abandoned = true
 

@@ -34,7 +34,7 @@ func (p *parts) open(n *Node) error {
 	}
 
 	// The cluster depends on the proposer, blob replication and the peer handlers, which in turn depend on the cluster.
-	// It doesn't use them until it runs, so it gets placeholders here that are filled in below.
+	// The cluster doesn't use them until it runs, so it gets placeholders here that are filled in below.
 	p.proposer = &images.Proposer{State: p.state}
 	replicas := new(struct{ *blobsync.Sync })
 	peerMux := http.NewServeMux()
@@ -183,7 +183,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	}
 
 	// Keep at least the size of the state file free. Even deleting images makes that file grow, and a node that has
-	// been down for long needs space to receive a snapshot next to it.
+	// been down for a long time needs space to receive a snapshot alongside the file.
 	p.disks.data.space.MinReserve = p.state.Size
 
 	nodes, err := p.state.Nodes()
@@ -239,7 +239,7 @@ func (p *parts) dropOldData() error {
 	return nil
 }
 
-// dropFormerState removes the state from before `pier cluster rejoin`, if there is one.
+// dropFormerState removes the old state file that `pier cluster rejoin` set aside, if that file exists.
 func (p *parts) dropFormerState(ctx context.Context) error {
 	if !datadir.HasFormer(p.cfg.DataDir) {
 		return nil
