@@ -75,7 +75,7 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) error {
 
 		// PIER_TOKEN may be meant for another registry, so it is sent only to a server that the user has named.
 		if o.server != "" && o.token != "" {
-			return usageError("PIER_TOKEN is set; add --server or set PIER_SERVER, to say which server gets the token")
+			return usageError("PIER_TOKEN is set; add --server or set PIER_SERVER to choose which server gets the token")
 		}
 	}
 

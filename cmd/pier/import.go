@@ -89,7 +89,7 @@ func (o *importOptions) check(cmd *cobra.Command, source string) error {
 	hasPassword := o.passwordFile != ""
 	hasRegistryFlags := hasUser || hasPassword || o.caFile != ""
 	if hasRegistryFlags && !transfer.IsRegistry(source) {
-		return usageError("--user, --password-file and --ca are for a registry as the source; " +
+		return usageError("--user, --password-file and --ca apply only when the source is a registry; " +
 			"give its URL, such as https://old.lan")
 	}
 	if hasUser != hasPassword {

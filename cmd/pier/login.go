@@ -129,7 +129,7 @@ func (l *loginFlags) check(o *controlOptions, provider string) error {
 
 	switch {
 	case provider != "" && !l.browser:
-		return usageError("add --oidc to log in at the provider %s, or add --user to log in as a user", provider)
+		return usageError("add --oidc to log in through the provider %s, or add --user to log in as a user", provider)
 	case hasCert != hasKey:
 		return usageError("use --client-cert and --client-key together")
 	case hasCert && (l.user != "" || l.browser):
@@ -255,7 +255,7 @@ func readCA(path string) (string, error) {
 		return "", err
 	}
 	if !x509.NewCertPool().AppendCertsFromPEM(data) {
-		return "", fmt.Errorf("%s contains no certificate in PEM", path)
+		return "", fmt.Errorf("%s contains no certificate in PEM format", path)
 	}
 
 	return string(data), nil

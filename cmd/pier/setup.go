@@ -275,7 +275,7 @@ func (o *setupOptions) checkReplaceable(files *clientFiles, f clientFile, previo
 		return nil
 	}
 
-	return fmt.Errorf("%s has a certificate that pier didn't install; rename or remove the file, and try again",
+	return fmt.Errorf("%s contains a certificate that pier didn't install; rename or remove the file, and try again",
 		filepath.Join(o.root, f.path))
 }
 
@@ -322,7 +322,7 @@ func (o *setupOptions) installMirrors(out io.Writer, files *clientFiles, nodes [
 	mirrors.printHints(out, o.mirrorPort)
 
 	if len(skipped) > 0 {
-		return fmt.Errorf("pier didn't write %s, or it was edited since; add the lines above by hand",
+		return fmt.Errorf("skipped %s, which someone else has written or edited; add the lines above by hand",
 			strings.Join(skipped, ", "))
 	}
 

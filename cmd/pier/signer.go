@@ -87,7 +87,7 @@ func newSignerPut(
 // readPublicKeys returns the contents of the files that the --key flags name. At least one file is required.
 func readPublicKeys(files []string) ([]string, error) {
 	if len(files) == 0 {
-		return nil, usageError("add --key with the file of a public key, such as cosign.pub")
+		return nil, usageError("add --key with the path of a public key file, such as cosign.pub")
 	}
 
 	var keys []string

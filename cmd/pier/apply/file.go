@@ -77,7 +77,7 @@ func Parse(r io.Reader) (File, error) {
 	err = decoder.Decode(&document)
 	switch {
 	case errors.Is(err, io.EOF):
-		return File{}, errors.New("the file is empty; `pier apply --export` prints one to begin with")
+		return File{}, errors.New("the file is empty; `pier apply --export` prints a file that you can start from")
 	case err != nil && strings.Contains(err.Error(), "unknown anchor"):
 		// The library's own message would quote the value.
 		return File{}, errors.New("aliases aren't supported; put quotes around a value that begins with *")

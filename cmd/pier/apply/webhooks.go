@@ -63,7 +63,7 @@ func (p *planner) webhooks(ctx context.Context) changes {
 // putWebhook plans the creation of a webhook, or its update if old isn't nil.
 func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	if entry.URLFile == "" {
-		return errors.New("add url_file, the path of a file with the URL")
+		return errors.New("add url_file, the path of a file that contains the URL")
 	}
 
 	current := p.current.hooks[entry.Name]

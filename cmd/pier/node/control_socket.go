@@ -102,7 +102,7 @@ func (l tempDirListener) Close() error {
 
 // errNotSocket reports that another kind of file occupies the control socket's path. Callers put the path in front of
 // the message.
-var errNotSocket = errors.New("isn't a socket, and the control socket needs its name; move the file away")
+var errNotSocket = errors.New("isn't a socket, but the control socket needs that path; move the file away")
 
 // listenSocket binds a Unix socket at path, with permissions that let only its owner connect.
 func listenSocket(path string) (net.Listener, error) {
