@@ -20,8 +20,8 @@ import (
 // imageUser is the ID of the unprivileged user and group that the container runs as.
 const imageUser = 65532
 
-// imageConfig returns the runtime configuration of the container image. It must match deploy/Dockerfile.local, which a
-// test in test/release checks.
+// imageConfig returns the runtime configuration of the container image. A test in test/release checks that this
+// configuration matches deploy/Dockerfile.local.
 func imageConfig() v1.Config {
 	return v1.Config{
 		Env: []string{

@@ -20,7 +20,7 @@ const (
 	// readyTimeout is how soon after the last fault every node must accept pushes.
 	readyTimeout = 30 * time.Second
 	// convergeTimeout is how soon after the last fault all nodes must have the same state and all of their blobs. It
-	// allows for the minute that Pier waits before it drops the links to a lost blob.
+	// allows for the minute that Pier waits before it removes a lost blob from its repositories.
 	convergeTimeout = 3 * time.Minute
 )
 
@@ -49,8 +49,8 @@ func (w *workload) settle() bool {
 	return w.converge(convergeTimeout)
 }
 
-// awaitReady waits until every node reports that it accepts pushes. It records a violation after readyTimeout, but
-// keeps waiting, and returns false only after four times as long.
+// awaitReady waits until every node reports that it accepts pushes. After readyTimeout, it records a violation but
+// keeps waiting. After four times readyTimeout, it gives up and returns false.
 func (w *workload) awaitReady() bool {
 	c := w.cluster
 	began := time.Now()
@@ -312,7 +312,7 @@ func (w *workload) awaitReplica(x *node, d digest.Digest) {
 
 // checkLeftovers checks that the nodes have cleaned up the temporary files that a crash can leave behind.
 func (w *workload) checkLeftovers() {
-	// Some unfinished fetches are normal, because those of deleted blobs are removed only once an hour.
+	// Some unfinished fetches are normal, because a node cleans up the fetches of deleted blobs only once an hour.
 	const maxFetches = 30
 
 	for _, x := range w.cluster.nodes {

@@ -1,9 +1,9 @@
 // Command chaos runs a cluster of real Pier processes under load, injects faults, and checks that no acknowledged push
-// is lost. Each node has its own network namespace and its own ext4 disk, whose power a fault can cut. Clients also
+// is lost. Each node has its own network namespace and its own ext4 disk, which can suffer a power cut. Clients also
 // pull through an unreliable upstream registry, and a webhook must be notified of every change.
 //
 //	go run ./test/chaos -minutes 10               # random faults
-//	go run ./test/chaos -faults "power cut,wipe"  # only the faults whose names contain one of these texts
+//	go run ./test/chaos -faults "power cut,wipe"  # only the faults whose names contain one of these strings
 //	go run ./test/chaos -zones -minutes 10        # seven nodes in zones, with additional faults
 //	go run ./test/chaos -case outdated-disk       # one scripted scenario; -case all runs every one
 //	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes

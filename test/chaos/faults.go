@@ -438,7 +438,7 @@ func (w *workload) inject(f fault) bool {
 	return true
 }
 
-// settleWithoutLoad is like settle, but pauses the clients meanwhile.
+// settleWithoutLoad is like settle, but pauses the clients while it waits.
 func (w *workload) settleWithoutLoad() bool {
 	w.clientGate.Lock()
 	defer w.clientGate.Unlock()
@@ -446,7 +446,7 @@ func (w *workload) settleWithoutLoad() bool {
 	return w.settle()
 }
 
-// choose returns the faults whose names contain one of the comma-separated texts in filter. Each fault is repeated
+// choose returns the faults whose names contain one of the comma-separated strings in filter. Each fault is repeated
 // according to its weight. An empty filter matches all faults.
 func choose(filter string, zones bool) []fault {
 	all := faults()
@@ -473,8 +473,8 @@ func (w *workload) must(err error) bool {
 	return err == nil
 }
 
-// put pushes a new image through one node, with a layer for each size in bytes. It doesn't add the image to those that
-// check verifies.
+// put pushes a new image through one node. layerSizes gives the size of each layer in bytes. The image isn't recorded
+// in the workload, so check doesn't verify it.
 func (w *workload) put(x *node, repo, tag string, layerSizes ...int) (*trackedImage, error) {
 	const configSize = 500
 

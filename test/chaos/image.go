@@ -69,7 +69,7 @@ func (b blob) describe(mediaType string) v1.Descriptor {
 
 func (r response) hasStatus(code int) bool { return r.err == nil && r.code == code }
 
-// earlyRejections are parts of the 503 responses that a node sends before it has proposed any change.
+// earlyRejections are substrings of the 503 responses that a node sends before it has proposed any change.
 var earlyRejections = []string{
 	"too few nodes have copies",
 	"disk of this node is full",

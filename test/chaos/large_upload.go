@@ -35,7 +35,7 @@ type largeUpload struct {
 
 // breakLargeUpload kills the origin or a follower of a large upload at about the time when the last chunk arrives. The
 // origin is restarted at once, and a follower only after the push. The client must be able to finish the upload and
-// push its image. Sometimes it cancels the upload instead.
+// push its image. Sometimes the client cancels the upload instead.
 func (w *workload) breakLargeUpload(killOrigin bool) error {
 	u := &largeUpload{origin: w.pick(), blob: blob{seed: w.seed.Add(1), size: largeSize}}
 	u.data = content(u.blob.seed, largeSize)

@@ -192,8 +192,8 @@ func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error
 	return len(w.violations), nil
 }
 
-// omission removes a safeguard from Pier's source by replacing the text old with new in a file. The test must then find
-// violations, which shows that its checks work.
+// omission is a patch that removes a safeguard from Pier's source by replacing old with new in a file. The chaos test
+// must find violations in the patched build, which shows that the checks work.
 type omission struct{ file, old, new string }
 
 func omissions() map[string]omission {

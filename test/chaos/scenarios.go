@@ -90,9 +90,8 @@ func replaceDir(dst, src string) error {
 	return shell("rm -rf %[1]s && cp -a %[2]s %[1]s", dst, src)
 }
 
-// outdatedDisk restores a node from a snapshot that was taken while it was running, as volume snapshots are. The node
-// has acknowledged a push since then and has now forgotten it, so it must not help to elect a leader that lacks the
-// push.
+// outdatedDisk takes a volume snapshot of a running node, lets the node acknowledge a push, and then restores the
+// snapshot. The node has now forgotten the push, so it must not help to elect a leader that lacks the push too.
 func outdatedDisk(w *workload) {
 	leader := w.leader()
 	followers := w.others(leader)
@@ -559,7 +558,7 @@ func newVoter(w *workload) {
 }
 
 // awayNodes pushes an image while two of five nodes have been down for a long time and a third replicates slowly. It
-// then destroys two nodes that hold the image's layer. They are only a minority, so the layer must survive.
+// then destroys two nodes that hold the image's layer. Two nodes are only a minority, so the layer must survive.
 func awayNodes(w *workload) {
 	leader := w.leader()
 	followers := w.others(leader)

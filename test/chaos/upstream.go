@@ -32,7 +32,7 @@ type cache struct {
 	w        *workload
 	registry upstream.Registry
 	stop     func()
-	// change keeps run from moving tags or starting an outage while check is running.
+	// change is held during cache.check, so that cache.run can't move tags or start an outage.
 	change sync.Mutex
 
 	mu sync.Mutex

@@ -28,7 +28,7 @@ type trackedImage struct {
 	// deleting is set once a client has begun to delete the image, or a tag that may point at it. From then on, the image
 	// may or may not exist.
 	deleting bool
-	// deleted is set once the deletion of the manifest has succeeded, and blobsDeleted once that of all its blobs has.
+	// deleted is set once the manifest has been deleted. blobsDeleted is set once all the blobs have been deleted.
 	deleted      bool
 	blobsDeleted bool
 	// shared is set if another image uses one of the blobs too.
@@ -63,7 +63,7 @@ type workload struct {
 	kept   []*trackedImage
 	// histories is keyed by "REPOSITORY:TAG".
 	histories map[string]*history
-	// generation numbers the current tag of each "REPOSITORY/SLOT"; see pickTag.
+	// generation counts how often the tag in each "REPOSITORY/SLOT" has been replaced by a new tag; see pickTag.
 	generation map[string]int
 	// deletions counts, for each tag, the deletions that may still take effect.
 	deletions map[*history]int
@@ -386,8 +386,9 @@ func (w *workload) readDigest() {
 	w.checkResponse(x, img, b.digest, resp)
 }
 
-// checkResponse checks a node's response to a request for the part d of an acknowledged image. During a fault the node
-// may be unavailable, but it must never serve wrong bytes, nor respond with 404 unless the image is being deleted.
+// checkResponse checks a node's response to a request for the manifest or blob d of an acknowledged image. During a
+// fault the node may be unavailable, but it must never serve wrong bytes, nor respond with 404 unless the image is
+// being deleted.
 func (w *workload) checkResponse(x *node, img *trackedImage, d digest.Digest, resp response) {
 	deleting := w.isDeleting(img)
 

@@ -118,7 +118,8 @@ func (k killScenario) run(ctx context.Context, s suite, o options) error {
 	return nil
 }
 
-// runVersion kills one leader after another, and meanwhile repeats the suite until at least o.kills leaders have died.
+// runVersion kills one leader after another while it runs the suite in a loop, until at least o.kills leaders have
+// died.
 func (k killScenario) runVersion(ctx context.Context, s suite, o options, version string) error {
 	kills := 0
 	enoughKills := make(chan struct{})

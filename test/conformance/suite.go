@@ -128,7 +128,7 @@ type outcome struct {
 	passed, failed, skipped, disabled int
 	// expectedSkips counts the skips that anonymousMountTest explains. They aren't included in skipped.
 	expectedSkips int
-	// problems describes each other test that didn't pass.
+	// problems describes each test that didn't pass, apart from the expected skips.
 	problems []string
 }
 
@@ -165,7 +165,7 @@ const maxShown = 20
 const minimumTests = 300
 
 // anonymousMountTest is part of the names of the tests that mount a blob without naming its source repository. With
-// access control, the suite's token is valid for one repository only, so Pier can't take the blob from another one. It
+// access control, the suite's token is valid for one repository only, so Pier can't take the blob from another. Pier
 // responds with 202, which the spec allows, and the suite skips these tests.
 const anonymousMountTest = "mount anonymous"
 

@@ -26,7 +26,7 @@ import (
 	"pier/test/kit/ports"
 )
 
-// Start creates these entries in every directory.
+// Start creates these entries in the LDAP directory of every server.
 const (
 	Base   = "dc=example,dc=org"
 	People = "ou=people," + Base
@@ -294,8 +294,8 @@ func (s *Server) Proxy() *Proxy {
 	return p
 }
 
-// Stick closes all open connections. If stuck is true, the proxy then accepts new connections but never responds. If it
-// is false, the proxy forwards them again.
+// Stick makes the proxy hang or recover. While stuck is true, the proxy accepts new connections but never responds.
+// Otherwise it forwards them normally. Every call also closes all open connections.
 func (p *Proxy) Stick(stuck bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,7 @@ var imageSets = []imageSet{
 	{count: 8, layers: 3, layerSize: 32 << 20},
 }
 
-// proxyProgram returns distribution, configured as a pull-through cache of the registry at url.
+// proxyProgram returns the distribution registry, configured as a pull-through cache of the registry at url.
 func proxyProgram(url string) program {
 	p := distributionProgram()
 	p.name = "proxy"

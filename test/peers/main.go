@@ -225,7 +225,7 @@ func (r row) print() {
 	fmt.Printf(" %5.2f | %9.2f | %6.1f |\n", speedRatio, cpuRatio, cpuMillis)
 }
 
-// median returns the median of value over all rounds. Of two middle values, it returns the larger one.
+// median returns the median of value over all rounds. If there are two middle values, it returns the larger one.
 func median(rounds int, value func(round int) float64) float64 {
 	values := make([]float64, rounds)
 	for round := range values {

@@ -38,8 +38,8 @@ type program struct {
 
 type credentials struct{ name, password string }
 
-// programs returns Pier, followed by what to compare it with: the earlier build old, or the other registries if old is
-// empty.
+// programs returns Pier, followed by the programs to compare it with. If old is the path of an earlier build, Pier is
+// compared with that build. If old is empty, Pier is compared with the other registries.
 func programs(pier, old string, nodes int) []program {
 	current := pierProgram("pier", pier, nodes)
 	if old != "" {
@@ -105,8 +105,8 @@ type server struct {
 // url returns the base URL of one of the server's nodes, round-robin.
 func (s *server) url() string { return s.urls[int(s.next.Add(1))%len(s.urls)] }
 
-// start runs a registry on a new disk, and waits until it is ready. The registry is killed when ctx ends. If it isn't
-// installed, the error wraps exec.ErrNotFound.
+// start runs a registry on a new disk, and waits until it is ready. The registry is killed when ctx ends. If its binary
+// isn't installed, the error wraps exec.ErrNotFound.
 func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*server, error) {
 	binary, err := exec.LookPath(p.binary)
 	if err != nil {

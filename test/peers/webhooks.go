@@ -44,7 +44,7 @@ func runWebhooks(ctx context.Context, all []program, dir string, rounds, divisor
 		}
 	}
 
-	// Layers cause no events, so leave out the work that transfers nothing else.
+	// Layers cause no events, so leave out the work that transfers only layers.
 	onlyLayers := func(w work) bool { return strings.Contains(w.name, "MiB") }
 	newRound := func() []work { return slices.DeleteFunc(newWork(divisor, false), onlyLayers) }
 

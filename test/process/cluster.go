@@ -47,7 +47,7 @@ type Host struct {
 }
 
 // Cluster is a set of nodes, named n1, n2 and so on. Unlike the nodes of package harness, they are processes of the
-// pier binary, so tests can send them signals, read their output and run commands against them. Its methods aren't safe
+// pier binary, so tests can send them signals, read their output and run commands against them. A Cluster isn't safe
 // for concurrent use.
 type Cluster struct {
 	Nodes []*Node
@@ -59,8 +59,8 @@ type Cluster struct {
 	ports  ports.Claim
 }
 
-// Start starts the nodes, and waits until all of them accept pushes. It fails if a node can't be started or if ctx ends
-// first, and then leaves no node running.
+// Start starts the nodes, and waits until all of them accept pushes. If a node can't be started or ctx ends first,
+// Start stops all nodes and returns an error.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the cluster's directory: %w", err)

@@ -19,7 +19,7 @@ import (
 	"pier/api/client"
 )
 
-// startMark is written to a node's log file at each start, so that Log can find the output of the latest one.
+// startMark is written to a node's log file at each start, so that Log can find the output of the latest run.
 const startMark = "--- start "
 
 // Node is a `pier serve` process that can be stopped and started again. Its methods are safe for concurrent use.
@@ -164,8 +164,8 @@ func (n *Node) Kill() error {
 	return err
 }
 
-// Stop sends SIGTERM, and kills the node if it hasn't exited after 20 seconds. It returns an error in that case, or if
-// the process has exited with a failure, even before the call. After Kill, Stop does nothing.
+// Stop sends SIGTERM, and kills the node if it hasn't exited after 20 seconds. Stop returns an error if the node had to
+// be killed or exited with an error, even if that exit happened before the call. After Kill, Stop does nothing.
 func (n *Node) Stop() error {
 	r, err := n.signal(syscall.SIGTERM)
 	if r == nil {

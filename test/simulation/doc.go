@@ -12,7 +12,7 @@
 // every image that a tag may point at. A wrong response is never acceptable, and neither is a broken promise:
 //
 //   - After every push, the image is on two disks, and no node serves the tag's previous image without a warning.
-//   - After every step, Pier has given up no replica that an image needs.
+//   - After every step, Pier hasn't deleted any replica that an image needs.
 //   - When the status, a command or the restart probe says that nodes can stop, the simulation stops or destroys them,
 //     and pushes and pulls must still work.
 //   - After every round, every image has all its replicas and can be pulled without its upstream, the webhook has
@@ -35,7 +35,7 @@
 // Write a function that takes the simulation, and add a row to the table. deleteTag is a short example. The function
 // takes its random choices from s.random, tells the model about a change before it sends the request, and acknowledges
 // the change if the request succeeds. It reports a broken promise with s.failf. If it needs a cluster without faults,
-// it calls s.heal first. Then add a bug that only the new operation finds to bugs_test.go.
+// it calls s.heal first. Finally, extend bugs_test.go with a bug that only the new operation finds.
 //
 // # Limits
 //

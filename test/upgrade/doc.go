@@ -3,7 +3,7 @@
 // processes. Start reading at TestRollingUpgrade.
 //
 // The file named "previous" holds the commit of the last release, which the tests extract with `git archive` and build.
-// They have the build tag upgrade, because they need the repository's history.
+// The tests have the build tag upgrade, because they need the repository's history.
 //
 // After a release, write its commit to "previous", add its new kinds of records to createRecords and to
 // TestReleasedNames in package fsm, and add its backup to testdata:

@@ -56,8 +56,8 @@ func readOptional(path string) (string, error) {
 // ClaimBlobDir pairs the blob directory dir with dataDir, and returns the path under which the node stores its blobs.
 // An empty dir stands for the data directory itself.
 //
-// It fails if dir belongs to another node, or if the node's blobs haven't been moved to dir from their previous
-// location. It returns a *disk.ForeignError if dir is new to Pier and already contains other files.
+// ClaimBlobDir fails if dir belongs to another node, or if the node's blobs haven't been moved to dir from their
+// previous location. It returns a *disk.ForeignError if dir is new to Pier and already contains other files.
 func ClaimBlobDir(dataDir, dir string) (string, error) {
 	id, previous, err := readBlobDir(dataDir)
 	if err != nil {
@@ -115,7 +115,7 @@ func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
 			"and leave no copy behind", previous, dir)
 
 	case owner != "" || store.HasBlobs(dir):
-		// The operator has moved the blobs to dir, so only the pairing needs to be updated.
+		// An administrator has moved the blobs to dir, so only the pairing needs to be updated.
 
 	case id != "" && dir == previous:
 		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; "+

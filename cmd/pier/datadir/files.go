@@ -12,8 +12,9 @@ import (
 const (
 	// StateFile is the database that holds the replicated state.
 	StateFile = "state.db"
-	// FormerFile is the state that a node had before `pier cluster rejoin`. It is kept until the node has received a
-	// cluster's state. If no other node has its images, `pier cluster recover` can restore them from this file.
+	// FormerFile is the state file that `pier cluster rejoin` sets aside. It is kept until the node has received a
+	// cluster's state. If no other node has the images in the old state, `pier cluster recover` can restore them from this
+	// file.
 	FormerFile = "state.former"
 	// SecretFile holds the cluster secrets, unless --cluster-secret-file names another file.
 	SecretFile = "cluster.secret"
@@ -21,7 +22,7 @@ const (
 	HistoryFile = "history.json"
 )
 
-// LostState is appended to error messages to tell the operator what to do when a node can't read its state file.
+// LostState is the advice that is appended to the error message when a node can't read its state file.
 const LostState = cluster.RepairAdvice + "; if that fails, restore a backup"
 
 // HasFormer reports whether a data directory still holds the state from before `pier cluster rejoin`. See FormerFile.
@@ -39,7 +40,7 @@ var earlyFiles = []string{
 
 // Claim creates a data directory if necessary, and writes the marker file that identifies it as Pier's.
 //
-// It returns a *disk.ForeignError if an unmarked directory contains files that may belong to something else. The
+// Claim returns a *disk.ForeignError if dir has no marker yet and contains files that may belong to something else. The
 // cluster secret, configuration files, certificates and the names in allowed are accepted.
 func Claim(dir string, allowed ...string) error {
 	if err := disk.Claim(dir, disk.DataMark, append(allowed, earlyFiles...)...); err != nil {

@@ -33,8 +33,8 @@ func Lock(dir string) (unlock func() error, err error) {
 
 // LockStopped locks the existing data directory of a stopped node, so that a command can work on its files.
 //
-// It returns fs.ErrNotExist if no node has ever run in dir, and fails if dir holds backups instead of a node's data.
-// Otherwise it behaves like Open.
+// LockStopped returns fs.ErrNotExist if no node has ever run in dir, and fails if dir holds backups instead of a node's
+// data. Otherwise it behaves like Open.
 func LockStopped(dir string) (unlock func() error, err error) {
 	_, err = os.Stat(filepath.Join(dir, "blobs"))
 	if err != nil && !disk.DataMark.IsIn(dir) {
@@ -49,11 +49,11 @@ func LockStopped(dir string) (unlock func() error, err error) {
 	return Open(dir, BlobDir(dir))
 }
 
-// Open claims and locks a data directory, and returns the errors of Claim and Lock. blobDir is empty if the node has no
-// separate blob directory.
+// Open prepares a data directory for use by calling Claim and then Lock, and fails if either of them does. The names in
+// allowed are passed to Claim. blobDir is empty if the node has no separate blob directory.
 //
-// If the process runs as root, unlock also hands the new files in both directories over to the directories' owners,
-// because the node may run as another user.
+// If the process runs as root, unlock also changes the owner of each new file in the two directories to the owner of
+// that directory, because the node may run as another user.
 func Open(dir, blobDir string, allowed ...string) (unlock func() error, err error) {
 	restoreOwners := keepOwners(dir, blobDir)
 

@@ -18,8 +18,8 @@ const (
 
 // Socket returns the path of the control socket for the node whose data directory is dir.
 //
-// It ignores a SocketPathFile that points into a directory owned by an untrusted user. After a crash, any user could
-// recreate that path under the system's temporary directory and impersonate the node.
+// Socket ignores a SocketPathFile that points into a directory owned by an untrusted user. After a crash, any user
+// could recreate that path under the system's temporary directory and impersonate the node.
 func Socket(dir string) string {
 	defaultPath := filepath.Join(dir, SocketFile)
 	pathFile := filepath.Join(dir, SocketPathFile)

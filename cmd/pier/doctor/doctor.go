@@ -16,7 +16,7 @@ import (
 	"pier/internal/limits"
 )
 
-// Doctor checks a running node. Its fields are the node's settings and parts, and must all be set.
+// Doctor checks a running node. Its fields are the node's settings and components, and must all be set.
 type Doctor struct {
 	Config       config.Config
 	Cluster      *cluster.Cluster
@@ -33,7 +33,7 @@ type Doctor struct {
 }
 
 // Examine runs all checks that apply to this node and returns their findings, including those that found nothing wrong.
-// If the node has been removed from its cluster, that is the only finding.
+// If the node has been removed from its cluster, Examine reports only the removal.
 func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 	if d.Cluster.MembershipError() != nil {
 		return []client.Finding{d.checkMembership()}

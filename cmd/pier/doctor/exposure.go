@@ -9,7 +9,7 @@ import (
 // Exposure checks how clients on other machines can access the node. It reports a registry that is open to everyone,
 // that accepts passwords without TLS, or that those clients can't log in to at all.
 //
-// It returns a description of the problem and a remedy, or two empty strings if there is nothing to report.
+// Exposure returns a description of the problem and a remedy, or two empty strings if there is nothing to report.
 func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	access, err := state.Access()
 	requiresLogin := access.Mode != "" && access.RequiresAuthentication(cfg.StartsClosed())

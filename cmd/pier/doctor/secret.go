@@ -54,7 +54,7 @@ func (d *Doctor) checkRotation() client.Finding {
 		return client.Finding{}
 	}
 
-	// If the operator chose a short transition, the warning would appear as soon as the rotation begins.
+	// Don't warn if the rotation keeps the old secret only briefly, because the warning would appear from the start.
 	longTransition := rotation.Keep > oldSecretWarning.Milliseconds()
 
 	for _, oldSecret := range rotation.Secrets[1:] {

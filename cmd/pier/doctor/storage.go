@@ -77,7 +77,7 @@ func outOfInodes(check string) client.Finding {
 }
 
 // checkDataDisk checks the free space on the disk that holds the Raft log and the state. It applies only if the blobs
-// are on a different disk, since checkDisk covers it otherwise.
+// are on a different disk, since checkDisk already covers a shared disk.
 func (d *Doctor) checkDataDisk() client.Finding {
 	const (
 		check  = "data-disk"

@@ -23,13 +23,13 @@ const (
 	maxPages    = 10_000
 )
 
-// resources lists the API paths of the Kubernetes objects that refer to images. Besides the images that run now, they
-// cover those that a rollback or a scheduled job would need.
+// resources lists the API paths of the Kubernetes objects that refer to images. These objects name both the images that
+// are running now and the images that a rollback or a scheduled job would need.
 var resources = []string{
 	"/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/apps/v1/controllerrevisions", "/apis/batch/v1/cronjobs",
 }
 
-// Cluster says how a pod reaches the API server of its Kubernetes cluster.
+// Cluster holds the settings that a pod needs to reach the API server of its Kubernetes cluster.
 type Cluster struct {
 	// Host and Port are the values of KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT.
 	Host, Port string

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxImages limits the number of images in a list, counting those of all registries.
+	// maxImages limits the number of images in a list, across all registries.
 	maxImages = 100_000
 	// maxName limits the length in bytes of an image reference, including its host, tag and digest.
 	maxName = 600
@@ -67,7 +67,7 @@ func (images Images) add(reference string) error {
 // Read returns the images that r mentions. The input is either Kubernetes objects as JSON, or image references
 // separated by white space. In JSON, Read collects every "image" and "imageID" value, so any kind of object works.
 //
-// It fails if the input is malformed, is incomplete, or has more than 100,000 images.
+// Read fails if the input is malformed, is incomplete, or has more than 100,000 images.
 func Read(r io.Reader) (Images, error) {
 	input := bufio.NewReader(r)
 	start, err := input.Peek(input.Size())

@@ -1,3 +1,5 @@
-// Package receivers tests that Pier's webhooks work with a real receiver, the program in Debian's webhook package. The
-// test is in webhook_test.go. It has the build tag docker, like the other tests that need installed programs.
+// Package receivers tests that Pier's webhooks work with a real receiver, the program in Debian's webhook package.
+// Start reading at TestDebianWebhookChecksTheSignature in webhook_test.go.
+//
+// The test has the build tag docker, like the other tests that need installed programs.
 package receivers

@@ -146,8 +146,8 @@ func (n *Node) AuditLines() []client.AuditLine {
 	return page.Lines
 }
 
-// Doctor runs the checks of `pier doctor` as the user root, and returns the level of each finding, keyed by "NODE
-// CHECK". It fails the test if a finding is repeated or malformed.
+// Doctor runs the checks of `pier doctor` as the user root, and returns the level of each finding. Each key is a node
+// name and a check name, separated by a space. Doctor fails the test if a finding is repeated or malformed.
 func (f *Fixture) Doctor() map[string]string {
 	f.Helper()
 	findings := Decode[[]client.Finding](f, f.Do("GET", "/api/v1/doctor", nil, f.As("root")))
@@ -172,7 +172,7 @@ func (f *Fixture) Doctor() map[string]string {
 func (f *Fixture) NewIssuer() *oidc.Server { return oidc.Serve(f, f.Listen(), nil) }
 
 // WithOIDCUsers starts an OpenID issuer and n nodes that accept its users. The issuer's group names are used unchanged,
-// and the group "engineering" may push to team/**. It also creates the local user root.
+// and the group "engineering" may push to team/**. WithOIDCUsers also creates the local user root.
 func WithOIDCUsers(t *testing.T, n int, change func(*api.Config)) (*Fixture, *oidc.Server) {
 	t.Helper()
 

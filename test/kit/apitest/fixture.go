@@ -35,7 +35,7 @@ type Fixture struct {
 }
 
 // New starts n nodes of a registry that requires no authentication. If change isn't nil, it can edit the configuration
-// of each node. When the test ends, it fails if a node has left files open, or if a response of the admin API didn't
+// of each node. A final check fails the test if a node has left files open, or if a response of the admin API didn't
 // match the OpenAPI document.
 func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	t.Helper()

@@ -98,8 +98,8 @@ func (l *Log) Lag() {
 	l.lagging = true
 }
 
-// SetAlone simulates the loss of the quorum if alone is true, and its return otherwise. Without a quorum, Propose and
-// Current fail.
+// SetAlone makes the node lose its quorum if alone is true, and regain it if alone is false. Without a quorum, Propose
+// and Current fail.
 func (l *Log) SetAlone(alone bool) {
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
@@ -129,7 +129,7 @@ func (l *Log) NextIndex() uint64 {
 	return l.entries.index
 }
 
-// BlockingLog is a Log that holds back all proposals until the test closes Open.
+// BlockingLog is a Log that holds back all proposals until the test closes the Open channel.
 type BlockingLog struct {
 	*Log
 	// Came counts the calls of Propose, including those that are still blocked.

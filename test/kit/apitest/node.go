@@ -270,7 +270,7 @@ func (q *runningRequests) end() {
 // Address returns the host and port of the node's URL.
 func (n *Node) Address() string { return strings.TrimPrefix(n.URL, "http://") }
 
-// Down makes the node unreachable for other nodes. It keeps serving clients.
+// Down makes the node unreachable for other nodes. The node keeps serving clients.
 func (n *Node) Down() { _ = n.peerServer.Close() }
 
 // StopCopying stops blob replication and the other background jobs on all nodes. Call it before a test lets days pass

@@ -64,9 +64,10 @@ func (f *Fixture) AwaitBusy(n int) {
 	})
 }
 
-// FillQueue checks that one client can't monopolize the queue of proposals. It blocks the first node's log, calls send
-// n times with one client's IP address, and then once with another's. The test fails unless the number of proposals
-// that reach the log is exactly queued, which includes the second client's.
+// FillQueue checks that one client can't monopolize the queue of Raft proposals. It blocks the first node's proposals,
+// calls send n times with one client's IP address, and then calls it once with a second client's address.
+//
+// queued is the exact number of proposals that must reach the log, including the proposal of the second client.
 func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) {
 	f.Helper()
 

@@ -22,8 +22,8 @@ func WithPages(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	})
 }
 
-// See requests a web page with a session cookie, and checks that it has the given status and contains each of the
-// texts. Prefix a text with "!" to check that the page doesn't contain it.
+// See requests a web page with a session cookie, and checks that the response has the given status and contains every
+// string in texts. Prefix a string with "!" to check that the page doesn't contain it.
 func (f *Fixture) See(n *Node, path string, status int, session string, texts ...string) Answer {
 	f.Helper()
 	return f.Seen(f.DoOn(n, "GET", path, nil, "Cookie: "+session), status, texts...)

@@ -134,8 +134,8 @@ func Image(extra string, blobs ...[]byte) []byte {
 	return append(unclosed, extra+"}"...)
 }
 
-// PushImage pushes a small image under a tag, and returns the digest and the bytes of its manifest. The image depends
-// only on repo and on extra, which adds fields to the manifest as it does for Image.
+// PushImage pushes a small image under a tag, and returns the digest and the bytes of its manifest. extra adds JSON
+// fields to the manifest; see Image. Calls with the same repo and extra push the same image.
 func (f *Fixture) PushImage(n *Node, repo, tag, extra string) (digest.Digest, []byte) {
 	f.Helper()
 

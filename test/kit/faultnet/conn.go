@@ -33,9 +33,9 @@ type stream struct {
 
 	readDeadline, writeDeadline time.Time
 
-	// ends is when the reader learns that the writer has closed the stream. It is zero until the writer does so.
+	// ends is when the reader learns that the writer has closed the stream, or zero before the writer closes it.
 	ends time.Time
-	// abandoned is when the writer learns that the reader has closed the stream. It is zero until the reader does so.
+	// abandoned is when the writer learns that the reader has closed the stream, or zero before the reader closes it.
 	abandoned time.Time
 	// broken is set after the connection has been reset.
 	broken bool

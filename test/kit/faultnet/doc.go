@@ -1,5 +1,5 @@
 // Package faultnet is an in-memory network for tests, which can drop, refuse, delay and freeze the traffic between
-// nodes. Unlike real sockets, it works on the fake clock of package bubble. It imports nothing of Pier.
+// nodes. Unlike real sockets, it works on the fake clock of package bubble. It imports no other Pier package.
 //
 // Start with [Net], whose methods inject the faults. Each node or client listens and dials through its own [View].
 // Links are one-way, so a test can break a single direction. Data takes a millisecond to cross a link, so the fake

@@ -90,7 +90,7 @@ func New() *Net {
 	}
 }
 
-// Of returns the view through which the named node listens and dials. Faults refer to the node by this name. Its
+// Of returns the view through which the named node listens and dials. Faults refer to the node by this name. The node's
 // connections come from 127.0.0.1.
 func (n *Net) Of(node string) *View { return &View{net: n, node: node, ip: loopback()} }
 

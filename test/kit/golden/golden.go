@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// JSON checks that T decodes the golden file NAME.json and encodes all of its values again. The test fails if a field
-// was renamed, was removed or has another type. T may have additional fields, because older versions ignore them.
+// JSON checks that no value in the golden file NAME.json is lost when the file is decoded into a T and encoded again.
+// The test fails if a field was renamed, removed or given a different type. T may have additional fields, because older
+// versions of Pier ignore them.
 func JSON[T any](t *testing.T, name string) {
 	t.Helper()
 
@@ -40,7 +41,7 @@ func Bytes(t *testing.T, name string, got []byte) {
 	}
 }
 
-// Names checks that stored constants still have the values in the golden file NAME.txt, which has one on each line.
+// Names checks that stored constants still have the values in the golden file NAME.txt, which has one value per line.
 func Names[T ~string](t *testing.T, name string, constants ...T) {
 	t.Helper()
 

@@ -114,8 +114,8 @@ func (c *Client) Send(
 	return resp, data, err
 }
 
-// Want is like Do, but also returns an error if the response doesn't have the given status. In that case it still
-// returns the response and its body.
+// Want is like Do, but also returns an error if the response doesn't have the given status. The response and its body
+// are returned along with that error.
 func (c *Client) Want(status int, method, path string, body []byte, header ...string) ([]byte, *http.Response, error) {
 	resp, data, err := c.Do(method, path, body, header...)
 	if err != nil {

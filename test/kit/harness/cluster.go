@@ -58,8 +58,8 @@ type Cluster struct {
 	opts Options
 }
 
-// Node is a node of a Cluster. It keeps its addresses and its data directory across restarts. Its embedded Client sends
-// requests to it. Don't start or stop the same node from several goroutines at once.
+// Node is a member of a Cluster, and keeps its addresses and its data directory across restarts. Use the embedded
+// Client to send requests to the node. Don't start or stop the same node from several goroutines at once.
 type Node struct {
 	*node.Node
 	*Client
@@ -80,7 +80,7 @@ type Node struct {
 	secret string
 	log    *logRecorder
 
-	// stop shuts the node down, and is nil while the node isn't running. done receives the result of its Run method.
+	// stop shuts the node down, and is nil while the node isn't running. done receives the result of Node.Run.
 	stop context.CancelFunc
 	done chan error
 }
@@ -550,8 +550,8 @@ func (x *Node) LiveMembers() int {
 	return len(status.Nodes)
 }
 
-// Eventually polls ok until it returns true, and fails the test if that takes more than a minute. The failure message
-// quotes what, which should describe the condition.
+// Eventually polls ok until it returns true, and fails the test if that takes more than a minute. The what argument
+// describes the condition for the failure message.
 func (c *Cluster) Eventually(what string, ok func() bool) {
 	c.T.Helper()
 	c.Within(0, what, ok)

@@ -176,8 +176,8 @@ func (x *Node) State() *fsm.State {
 	return state
 }
 
-// Content takes a Raft snapshot of the node's state, and returns its log index and all of its values, keyed by "BUCKET
-// KEY". It fails if the snapshot can't be taken or read.
+// Content takes a Raft snapshot of the node's state, and returns the snapshot's log index and all database values,
+// keyed by "BUCKET KEY". Content fails if the snapshot can't be taken or read.
 func (x *Node) Content() (index uint64, keys map[string]string, err error) {
 	meta, snapshot, err := x.State().Snapshots().Open("state")
 	if err != nil {

@@ -33,8 +33,8 @@ type Disk struct {
 	noInodes  bool
 }
 
-// Resize sets the size of the disk in bytes. All of it counts as free until Fill is called. A node derives its default
-// capacity from the size when it starts, so call Resize in Options.Configure to affect the placement of blobs.
+// Resize sets the size of the disk in bytes. The whole disk counts as free until Fill is called. A node derives its
+// default capacity from the size when it starts, so call Resize in Options.Configure to affect the placement of blobs.
 func (d *Disk) Resize(size int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -42,9 +42,9 @@ func (d *Disk) Resize(size int64) {
 	d.size = size
 }
 
-// Fill simulates another program that fills the disk until only the given number of bytes is free. From then on, the
-// node loses free space when it stores a blob, and gains it when it deletes one. With a negative number, the other
-// program also takes that many of the bytes that the node frees.
+// Fill simulates another program that fills the disk until only the given number of bytes is free. From then on,
+// storing a blob reduces the free space, and deleting a blob increases it. If free is negative, the disk stays full
+// until the node has deleted more than -free bytes.
 func (d *Disk) Fill(free int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

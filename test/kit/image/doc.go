@@ -1,5 +1,5 @@
-// Package image builds the blobs, manifests and indexes that tests push. It imports nothing of Pier, so any test can
-// use it. Start with [Manifest]:
+// Package image builds the blobs, manifests and indexes that tests push. It imports no other Pier package, so any test
+// can use it. Start with [Manifest]:
 //
 //	config, layer := image.RandomConfig(), image.RandomLayer(1000)
 //	manifest := image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layer)}.Build()

@@ -16,12 +16,13 @@ type Blob struct {
 	Body []byte
 }
 
-// NewBlob returns body with its descriptor. It doesn't copy body.
+// NewBlob returns a Blob that holds body and its descriptor. It doesn't copy body.
 func NewBlob(mediaType string, body []byte) Blob {
 	return Blob{Descriptor: Describe(mediaType, body), Body: body}
 }
 
-// RandomLayer returns a layer of size random bytes. Its media type is that of a tar archive, but it can't be unpacked.
+// RandomLayer returns a layer with the given number of random bytes. The layer has the media type of a tar archive, but
+// can't be unpacked.
 func RandomLayer(size int) Blob {
 	return NewBlob(v1.MediaTypeImageLayer, RandomBytes(size))
 }

@@ -125,8 +125,8 @@ func (s *Server) Hang(until <-chan struct{}) {
 	s.set(func() { s.hangUntil = until })
 }
 
-// Answer makes the issuer respond to a URL path with the given JSON text. A text of the form "redirect:URL" causes a
-// redirect instead, and an empty text restores the normal response.
+// Answer makes the issuer respond to requests for a URL path with the JSON in text. If text has the form
+// "redirect:URL", the issuer redirects to that URL instead. An empty string restores the normal response.
 func (s *Server) Answer(path, text string) {
 	s.set(func() { s.overrides[path] = text })
 }

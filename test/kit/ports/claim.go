@@ -25,8 +25,8 @@ type Claim struct {
 	guards []net.Listener
 }
 
-// Take reserves a random port and returns it. It also reserves the ports at the given offsets from that port, which
-// must be less than 10,000. It fails if it can't find free ports.
+// Take reserves a random port and returns it. For each offset, Take also reserves port+offset. Offsets must be less
+// than 10,000. Take fails if it can't find free ports.
 func (c *Claim) Take(offsets ...int) (int, error) {
 	offsets = append([]int{0}, offsets...)
 

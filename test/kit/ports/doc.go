@@ -3,5 +3,5 @@
 // node that uses it is down.
 //
 // Tests call [Address], and programs use a [Claim]. A server that can listen on port 0 and never restarts needs
-// neither. The package imports nothing of Pier.
+// neither. The package imports no other Pier package.
 package ports

@@ -120,7 +120,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 
 	p.reverse = &httputil.ReverseProxy{
-		// The transport chooses the backend instead of Rewrite, so that a retry can go to a different one.
+		// The backend is chosen in the transport, not in Rewrite, so that a retry can go to a different one.
 		Rewrite:       func(*httputil.ProxyRequest) {},
 		FlushInterval: -1,
 		Transport:     &chooser{proxy: p, next: newTransport(cfg.Roots)},

@@ -2,7 +2,7 @@
 
 package ramdisk
 
-// isSuitable reports false, because only Linux is known to have a file system in memory at that path.
+// isSuitable reports false, because only Linux is known to have an in-memory file system at /dev/shm.
 func isSuitable() bool {
 	return false
 }

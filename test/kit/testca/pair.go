@@ -18,7 +18,7 @@ type Pair struct {
 	Key *ecdsa.PrivateKey
 }
 
-// NewCA returns a self-signed CA with the given common name, which expires after lifetime.
+// NewCA returns a self-signed CA that has the given common name and expires after the given lifetime.
 func NewCA(name string, lifetime time.Duration) *Pair {
 	var noIssuer *Pair
 	return noIssuer.Sign(&x509.Certificate{
@@ -31,8 +31,8 @@ func NewCA(name string, lifetime time.Duration) *Pair {
 }
 
 // Sign generates a key, and issues a certificate for it from the template. If p is nil, the certificate is self-signed.
-// By default, it is valid from an hour ago until an hour from now. Sign modifies the template, and panics if the
-// template is invalid.
+// By default, the certificate is valid from an hour ago until an hour from now. Sign modifies the template, and panics
+// if the template is invalid.
 func (p *Pair) Sign(template *x509.Certificate) *Pair {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 

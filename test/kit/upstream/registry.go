@@ -100,7 +100,7 @@ func Status(code int, header ...string) Fault {
 // Silence is a Fault that never responds, and blocks until the client gives up.
 func Silence(_ http.ResponseWriter, r *http.Request, _ http.Handler) { <-r.Context().Done() }
 
-// Only limits a fault to the requests whose "METHOD PATH" contains all of the given parts.
+// Only limits a fault to the requests whose "METHOD PATH" contains all of the given substrings.
 func Only(f Fault, parts ...string) Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if containsAll(r.Method+" "+r.URL.Path, parts) {
@@ -120,8 +120,8 @@ func containsAll(text string, parts []string) bool {
 	return true
 }
 
-// Count returns the number of requests so far whose "METHOD PATH RANGE" contains all of the given parts. RANGE is the
-// value of the Range header.
+// Count returns how many of the requests so far match all of the given substrings. Each request is matched in the form
+// "METHOD PATH RANGE", where RANGE is the value of its Range header.
 func (g *Registry) Count(parts ...string) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Until polls check until it returns nil, and fails the test if that takes longer than timeout. The failure message
-// quotes the last error and what, which should describe the condition. The polling interval grows from 1 ms to 50 ms,
-// or further if timeout is longer than a minute.
+// Until polls check until it returns nil, and fails the test if that takes longer than timeout. The what argument
+// describes the condition, and appears in the failure message along with the last error. The polling interval grows
+// from 1 ms to 50 ms, or further if timeout is longer than a minute.
 func Until(t testing.TB, timeout time.Duration, what string, check func() error) {
 	t.Helper()
 
