@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -248,8 +247,11 @@ func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
 		var recovered atomic.Bool
 		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			if strings.HasSuffix(r.URL.Path, "/late") {
-				time.Sleep(10 * time.Second)
-				recovered.Store(true)
+				respondLate(w, r, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					recovered.Store(true)
+					next.ServeHTTP(w, r)
+				}))
+				return
 			}
 			if strings.HasSuffix(r.URL.Path, shared.Digest.String()) && !recovered.Load() {
 				w.WriteHeader(http.StatusBadGateway)
