@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/test/kit/long"
 )
 
 func options() *bolt.Options {
@@ -120,14 +122,20 @@ func TestDamageIsAnError(t *testing.T) {
 		clear(data[at : at+page])
 		check(fmt.Sprintf("page %d is zero", at/page), data)
 	}
+
+	flips := 600
+	if long.Enabled() {
+		flips = 3000
+	}
+
 	random := rand.New(rand.NewPCG(1, 2))
-	for i := range 3000 { // most hit headers and elements
+	for i := range flips { // Most flips hit page headers and elements.
 		data := bytes.Clone(sound)
 		at := random.IntN(len(sound)/page)*page + random.IntN(64<<(i%4))
 		data[at] ^= 1 << random.IntN(8)
 		check(fmt.Sprintf("byte %d has changed", at), data)
 	}
-	if refused < 100 {
+	if refused < flips/30 {
 		t.Errorf("only %d damaged files were refused", refused)
 	}
 }

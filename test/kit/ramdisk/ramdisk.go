@@ -1,10 +1,12 @@
 // Package ramdisk keeps the temporary directories of tests in memory. This speeds up tests of whole nodes, which sync
-// thousands of small files. Start with [Use]. The storage packages don't use a RAM disk, because their tests are about
+// thousands of small files. Start with [Use]. The blob store doesn't use a RAM disk, because its tests are about
 // the behavior of real file systems.
 package ramdisk
 
 import (
 	"os"
+	"slices"
+	"strings"
 
 	"pier/test/kit/long"
 )
@@ -12,10 +14,16 @@ import (
 const path = "/dev/shm"
 
 // Use points TMPDIR at an in-memory file system, if the machine has a suitable one. Call it in TestMain. Use does
-// nothing if TMPDIR is already set or long tests are enabled. CI enables long tests, so it still runs every test on a
-// real disk.
+// nothing if TMPDIR is already set, or if long tests or benchmarks are enabled. CI enables long tests, so it still runs
+// every test on a real disk.
 func Use() {
-	if os.Getenv("TMPDIR") == "" && !long.Enabled() && isSuitable() {
+	// The flags can't be parsed here, because some test binaries also run as the pier command.
+	benchmarking := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.bench") })
+	if os.Getenv("TMPDIR") != "" || long.Enabled() || benchmarking {
+		return
+	}
+
+	if isSuitable() {
 		_ = os.Setenv("TMPDIR", path) // Setenv fails only for an invalid name.
 	}
 }
