@@ -64,7 +64,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 
 	previous, known := record.previousFlags(node, members)
 	if !known {
-		// The flags of a new member don't count as a change.
+		// Treat a new member's flags as unchanged, so that a joining node can't override the cluster's settings.
 		previous = r.Flags
 	}
 

@@ -44,7 +44,7 @@ func TestDeletingNeedsPulling(t *testing.T) {
 			}
 		}
 		if got := f.Do("DELETE", "/v2/secret/app/manifests/1", nil,
-			"Authorization: "+broom); !strings.Contains(string(got.Content), "only with the pull permission") {
+			"Authorization: "+broom); !strings.Contains(string(got.Content), "needs the pull permission") {
 			t.Errorf("without the right to pull: %s", got.Content)
 		}
 		if got := f.Do("PUT", "/v2/secret/app/manifests/1", nil,

@@ -67,7 +67,7 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 	text := "%s has no %s permission on %s"
 	missing := p.right()
 	if perms.LacksPull(caller.Unlimited(), missing, string(p.Repo)) {
-		text = "%s may %s in %s only with the pull permission"
+		text = "%s has the %s permission on %s, but also needs the pull permission"
 		missing = auth.Pull
 	}
 

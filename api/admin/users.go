@@ -101,7 +101,8 @@ func (u users) adopt(ctx context.Context, s *access.Session, in client.UserReque
 		return fsm.ErrPrincipalExists
 	}
 	if len(in.Groups) > 0 {
-		return Conflict("%s has logged in before; if that was the right person, "+
+		return Conflict("can't add %s with groups, because someone has already logged in under that name; "+
+			"if that was the intended person, "+
 			"assign groups with `pier user groups`; otherwise run `pier user unbind` first", in.Name)
 	}
 

@@ -15,8 +15,8 @@ type Aside struct{ s *Store }
 // Hide moves the blobs for which pick returns true to aside/. Until Settle is called, the store behaves as if it didn't
 // have them. Hide fails if ctx ends or a file can't be moved, and Settle must be called even then.
 //
-// Hide spares uploaded blobs that aren't linked to a repository yet (see Upload.Linked). So by the time Hide returns,
-// any command that links a hidden blob to a repository is already in the Raft log.
+// Hide spares a new upload until the command that links it to a repository is in the Raft log (see Upload.Linked). A
+// caller that catches up with the log after Hide therefore sees every link to a hidden blob, and can restore that blob.
 func (a Aside) Hide(ctx context.Context, pick func(digest.Digest) bool) error {
 	a.s.syncAll()
 
