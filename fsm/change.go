@@ -78,6 +78,7 @@ func newChange(tx *bolt.Tx) *change {
 func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	c.index = entry.Index
 	c.by = ""
+	c.quotas.mirroring = false
 
 	if entry.Type == raft.LogConfiguration {
 		c.urgent = true

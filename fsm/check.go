@@ -446,13 +446,21 @@ func (c *checker) policies() error {
 			return err
 		}
 
-		var used int64
+		var used, mirrored int64
 		for _, rec := range c.repos {
-			if slices.Contains(patternsOf(rec.Name), string(pattern)) {
-				used += rec.used()
+			if !slices.Contains(patternsOf(rec.Name), string(pattern)) {
+				continue
+			}
+
+			used += rec.used()
+			if hasSeparateMirrorQuotas(c.tx) && hasUpstream(c.tx, rec.Upstream) {
+				mirrored += rec.used()
 			}
 		}
 
+		if recorded := mirroredUsage(c.tx, policy.Pattern); recorded != mirrored {
+			return fmt.Errorf("the policy %s records %d mirrored bytes, expected %d", pattern, recorded, mirrored)
+		}
 		if used != policy.Used {
 			return fmt.Errorf("the policy %s records a usage of %d bytes, expected %d", pattern, policy.Used, used)
 		}

@@ -54,6 +54,7 @@ func goldens() []Command {
 		SetSetting{Key: "k", Value: "v"},
 		RecordFlags{ID: "n1", Flags: model.ReplicationOptions{Replicas: model.Given(3)}, Upgraded: true},
 		SetReplication{Settings: model.Replication{Replicas: 3, WriteQuorum: 2}},
+		SeparateMirrorQuotas{},
 		PutPrincipal{Expected: 3, Principal: Principal{Name: "a", Robot: true, Password: []byte("h"),
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
 			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},

@@ -35,6 +35,8 @@ const (
 	KindSync = "sync"
 	// KindWaiting records that a tag has changed at an upstream, while the update waits for the configured delay.
 	KindWaiting = "waiting"
+	// KindPurged records an image that was purged from a mirrored repository, so that it isn't fetched again.
+	KindPurged = "purged"
 	// KindSigner holds the public keys that verify a signer's signatures.
 	KindSigner = "signer"
 	// KindInUse lists the images that are running in a cluster or on a host.
@@ -168,8 +170,14 @@ func (s *State) Document(kind, name string) (doc Document, found bool, err error
 
 // Documents returns all documents of one kind, sorted by name. It fails only if the state can't be read.
 func (s *State) Documents(kind string) ([]Document, error) {
+	return s.DocumentsWithPrefix(kind, "")
+}
+
+// DocumentsWithPrefix is like Documents, but returns only those whose names start with namePrefix. It fails only if the
+// state can't be read.
+func (s *State) DocumentsWithPrefix(kind, namePrefix string) ([]Document, error) {
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
-		return recordsOf[Document](tx, bucketDocuments, prefix(kind))
+		return recordsOf[Document](tx, bucketDocuments, key(kind, namePrefix))
 	})
 }
 

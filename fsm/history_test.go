@@ -137,7 +137,7 @@ func (h *history) maintenanceCommand(repo Repo, tag Tag) Command {
 		Renew{Uses: []Use{{Repo: repo, Digest: m, Pull: true}, {Repo: repo, Digest: blobDigest(1), Blob: true}}},
 		Sweep{Before: h.next(), Repo: one(h, "", repo), Trash: h.rnd.IntN(2) == 0},
 		PutPolicy{Policy: Policy{Pattern: one(h, "**", "a/**", "a"), Undo: one(h, uint32(0), 3),
-			Quota: one(h, int64(0), 5*entrySize), Immutable: one(h, nil, []string{"v"})},
+			Quota: one(h, int64(0), 5*EntrySize), Immutable: one(h, nil, []string{"v"})},
 			Unset: one(h, nil, []string{"undo", "quota", "immutable"})},
 		DeletePolicy{Pattern: "**"}, Hold{Hours: uint32(h.rnd.IntN(3)), Backup: "a"},
 	}...)

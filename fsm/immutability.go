@@ -10,7 +10,7 @@ func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
 	for _, tag := range tags {
 		_, current := c.tag(repo, tag)
 		wouldMove := current != "" && current != h
-		if wouldMove && c.policyOf(c.repo(repo).Name).isImmutable(tag) {
+		if wouldMove && c.policyOf(c.repo(repo).Name).IsImmutable(tag) {
 			return ErrTagImmutable
 		}
 	}
@@ -21,7 +21,7 @@ func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
 // anyImmutable reports whether a policy makes any of the tags immutable.
 func (c *change) anyImmutable(repo repoID, tags []Tag) bool {
 	policy := c.policyOf(c.peekRepo(repo).Name)
-	return slices.ContainsFunc(tags, policy.isImmutable)
+	return slices.ContainsFunc(tags, policy.IsImmutable)
 }
 
 // hasImmutable reports whether a repository has an immutable tag. The search blocks all other commands, so it gives up

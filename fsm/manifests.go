@@ -182,7 +182,7 @@ func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed Parse
 
 	var existing manifestRecord
 	if !c.getRecord(bucketManifests, repo.key(string(h)), &existing) {
-		return c.quotas.check(cmd.Repo, parsed.Size+entrySize)
+		return c.quotas.check(cmd.Repo, parsed.Size+EntrySize)
 	}
 
 	// A push must not change how clients interpret an existing image.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -20,12 +21,12 @@ import (
 // cacheLease is how many hours a pull-through cache keeps an untagged manifest: ten years.
 const cacheLease = 10 * 365 * 24
 
-var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}}
+var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}, 44: SeparateMirrorQuotas{}}
 
 // checkMirrored returns ErrNotMirrored if the upstream doesn't exist, or if the repository exists but doesn't mirror
 // it.
 func (c *change) checkMirrored(upstream string, name Repo) error {
-	if !c.has(bucketDocuments, key(KindUpstream, upstream)) {
+	if !hasUpstream(c.tx, upstream) {
 		return ErrNotMirrored
 	}
 
@@ -52,6 +53,7 @@ func (cmd CopyManifest) apply(c *change) (Result, error) {
 		return nil, err
 	}
 
+	c.quotas.mirroring = true
 	result, err := cmd.Put.store(c, true)
 	if err != nil {
 		return nil, err
@@ -90,6 +92,7 @@ func (cmd CopyBlob) apply(c *change) (Result, error) {
 		link = MountBlob{Repo: cmd.Link.Repo, Digest: cmd.Link.Digest}
 	}
 
+	c.quotas.mirroring = true
 	result, err := link.apply(c)
 	if err != nil {
 		return nil, err
@@ -129,6 +132,59 @@ func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		deleted := tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(tag)))
 		return hash(deleted) == hashOf(d), nil
+	})
+}
+
+// DeletedImage returns the image that a tag of a mirrored repository had when the tag or the whole repository was
+// deleted, or "" if the state doesn't remember one. It fails only if the state can't be read.
+func (s *State) DeletedImage(name Repo, tag Tag) (digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
+		// A repository that was created later has a higher ID.
+		for _, repo := range slices.Backward(slices.Sorted(maps.Keys(reposNamed(tx, name)))) {
+			rec, err := repoOf(tx, repo)
+			if err != nil {
+				return "", err
+			}
+			if rec.Upstream == "" {
+				continue
+			}
+
+			if deleted := tx.Bucket(bucketUnwanted).Get(repo.key(string(tag))); deleted != nil {
+				return hash(deleted).digest(), nil
+			}
+			if _, h := readTag(tx, repo, tag); h != "" {
+				return h.digest(), nil
+			}
+		}
+
+		return "", nil
+	})
+}
+
+// HasFromUpstream reports whether any repository that mirrors the upstream has a blob. It searches the repositories
+// whose names start with namePrefix, and fails only if the state can't be read.
+func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (bool, error) {
+	h := hashOf(d)
+	keyPrefix := []byte(namePrefix)
+
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		cursor := tx.Bucket(bucketNames).Cursor()
+		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+			repo := leadingRepo(v)
+			if !exists(tx, linkItem(repo, h)) {
+				continue
+			}
+
+			rec, err := repoOf(tx, repo)
+			if err != nil {
+				return false, err
+			}
+			if rec.Upstream == upstream {
+				return true, nil
+			}
+		}
+
+		return false, nil
 	})
 }
 

@@ -271,9 +271,9 @@ type cachedRules struct {
 	policy Policy
 }
 
-// isImmutable reports whether the policy forbids pointing a tag at a different image. Tags that start with "sha256-"
+// IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that start with "sha256-"
 // are exempt, because clients update them to attach signatures.
-func (p Policy) isImmutable(t Tag) bool {
+func (p Policy) IsImmutable(t Tag) bool {
 	return !strings.HasPrefix(string(t), "sha256-") && matchesTag(p.Immutable, t)
 }
 
@@ -325,12 +325,12 @@ func (cmd PutPolicy) apply(c *change) (Result, error) {
 	}
 
 	if result.Now.isEmpty() {
-		c.del(bucketPolicies, k)
+		c.deletePolicy(cmd.Policy.Pattern)
 		return result, nil
 	}
 
 	if !found {
-		rec.Used = c.usage(cmd.Policy.Pattern)
+		rec.Used = c.recountUsage(cmd.Policy.Pattern)
 	}
 	rec.Policy = result.Now
 	rec.Generation = c.index
@@ -358,7 +358,7 @@ func (cmd DeletePolicy) apply(c *change) (Result, error) {
 		return nil, ErrPolicyUnknown
 	}
 
-	c.del(bucketPolicies, []byte(cmd.Pattern))
+	c.deletePolicy(cmd.Pattern)
 	return PolicyResult{Was: rec.Policy, Now: Policy{Pattern: cmd.Pattern}}, nil
 }
 

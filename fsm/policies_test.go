@@ -69,7 +69,7 @@ func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 func TestTagsCountInQuotas(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	first, second := push(t, s, "a", []int{0}, "", "one"), push(t, s, "a", []int{1}, "", "two")
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 20 * entrySize}})
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 20 * EntrySize}})
 	var err error
 	for i := 0; err == nil; i++ {
 		if i == 20 {

@@ -8,13 +8,13 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// entrySize is the overhead in bytes that each tag, manifest and blob counts against a quota, roughly the space that it
+// EntrySize is the overhead in bytes that each tag, manifest and blob counts against a quota, roughly the space that it
 // takes in the state file. Without this overhead, tags and tiny blobs could fill the disks.
-const entrySize = 1 << 10
+const EntrySize = 1 << 10
 
 // used returns how many bytes the repository counts against a quota.
 func (r repoRecord) used() int64 {
-	return r.Bytes + entrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
+	return r.Bytes + EntrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
 }
 
 // quotas enforces the quotas of policies, and keeps their usage up to date.
@@ -22,6 +22,8 @@ type quotas struct {
 	*writer
 	// hasPolicies is false if the registry has no policies at all, which lets pushes skip the lookups.
 	hasPolicies bool
+	// mirroring is true while the current command stores content from an upstream.
+	mirroring bool
 }
 
 // checkNewTags returns ErrQuota if creating the tags would exceed a quota. Tags that already exist in the repository or
@@ -34,7 +36,7 @@ func (q quotas) checkNewTags(name Repo, repo repoID, tags []Tag) error {
 	var size int64
 	for _, tag := range tags {
 		if !q.has(bucketTags, repo.key(string(tag))) && !q.has(bucketTags, repo.trash().key(string(tag))) {
-			size += entrySize
+			size += EntrySize
 		}
 	}
 	if size == 0 {
@@ -56,7 +58,7 @@ func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
 		return nil
 	}
 
-	return q.check(name, size+entrySize)
+	return q.check(name, size+EntrySize)
 }
 
 // appliesTo reports whether any quota applies to a repository.
@@ -68,7 +70,10 @@ func (q quotas) appliesTo(name Repo) bool {
 // check returns ErrQuota if adding size bytes to a repository would exceed a quota.
 func (q quotas) check(name Repo, size int64) error {
 	for _, policy := range q.policiesOf(name) {
-		if policy.Quota > 0 && policy.Used+size > policy.Quota {
+		if q.mirroring && !policy.fitsMirrored(size) {
+			return ErrQuota
+		}
+		if !policy.fitsPush(q.tx, size) {
 			return ErrQuota
 		}
 	}
@@ -76,9 +81,9 @@ func (q quotas) check(name Repo, size int64) error {
 	return nil
 }
 
-// CheckQuota returns ErrQuota if a quota leaves no space for another blob in a repository. Uploads in progress count
-// too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches is
-// true.
+// CheckQuota returns ErrQuota if a quota leaves no space to push another blob to a repository. Uploads in progress
+// count too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches
+// is true.
 func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) int64) error {
 	return s.view(func(tx *bolt.Tx) error {
 		policies, err := policiesOf(tx, name)
@@ -87,7 +92,7 @@ func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) in
 		}
 
 		for _, policy := range policies {
-			if policy.Quota > 0 && policy.Used+uploading(policy.matches)+entrySize > policy.Quota {
+			if policy.Quota > 0 && !policy.fitsPush(tx, uploading(policy.matches)+EntrySize) {
 				return ErrQuota
 			}
 		}
@@ -96,35 +101,37 @@ func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) in
 	})
 }
 
-// countUsage updates the usage of the matching policies after a repository has changed its size or its name.
+// countUsage updates the usage of the matching policies after a repository has changed its size, name or upstream.
 func (q quotas) countUsage(before, after repoRecord) {
-	if before.Name == after.Name && before.used() == after.used() {
+	if before.Name == after.Name && before.Upstream == after.Upstream && before.used() == after.used() {
 		return
 	}
 
-	q.addUsage(before.Name, -before.used())
-	q.addUsage(after.Name, after.used())
+	q.addUsage(before, -before.used())
+	q.addUsage(after, after.used())
 }
 
-func (q quotas) addUsage(name Repo, delta int64) {
+func (q quotas) addUsage(repo repoRecord, delta int64) {
 	if delta == 0 || !q.hasPolicies {
 		return
 	}
 
-	for _, policy := range q.policiesOf(name) {
+	for _, policy := range q.policiesOf(repo.Name) {
 		policy.Used += delta
 		q.putRecord(bucketPolicies, []byte(policy.Pattern), &policy)
+		q.addMirroredUsage(policy.Pattern, repo.Upstream, delta)
 	}
 }
 
 // checkRenameQuota returns ErrQuota if a repository would exceed a quota under its new name. It ignores the quotas that
-// already cover the repository, because their usage doesn't change.
+// already cover the repository, unless the new name turns mirrored content into content that counts against pushes.
 func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
 	rec := c.repo(repo)
+	startsToCount := newName != rec.Name && hasSeparateMirrorQuotas(c.tx) && hasUpstream(c.tx, rec.Upstream)
 
 	for _, policy := range c.policiesOf(newName) {
-		wouldExceed := policy.Quota > 0 && policy.Used+rec.used() > policy.Quota
-		if wouldExceed && !policy.matches(rec.Name) {
+		addsUsage := startsToCount || !policy.matches(rec.Name)
+		if addsUsage && !policy.fitsPush(c.tx, rec.used()) {
 			return ErrQuota
 		}
 	}
@@ -132,8 +139,9 @@ func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
 	return nil
 }
 
-// usage adds up the quota usage of all repositories that match a policy pattern, including deleted repositories.
-func (c *change) usage(pattern string) int64 {
+// recountUsage returns the quota usage of all repositories that match a policy pattern, including deleted repositories.
+// It also creates the policy's counters of mirrored usage, which must not exist yet.
+func (c *change) recountUsage(pattern string) int64 {
 	namePrefix, isWildcard := strings.CutSuffix(pattern, "**")
 	keyPrefix := []byte(namePrefix)
 
@@ -151,7 +159,10 @@ func (c *change) usage(pattern string) int64 {
 			if isDeleted {
 				endsWithID = k
 			}
-			total += c.peekRepo(trailingRepo(string(endsWithID))).used()
+
+			rec := c.peekRepo(trailingRepo(string(endsWithID)))
+			total += rec.used()
+			c.quotas.addMirroredUsage(pattern, rec.Upstream, rec.used())
 		}
 	}
 

@@ -199,7 +199,7 @@ func (r *Retention) decide(info TagInfo, isHighVersion bool) (keep bool, reason 
 	}
 
 	// If retention deleted immutable tags, anyone could free such a tag for reuse by pushing enough newer images.
-	if policy.isImmutable(info.Tag) {
+	if policy.IsImmutable(info.Tag) {
 		return true, "immutable"
 	}
 

@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"math"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// Anyone who may pull can make a mirrored repository grow, so its content must not use up the quota for pushes. A push
+// is therefore checked against the pushed content alone. Mirrored content is checked against the total, and package
+// mirror evicts it when pushes need the space.
+//
+// For each policy and upstream, bucketMeta counts how much of the policy's usage is mirrored.
+
+var keyMirrorQuotas = []byte("mirrorQuotas")
+
+// mirroredUsagePrefix is the prefix of a policy's counters in bucketMeta. The rest of each key is an upstream's name.
+func mirroredUsagePrefix(pattern string) []byte {
+	return prefix("mirrored", pattern)
+}
+
+func mirroredUsageKey(pattern, upstream string) []byte {
+	return append(mirroredUsagePrefix(pattern), upstream...)
+}
+
+// SeparateMirrorQuotas stops mirrored repositories from counting against the quotas for pushes. It is a command because
+// all nodes must start to apply that rule at the same log index, once none of them runs version 0.1.0.
+type SeparateMirrorQuotas struct{}
+
+// Level returns 2, because version 0.1.0 doesn't know the command.
+func (SeparateMirrorQuotas) Level() int { return 2 }
+
+func (SeparateMirrorQuotas) apply(c *change) (Result, error) {
+	if hasSeparateMirrorQuotas(c.tx) {
+		return Done{}, nil
+	}
+
+	c.put(bucketMeta, keyMirrorQuotas, number(1))
+	for _, pattern := range keysBelow[string](c.tx, bucketPolicies, nil, math.MaxInt) {
+		c.recountUsage(pattern)
+	}
+
+	return Done{}, nil
+}
+
+func hasSeparateMirrorQuotas(tx *bolt.Tx) bool {
+	return readNumber(tx, keyMirrorQuotas) != 0
+}
+
+// HasSeparateMirrorQuotas reports whether SeparateMirrorQuotas has been applied. It fails only if the state can't be
+// read.
+func (s *State) HasSeparateMirrorQuotas() (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) { return hasSeparateMirrorQuotas(tx), nil })
+}
+
+// addMirroredUsage adds delta bytes to a policy's counter for an upstream. It does nothing if upstream is empty.
+func (q quotas) addMirroredUsage(pattern, upstream string, delta int64) {
+	if upstream == "" || !hasSeparateMirrorQuotas(q.tx) {
+		return
+	}
+
+	k := mirroredUsageKey(pattern, upstream)
+	total := int64(readNumber(q.tx, k)) + delta
+	if total == 0 {
+		q.del(bucketMeta, k)
+	} else {
+		q.put(bucketMeta, k, number(uint64(total)))
+	}
+}
+
+// deletePolicy removes a policy together with its counters.
+func (c *change) deletePolicy(pattern string) {
+	c.del(bucketPolicies, []byte(pattern))
+	for _, upstream := range keysBelow[string](c.tx, bucketMeta, mirroredUsagePrefix(pattern), math.MaxInt) {
+		c.del(bucketMeta, mirroredUsageKey(pattern, upstream))
+	}
+}
+
+// mirroredUsage returns how many bytes of a policy's usage don't count against pushes. The repositories of a removed
+// upstream are ordinary ones, so they do count.
+func mirroredUsage(tx *bolt.Tx, pattern string) int64 {
+	var total int64
+	for _, upstream := range keysBelow[string](tx, bucketMeta, mirroredUsagePrefix(pattern), math.MaxInt) {
+		if hasUpstream(tx, upstream) {
+			total += int64(readNumber(tx, mirroredUsageKey(pattern, upstream)))
+		}
+	}
+	return total
+}
+
+func hasUpstream(tx *bolt.Tx, name string) bool {
+	return tx.Bucket(bucketDocuments).Get(key(KindUpstream, name)) != nil
+}
+
+// MirroredUsage returns how many bytes of a policy's usage belong to mirrored repositories, and so don't count against
+// pushes. It returns 0 before SeparateMirrorQuotas, and fails only if the state can't be read.
+func (s *State) MirroredUsage(pattern string) (int64, error) {
+	return query(s, func(tx *bolt.Tx) (int64, error) { return mirroredUsage(tx, pattern), nil })
+}
+
+// fitsMirrored reports whether the policy's quota has space for size more bytes of mirrored content.
+func (p PolicyUse) fitsMirrored(size int64) bool {
+	return p.Quota == 0 || p.Used+size <= p.Quota
+}
+
+// fitsPush reports whether the policy's quota has space for size more bytes of pushed content.
+func (p PolicyUse) fitsPush(tx *bolt.Tx, size int64) bool {
+	return p.fitsMirrored(size) || p.Used-mirroredUsage(tx, p.Pattern)+size <= p.Quota
+}
