@@ -16,6 +16,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/blobsync/store"
+	"pier/internal/cache"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -85,7 +86,9 @@ type fetcher struct {
 	downloads map[digest.Digest]*download
 	// interrupted records when large downloads from an upstream failed. The replicated state doesn't list these blobs,
 	// so their partial files would otherwise be cleaned up before a client can retry.
-	interrupted map[digest.Digest]time.Time
+	interrupted map[digest.Digest]interruption
+	// delivered holds the claims that recent downloads have proven.
+	delivered *cache.LRU[claim, struct{}]
 }
 
 // start allows downloads until ctx ends.
@@ -94,7 +97,7 @@ func (f *fetcher) start(ctx context.Context) {
 	defer f.mu.Unlock()
 
 	f.running = ctx
-	f.interrupted = make(map[digest.Digest]time.Time)
+	f.interrupted = make(map[digest.Digest]interruption)
 }
 
 // stop waits for the downloads to end. The context passed to start must have ended.
@@ -110,6 +113,7 @@ func (f *fetcher) stop() {
 // has ended and the last user has left.
 type download struct {
 	blob    model.Blob
+	claim   claim
 	partial *store.Partial
 	done    chan struct{}
 	err     error // the download's result, set before done is closed
@@ -325,9 +329,14 @@ func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) e
 // joinOrStart returns the running download of a blob, and starts one if there is none. The caller must release the
 // download by calling either its leave or its wait method.
 func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
+	claim := f.claimOf(b)
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	if f.conflicts(claim) {
+		return nil, errOtherDownload
+	}
 	if d := f.downloads[b.Digest]; d != nil && d.join() {
 		return d, nil
 	}
@@ -337,12 +346,18 @@ func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 		return nil, fmt.Errorf("%w: this node is starting or stopping", ErrNoHolder)
 	}
 
+	if claim != noClaim && f.interrupted[b.Digest].claim != claim {
+		if err := f.store.Partials.Discard(b.Digest); err != nil {
+			return nil, err
+		}
+	}
+
 	partial, err := f.store.Partials.New(b.Digest, b.Size)
 	if err != nil {
 		return nil, err
 	}
 
-	d := &download{blob: b, partial: partial, done: make(chan struct{}), users: 1}
+	d := &download{blob: b, claim: claim, partial: partial, done: make(chan struct{}), users: 1}
 	f.downloads[b.Digest] = d
 	f.work.Go(func() { f.run(ctx, d) })
 
@@ -368,6 +383,7 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 		return
 	}
 
+	f.noteDelivery(d.claim)
 	f.unregister(d, nil)
 	d.end(nil)
 	f.fetched(layout, d.blob)
@@ -420,7 +436,7 @@ func (f *fetcher) unregister(d *download, err error) {
 
 	worthResuming := err != nil && isUnlinked(d.blob) && d.partial.Size() >= largeBlob
 	if worthResuming {
-		f.interrupted[d.blob.Digest] = time.Now()
+		f.interrupted[d.blob.Digest] = interruption{claim: d.claim, time: time.Now()}
 	} else {
 		delete(f.interrupted, d.blob.Digest)
 	}
@@ -449,7 +465,9 @@ func (f *fetcher) finish(layout *placement.Layout, d *download) error {
 // receive completes a download's file, reusing any data that is already on this disk. It returns the suppliers that
 // sent data, even if it fails.
 func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) ([]model.NodeID, error) {
-	f.tailed.continueDownload(ctx, d)
+	if d.claim == noClaim {
+		f.tailed.continueDownload(ctx, d)
+	}
 	if err := d.partial.Resume(ctx); err != nil {
 		return nil, err
 	}

@@ -57,6 +57,10 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 
 // open chooses where to read a blob from.
 func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, error) {
+	if !s.fetches.isProven(s.claimOf(b)) {
+		return s.openClaimed(ctx, b, ranges)
+	}
+
 	file, err := s.store.Open(b.Digest)
 	if err == nil {
 		s.store.Cache.Use(b.Digest)

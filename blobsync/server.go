@@ -145,7 +145,15 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 
 // openForPeer opens a blob's file or its running download, and returns the blob's size in bytes.
 func (s server) openForPeer(r *http.Request, d digest.Digest) (content, int64, error) {
-	if file, err := s.store.Open(d); err == nil {
+	requested, _ := parseJoinQuery(d, r.URL.Query()) // A request without a description makes no claim.
+	openFile := func() (*store.File, error) {
+		if !s.fetches.isProven(s.claimOf(requested)) {
+			return nil, store.ErrUnknown
+		}
+		return s.store.Open(d)
+	}
+
+	if file, err := openFile(); err == nil {
 		s.store.Cache.Use(d)
 		return file, file.Size(), nil
 	}
@@ -156,7 +164,7 @@ func (s server) openForPeer(r *http.Request, d digest.Digest) (content, int64, e
 	}
 
 	// A download may have finished since the first attempt to open the file.
-	file, err := s.store.Open(d)
+	file, err := openFile()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -175,10 +183,12 @@ func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
 		return nil
 	}
 
-	// If this node's state doesn't list the blob yet, rely on the description in the request.
+	// Rely on the description in the request if this node's state doesn't list the blob yet, or if an upstream has to
+	// deliver it.
+	requested, parseErr := parseJoinQuery(d, query)
 	b, err := s.index.Blob(d)
-	if errors.Is(err, ErrUnwanted) {
-		b, err = parseJoinQuery(d, query)
+	if errors.Is(err, ErrUnwanted) || isUnlinked(requested) {
+		b, err = requested, parseErr
 	}
 	if err != nil {
 		return nil

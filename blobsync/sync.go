@@ -19,6 +19,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/blobsync/store"
+	"pier/internal/cache"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -234,6 +235,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		largeSlots:   make(chan struct{}, pushSlots),
 		smallSlots:   make(chan struct{}, pushSlots),
 		sourceFailed: rate.Sometimes{Interval: time.Minute},
+		delivered:    cache.New[claim, struct{}](maxDeliveries),
 		downloads:    make(map[digest.Digest]*download),
 	}
 	s.missing = &missingBlobs{
@@ -324,8 +326,8 @@ func (s *Sync) dropUnwantedFetches() {
 	s.fetches.mu.Lock()
 	defer s.fetches.mu.Unlock()
 
-	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, failedAt time.Time) bool {
-		return time.Since(failedAt) > resumeTime
+	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, failure interruption) bool {
+		return time.Since(failure.time) > resumeTime
 	})
 
 	err := s.store.Partials.Remove(func(d digest.Digest) bool {

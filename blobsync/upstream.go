@@ -24,6 +24,9 @@ type Upstreams interface {
 
 	// MirroredIn returns the names of the mirrored repositories that contain a blob, for use as model.Blob.CopyIn.
 	MirroredIn(d digest.Digest) ([]string, error)
+
+	// UpstreamOf returns the name of a mirrored repository's upstream, or "" if the repository has none.
+	UpstreamOf(repository string) string
 }
 
 // upstreamID represents the upstream registry in a list of suppliers. No real node has this ID.
@@ -39,7 +42,8 @@ const maxRefetchBackoff = time.Hour
 // Run is running.
 func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 
-// Fetch downloads a blob unless it is already on this disk. If ctx ends, Fetch returns, but the download continues.
+// Fetch downloads a blob unless it is already on this disk. For a blob from an upstream that isn't linked yet, only a
+// file that came from that upstream counts. If ctx ends, Fetch returns, but the download continues.
 //
 // Fetch returns a *DamagedError if the content doesn't match the blob's digest or size, and disk.ErrNoSpace if the blob
 // doesn't fit. If no node or upstream can send the blob, Fetch returns ErrNoHolder, joined with the error of each
@@ -61,7 +65,11 @@ func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
 // fetchOnce makes one attempt for Fetch. If the download fails, resumed reports whether it had reused data from an
 // earlier attempt.
 func (s *Sync) fetchOnce(ctx context.Context, b model.Blob) (resumed bool, err error) {
-	if s.store.Has(b.Digest, b.Size) {
+	claim := s.claimOf(b)
+	if err := s.fetches.awaitOtherDownload(ctx, claim); err != nil {
+		return false, err
+	}
+	if s.fetches.isProven(claim) && s.store.Has(b.Digest, b.Size) {
 		return false, nil
 	}
 

@@ -33,7 +33,12 @@ type Blobs struct {
 // Stat returns the metadata of a blob, or fsm.ErrBlobUnknown if the repository doesn't contain it. It needs a quorum
 // only if the blob is missing from the local state.
 func (b *Blobs) Stat(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
-	return lookUp(ctx, b.log, caller, func() (model.Blob, error) { return b.state.Blob(repo, d) })
+	return lookUp(ctx, b.log, caller, func() (model.Blob, error) {
+		if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo}); err != nil {
+			return model.Blob{}, err
+		}
+		return b.state.Blob(repo, d)
+	})
 }
 
 // Confirm is like Stat, for a client that will skip its upload if the blob exists. Confirm renews the blob's lease,
@@ -126,6 +131,9 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d d
 		if from == "" {
 			return b.state.BlobByDigest(d)
 		}
+		if _, err := b.gate.Leave(ctx, caller, Content{Repo: from}); err != nil {
+			return model.Blob{}, fsm.ErrBlobUnknown
+		}
 		return b.state.Blob(from, d)
 	})
 	if IsUnknown(err) || errors.Is(err, model.ErrUnavailable) {
@@ -139,16 +147,7 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d d
 		return err
 	}
 
-	return b.link(ctx, caller, fsm.MountBlob{Repo: to, From: from, Digest: d})
-}
-
-// link proposes a command that links a blob to a repository, provided that most nodes have free space. Every link grows
-// the state, so without this check links could use up the disk space that deletions need.
-func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.Command) error {
-	if err := b.sync.EnsureSpace(ctx, 0); err != nil {
-		return err
-	}
-	return b.propose(ctx, caller, 0, cmd)
+	return b.propose(ctx, caller, 0, fsm.MountBlob{Repo: to, From: from, Digest: d})
 }
 
 // Delete removes a blob from a repository. It returns fsm.ErrBlobUnknown if the repository doesn't contain the blob,

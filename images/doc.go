@@ -12,6 +12,7 @@
 // repeats the authorization when permissions change, so a node can't make a change based on outdated permissions.
 //
 // Invariants:
+//   - Content enters a repository only through Gate.Enter, and reaches a client only through Gate.Leave.
 //   - A manifest enters the Raft log only after enough nodes have synced its blobs to disk.
 //   - A proposed change continues even if its caller disconnects, so that its outcome is known.
 //   - Without a quorum, pulling something that this node doesn't know fails with model.ErrUnavailable, never with "not

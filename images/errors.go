@@ -56,10 +56,11 @@ type Refusal int
 
 // These are the reasons for which a request can be refused.
 const (
-	Invalid  Refusal = iota // the request is malformed
-	NotFound                // the request names something that doesn't exist
-	Conflict                // the current state doesn't allow the request
-	TooLarge                // the request exceeds a size limit
+	Invalid   Refusal = iota // the request is malformed
+	NotFound                 // the request names something that doesn't exist
+	Conflict                 // the current state doesn't allow the request
+	TooLarge                 // the request exceeds a size limit
+	Forbidden                // a rule forbids the request
 )
 
 // RequestError reports that a request breaks one of this package's rules. Its message is meant for the user.

@@ -32,7 +32,7 @@ func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
 		test(t.Context(), registry{
 			Fixture: f,
 			all:     node.Images,
-			repos:   images.NewRepositories(node.Images, node.Mirror),
+			repos:   node.Images.Repositories,
 			caller:  images.Internal("a test"),
 			viewer:  viewer{state: node.State},
 		})

@@ -28,6 +28,8 @@ type Collected struct {
 	// subset that remains in the same repository.
 	Shared       []digest.Digest
 	SharedInRepo []digest.Digest
+	// Blocked is set if the purged image was mirrored, and won't be fetched from its upstream again.
+	Blocked bool
 }
 
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
@@ -64,11 +66,15 @@ func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, 
 		return Collected{}, err
 	}
 
-	if _, err := r.submit(ctx, caller, fsm.Purge{Repo: repo, Digest: d}); err != nil {
+	blocked, err := r.gate.mirrors().Purge(ctx, caller, repo, d, func() error {
+		_, err := r.submit(ctx, caller, fsm.Purge{Repo: repo, Digest: d})
+		return err
+	})
+	if err != nil {
 		return Collected{}, err
 	}
 
-	collected := Collected{Removed: 1}
+	collected := Collected{Removed: 1, Blocked: blocked}
 	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Revoked: true}, &collected); err != nil {
 		return collected, err
 	}

@@ -51,7 +51,11 @@ type Images struct {
 	Blobs     *Blobs
 	Manifests *Manifests
 	Leases    *Leases
-	// Signatures enforces signature policies. Manifests consults it for every pull, and before it sets a tag.
+	// Repositories changes the tags and repositories that are already stored.
+	Repositories *Repositories
+	// Gate applies the rules to all content that enters or leaves a repository.
+	Gate *Gate
+	// Signatures enforces signature policies. The Gate consults it for every pull, and before it sets a tag.
 	Signatures *Signatures
 	// Signers manages the public keys that policies can require signatures from.
 	Signers *Signers
@@ -75,6 +79,7 @@ type shared struct {
 	state   *fsm.State
 	sync    *blobsync.Sync
 	log     *GuardedLog
+	gate    *Gate
 	leases  *Leases
 	logger  *slog.Logger
 	changes limits.Pool // limits the total cost, in bytes, of the changes that are being proposed
@@ -97,6 +102,7 @@ func New(cfg Config) *Images {
 
 	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
 	manifests.signatures = &Signatures{shared: common, manifests: manifests, results: results}
+	common.gate = &Gate{shared: common, signatures: manifests.signatures}
 
 	blobs := &Blobs{
 		shared: common,
@@ -105,16 +111,18 @@ func New(cfg Config) *Images {
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 
 	return &Images{
-		Blobs:      blobs,
-		Manifests:  manifests,
-		Leases:     common.leases,
-		Signatures: manifests.signatures,
-		Signers:    &Signers{shared: common},
-		Catalog:    &Catalog{state: cfg.State, inspector: inspector},
-		Inspector:  inspector,
-		Reports:    report.NewReader(cfg.State, blobs.OpenIfHeld),
-		Log:        common.log,
-		Parsing:    parsing,
+		Blobs:        blobs,
+		Manifests:    manifests,
+		Leases:       common.leases,
+		Repositories: newRepositories(common),
+		Gate:         common.gate,
+		Signatures:   manifests.signatures,
+		Signers:      &Signers{shared: common},
+		Catalog:      &Catalog{state: cfg.State, inspector: inspector},
+		Inspector:    inspector,
+		Reports:      report.NewReader(cfg.State, blobs.OpenIfHeld),
+		Log:          common.log,
+		Parsing:      parsing,
 		collector: collector{
 			state:  cfg.State,
 			log:    cfg.Log,
@@ -166,6 +174,14 @@ func (s *shared) propose(ctx context.Context, caller Caller, cost int64, cmd fsm
 	}
 	defer turn.Release()
 
-	_, err = s.log.Propose(ctx, caller, cmd)
+	_, err = s.commit(ctx, caller, cmd)
 	return err
+}
+
+// commit proposes any command, through the Gate if the command adds content.
+func (s *shared) commit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+	if addsContent(cmd) {
+		return s.gate.Enter(ctx, caller, cmd)
+	}
+	return s.log.Propose(ctx, caller, cmd)
 }

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -178,14 +179,29 @@ func (g *GuardedLog) current(ctx context.Context) error {
 // permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.
 //
 // Propose returns the errors of Log.Propose and Permissions. It gives up with fsm.ErrAccessChanged if permissions keep
-// changing for ten seconds. For a relayed request, it returns that error without retrying.
+// changing for ten seconds. For a relayed request, it returns that error without retrying. It refuses commands that add
+// content to a repository, because those must pass Gate.Enter.
 func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+	if addsContent(cmd) {
+		return nil, fmt.Errorf("the command %T must be proposed with Gate.Enter", cmd)
+	}
+	return g.proposeChecked(ctx, caller, cmd, func() error { return nil })
+}
+
+// proposeChecked implements Propose, and calls check before each attempt.
+func (g *GuardedLog) proposeChecked(
+	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
+) (fsm.Result, error) {
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
 	deadline := time.Now().Add(retryTimeout)
 
 	for {
 		version, err := caller.Permissions.Version()
 		if err != nil {
+			return nil, err
+		}
+
+		if err := check(); err != nil {
 			return nil, err
 		}
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 
@@ -25,7 +24,6 @@ type Manifests struct {
 	parsing    *limits.Pool
 	signatures *Signatures
 	fetch      func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
-	storing    atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
 }
 
 // Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.
@@ -95,16 +93,14 @@ func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Res
 	return Resolved{ManifestInfo: info}, nil
 }
 
-// Admit enforces the signature policy on the manifest that was found for ref, and then records a pull. Pulls are
-// recorded here because a client that already has the image makes no further requests. upstream is nil unless the
-// repository is mirrored.
-//
-// Admit returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
-// can't be read now, or ErrBehind.
+// Admit passes the manifest that was found for ref through Gate.Leave, whose errors it returns, and then records a
+// pull. Pulls are recorded here because a client that already has the image makes no further requests. upstream is nil
+// unless the repository is mirrored.
 func (m *Manifests) Admit(
 	ctx context.Context, caller Caller, ref Reference, found Resolved, upstream Upstream,
 ) (Resolved, error) {
-	warning, err := m.signatures.admit(ctx, caller, ref, found.Digest, upstream)
+	content := Content{Repo: ref.Repo, Manifest: found.Digest, Tag: ref.Tag, Upstream: upstream}
+	warning, err := m.gate.Leave(ctx, caller, content)
 	if err != nil {
 		return Resolved{}, err
 	}

@@ -81,10 +81,6 @@ func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push 
 		}
 	}
 
-	if err := m.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags); err != nil {
-		return fsm.PutManifestResult{}, err
-	}
-
 	return m.replicateAndStore(ctx, caller, cmd, parsed)
 }
 
@@ -297,7 +293,7 @@ func (m *Manifests) store(
 	}
 	defer turn.Release()
 
-	result, err := m.proposeIfSpace(ctx, caller, size, cmd)
+	result, err := m.gate.Enter(ctx, caller, cmd)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
@@ -312,19 +308,4 @@ func (m *Manifests) store(
 		return stored, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
 	}
 	return stored, nil
-}
-
-// proposeIfSpace proposes a command that sets tags or stores a manifest of size bytes. It first checks that the disks
-// have space for this manifest and all others in flight, so that the growing state can't use up the space that
-// deletions need.
-func (m *Manifests) proposeIfSpace(
-	ctx context.Context, caller Caller, size int64, cmd fsm.Command,
-) (fsm.Result, error) {
-	inFlight := m.storing.Add(size)
-	defer m.storing.Add(-size)
-
-	if err := m.sync.EnsureSpace(ctx, manifestWrites*inFlight); err != nil {
-		return nil, err
-	}
-	return m.log.Propose(ctx, caller, cmd)
 }

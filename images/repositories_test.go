@@ -151,7 +151,7 @@ func TestDeletionDoesNotHoldUpPushes(t *testing.T) {
 		node := r.Nodes[0]
 		log := node.BlockLog()
 		r.all = node.Images
-		r.repos = images.NewRepositories(node.Images, node.Mirror)
+		r.repos = node.Images.Repositories
 
 		var running sync.WaitGroup
 		running.Go(func() { _ = r.repos.Delete(ctx, r.caller, "app") })

@@ -161,7 +161,14 @@ func (s *Signatures) evaluateTags(
 		return nil
 	}
 
-	missing, err := s.newCheck(caller, repo, nil).missingSigners(ctx, d, rule)
+	image := Reference{Repo: repo, Tag: tags[protected], Digest: d}
+	return s.newCheck(caller, repo, nil).requireSigned(ctx, image, rule)
+}
+
+// requireSigned returns the *UnsignedError for setting image.Tag, unless all signers of the rule have signed
+// image.Digest.
+func (c *check) requireSigned(ctx context.Context, image Reference, rule fsm.SignerRule) error {
+	missing, err := c.missingSigners(ctx, image.Digest, rule)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -169,10 +176,56 @@ func (s *Signatures) evaluateTags(
 		return err
 	}
 
-	return &UnsignedError{
-		Image:   Reference{Repo: repo, Tag: tags[protected], Digest: d},
-		Missing: missing,
-		Policy:  rule.Pattern,
-		Tagging: true,
+	return &UnsignedError{Image: image, Missing: missing, Policy: rule.Pattern, Tagging: true}
+}
+
+// checkAllTags checks the tags of a repository against the rule that applies to its new name.
+func (s *Signatures) checkAllTags(
+	ctx context.Context, caller Caller, repo, newName fsm.Repo, rule fsm.SignerRule,
+) error {
+	var protected []fsm.TagAt
+	err := s.state.EachTag(repo, func(tag fsm.TagAt) {
+		if rule.Protects(tag.Tag) {
+			protected = append(protected, tag)
+		}
+	})
+	if err != nil {
+		return err
 	}
+
+	for _, tag := range protected {
+		image := Reference{Repo: newName, Tag: tag.Tag, Digest: tag.Digest}
+		if err := s.newCheck(caller, repo, nil).requireSigned(ctx, image, rule); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Fetch gets the signatures that a policy requires for image.Digest from an upstream, so that the image can later be
+// verified without the upstream. It returns an *UnsignedError if the upstream lacks them, and the upstream's error if
+// they may exist but can't be fetched now.
+func (s *Signatures) Fetch(ctx context.Context, caller Caller, image Reference, upstream Upstream) error {
+	rule, err := s.state.SignerRule(image.Repo)
+	if err != nil || len(rule.Signers) == 0 {
+		return err
+	}
+
+	verify := func() error { return s.newCheck(caller, image.Repo, upstream).requireSigned(ctx, image, rule) }
+	if verify() == nil {
+		return nil
+	}
+
+	upstreamErr := upstream.FetchSignatures(ctx, image.Digest)
+
+	// Another node may have stored the signatures on behalf of this one.
+	if err := s.log.waitLatest(ctx, caller); err != nil {
+		return err
+	}
+
+	err = verify()
+	if err != nil && upstreamErr != nil {
+		return upstreamErr
+	}
+	return err
 }

@@ -32,17 +32,6 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 		return nil, ErrTagLimit
 	}
 
-	// A deleted tag may be restored in a mirrored repository, but the upstream would undo any other move.
-	if change.Replace {
-		if err := r.mirrors.CheckPush(ctx, change.Repo); err != nil {
-			return nil, err
-		}
-	}
-
-	if err := r.manifests.signatures.CheckTags(ctx, caller, change.Repo, change.Digest, change.Tags); err != nil {
-		return nil, err
-	}
-
 	err := r.restoreImage(ctx, caller, fsm.RestoreManifest{
 		Repo:    change.Repo,
 		Digest:  change.Digest,

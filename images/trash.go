@@ -18,10 +18,6 @@ const maxScannedTrash = 1000
 // Restore takes a deleted repository out of the trash, and gives it the name in the "as" parameter. It returns
 // fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota.
 func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.Repo) (Stranded, error) {
-	if err := r.mirrors.CheckPush(ctx, as); err != nil {
-		return nil, err
-	}
-
 	if _, err := r.submit(ctx, caller, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
 		return nil, err
 	}
@@ -69,13 +65,7 @@ func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, resto
 	}
 
 	restore.Body = body
-	turn, err := r.turns.Acquire(ctx, caller.Source, 1, nil)
-	if err != nil {
-		return err
-	}
-	defer turn.Release()
-
-	_, err = r.manifests.proposeIfSpace(ctx, caller, int64(len(body)), restore)
+	_, err = r.submit(ctx, caller, restore)
 	return err
 }
 

@@ -80,7 +80,7 @@ func New(
 	control *access.Control,
 	cluster Cluster,
 ) *Admin {
-	changes := images.NewRepositories(all, m)
+	changes := all.Repositories
 	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
 	signers := signers{state: state, images: all}
 	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}

@@ -18,7 +18,8 @@ const (
 	recentFailure = 10 * time.Minute
 )
 
-// checkReach tests this node's connection to every upstream that isn't set to offline.
+// checkReach tests this node's connection to every upstream that isn't set to offline, and reports the quotas that keep
+// it from storing their images.
 func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
@@ -45,7 +46,7 @@ func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 	}
 
 	tests.Wait()
-	return findings
+	return append(findings, us.checkQuotas()...)
 }
 
 // checkUpstream warns if an upstream fails the connection test, or if the last request to it failed recently.
@@ -85,6 +86,34 @@ func (us upstreams) checkSyncRuns(ctx context.Context) []client.Finding {
 		findings = append(findings, client.Warning(check,
 			client.Textf("the last sync from the upstream %s is incomplete", upstream.Name),
 			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream.Name)))
+	}
+	return findings
+}
+
+// checkExcluded warns about mirrored repositories that take up space, although an allow list keeps them from being
+// pulled.
+func (us upstreams) checkExcluded() []client.Finding {
+	var findings []client.Finding
+	for _, upstream := range us.mirror.Upstreams() {
+		excluded, _ := us.mirror.Excluded(upstream, 1) // If the state can't be read, other checks report it.
+		if len(excluded) == 0 {
+			continue
+		}
+
+		findings = append(findings, client.Warning("allow "+upstream.Name,
+			client.Textf("the allow list of %s excludes stored repositories, such as %s", upstream.Name, string(excluded[0])),
+			client.Textf("they can't be pulled; allow them again, or delete them with `pier repo rm`")))
+	}
+	return findings
+}
+
+// checkQuotas warns about quotas under which this node has recently been unable to store mirrored images.
+func (us upstreams) checkQuotas() []client.Finding {
+	var findings []client.Finding
+	for _, pattern := range us.mirror.FullQuotas(recentFailure) {
+		findings = append(findings, client.Warning("quota "+pattern,
+			client.Textf("mirrored images don't fit in the quota of %s, and too few layers can be evicted", pattern),
+			client.Textf("new images can't be cached; raise the quota, or delete images and run `pier gc --now`")))
 	}
 	return findings
 }

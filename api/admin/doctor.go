@@ -181,6 +181,7 @@ func (d Doctor) findings(
 		checkSilentMembers(status, nodes),
 		checkPlacement(status),
 		syncRuns,
+		d.upstreams.checkExcluded(),
 		d.signers.check(d.access),
 		d.inUse.check(),
 		d.webhooks.check(),

@@ -97,6 +97,7 @@ func (c garbageCollection) finish(
 	response := client.Collected{
 		Removed: result.Removed,
 		Shared:  toStrings(result.SharedInRepo),
+		Blocked: result.Blocked,
 		Waiting: c.removeFiles(ctx, nodes),
 	}
 

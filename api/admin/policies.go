@@ -82,12 +82,31 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 
 func (ps policies) listPolicies(context.Context, *access.Session, client.None) ([]client.Policy, error) {
 	all, err := ps.state.Policies()
-	return clientPolicies(all), err
+	if err != nil {
+		return nil, err
+	}
+	return ps.withUsage(all)
+}
+
+// withUsage converts policies, and adds how much of their usage is mirrored.
+func (ps policies) withUsage(list []fsm.PolicyUse) ([]client.Policy, error) {
+	converted := clientPolicies(list)
+	for i, policy := range converted {
+		mirrored, err := ps.state.MirroredUsage(policy.Pattern)
+		if err != nil {
+			return nil, err
+		}
+		converted[i].Mirrored = mirrored
+	}
+	return converted, nil
 }
 
 func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client.ListRequest) ([]client.Policy, error) {
 	all, _, err := ps.state.PoliciesOf(fsm.Repo(in.Repository))
-	return clientPolicies(all), err
+	if err != nil {
+		return nil, err
+	}
+	return ps.withUsage(all)
 }
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {

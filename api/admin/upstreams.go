@@ -36,6 +36,7 @@ func (us upstreams) routes() []route {
 		callRoute(client.TestUpstream, latest(do(us.test))),
 		callRoute(client.SyncUpstream, us.sync),
 		callRoute(client.AcceptMove, latest(us.accept)),
+		callRoute(client.UnblockImage, latest(us.unblock)),
 		callRoute(client.RemoveUpstream, us.remove),
 	}
 }
@@ -131,7 +132,35 @@ func (us upstreams) describe(ctx context.Context, in client.NameRequest) (client
 	for _, update := range updates[:min(len(updates), pageSize)] {
 		upstream.Moves = append(upstream.Moves, us.describeUpdate(update))
 	}
-	return upstream, nil
+
+	purged, err := us.mirror.Purged(name)
+	upstream.Blocked = convertAll(purged[:min(len(purged), pageSize)], clientBlockedImage)
+	upstream.MoreBlocked = len(purged) - len(upstream.Blocked)
+	return upstream, err
+}
+
+func clientBlockedImage(image mirror.PurgedImage) client.BlockedImage {
+	return client.BlockedImage{
+		Repository: string(image.Repo),
+		Digest:     image.Digest.String(),
+		Purged:     image.Time,
+		By:         image.By,
+	}
+}
+
+func (us upstreams) unblock(
+	ctx context.Context, s *access.Session, in client.BlockedImage,
+) (client.BlockedImage, error) {
+	repo, err := fsm.ParseRepo(in.Repository)
+	if err != nil {
+		return client.BlockedImage{}, err
+	}
+	repo, _ = us.mirror.Upstreams().Resolve("", repo)
+
+	image, err := us.mirror.Unblock(ctx, s.Who(), repo, in.Digest)
+	s.Request.Object.Repository = string(repo)
+	s.Request.Object.Digest = image.Digest.String()
+	return clientBlockedImage(image), err
 }
 
 func (us upstreams) describeUpdate(update mirror.PendingUpdate) client.WaitingMove {
@@ -194,6 +223,12 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 	if !u.Offline {
 		response.Failure = us.ping(ctx, u).Failure
 	}
+
+	excluded, err := us.mirror.Excluded(u, maxCollisions)
+	if err != nil {
+		return response, err
+	}
+	response.Excluded = repoNames(excluded)
 
 	// If an upstream is mirrored without a prefix, finding collisions requires a working connection to it.
 	if response.Failure != "" && u.As == "" {

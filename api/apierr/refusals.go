@@ -11,6 +11,8 @@ func fromRefusal(refused *images.RequestError) *Error {
 		return New(404, NameUnknown, "%v", refused)
 	case images.Conflict:
 		return New(409, Conflict, "%v", refused)
+	case images.Forbidden:
+		return New(403, Denied, "%v", refused)
 	case images.TooLarge:
 		return New(413, Unsupported, "%v", refused)
 	default:

@@ -78,6 +78,7 @@ var responses = []struct {
 	{images.ErrTagLimit, 413, TagInvalid, 0, images.ErrTagLimit.Error()},
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},
 	{webhook.ErrUnknown, 404, NameUnknown, 0, webhook.ErrUnknown.Error()},
+	{mirror.ErrNotPurged, 404, NameUnknown, 0, mirror.ErrNotPurged.Error()},
 	{mirror.ErrNotWaiting, 404, NameUnknown, 0, mirror.ErrNotWaiting.Error()},
 	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},

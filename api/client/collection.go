@@ -70,6 +70,8 @@ type Collected struct {
 	// Shared lists the digests of a purged image's layers that remain because other images use them. Unless the caller
 	// may pull from all repositories, only images in the same repository are considered.
 	Shared []string `json:"shared,omitempty"`
+	// Blocked is true if the purged image was mirrored. It is then not fetched from its upstream again.
+	Blocked bool `json:"blocked,omitempty"`
 }
 
 // Reason is one reason why a blob or a manifest hasn't been garbage collected.

@@ -44,6 +44,8 @@ type Policy struct {
 	Unset []string `json:"unset,omitempty"`
 	// Used is the storage that the matching repositories occupy, in bytes. It appears only in responses.
 	Used int64 `json:"used,omitempty"`
+	// Mirrored is the part of `used` that comes from upstreams, and that doesn't count against pushes.
+	Mirrored int64 `json:"mirrored,omitempty"`
 }
 
 // RuleNames lists the names of all policy rules, in display order.

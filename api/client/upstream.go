@@ -125,6 +125,10 @@ type Upstream struct {
 	Waiting int `json:"waiting"`
 	// Moves lists the 1,000 oldest delayed tag updates. It is returned by `/upstream`, but not by `/upstreams`.
 	Moves []WaitingMove `json:"moves,omitempty"`
+	// Blocked lists the 1,000 images that were purged last. It is returned by `/upstream`, but not by `/upstreams`.
+	Blocked []BlockedImage `json:"blocked,omitempty"`
+	// MoreBlocked is the number of purged images that `blocked` leaves out.
+	MoreBlocked int `json:"more_blocked,omitempty"`
 }
 
 // Offline reports whether the upstream is configured as offline. Pier never contacts such an upstream, and only maps
@@ -225,6 +229,20 @@ type MoveRequest struct {
 
 func (r MoveRequest) target() string { return r.Repository + ":" + r.Tag }
 
+// BlockedImage is an image that was purged from a mirrored repository, and that Pier doesn't fetch again.
+type BlockedImage struct {
+	// Repository is the local name of the mirrored repository.
+	Repository string `json:"repository"`
+	// Digest identifies the image. In a request, it may be shortened.
+	Digest string `json:"digest"`
+	// Purged is when the image was purged. It appears only in responses.
+	Purged time.Time `json:"purged,omitzero"`
+	// By is the user who purged the image. It appears only in responses.
+	By string `json:"by,omitempty"`
+}
+
+func (b BlockedImage) target() string { return b.Repository + "@" + b.Digest }
+
 // UpstreamChange is the result of adding or changing an upstream.
 type UpstreamChange struct {
 	// Name is the upstream's name in normalized form.
@@ -238,6 +256,8 @@ type UpstreamChange struct {
 	// Collisions lists up to 100 locally pushed repositories whose names the upstream covers. Mirroring never modifies
 	// them.
 	Collisions []string `json:"collisions,omitempty"`
+	// Excluded lists up to 100 mirrored repositories that the `allow` setting excludes. They can't be pulled.
+	Excluded []string `json:"excluded,omitempty"`
 	// Plan shows what a sync run would download. Only `/upstream/plan` returns it, and only if the `ahead` setting is
 	// used.
 	Plan *Pass `json:"plan,omitempty"`
@@ -277,6 +297,9 @@ var (
 
 	// AcceptMove applies a delayed tag update immediately.
 	AcceptMove = Call[MoveRequest, WaitingMove]{Path: "/upstream/accept", Target: MoveRequest.target}
+
+	// UnblockImage lets Pier fetch a purged image from its upstream again.
+	UnblockImage = Call[BlockedImage, BlockedImage]{Path: "/upstream/unblock", Target: BlockedImage.target}
 
 	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
 	// set, the call fails if a mirrored tag lacks layers, if a scheduled sync is pending, or if the last scheduled sync

@@ -45,6 +45,8 @@ const (
 	EventsToSend      = "Events to send: %s."
 	ReceiverFails     = "%s fails: %s."
 	AcceptedMove      = "%s points at %s now."
+	NotAllowed        = "The allow list excludes these mirrored repositories, so they can't be pulled: %s."
+	ImageIsBlocked    = "Pier won't fetch it from the upstream again, but clients that fall back to the upstream can."
 	NotCopied         = "These repositories were pushed here, so they are not copied: %s."
 )
 
@@ -52,7 +54,7 @@ const (
 var noticeTexts = []string{
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
-	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails,
+	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked,
 }
 
 const (

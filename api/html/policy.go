@@ -31,6 +31,8 @@ type Policy struct {
 type Quota struct {
 	Pattern     string
 	Used, Limit int64
+	// Mirrored is the size in bytes of the content from upstreams, which Used doesn't include.
+	Mirrored int64
 }
 
 // PolicyRow is a row on the Policies page, with the rules that are set for one repository pattern.

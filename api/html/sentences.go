@@ -77,10 +77,11 @@ var predicates = map[string]predicate{
 	"/webhook/resume": {"resume", "resumed", "the webhook `1`|a webhook"},
 	"/webhook/remove": {"remove", "removed", "the webhook `1`|a webhook"},
 
-	"/upstream/test":   {"test", "tested", "the upstream `1`|an upstream"},
-	"/upstream/sync":   {"start", "started", "a copy from the upstream `1`|a copy from an upstream"},
-	"/upstream/accept": {"accept", "accepted", "the waiting move of `1`|a waiting move"},
-	"/upstream/remove": {"remove", "removed", "the upstream `1`|an upstream"},
+	"/upstream/test":    {"test", "tested", "the upstream `1`|an upstream"},
+	"/upstream/sync":    {"start", "started", "a copy from the upstream `1`|a copy from an upstream"},
+	"/upstream/unblock": {"unblock", "unblocked", "the purged image `1`|a purged image"},
+	"/upstream/accept":  {"accept", "accepted", "the waiting move of `1`|a waiting move"},
+	"/upstream/remove":  {"remove", "removed", "the upstream `1`|an upstream"},
 
 	"/access/grant":                 {"grant", "granted", "`1` the right `2` on `3`|a right"},
 	"/access/revoke":                {"revoke", "revoked", "the right `2` on `3` from `1`|a right"},

@@ -61,6 +61,12 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 			return err
 		}
 
+		if rt.repo != "" {
+			if _, err := h.images.Gate.Leave(r.Context(), s.Who(), images.Content{Repo: rt.repo}); err != nil {
+				return err
+			}
+		}
+
 		p.remote = h.listRemote(r, rt, s)
 		if p.remote.err != nil {
 			warnUnconfirmed(w, p.remote.err.Error())

@@ -123,6 +123,7 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 func (h *Registry) dispatch(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, target endpoint,
 ) error {
+	// images.Gate would refuse the content too, but only after the client has uploaded it.
 	addsContent := target.needs == access.Push && (r.Method == http.MethodPost || r.Method == http.MethodPut)
 	if addsContent {
 		if err := h.mirror.CheckPush(r.Context(), rt.repo); err != nil {

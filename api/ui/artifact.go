@@ -111,6 +111,11 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 		return fsm.ErrBlobUnknown
 	}
 
+	artifact := images.Content{Repo: repo, Manifest: digest.Digest(manifestDigest)}
+	if _, err := p.images.gate.Leave(r.Context(), s.Who(), artifact); err != nil {
+		return err
+	}
+
 	blob, err := p.state.Blob(repo, layers[index].Digest)
 	if err != nil {
 		return err

@@ -30,6 +30,7 @@ type imageViews struct {
 	state      *fsm.State
 	catalog    *images.Catalog
 	inspector  *inspect.Reader
+	gate       *images.Gate
 	signatures *images.Signatures
 	reports    *report.Reader
 	isMirrored func(fsm.Repo) bool
@@ -42,7 +43,17 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 		return nil, err
 	}
 
-	if r.URL.Query().Has("manifest") {
+	// The page of an unsigned image says why it can't be pulled, so only the raw manifest needs a signature.
+	wantsManifest := r.URL.Query().Has("manifest")
+	content := images.Content{Repo: ref.repo, Tag: ref.tag}
+	if wantsManifest {
+		content.Manifest = d
+	}
+	if _, err := im.gate.Leave(r.Context(), s.Who(), content); err != nil {
+		return nil, err
+	}
+
+	if wantsManifest {
 		manifest, err := im.state.Manifest(ref.repo, d)
 		return html.Raw(manifest.Body), err
 	}

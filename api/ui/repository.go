@@ -232,9 +232,17 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 	}
 
 	for _, policy := range policies {
-		if policy.Quota > 0 {
-			view.Quotas = append(view.Quotas, html.Quota{Pattern: policy.Pattern, Used: policy.Used, Limit: policy.Quota})
+		if policy.Quota == 0 {
+			continue
 		}
+
+		mirrored, err := p.state.MirroredUsage(policy.Pattern)
+		if err != nil {
+			return view, err
+		}
+
+		quota := html.Quota{Pattern: policy.Pattern, Used: policy.Used - mirrored, Mirrored: mirrored, Limit: policy.Quota}
+		view.Quotas = append(view.Quotas, quota)
 	}
 	return view, nil
 }

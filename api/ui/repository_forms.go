@@ -154,7 +154,11 @@ func (p repositoryForms) purgedNotice(form url.Values, req client.PurgeRequest, 
 	}
 
 	image := req.Repository + "@" + html.Short(req.Digest)
-	return append(html.Say(html.Purged, image), leftoversNotice(result)...)
+	notice := html.Say(html.Purged, image)
+	if result.Blocked {
+		notice = append(notice, html.Say(html.ImageIsBlocked)...)
+	}
+	return append(notice, leftoversNotice(result)...)
 }
 
 // leftoversNotice reports what remains after purging an image or emptying the trash: layers that other images share,

@@ -106,6 +106,7 @@ func (p *UI) routeAll() {
 		state:      p.state,
 		catalog:    p.catalog,
 		inspector:  p.cfg.Images.Inspector,
+		gate:       p.cfg.Images.Gate,
 		signatures: p.cfg.Images.Signatures,
 		reports:    p.cfg.Images.Reports,
 		isMirrored: p.isMirrored,

@@ -3,6 +3,7 @@ package ui
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,6 +34,11 @@ func (p upstreamPages) route() {
 		submitWithNotice(p.UI, client.RemoveUpstream, parseUpstreamName, upstreamRemovedNotice))
 	p.mux.Handle("POST /-/upstream/accept",
 		submitWithNotice(p.UI, client.AcceptMove, parsePendingUpdate, updateAcceptedNotice))
+	p.mux.Handle("POST /-/upstream/unblock", submit(p.UI, client.UnblockImage, parseBlockedImage))
+}
+
+func parseBlockedImage(form url.Values) client.BlockedImage {
+	return client.BlockedImage{Repository: form.Get("repository"), Digest: form.Get("digest")}
 }
 
 func parseUpstreamName(form url.Values) client.UpstreamName {
@@ -120,7 +126,8 @@ func (p upstreamPages) save(
 
 		r.PostForm.Set("to", "/-/upstream?name="+url.QueryEscape(saved.Name))
 		collisions := listNotice(html.NotCopied, saved.Collisions)
-		html.SetNotice(w, append(html.Say(html.SavedUpstream, saved.Name), collisions...))
+		excluded := listNotice(html.NotAllowed, saved.Excluded)
+		html.SetNotice(w, slices.Concat(html.Say(html.SavedUpstream, saved.Name), collisions, excluded))
 		return nil
 	}
 }

@@ -71,6 +71,20 @@ func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 	return p, nil
 }
 
+// Discard removes what an earlier download of a blob has left, so that New starts from the beginning. It fails if the
+// digest is invalid or the file can't be removed.
+func (ps *Partials) Discard(d digest.Digest) error {
+	if err := d.Validate(); err != nil {
+		return err
+	}
+
+	ps.hashes.Delete(d)
+	if err := os.Remove(ps.s.pathIn("fetches", d)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return disk.Wrap(err)
+	}
+	return nil
+}
+
 // openPartial opens or creates the file of a download, and returns how many bytes it already has. It replaces a
 // symbolic link, or a file that is larger than the blob, with an empty file.
 func openPartial(path string, blobSize int64) (*os.File, int64, error) {

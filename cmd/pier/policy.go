@@ -321,10 +321,13 @@ func newPolicyExplain(o *controlOptions) *cobra.Command {
 
 // ruleValue formats the value of a policy's rule. For a quota, it also shows how much of the quota is used.
 func ruleValue(p client.Policy, r client.Rule) string {
-	if r.Name == "quota" {
-		return r.Value() + " (" + size(p.Used) + " used)"
+	switch {
+	case r.Name != "quota":
+		return r.Value()
+	case p.Mirrored > 0:
+		return fmt.Sprintf("%s (%s pushed, %s mirrored)", r.Value(), size(p.Used-p.Mirrored), size(p.Mirrored))
 	}
-	return r.Value()
+	return r.Value() + " (" + size(p.Used) + " used)"
 }
 
 func printPolicies(w io.Writer, policies []client.Policy) {

@@ -46,6 +46,10 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm confir
 			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier why DIGEST` names them):\n  %s\n",
 				strings.Join(result.Shared, "\n  "))
 		}
+		if result.Blocked {
+			fmt.Fprintln(w, "Pier won't fetch a purged image from its upstream again, until you run `pier upstream unblock`.\n"+
+				"Clients that fall back to the upstream can still get the image there.")
+		}
 		fmt.Fprintln(w, "Other repositories, earlier backups and pulled copies are unchanged. Revoke any leaked secret.")
 	})
 }
@@ -84,6 +88,7 @@ func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeReq
 		}
 
 		total.Removed += result.Removed
+		total.Blocked = total.Blocked || result.Blocked
 		total.Freed += result.Freed
 		total.Waiting = result.Waiting
 		total.Shared = append(total.Shared, result.Shared...)

@@ -17,7 +17,7 @@ func newUpstream() *cobra.Command {
 	return o.group("upstream", "Run a pull-through cache or a mirror, or migrate from another registry",
 		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --ahead '**'\n  pier upstream ls",
 		newUpstreamAdd(o), newUpstreamList(o), newUpstreamSet(o), newUpstreamTest(o), newUpstreamSync(o),
-		newUpstreamAccept(o), newUpstreamRemove(o))
+		newUpstreamAccept(o), newUpstreamUnblock(o), newUpstreamRemove(o))
 }
 
 // upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
@@ -183,6 +183,14 @@ func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {
 	if len(c.Collisions) > 0 {
 		o.warn(collisionsText(c.Collisions))
 	}
+	if len(c.Excluded) > 0 {
+		o.warn(excludedText(c.Excluded))
+	}
+}
+
+func excludedText(names []string) string {
+	return "the allow list excludes these mirrored repositories, so they can't be pulled (`pier repo rm` deletes them): " +
+		strings.Join(names, ", ")
 }
 
 func collisionsText(names []string) string {
@@ -255,6 +263,9 @@ func printUpstreamPlan(w io.Writer, c client.UpstreamChange) {
 			fmt.Fprintln(w, collisionsText(c.Collisions))
 		}
 	}
+	if len(c.Excluded) > 0 {
+		fmt.Fprintln(w, excludedText(c.Excluded))
+	}
 
 	fmt.Fprintln(w, "nothing was changed (--dry-run)")
 }
@@ -309,8 +320,33 @@ func (o *controlOptions) acceptUpdate(cmd *cobra.Command, args []string) error {
 	return err
 }
 
+func newUpstreamUnblock(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:   "unblock IMAGE",
+		Short: "Let a purged image be fetched from its upstream again",
+		Long: "IMAGE is REPOSITORY@DIGEST. Purging a mirrored image with `pier rm --purge` also blocks it, so that the\n" +
+			"next pull doesn't bring it back. `pier upstream ls NAME` lists the blocked images.",
+		Example: "  pier upstream unblock docker.io/library/alpine@sha256:243c259af2c3",
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.unblockImage,
+	}
+}
+
+func (o *controlOptions) unblockImage(cmd *cobra.Command, args []string) error {
+	img := parseImage(args[0])
+	if img.digest == "" {
+		return usageError("%q: want REPOSITORY@DIGEST; `pier upstream ls NAME` lists the blocked images", args[0])
+	}
+
+	request := client.BlockedImage{Repository: img.repo, Digest: img.digest}
+	_, err := callAndPrint(cmd, o, client.UnblockImage, request, func(w io.Writer, b client.BlockedImage) {
+		fmt.Fprintf(w, "%s can be pulled from its upstream again\n", image{repo: b.Repository, digest: b.Digest})
+	})
+	return err
+}
+
 // upstreamArguments returns the shell completions for the subcommands of `pier upstream`: the names of the upstreams
-// for a NAME argument, and otherwise the tags that have a pending update.
+// for a NAME argument, and otherwise the blocked images or the tags that have a pending update.
 func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (names []string) {
 	if cmd.Name() == "add" {
 		return []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
@@ -321,6 +357,12 @@ func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (nam
 		switch {
 		case kind == "NAME":
 			names = append(names, upstream.Name)
+
+		case cmd.Name() == "unblock":
+			details, _ := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+			for _, blocked := range details.Blocked {
+				names = append(names, blocked.Repository+"@"+blocked.Digest)
+			}
 
 		case upstream.Waiting > 0:
 			details, _ := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: upstream.Name})

@@ -127,6 +127,16 @@ func printUpstream(w io.Writer, u client.Upstream) {
 	if more := u.Waiting - len(u.Moves); more > 0 {
 		fmt.Fprintf(w, "and %d more\n", more)
 	}
+
+	if len(u.Blocked) > 0 {
+		fmt.Fprintln(w, "\nBLOCKED\tPURGED\tBY")
+	}
+	for _, b := range u.Blocked {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", image{repo: b.Repository, digest: b.Digest}, ago(b.Purged), b.By)
+	}
+	if u.MoreBlocked > 0 {
+		fmt.Fprintf(w, "and %d more\n", u.MoreBlocked)
+	}
 }
 
 func printUpstreamSettings(w io.Writer, settings client.UpstreamSettings) {

@@ -37,6 +37,10 @@ func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Di
 		return b, err
 	}
 
+	if err := r.checkPurgedPart(d); err != nil {
+		return model.Blob{}, err
+	}
+
 	b, err = r.statRemote(ctx, d)
 	if errors.Is(err, remote.ErrNotFound) {
 		return b, fsm.ErrBlobUnknown
@@ -84,6 +88,12 @@ func (r *Repository) Open(
 		reader, err := r.openLinked(ctx, b, ranges)
 		return reader, nil, err
 	}
+
+	release, err := r.reserveBlob(ctx, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
 
 	inCluster, delegated, err := r.prepareOrDelegate(ctx, b)
 	if err != nil {
@@ -153,16 +163,11 @@ func (r *Repository) prepareOrDelegate(ctx context.Context, b model.Blob) (inClu
 	return inCluster, false, err
 }
 
-// prepare checks the quota for a blob from the upstream, and frees disk space for it if necessary. It reports whether
-// the cluster already has the blob, so that no download is needed.
+// prepare frees disk space for a blob from the upstream, if necessary. It reports whether the cluster already has the
+// blob from this upstream, so that no download is needed.
 func (r *Repository) prepare(ctx context.Context, b model.Blob) (inCluster bool, err error) {
-	addedBytes := func(func(fsm.Repo) bool) int64 { return b.Size }
-	if err := r.m.cfg.State.CheckQuota(r.name, addedBytes); err != nil {
-		return false, err
-	}
-
-	existing, err := r.m.cfg.State.BlobByDigest(b.Digest)
-	if err != nil {
+	existing, ok := r.delivered(b.Digest)
+	if !ok {
 		return false, r.m.evictor.makeSpace(ctx, b)
 	}
 
@@ -172,14 +177,31 @@ func (r *Repository) prepare(ctx context.Context, b model.Blob) (inCluster bool,
 	return true, nil
 }
 
-// fill links a blob to the repository, after downloading it unless the cluster already has it. Every blob enters a
-// mirrored repository through this function.
+// delivered looks a blob up among those that this upstream has sent, for any of its repositories. Blobs from elsewhere
+// don't count, because an upstream could otherwise get a private layer into its repositories by naming the digest.
+func (r *Repository) delivered(d digest.Digest) (model.Blob, bool) {
+	b, err := r.m.cfg.State.BlobByDigest(d)
+	if err != nil {
+		return model.Blob{}, false
+	}
+
+	found, _ := r.m.cfg.State.HasFromUpstream(r.Upstream(), r.upstream.As, d)
+	return b, found
+}
+
+// fill links a blob to the repository, after downloading it unless the cluster has it from this upstream.
 func (r *Repository) fill(ctx context.Context, b model.Blob) error {
+	release, err := r.reserveBlob(ctx, b)
+	if err != nil {
+		return err
+	}
+	defer release()
+
 	unpin := r.m.cfg.Blobs.Pin(b.Digest)
 	defer unpin()
 
 	link := fsm.LinkBlob{Repo: r.name, Digest: b.Digest, Size: b.Size}
-	if _, err := r.m.cfg.State.BlobByDigest(b.Digest); err != nil {
+	if _, ok := r.delivered(b.Digest); !ok {
 		if err := r.m.cfg.Blobs.Fetch(ctx, b); err != nil {
 			return r.explainDownload(b.Digest, err)
 		}
@@ -189,7 +211,7 @@ func (r *Repository) fill(ctx context.Context, b model.Blob) error {
 	if _, err := r.m.cfg.State.Blob(r.name, b.Digest); err == nil {
 		return nil // Another node has linked the blob in the meantime.
 	}
-	return r.propose(ctx, 0, fsm.CopyBlob{Upstream: r.Upstream(), Link: link})
+	return r.enter(ctx, fsm.CopyBlob{Upstream: r.Upstream(), Link: link})
 }
 
 // fillOnce calls fill, or waits for a call that is already running for the same blob.

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/images/transfer"
@@ -79,11 +80,14 @@ func (b *bridge) ExcludedManifests(
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	return b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
+	referrers, err := b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
+
+	wasPurged := func(d digest.Digest) bool { return b.m.CheckPurged(fsm.Repo(repo), d) != nil }
+	return slices.DeleteFunc(referrers, wasPurged), err
 }
 
-// PlanTag looks up a tag at the upstream. It returns transfer.ErrSkipTag for a tag that was deleted locally, or whose
-// update is being delayed.
+// PlanTag looks up a tag at the upstream. It returns transfer.ErrSkipTag for a tag that was deleted locally, whose
+// image was purged, or whose update is being delayed.
 func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next digest.Digest, err error) {
 	r := b.repository(repo)
 	tag := fsm.Tag(name)
@@ -108,14 +112,15 @@ func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next 
 		return "", "", transfer.ErrSkipTag
 	}
 
-	if !b.dryRun {
-		delay, err := b.m.Updates.hold(ctx, r, tag, current, latest.Digest)
-		if err != nil {
-			return "", "", err
-		}
-		if delay > 0 {
-			return "", "", transfer.ErrSkipTag
-		}
+	allowed, err := r.judge(ctx, tagMove{tag: tag, from: current}, latest.Digest, b.dryRun)
+	if _, wasPurged := errors.AsType[*images.RequestError](err); wasPurged {
+		return "", "", transfer.ErrSkipTag
+	}
+	if err != nil {
+		return "", "", err
+	}
+	if allowed.delay > 0 {
+		return "", "", transfer.ErrSkipTag
 	}
 
 	return current, latest.Digest, nil

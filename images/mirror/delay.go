@@ -26,6 +26,8 @@ type PendingUpdate struct {
 	Upstream string   `json:"upstream"`
 	Repo     fsm.Repo `json:"repo"`
 	Tag      fsm.Tag  `json:"tag"`
+	// From is the image that the tag keeps during the delay. Version 0.1.0 didn't record it.
+	From digest.Digest `json:"from,omitempty"`
 	// To is the tag's new image at the upstream, and Since is when Pier first saw the tag point at it.
 	To    digest.Digest `json:"to"`
 	Since time.Time     `json:"since"`
@@ -54,40 +56,73 @@ func (p *PendingUpdates) find(repo fsm.Repo, tag fsm.Tag) (update PendingUpdate,
 	return update, true, err
 }
 
-// hold returns how much longer a tag must stay at its current image, now that the upstream's tag points at next. It
-// also records the pending update. The delay restarts whenever the upstream's tag changes, so an image that is
-// withdrawn during the delay never gets the tag in Pier. New tags and attachment tags, such as signatures, aren't
-// delayed.
-func (p *PendingUpdates) hold(
-	ctx context.Context, r *Repository, tag fsm.Tag, current, next digest.Digest,
-) (time.Duration, error) {
+// hold decides whether a tag must stay at its last image, now that the upstream's tag points at next. It also records
+// the pending update. The delay restarts whenever the upstream's tag changes, so an image that is withdrawn during the
+// delay never gets the tag in Pier. New tags and attachment tags, such as signatures, aren't delayed. A tag that was
+// deleted in Pier isn't new.
+func (p *PendingUpdates) hold(ctx context.Context, r *Repository, move tagMove, next digest.Digest) (verdict, error) {
+	follow := verdict{image: next}
 	delay := r.upstream.Delay
-	if delay == 0 || current == "" || inspect.IsAttachmentTag(tag) {
-		return 0, nil
+	if delay == 0 || inspect.IsAttachmentTag(move.tag) {
+		return follow, nil
 	}
-	if next == current {
-		return 0, p.forget(ctx, r.name, tag)
+	if next == move.from {
+		return follow, p.forget(ctx, r.name, move.tag)
 	}
 
-	update, _, err := p.find(r.name, tag)
+	update, isPending, err := p.find(r.name, move.tag)
 	if err != nil {
-		return 0, err
+		return verdict{}, err
+	}
+
+	deleted, err := p.m.cfg.State.DeletedImage(r.name, move.tag)
+	if err != nil {
+		return verdict{}, err
+	}
+
+	last := cmp.Or(move.from, deleted, update.From)
+	isNewTag := last == "" && !isPending
+	if isNewTag || next == last {
+		return follow, p.forget(ctx, r.name, move.tag)
 	}
 
 	// A start time far in the future comes from a wrong clock, and is replaced.
 	isSameUpdate := update.To == next && update.Upstream == r.Upstream()
 	if isSameUpdate && time.Until(update.Since) < delay {
-		return max(delay-time.Since(update.Since), 0), nil
+		if remaining := delay - time.Since(update.Since); remaining > 0 {
+			return verdict{image: last, delay: remaining}, nil
+		}
+		return follow, nil
 	}
 
-	update = PendingUpdate{Upstream: r.Upstream(), Repo: r.name, Tag: tag, To: next, Since: time.Now().UTC()}
+	update = PendingUpdate{Upstream: r.Upstream(), Repo: r.name, Tag: move.tag, From: last, To: next}
+	return verdict{image: last, delay: delay}, p.record(ctx, r, update)
+}
+
+// record stores a pending update, and starts its delay.
+func (p *PendingUpdates) record(ctx context.Context, r *Repository, update PendingUpdate) error {
+	update.Since = time.Now().UTC()
 	body, err := json.Marshal(update)
 	if err != nil {
-		return 0, err
+		return err
 	}
 
-	document := fsm.Document{Kind: fsm.KindWaiting, Name: documentOf(r.name, tag), Body: body}
-	return delay, r.propose(ctx, 0, fsm.PutDocument{Document: document, Overwrite: true})
+	if err := p.m.cfg.Blobs.EnsureClusterSpace(ctx, 0); err != nil {
+		return err
+	}
+
+	document := fsm.Document{Kind: fsm.KindWaiting, Name: documentOf(update.Repo, update.Tag), Body: body}
+	_, err = p.m.cfg.Images.Log.Propose(ctx, r.upstream.caller(), fsm.PutDocument{Document: document, Overwrite: true})
+	return err
+}
+
+// finish removes a tag's pending update if the tag has just moved to that update's image.
+func (p *PendingUpdates) finish(ctx context.Context, repo fsm.Repo, tag fsm.Tag, image digest.Digest) error {
+	update, _, err := p.find(repo, tag)
+	if err != nil || update.To != image {
+		return err
+	}
+	return p.forget(ctx, repo, tag)
 }
 
 // forget removes a tag's pending update, if it has one.

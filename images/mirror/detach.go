@@ -44,7 +44,7 @@ func (m *Mirror) CheckRename(name fsm.Repo) error {
 func (m *Mirror) checkTransition(changed Upstream, next Upstreams, remedy string) error {
 	current := m.Upstreams()
 	return m.eachRepository(changed, func(repo fsm.RepoInfo) error {
-		if !current.mirrors(repo) || next.mirrors(repo) {
+		if !current.mirrors(repo) || next.mirrors(repo) || next.excludes(repo) {
 			return nil
 		}
 		return m.checkDetach(repo.Name, remedy)

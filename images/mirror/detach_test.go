@@ -35,9 +35,8 @@ func TestDetachingNeedsAllLayers(t *testing.T) {
 	}
 
 	for name, detach := range map[string]func(*site) error{
-		"remove":         func(s *site) error { return s.Nodes[0].Mirror().Remove(s.T.Context(), admin(), hubName, false) },
-		"offline":        put(func(u *mirror.Upstream) { u.Offline = true }),
-		"narrower allow": put(func(u *mirror.Upstream) { u.Allow = []string{"other"} }),
+		"remove":  func(s *site) error { return s.Nodes[0].Mirror().Remove(s.T.Context(), admin(), hubName, false) },
+		"offline": put(func(u *mirror.Upstream) { u.Offline = true }),
 		"longer prefix": put(func(u *mirror.Upstream) {
 			u.Name = "other.example"
 			u.As = "hub/team"
@@ -63,7 +62,7 @@ func TestDetachingNeedsAllLayers(t *testing.T) {
 	}
 }
 
-func TestDetachedRepositoryIsNotEvicted(t *testing.T) {
+func TestExcludedRepositoryIsNotEvicted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.cacheImages(1, 10_000)[0]
@@ -72,7 +71,9 @@ func TestDetachedRepositoryIsNotEvicted(t *testing.T) {
 		s.set(func(u *mirror.Upstream) { u.Limit = 5000 })
 		time.Sleep(time.Minute)
 
-		s.Must(s.Nodes[0].Pull(img))
+		if !s.has(img) {
+			t.Error("the image was evicted, although Pier may not ask the upstream whether it still has it")
+		}
 	})
 }
 

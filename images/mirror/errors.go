@@ -10,6 +10,8 @@ import (
 var (
 	// ErrUnknown means that there is no upstream with the given name.
 	ErrUnknown = errors.New("no such upstream; `pier upstream ls` lists them")
+	// ErrNotPurged means that a digest doesn't identify exactly one purged image.
+	ErrNotPurged = errors.New("the digest doesn't identify a purged image; `pier upstream ls NAME` lists them")
 	// ErrNotWaiting means that a tag has no pending update.
 	ErrNotWaiting = errors.New("this tag has no pending update; `pier upstream ls NAME` lists them")
 )

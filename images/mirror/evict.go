@@ -30,41 +30,89 @@ const (
 
 // evictor removes the layers of the least recently pulled images from the pull-through cache, provided that the
 // upstream still has them. Tags and manifests stay, so that the delay of tag updates keeps working. An eviction affects
-// all nodes, so it happens only when an upstream exceeds its size limit, or when the cluster is out of space.
+// all nodes, so it happens only when an upstream exceeds its size limit, when a quota is full, or when the cluster is
+// out of space.
 type evictor struct {
 	m      *Mirror
 	lock   chan struct{} // held by keepFree
 	futile atomic.Bool   // The last eviction for this disk freed too little space.
+	// hasGarbage is set if some node has evicted layers whose files may still be on this disk.
+	hasGarbage atomic.Bool
 
 	collected time.Time // when keepFree last removed the files of deleted blobs; guarded by lock
 }
 
-// run watches this node's free space until ctx ends. On the leader, it also enforces the size limits of the upstreams.
+// run watches this node's free space until ctx ends. On the leader, it also enforces quotas and the size limits of the
+// upstreams.
 func (e *evictor) run(ctx context.Context) {
-	backoffUntil := make(map[string]time.Time) // The key is the name of an upstream, or "" for the disk.
-	attempt := func(name string, evict func() error) {
-		if time.Now().Before(backoffUntil[name]) {
+	// A budget has the name of an upstream, the pattern of a policy, or neither if it is the disk.
+	type budget struct{ upstream, policy string }
+
+	backoffUntil := make(map[budget]time.Time)
+	attempt := func(b budget, evict func() error) {
+		if time.Now().Before(backoffUntil[b]) {
 			return
 		}
 
 		if err := evict(); err != nil && ctx.Err() == nil {
-			backoffUntil[name] = time.Now().Add(futileBackoff)
-			e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", name, "err", err)
+			backoffUntil[b] = time.Now().Add(futileBackoff)
+			e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", b.upstream, "policy", b.policy, "err", err)
 		}
 	}
 
 	wait.Every(ctx, evictInterval, func() {
 		clients := e.m.settings().clients
-		if len(clients) > 0 {
-			attempt("", func() error { return e.keepFree(ctx, 0) })
+		if len(clients) == 0 {
+			return
+		}
+
+		if e.hasGarbage.Swap(false) {
+			_, _ = e.m.cfg.Blobs.Collect(ctx) // After a failure, the regular garbage collection removes the files.
+		}
+
+		attempt(budget{}, func() error { return e.keepFree(ctx, 0) })
+		if !e.m.cfg.Log.Leading() {
+			return
 		}
 
 		for name, c := range clients {
-			if c.Limit > 0 && e.m.cfg.Log.Leading() {
-				attempt(name, func() error { return e.keepLimit(ctx, c) })
+			if c.Limit > 0 {
+				attempt(budget{upstream: name}, func() error { return e.keepLimit(ctx, c) })
 			}
 		}
+
+		isSeparate := e.m.quotas.separate(ctx)
+		for _, lacking := range e.m.quotas.exceeded(isSeparate) {
+			attempt(budget{policy: lacking.policy.Pattern}, func() error { return e.m.quotas.evict(ctx, lacking, addition{}) })
+		}
 	})
+}
+
+// announceGarbage makes all nodes remove the files of evicted layers soon. Otherwise clients could fill the disks by
+// pulling many times a quota's worth of layers between two garbage collections.
+func (e *evictor) announceGarbage(ctx context.Context) {
+	e.hasGarbage.Store(true)
+	e.m.eachPeer(func(id model.NodeID) {
+		_ = e.m.post(ctx, id, "evicted", peerTimeout, nil, new(any))
+	})
+}
+
+// makeSpaceForState is like makeSpace, for manifests and tags. All nodes store those, so it returns disk.ErrNoSpace
+// only if the other nodes can't accept pushes without this one.
+func (e *evictor) makeSpaceForState(ctx context.Context, size int64) error {
+	fits := func() bool {
+		usage, err := e.m.cfg.Blobs.Usage()
+		return err != nil || leavesSpaceForPushes(usage, size)
+	}
+	if fits() || e.m.measureShortage(ctx, size) == localShortage {
+		return nil
+	}
+
+	_ = e.keepFree(ctx, size) // All that matters is whether the bytes fit afterwards.
+	if !fits() {
+		return disk.ErrNoSpace
+	}
+	return nil
 }
 
 // makeSpace tries to free space if downloading a blob would bring this disk close to its reserve. It returns
@@ -78,14 +126,14 @@ func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 
 	// When nothing can be evicted, each attempt queries the upstream about every image. A blob that fits anyway
 	// shouldn't wait for that.
-	futile := usage.Fits(b.Size) && e.futile.Load()
+	futile := leavesSpaceForPushes(usage, b.Size) && e.futile.Load()
 	couldEverFit := b.Size < usage.Size-usage.Reserve
 	if couldEverFit && !futile {
 		_ = e.keepFree(ctx, b.Size) // All that matters is whether the blob fits afterwards.
 	}
 
 	usage, err = blobs.Usage()
-	if err == nil && !usage.Fits(b.Size) && !blobs.IsArriving(b) {
+	if err == nil && !leavesSpaceForPushes(usage, b.Size) && !blobs.IsArriving(b) {
 		return disk.ErrNoSpace
 	}
 	return nil
@@ -192,6 +240,8 @@ type goal struct {
 	bytes      int64
 	least      int64 // If fewer bytes than this can be freed, nothing is evicted.
 	onThisDisk bool  // Only images with layers on this node's disk are evicted.
+	// spares, unless it is nil, selects images that must not be evicted.
+	spares func(candidate) bool
 }
 
 // evict unlinks layers until it reaches a goal. It returns errNothingToEvict if too few layers can be evicted, and
@@ -211,6 +261,9 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 		return err
 	}
 
+	if want.spares != nil {
+		candidates = slices.DeleteFunc(candidates, want.spares)
+	}
 	if want.onThisDisk {
 		candidates = slices.DeleteFunc(candidates, func(img candidate) bool {
 			return !slices.ContainsFunc(img.Blobs, e.m.cfg.Blobs.Keeps)

@@ -108,6 +108,10 @@ func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(old))
 		next := s.publish("app", "latest", 1000)
 		expire()
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			time.Sleep(2 * time.Second)
+			w.WriteHeader(http.StatusBadGateway)
+		}, "/blobs/"))
 		s.get(tagPath(next), http.StatusOK, string(next.Manifest))
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		for _, x := range s.Nodes {
@@ -131,7 +135,8 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 		s.Whole(img)
 		s.publish("app", "1", 1000)
 		expire()
-		s.get(tagPath(img), http.StatusOK, "") // the tag moves to an image without layers here
+		s.hub.Fail(upstream.Only(upstream.Silence, "/blobs/"))
+		s.get(tagPath(img), http.StatusOK, "") // The cluster stores the new manifest, but gets none of its layers.
 		s.Nodes[1].Kill()
 		s.Nodes[2].Kill()
 		expire()

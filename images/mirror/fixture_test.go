@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/images"
@@ -155,18 +156,29 @@ func (s *site) get(path string, status int, text string) *http.Response {
 	return resp
 }
 
-// wantStale checks that all nodes serve an image for its tag, with a warning that contains the text.
+// wantStale checks that all nodes serve an image for its tag, by HEAD and GET, with a warning that contains the text.
 func (s *site) wantStale(img harness.Image, text string) {
 	s.T.Helper()
+
 	for _, x := range s.Nodes {
-		body, resp, err := x.Want(http.StatusOK, http.MethodGet, tagPath(img), nil)
-		s.Must(err)
-		if warning := resp.Header.Get("Warning"); digest.FromBytes(body) != img.Digest || !strings.Contains(warning, text) {
-			s.T.Fatalf("%s serves %s with the warning %q; want %s with %q", x.Name, digest.FromBytes(body), warning,
-				img.Digest, text)
+		for _, method := range []string{http.MethodHead, http.MethodGet} {
+			_, resp, err := x.Want(http.StatusOK, method, tagPath(img), nil)
+			s.Must(err)
+
+			served := resp.Header.Get("Docker-Content-Digest")
+			warning := resp.Header.Get("Warning")
+			if served != img.Digest.String() || !strings.Contains(warning, text) {
+				s.T.Fatalf("%s on %s: got %s with the warning %q; want %s with %q",
+					method, x.Name, served, warning, img.Digest, text)
+			}
 		}
 		s.Must(x.PullDigests(img))
 	}
+}
+
+func (s *site) setPolicy(policy client.Policy) {
+	s.T.Helper()
+	s.Must(client.SetPolicy.Run(s.T.Context(), s.Leader().Control(), policy))
 }
 
 // has reports whether the leader's state has the whole image.

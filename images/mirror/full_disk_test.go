@@ -154,3 +154,20 @@ func TestFullNodeDelegatesDownloads(t *testing.T) {
 		s.Must(cache.PullDigests(synced))
 	})
 }
+
+func TestPullsLeaveDiskSpaceForPushes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startInZones(t, "a", 0)
+		s.fillDisks(lowSpace+4<<20, 0)
+
+		// The upstream deletes each image after its pull, so that none can be evicted.
+		for i := range 16 {
+			junk := s.publish("junk", fmt.Sprint(i), 1<<20)
+			_ = s.Nodes[0].Pull(junk)
+			s.hub.Delete("junk", junk.Digest.String())
+			time.Sleep(2 * time.Second)
+		}
+
+		s.Must(s.Nodes[0].Push(harness.NewImage("team/app", "1", 100_000)))
+	})
+}

@@ -10,6 +10,7 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[Upstream](t, "document-upstream")
 	golden.JSON[syncRecord](t, "document-sync")
 	golden.JSON[PendingUpdate](t, "document-waiting")
+	golden.JSON[PurgedImage](t, "document-purged")
 	golden.JSON[resolveRequest](t, "message-manifest-request")
 	golden.JSON[resolution](t, "message-manifest-reply")
 	golden.JSON[map[string]Activity](t, "message-activity")

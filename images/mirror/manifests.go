@@ -27,7 +27,8 @@ type Found struct {
 // upstream has.
 //
 // If the upstream fails, a cached tag resolves to its newest complete image, and anything uncached fails with a
-// *remote.Error. The other errors are those of images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
+// *remote.Error. An image that a rule withholds results in an *images.RequestError. The other errors are those of
+// images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
 func (r *Repository) Resolve(
 	ctx context.Context, caller images.Caller, ref images.Reference, fetch bool,
 ) (Found, error) {
@@ -78,7 +79,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 	case result.NotFound:
 		return Found{}, fsm.ErrManifestUnknown
 	case result.Failure != nil:
-		return Found{}, result.Failure
+		return Found{}, result.err()
 	case result.Digest != local.Digest:
 		return r.describeNew(ctx, caller, result, fetch)
 	}
@@ -124,6 +125,10 @@ func (r *Repository) fallBack(
 	found := Found{Resolved: current, Warning: cause.Error()}
 	if errors.Is(cause, remote.ErrNotFound) {
 		found.Warning = "the upstream " + r.Upstream() + " no longer has this tag"
+	}
+
+	if r.isImmutable(tag) {
+		return r.countHit(found, fetch), nil
 	}
 
 	complete, err := r.newestCompleteImage(tag)
@@ -240,7 +245,7 @@ func (r *Repository) parse(
 	return parsedManifest{Parsed: parsed, digest: d, body: body}, nil
 }
 
-// store commits a manifest and moves a tag to it. Every manifest enters a mirrored repository through this function.
+// store commits a manifest and moves a tag to it.
 // pushed is the time to record for the tag, or zero for now. With keepUntagged, garbage collection keeps the manifest
 // even without a tag. store returns fsm.ErrConditionFailed if the tag has changed in the meantime.
 func (r *Repository) store(
@@ -259,13 +264,43 @@ func (r *Repository) store(
 		put.Pushed = uint64(pushed.UnixMilli())
 	}
 
-	cmd := fsm.CopyManifest{Upstream: r.Upstream(), Put: put, Cached: keepUntagged}
-	if err := r.propose(ctx, 4*m.Size, cmd); err != nil {
-		return err
+	if r.needsSignedImage(move.tag) {
+		if err := r.fetchSignaturesFor(ctx, move, m.digest); err != nil {
+			return err
+		}
 	}
 
-	if move.from == "" {
-		return nil
+	release, err := r.reserveManifest(ctx, m, move)
+	if err != nil {
+		return err
 	}
-	return r.m.Updates.forget(ctx, r.name, move.tag)
+	defer release()
+
+	if err := r.enter(ctx, fsm.CopyManifest{Upstream: r.Upstream(), Put: put, Cached: keepUntagged}); err != nil {
+		return err
+	}
+	return r.m.Updates.finish(ctx, r.name, move.tag, m.digest)
+}
+
+// reserveManifest checks the free space and reserves quota for a manifest and its tag, as far as they are new.
+func (r *Repository) reserveManifest(ctx context.Context, m parsedManifest, move tagMove) (release func(), err error) {
+	added := addition{repo: r.name, digest: m.digest}
+	if !r.hasManifest(m.digest) {
+		added.bytes += m.Size + fsm.EntrySize
+	}
+	if move.addsTag() {
+		added.bytes += fsm.EntrySize
+	}
+	if added.bytes == 0 {
+		return func() {}, nil
+	}
+
+	if err := r.m.evictor.makeSpaceForState(ctx, added.bytes); err != nil {
+		return nil, err
+	}
+	return r.m.quotas.reserve(ctx, added)
+}
+
+func (r *Repository) hasManifest(d digest.Digest) bool {
+	return r.m.cfg.Images.Inspector.Has(r.name, d)
 }

@@ -48,6 +48,7 @@ type Mirror struct {
 	cfg        Config
 	tasks      tasks
 	evictor    *evictor
+	quotas     *quotas
 	prefetches chan struct{} // semaphore for the images that are being prefetched
 
 	current atomic.Pointer[settings]
@@ -62,7 +63,7 @@ type settings struct {
 	clients   map[string]*client // The key is the upstream's name. Offline upstreams have no client.
 }
 
-// New returns a Mirror, and registers it with cfg.Blobs as the source of upstream blobs. Nothing is fetched until Run.
+// New returns a Mirror, and registers it with cfg.Images and cfg.Blobs. Nothing is fetched until Run.
 func New(cfg Config) *Mirror {
 	m := &Mirror{
 		cfg:        cfg,
@@ -72,7 +73,9 @@ func New(cfg Config) *Mirror {
 	m.Syncer = &Syncer{m: m}
 	m.Updates = &PendingUpdates{m: m}
 	m.evictor = &evictor{m: m, lock: make(chan struct{}, 1)}
+	m.quotas = newQuotas(m)
 
+	cfg.Images.Gate.UseMirrors(m)
 	cfg.Blobs.UseUpstreams(blobSource{m})
 	return m
 }
@@ -215,8 +218,8 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 	return &ReadOnlyError{Repo: name, Home: r.Home()}
 }
 
-// checkReserved refuses a new repository that only looks mirrored, such as docker.io/bitnami/redis when the allow list
-// of docker.io excludes it. Clients would mistake its images for those of the upstream.
+// checkReserved refuses a repository that only looks mirrored or is no longer updated, such as docker.io/bitnami/redis
+// when the allow list of docker.io excludes it. Clients would mistake its images for those of the upstream.
 func (m *Mirror) checkReserved(name fsm.Repo) error {
 	all := m.Upstreams()
 	if u, ok := all.Covering(name); ok && u.Offline {
@@ -224,14 +227,15 @@ func (m *Mirror) checkReserved(name fsm.Repo) error {
 	}
 
 	for _, u := range all {
-		if _, isBelow := below(u.As, string(name)); !isBelow || u.Offline {
+		if _, isBelow := below(u.As, string(name)); !isBelow {
 			continue
 		}
-		if u.As != remote.Name(u.Name).LocalPrefix() {
-			continue // A custom prefix doesn't look like the name of a registry.
-		}
 
-		if _, err := m.cfg.State.RepoInfo(name); errors.Is(err, fsm.ErrNameUnknown) {
+		// A custom prefix doesn't look like the name of a registry.
+		info, err := m.cfg.State.RepoInfo(name)
+		looksMirrored := errors.Is(err, fsm.ErrNameUnknown) && !u.Offline && u.As == remote.Name(u.Name).LocalPrefix()
+
+		if looksMirrored || info.Upstream == u.Name {
 			return &ReadOnlyError{Repo: name, Home: u.home(name)}
 		}
 	}
@@ -253,13 +257,9 @@ func (c *client) caller() images.Caller {
 	return images.Internal("upstream " + c.Name)
 }
 
-// propose commits a command on behalf of the upstream, if the nodes have space for stateBytes more bytes of state.
-func (r *Repository) propose(ctx context.Context, stateBytes int64, cmd fsm.Command) error {
-	if err := r.m.cfg.Blobs.EnsureClusterSpace(ctx, stateBytes); err != nil {
-		return err
-	}
-
-	_, err := r.m.cfg.Images.Log.Propose(ctx, r.upstream.caller(), cmd)
+// enter commits a command that adds the upstream's content to the repository.
+func (r *Repository) enter(ctx context.Context, cmd fsm.Command) error {
+	_, err := r.m.cfg.Images.Gate.Enter(ctx, r.upstream.caller(), cmd)
 	return err
 }
 
@@ -277,6 +277,13 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 
 	content, _, err := r.upstream.registry.OpenBlob(ctx, r.remoteName(), b.Digest, offset)
 	return content, err
+}
+
+func (s blobSource) UpstreamOf(repository string) string {
+	if u, ok := s.m.Upstreams().Covering(fsm.Repo(repository)); ok {
+		return u.Name
+	}
+	return ""
 }
 
 func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {

@@ -32,7 +32,13 @@ func (m *Mirror) Handler() http.Handler {
 	mux.HandleFunc("POST "+PeerPrefix+"pulls", m.servePulls)
 	mux.HandleFunc("POST "+PeerPrefix+"space", m.serveSpace)
 	mux.HandleFunc("POST "+PeerPrefix+"blob", m.serveBlob)
+	mux.HandleFunc("POST "+PeerPrefix+"evicted", m.serveEvicted)
 	return mux
+}
+
+func (m *Mirror) serveEvicted(w http.ResponseWriter, _ *http.Request) {
+	m.evictor.hasGarbage.Store(true)
+	_ = json.NewEncoder(w).Encode(true)
 }
 
 func (m *Mirror) serveManifest(w http.ResponseWriter, r *http.Request) {

@@ -17,11 +17,13 @@ import (
 // prefetch starts to fetch the rest of the image that a blob belongs to. A client skips the layers that it already has,
 // but the next client may need them while the upstream is down.
 func (r *Repository) prefetch(blob digest.Digest) {
-	image, _ := r.m.cfg.State.NewestParent(r.name, blob)
-	if image == "" {
-		return
+	if image, _ := r.m.cfg.State.NewestParent(r.name, blob); image != "" {
+		r.prefetchImage(image)
 	}
+}
 
+// prefetchImage starts to fetch the missing layers and the attachments of a stored image.
+func (r *Repository) prefetchImage(image digest.Digest) {
 	r.m.tasks.start(r.key("prefetch", image), func(ctx context.Context) (any, error) {
 		release, err := acquire(ctx, r.m.prefetches)
 		if err != nil {
@@ -36,11 +38,11 @@ func (r *Repository) prefetch(blob digest.Digest) {
 	})
 }
 
-// complete fetches all layers of an image, and then the attachments of the image and of the newest index that lists it.
-func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
+// fetchBlobsOf fetches the configuration and all layers of an image, and returns its manifest.
+func (r *Repository) fetchBlobsOf(ctx context.Context, image digest.Digest) (parsedManifest, error) {
 	m, err := r.load(ctx, image)
 	if err != nil {
-		return err
+		return parsedManifest{}, err
 	}
 
 	var group errgroup.Group
@@ -51,7 +53,13 @@ func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
 			return err
 		})
 	}
-	if err := group.Wait(); err != nil {
+	return m, group.Wait()
+}
+
+// complete fetches all layers of an image, and then the attachments of the image and of the newest index that lists it.
+func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
+	m, err := r.fetchBlobsOf(ctx, image)
+	if err != nil {
 		return err
 	}
 

@@ -214,8 +214,8 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 				t.Errorf("%s answers a HEAD with %v", x.Name, resp.Header)
 			}
 		}
-		if n := s.hub.Count("GET", next.Digest.String()); n != 0 {
-			t.Errorf("a HEAD made %d GETs", n)
+		if n := s.hub.Count("GET", "/manifests/"+next.Digest.String()); n != 1 {
+			t.Errorf("the new manifest was downloaded %d times", n)
 		}
 		// containerd asks for the tag by HEAD, and then for the digest.
 		s.Must(s.Nodes[1].PullDigests(next))

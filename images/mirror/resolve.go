@@ -36,6 +36,8 @@ type resolution struct {
 	Stored   bool          `json:"stored,omitempty"`
 	NotFound bool          `json:"notFound,omitempty"`
 	Failure  *remote.Error `json:"failure,omitempty"`
+	// Denied is set in addition to Failure if a rule withholds the image. It is the message for the client.
+	Denied string `json:"denied,omitempty"`
 	// TTL is how much longer the resolution may be cached.
 	TTL time.Duration `json:"valid"`
 }
@@ -43,6 +45,9 @@ type resolution struct {
 func (r resolution) err() error {
 	if r.NotFound {
 		return remote.ErrNotFound
+	}
+	if r.Denied != "" {
+		return forbid("%s", r.Denied)
 	}
 	if r.Failure != nil {
 		return r.Failure
@@ -54,8 +59,17 @@ func (r resolution) err() error {
 func (r *Repository) newResolution(m remote.Manifest, err error) resolution {
 	result := resolution{Manifest: m, TTL: r.upstream.ttlFor(err)}
 	failure, fromUpstream := errors.AsType[*remote.Error](err)
+	refusal, isRefused := errors.AsType[*images.RequestError](err)
 
 	switch {
+	case isRefused:
+		result.Denied = refusal.Message
+		result.Failure = r.failure(refusal.Message)
+	case errors.Is(err, fsm.ErrTagImmutable):
+		return r.newResolution(m, forbid("the tag has moved at the upstream, but a policy makes it immutable"))
+	case errors.Is(err, fsm.ErrQuota):
+		return r.newResolution(m, forbid("%s has reached its quota, and no cached layers can be evicted; "+
+			"delete images or raise the quota", r.name))
 	case fromUpstream:
 		result.Failure = failure
 	case errors.Is(err, remote.ErrNotFound):
@@ -97,10 +111,14 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 		return r.newResolution(remote.Manifest{}, err)
 	}
 
-	switch {
-	case request.Tag != "":
+	if request.Tag != "" {
 		return r.resolveTag(ctx, request.Tag, request.Fetch)
-	case request.Fetch:
+	}
+
+	if err := r.checkPurgedPart(request.Digest); err != nil {
+		return r.newResolution(remote.Manifest{}, err)
+	}
+	if request.Fetch {
 		return r.resolveDigest(ctx, request.Digest)
 	}
 	return r.checkUpstream(ctx, request.ref(), "")
@@ -114,36 +132,60 @@ func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) re
 		return latest
 	}
 
-	delay, err := r.m.Updates.hold(ctx, r, tag, current, latest.Digest)
+	move := tagMove{tag: tag, from: current}
+	allowed, err := r.judge(ctx, move, latest.Digest, false)
 	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)
 	}
 
-	unchanged := resolution{Manifest: remote.Manifest{Digest: current}, Stored: true, TTL: latest.TTL}
-	if delay > 0 {
-		unchanged.TTL = min(latest.TTL, delay)
-		return unchanged
-	}
-	if latest.Digest == current {
-		return unchanged
-	}
+	result := resolution{Manifest: remote.Manifest{Digest: allowed.image}, Stored: true, TTL: latest.TTL}
+	switch {
+	case allowed.delay > 0:
+		result.TTL = min(latest.TTL, allowed.delay)
+		err = r.keepDuringDelay(ctx, move, allowed)
 
-	// If updates are delayed, even a HEAD request must store a new tag. Otherwise the tag would still look new after
-	// its next move at the upstream, and that move wouldn't be delayed.
-	move := tagMove{tag: tag, from: current}
-	mustStore := fetch || (r.upstream.Delay > 0 && move.addsTag())
+	case latest.Digest == current:
 
-	if _, err := r.m.cfg.State.StatManifest(r.name, latest.Digest); err != nil && !mustStore {
-		// If the client needs the image, it will fetch the manifest by digest next. The tag moves then.
+	case current != "" && r.m.cfg.State.IsComplete(r.name, current):
+		err = tagUpdate{Repository: r, move: move, image: latest.Digest}.advance(ctx)
+
+	case fetch || r.mustStore(move, latest.Digest):
+		err = r.cacheManifest(ctx, latest.Digest, move)
+
+	default:
+		// If the client needs the image, it will fetch the manifest by digest next. The tag is added then.
 		r.upstream.responses.addMove(r.key("tags of", latest.Digest), move)
 		return latest
 	}
 
-	if err := r.cacheManifest(ctx, latest.Digest, move); err != nil {
+	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)
 	}
-	latest.Stored = true
-	return latest
+	return result
+}
+
+// mustStore reports whether even a HEAD request has to store a tag. Only a new tag can wait, and only if no rule has to
+// know its first image.
+func (r *Repository) mustStore(move tagMove, image digest.Digest) bool {
+	return !move.addsTag() || r.upstream.Delay > 0 || r.isImmutable(move.tag) || r.hasManifest(image)
+}
+
+// keepDuringDelay gives a deleted tag its last image back, for as long as the upstream's new image has to wait.
+func (r *Repository) keepDuringDelay(ctx context.Context, move tagMove, allowed verdict) error {
+	if !move.addsTag() {
+		return nil
+	}
+
+	if allowed.image != "" && r.checkPurgedPart(allowed.image) == nil {
+		err := r.cacheManifest(ctx, allowed.image, move)
+		if !errors.Is(err, remote.ErrNotFound) {
+			return err
+		}
+	}
+
+	until := time.Now().Add(allowed.delay).UTC().Format(time.RFC3339)
+	return forbid("%s:%s has moved at the upstream, and its old image is gone; the new image is delayed until %s, "+
+		"unless an administrator runs `pier upstream accept`", r.name, move.tag, until)
 }
 
 // tagCheck is the upstream's cached response for a tag or a digest.
@@ -199,15 +241,16 @@ func (r *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolut
 	return result
 }
 
-// cacheWithRecentTags stores a manifest, and moves the tags that recent HEAD requests have resolved to its digest.
+// cacheWithRecentTags stores a manifest, and adds the tags that recent HEAD requests have resolved to its digest.
 func (r *Repository) cacheWithRecentTags(ctx context.Context, d digest.Digest) error {
-	moves, _, _ := cached[[]tagMove](r.upstream.responses, r.key("tags of", d))
-	for _, move := range moves {
-		if err := r.cacheManifest(ctx, d, move); err != nil && !errors.Is(err, fsm.ErrTagImmutable) {
-			return err
+	if moves, _, isRecent := cached[[]tagMove](r.upstream.responses, r.key("tags of", d)); isRecent {
+		for _, move := range moves {
+			if err := r.cacheManifest(ctx, d, move); err != nil {
+				return err
+			}
 		}
 	}
 
-	// Store the manifest without a tag, in case no tag could be moved.
+	// Store the manifest without a tag, in case no tag could be added.
 	return r.cacheManifest(ctx, d, tagMove{})
 }

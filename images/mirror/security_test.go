@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -43,14 +44,53 @@ func TestPrivateLayerStaysPrivate(t *testing.T) {
 	})
 }
 
-func TestLayerThatIsHereIsNotDownloaded(t *testing.T) {
+func TestLayerIsDownloadedOnceFromEachUpstream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := harness.NewImage("app", "1", 1<<20)
 		s.Must(s.Nodes[0].Push(img))
-		s.Must(s.Nodes[1].Pull(s.put(img)))
-		if n := s.hub.Count("GET", "/blobs/"); n > 0 {
-			t.Errorf("%d downloads", n)
+
+		for i, repo := range []string{"app", "other", "third"} {
+			img.Repo = repo
+			s.Must(s.Nodes[i].Pull(s.put(img)))
+		}
+
+		if n := s.hub.Count("GET", largest(img).String()); n != 1 {
+			t.Errorf("got %d downloads, want 1", n)
+		}
+	})
+}
+
+// The operator of an upstream knows the digest and the size of a private layer, and confirms a HEAD request for it.
+func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = 0 })
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "GET", "/blobs/"))
+
+		small := harness.NewImage("secret/small", "1", 1000)
+		large := harness.NewImage("secret/large", "1", 1<<20)
+		deleted := harness.NewImage("secret/deleted", "1", 1<<20)
+		for _, private := range []harness.Image{small, large, deleted} {
+			s.Must(s.Nodes[0].Push(private))
+			s.Whole(private)
+		}
+
+		// This removes the image from the state, but leaves its files for the next garbage collection.
+		_, err := s.Leader().Images().Repositories.Purge(t.Context(), admin(), "secret/deleted", deleted.Digest)
+		s.Must(err)
+
+		for _, private := range []harness.Image{small, large, deleted} {
+			layer := largest(private)
+			path := blobPath(s.put(private), layer)
+
+			for _, x := range s.Nodes {
+				for _, ranges := range []string{"bytes=0-99", ""} {
+					_, body, _ := x.Do(http.MethodGet, path, nil, "Range", ranges)
+					if bytes.Contains(body, private.Blobs[layer][:100]) {
+						t.Errorf("%s has served a layer of %s with the range %q", x.Name, private.Repo, ranges)
+					}
+				}
+			}
 		}
 	})
 }
@@ -181,7 +221,12 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
 				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},
 			} {
-				if _, err := s.Nodes[0].Images().Log.Propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotMirrored) {
+				propose := s.Nodes[0].Images().Gate.Enter
+				if _, removes := cmd.(fsm.EvictBlobs); removes {
+					propose = s.Nodes[0].Images().Log.Propose
+				}
+
+				if _, err := propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotMirrored) {
 					t.Errorf("%T of %s in %s: %v", cmd, name, repo, err)
 				}
 			}

@@ -116,8 +116,12 @@ func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) erro
 	}
 
 	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
-	_, err = log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation})
-	return err
+	if _, err := log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation}); err != nil {
+		return err
+	}
+
+	m.quotas.separate(ctx) // If this fails, the leader tries again later.
+	return nil
 }
 
 // Check returns a *model.SettingError if an upstream is invalid, conflicts with the others in the local state, or would
@@ -237,6 +241,15 @@ func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
 
 	if why := record.whyIncomplete(pendingUpdates); len(u.Ahead) > 0 && why != "" {
 		return model.InvalidSetting("", "%s was not removed: %s; `pier upstream rm --force` removes it anyway", u.Name, why)
+	}
+
+	excluded, err := m.Excluded(u, 1)
+	if err != nil {
+		return err
+	}
+	if len(excluded) > 0 {
+		return model.InvalidSetting("", "%s was not removed, because repositories that its allow list excludes, such as "+
+			"%s, could then be pulled again; delete them first, or run `pier upstream rm --force`", u.Name, excluded[0])
 	}
 
 	return m.checkTransition(u, m.Upstreams().without(u.Name),

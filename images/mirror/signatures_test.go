@@ -74,11 +74,48 @@ func TestFallbackNeedsSignatures(t *testing.T) {
 		next := s.publish("app", "1", 100)
 		s.putArtifact("app", key.Sign(next.Digest))
 		time.Sleep(2 * time.Minute)
-		s.wantStatus(200, next, "1") // without its layers
 
-		s.hub.Fail(upstream.Status(500))
-		time.Sleep(2 * time.Minute)
-		s.wantStatus(503, unsigned, "1")
+		s.hub.Fail(upstream.Only(upstream.Status(500), largest(next).String()))
+		s.wantStatus(403, unsigned, "1")
 		s.wantStatus(200, next, next.Digest.String())
+	})
+}
+
+func TestSignedTagKeepsItsImageUntilTheNewOneIsSigned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		key := s.demandSignatures()
+		s.setPolicy(client.Policy{Pattern: "hub/**", SignedTags: []string{"v*"}})
+
+		old := s.publish("app", "v1", 100)
+		s.wantStatus(403, old, "v1")
+		s.putArtifact("app", key.Sign(old.Digest))
+		expire()
+		s.Must(s.Nodes[0].Pull(old))
+
+		next := s.publish("app", "v1", 100)
+		expire()
+		s.wantStale(old, "not signed by vendor")
+
+		s.putArtifact("app", key.SignWithTag(next.Digest))
+		expire()
+		s.Must(s.Nodes[1].Pull(next))
+	})
+}
+
+func TestFallbackWhenOnlyTheSignatureIsRateLimited(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+		old := s.publish("app", "1", 100)
+		s.putArtifact("app", key.SignWithTag(old.Digest))
+		s.Must(s.Nodes[0].Pull(old))
+
+		signature := key.SignWithTag(s.publish("app", "1", 100).Digest)
+		s.putArtifact("app", signature)
+		expire()
+
+		s.hub.Fail(upstream.Only(upstream.Status(429), signature.Tag))
+		s.wantStale(old, "429")
 	})
 }

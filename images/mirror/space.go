@@ -16,7 +16,17 @@ import (
 // is already low. This threshold is reached before the node starts to refuse pushes, which gives eviction time to free
 // space.
 func spareBytes(usage disk.Usage) int64 {
-	return usage.Free - usage.Reserve - max(usage.Reserve/4, blobsync.UploadMargin(usage))
+	return usage.Free - usage.Reserve - headroom(usage)
+}
+
+func headroom(usage disk.Usage) int64 {
+	return max(usage.Reserve/4, blobsync.UploadMargin(usage))
+}
+
+// leavesSpaceForPushes reports whether a disk still accepts pushes after size more bytes of mirrored content. Not all
+// mirrored content can be evicted, so it must never take the last free bytes.
+func leavesSpaceForPushes(usage disk.Usage, size int64) bool {
+	return usage.Fits(size) && usage.Fits(size+blobsync.UploadMargin(usage))
 }
 
 // spaceReport is what a node tells other nodes about its disk.

@@ -22,6 +22,7 @@ type tasks struct {
 }
 
 type task struct {
+	began time.Time
 	done  chan struct{} // closed once value and err are set
 	value any
 	err   error
@@ -54,7 +55,7 @@ func (ts *tasks) start(key string, do func(context.Context) (any, error)) *task 
 		return existing
 	}
 
-	t := &task{done: make(chan struct{})}
+	t := &task{began: time.Now(), done: make(chan struct{})}
 	ctx := ts.ctx
 	if ctx == nil || len(ts.running) >= maxTasks {
 		t.err = &model.UnavailableError{Reason: "this node can't query upstreams now; try again, or use another node"}
@@ -81,6 +82,18 @@ func (t *task) wait(ctx context.Context) error {
 		return t.err
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// endsWithin waits until the task has ended or has run for the given time, and reports whether it has ended.
+func (t *task) endsWithin(ctx context.Context, limit time.Duration) bool {
+	_ = t.failureWithin(ctx, limit-time.Since(t.began))
+
+	select {
+	case <-t.done:
+		return true
+	default:
+		return false
 	}
 }
 

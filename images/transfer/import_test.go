@@ -185,7 +185,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
 			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
 		}))
-		_, err := x.Images().Log.Propose(t.Context(), images.Internal("test"), fsm.CopyManifest{
+		_, err := x.Images().Gate.Enter(t.Context(), images.Internal("test"), fsm.CopyManifest{
 			Upstream: "hub", Put: fsm.PutManifest{
 				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []fsm.Tag{"1"},
 			},

@@ -1,0 +1,230 @@
+package images
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// Mirrors knows which repositories belong to an upstream. Package mirror implements it.
+type Mirrors interface {
+	// CheckPush returns an error if the name belongs to an upstream, so that no other content may be stored under it.
+	CheckPush(ctx context.Context, name fsm.Repo) error
+	// CheckPull returns an error if the repository is mirrored, but the allow list of its upstream now excludes it.
+	CheckPull(name fsm.Repo) error
+	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream.
+	CheckRename(name fsm.Repo) error
+	// CheckPurged returns an error if the manifest was purged from the mirrored repository.
+	CheckPurged(name fsm.Repo, d digest.Digest) error
+	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
+	// upstream.
+	Purge(ctx context.Context, caller Caller, name fsm.Repo, d digest.Digest, remove func() error) (bool, error)
+	// Stranded returns a few images of the repository that lack layers, and have no upstream to fetch them from.
+	Stranded(name fsm.Repo) ([]string, error)
+}
+
+// Gate applies the rules about content. Whatever the path, content enters a repository through Enter, and leaves it
+// through Leave. A Gate is safe for concurrent use.
+type Gate struct {
+	*shared
+	signatures *Signatures
+	upstreams  atomic.Pointer[Mirrors]
+	storing    atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
+}
+
+// UseMirrors completes the Gate, and must be called before its first use. It is separate from New because the
+// implementation of Mirrors itself depends on Images.
+func (g *Gate) UseMirrors(m Mirrors) { g.upstreams.Store(&m) }
+
+func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
+
+// addsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
+func addsContent(cmd fsm.Command) bool {
+	switch cmd.(type) {
+	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.CopyBlob, fsm.CopyManifest,
+		fsm.RestoreManifest, fsm.RestoreRepository, fsm.RenameRepository:
+		return true
+	}
+	return false
+}
+
+// Enter proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose refuses such
+// commands, so no caller can skip a rule.
+//
+// Enter itself checks read-only mirrored repositories, signed tags, purged images and free space. The state machine
+// checks immutable tags and quotas. It also rejects the command if permissions or upstreams have changed in the
+// meantime, and Enter then repeats its checks.
+//
+// Enter returns an *UnsignedError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the errors of
+// Mirrors, GuardedLog and the command.
+func (g *Gate) Enter(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+	size := manifestSize(cmd)
+	inFlight := g.storing.Add(size)
+	defer g.storing.Add(-size)
+
+	return g.log.proposeChecked(ctx, caller, cmd, func() error {
+		if err := g.checkRules(ctx, caller, cmd); err != nil {
+			return err
+		}
+		return g.checkSpace(ctx, cmd, manifestWrites*inFlight)
+	})
+}
+
+func manifestSize(cmd fsm.Command) int64 {
+	switch c := cmd.(type) {
+	case fsm.PutManifest:
+		return int64(len(c.Body))
+	case fsm.CopyManifest:
+		return int64(len(c.Put.Body))
+	case fsm.RestoreManifest:
+		return int64(len(c.Body))
+	}
+	return 0
+}
+
+// checkSpace keeps the growing state from using up the disk space that deletions need.
+func (g *Gate) checkSpace(ctx context.Context, cmd fsm.Command, bytes int64) error {
+	switch cmd.(type) {
+	case fsm.RenameRepository, fsm.RestoreRepository:
+		return nil // These commands change only a name.
+	case fsm.CopyBlob, fsm.CopyManifest:
+		return g.sync.EnsureClusterSpace(ctx, bytes)
+	}
+	return g.sync.EnsureSpace(ctx, bytes)
+}
+
+func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) error {
+	switch c := cmd.(type) {
+	case fsm.LinkBlob:
+		return g.mirrors().CheckPush(ctx, c.Repo)
+
+	case fsm.MountBlob:
+		return g.mirrors().CheckPush(ctx, c.Repo)
+
+	case fsm.PutManifest:
+		if err := g.mirrors().CheckPush(ctx, c.Repo); err != nil {
+			return err
+		}
+		return g.signatures.CheckTags(ctx, caller, c.Repo, c.Digest, c.Tags)
+
+	case fsm.CopyBlob:
+		return g.mirrors().CheckPull(c.Link.Repo)
+
+	case fsm.CopyManifest:
+		if err := g.mirrors().CheckPurged(c.Put.Repo, c.Put.Digest); err != nil {
+			return err
+		}
+		return g.signatures.CheckTags(ctx, caller, c.Put.Repo, c.Put.Digest, c.Put.Tags)
+
+	case fsm.RestoreManifest:
+		return g.checkRestoredImage(ctx, caller, c)
+
+	case fsm.RestoreRepository:
+		return g.checkRestoredRepository(ctx, c)
+
+	case fsm.RenameRepository:
+		return g.checkRename(ctx, caller, c)
+	}
+
+	return fmt.Errorf("the command %T adds no content", cmd)
+}
+
+func (g *Gate) checkRestoredImage(ctx context.Context, caller Caller, cmd fsm.RestoreManifest) error {
+	// A deletion may be undone in a mirrored repository, but only the upstream decides where a tag points.
+	if readOnly := g.mirrors().CheckPush(ctx, cmd.Repo); readOnly != nil {
+		for _, tag := range cmd.Tags {
+			previous, err := g.state.DeletedImage(cmd.Repo, tag)
+			if err != nil {
+				return err
+			}
+			if cmd.Replace || previous != cmd.Digest {
+				return readOnly
+			}
+		}
+	}
+
+	return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
+}
+
+func (g *Gate) checkRestoredRepository(ctx context.Context, cmd fsm.RestoreRepository) error {
+	if err := g.mirrors().CheckPush(ctx, cmd.As); err != nil {
+		return err
+	}
+
+	rule, isNew, err := g.signedTagsRule(cmd.Repo, cmd.As)
+	if err != nil || !isNew {
+		return err
+	}
+
+	return refuse(Forbidden, "the policy %s requires signed tags in %s, and signatures in the trash can't be verified; "+
+		"restore the repository under another name, then rename it with `pier repo mv`", rule.Pattern, cmd.As)
+}
+
+func (g *Gate) checkRename(ctx context.Context, caller Caller, cmd fsm.RenameRepository) error {
+	if err := g.mirrors().CheckPush(ctx, cmd.To); err != nil {
+		return err
+	}
+	if err := g.mirrors().CheckPull(cmd.Repo); err != nil {
+		return err
+	}
+	if err := g.mirrors().CheckRename(cmd.Repo); err != nil {
+		return err
+	}
+
+	rule, isNew, err := g.signedTagsRule(cmd.Repo, cmd.To)
+	if err != nil || !isNew {
+		return err
+	}
+	return g.signatures.checkAllTags(ctx, caller, cmd.Repo, cmd.To, rule)
+}
+
+// signedTagsRule returns the signature rule for a repository's new name. It reports whether that rule reserves tags for
+// signed images, and differs from the rule for the old name.
+func (g *Gate) signedTagsRule(oldName, newName fsm.Repo) (rule fsm.SignerRule, isNew bool, err error) {
+	old, err := g.state.SignerRule(oldName)
+	if err != nil {
+		return fsm.SignerRule{}, false, err
+	}
+
+	rule, err = g.state.SignerRule(newName)
+	if err != nil {
+		return fsm.SignerRule{}, false, err
+	}
+
+	isSame := slices.Equal(old.Signers, rule.Signers) && slices.Equal(old.SignedTags, rule.SignedTags)
+	return rule, len(rule.Signers) > 0 && len(rule.SignedTags) > 0 && !isSame, nil
+}
+
+// Content describes what a caller is about to read from a repository.
+type Content struct {
+	Repo fsm.Repo
+	// Manifest is the image that is being pulled. It is empty for a blob, a listing or a description of an image, to which
+	// signature policies don't apply.
+	Manifest digest.Digest
+	// Tag is the tag by which the caller has requested the manifest, if any.
+	Tag fsm.Tag
+	// Upstream fetches missing signatures. If it is nil, only stored signatures count.
+	Upstream Upstream
+}
+
+// Leave decides whether content may be sent to a caller that has the pull permission. It returns a warning if an image
+// lacks a required signature, and may be sent only because the caller may push.
+//
+// Leave returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
+// can't be read now, ErrBehind, and the errors of Mirrors.CheckPull.
+func (g *Gate) Leave(ctx context.Context, caller Caller, content Content) (warning *UnsignedError, err error) {
+	if err := g.mirrors().CheckPull(content.Repo); err != nil {
+		return nil, err
+	}
+	if content.Manifest == "" {
+		return nil, nil
+	}
+
+	ref := Reference{Repo: content.Repo, Tag: content.Tag, Digest: content.Manifest}
+	return g.signatures.admit(ctx, caller, ref, content.Manifest, content.Upstream)
+}

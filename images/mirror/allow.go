@@ -1,0 +1,66 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+
+	"pier/fsm"
+	"pier/images"
+)
+
+// A narrower allow list doesn't turn the repositories that it excludes into ordinary ones. They would stay readable,
+// although the list may have been narrowed to hide them, and anyone who may push could replace their images. They stay
+// with their upstream instead, and are neither served nor changed until the list includes them again.
+
+// excludes reports whether a repository came from one of the upstreams, whose allow list no longer includes it.
+func (all Upstreams) excludes(repo fsm.RepoInfo) bool {
+	u, ok := all.Named(repo.Upstream)
+	return ok && !u.allows(repo.Name)
+}
+
+// CheckPull returns an *images.RequestError if a repository is mirrored, but its upstream's allow list excludes it.
+func (m *Mirror) CheckPull(name fsm.Repo) error {
+	// Every pull makes this check, so read the state only if the name can be affected.
+	all := m.Upstreams()
+	mayBeExcluded := slices.ContainsFunc(all, func(u Upstream) bool {
+		_, isBelow := below(u.As, string(name))
+		return isBelow && !u.allows(name)
+	})
+	if !mayBeExcluded {
+		return nil
+	}
+
+	info, err := m.cfg.State.RepoInfo(name)
+	switch {
+	case images.IsUnknown(err):
+		return nil
+	case err != nil:
+		return err
+	case all.excludes(info):
+		return forbid("%s was mirrored from %s, whose allow list now excludes it; an administrator can allow it again, "+
+			"or delete it with `pier repo rm`", name, info.Upstream)
+	}
+	return nil
+}
+
+// Excluded returns up to limit repositories that were mirrored from an upstream, but that its allow list excludes. It
+// fails only if this node's state can't be read.
+func (m *Mirror) Excluded(u Upstream, limit int) ([]fsm.Repo, error) {
+	if len(u.Allow) == 0 {
+		return nil, nil
+	}
+
+	var names []fsm.Repo
+	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
+		if (Upstreams{u}).excludes(info) && len(names) < limit {
+			names = append(names, info.Name)
+		}
+		return nil
+	})
+	return names, err
+}
+
+// forbid returns the error for content that a rule withholds, although the upstream may have it.
+func forbid(format string, args ...any) error {
+	return &images.RequestError{Reason: images.Forbidden, Message: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,203 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/images/inspect"
+	"pier/internal/model"
+)
+
+// maxPurgedParts limits how many platforms and layers of a purged image are recorded, so that they fit in a document.
+const maxPurgedParts = 1500
+
+// PurgedImage is an image that was purged from a mirrored repository. Pier doesn't fetch it again until an
+// administrator unblocks it. A PurgedImage is stored in the replicated state as JSON.
+type PurgedImage struct {
+	Upstream string        `json:"upstream"`
+	Repo     fsm.Repo      `json:"repo"`
+	Digest   digest.Digest `json:"digest"`
+	// Parts lists the image's platforms and layers. They are fetched again only for another image that shares them.
+	Parts []digest.Digest `json:"parts,omitempty"`
+	By    string          `json:"by,omitempty"`
+	Time  time.Time       `json:"time"`
+}
+
+func (p PurgedImage) refusal() error {
+	return forbid("the image %s@%s was purged, and isn't fetched from the upstream again; "+
+		"an administrator can allow it with `pier upstream unblock`", p.Repo, p.Digest)
+}
+
+// purgeDocument returns the name of the document for a purged image. It starts with a hash of the repository's name,
+// which itself can be too long. With a partial or empty digest, the result is a prefix of such names.
+func purgeDocument(repo fsm.Repo, d digest.Digest) string {
+	return digest.FromString(string(repo)).Encoded() + string(d)
+}
+
+func (m *Mirror) purgedImages(namePrefix string) ([]PurgedImage, error) {
+	documents, err := m.cfg.State.DocumentsWithPrefix(fsm.KindPurged, namePrefix)
+	if err != nil {
+		return nil, err
+	}
+
+	purged := make([]PurgedImage, len(documents))
+	for i, document := range documents {
+		if err := json.Unmarshal(document.Body, &purged[i]); err != nil {
+			return nil, err
+		}
+	}
+	return purged, nil
+}
+
+// Purged returns the images that were purged from an upstream's repositories, newest first. It fails only if this
+// node's state can't be read.
+func (m *Mirror) Purged(upstream string) ([]PurgedImage, error) {
+	all, err := m.purgedImages("")
+	if err != nil {
+		return nil, err
+	}
+
+	// A block belongs to the repository's name, so it also applies to an upstream that has taken over the name.
+	purged := slices.DeleteFunc(all, func(p PurgedImage) bool {
+		current, isCovered := m.Upstreams().Covering(p.Repo)
+		isTakenOver := isCovered && current.Name == upstream
+		return p.Upstream != upstream && !isTakenOver
+	})
+	slices.SortFunc(purged, func(a, b PurgedImage) int { return b.Time.Compare(a.Time) })
+	return purged, nil
+}
+
+// CheckPurged returns an *images.RequestError if a manifest was purged from a mirrored repository.
+func (m *Mirror) CheckPurged(name fsm.Repo, d digest.Digest) error {
+	purged, err := m.purgedImages(purgeDocument(name, d))
+	if err != nil || len(purged) == 0 {
+		return err
+	}
+	return purged[0].refusal()
+}
+
+// checkPurgedPart is like CheckPurged, but also refuses a platform or a layer of a purged image, unless another image
+// in the repository uses it.
+func (r *Repository) checkPurgedPart(d digest.Digest) error {
+	purged, err := r.m.purgedImages(purgeDocument(r.name, ""))
+	if err != nil || len(purged) == 0 {
+		return err
+	}
+
+	parent, err := r.m.cfg.State.NewestParent(r.name, d)
+	if err != nil {
+		return err
+	}
+	isShared := parent != "" || r.hasManifest(d)
+
+	for _, image := range purged {
+		isOwnPart := !isShared && slices.Contains(image.Parts, d)
+		if image.Digest == d || isOwnPart {
+			return image.refusal()
+		}
+	}
+	return nil
+}
+
+// Purge calls remove to purge an image, and reports whether the repository has an upstream. If it has, Purge first
+// blocks the image, so that a concurrent pull can't bring it back. Purge returns the errors of remove and of
+// images.GuardedLog.
+func (m *Mirror) Purge(
+	ctx context.Context, caller images.Caller, name fsm.Repo, d digest.Digest, remove func() error,
+) (blocked bool, err error) {
+	log := m.cfg.Images.Log
+	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
+		return false, err
+	}
+
+	info, _ := m.cfg.State.RepoInfo(name) // If the repository doesn't exist, remove says so.
+	if _, isMirrored := m.Upstreams().Named(info.Upstream); !isMirrored {
+		return false, remove()
+	}
+
+	body, err := json.Marshal(PurgedImage{
+		Upstream: info.Upstream,
+		Repo:     name,
+		Digest:   d,
+		Parts:    m.partsOf(name, d),
+		By:       caller.Name,
+		Time:     time.Now().UTC(),
+	})
+	if err != nil {
+		return false, err
+	}
+
+	document := fsm.Document{Kind: fsm.KindPurged, Name: purgeDocument(name, d), Body: body}
+	_, err = log.Propose(ctx, caller, fsm.PutDocument{Document: document})
+	if errors.Is(err, fsm.ErrDocumentExists) {
+		return true, remove()
+	}
+	if err != nil {
+		return false, err
+	}
+
+	// Keep the block unless the purge was clearly refused, because a purge that has timed out may still be applied.
+	err = remove()
+	if err == nil || errors.Is(err, model.ErrUnavailable) {
+		return true, err
+	}
+
+	_, undoErr := log.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindPurged, Name: document.Name})
+	return false, errors.Join(err, undoErr)
+}
+
+// partsOf lists the manifests and blobs below an image, as far as its stored manifests name them.
+func (m *Mirror) partsOf(name fsm.Repo, image digest.Digest) []digest.Digest {
+	found := []digest.Digest{image}
+
+	for i := 0; i < len(found); i++ {
+		body, err := m.cfg.State.ManifestBody(name, found[i])
+		if err != nil {
+			body, _ = m.cfg.State.DeletedBody(name, found[i])
+		}
+
+		manifest := inspect.DecodeManifest(body)
+		parts := append(manifest.Layers, manifest.Config)
+		for _, entry := range manifest.Manifests {
+			parts = append(parts, entry.Descriptor)
+		}
+
+		for _, part := range parts {
+			if len(found) <= maxPurgedParts && part.Digest.Validate() == nil && !slices.Contains(found, part.Digest) {
+				found = append(found, part.Digest)
+			}
+		}
+	}
+
+	return found[1:]
+}
+
+// Unblock lets Pier fetch a purged image from its upstream again, and returns the image. The digest may be shortened.
+// Unblock returns ErrNotPurged unless exactly one purged image matches, and the errors of images.GuardedLog.
+func (m *Mirror) Unblock(
+	ctx context.Context, caller images.Caller, name fsm.Repo, shortDigest string,
+) (PurgedImage, error) {
+	purged, err := m.purgedImages(purgeDocument(name, ""))
+	if err != nil {
+		return PurgedImage{}, err
+	}
+
+	matches := slices.DeleteFunc(purged, func(p PurgedImage) bool {
+		return !strings.HasPrefix(p.Digest.String(), shortDigest) && !strings.HasPrefix(p.Digest.Encoded(), shortDigest)
+	})
+	if len(matches) != 1 || shortDigest == "" {
+		return PurgedImage{}, ErrNotPurged
+	}
+
+	unblock := fsm.DeleteDocument{Kind: fsm.KindPurged, Name: purgeDocument(name, matches[0].Digest)}
+	_, err = m.cfg.Images.Log.Propose(ctx, caller, unblock)
+	return matches[0], err
+}

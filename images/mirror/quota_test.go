@@ -1,0 +1,90 @@
+package mirror_test
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
+)
+
+func TestFullQuotaEvictsCachedImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		s.setPolicy(client.Policy{Pattern: "**", Quota: 500_000})
+		cached := s.cacheImages(8, 100_000)
+		if s.has(cached[0]) || !s.has(cached[7]) {
+			t.Error("the oldest image didn't make way for the newest")
+		}
+
+		s.Must(s.Nodes[1].Push(harness.NewImage("team/app", "1", 400_000)))
+		time.Sleep(30 * time.Second)
+
+		for _, img := range cached {
+			if slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool { return x.Holds(largest(img)) }) {
+				t.Errorf("%s is still on a disk, although a push has taken its space", img.Repo)
+			}
+		}
+	})
+}
+
+func TestContentThatCannotBeEvictedStopsNoPush(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		node := s.Nodes[0]
+		junk := s.publish("junk", "1", 450_000)
+		s.Must(node.Pull(junk))
+		s.hub.Delete("junk", junk.Digest.String())
+		s.setPolicy(client.Policy{Pattern: "**", Quota: 500_000})
+
+		wantQuotaError := func(action string, err error) {
+			t.Helper()
+			if err == nil || !strings.Contains(err.Error(), "quota") {
+				t.Errorf("%s: got %v, want an error about the quota", action, err)
+			}
+		}
+
+		s.Must(node.Push(harness.NewImage("team/app", "1", 400_000)))
+		wantQuotaError("a push above the quota", node.Push(harness.NewImage("team/app", "2", 200_000)))
+		wantQuotaError("a pull of a new image", node.Pull(s.publish("junk", "2", 1000)))
+		if full := node.Mirror().FullQuotas(time.Minute); !slices.Equal(full, []string{"**"}) {
+			t.Errorf("the full quotas are %q", full)
+		}
+
+		// Content counts as soon as it stops being mirrored.
+		_, err := node.Images().Repositories.Rename(t.Context(), admin(), "hub/junk", "team/junk")
+		wantQuotaError("a rename", err)
+
+		s.Must(node.Mirror().Remove(t.Context(), admin(), hubName, false))
+		wantQuotaError("a push without the upstream", node.Push(harness.NewImage("team/app", "3", 1000)))
+	})
+}
+
+func TestRunningDownloadsCountAgainstTheQuota(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.setPolicy(client.Policy{Pattern: "hub/**", Quota: 700_000})
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, respond http.Handler) {
+			time.Sleep(2 * time.Second)
+			respond.ServeHTTP(w, r)
+		}, "GET", "/blobs/"))
+
+		var pulls sync.WaitGroup
+		for i := range 10 {
+			img := s.publish("junk", fmt.Sprint(i), 300_000)
+			pulls.Go(func() { _, _, _ = s.Nodes[0].Do(http.MethodGet, blobPath(img, largest(img)), nil) })
+		}
+		pulls.Wait()
+
+		if n := s.hub.Count("GET", "/blobs/"); n != 2 {
+			t.Errorf("got %d downloads, but the quota has space for 2", n)
+		}
+	})
+}

@@ -1,0 +1,159 @@
+package mirror_test
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/mirror"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/image"
+)
+
+func (s *site) purge(img harness.Image) {
+	s.T.Helper()
+	request := client.PurgeRequest{Repository: img.Repo, Digest: img.Digest.String()}
+	s.Must(client.Purge.Run(s.T.Context(), s.Leader().Control(), request))
+}
+
+func TestImmutableTagKeepsTheImageOfItsFirstHEAD(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.setPolicy(client.Policy{Pattern: "hub/**", Immutable: []string{"v*"}})
+
+		first := s.publish("app", "v1", 1000)
+		_, _, err := s.Nodes[0].Want(http.StatusOK, http.MethodHead, tagPath(first), nil)
+		s.Must(err)
+
+		s.publish("app", "v1", 1000)
+		expire()
+		s.wantStale(first, "immutable")
+	})
+}
+
+func TestDeletionDoesNotEndTheDelay(t *testing.T) {
+	deleteTag := func(s *site) {
+		s.Must(s.Leader().Images().Manifests.Delete(s.T.Context(), admin(), images.Reference{Repo: "hub/app", Tag: "1"}))
+	}
+
+	for name, remove := range map[string]func(*site){
+		"tag":        deleteTag,
+		"repository": func(s *site) { s.Must(s.Leader().Images().Repositories.Delete(s.T.Context(), admin(), "hub/app")) },
+		"collected while the update waits": func(s *site) {
+			s.get("/v2/hub/app/manifests/1", http.StatusOK, "")
+			deleteTag(s)
+			_, err := s.Leader().Images().Repositories.Collect(s.T.Context(), admin(), "", false)
+			s.Must(err)
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := start(t, 1, delayed)
+			good := s.publish("app", "1", 1000)
+			s.Must(s.Nodes[0].Pull(good))
+			hijacked := s.publish("app", "1", 1000)
+			expire()
+
+			remove(s)
+			s.Must(s.Nodes[0].Pull(good))
+
+			s.purge(good)
+			s.get(tagPath(good), http.StatusForbidden, "the new image is delayed until")
+
+			time.Sleep(delay)
+			s.Must(s.Nodes[0].Pull(hijacked))
+			if n := s.status().Waiting; n != 0 {
+				t.Errorf("%d updates are still pending", n)
+			}
+		})
+	}
+}
+
+func TestPurgedImageStaysAwayUntilItIsUnblocked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
+		s.pullPlatforms(index, platforms[0])
+		layer := largest(platforms[0])
+		s.purge(index)
+
+		s.wantStatus(http.StatusForbidden, index, "1")
+		for _, img := range append(platforms, index) {
+			s.wantStatus(http.StatusForbidden, index, img.Digest.String())
+		}
+		s.get(blobPath(index, layer), http.StatusForbidden, "was purged")
+
+		// Another image may share a layer with the purged one.
+		fixed := edit(harness.NewImage("app", "2", 1000), func(m *v1.Manifest) {
+			m.Layers = append(m.Layers, image.Describe(v1.MediaTypeImageLayer, platforms[0].Blobs[layer]))
+		})
+		fixed.Blobs[layer] = platforms[0].Blobs[layer]
+		s.Must(s.Nodes[1].Pull(s.put(fixed)))
+
+		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+		if last := s.sync(); last.Failed > 0 || s.has(index) {
+			t.Errorf("the sync run didn't skip the purged image: %+v", last)
+		}
+
+		unblock := client.BlockedImage{Repository: index.Repo, Digest: index.Digest.String()[:19]}
+		s.Must(client.UnblockImage.Run(t.Context(), s.Nodes[2].Control(), unblock))
+		s.pullPlatforms(index, platforms...)
+	})
+}
+
+func TestRefusedPurgeBlocksNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
+		s.pullPlatforms(index, platforms[0])
+
+		_, err := s.Leader().Images().Repositories.Purge(t.Context(), admin(), "hub/app", platforms[1].Digest)
+		if !errors.Is(err, fsm.ErrManifestUnknown) {
+			t.Fatalf("purging an image that isn't stored: %v", err)
+		}
+		s.pullPlatforms(index, platforms[1])
+	})
+}
+
+func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		node := s.Nodes[0]
+		private := s.publish("private", "1", 1000)
+		s.Must(node.Pull(private))
+
+		// An incomplete image must not keep an administrator from narrowing the list.
+		incomplete := s.publish("private", "2", 1000)
+		s.get(tagPath(incomplete), http.StatusOK, "")
+		s.set(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
+
+		for _, path := range []string{tagPath(private), blobPath(private, largest(private)), "/v2/hub/private/tags/list"} {
+			s.get(path, http.StatusForbidden, "allow list now excludes it")
+		}
+
+		mount := "/v2/mine/blobs/uploads/?from=hub/private&mount=" + largest(private).String()
+		_, _, err := node.Want(http.StatusAccepted, http.MethodPost, mount, nil)
+		s.Must(err)
+
+		_, renameErr := node.Images().Repositories.Rename(t.Context(), admin(), "hub/private", "mine")
+		for action, err := range map[string]error{
+			"push":                node.Push(harness.NewImage("hub/private", "1", 1000)),
+			"rename":              renameErr,
+			"remove the upstream": node.Mirror().Remove(t.Context(), admin(), hubName, false),
+		} {
+			if err == nil {
+				t.Errorf("it is possible to %s", action)
+			}
+		}
+
+		s.set(func(u *mirror.Upstream) { u.Allow = nil })
+		s.Must(node.Pull(private))
+		s.Must(node.Pull(incomplete))
+	})
+}
