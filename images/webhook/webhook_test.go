@@ -344,7 +344,7 @@ func flood(c *harness.Cluster, repo string) {
 		tags = append(tags, fsm.Tag(fmt.Sprint(i)))
 	}
 	for i := range fsm.MaxEvents / len(tags) {
-		_, err := c.Leader().Images().Log.Propose(c.T.Context(), images.Internal("test"), fsm.RestoreManifest{
+		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), images.Internal("test"), fsm.RestoreManifest{
 			Repo: fsm.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
 		})
 		c.Must(err)
