@@ -33,7 +33,7 @@ test: ## run the tests
 
 .PHONY: test-long
 test-long: ## run the tests with all their repetitions, as CI does
-	PIER_LONG_TESTS=1 go test ./...
+	LONG_TESTS=1 go test ./...
 
 .PHONY: race
 race: ## run the tests with the race detector
