@@ -383,3 +383,16 @@ func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool
 
 	return nil
 }
+
+// Upstreams returns the documents of all upstreams, and the version of the access rules to which they belong. Label a
+// cached result with that version, because AccessVersion may be ahead of it. Upstreams fails only if the state can't be
+// read.
+func (s *State) Upstreams() (documents []Document, version uint64, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		version = readNumber(tx, keyAccess)
+		documents, err = recordsOf[Document](tx, bucketDocuments, prefix(KindUpstream))
+		return err
+	})
+
+	return documents, version, err
+}

@@ -106,10 +106,10 @@ func (m *Mirror) settings() *settings {
 	if s := m.current.Load(); s != nil && s.version == version {
 		return s
 	}
-	return m.reloadSettings(version)
+	return m.reloadSettings()
 }
 
-func (m *Mirror) reloadSettings(version uint64) *settings {
+func (m *Mirror) reloadSettings() *settings {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -118,7 +118,7 @@ func (m *Mirror) reloadSettings(version uint64) *settings {
 		old = &settings{}
 	}
 
-	documents, err := m.cfg.State.Documents(fsm.KindUpstream)
+	documents, version, err := m.cfg.State.Upstreams()
 	if err != nil {
 		return old // The state is closed or has failed.
 	}

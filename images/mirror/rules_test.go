@@ -3,6 +3,8 @@ package mirror_test
 import (
 	"errors"
 	"net/http"
+	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -155,5 +157,29 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 		s.set(func(u *mirror.Upstream) { u.Allow = nil })
 		s.Must(node.Pull(private))
 		s.Must(node.Pull(incomplete))
+	})
+}
+
+// The state announces a change before its commit ends. A reader in between must not cache the old settings for good.
+func TestSettingsChangeWhileTheyAreRead(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		node := s.Nodes[0]
+
+		for range 20 {
+			before := node.State().AccessVersion()
+
+			var reader sync.WaitGroup
+			reader.Go(func() {
+				// The loop is bounded because it stops the fake clock.
+				for i := 0; i < 100_000 && node.State().AccessVersion() == before; i++ {
+					runtime.Gosched()
+				}
+				node.Mirror().Upstreams()
+			})
+
+			s.set(func(u *mirror.Upstream) { u.Fresh += time.Second })
+			reader.Wait()
+		}
 	})
 }
