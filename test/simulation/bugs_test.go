@@ -40,6 +40,13 @@ var bugs = []bug{
 		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},
 		{"images/mirror/evict.go", "onThisDisk: true", "onThisDisk: false"},
 	}},
+	{"immutable-tag-follows-its-upstream", []edit{
+		{"images/mirror/tag_rules.go", "return verdict{}, fsm.ErrTagImmutable", "return verdict{image: latest}, nil"},
+		{"images/mirror/update.go", "return layers.err", "return nil"},
+	}},
+	{"deletion-ends-the-delay", []edit{
+		{"images/mirror/delay.go", `isNewTag := last == "" && !isPending`, `isNewTag := move.from == ""; _ = isPending`},
+	}},
 	{"replacement-is-recognized-only-by-its-id", []edit{
 		{"cluster/replacement.go", "m.id == id || m.address == old.lastAddress", "m.id == id"},
 	}},

@@ -36,6 +36,7 @@ func (s *simulation) checkRound() {
 	}
 
 	s.requirePushes("in a healthy cluster")
+	pullWithheld(s)
 	s.checkCachedImages()
 	s.checkWebhook()
 	s.checkGuest(s.nodes...)

@@ -17,6 +17,7 @@
 //     and pushes and pulls must still work.
 //   - After every round, every image has all its replicas and can be pulled without its upstream, the webhook has
 //     announced every push in order, and all nodes enforce the same permissions and settings.
+//   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - After the run, the replicated states of all nodes are equal.
 //
 // # Running it

@@ -39,6 +39,15 @@ var operations = []operation{
 	{"evict", 1, evictAtLimit},
 	{"full-cache", 2, fillCacheBeforeOutage},
 
+	// mirror_rules_test.go
+	{"mirror-immutable", 1, moveImmutableTagAtUpstream},
+	{"mirror-delay", 1, moveDelayedTag},
+	{"mirror-purge", 1, purgeMirroredImage},
+	{"mirror-signatures", 1, mirrorUnsignedImage},
+	{"mirror-quota", 1, fillQuotaByPulls},
+	{"mirror-rate-limit", 1, moveTagUnderRateLimit},
+	{"pull-withheld", 3, pullWithheld},
+
 	// faults_test.go
 	{"crash", 3, crashNode},
 	{"power-cut", 1, cutPower},

@@ -8,19 +8,27 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/test/kit/cosign"
 	"pier/test/kit/upstream"
 )
 
 // evictionTime is long enough for every node to check its free space and the upstreams' limits.
 const evictionTime = 11 * time.Second
 
-// hub is the registry behind two upstreams. Pier caches it without a limit as hub/, and with a limit that no image fits
-// into as tiny/.
+// hub is the registry behind all upstreams. Pier caches it without a limit as hub/, and with a limit that no image fits
+// into as tiny/. The upstreams under ruled/ have policies.
 type hub struct {
 	upstream.Registry
 	cached        []image // Pier may evict these only if the whole cluster is out of space
 	irreplaceable []image // the hub has deleted these, so Pier must never evict them
+
+	withheld []withheldImage
+	key      cosign.Key // signs the hub's images
+	neighbor image      // a pushed image that shares a quota with mirrored ones
 }
+
+// publish puts an image into the hub, under the last component of its repository's name.
+func (h *hub) publish(img image) { h.Put(path.Base(img.Repo), img.Tag, img.Manifest, img.Blobs) }
 
 func (h *hub) promised() []image { return slices.Concat(h.cached, h.irreplaceable) }
 
@@ -35,11 +43,13 @@ func (s *simulation) addUpstreams() {
 	for _, request := range requests {
 		s.cluster.Must(call(s, s.nodes[0], client.AddUpstream, request))
 	}
+
+	s.addMirrorRules(url)
 }
 
 // cache publishes an image at the hub, pulls it through the cluster, and waits for its replicas, which a pull doesn't.
 func (s *simulation) cache(img image) error {
-	s.hub.Put(path.Base(img.Repo), img.Tag, img.Manifest, img.Blobs)
+	s.hub.publish(img)
 
 	via := s.anyNode()
 	err := via.registry.Pull(img)

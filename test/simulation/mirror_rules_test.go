@@ -1,0 +1,176 @@
+package simulation
+
+import (
+	"errors"
+	"net/http"
+	"path"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
+)
+
+// freshness is how long the upstreams of this file serve a tag before they ask the hub again.
+const freshness = time.Second
+
+// withheldImage is an image at the hub that a rule keeps from the guest for the rest of the run.
+type withheldImage struct {
+	image
+	reason string
+}
+
+// addMirrorRules adds upstreams for the hub at url, to which a policy or a delay applies.
+func (s *simulation) addMirrorRules(url string) {
+	via := s.nodes[0]
+
+	for _, settings := range []client.UpstreamSettings{
+		{"as": "ruled/plain"},
+		{"as": "ruled/signed"},
+		{"as": "ruled/delayed", "delay": "30d"},
+		{"as": "ruled/quota/mirror"},
+	} {
+		settings["url"] = url
+		settings["fresh"] = freshness.String()
+		request := client.UpstreamRequest{Name: path.Base(settings["as"]) + ".example", Settings: settings}
+		s.cluster.Must(call(s, via, client.AddUpstream, request))
+	}
+
+	s.hub.key = cosign.NewKey()
+	s.cluster.Must(call(s, via, client.AddSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}}))
+	s.cluster.Must(call(s, via, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "ruled/**"}))
+
+	for _, policy := range []client.Policy{
+		{Pattern: "ruled/plain/**", Immutable: []string{"v*"}},
+		{Pattern: "ruled/signed/**", Signers: []string{"vendor"}},
+		{Pattern: "ruled/quota/**", Quota: quota},
+	} {
+		s.cluster.Must(call(s, via, client.SetPolicy, policy))
+	}
+}
+
+// cacheWithoutFaults heals the cluster, and returns a new image that is cached on every node.
+func (s *simulation) cacheWithoutFaults(prefix, tag string) image {
+	s.heal()
+
+	img := newImage(s.newName(prefix+"/lib"), tag)
+	s.hub.publish(img)
+	s.requireGuestPulls(img, "an image can't be cached")
+	s.sleep(freshness)
+	return img
+}
+
+// requireGuestPulls checks that every node gives the guest the image for its tag.
+func (s *simulation) requireGuestPulls(img image, violation string) {
+	for _, x := range s.running() {
+		s.require(retryTimeout, violation, func() error {
+			if !s.servesToGuest(x, http.MethodHead, img) || !s.servesToGuest(x, http.MethodGet, img) {
+				return errors.New(x.Name + " doesn't serve the image for its tag")
+			}
+			return x.registry.As(s.guest.credentials).PullDigests(img)
+		})
+	}
+}
+
+func (s *simulation) servesToGuest(via *node, method string, img image) bool {
+	guest := via.registry.As(s.guest.credentials)
+	_, response, err := guest.Want(http.StatusOK, method, "/v2/"+img.Repo+"/manifests/"+img.Tag, nil)
+	return err == nil && response.Header.Get("Docker-Content-Digest") == img.Digest.String()
+}
+
+// withhold publishes an image that the guest must never get, and tries to pull it.
+func (s *simulation) withhold(img image, reason string) {
+	s.notef("the hub offers %s (%.15s), which %s", nameOf(img), img.Digest, reason)
+	s.hub.publish(img)
+	s.hub.withheld = append(s.hub.withheld, withheldImage{img, reason})
+
+	s.sleep(2 * freshness)
+	pullWithheld(s)
+}
+
+// pullWithheld asks a node for the withheld images. No fault may make it serve one.
+func pullWithheld(s *simulation) {
+	via := s.anyNode()
+	for _, withheld := range s.hub.withheld {
+		for _, method := range []string{http.MethodHead, http.MethodGet} {
+			if s.servesToGuest(via, method, withheld.image) {
+				s.failf("%s answers %s %s with an image that %s", via, method, nameOf(withheld.image), withheld.reason)
+			}
+		}
+	}
+}
+
+// moveImmutableTagAtUpstream moves a tag at the hub that is immutable in Pier.
+func moveImmutableTagAtUpstream(s *simulation) {
+	release := s.cacheWithoutFaults("ruled/plain", "v1")
+
+	s.withhold(newImage(release.Repo, release.Tag), "replaces an immutable tag")
+	s.requireGuestPulls(release, "an immutable mirrored tag has lost its image")
+}
+
+// moveDelayedTag moves a tag at an upstream with a delay. Deleting the tag in Pier must not end the delay.
+func moveDelayedTag(s *simulation) {
+	trusted := s.cacheWithoutFaults("ruled/delayed", "latest")
+	s.withhold(newImage(trusted.Repo, trusted.Tag), "is still delayed")
+
+	_ = call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: trusted.Repo})
+	s.sleep(2 * freshness)
+	pullWithheld(s)
+}
+
+// purgeMirroredImage purges an image that the hub still has.
+func purgeMirroredImage(s *simulation) {
+	img := s.cacheWithoutFaults("ruled/plain", "latest")
+
+	request := client.PurgeRequest{Repository: img.Repo, Digest: img.Digest.String()}
+	if call(s, s.anyNode(), client.Purge, request) == nil {
+		s.withhold(img, "was purged")
+	}
+}
+
+// mirrorUnsignedImage offers an unsigned and a signed image under a signature policy.
+func mirrorUnsignedImage(s *simulation) {
+	repo := s.newName("ruled/signed/lib")
+	s.withhold(newImage(repo, "debug"), "is not signed")
+
+	signed := newImage(repo, "release")
+	signature := s.hub.key.Sign(signed.Digest)
+	s.hub.publish(signed)
+	s.hub.Put(path.Base(repo), signature.Tag, signature.Body(), signature.Blobs)
+
+	s.heal()
+	s.requireGuestPulls(signed, "a signed mirrored image is refused")
+}
+
+// fillQuotaByPulls lets the guest pull more than a quota allows. A push under the same quota must still work.
+func fillQuotaByPulls(s *simulation) {
+	s.heal()
+	via := s.anyNode()
+
+	for range 3 {
+		junk := harness.NewImage(s.newName("ruled/quota/mirror/lib"), "latest", quota/2)
+		s.hub.publish(junk)
+		s.notef("pull %s via %s: %s", nameOf(junk), via, outcome(via.registry.As(s.guest.credentials).Pull(junk)))
+	}
+
+	// Pushing the same image every time keeps the pushes themselves within the quota.
+	if !exists(s.hub.neighbor) {
+		s.hub.neighbor = harness.NewImage("ruled/quota/app", "latest", quota/3)
+	}
+	s.require(retryTimeout, "pulls have stopped a push", func() error { return via.registry.Push(s.hub.neighbor) })
+}
+
+// moveTagUnderRateLimit moves a cached tag while the hub answers only HEAD requests, as Docker Hub does at its limit.
+func moveTagUnderRateLimit(s *simulation) {
+	old := s.cacheWithoutFaults("ruled/plain", "latest")
+	current := newImage(old.Repo, old.Tag)
+
+	s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), http.MethodGet, "/manifests/"))
+	s.hub.publish(current)
+	s.sleep(2 * freshness)
+	s.requireGuestPulls(old, "the last complete image isn't served under a rate limit")
+
+	s.hub.Fail(nil)
+	s.requireGuestPulls(current, "a tag doesn't follow its upstream after a rate limit")
+}
