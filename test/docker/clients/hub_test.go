@@ -10,6 +10,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,6 +31,9 @@ const hubAddress, behindHub = "10.99.0.1:5100", "127.0.0.1:5101"
 // hub is a real distribution behind a proxy that counts the downloads of blobs, and can hold one back.
 type hub struct {
 	stop func()
+	// While limited is set, the hub refuses GET requests for manifests, as Docker Hub does at its rate limit.
+	limited  atomic.Bool
+	refusals atomic.Int64
 
 	mu    sync.Mutex
 	blobs map[string]*blobTraffic // by digest
@@ -65,6 +69,12 @@ func startHub(t *testing.T) *hub {
 	h := &hub{blobs: map[string]*blobTraffic{}}
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: behindHub})
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if h.limited.Load() && r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/manifests/") {
+			h.refusals.Add(1)
+			http.Error(w, `{"errors":[{"code":"TOOMANYREQUESTS"}]}`, http.StatusTooManyRequests)
+			return
+		}
+
 		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
 			w = h.watch(w, r)
 		}

@@ -40,6 +40,7 @@ func TestMirror(t *testing.T) {
 	setUpClient(t)
 	t.Run("each form of a name", func(t *testing.T) { pullByEachName(t, hub) })
 	t.Run("nine pulls at once", func(t *testing.T) { pullAtOnce(t, hub) })
+	t.Run("a moved tag under a rate limit", func(t *testing.T) { pullUnderRateLimit(t, hub) })
 	t.Run("the fetching node dies", func(t *testing.T) { killFetcher(t, hub) })
 }
 
@@ -184,6 +185,39 @@ func pullAtOnce(t *testing.T, hub *hub) {
 		t.Error(err)
 	}
 	hub.wantOneDownload(t, image)
+}
+
+// pullUnderRateLimit moves a cached tag while the hub answers only HEAD requests for manifests. Docker and containerd
+// begin with HEAD and Podman with GET, and each of them is the first to ask for one of three images.
+func pullUnderRateLimit(t *testing.T, hub *hub) {
+	defer hub.limited.Store(false)
+
+	for i, first := range pullers() {
+		// Changing a setting also ends the backoff from the previous round.
+		hub.limited.Store(false)
+		must(t)(on("node1", "pier", "upstream", "set", "docker.io", "--fresh", fmt.Sprint(i+1, "ms")))
+
+		name := "docker.io/library/" + hub.push(t, "limited-"+first, 10<<10).name
+		if err := pullWith(first, "node1", name); err != nil {
+			t.Fatal(err)
+		}
+
+		hub.push(t, "limited-"+first, 10<<10)
+		hub.limited.Store(true)
+
+		// These stores don't have the image yet.
+		if err := pullWith(first, "node2", name); err != nil {
+			t.Error(err)
+		}
+		if err := pullWith(first, "node3", addressOf("node3")+"/"+name); err != nil {
+			t.Error(err)
+		}
+		if hub.refusals.Swap(0) == 0 {
+			t.Errorf("the pulls of %s never reached the rate limit", first)
+		}
+	}
+
+	must(t)(on("node1", "pier", "upstream", "set", "docker.io", "--fresh", "1m"))
 }
 
 func killFetcher(t *testing.T, hub *hub) {
