@@ -73,6 +73,21 @@ func (c *change) findDeletedRepo(name Repo) repoID {
 	return 0
 }
 
+// DeletedUpstream returns the upstream of the deleted repository that RestoreRepository would restore. It returns "" if
+// there is no such repository or if it wasn't mirrored, and fails only if the state can't be read.
+func (s *State) DeletedUpstream(name Repo) (string, error) {
+	return query(s, func(tx *bolt.Tx) (string, error) {
+		for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), maxPurging) {
+			rec, err := repoOf(tx, trailingRepo(k))
+			if err != nil || !rec.Purging {
+				return rec.Upstream, err
+			}
+		}
+
+		return "", nil
+	})
+}
+
 // DeletedBody returns the body of a deleted manifest, for use in RestoreManifest. It returns nil if the manifest isn't
 // in the trash or has been pushed again, and a *DamagedManifestError if the stored body no longer matches the digest.
 func (s *State) DeletedBody(name Repo, d digest.Digest) ([]byte, error) {

@@ -17,8 +17,12 @@ type Mirrors interface {
 	CheckPush(ctx context.Context, name fsm.Repo) error
 	// CheckPull returns an error if the repository is mirrored, but the allow list of its upstream now excludes it.
 	CheckPull(name fsm.Repo) error
-	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream.
-	CheckRename(name fsm.Repo) error
+	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream, or if a new name
+	// would let the caller evade the upstream's delay.
+	CheckRename(caller Caller, name fsm.Repo) error
+	// CheckRestoreElsewhere returns an error if restoring the deleted repository under a new name would let the caller
+	// evade the delay or the allow list of its upstream.
+	CheckRestoreElsewhere(caller Caller, name fsm.Repo) error
 	// CheckPurged returns an error if the manifest was purged from the mirrored repository.
 	CheckPurged(name fsm.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
@@ -125,7 +129,7 @@ func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) e
 		return g.checkRestoredImage(ctx, caller, c)
 
 	case fsm.RestoreRepository:
-		return g.checkRestoredRepository(ctx, c)
+		return g.checkRestoredRepository(ctx, caller, c)
 
 	case fsm.RenameRepository:
 		return g.checkRename(ctx, caller, c)
@@ -151,9 +155,15 @@ func (g *Gate) checkRestoredImage(ctx context.Context, caller Caller, cmd fsm.Re
 	return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
 }
 
-func (g *Gate) checkRestoredRepository(ctx context.Context, cmd fsm.RestoreRepository) error {
+func (g *Gate) checkRestoredRepository(ctx context.Context, caller Caller, cmd fsm.RestoreRepository) error {
 	if err := g.mirrors().CheckPush(ctx, cmd.As); err != nil {
 		return err
+	}
+
+	if cmd.As != cmd.Repo {
+		if err := g.mirrors().CheckRestoreElsewhere(caller, cmd.Repo); err != nil {
+			return err
+		}
 	}
 
 	rule, isNew, err := g.signedTagsRule(cmd.Repo, cmd.As)
@@ -172,7 +182,7 @@ func (g *Gate) checkRename(ctx context.Context, caller Caller, cmd fsm.RenameRep
 	if err := g.mirrors().CheckPull(cmd.Repo); err != nil {
 		return err
 	}
-	if err := g.mirrors().CheckRename(cmd.Repo); err != nil {
+	if err := g.mirrors().CheckRename(caller, cmd.Repo); err != nil {
 		return err
 	}
 

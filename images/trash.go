@@ -18,6 +18,11 @@ const maxScannedTrash = 1000
 // Restore takes a deleted repository out of the trash, and gives it the name in the "as" parameter. It returns
 // fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota.
 func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.Repo) (Stranded, error) {
+	// The Gate needs the latest state, because the repository may have just been deleted through another node.
+	if err := r.log.waitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+
 	if _, err := r.submit(ctx, caller, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
 )
 
@@ -31,12 +32,48 @@ func (all Upstreams) With(u Upstream) Upstreams {
 }
 
 // CheckRename returns a *model.SettingError if renaming a repository would detach it from an upstream that its tags
-// still need. It reads the local state.
-func (m *Mirror) CheckRename(name fsm.Repo) error {
-	if m.Repository(name) == nil {
+// still need. It returns an *images.RequestError if the caller may not end the delay of those tags. CheckRename reads
+// the local state.
+func (m *Mirror) CheckRename(caller images.Caller, name fsm.Repo) error {
+	r := m.Repository(name)
+	if r == nil || !r.exists {
 		return nil
 	}
+
+	if err := r.upstream.checkEndOfDelay(caller, name); err != nil {
+		return err
+	}
 	return m.checkDetach(name, "pull or delete these tags before you rename the repository")
+}
+
+// CheckRestoreElsewhere returns an *images.RequestError if a deleted repository must not get a new name, because the
+// allow list of its upstream excludes it, or because the caller may not end the delay of its tags. It reads the local
+// state.
+func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name fsm.Repo) error {
+	upstream, err := m.cfg.State.DeletedUpstream(name)
+	if err != nil {
+		return err
+	}
+
+	u, isMirrored := m.Upstreams().Named(upstream)
+	if !isMirrored {
+		return nil
+	}
+
+	if !u.allows(name) {
+		return forbid("%s was mirrored from %s, whose allow list now excludes it; an administrator has to allow it again "+
+			"before it can get another name", name, upstream)
+	}
+	return u.checkEndOfDelay(caller, name)
+}
+
+// checkEndOfDelay lets only its administrators give a new name to a repository whose tags are delayed. The tags leave
+// together with the repository, so the next pull of the old name would take a moved tag for a new one.
+func (u Upstream) checkEndOfDelay(caller images.Caller, name fsm.Repo) error {
+	if u.Delay == 0 || caller.Permissions.MayAdmin(name) {
+		return nil
+	}
+	return forbid("a new name for %s would end the delay of its tags, which needs the admin permission on it", name)
 }
 
 // checkTransition calls checkDetach for each repository that is mirrored now, but wouldn't be under the upstreams in

@@ -183,3 +183,23 @@ func TestSettingsChangeWhileTheyAreRead(t *testing.T) {
 		}
 	})
 }
+
+func TestExcludedRepositoryGetsNoNewNameThroughTheTrash(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.Must(s.Nodes[0].Pull(s.publish("private", "1", 1000)))
+		s.set(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
+
+		repositories := s.Leader().Images().Repositories
+		s.Must(repositories.Delete(t.Context(), admin(), "hub/private"))
+
+		_, err := repositories.Restore(t.Context(), admin(), "hub/private", "mine")
+		if _, isRefused := errors.AsType[*images.RequestError](err); !isRefused {
+			t.Fatalf("restoring an excluded repository under another name: %v", err)
+		}
+
+		s.set(func(u *mirror.Upstream) { u.Allow = nil })
+		_, err = repositories.Restore(t.Context(), admin(), "hub/private", "mine")
+		s.Must(err)
+	})
+}
