@@ -1,0 +1,199 @@
+package rules
+
+import (
+	"net/http"
+
+	"pier/api/client"
+)
+
+// These are the initial states of ordinary repositories.
+
+func empty(*trial) {}
+
+// pushed gives the image the tag. A second image keeps the repository from disappearing together with the first.
+func pushed(tr *trial) {
+	tr.must(tr.owner.Push(named(tr.old, tr.repo, "old")))
+	tr.must(tr.owner.Push(tr.image))
+}
+
+func untagged(tr *trial) {
+	tr.must(tr.owner.Push(named(tr.image, tr.repo, tr.image.Digest.String())))
+}
+
+// tagTaken gives the tag to the old image.
+func tagTaken(tr *trial) {
+	tr.must(tr.owner.Push(tr.old))
+}
+
+// replaced leaves the image in the history of the tag.
+func replaced(tr *trial) {
+	tr.must(tr.owner.Push(tr.image))
+	tagTaken(tr)
+}
+
+func trashed(tr *trial) {
+	pushed(tr)
+
+	request := client.DeleteRequest{Repository: tr.repo, Digest: tr.image.Digest.String()}
+	tr.must(client.DeleteImages.Run(tr.T.Context(), tr.operator, request))
+}
+
+func trashedAndReplaced(tr *trial) {
+	trashed(tr)
+	tagTaken(tr)
+}
+
+// elsewhere pushes the image to the other repository.
+func elsewhere(tr *trial) {
+	tr.must(tr.owner.Push(named(tr.image, tr.other, tag)))
+}
+
+func trashedElsewhere(tr *trial) {
+	elsewhere(tr)
+	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.other}))
+}
+
+// asReader returns a state in which the user may only pull.
+func asReader(state func(*trial)) func(*trial) {
+	return func(tr *trial) {
+		state(tr)
+		mayOnlyPull(tr)
+	}
+}
+
+// These are the initial states of mirrored repositories.
+
+// mirroredName returns a state in which the name of the repository belongs to the upstream.
+func mirroredName(state func(*trial)) func(*trial) {
+	return func(tr *trial) {
+		addUpstream(tr)
+		state(tr)
+	}
+}
+
+func addUpstream(tr *trial) {
+	settings := client.UpstreamSettings{"url": tr.hubURL, "fresh": freshness.String()}
+	tr.must(client.AddUpstream.Run(tr.T.Context(), tr.operator, client.UpstreamRequest{Name: hubName, Settings: settings}))
+
+	tr.hasUpstream = true
+	tr.repo = hubName + "/" + tr.remote
+	tr.requested = tr.repo
+	tr.image.Repo = tr.repo
+	tr.old.Repo = tr.repo
+}
+
+func removeUpstream(tr *trial) {
+	if !tr.hasUpstream {
+		return
+	}
+
+	tr.must(client.RemoveUpstream.Run(tr.T.Context(), tr.operator, client.UpstreamName{Name: hubName, Force: true}))
+	tr.hasUpstream = false
+}
+
+// published puts the image into the upstream only.
+func published(tr *trial) {
+	addUpstream(tr)
+	tr.hub.Put(tr.remote, tag, tr.image.Manifest, tr.image.Blobs)
+}
+
+func publishedForAdmin(tr *trial) {
+	published(tr)
+
+	grant := client.Grant{Subject: tr.login.Robot, Right: "admin", Pattern: "**"}
+	tr.must(client.AddGrant.Run(tr.T.Context(), tr.operator, grant))
+}
+
+func cached(tr *trial) {
+	published(tr)
+	tr.must(tr.owner.Pull(tr.image))
+}
+
+func cachedWithoutLayers(tr *trial) {
+	published(tr)
+	tr.refreshTag()
+}
+
+// refreshTag makes Pier look the tag up at the upstream.
+func (tr *trial) refreshTag() {
+	_, _, err := tr.owner.Want(http.StatusOK, http.MethodGet, tr.manifestPath(tag), nil)
+	tr.must(err)
+}
+
+// moved caches the old image under the tag, and then moves the upstream's tag to the new image.
+func moved(tr *trial) {
+	addUpstream(tr)
+	tr.hub.Put(tr.remote, tag, tr.old.Manifest, tr.old.Blobs)
+	tr.must(tr.owner.Pull(tr.old))
+	tr.hub.Put(tr.remote, tag, tr.image.Manifest, tr.image.Blobs)
+}
+
+// movedAndCached also caches the new image, but only by its digest.
+func movedAndCached(tr *trial) {
+	moved(tr)
+	tr.must(tr.owner.PullDigests(tr.image))
+}
+
+// movedAndWithdrawn also deletes the old image at the upstream, so that Pier can't evict it.
+func movedAndWithdrawn(tr *trial) {
+	moved(tr)
+	settle()
+	tr.hub.Delete(tr.remote, tr.old.Digest.String())
+}
+
+// movedAndDeleted also moves the mirrored repository to the trash.
+func movedAndDeleted(tr *trial) {
+	moved(tr)
+	settle()
+	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.repo}))
+}
+
+// These functions put a rule into effect.
+
+func mayOnlyPull(tr *trial) { tr.revoke(tr.repo, "delete", "push") }
+
+func noAccess(tr *trial) { tr.revoke(tr.repo, "delete", "push", "pull") }
+
+func notAdmin(tr *trial) { tr.revoke("**", "admin") }
+
+func (tr *trial) revoke(pattern string, rights ...string) {
+	for _, right := range rights {
+		grant := client.Grant{Subject: tr.login.Robot, Right: right, Pattern: pattern}
+		tr.must(client.RevokeGrant.Run(tr.T.Context(), tr.operator, grant))
+	}
+}
+
+func immutable(tr *trial) { tr.setPolicy(client.Policy{Immutable: []string{tag}}) }
+
+// fullQuota sets a quota that is too small even for a tag.
+func fullQuota(tr *trial) { tr.setPolicy(client.Policy{Quota: 1000}) }
+
+func signers(tr *trial) { tr.setPolicy(client.Policy{Signers: []string{"vendor"}}) }
+
+func signedTags(tr *trial) {
+	tr.setPolicy(client.Policy{Signers: []string{"vendor"}, SignedTags: []string{tag}})
+}
+
+func (tr *trial) setPolicy(policy client.Policy) {
+	policy.Pattern = tr.repo
+	tr.must(client.SetPolicy.Run(tr.T.Context(), tr.operator, policy))
+}
+
+func delayed(tr *trial) {
+	request := client.UpstreamRequest{Name: hubName, Settings: client.UpstreamSettings{"delay": "1d"}}
+	tr.must(client.SetUpstream.Run(tr.T.Context(), tr.operator, request))
+}
+
+func purged(tr *trial) {
+	request := client.PurgeRequest{Repository: tr.repo, Digest: tr.image.Digest.String()}
+	tr.must(client.Purge.Run(tr.T.Context(), tr.operator, request))
+}
+
+// keepUpstream does nothing, because a repository is read-only for as long as it has an upstream.
+func keepUpstream(*trial) {}
+
+// useMirrorPort sends the user's registry requests to the mirror port, where repositories have their upstream names.
+func useMirrorPort(tr *trial) {
+	tr.registry = tr.registry.Over(tr.toMirrorPort)
+	tr.requested = tr.remote
+}
