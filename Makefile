@@ -17,7 +17,7 @@ BENCHTIME ?= 1s
 
 .PHONY: help
 help: ## print the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## build bin/pier for this machine
@@ -185,6 +185,10 @@ test-upgrade: ## upgrade a cluster from the previous version, and restore the ba
 .PHONY: test-ldap
 test-ldap: ## run the tests that need Debian's slapd
 	go test -tags slapd -count=1 -timeout 5m ./test/ldap
+
+.PHONY: test-s3
+test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
+	go test -tags ceph -count=1 -timeout 10m ./test/s3
 
 .PHONY: test-browser
 test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell
