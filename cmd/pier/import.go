@@ -18,8 +18,9 @@ const importHelp = "Use this command to migrate from another registry, or to loa
 	"SOURCE is never modified, and is one of the following:\n\n" +
 	"  the storage directory of distribution (registry:2), Harbor, GitLab or zot\n" +
 	"  an OCI image layout, as a directory or a tar archive\n" +
-	"  a file written by `docker save` or `pier export`, optionally gzipped; - for standard input\n" +
+	"  a file written by `docker save` or `pier export`; - for standard input\n" +
 	"  a registry, as a URL or as HOST:PORT\n\n" +
+	"An archive may be compressed with gzip, zstd, xz or bzip2.\n\n" +
 	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. By default,\n" +
 	"everything is imported.\n\n" +
 	"Digests and the age of tags are preserved, and signatures and other referrers are included.\n" +

@@ -3,8 +3,8 @@ package transfer
 import (
 	"archive/tar"
 	"bufio"
-	"compress/gzip"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -12,10 +12,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 )
 
-const gzipMagic = "\x1f\x8b"
+// maxArchiveFiles bounds the number of files and links in an archive, for exports as well as imports. Each of them
+// takes about 100 bytes of memory.
+const maxArchiveFiles = 5_000_000
 
 // To stop decompression bombs, an archive may expand to at most maxExpansion times its compressed size, plus
 // freeExpansion bytes. Real images expand about threefold.
@@ -30,39 +31,56 @@ var errTruncated = errors.New("the archive is truncated; copy it again")
 type archive struct {
 	io.Closer
 	content io.ReaderAt
-	entries map[string]entry
+	size    int64
+	entries map[pathKey]entry
+	links   map[pathKey]pathKey
 }
 
-// entry locates a regular file within an archive. For a link, target names the entry to read instead.
-type entry struct {
-	offset, size int64
-	target       string
+// pathKey is the hash of a path. Unlike the path, it takes little memory however long the path is.
+type pathKey [sha256.Size]byte
+
+func keyOf(name string) pathKey {
+	return sha256.Sum256([]byte(path.Clean(name)))
 }
+
+// entry locates a regular file within an archive.
+type entry struct{ offset, size int64 }
 
 // readArchive indexes the headers of an uncompressed archive. It refuses paths and links that escape the archive.
 func readArchive(content io.ReaderAt, size int64) (*archive, error) {
-	a := &archive{Closer: io.NopCloser(nil), content: content, entries: make(map[string]entry)}
-	section := io.NewSectionReader(content, 0, size)
+	a := &archive{
+		Closer:  io.NopCloser(nil),
+		content: content,
+		size:    size,
+		entries: make(map[pathKey]entry),
+		links:   make(map[pathKey]pathKey),
+	}
+
+	if err := a.eachHeader(a.add); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// eachHeader calls visit with each header, and with the offset of the content that follows the header.
+func (a *archive) eachHeader(visit func(header *tar.Header, offset int64) error) error {
+	section := io.NewSectionReader(a.content, 0, a.size)
 	reader := tar.NewReader(section)
 
-	for count := 0; ; count++ {
+	for isFirst := true; ; isFirst = false {
 		header, err := reader.Next()
 		switch {
-		case err != nil && count == 0:
-			return nil, errors.New("the file is not a tar archive")
+		case err != nil && isFirst:
+			return errors.New("the file is not a tar archive, either plain or compressed with gzip, zstd, xz or bzip2")
 		case err == io.EOF:
-			return a, nil
-		case errors.Is(err, io.ErrUnexpectedEOF):
-			return nil, errTruncated
+			return nil
 		case err != nil:
-			return nil, fmt.Errorf("the archive is damaged: %w", err)
-		case count == maxEntries:
-			return nil, fmt.Errorf("the archive has more than %d files", maxEntries)
+			return explainReadError(err)
 		}
 
 		offset, _ := section.Seek(0, io.SeekCurrent)
-		if err := a.add(header, offset); err != nil {
-			return nil, err
+		if err := visit(header, offset); err != nil {
+			return err
 		}
 	}
 }
@@ -88,22 +106,31 @@ func (a *archive) add(header *tar.Header, offset int64) error {
 	if target != "" && (path.IsAbs(header.Linkname) || !filepath.IsLocal(target)) {
 		return fmt.Errorf("the link %.200q leads outside the archive", header.Name)
 	}
-	if len(name) > maxName || len(target) > maxName {
-		return nil // No supported format uses paths this long.
+	if len(a.entries)+len(a.links) >= maxArchiveFiles {
+		return fmt.Errorf("the archive has more than %d files; unpack it, and import the directory", maxArchiveFiles)
 	}
 
-	// Clone the strings, so that they don't keep a header of up to a megabyte in memory.
-	a.entries[strings.Clone(name)] = entry{offset: offset, size: header.Size, target: strings.Clone(target)}
+	// As with tar itself, a later entry replaces an earlier one with the same path.
+	key := keyOf(name)
+	if target == "" {
+		delete(a.links, key)
+		a.entries[key] = entry{offset: offset, size: header.Size}
+	} else {
+		delete(a.entries, key)
+		a.links[key] = keyOf(target)
+	}
 	return nil
 }
 
 // open opens a file, following at most one link.
 func (a *archive) open(name string) (file, error) {
-	e, ok := a.entries[path.Clean(name)]
-	if ok && e.target != "" {
-		e, ok = a.entries[e.target]
+	key := keyOf(name)
+	if target, isLink := a.links[key]; isLink {
+		key = target
 	}
-	if !ok || e.target != "" {
+
+	e, ok := a.entries[key]
+	if !ok {
 		return file{}, fmt.Errorf("%.200s: %w", name, fs.ErrNotExist)
 	}
 
@@ -111,7 +138,7 @@ func (a *archive) open(name string) (file, error) {
 	return file{ReadCloser: io.NopCloser(content), size: e.size}, nil
 }
 
-// openArchive opens a tar archive that may be compressed with gzip. It takes ownership of f, even if it fails.
+// openArchive opens a tar archive that may be compressed. It takes ownership of f, even if it fails.
 func openArchive(ctx context.Context, f *os.File) (*archive, error) {
 	f, err := makeSeekable(ctx, f)
 	if err != nil {
@@ -144,26 +171,28 @@ func makeSeekable(ctx context.Context, f *os.File) (*os.File, error) {
 	}
 
 	in := bufio.NewReader(f)
-	magic, _ := in.Peek(len(gzipMagic))
-	compressed := string(magic) == gzipMagic
-	if info.Mode().IsRegular() && !compressed {
+	decompress := detectCompression(in)
+	if info.Mode().IsRegular() && decompress == nil {
 		return f, nil
 	}
 
 	defer func() { _ = f.Close() }()
-	return spool(ctx, in, compressed)
+	return spool(ctx, in, decompress)
 }
 
 // spool copies a stream to a temporary file. The file is unlinked at once, so that it disappears with the process.
-func spool(ctx context.Context, in io.Reader, compressed bool) (*os.File, error) {
+// If the stream isn't compressed, decompress is nil.
+func spool(ctx context.Context, in io.Reader, decompress decompressor) (*os.File, error) {
 	raw := &countingReader{Reader: in}
 
 	var content io.Reader = raw
-	if compressed {
-		decompressed, err := gzip.NewReader(raw)
+	if decompress != nil {
+		decompressed, err := decompress(raw)
 		if err != nil {
-			return nil, fmt.Errorf("the archive is damaged: %w", err)
+			return nil, explainReadError(err)
 		}
+		defer func() { _ = decompressed.Close() }()
+
 		content = decompressed
 	}
 
@@ -178,10 +207,7 @@ func spool(ctx context.Context, in io.Reader, compressed bool) (*os.File, error)
 
 	if err := copyExpanding(ctx, temp, content, raw); err != nil {
 		_ = temp.Close()
-		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, errTruncated
-		}
-		return nil, fmt.Errorf("copy the archive to %s (TMPDIR): %w", os.TempDir(), err)
+		return nil, err
 	}
 	return temp, nil
 }
@@ -192,17 +218,20 @@ func copyExpanding(ctx context.Context, w io.Writer, content io.Reader, raw *cou
 
 	for written := int64(0); ; written += chunk {
 		_, err := io.CopyN(w, content, chunk)
+		_, isFileError := errors.AsType[*fs.PathError](err)
 
 		switch {
 		case written > maxExpansion*raw.n+freeExpansion:
-			return fmt.Errorf("the archive expands to more than %d times its size; if that is expected, run gunzip first",
+			return fmt.Errorf("the archive expands to more than %d times its size; if that is expected, decompress it first",
 				maxExpansion)
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err == io.EOF:
 			return nil
+		case isFileError:
+			return fmt.Errorf("copy the archive to %s (TMPDIR): %w", os.TempDir(), err)
 		case err != nil:
-			return err
+			return explainReadError(err)
 		}
 	}
 }

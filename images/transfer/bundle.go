@@ -21,7 +21,8 @@ const (
 )
 
 // bundleList is the content of pier-bundle.json, the file that turns an OCI layout into a bundle. Bundles can form a
-// series, in which each one omits what its predecessors have delivered.
+// series, in which each one omits what its predecessors have delivered. A new field must also be added to the decode
+// methods in list_decoder.go.
 type bundleList struct {
 	Version int `json:"version"`
 	// The embedded delivery lists the changes in this bundle.
@@ -60,7 +61,7 @@ type origin struct {
 
 func readList(in files) (bundleList, error) {
 	var list bundleList
-	if err := readJSON(in, listFile, &list); err != nil {
+	if err := readListFile(in, listFile, &list); err != nil {
 		return bundleList{}, err
 	}
 

@@ -22,6 +22,9 @@ import (
 	"pier/internal/model"
 )
 
+// metadataFiles is the number of files in a bundle besides its blobs: oci-layout, pier-bundle.json and index.json.
+const metadataFiles = 3
+
 // bundleWriter is the Destination that writes a bundle. It claims to have the tags and blobs that earlier bundles have
 // delivered, so that the transfer sends only what is new.
 type bundleWriter struct {
@@ -29,6 +32,8 @@ type bundleWriter struct {
 	name    string
 	earlier bundleList
 	writing chan struct{} // a lock that is held while a blob is appended to the file
+
+	filesLeft int // how many more blobs an import would accept; guarded by writing
 
 	mu      sync.Mutex
 	written map[digest.Digest]bool
@@ -57,8 +62,15 @@ func newBundleWriter(f *os.File, name string, earlier bundleList) (*bundleWriter
 		writing: make(chan struct{}, 1),
 		written: make(map[digest.Digest]bool),
 		repos:   make(map[string]*exportedRepository),
+
+		filesLeft: maxArchiveFiles - metadataFiles,
 	}
-	return w, w.writeJSON(v1.ImageLayoutFile, v1.ImageLayout{Version: v1.ImageLayoutVersion})
+
+	layout, err := json.Marshal(v1.ImageLayout{Version: v1.ImageLayoutVersion})
+	if err != nil {
+		return nil, err
+	}
+	return w, w.writeFile(v1.ImageLayoutFile, layout)
 }
 
 // Tags returns the tags that earlier bundles have delivered. It also registers the repository, since a transfer calls
@@ -113,6 +125,9 @@ func (w *bundleWriter) PushBlob(_ context.Context, _ string, b model.Blob, open 
 	if w.isWritten(b.Digest) {
 		return nil
 	}
+	if w.filesLeft == 0 {
+		return fmt.Errorf("a bundle can't have more than %d files; export fewer repositories at a time", maxArchiveFiles)
+	}
 
 	if w.file != nil {
 		content, err := open()
@@ -130,6 +145,7 @@ func (w *bundleWriter) PushBlob(_ context.Context, _ string, b model.Blob, open 
 	defer w.mu.Unlock()
 
 	w.written[b.Digest] = true
+	w.filesLeft--
 	return nil
 }
 
@@ -200,16 +216,22 @@ func writeVerified(out *tar.Writer, name string, b model.Blob, content io.Reader
 	return out.Flush()
 }
 
-// writeJSON appends a JSON file to the archive. It refuses a file that would be too large for an import to read.
-func (w *bundleWriter) writeJSON(name string, v any) error {
-	data, err := json.Marshal(v)
+// writeList appends a JSON file to the archive. To refuse a file that an import couldn't read, it first decodes the
+// file into scratch, which is an empty value of the list's type.
+func (w *bundleWriter) writeList(name string, list any, scratch streamable) error {
+	data, err := json.Marshal(list)
 	if err != nil {
 		return err
 	}
-	if err := checkJSONSize(data); err != nil {
+
+	if err := decodeList(bytes.NewReader(data), int64(len(data)), scratch); err != nil {
 		return fmt.Errorf("the file %s would be too large, so export fewer repositories: %w", name, err)
 	}
+	return w.writeFile(name, data)
+}
 
+// writeFile appends a file to the archive, except in a dry run.
+func (w *bundleWriter) writeFile(name string, data []byte) error {
 	if w.file == nil {
 		return nil
 	}
@@ -227,10 +249,10 @@ func (w *bundleWriter) finish(out *Exported) error {
 	top, referrers := w.buildIndex(list.Changes)
 	out.Referrers = referrers
 
-	if err := w.writeJSON(listFile, list); err != nil {
+	if err := w.writeList(listFile, list, &bundleList{}); err != nil {
 		return err
 	}
-	if err := w.writeJSON(v1.ImageIndexFile, top); err != nil {
+	if err := w.writeList(v1.ImageIndexFile, top, &index{}); err != nil {
 		return err
 	}
 

@@ -172,6 +172,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 		selection:  o.Selection,
 		dryRun:     o.DryRun,
 		isBundle:   isBundle,
+		unlimited:  isBundle, // A bundle also lists referrers, which its export didn't count towards maxImages.
 		imageSlots: semaphore.NewWeighted(imagesAtOnce),
 		onProgress: o.Progress,
 	}

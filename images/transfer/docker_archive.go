@@ -21,7 +21,6 @@ import (
 
 const (
 	dockerListFile = "manifest.json"
-	zstdMagic      = "\x28\xb5\x2f\xfd"
 
 	// maxDockerImages bounds the number of images in a `docker save` archive.
 	maxDockerImages = 2000

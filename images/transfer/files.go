@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// maxJSON bounds the size in bytes of a JSON file that lists images.
+	// maxJSON bounds the size in bytes of a JSON file that is read in one piece. See listDecoder for larger files.
 	maxJSON = 128 << 20
 	// maxValues bounds the number of values in such a file, because an empty object takes three bytes in the file but a
 	// hundred in memory.
 	maxValues = 2_000_000
-	// maxEntries bounds the number of files in an archive, and of entries in a directory.
+	// maxEntries bounds the number of entries in a directory.
 	maxEntries = 500_000
-	// maxName bounds the length of a path in an archive or a directory.
+	// maxName bounds the length of a path in a directory.
 	maxName = 255
 )
 
@@ -66,18 +66,11 @@ func readJSON(in files, name string, into any) error {
 		return err
 	}
 
-	if err := checkJSONSize(data); err != nil {
-		return fmt.Errorf("%.200s is invalid: %w", name, err)
+	if bytes.Count(data, []byte{','}) > maxValues {
+		return fmt.Errorf("%.200s has more than %d values", name, maxValues)
 	}
 	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("%.200s is invalid: %.200s", name, err)
-	}
-	return nil
-}
-
-func checkJSONSize(data []byte) error {
-	if len(data) > maxJSON || bytes.Count(data, []byte{','}) > maxValues {
-		return fmt.Errorf("the file has more than %d values or %d MiB", maxValues, maxJSON>>20)
 	}
 	return nil
 }

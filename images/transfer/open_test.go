@@ -41,9 +41,9 @@ func FuzzImport(f *testing.F) {
 
 func archiveOf(files map[string]string) *archive {
 	var content []byte
-	entries := make(map[string]entry)
+	entries := make(map[pathKey]entry)
 	for name, data := range files {
-		entries[name] = entry{offset: int64(len(content)), size: int64(len(data))}
+		entries[keyOf(name)] = entry{offset: int64(len(content)), size: int64(len(data))}
 		content = append(content, data...)
 	}
 	return &archive{Closer: io.NopCloser(nil), content: bytes.NewReader(content), entries: entries}
