@@ -257,7 +257,7 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 	if ns == "" {
 		return all.expandShortName(name), true
 	}
-	ns = remote.CanonicalHost(ns)
+	ns = all.canonicalHost(ns)
 
 	// Going backward tries an upstream such as hq.lan/team before the less specific hq.lan.
 	for _, u := range slices.Backward(all) {
@@ -280,6 +280,19 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 	return repo, slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns && u.allows(repo) })
 }
 
+// canonicalHost is like remote.CanonicalHost, but keeps another name of Docker Hub if an upstream has that very name.
+func (all Upstreams) canonicalHost(ns string) string {
+	if all.hasHost(ns) {
+		return ns
+	}
+	return remote.CanonicalHost(ns)
+}
+
+// hasHost reports whether an upstream is on the host, or uses the host as its prefix.
+func (all Upstreams) hasHost(host string) bool {
+	return slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == host || u.As == host })
+}
+
 // expandShortName turns a name such as docker.io/alpine into docker.io/library/alpine, if Docker Hub is an upstream.
 func (all Upstreams) expandShortName(name fsm.Repo) fsm.Repo {
 	hub, ok := all.Named(DockerHub)
@@ -300,6 +313,5 @@ func (all Upstreams) expandShortName(name fsm.Repo) fsm.Repo {
 
 // Mirrors reports whether an upstream serves the registry with the host ns, or a part of that registry.
 func (all Upstreams) Mirrors(ns string) bool {
-	ns = remote.CanonicalHost(ns)
-	return ns != "" && slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == ns || u.As == ns })
+	return ns != "" && all.hasHost(all.canonicalHost(ns))
 }

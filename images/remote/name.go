@@ -89,7 +89,7 @@ func (n Name) Relative(repo string) (string, bool) {
 // CanonicalHost returns a host in lower case, and replaces Docker Hub's other host names with DockerHub.
 func CanonicalHost(host string) string {
 	host = strings.ToLower(host)
-	if host == "index.docker.io" || host == "registry-1.docker.io" {
+	if host == "index.docker.io" || host == "registry-1.docker.io" || host == "registry.hub.docker.com" {
 		return DockerHub
 	}
 	return host

@@ -138,6 +138,16 @@ func (a *archive) open(name string) (file, error) {
 	return file{ReadCloser: io.NopCloser(content), size: e.size}, nil
 }
 
+func (a *archive) eachFile(dir string, visit func(name string) error) error {
+	return a.eachHeader(func(header *tar.Header, _ int64) error {
+		parent, name := path.Split(path.Clean(header.Name))
+		if parent != dir+"/" {
+			return nil
+		}
+		return visit(name)
+	})
+}
+
 // openArchive opens a tar archive that may be compressed. It takes ownership of f, even if it fails.
 func openArchive(ctx context.Context, f *os.File) (*archive, error) {
 	f, err := makeSeekable(ctx, f)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -44,7 +43,19 @@ type dockerImage struct {
 	RepoTags, Layers []string
 }
 
-func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, error) {
+// id returns the image ID that the configuration file is named after, as in HEX.json or sha256:HEX. The result isn't a
+// valid digest if the file has another name.
+func (i dockerImage) id() digest.Digest {
+	hex := strings.TrimSuffix(path.Base(i.Config), ".json")
+	return digest.NewDigestFromEncoded(digest.SHA256, strings.TrimPrefix(hex, "sha256:"))
+}
+
+// shortID returns the ID as `docker images` shows it. It serves as the tag of an unnamed image.
+func (i dockerImage) shortID() string {
+	return fmt.Sprintf("%.12s", i.id().Encoded())
+}
+
+func readDockerList(in files) ([]dockerImage, error) {
 	var list []dockerImage
 	if err := readJSON(in, dockerListFile, &list); err != nil {
 		return nil, err
@@ -52,15 +63,26 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 	if len(list) > maxDockerImages {
 		return nil, fmt.Errorf("the archive has more than %d images", maxDockerImages)
 	}
+	return list, nil
+}
 
-	s := &dockerArchive{
+func newDockerArchive(in files) *dockerArchive {
+	return &dockerArchive{
 		files:     in,
 		imageSet:  imageSet{},
 		manifests: make(map[string][]byte),
 		paths:     make(map[digest.Digest]string),
 		hashed:    make(map[string]digest.Digest),
 	}
+}
 
+func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, error) {
+	list, err := readDockerList(in)
+	if err != nil {
+		return nil, err
+	}
+
+	s := newDockerArchive(in)
 	for _, image := range list {
 		d, imageErr := s.makeManifest(image)
 		if ctx.Err() != nil {
@@ -72,8 +94,7 @@ func openDockerArchive(ctx context.Context, in files, fullNames bool) (Opened, e
 		case len(names) == 0 && len(list) == 1:
 			names = []string{"latest"}
 		case len(names) == 0:
-			names = []string{"unnamed:" + path.Base(image.Config)}
-			imageErr = errors.New("the image has no name; pass a name and a tag to `docker save`, not an ID")
+			names = []string{image.shortID()}
 		}
 
 		for _, name := range names {
@@ -123,10 +144,8 @@ func (s *dockerArchive) describeConfig(image dockerImage) (v1.Descriptor, []dige
 	}
 	id := digest.FromBytes(data)
 
-	// The file is usually named after its digest, as HEX.json or sha256:HEX, which lets us detect damage.
-	hex := strings.TrimSuffix(path.Base(image.Config), ".json")
-	hex = strings.TrimPrefix(hex, "sha256:")
-	if claimed, err := fsm.ParseDigest("sha256:" + hex); err == nil && claimed != id {
+	// The file is usually named after its digest, which lets us detect damage.
+	if claimed, err := fsm.ParseDigest(string(image.id())); err == nil && claimed != id {
 		return v1.Descriptor{}, nil, wrongBytes(claimed)
 	}
 

@@ -28,6 +28,8 @@ const (
 // links can escape the root.
 type files interface {
 	open(name string) (file, error)
+	// eachFile calls visit with the base name of each entry in a directory, until visit fails.
+	eachFile(dir string, visit func(name string) error) error
 	Close() error
 }
 
@@ -102,32 +104,51 @@ func (d directory) open(name string) (file, error) {
 	return file{ReadCloser: f, size: info.Size(), modTime: info.ModTime()}, nil
 }
 
-// list returns the subdirectories of a directory. It includes symbolic links, since they may lead to directories.
-func (d directory) list(name string) ([]fs.DirEntry, error) {
+func (d directory) eachFile(dir string, visit func(name string) error) error {
+	return d.eachEntry(dir, func(entry fs.DirEntry) error { return visit(entry.Name()) })
+}
+
+// eachEntry calls visit for each entry in a directory, until visit fails.
+func (d directory) eachEntry(name string, visit func(fs.DirEntry) error) error {
 	dir, err := d.openEntry(name)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { _ = dir.Close() }()
 
-	var found []fs.DirEntry
-	for len(found) <= maxEntries {
+	for {
 		page, err := dir.ReadDir(1000)
 		if err == io.EOF {
-			return found, nil
+			return nil
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 
 		for _, entry := range page {
-			if entry.Type()&(fs.ModeDir|fs.ModeSymlink) != 0 {
-				found = append(found, entry)
+			if err := visit(entry); err != nil {
+				return err
 			}
 		}
 	}
+}
 
-	return nil, fmt.Errorf("%.200s has more than %d entries", name, maxEntries)
+// list returns the subdirectories of a directory. It includes symbolic links, since they may lead to directories.
+func (d directory) list(name string) ([]fs.DirEntry, error) {
+	var found []fs.DirEntry
+	err := d.eachEntry(name, func(entry fs.DirEntry) error {
+		if entry.Type()&(fs.ModeDir|fs.ModeSymlink) != 0 {
+			found = append(found, entry)
+		}
+		if len(found) > maxEntries {
+			return fmt.Errorf("%.200s has more than %d entries", name, maxEntries)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
 }
 
 // findRepositories searches the tree below top, and returns the relative paths that isRepository accepts. It skips the

@@ -34,6 +34,8 @@ type indexEntry struct {
 		Name string `json:"org.opencontainers.image.ref.name,omitempty"`
 		// ImageName is the full image reference, which containerd and Docker add.
 		ImageName string `json:"io.containerd.image.name,omitempty"`
+		// Kind tells images from their signatures in the output of `cosign save`.
+		Kind string `json:"kind,omitempty"`
 	} `json:"annotations,omitzero"`
 }
 
@@ -133,6 +135,7 @@ func repositoryName(name string, full bool) string {
 		repo = name
 	}
 
+	host = remote.CanonicalHost(host)
 	if host == remote.DockerHub {
 		repo = strings.TrimPrefix(repo, "library/")
 	}
@@ -150,6 +153,7 @@ type ociLayout struct {
 	files
 	imageSet
 	types     map[digest.Digest]string // the media type of each manifest in index.json
+	generated map[string][]byte        // manifests for the images that only manifest.json lists, by digest
 	referrers referrerCache
 }
 
@@ -167,25 +171,23 @@ func readLayout(in files) (*ociLayout, index, error) {
 	return layout, list, nil
 }
 
-// openLayout opens an OCI layout. Unnamed manifests are copied only as platforms or referrers of a named image. If the
-// layout holds just one manifest, it needs no name and gets the tag latest.
-func openLayout(in files, fullNames bool) (Opened, error) {
+// openLayout opens an OCI layout. See layoutLister for how the entries of index.json become images.
+func openLayout(ctx context.Context, in files, fullNames bool) (Opened, error) {
 	layout, list, err := readLayout(in)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, entry := range list.Manifests {
-		if name := cmp.Or(entry.Annotations.ImageName, entry.Annotations.Name); name != "" {
-			layout.add(name, entry.image(), fullNames)
+	if len(list.Manifests) == 0 {
+		if exists(in, dockerListFile) {
+			return openDockerArchive(ctx, in, fullNames) // Docker 25 writes this for images that are saved by ID.
 		}
+		return nil, errors.New("the layout's index.json lists no images")
 	}
 
-	if len(layout.imageSet) == 0 {
-		if len(list.Manifests) != 1 {
-			return nil, errors.New("the layout's index.json has no named image")
-		}
-		layout.add("latest", list.Manifests[0].image(), fullNames)
+	lister := &layoutLister{ociLayout: layout, fullNames: fullNames, reached: make(map[digest.Digest]bool)}
+	if err := lister.addEntries(ctx, list.Manifests); err != nil {
+		return nil, err
 	}
 
 	layout.finish()
@@ -193,6 +195,10 @@ func openLayout(in files, fullNames bool) (Opened, error) {
 }
 
 func (l *ociLayout) Manifest(_ context.Context, _, reference string) (string, []byte, error) {
+	if body, ok := l.generated[reference]; ok {
+		return v1.MediaTypeImageManifest, body, nil
+	}
+
 	d := digest.Digest(reference)
 	body, _, err := readFile(l, blobPath("", d), fsm.MaxManifest)
 	return l.types[d], body, err

@@ -97,7 +97,7 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 	case exists(in, v1.ImageIndexFile) && exists(in, listFile):
 		return openBundle(in)
 	case exists(in, v1.ImageIndexFile):
-		return openLayout(in, o.FullNames)
+		return openLayout(ctx, in, o.FullNames)
 	case exists(in, dockerListFile):
 		return openDockerArchive(ctx, in, o.FullNames)
 	case !isDir && exists(in, v1.ImageLayoutFile):

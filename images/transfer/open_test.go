@@ -59,8 +59,10 @@ func (emptyRegistry) HasManifest(context.Context, string, digest.Digest) (bool, 
 }
 
 func TestDockerHubIsAValidSource(t *testing.T) {
-	cfg, err := registryConfig("https://docker.io", OpenOptions{})
-	if err != nil || cfg.URL != "https://registry-1.docker.io" {
-		t.Errorf("got the URL %q and the error %v", cfg.URL, err)
+	for _, host := range []string{"docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"} {
+		cfg, err := registryConfig("https://"+host+"/team", OpenOptions{})
+		if err != nil || cfg.Name != "docker.io/team" || cfg.URL != "https://registry-1.docker.io" {
+			t.Errorf("%s: got the name %q, the URL %q and the error %v", host, cfg.Name, cfg.URL, err)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -58,9 +59,9 @@ func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, erro
 // registryConfig validates the name and the options that a user gave for a registry.
 func registryConfig(text string, o OpenOptions) (remote.Config, error) {
 	name, address := remote.ParseName(text)
-	if name.Host() == remote.DockerHub {
+	if remote.CanonicalHost(name.Host()) == remote.DockerHub {
 		// Users write https://docker.io to tell it from a file name, but Docker Hub's API is on another host.
-		_, address = remote.ParseName(remote.DockerHub)
+		name, address = remote.ParseName(remote.DockerHub + strings.TrimPrefix(string(name), name.Host()))
 	}
 
 	if err := name.Check(); err != nil {

@@ -1,0 +1,20 @@
+package mirror_test
+
+import (
+	"testing"
+
+	"pier/images/mirror"
+)
+
+func TestOtherNameOfDockerHubFindsItsUpstream(t *testing.T) {
+	const ns = "registry.hub.docker.com"
+
+	for _, name := range []string{mirror.DockerHub, ns} {
+		all := mirror.Upstreams{mirror.NewUpstream(name)}
+
+		repo, ok := all.Resolve(ns, "team/app")
+		if !ok || string(repo) != name+"/team/app" || !all.Mirrors(ns) {
+			t.Errorf("with the upstream %s: got %q, %v", name, repo, ok)
+		}
+	}
+}

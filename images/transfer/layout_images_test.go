@@ -1,0 +1,122 @@
+package transfer_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/images/transfer"
+	testimage "pier/test/kit/image"
+)
+
+// withEntries replaces the index.json of a layout.
+func (files tree) withEntries(entries ...v1.Descriptor) tree {
+	files["index.json"] = testimage.Index{Manifests: entries}.Build().Body
+	return files
+}
+
+// savedByID adds a manifest.json that lists images without names. Each image must have one layer.
+func (files tree) savedByID(images ...object) tree {
+	var list []any
+	for _, o := range images {
+		list = append(list, map[string]any{
+			"Layers": []string{"blobs/sha256/" + o.parts[0].Digest.Encoded()},
+			"Config": "blobs/sha256/" + o.parts[1].Digest.Encoded(),
+		})
+	}
+
+	files["manifest.json"] = marshal(list)
+	return files
+}
+
+func entryOfKind(o object, kind, name string) v1.Descriptor {
+	o.Annotations = map[string]string{"kind": "dev.cosignproject.cosign/" + kind, v1.AnnotationRefName: name}
+	return o.Descriptor
+}
+
+func TestImportCosignSave(t *testing.T) {
+	app := index(image(2020, layer()))
+	sig, att := image(1970, layer()), image(1970, layer())
+	attTag := strings.TrimSuffix(signatureTag(app), ".sig") + ".att"
+	want := map[string]object{"latest": app, signatureTag(app): sig, attTag: att, "@referrer": signature(app)}
+
+	cosign := tree{}.layout("", want).withEntries(
+		entryOfKind(app, "imageIndex", ""), entryOfKind(sig, "sigs", ""), entryOfKind(att, "atts", ""))
+
+	const name = "team/app:latest"
+	hauler := tree{}.layout("", want).withEntries(
+		entryOfKind(sig, "sigs", name), entryOfKind(att, "atts", name),
+		entryOfKind(want["@referrer"], "referrers/1", name), entryOfKind(app, "imageIndex", name))
+
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(cosign.write(t), selecting("dir"))
+		s.has("dir", want)
+
+		s.imports(writeFile(t, cosign.tar(t)), selecting("tar"))
+		s.has("tar", want)
+
+		s.imports(hauler.write(t), transfer.Options{})
+		s.has("team/app", want)
+
+		orphan := cosign.withEntries(entryOfKind(sig, "sigs", ""))
+		s.imports(orphan.write(t), selecting("orphan"), "orphan@"+sig.Digest.String()+" cosign save")
+	})
+}
+
+func TestImportUnnamedImages(t *testing.T) {
+	first, second := image(2020, layer()), image(2021, layer())
+	both := map[string]object{"@1": first, "@2": second}
+	layout := func() tree { return tree{}.layout("", both) }
+	shortID := func(o object) string { return o.parts[1].Digest.Encoded()[:12] }
+
+	inBubble(t, func(t *testing.T, s site) {
+		s.imports(layout().withEntries().savedByID(first).write(t), selecting("one"))
+		s.hasTags("one", "latest=2020")
+
+		s.imports(layout().withEntries().savedByID(first, second).write(t), selecting("two"))
+		s.hasTags("two", shortID(second)+"=2021 "+shortID(first)+"=2020")
+
+		s.imports(layout().withEntries(first.Descriptor).savedByID(first).write(t), selecting("listed"))
+		s.hasTags("listed", "latest=2020")
+
+		mixed := layout().layout("", map[string]object{"app:1": first}).savedByID(second).write(t)
+		s.imports(mixed, transfer.Options{}, "layout --as")
+		s.hasTags("app", "1=2020")
+		s.imports(mixed, selecting("mixed"))
+		s.hasTags("mixed", shortID(second)+"=2021")
+
+		s.imports(layout().write(t), selecting("untagged"))
+		s.has("untagged", both)
+
+		multi := index(first, second)
+		parts := map[string]object{"@1": first, "@2": signature(first), "@3": multi, "@4": signature(image(2000))}
+		s.imports(tree{}.layout("", parts).write(t), selecting("parts"))
+		parts["latest"] = multi
+		s.has("parts", parts)
+	})
+}
+
+func TestAllNamesOfDockerHubMeanOneRepository(t *testing.T) {
+	app := image(2020, layer())
+	images := map[string]object{}
+	for _, host := range []string{"docker.io", "Index.Docker.io", "registry-1.docker.io", "registry.hub.docker.com"} {
+		images[host+"/library/nginx:1"] = app
+		images[host+"/nginx:1"] = app
+	}
+	dir := tree{}.layout("", images).write(t)
+
+	for fullNames, want := range map[bool]string{false: "nginx", true: "docker.io/library/nginx"} {
+		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{FullNames: fullNames})
+		must(t, err)
+
+		got, err := source.Repositories(t.Context())
+		must(t, err)
+		must(t, source.Close())
+
+		if !slices.Equal(got, []string{want}) {
+			t.Errorf("got the repositories %q, want %q", got, want)
+		}
+	}
+}
