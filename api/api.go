@@ -99,6 +99,10 @@ func New(
 	// Parsing request headers may use up to a quarter of the memory.
 	headerPermits := cfg.Resources.Part(4*headerMemory, maxHeaders)
 
+	// A quarter of the connections never transfer a blob, which leaves their second file descriptor for the overflow.
+	open := cfg.Resources.Connections()
+	overflow := open / 4
+
 	a := &API{
 		cfg:      cfg,
 		access:   control,
@@ -106,7 +110,7 @@ func New(
 		registry: registry.New(cfg.Node, state, imgs, m, control, cfg.Resources),
 		admin:    admin.New(cfg.Node, cfg.Options, state, blobs, imgs, m, control, cluster),
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
-		conns:    newConnections(cfg.Resources.Connections(), headerPermits),
+		conns:    newConnections(open, overflow, headerPermits),
 		hints:    rate.Sometimes{Interval: time.Minute},
 		started:  time.Now(),
 	}
@@ -114,6 +118,7 @@ func New(
 
 	a.metrics.registry.MustRegister(
 		poolCollector("connections", &a.conns.open),
+		poolCollector("overflow", &a.conns.overflow),
 		poolCollector("headers", &a.conns.headers),
 		poolCollector("requests", &a.pools.Requests),
 		poolCollector("transfers", &a.pools.Transfers),

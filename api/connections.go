@@ -52,27 +52,35 @@ const (
 	// response.
 	incompleteGrace = 10 * time.Second
 	// stallerGrace replaces silentGrace and incompleteGrace for an address that has recently stalled enough connections to
-	// fill half of the pool. Otherwise that address could clog the kernel's accept queue, which all clients share.
+	// fill half of the pool. Otherwise that address could delay the requests of all new clients again and again.
 	stallerGrace = 200 * time.Millisecond
 )
 
 // connections holds the limits for the connections of one or two listeners.
 type connections struct {
-	open    limits.Pool // has one permit for each open connection
-	headers limits.Pool // limits how many large headers are parsed at once; see fewBytes
-	stalls  stalls
-	shed    func() // tries to free a connection when a new client is waiting and none is idle
+	open     limits.Pool // has one permit for each open connection
+	headers  limits.Pool // limits how many large headers are parsed at once; see fewBytes
+	overflow limits.Pool // holds the connections that arrive while open is full; see overflow.go
+	stalls   stalls
+	shed     func() // tries to free a connection when a new client is waiting and none is idle
 }
 
-// newConnections returns limits for the given numbers of open connections and header permits. A single address may use
-// all the connections, because it may be a proxy or a whole site behind NAT. However, that address is then the first to
-// lose its idle connections when other clients arrive.
-func newConnections(open, headers int64) *connections {
+// newConnections returns limits for the given numbers of open connections, overflow slots and header permits. A single
+// address may use all the connections, because it may be a proxy or a whole site behind NAT. However, that address is
+// then the first to lose its idle connections when other clients arrive.
+func newConnections(open, overflow, headers int64) *connections {
 	return &connections{
 		open: limits.Pool{
 			Size:     open,
 			Share:    open,
 			Patience: keepAliveGrace,
+			Queue:    math.MaxInt, // the size of the overflow pool bounds the queue
+			Wait:     math.MaxInt64,
+		},
+		overflow: limits.Pool{
+			Size:     overflow,
+			Share:    overflow,
+			Patience: overflowGrace(overflow),
 			Queue:    2, // up to two listeners share the pool, and each admits one connection at a time
 			Wait:     math.MaxInt64,
 		},
@@ -100,8 +108,8 @@ func (s *connections) listener(l net.Listener, withTLS bool) net.Listener {
 	return limited
 }
 
-// limitedListener hands out a connection only once it has a permit for it. Until then, further clients wait in the
-// kernel's accept queue.
+// limitedListener hands out a connection only once it has a regular permit or an overflow slot for it. Until then,
+// further clients wait in the kernel's accept queue.
 type limitedListener struct {
 	net.Listener
 	limits *connections
@@ -118,8 +126,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	address := access.HostOf(raw.RemoteAddr().String())
 	conn := &connection{Conn: raw, listener: l, source: limits.SourceKey(address)}
 
-	conn.permit, err = l.admit(conn)
-	if err != nil {
+	if err := l.admit(conn); err != nil {
 		_ = raw.Close()
 		return nil, net.ErrClosed
 	}
@@ -128,21 +135,23 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	return conn, nil
 }
 
-// admit waits until there is a permit for a new connection, or the listener is closed. If no permit is available, it
-// tries to shed load right away, and then once per second.
-func (l *limitedListener) admit(conn *connection) (*limits.Permit, error) {
-	var timeout time.Duration
-	for {
-		ctx, cancel := context.WithTimeout(l.ctx, timeout)
-		permit, err := l.limits.open.Acquire(ctx, conn.source, 1, conn)
-		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) {
-			return permit, err
-		}
-
-		l.limits.shed()
-		timeout = time.Second
+// admit gives a new connection a regular permit, or else an overflow slot. It fails only if the listener is closed.
+func (l *limitedListener) admit(conn *connection) error {
+	if conn.tryPermit() {
+		return nil
 	}
+	return conn.enterOverflow()
+}
+
+// tryPermit takes a regular permit if that needs no waiting, and reports whether it did. It may close an idle
+// connection to get the permit.
+func (c *connection) tryPermit() bool {
+	expired, cancel := context.WithCancel(context.Background())
+	cancel()
+
+	permit, err := c.listener.limits.open.Acquire(expired, c.source, 1, c)
+	c.permit = permit
+	return err == nil
 }
 
 func (l *limitedListener) Close() error {
@@ -157,7 +166,8 @@ type connection struct {
 	listener *limitedListener
 	source   string              // the client's key in the pools
 	bounded  *limits.BoundedConn // the layer between this connection and TLS; nil without TLS
-	permit   *limits.Permit      // comes from the pool of open connections
+	permit   *limits.Permit      // comes from the pool of open connections; nil while overflow is set
+	overflow *overflowSlot       // is set while the connection is in the overflow pool
 
 	wait      atomic.Pointer[clientWait]    // is nil while a handler is running
 	received  atomic.Int64                  // the total number of bytes read
@@ -235,6 +245,7 @@ func connectionChanged(c net.Conn, state http.ConnState) {
 		conn.noteStall(silentGrace)
 		conn.header.Load().Release()
 		conn.permit.Release()
+		conn.leaveOverflow()
 	}
 }
 

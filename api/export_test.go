@@ -13,17 +13,20 @@ import (
 const (
 	MaxHeader     = maxHeader
 	HeaderTimeout = headerTimeout
+
+	// Overflow is the size of the overflow pool of the listeners below.
+	Overflow = 8
 )
 
-// Limit wraps l so that it keeps at most the given number of connections open.
+// Limit wraps l so that it keeps at most the given number of regular connections open.
 func Limit(l net.Listener, connections int64, withTLS bool) net.Listener {
-	return newConnections(connections, maxHeaders).listener(l, withTLS)
+	return newConnections(connections, Overflow, maxHeaders).listener(l, withTLS)
 }
 
 // LimitHeaders wraps l so that it has only the given number of header permits, and also returns the pool of those
 // permits.
 func LimitHeaders(l net.Listener, headers int64) (net.Listener, *limits.Pool) {
-	s := newConnections(maxHeaders, headers)
+	s := newConnections(maxHeaders, Overflow, headers)
 	return s.listener(l, false), &s.headers
 }
 
@@ -34,3 +37,12 @@ func (a *API) Track(next http.Handler) http.Handler { return a.track(false, next
 func (a *API) Requests() *limits.Pool { return &a.pools.Requests }
 
 func (a *API) Scans() *limits.Pool { return &a.ui.Scans }
+
+// NotFoundOnceAdmitted responds with status 404 as soon as the connection has a regular permit.
+func NotFoundOnceAdmitted() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if awaitAdmission(r) == nil {
+			http.NotFound(w, r)
+		}
+	})
+}

@@ -48,7 +48,7 @@ func TestSlowClientsLeaveRoom(t *testing.T) {
 }
 
 // slowFleet is a node and its clients, which download a blob at the documented minimum speed. The node allows 24
-// connections. One client may use 16 of them for transfers.
+// connections, and 6 more may wait. One client may use 16 connections for transfers.
 type slowFleet struct {
 	sync.WaitGroup
 	server  *apitest.Node
@@ -86,7 +86,7 @@ func fewFiles(c *api.Config) { c.Resources.Files = 64 }
 
 // Slow downloads fill the pool. They all end well, and so do those that had to wait, for a place or for a connection.
 func TestSlowDownloadsAreNotEnded(t *testing.T) {
-	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 100: 50 * time.Second} {
+	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 30: 50 * time.Second} {
 		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				fleet := newSlowFleet(apitest.New(t, 1, fewFiles), clients, each)

@@ -21,6 +21,10 @@ const (
 	checkInterval = time.Minute
 	// monitorConnections is the connection limit of the port that serves only metrics and health probes.
 	monitorConnections = 32
+	// maxMonitorOverflow caps the overflow pool of that port, which uses the file descriptors that the node has reserved.
+	maxMonitorOverflow = 512
+	// monitorHeaderTimeout is short enough that stalled connections can't make a scrape time out.
+	monitorHeaderTimeout = 3 * time.Second
 )
 
 // MonitorServer is like Server, but for a port that serves only the metrics and the health probes, without
@@ -29,11 +33,24 @@ func (a *API) MonitorServer(l net.Listener) (*http.Server, net.Listener) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", route("healthz", request.Handle(healthz)))
 	mux.Handle("GET /readyz", route("readyz", request.Handle(a.readyz)))
-	mux.Handle("GET /metrics", route("metrics", request.Handle(a.metrics.send)))
+	mux.Handle("GET /metrics", route("metrics", request.Handle(a.scrape)))
 	mux.HandleFunc("/", noEndpoint)
 
-	conns := newConnections(monitorConnections, monitorConnections)
-	return NewServer(a.track(false, mux), a.cfg.Logger), conns.listener(l, false)
+	server := NewServer(a.track(false, mux), a.cfg.Logger)
+	server.ReadHeaderTimeout = monitorHeaderTimeout
+	server.SetKeepAlivesEnabled(false) // Otherwise a client could hold a connection by repeating its request.
+
+	overflow := min(a.cfg.Resources.Connections()/8, maxMonitorOverflow)
+	conns := newConnections(monitorConnections, overflow, monitorConnections)
+	return server, conns.listener(l, false)
+}
+
+// scrape serves the metrics on the port of MonitorServer.
+func (a *API) scrape(w http.ResponseWriter, r *http.Request) error {
+	if err := awaitAdmission(r); err != nil {
+		return err
+	}
+	return a.metrics.send(w, r)
 }
 
 // Run does the API's background work until ctx is canceled: it records the disk usage for the web UI, and refreshes the

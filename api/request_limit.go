@@ -71,6 +71,10 @@ func (a *API) limitConcurrency(next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		info := request.Of(w)
 		if !info.Operator() {
+			if err := awaitAdmission(r); err != nil {
+				return err
+			}
+
 			if err := info.Enter(r.Context(), a.pools); err != nil {
 				return err
 			}

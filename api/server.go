@@ -25,7 +25,7 @@ const (
 // plain HTTP.
 //
 // The wrapper enforces the node's connection limit. At the limit, it closes idle connections, or else makes new clients
-// wait.
+// wait. Health probes don't have to wait; see overflow.go.
 func (a *API) Server(l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
 	return a.server(a.Handler(), l, config)
 }
@@ -47,7 +47,7 @@ func (s HTTPSRedirect) Server(
 	l net.Listener, resources limits.Resources, logger *slog.Logger,
 ) (*http.Server, net.Listener) {
 	open := max(resources.Connections()/32, 8)
-	conns := newConnections(open, open/4)
+	conns := newConnections(open, open, open/4)
 	return NewServer(s, logger), conns.listener(l, false)
 }
 

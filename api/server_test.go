@@ -226,7 +226,7 @@ func TestMissingBodiesAreBounded(t *testing.T) {
 
 		const more = 100
 		var closed atomic.Int64
-		for i := range 512 + more {
+		for i := range 512 + api.Overflow + more {
 			c, err := f.Net.Dial(f.Context(), lis.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -268,13 +268,14 @@ func TestLargeChunksOverTLS(t *testing.T) {
 	})
 }
 
-// When all connections are in their handshake, further clients wait, and none is closed. One address may have them all.
+// When all connections are in their handshake, further clients wait in the overflow pool, and none is closed. One
+// address may have them all.
 func TestHandshakesAreNotIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
-		crowded := f.Serve(api.NewServer(http.NotFoundHandler(), nil), api.Limit(f.Listen(), 8, false))
+		crowded := f.Serve(api.NewServer(api.NotFoundOnceAdmitted(), nil), api.Limit(f.Listen(), 8, false))
 		var clients sync.WaitGroup
-		for range 40 {
+		for range 8 + api.Overflow {
 			conn := f.Dial(crowded, "GET / HTTP/1.1\r\n")
 			clients.Go(func() {
 				time.Sleep(8 * time.Second)
@@ -297,7 +298,7 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				f := apitest.New(t, 0, nil)
-				crowded := f.Serve(api.NewServer(http.NotFoundHandler(), nil), api.Limit(f.Listen(), 32, false))
+				crowded := f.Serve(api.NewServer(api.NotFoundOnceAdmitted(), nil), api.Limit(f.Listen(), 32, false))
 				for _, limit := range []time.Duration{15 * time.Second, 5 * time.Second, 5 * time.Second} {
 					for range 320 {
 						f.Dial(crowded, sent)
