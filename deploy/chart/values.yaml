@@ -48,6 +48,13 @@ httpRoute:
   enabled: false
   parentRefs: []
 
+# Leaves the registry's port open to everyone, and closes the cluster port and the metrics port to other pods.
+# The kubelet's probes need no rule, because Kubernetes always allows traffic from a pod's own machine.
+networkPolicy:
+  enabled: false
+  metricsFrom: [] # such as [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
+  publicPorts: [] # further ports that are open to everyone, such as that of settings.mirror-listen
+
 # Both need the Prometheus operator.
 podMonitor:
   enabled: false

@@ -60,6 +60,7 @@ func render(t *testing.T, from, values string, more ...string) string {
 type objects struct {
 	nodes    appsv1.StatefulSet
 	settings corev1.ConfigMap
+	network  networkingv1.NetworkPolicy
 	pods     []corev1.PodTemplateSpec
 }
 
@@ -74,8 +75,8 @@ func decode(t *testing.T, rendered string) (o objects) {
 			"StatefulSet": &o.nodes, "ConfigMap": &o.settings, "CronJob": job, "Service": new(corev1.Service),
 			"PodDisruptionBudget": new(policyv1.PodDisruptionBudget), "Ingress": new(networkingv1.Ingress),
 			"ServiceAccount": new(corev1.ServiceAccount), "ClusterRole": new(rbacv1.ClusterRole),
-			"ClusterRoleBinding": new(rbacv1.ClusterRoleBinding),
-			"HTTPRoute":          custom, "PodMonitor": custom, "PrometheusRule": custom,
+			"ClusterRoleBinding": new(rbacv1.ClusterRoleBinding), "NetworkPolicy": &o.network,
+			"HTTPRoute": custom, "PodMonitor": custom, "PrometheusRule": custom,
 		}[head.Kind]
 		if err := yaml.UnmarshalStrict([]byte(document), into); err != nil || into == nil {
 			t.Fatalf("%v in\n%s", err, document)
@@ -115,6 +116,24 @@ func TestExamples(t *testing.T) {
 				t.Errorf("another version changes an immutable field: %+v", next)
 			}
 		})
+	}
+}
+
+// A rule without peers admits everyone, so an empty metricsFrom must not produce a rule.
+func TestNetworkPolicyOpensOnlyPublicPorts(t *testing.T) {
+	rendered := render(t, chart, threeNodes, "--set=networkPolicy.enabled=true,networkPolicy.publicPorts={5001}")
+
+	var public []int
+	for _, rule := range decode(t, rendered).network.Spec.Ingress {
+		for _, port := range rule.Ports {
+			if len(rule.From) == 0 {
+				public = append(public, port.Port.IntValue())
+			}
+		}
+	}
+
+	if !slices.Equal(public, []int{5000, 5001}) {
+		t.Errorf("the ports %v are open to everyone", public)
 	}
 }
 

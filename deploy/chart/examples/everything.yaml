@@ -5,6 +5,9 @@ existingSecret: pier
 replicas: 5
 settings: {tls: "", trusted-proxies: [10.42.0.0/16], replicas: 3}
 ingress: {enabled: true, className: traefik, tlsSecret: registry-tls}
+networkPolicy:
+  enabled: true
+  metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 podMonitor: {enabled: true}
 prometheusRule: {enabled: true}
 backup:
