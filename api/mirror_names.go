@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"strings"
@@ -31,7 +32,7 @@ func namespaceFromPath(next http.Handler) http.Handler {
 }
 
 // HubMirror returns the handler for the --mirror-listen port. On that port, the upstream registry defaults to Docker
-// Hub. The handler serves /v2, the token service and the health probes, but neither the admin API nor the web UI.
+// Hub. The handler serves only pulls of mirrored repositories, the token service and the health probes.
 func (a *API) HubMirror() http.Handler {
 	handler := a.Handler()
 	notFound := a.track(false, http.HandlerFunc(noEndpoint))
@@ -44,10 +45,8 @@ func (a *API) HubMirror() http.Handler {
 			return
 		}
 
-		if r.URL.Query().Get("ns") == "" {
-			r = r.Clone(r.Context())
-			setNamespace(r.URL, mirror.DockerHub)
-		}
+		r = r.Clone(registry.WithMirrorPort(r.Context()))
+		setNamespace(r.URL, cmp.Or(r.URL.Query().Get("ns"), mirror.DockerHub))
 
 		handler.ServeHTTP(w, r)
 	})

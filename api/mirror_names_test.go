@@ -64,3 +64,31 @@ func TestEachFormOfAMirroredName(t *testing.T) {
 		f.See(node, "/?q=example.org", 200, "", `href="/-/r/example.org/v2"`)
 	})
 }
+
+func TestMirrorPortServesOnlyMirroredPulls(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		node := f.Nodes[0]
+		f.PushImage(node, "team/app", "1", "")
+		upload := f.Begin(node, "team/app", "")
+		f.User("root")
+		f.AddUpstream("docker.io", client.UpstreamSettings{"offline": "true"})
+		hub := f.Serve(&http.Server{Handler: node.API.HubMirror()}, f.Listen())
+
+		const manifest = "/v2/team/app/manifests/1"
+		own := "?ns=" + hub.Address()
+		for _, suffix := range []string{"", own, "?ns=", "?n%73=docker.io"} {
+			for method, path := range map[string]string{
+				"PUT": manifest, "DELETE": manifest, "POST": "/v2/team/app/blobs/uploads/", "PATCH": upload,
+			} {
+				f.Want(f.DoOn(hub, method, path+suffix, nil, f.As("root")), 405, apierr.Unsupported)
+			}
+		}
+		f.Want(f.DoOn(hub, "POST", "/v2/team/app/blobs/uploads/&ns=", nil, f.As("root")), 405, apierr.Unsupported)
+
+		for _, path := range []string{manifest, upload, "/v2/_catalog", "/v2/team/app/_oci/tag-history/1"} {
+			f.Want(f.DoOn(hub, "GET", path+own, nil, f.As("root")), 404, apierr.Unsupported)
+		}
+		f.Want(f.Do("GET", manifest, nil, f.As("root")), 200, "")
+	})
+}

@@ -2,6 +2,7 @@ package registry
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,6 +15,31 @@ import (
 
 // headerNamespace confirms to the client that the response is about the registry named in its "ns" query parameter.
 const headerNamespace = "OCI-Namespace"
+
+type mirrorPortKey struct{}
+
+// WithMirrorPort marks the context of a request that has arrived on the --mirror-listen port. Such a request can only
+// ping the registry and pull from mirrored repositories, whatever its parameters and credentials are.
+func WithMirrorPort(ctx context.Context) context.Context {
+	return context.WithValue(ctx, mirrorPortKey{}, true)
+}
+
+// checkPort refuses a request that its listener doesn't serve. rt must have been resolved.
+func checkPort(w http.ResponseWriter, r *http.Request, rt route, target endpoint) error {
+	onMirrorPort := r.Context().Value(mirrorPortKey{}) != nil
+	isMirroredPull := target.needs == access.Pull && rt.ns != ""
+	if !onMirrorPort || isMirroredPull || rt.kind == kindRoot {
+		return nil
+	}
+
+	const message = "this port only serves pulls of mirrored images; use the registry's main port"
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return apierr.New(404, apierr.Unsupported, message)
+	}
+
+	w.Header().Set("Allow", "GET, HEAD")
+	return apierr.New(405, apierr.Unsupported, message)
+}
 
 // resolveName replaces the route's repository with the local repository that the client means.
 //

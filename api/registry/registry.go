@@ -102,6 +102,9 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if err := checkPort(w, r, rt, target); err != nil {
+		return err
+	}
 
 	permission := access.Permission{Need: target.needs, Repo: rt.repo, Namespace: rt.ns}
 	if rt.kind == kindUploads {
