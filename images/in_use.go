@@ -19,10 +19,14 @@ const maxUsedIndexes = 10_000
 
 // InUseList lists the images that run in one cluster or on one host, and protects them from retention and garbage
 // collection. It is stored as an fsm.KindInUse document. A list never expires, so its images stay safe if the reports
-// stop.
+// stop. It does end when its owner's account is removed.
 type InUseList struct {
 	Name     string    `json:"-"`
 	Reported time.Time `json:"reported"`
+	// Owner is the account that the list belongs to. If AdminOnly is set instead, the list belongs to the administrators
+	// together. Version 0.1.0 stored neither; such a list is treated as that of the account with the same name.
+	Owner     string `json:"owner,omitempty"`
+	AdminOnly bool   `json:"admin_only,omitempty"`
 	// Tags and Digests hold the reported images of each repository. They may include images that don't exist here.
 	Tags    map[fsm.Repo][]fsm.Tag       `json:"tags,omitempty"`
 	Digests map[fsm.Repo][]digest.Digest `json:"digests,omitempty"`
@@ -61,21 +65,39 @@ func (l InUseList) References() []Reference {
 	return refs
 }
 
-// InUseLists returns all lists of images in use, sorted by name. It fails if a list can't be read or decoded.
+// InUseLists returns all lists of images in use, sorted by name, except those whose owners have been removed. It fails
+// if a list can't be read or decoded.
 func InUseLists(state *fsm.State) ([]InUseList, error) {
+	lists, _, err := readInUse(state)
+	return lists, err
+}
+
+// readInUse returns the lists that are in effect, and the documents of those whose owners have been removed.
+func readInUse(state *fsm.State) (lists []InUseList, orphans []fsm.Document, err error) {
 	documents, err := state.Documents(fsm.KindInUse)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	lists := make([]InUseList, len(documents))
-	for i, document := range documents {
-		lists[i].Name = document.Name
-		if err := json.Unmarshal(document.Body, &lists[i]); err != nil {
-			return nil, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
+	for _, document := range documents {
+		list := InUseList{Name: document.Name}
+		if err := json.Unmarshal(document.Body, &list); err != nil {
+			return nil, nil, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
+		}
+
+		removal, _, err := state.Document(fsm.KindRemoved, cmp.Or(list.Owner, list.Name))
+		if err != nil {
+			return nil, nil, err
+		}
+
+		// Comparing log indexes keeps a new account with the same name from reviving the list.
+		if !list.AdminOnly && removal.Generation > document.Generation {
+			orphans = append(orphans, document)
+		} else {
+			lists = append(lists, list)
 		}
 	}
-	return lists, nil
+	return lists, orphans, nil
 }
 
 // renewInUse renews the leases of all digests that are in use, so that garbage collection keeps them even without a

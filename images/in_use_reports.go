@@ -43,22 +43,28 @@ func (l InUseList) IsOld(now time.Time) bool {
 type InUseReport struct {
 	Name string
 	Time time.Time
+	// Owner is the account that the list will belong to. If it is empty, the list will belong to the administrators.
+	Owner string
+	// ByAdmin allows replacing a list that belongs to the administrators.
+	ByAdmin bool
 	// Images contains references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
 	Images []string
 	// Resolve maps a reported repository name to the name in this registry, which can differ for a mirrored repository.
 	Resolve func(fsm.Repo) fsm.Repo
-	// MayPull reports whether the client may pull from a repository.
-	MayPull func(fsm.Repo) bool
+	// MayReport reports whether the client has the report permission on a repository.
+	MayReport func(fsm.Repo) bool
 }
 
-// Report replaces a list of images in use, and returns the new list and the entries that it skipped. It skips images
-// that the client may not pull. It also skips invalid references, because one mistyped image name must not block the
-// report of a whole cluster. The caller must check that the client may replace this list.
+// ReportInUse replaces a list of images in use, and returns the new list and the entries that it skipped. It skips
+// images that the client may not report. It also skips invalid references, because one mistyped image name must not
+// block the report of a whole cluster. The caller must check that the client may use the list's name.
 //
-// Report returns a *RequestError, and keeps the old list, if the new one would be empty or too large, or if there are
-// too many lists. It also returns the errors of Log.Propose.
-func (l *Leases) Report(ctx context.Context, reported InUseReport) (InUseList, []string, error) {
-	all, err := InUseLists(l.state)
+// ReportInUse returns a *RequestError, and keeps the old list, if the new one would be empty or too large, if there are
+// too many lists, or if the list has a different owner. It also returns the errors of GuardedLog.Propose.
+func (r *Repositories) ReportInUse(
+	ctx context.Context, caller Caller, reported InUseReport,
+) (InUseList, []string, error) {
+	all, orphans, err := readInUse(r.state)
 	if err != nil {
 		return InUseList{}, nil, err
 	}
@@ -71,12 +77,32 @@ func (l *Leases) Report(ctx context.Context, reported InUseReport) (InUseList, [
 			"there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
 	}
 
+	if old.AdminOnly && !reported.ByAdmin {
+		return InUseList{}, nil, refuse(Conflict,
+			"the list %s belongs to the administrators; ask one of them to remove it with `pier in-use rm`", old.Name)
+	}
+
 	list, skipped := reported.toList(old)
 	if len(list.Tags) == 0 && len(list.Digests) == 0 {
 		return InUseList{}, nil, refuse(Invalid,
-			"the list has no image that you may pull, so the old list stays in effect")
+			"the list has no image that you may report, so the old list stays in effect")
 	}
-	return list, skipped, l.storeList(ctx, list)
+
+	if err := r.deleteOrphanedLists(ctx, caller, orphans); err != nil {
+		return InUseList{}, nil, err
+	}
+	return list, skipped, r.storeList(ctx, caller, list)
+}
+
+// deleteOrphanedLists frees the space of the lists of removed accounts, which have no effect any more.
+func (r *Repositories) deleteOrphanedLists(ctx context.Context, caller Caller, orphans []fsm.Document) error {
+	for _, orphan := range orphans {
+		cmd := fsm.DeleteDocument{Kind: fsm.KindInUse, Name: orphan.Name, Expected: orphan.Generation}
+		if _, err := r.log.Propose(ctx, caller, cmd); err != nil && !fsm.IsDocumentConflict(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // toList returns the list that replaces old, and the entries of the report that were skipped.
@@ -87,7 +113,7 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 		wasListed[ref] = true
 	}
 
-	list = InUseList{Name: r.Name, Reported: r.Time}
+	list = InUseList{Name: r.Name, Reported: r.Time, Owner: r.Owner, AdminOnly: r.Owner == ""}
 	for _, text := range r.Images {
 		ref, err := parseReference(text)
 		if err != nil {
@@ -96,7 +122,7 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 		}
 
 		ref.Repo = r.Resolve(ref.Repo)
-		if r.MayPull(ref.Repo) || wasListed[ref] {
+		if r.MayReport(ref.Repo) || wasListed[ref] {
 			list.Add(ref)
 		} else {
 			skipped = append(skipped, text)
@@ -105,14 +131,14 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 	return list, skipped
 }
 
-func (l *Leases) storeList(ctx context.Context, list InUseList) error {
+func (r *Repositories) storeList(ctx context.Context, caller Caller, list InUseList) error {
 	body, err := json.Marshal(list)
 	if err != nil {
 		return err
 	}
 
 	document := fsm.Document{Kind: fsm.KindInUse, Name: list.Name, Body: body}
-	_, err = l.log.Propose(context.WithoutCancel(ctx), fsm.PutDocument{Document: document, Overwrite: true})
+	_, err = r.log.Propose(ctx, caller, fsm.PutDocument{Document: document, Overwrite: true})
 	if errors.Is(err, fsm.ErrDocumentTooBig) {
 		return ErrListTooLarge
 	}

@@ -75,17 +75,18 @@ func TestImagesInUseStay(t *testing.T) {
 	})
 }
 
-// reportInUse replaces the list "prod" for a client that may pull everything but the repository "secret". It returns
+// reportInUse replaces the list "prod" for a client that may report everything but the repository "secret". It returns
 // the entries that were skipped.
 func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 	t.Helper()
 
-	_, skipped, err := n.Images.Leases.Report(t.Context(), images.InUseReport{
-		Name:    "prod",
-		Time:    time.Now(),
-		Images:  running,
-		Resolve: func(repo fsm.Repo) fsm.Repo { return repo },
-		MayPull: func(repo fsm.Repo) bool { return repo != "secret" },
+	_, skipped, err := n.Images.Repositories.ReportInUse(t.Context(), images.Internal("prod"), images.InUseReport{
+		Name:      "prod",
+		Time:      time.Now(),
+		Images:    running,
+		Resolve:   func(repo fsm.Repo) fsm.Repo { return repo },
+		Owner:     "prod",
+		MayReport: func(repo fsm.Repo) bool { return repo != "secret" },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -156,6 +156,9 @@ func (s *Session) MayPush(repo fsm.Repo) bool { return s.may(auth.Push, repo) }
 // MayDelete reports whether the caller may delete from the repository, regardless of its token's scopes.
 func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo) }
 
+// MayReport reports whether the caller may report the repository's images as in use, regardless of its token's scopes.
+func (s *Session) MayReport(repo fsm.Repo) bool { return s.may(auth.Report, repo) }
+
 // MayAdmin reports whether the caller has the admin permission on the repository, regardless of its token's scopes.
 // While access control is off, it returns true for every caller.
 func (s *Session) MayAdmin(repo fsm.Repo) bool {

@@ -79,7 +79,7 @@ var calls = map[string]string{
 	"GET /verify":         pullers,
 
 	"GET /in-use":         admins,
-	"POST /in-use/set":    anyToken, // the call itself refuses anonymous callers
+	"POST /in-use/set":    repoAdmins + "neighbour personal-token",
 	"POST /in-use/remove": admins,
 
 	"GET /upstreams":         admins,

@@ -56,6 +56,9 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 		return errNotAccount
 	case Status, Monitor:
 		return apierr.New(403, apierr.Denied, "this operation needs the monitor or admin permission on **")
+	case Report:
+		return apierr.New(403, apierr.Denied,
+			"this operation needs the report permission; `pier access grant %s report PATTERN` grants it", caller.Name)
 	case Backup:
 		return apierr.New(403, apierr.Denied, "this operation needs the backup or admin permission on **")
 	case Admin, AdminUnlessOpen:

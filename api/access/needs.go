@@ -39,6 +39,9 @@ const (
 	Backup
 	// Account requires a user who may change their own password and personal tokens. See auth.Caller.OwnsAccount.
 	Account
+	// Report requires the report permission on any pattern; the handler must check each repository. While access control
+	// is off, anyone is allowed.
+	Report
 )
 
 // isAdministrative reports whether the need is denied to all network clients while access control is off.
@@ -91,13 +94,15 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 	case PullAll:
 		return perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnAll(caller, auth.Pull)
 	case Status:
-		return !perms.On() || perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnCluster(caller, auth.Backup)
+		return mayReadStatus(perms, caller)
 	case Monitor:
 		return perms.HasOnCluster(caller, auth.Monitor)
 	case Backup:
 		return perms.HasOnCluster(caller, auth.Backup)
 	case Account:
 		return perms.On() && caller.OwnsAccount()
+	case Report:
+		return mayReport(perms, caller)
 	case AdminUnlessOpen:
 		return !perms.On() || perms.IsAdmin(caller)
 	case Admin:
@@ -111,6 +116,22 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 	}
 
 	return false
+}
+
+// mayReport reports whether the caller may keep an in-use list. A token that was issued only for repositories, as for
+// a pull, isn't enough.
+func mayReport(perms *auth.Permissions, caller auth.Caller) bool {
+	if !perms.On() {
+		return true
+	}
+
+	inScope := caller.Scope == nil || caller.Scope.Catalog || caller.Scope.Cluster
+	return inScope && perms.HasOnAny(caller, auth.Report)
+}
+
+// mayReadStatus reports whether the caller may see the status of the cluster.
+func mayReadStatus(perms *auth.Permissions, caller auth.Caller) bool {
+	return !perms.On() || perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnCluster(caller, auth.Backup)
 }
 
 // allowsMount reports whether the caller may read the source of a blob mount. It returns true if p involves no mount.
@@ -133,7 +154,7 @@ func (p Permission) scope() string {
 		return auth.AccountScope().String()
 	case Admin, AdminUnlessOpen, Status, Monitor, Backup:
 		return auth.ClusterScope().String()
-	case Catalog:
+	case Catalog, Report:
 		return auth.CatalogScope().String()
 	case Pull, Push, Delete, Purge:
 		scope := auth.RepositoryScope(string(p.Repo), p.right()).String()

@@ -258,6 +258,7 @@ var needs = map[client.Right]access.Need{
 	client.OwnAccount:      access.Account,
 	client.MayReadStatus:   access.Status,
 	client.MayMonitor:      access.Monitor,
+	client.MayReport:       access.Report,
 	client.MayBackUp:       access.Backup,
 }
 

@@ -108,7 +108,7 @@ func (gs grants) explainAccess(
 		return client.Explanation{}, invalid(err)
 	}
 
-	if isClusterWide(right) {
+	if right.IsClusterWide() {
 		in.Repository = "any" // The result is the same for every repository.
 	}
 	repo, err := fsm.ParseRepo(in.Repository)
@@ -131,11 +131,6 @@ func (gs grants) explainAccess(
 	return explainDecision(snapshot.Permissions, caller, right, string(repo)), nil
 }
 
-// isClusterWide reports whether a permission can be granted only on the whole registry, that is, on the pattern **.
-func isClusterWide(right auth.Right) bool {
-	return right > auth.Admin
-}
-
 // callerFor returns a caller that stands for the subject of a grant. isActive is false if the subject names a user or
 // robot that can't log in.
 func (gs grants) callerFor(
@@ -156,7 +151,7 @@ func (gs grants) callerFor(
 // explainDecision names the grant that gives a caller a permission on a repository, or the reason for denying it.
 func explainDecision(perms *auth.Permissions, caller auth.Caller, right auth.Right, repo string) client.Explanation {
 	grant, allowed := perms.Decide(caller, right, repo)
-	if allowed && isClusterWide(right) {
+	if allowed && right.IsClusterWide() {
 		allowed = perms.HasOnCluster(caller, right)
 	}
 

@@ -37,6 +37,7 @@ func (u inUse) list(context.Context) ([]client.InUseList, error) {
 func (u inUse) describe(list images.InUseList) client.InUseList {
 	described := client.InUseList{
 		InUse:  client.InUse{Name: list.Name, Reported: list.Reported},
+		Owner:  list.Owner,
 		Images: []string{},
 		Old:    list.IsOld(u.access.Now()),
 	}
@@ -59,12 +60,12 @@ func clientUses(lists []*images.InUseList) []client.InUse {
 	return uses
 }
 
-// listName returns the name of the in-use list that a request replaces, which defaults to the caller's own name. While
-// access control is on, only administrators may request a different name.
-func (u inUse) listName(s *access.Session, requested string) (string, error) {
+// newReport returns an empty report with the name and the owner of the list that a request replaces. The name defaults
+// to the caller's own. While access control is on, only administrators may request a different name.
+func (u inUse) newReport(s *access.Session, requested string) (images.InUseReport, error) {
 	snapshot, err := u.access.Snapshot()
 	if err != nil {
-		return "", err
+		return images.InUseReport{}, err
 	}
 
 	own := ""
@@ -72,44 +73,43 @@ func (u inUse) listName(s *access.Session, requested string) (string, error) {
 		own = s.Caller().Name
 	}
 
-	name := cmp.Or(requested, own)
-	mayChoose := s.IsAdmin() || !snapshot.Permissions.On()
+	report := images.InUseReport{
+		Name:      cmp.Or(requested, own),
+		Time:      u.access.Now().UTC(),
+		ByAdmin:   s.IsAdmin() || !snapshot.Permissions.On(),
+		MayReport: s.MayReport,
+		Resolve: func(repo fsm.Repo) fsm.Repo {
+			resolved, _ := u.mirror.Upstreams().Resolve("", repo)
+			return resolved
+		},
+	}
 
 	switch {
-	case !mayChoose && own == "":
-		return "", access.ErrLogin
-	case !mayChoose && name != own:
-		return "", apierr.New(403, apierr.Denied,
+	case report.Name == "":
+		return report, invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
+	case report.Name == own:
+		report.Owner = own
+		return report, nil
+	case !report.ByAdmin:
+		return report, apierr.New(403, apierr.Denied,
 			"only administrators may replace other in-use lists; your own list is named %s", own)
-	case name == "":
-		return "", invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
-	case name != own:
-		return name, images.CheckListName(name)
 	}
-	return name, nil
+	return report, images.CheckListName(report.Name)
 }
 
 func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseRequest) (client.InUseList, error) {
-	name, err := u.listName(s, in.Name)
+	report, err := u.newReport(s, in.Name)
 	if err != nil {
 		return client.InUseList{}, err
 	}
-	s.Request.Object.Target = name
+	s.Request.Object.Target = report.Name
 
 	if len(in.Images) > client.MaxInUse {
 		return client.InUseList{}, images.ErrListTooLarge
 	}
 
-	list, skipped, err := u.images.Leases.Report(ctx, images.InUseReport{
-		Name:    name,
-		Time:    u.access.Now().UTC(),
-		Images:  in.Images,
-		MayPull: s.MayPull,
-		Resolve: func(repo fsm.Repo) fsm.Repo {
-			resolved, _ := u.mirror.Upstreams().Resolve("", repo)
-			return resolved
-		},
-	})
+	report.Images = in.Images
+	list, skipped, err := u.images.Repositories.ReportInUse(ctx, s.Who(), report)
 	if err != nil {
 		return client.InUseList{}, err
 	}

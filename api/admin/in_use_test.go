@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/fsm"
 	"pier/images"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -23,7 +24,7 @@ func TestReportsOfImagesInUse(t *testing.T) {
 			f.PushImage(f.Nodes[0], repo, "1", "")
 		}
 		f.User("root")
-		f.User("prod", "pull:team/**")
+		f.User("prod", "report:team/**")
 		f.Grant("anonymous", "pull:team/**")
 		report := func(login, name string, names ...string) apitest.Answer {
 			body, _ := json.Marshal(client.InUseRequest{Name: name, Images: names})
@@ -61,5 +62,56 @@ func TestReportsOfImagesInUse(t *testing.T) {
 				t.Errorf("%s lacks %q: %.300s", path, text, got.Content)
 			}
 		}
+	})
+}
+
+func TestInUseListsHaveOwners(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		node := f.Nodes[0]
+		untagged, _ := f.PushImage(node, "team/app", "1", "")
+		f.PushImage(node, "team/app", "1", `,"annotations":{"version":"2"}`)
+		f.User("root")
+		f.User("prod", "report:te*/app")
+		f.User("edge", "push:**")
+
+		report := func(user string) apitest.Answer {
+			body := fmt.Sprintf(`{"images":["team/app@%s"]}`, untagged)
+			return f.Do("POST", client.Prefix+client.SetInUse.Path, body, f.As(user))
+		}
+		wantLists := func(want ...string) {
+			t.Helper()
+			lists, err := images.InUseLists(node.State)
+			f.Must(lists, err)
+			if !slices.EqualFunc(lists, want, func(l images.InUseList, name string) bool { return l.Name == name }) {
+				t.Errorf("the lists are %+v, want %v", lists, want)
+			}
+		}
+
+		// An account can neither replace nor take along the administrators' list of the same name.
+		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{"team/app:1"}}), 200, "")
+		if got := report("prod"); got.StatusCode != 409 {
+			t.Errorf("replacing the administrators' list: %d %s", got.StatusCode, got.Content)
+		}
+		f.Propose(fsm.DeletePrincipal{Name: "prod"})
+		wantLists("prod")
+
+		// A list of version 0.1.0 stays in effect, and its reporter can continue it once it has the permission.
+		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindInUse, Name: "edge", Body: []byte("{}")}})
+		f.Want(report("edge"), 403, "DENIED")
+		wantLists("edge", "prod")
+		f.Grant("edge", "report:team/**")
+		if got := apitest.Decode[client.InUseList](f, report("edge")); got.Owner != "edge" {
+			t.Errorf("the list is %+v", got)
+		}
+
+		// The list ends with its owner, even if the name is used again.
+		f.Propose(fsm.DeletePrincipal{Name: "edge"})
+		f.User("edge", "report:team/**")
+		wantLists("prod")
+		f.Must(node.Images.Repositories.Collect(t.Context(), images.Internal("a test"), "", false))
+
+		f.Want(report("edge"), 200, "")
+		wantLists("edge", "prod")
 	})
 }

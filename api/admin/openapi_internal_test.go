@@ -56,6 +56,7 @@ var rightTexts = map[client.Right]string{
 	client.MayMonitor:      "Needs the `monitor` permission on `**`.",
 	client.MayBackUp:       "Needs the `backup` permission on `**`.",
 	client.Public:          "Needs no authentication.",
+	client.MayReport:       "Needs the `report` permission, unless access control is off.",
 	client.LoggedIn:        "Needs authentication if access control is on.",
 	client.OwnAccount:      "Needs a user who has logged in with a password or through an identity provider.",
 	client.MayPull:         "Needs the `pull` permission on the repository.",

@@ -154,6 +154,13 @@ func (p *Permissions) HasOnAll(caller Caller, want Right) bool {
 	return p.everywhere(caller, want)
 }
 
+// HasOnAny reports whether the caller has been granted a permission on at least one pattern. It ignores the scopes of
+// the caller's access token.
+func (p *Permissions) HasOnAny(caller Caller, want Right) bool {
+	isGranted := func(subject string) bool { return p.grants[subject].hasGrantBelow(want) }
+	return caller.permits(want) && slices.ContainsFunc(caller.Subjects(), isGranted)
+}
+
 // IsAdmin reports whether the caller may administer the cluster, which requires a grant of Admin on the pattern **.
 func (p *Permissions) IsAdmin(caller Caller) bool { return p.HasOnCluster(caller, Admin) }
 

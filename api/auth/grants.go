@@ -12,7 +12,8 @@ import (
 type Right uint8
 
 // These are the permissions. Push implies Pull, and Admin implies all the others. Admin on the pattern ** also allows
-// administering the cluster. Backup and Monitor apply to the whole cluster, and can only be granted on **.
+// administering the cluster. Backup and Monitor apply to the whole cluster, and can only be granted on **. Report
+// allows reporting images as in use, which protects them from retention policies and garbage collection.
 const (
 	Pull Right = 1 << iota
 	Push
@@ -20,21 +21,22 @@ const (
 	Admin
 	Backup
 	Monitor
+	Report
 )
 
 // rightNames lists the permissions as they are spelled in commands and in the API, in the order of the constants.
-var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
+var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report"}
 
-// repositoryRights lists the permissions that apply to individual repositories, in the order of the constants.
+// repositoryRights lists the permissions that a token's repository scope can name, in the order of the constants.
 var repositoryRights = []string{"pull", "push", "delete", "admin"}
 
-// ParseRight parses the name of a permission: pull, push, delete, admin, backup or monitor. It returns an error for any
-// other name.
+// ParseRight parses the name of a permission: pull, push, delete, admin, backup, monitor or report. It returns an error
+// for any other name.
 func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
 	}
-	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, backup or monitor", s)
+	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, backup, monitor or report", s)
 }
 
 // String returns the permission's name, or "none" if r isn't exactly one known permission.
@@ -46,6 +48,9 @@ func (r Right) String() string {
 	}
 	return "none"
 }
+
+// IsClusterWide reports whether the permission can be granted only on the whole registry, that is, on the pattern **.
+func (r Right) IsClusterWide() bool { return r == Backup || r == Monitor }
 
 // Everything is the pattern that matches all repositories. Granting Admin on it also allows administering the cluster.
 const Everything = pattern.All
@@ -81,12 +86,13 @@ func (g Grant) Validate() error {
 		errs = append(errs, fmt.Errorf("permission %d is unknown", g.Right))
 	case g.Subject == Anonymous && g.Right == Admin:
 		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
+	case g.Subject == Anonymous && g.Right == Report:
+		errs = append(errs, errors.New("anonymous can't have report, because each in-use list needs an owner"))
 	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Backup):
 		errs = append(errs, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
 	}
 
-	clusterWide := g.Right > Admin
-	if clusterWide && g.Pattern != Everything {
+	if g.Right.IsClusterWide() && g.Pattern != Everything {
 		errs = append(errs, fmt.Errorf("%s is a permission on the whole cluster; grant it on **", g.Right))
 	}
 

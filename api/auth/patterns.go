@@ -147,6 +147,27 @@ func (p *patterns) hasGrant(want Right) bool {
 	return slices.ContainsFunc(p.grants, func(g Grant) bool { return g.Right.includes(want) })
 }
 
+// hasGrantBelow is like hasGrant, but searches the whole subtree. p may be nil.
+func (p *patterns) hasGrantBelow(want Right) bool {
+	if p == nil {
+		return false
+	}
+
+	for _, next := range p.exact {
+		if next.hasGrantBelow(want) {
+			return true
+		}
+	}
+
+	for _, globs := range p.globs {
+		if slices.ContainsFunc(globs, func(g glob) bool { return g.next.hasGrantBelow(want) }) {
+			return true
+		}
+	}
+
+	return p.hasGrant(want) || p.deep.hasGrantBelow(want)
+}
+
 // prefixes appends the literal prefixes of the repository names that this subtree can match. path is the text that
 // leads from the root to this node.
 func (p *patterns) prefixes(result []string, path string, want Right) []string {

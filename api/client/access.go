@@ -54,13 +54,13 @@ type Secret struct {
 }
 
 // RightNames lists the permissions that a grant can give.
-var RightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor"}
+var RightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report"}
 
 // Grant gives a subject one permission on the repositories that match a pattern.
 type Grant struct {
 	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
 	Subject string `json:"subject"`
-	// Right is the permission: `pull`, `push`, `delete`, `admin`, `backup` or `monitor`.
+	// Right is the permission: `pull`, `push`, `delete`, `admin`, `backup`, `monitor` or `report`.
 	Right string `json:"right"`
 	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`

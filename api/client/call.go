@@ -40,6 +40,9 @@ const (
 	LoggedIn
 	// OwnAccount requires a user who has logged in with a password or through an identity provider.
 	OwnAccount
+	// MayReport requires the report permission on at least one pattern. An access token must include the scope
+	// registry:catalog:*. While access control is off, anyone can make the call.
+	MayReport
 	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
 	// names. If the request names no repository, they require the admin permission on **.
 	MayPull

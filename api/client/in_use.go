@@ -29,10 +29,13 @@ type InUse struct {
 // InUseList records the images that are running in a cluster or on a host, so that retention policies keep them.
 type InUseList struct {
 	InUse
+	// Owner is the user or robot that the list belongs to. It is omitted if the list belongs to the administrators, or was
+	// last reported to version 0.1.0.
+	Owner string `json:"owner,omitempty"`
 	// Images lists the reported references that exist in the registry.
 	Images []string `json:"images"`
 	// Missing lists the reported references that don't exist in the registry. The response to `/in-use/set` also
-	// includes references that weren't stored because the caller may not pull them.
+	// includes references that weren't stored because the caller may not report them.
 	Missing []string `json:"missing,omitempty"`
 	// Old is true if the list hasn't been updated for more than a day. An old list still protects its images.
 	Old bool `json:"old,omitempty"`
@@ -43,8 +46,8 @@ var (
 	ListInUse = Call[None, []InUseList]{Path: "/in-use", Right: AdminUnlessOpen, Read: true}
 
 	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
-	// or removed.
-	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: LoggedIn, Target: InUseRequest.target}
+	// or removed, or its owner is removed.
+	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: MayReport, Target: InUseRequest.target}
 
 	// RemoveInUse removes an in-use list, so that it no longer protects its images.
 	RemoveInUse = Call[NameRequest, None]{Path: "/in-use/remove", Target: NameRequest.target}

@@ -12,6 +12,8 @@ type InUse struct {
 type InUseList struct {
 	Name     string
 	Reported time.Time
+	// Owner is the account that the list belongs to, if there is one.
+	Owner string
 	// Old is set if the last report is more than a day old.
 	Old bool
 

@@ -35,6 +35,7 @@ func (p inUsePage) list(r *http.Request, s *access.Session) (html.Body, error) {
 		view := html.InUseList{
 			Name:         list.Name,
 			Reported:     list.Reported,
+			Owner:        list.Owner,
 			Old:          list.Old,
 			Missing:      list.Missing[:min(len(list.Missing), limit)],
 			Count:        len(list.Images),

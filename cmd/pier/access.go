@@ -67,7 +67,8 @@ func newGrant(o *controlOptions) *cobra.Command {
 		Short: "Grant a permission on repositories",
 		Long: "SUBJECT is a user, a robot, group:NAME, authenticated (everyone who is logged in), or anonymous\n" +
 			"(every client).\n\n" +
-			"PERMISSION is pull, push (which includes pull), delete, or admin (which includes all permissions).\n" +
+			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier in-use set`), or\n" +
+			"admin (which includes all permissions).\n" +
 			"Two more permissions can be granted only on the pattern **: backup allows `pier backup`, and monitor\n" +
 			"allows `pier cluster status`, `pier doctor` and /metrics.\n\n" +
 			"PATTERN selects repositories: * matches within one path segment, and ** matches any number of\n" +

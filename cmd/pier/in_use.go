@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -47,7 +48,7 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 		Use:   "set",
 		Short: "Replace your list of the images that are in use",
 		Long: "The command reads either the JSON output of kubectl or one image name per line from standard input.\n" +
-			"An image counts only if its name has this registry's host, and you have permission to pull it.\n\n" +
+			"An image counts only if its name has this registry's host, and you have the report permission on it.\n\n" +
 			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
 			"previous list remains in effect.",
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
@@ -85,7 +86,7 @@ func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []strin
 func printInUseSummary(w io.Writer, l client.InUseList) {
 	fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
 	if len(l.Missing) > 0 {
-		fmt.Fprintf(w, "; missing here, or without the pull permission: %s", firstNames(l.Missing))
+		fmt.Fprintf(w, "; missing here, or without the report permission: %s", firstNames(l.Missing))
 	}
 	fmt.Fprintln(w)
 }
@@ -194,9 +195,10 @@ func (o *controlOptions) listInUse(cmd *cobra.Command, args []string) error {
 }
 
 func printInUseLists(w io.Writer, lists []client.InUseList) {
-	fmt.Fprintln(w, "NAME\tIMAGES\tMISSING\tREPORTED")
+	fmt.Fprintln(w, "NAME\tIMAGES\tMISSING\tREPORTED\tOWNER")
 	for _, l := range lists {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%s\n", l.Name, len(l.Images)+len(l.Missing), len(l.Missing), ago(l.Reported))
+		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\n",
+			l.Name, len(l.Images)+len(l.Missing), len(l.Missing), ago(l.Reported), cmp.Or(l.Owner, "-"))
 	}
 }
 

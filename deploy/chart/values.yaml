@@ -69,6 +69,7 @@ backup:
   schedule: "0 3 * * *"
   existingSecret: ""
   args: [] # of `pier backup`, such as [s3://bucket/pier, --encrypt-to, age1…, --keep, "7d,4w,12m"]
+# This job's robot needs the report permission; see docs/in-use.md.
 inUse:
   enabled: false
   schedule: "*/15 * * * *"

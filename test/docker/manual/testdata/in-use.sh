@@ -3,7 +3,7 @@ engine
 push team/app:{1.1,1.2}
 docker run -d --volume /run/bin:/bin --entrypoint /bin/pier registry.lan:5000/team/app:1.2 serve --data-dir /data
 user root
-secret=$(pier robot add prod --grant 'pull:team/**')
+secret=$(pier robot add prod --grant 'report:team/**')
 unset PIER_DATA_DIR
 pier login --server https://registry.lan:5000 --user prod --password-stdin <<<"$secret"
 instead_of_kubectl() {
