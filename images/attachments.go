@@ -87,8 +87,8 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 	return inert, nil
 }
 
-// hasInertContent reports whether a manifest has no image configuration, or has only JSON in its layers. The second
-// test is needed because cosign 2 gives its signatures an image configuration.
+// hasInertContent reports whether a manifest has no image configuration, or has only a placeholder configuration and
+// JSON layers. The second test is needed because cosign 2 and BuildKit give their attachments an image configuration.
 func (c *check) hasInertContent(ctx context.Context, manifest inspect.Manifest, mediaType string) (bool, error) {
 	// In a Docker manifest, Podman treats any configuration as an image configuration, so only the layers count there.
 	if mediaType == fsm.TypeOCIManifest {
@@ -101,7 +101,40 @@ func (c *check) hasInertContent(ctx context.Context, manifest inspect.Manifest, 
 		}
 	}
 
-	return c.areJSON(ctx, manifest.Layers)
+	if isJSON, err := c.areJSON(ctx, manifest.Layers); !isJSON {
+		return false, err
+	}
+	return c.hasPlaceholderConfig(ctx, manifest)
+}
+
+// hasPlaceholderConfig reports whether a manifest has neither a command nor any files besides its own layers. Harmless
+// layers alone prove nothing, because a runtime doesn't fetch a layer if it already has the one that the configuration
+// names.
+func (c *check) hasPlaceholderConfig(ctx context.Context, manifest inspect.Manifest) (bool, error) {
+	var layers []digest.Digest
+	for _, layer := range manifest.Layers {
+		if namesOtherContent(layer) {
+			return false, nil
+		}
+		layers = append(layers, layer.Digest)
+	}
+
+	config, err := c.readBlob(ctx, manifest.Config.Digest)
+	if err != nil {
+		return false, err
+	}
+	return inspect.IsPlaceholder(config, layers), nil
+}
+
+// namesOtherContent reports whether a layer has the annotations of lazy or partial pulls, by which containerd's
+// snapshotters and Podman can look up its files without using its digest.
+func namesOtherContent(layer fsm.Descriptor) bool {
+	for name := range layer.Annotations {
+		if strings.HasPrefix(name, "containerd.io/snapshot") || strings.HasPrefix(name, "io.github.containers.") {
+			return true
+		}
+	}
+	return false
 }
 
 // imageConfigTypes are the media types that Docker accepts for the configuration of an image, in addition to Docker's

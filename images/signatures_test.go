@@ -274,6 +274,43 @@ func TestAttacksOnSignatures(t *testing.T) {
 	}
 }
 
+func TestAttachmentsCannotBorrowLayersOrStartCommands(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		runnable := apitest.Runnable("1")
+		subject := f.push(runnable)
+		layer := []byte(`{"a":1}`)
+		attachment := func(configType, config string) cosign.Artifact {
+			return cosign.New(configType, []byte(config), "application/vnd.in-toto+json", layer).AttachedTo(subject)
+		}
+
+		const rootFS = `"rootfs":{"type":"layers","diff_ids":[%q]}`
+		own := fmt.Sprintf(rootFS, digest.FromBytes(layer))
+		borrowed := fmt.Sprintf(rootFS, runnable.Manifest.Layers[0].Digest)
+
+		// These have the shapes that cosign 2, BuildKit and notation write.
+		f.pull(f.push(attachment(v1.MediaTypeImageConfig, `{"os":"","history":[{}],"config":{},`+own+`}`)), 200)
+		f.pull(f.push(attachment(v1.MediaTypeImageConfig, `{"os":"unknown","config":{},`+own+`}`)), 200)
+		f.pull(f.push(attachment("application/vnd.cncf.notary.signature", `{}`)), 200)
+
+		for _, config := range []string{
+			`{` + borrowed + `}`,
+			`{` + borrowed + `} trailing text`,
+			`{` + own + `,` + strings.Replace(borrowed, "rootfs", "RootFS", 1) + `}`,
+			`{` + own + `,"config":{"Entrypoint":["/volume/sh"]}}`,
+			`{` + own + `,"config":{"Cmd":"/volume/sh"}}`,
+			`{` + own + `,"config":{"Env":["BASH_ENV=x"]}}`,
+			`{` + own + `,"config":{"Healthcheck":{"Test":["CMD","/volume/sh"]}}}`,
+		} {
+			f.pull(f.push(attachment(v1.MediaTypeImageConfig, config)), 403)
+			f.pull(f.push(attachment(v1.MediaTypeEmptyJSON, config)), 403)
+		}
+
+		lazy := attachment(v1.MediaTypeImageConfig, `{`+own+`}`)
+		lazy.Manifest.Layers[0].Annotations = map[string]string{"containerd.io/snapshot/stargz/toc.digest": "x"}
+		f.pull(f.push(lazy), 403)
+	})
+}
+
 func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		a := f.release.Sign(f.push(apitest.Runnable("1")))

@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/images/signature"
 	"pier/internal/model"
@@ -43,6 +44,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 	if tag, err := fsm.ParseTag(string(images.SignatureTag(d))); err == nil {
 		current, _ := s.m.cfg.State.ResolveTag(s.name, tag)
 		fetch(resolveRequest{Repo: s.name, Tag: tag, Fetch: true}, current)
+		s.prefetchConfig(ctx, tag)
 	}
 
 	referrers, listErr := s.Referrers(ctx, d)
@@ -53,6 +55,27 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 	}
 
 	return errors.Join(lastFailure, listErr)
+}
+
+// prefetchConfig stores the configuration of a tagged signature. The signature policy reads it before it serves the
+// signature, which must also work during an outage of the upstream. Failures are ignored, because verifying the image
+// doesn't need the configuration, and the first pull of the signature tries again.
+func (s signatureSource) prefetchConfig(ctx context.Context, tag fsm.Tag) {
+	state := s.m.cfg.State
+	d, err := state.ResolveTag(s.name, tag)
+	if err != nil {
+		return
+	}
+
+	manifest, err := state.Manifest(s.name, d)
+	if err != nil {
+		return
+	}
+
+	config := inspect.DecodeManifest(manifest.Body).Config.Digest
+	if _, err := state.Blob(s.name, config); err != nil && config.Validate() == nil {
+		_, _ = s.FetchBlob(ctx, config, signature.MaxSize)
+	}
 }
 
 // signatureBundles returns the digests of the first images.MaxSignatures referrers that are signatures.

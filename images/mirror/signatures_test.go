@@ -119,3 +119,17 @@ func TestFallbackWhenOnlyTheSignatureIsRateLimited(t *testing.T) {
 		s.wantStale(old, "429")
 	})
 }
+
+func TestSignatureIsServedDuringAnOutage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+		img := s.publish("app", "1", 100)
+		signature := key.SignWithTag(img.Digest)
+		s.putArtifact("app", signature)
+		s.Must(s.Nodes[0].Pull(img))
+
+		s.hub.Fail(upstream.Status(500))
+		s.wantStatus(200, img, signature.Tag)
+	})
+}
