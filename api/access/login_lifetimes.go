@@ -13,6 +13,8 @@ const (
 	refreshTokenTTL = 30 * 24 * time.Hour
 	// sessionTTL is how long a browser stays logged in.
 	sessionTTL = 12 * time.Hour
+	// recentLogin is how long after logging in an identity provider's user may create credentials in the web UI.
+	recentLogin = 5 * time.Minute
 	// oidcLoginTTL is how long a login through an OpenID provider is valid. It is short because Pier can't tell whether
 	// the user still exists until the next login.
 	oidcLoginTTL = 12 * time.Hour

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"net/http"
 	"strings"
 	"time"
@@ -110,6 +111,23 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, snap *Sna
 	cookie.MaxAge = int(token.Lasts() / time.Second)
 	http.SetCookie(w, cookie)
 	return nil
+}
+
+// Reauthenticate checks that a visitor of the web UI has more than a session cookie, which may have been stolen. A
+// local account must give its password, and an identity provider's user must have logged in within the last five
+// minutes. Reauthenticate returns an *apierr.Error with status 403 otherwise, and the errors of CheckPassword.
+func (s *Session) Reauthenticate(ctx context.Context, password string) error {
+	if s.caller.Provider != "" {
+		if s.control.Now().Sub(s.caller.SessionStart) > recentLogin {
+			return apierr.New(403, apierr.Denied, "this change needs a recent login; log in again, and then repeat it")
+		}
+		return nil
+	}
+
+	if password == "" {
+		return apierr.New(403, apierr.Denied, "this change needs your password; enter it in the form")
+	}
+	return s.CheckPassword(ctx, password)
 }
 
 // IsAdmin reports whether the caller may administer the cluster.

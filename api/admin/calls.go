@@ -186,6 +186,8 @@ func setAuditTarget(s *access.Session, target string) error {
 // CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it
 // had arrived through the API. CallFromPage returns access.ErrLogin if the visitor must log in first. Errors from the
 // call itself are returned unchanged.
+//
+// A call that creates a credential must also pass access.Session.Reauthenticate, with the form's "current" field.
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
@@ -207,9 +209,28 @@ func CallFromPage[In, Out any](
 		return zero, err
 	}
 
+	if createsCredential(in) {
+		if err := s.Reauthenticate(r.Context(), r.PostForm.Get("current")); err != nil {
+			return zero, err
+		}
+	}
+
 	i := slices.IndexFunc(a.routes, func(route route) bool { return !route.peer && route.path == call.Path })
 	handle := a.routes[i].handle.(handler[In, Out])
 	return perform(r.Context(), a, s, call, handle, func() (In, error) { return in, nil })
+}
+
+// createsCredential reports whether a request creates, extends or reassigns a way to log in that can outlive a browser
+// session. client.PasswordChange isn't listed, because that call checks the current password itself.
+func createsCredential(in any) bool {
+	switch in := in.(type) {
+	case client.TokenRequest, client.UserRequest, client.RobotRequest, client.RotateRequest, client.InviteRequest:
+		return true
+	case client.PrincipalChange:
+		return in.Password != nil || in.TTL != nil || in.Unbind
+	default:
+		return false
+	}
 }
 
 // latest wraps a handler so that it first waits for the local state to catch up with the cluster. If the cluster has

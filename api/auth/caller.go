@@ -77,6 +77,8 @@ type Caller struct {
 	Certificate bool `json:"cert,omitempty"`
 	// Until is when the caller's credentials expire. It is zero if they last as long as the account.
 	Until time.Time `json:"-"`
+	// SessionStart is when the caller logged in to the web UI. It is zero for all other credentials.
+	SessionStart time.Time `json:"-"`
 	// Scope restricts the caller to the scopes of its access token. If it is nil, there is no such restriction.
 	Scope *TokenScope `json:"-"`
 }
@@ -110,6 +112,7 @@ func (c Caller) OwnsAccount() bool {
 func (c Caller) withLimitsOf(login Caller) Caller {
 	c.Scope = login.Scope
 	c.Until = login.Until
+	c.SessionStart = login.SessionStart
 	c.Certificate = login.Certificate
 	c.PersonalToken = login.PersonalToken
 	c.ReadOnly = login.ReadOnly

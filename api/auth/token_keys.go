@@ -238,6 +238,10 @@ func (k *Keys) parse(text string, now time.Time) (*claims, error) {
 		payload.Access = nil
 	}
 
+	if payload.Use == UseSession {
+		payload.SessionStart = payload.NotBefore.Time
+	}
+
 	return &payload, nil
 }
 

@@ -18,6 +18,8 @@ type Frame struct {
 
 	// User is the visitor's name. It is empty for anonymous visitors.
 	User string
+	// External reports whether the visitor has logged in through an identity provider.
+	External bool
 	// Closed reports whether access control is on, which means that visitors can log in.
 	Closed bool
 	// Admin reports whether the visitor may see the administration pages.

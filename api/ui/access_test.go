@@ -12,6 +12,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// rootPassword is the form field with which root confirms the creation of a credential.
+const rootPassword = "current=root's-password"
+
 // secretOf returns the secret that a page shows.
 func secretOf(f *apitest.Fixture, a apitest.Answer) string {
 	f.Helper()
@@ -38,13 +41,13 @@ func TestPageOfAccess(t *testing.T) {
 		f.See(n, "/-/access", 200, root, `href="/-/access/alice"`, "<code>team/**</code>", "you")
 
 		// A new user gets a password, and can use it at once at each node.
-		password := secretOf(f, submit(f, n, "/-/access/user", root, "name=bob", "groups=dev, ops"))
+		password := secretOf(f, submit(f, n, "/-/access/user", root, rootPassword, "name=bob", "groups=dev, ops"))
 		if a := submit(f, other, "/-/login", "", "name=bob", "password="+password); a.StatusCode != http.StatusSeeOther {
 			t.Errorf("the new user can't log in: %d", a.StatusCode)
 		}
 		f.See(n, "/-/access/bob", 200, root, "No grants of its own", `href="/-/access/group:dev"`)
 		f.See(n, "/-/access/group:ops", 200, root, `href="/-/access/bob"`)
-		f.Seen(submit(f, n, "/-/access/user", root, "name=bob"), 409)
+		f.Seen(submit(f, n, "/-/access/user", root, rootPassword, "name=bob"), 409)
 		f.See(n, "/-/access/nobody", 404, root, "No such user", "!such image")
 
 		// Grants count at once. The page explains them.
@@ -64,14 +67,16 @@ func TestPageOfAccess(t *testing.T) {
 		f.See(n, question+"bob", 200, root, "is disabled")
 		submit(f, n, "/-/access/change", root, "name=bob", "disabled=no", "groups=")
 		f.See(n, "/-/access/bob", 200, root, "No grants.", "!group:dev", "Disable")
-		if next := secretOf(f, submit(f, n, "/-/access/secret", root, "name=bob", "kind=user")); next == password {
+		next := secretOf(f, submit(f, n, "/-/access/secret", root, rootPassword, "name=bob", "kind=user"))
+		if next == password {
 			t.Error("the new password is the old one")
 		}
 		f.Seen(submit(f, other, "/-/login", "", "name=bob", "password="+password), 401)
 
-		secret := secretOf(f, submit(f, n, "/-/access/robot", root, "name=ci", "ttl=30d", "right=push", "pattern=team/app"))
+		secret := secretOf(f, submit(f, n, "/-/access/robot", root, rootPassword,
+			"name=ci", "ttl=30d", "right=push", "pattern=team/app"))
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 200, "")
-		secretOf(f, submit(f, n, "/-/access/secret", root, "name=ci", "kind=robot"))
+		secretOf(f, submit(f, n, "/-/access/secret", root, rootPassword, "name=ci", "kind=robot"))
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", secret)), 401, apierr.Unauthorized)
 		f.See(n, "/-/access?kind=robot", 200, root, "<code>team/app</code>", "secret, <span>until", "!alice")
 		f.WantHeader(submit(f, n, "/-/access/remove", root, "name=ci", "kind=robot", "to=/-/access"), "Location: /-/access")
@@ -112,5 +117,34 @@ func TestPageOfAccessRefusesChanges(t *testing.T) {
 				"Content-Type: application/x-www-form-urlencoded"), 403, "Another site")
 		}
 		f.See(n, "/-/access", 200, root)
+	})
+}
+
+func TestCookieAloneCreatesNoCredential(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root", "admin:**")
+		root := logIn(f, n, "root")
+		f.See(n, "/-/account", 200, root, "Your password <input")
+
+		for _, form := range []struct {
+			path, fields string
+			status       int
+		}{
+			{"/-/account/token", "name=laptop ttl=365d", 200},
+			{"/-/access/user", "name=bob", 200},
+			{"/-/access/robot", "name=ci ttl=30d", 200},
+			{"/-/access/secret", "name=bob kind=user", 200},
+			{"/-/access/secret", "name=ci kind=robot", 200},
+			{"/-/access/change", "name=ci ttl=never", 303},
+		} {
+			fields := strings.Fields(form.fields)
+			f.Seen(submit(f, n, form.path, root, fields...), 403, "needs your password")
+			f.Want(submit(f, n, form.path, root, append(fields, rootPassword)...), form.status, "")
+		}
+
+		f.Seen(submit(f, n, "/-/access/change", root, "name=bob", "unbind=yes"), 403, "needs your password")
+		f.Seen(submit(f, n, "/-/account/token", root, "name=x", "current=a guess"), 403, "password is wrong")
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"pier/api"
 	"pier/api/apierr"
@@ -160,6 +161,12 @@ func TestPageLoginAtProvider(t *testing.T) {
 			"?")] + "?error=access_denied&state=" + url.QueryEscape(queryOf(t, refused).Get("state"))
 		f.Seen(f.DoOn(second, "GET", refused, nil, "Cookie: "+cookie), 401, "Corp refused the login")
 		f.Seen(f.Do("GET", "/-/login/provider?provider=none", nil), 404, "No OpenID provider")
+
+		// Only a recent login can create a personal token.
+		secretOf(f, submit(f, first, "/-/account/token", session, "name=early", "ttl=7d"))
+		time.Sleep(6 * time.Minute)
+		f.See(first, "/-/account", 200, session, "Log in again", "!Your password")
+		f.Seen(submit(f, first, "/-/account/token", session, "name=late", "ttl=7d"), 403, "needs a recent login")
 
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		f.See(first, "/-/trash", 401, session, "!Log in with")

@@ -259,6 +259,7 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 	caller := request.Of(w).Caller
 	if caller.Kind != auth.KindAnonymous {
 		frame.User = caller.Name
+		frame.External = caller.Provider != ""
 	}
 
 	if snapshot, err := p.access.Snapshot(); err == nil {

@@ -53,6 +53,7 @@ func TestAccess(t *testing.T) {
 		b.press("Add robot")
 		robot := "ci-" + strings.ReplaceAll(repo, "/", "-")
 		b.fill("Name", robot)
+		b.fill("Your password", passwordOf("root"))
 		b.enter("Repositories", repo)
 		b.see("Secret of " + robot)
 		secret := evaluate[string](b, "document.querySelector('.secret code').innerText")

@@ -33,6 +33,7 @@ func TestAccount(t *testing.T) {
 		}
 		b.visit(x.URL() + "/-/account")
 		b.see("push team/**")
+		b.fill("Your password", password)
 		b.enter("Name", "laptop")
 		b.see("Token laptop")
 		token := evaluate[string](b, "document.querySelector('.secret code').innerText")
@@ -79,6 +80,8 @@ func TestExtendAndRevoke(t *testing.T) {
 	b := open(t)
 	b.logIn(x, "root")
 	b.visit(x.URL() + "/-/access/ci")
+	b.press("Extend…")
+	b.fill("Your password", passwordOf("root"))
 	b.follow("Extend")
 	if all, err := client.ListAccess.Do(ctx, x.Control(), client.None{}); err != nil ||
 		all.Principals[1].Name != "ci" || all.Principals[1].State != client.StateActive {
