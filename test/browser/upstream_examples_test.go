@@ -36,6 +36,12 @@ func upstreamExamples() []example {
 			Failures:   []client.PassFailure{{Image: "team/old:1", Reason: "old.lan:5000 lacks the layer " + digestOf("1")}},
 		},
 	}
+	blocked := hub
+	blocked.Blocked = []client.BlockedImage{
+		{Repository: "docker.io/library/alpine", Digest: digestOf("5"), Purged: ago(time.Hour), By: "alice"},
+		{Repository: "docker.io/grafana/grafana-enterprise", Digest: digestOf("6"), Purged: ago(3 * day)},
+	}
+	blocked.MoreBlocked = 1
 	copying := old
 	copying.Copying = &client.Pass{Tags: 640, Done: 512, Bytes: 130 << 30, Began: ago(35 * time.Minute)}
 	offline := client.Upstream{Name: "registry.k8s.io", Settings: map[string]string{"as": "/", "offline": "true"}}
@@ -46,6 +52,7 @@ func upstreamExamples() []example {
 	return []example{
 		{"upstreams", html.Upstreams{Rows: []client.Upstream{hub, copying, quay, offline}, MayChange: true}, nil},
 		{"upstream", html.UpstreamPage{Upstream: hub, MayChange: true}, nil},
+		{"upstream-blocked", html.UpstreamPage{Upstream: blocked, MayChange: true}, nil},
 		{"upstream-fails", html.UpstreamPage{Upstream: quay, MayChange: true}, nil},
 		{"upstream-copying", html.UpstreamPage{Upstream: copying, MayChange: true}, nil},
 		{"upstream-remove", html.UpstreamPage{Upstream: old, MayChange: true, Removing: true}, nil},
