@@ -84,7 +84,8 @@ func New(
 	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
 	signers := signers{state: state, images: all}
 	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
-	hooks := webhooks{all: o.Webhooks, state: state, registry: o.PublicURL}
+	hooks := webhooks{all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL}
+	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
 
 	a := &Admin{
 		Repositories: Repositories{Pulls: pulls, state: state, images: all, changes: changes, mirror: m},
@@ -97,7 +98,7 @@ func New(
 			cluster:   cluster,
 			checkSelf: o.Doctor,
 			shared:    o.SharedSettings,
-			upstreams: upstreams{m, o.URL},
+			upstreams: upstreams,
 			signers:   signers,
 			inUse:     inUse,
 			webhooks:  hooks,
@@ -118,19 +119,19 @@ func New(
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
 		backup{state: state, blobs: all.Blobs}.routes(),
 		garbageCollection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
-		grants{a.guard}.routes(),
+		grants{accessGuard: a.guard, mirror: m}.routes(),
 		names{state: state, catalog: all.Catalog, access: control}.routes(),
-		policies{accessGuard: a.guard, pulls: pulls, images: all}.routes(),
+		policies{accessGuard: a.guard, mirror: m, pulls: pulls, images: all}.routes(),
 		signers.routes(),
 		inUse.routes(),
 		pulls.routes(),
-		robots{accessGuard: a.guard, now: control.Now}.routes(),
+		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),
 		scrub{node: node, state: state, blobs: blobs}.routes(),
 		trustRules{a.guard}.routes(),
-		upstreams{m, o.URL}.routes(),
+		upstreams.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		hooks.routes(),
-		newEvents(state).routes(),
+		newEvents(state, m).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
 		providers{a.guard}.routes(),

@@ -182,6 +182,7 @@ func (d Doctor) findings(
 		checkPlacement(status),
 		syncRuns,
 		d.upstreams.checkExcluded(),
+		d.upstreams.rules.check(),
 		d.signers.check(d.access),
 		d.inUse.check(),
 		d.webhooks.check(),

@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/units"
@@ -37,11 +38,12 @@ const (
 // events serves the log of changes to tags and repositories, either in pages or as a stream.
 type events struct {
 	state   *fsm.State
+	mirror  *mirror.Mirror
 	streams *limits.Pool
 }
 
-func newEvents(state *fsm.State) events {
-	return events{state: state, streams: &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}}
+func newEvents(state *fsm.State, m *mirror.Mirror) events {
+	return events{state: state, mirror: m, streams: &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}}
 }
 
 func (es events) routes() []route {
@@ -122,6 +124,9 @@ func (es events) open(ctx context.Context, s *access.Session, in client.EventsRe
 	}
 	if err := filter.Check(); err != nil {
 		return nil, invalid(err)
+	}
+	if err := es.mirror.Upstreams().CheckPatterns(filter.Repositories...); err != nil {
+		return nil, err
 	}
 
 	after, err := eventsAfter(ctx, es.state, in.After, in.Since)

@@ -11,10 +11,14 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 )
 
 // grants lists, changes and explains permissions, and turns access control on and off.
-type grants struct{ accessGuard }
+type grants struct {
+	accessGuard
+	mirror *mirror.Mirror
+}
 
 func (gs grants) routes() []route {
 	return []route{
@@ -71,18 +75,21 @@ func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
 }
 
 // parseGrant validates a grant, and converts it to its stored form.
-func parseGrant(g client.Grant) (fsm.Grant, error) {
+func parseGrant(g client.Grant, upstreams mirror.Upstreams) (fsm.Grant, error) {
 	right, err := auth.ParseRight(g.Right)
 	if err != nil {
 		return fsm.Grant{}, err
 	}
 
 	grant := auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern}
-	return fsm.Grant(g), grant.Validate()
+	if err := grant.Validate(); err != nil {
+		return fsm.Grant{}, err
+	}
+	return fsm.Grant(g), upstreams.CheckPatterns(g.Pattern)
 }
 
 func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
-	g, err := parseGrant(in)
+	g, err := parseGrant(in, gs.mirror.Upstreams())
 	if err != nil {
 		return client.None{}, invalid(err)
 	}
@@ -115,6 +122,7 @@ func (gs grants) explainAccess(
 	if err != nil {
 		return client.Explanation{}, err
 	}
+	repo, _ = gs.mirror.Upstreams().Resolve("", repo)
 
 	snapshot, err := gs.access.Snapshot()
 	if err != nil {

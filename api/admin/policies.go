@@ -10,11 +10,13 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 )
 
 // policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
 type policies struct {
 	accessGuard
+	mirror *mirror.Mirror
 	pulls  Pulls
 	images *images.Images
 }
@@ -30,11 +32,18 @@ func (ps policies) routes() []route {
 }
 
 // policyCommand converts a request to change a policy into a command for the state machine.
-func policyCommand(in client.Policy) (fsm.PutPolicy, error) {
+func policyCommand(in client.Policy, upstreams mirror.Upstreams) (fsm.PutPolicy, error) {
 	for _, name := range in.Unset {
 		if !slices.Contains(client.RuleNames, name) {
 			known := strings.Join(client.RuleNames, ", ")
 			return fsm.PutPolicy{}, invalid(fmt.Errorf("unknown rule %.40q; the rules are %s", name, known))
+		}
+	}
+
+	// Rules can always be removed, even from a policy that never applies.
+	if len(client.RulesOf(in)) > 0 {
+		if err := upstreams.CheckPatterns(in.Pattern); err != nil {
+			return fsm.PutPolicy{}, err
 		}
 	}
 
@@ -102,6 +111,11 @@ func (ps policies) withUsage(list []fsm.PolicyUse) ([]client.Policy, error) {
 }
 
 func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client.ListRequest) ([]client.Policy, error) {
+	// The name can't simply be resolved, because the caller was authorized for the name in the request.
+	if err := ps.mirror.Upstreams().CheckPatterns(in.Repository); err != nil {
+		return nil, err
+	}
+
 	all, _, err := ps.state.PoliciesOf(fsm.Repo(in.Repository))
 	if err != nil {
 		return nil, err
@@ -119,7 +133,7 @@ func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.P
 }
 
 func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	cmd, err := policyCommand(in)
+	cmd, err := policyCommand(in, ps.mirror.Upstreams())
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
@@ -151,7 +165,7 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 
 // testPolicy is a dry run: it reports what a policy change would do, without storing the change.
 func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	cmd, err := policyCommand(in)
+	cmd, err := policyCommand(in, ps.mirror.Upstreams())
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}

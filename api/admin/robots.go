@@ -9,13 +9,15 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/mirror"
 )
 
 // robots serves the calls that create robot accounts and rotate their secrets. Robots are changed and removed by the
 // same calls as users; see users.go.
 type robots struct {
 	accessGuard
-	now func() time.Time
+	mirror *mirror.Mirror
+	now    func() time.Time
 }
 
 func (r robots) routes() []route {
@@ -27,7 +29,7 @@ func (r robots) routes() []route {
 
 func (r robots) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
 	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
-	grants, grantsErr := parseRobotGrants(in)
+	grants, grantsErr := parseRobotGrants(in, r.mirror.Upstreams())
 	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
 		return client.RobotSecret{}, invalid(err)
 	}
@@ -51,13 +53,13 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 }
 
 // parseRobotGrants returns the grants that were requested for a new robot. The error describes every invalid grant.
-func parseRobotGrants(in client.RobotRequest) ([]fsm.Grant, error) {
+func parseRobotGrants(in client.RobotRequest, upstreams mirror.Upstreams) ([]fsm.Grant, error) {
 	var grants []fsm.Grant
 	var errs []error
 	for _, requested := range in.Grants {
 		requested.Subject = in.Name
 
-		grant, err := parseGrant(requested)
+		grant, err := parseGrant(requested, upstreams)
 		grants = append(grants, grant)
 		errs = append(errs, err)
 	}

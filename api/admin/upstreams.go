@@ -22,6 +22,7 @@ const maxCollisions = 100
 
 // upstreams serves the calls that manage and test upstreams, which are the registries that Pier mirrors.
 type upstreams struct {
+	rules    rulePatterns
 	mirror   *mirror.Mirror
 	registry string // see Options.URL
 }
@@ -205,6 +206,10 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 
 		if err := us.mirror.Put(ctx, s.Who(), upstream); err != nil {
 			return client.UpstreamChange{}, err
+		}
+
+		if unmatched := us.rules.check(); isNew && len(unmatched) > 0 {
+			s.Request.Warn(unmatched[0].Message + "; " + unmatched[0].Remedy + ". `pier doctor` lists all such rules")
 		}
 
 		// Test the upstream as it was stored, with its new version number. Only then is the result recorded as the

@@ -12,12 +12,14 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/images/webhook"
 )
 
 // webhooks serves the calls that manage and test webhooks, which send the registry's events to other services.
 type webhooks struct {
 	all      *webhook.Webhooks
+	mirror   *mirror.Mirror
 	state    *fsm.State
 	registry string // see Options.PublicURL
 }
@@ -98,8 +100,20 @@ func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.
 	return w.WithDefaults(ws.registry)
 }
 
+// checkFilter returns an error if a request sets a repository filter that would never match.
+func (ws webhooks) checkFilter(in client.WebhookRequest) error {
+	if in.Repositories == nil {
+		return nil
+	}
+	return ws.mirror.Upstreams().CheckPatterns(*in.Repositories...)
+}
+
 // add creates a webhook. If the request doesn't specify a signing secret, the response contains the generated one.
 func (ws webhooks) add(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.WebhookAdded, error) {
+	if err := ws.checkFilter(in); err != nil {
+		return client.WebhookAdded{}, err
+	}
+
 	hook := ws.changed(webhook.NewWebhook(in.Name), in)
 
 	err := ws.all.Put(ctx, s.Who(), hook)
@@ -117,6 +131,10 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 }
 
 func (ws webhooks) set(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.None, error) {
+	if err := ws.checkFilter(in); err != nil {
+		return client.None{}, err
+	}
+
 	hook, err := ws.all.Get(ctx, s.Who(), in.Name)
 	if err != nil {
 		return client.None{}, err

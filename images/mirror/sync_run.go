@@ -149,7 +149,7 @@ func (s *syncRun) candidates(ctx context.Context) ([]fsm.Repo, error) {
 
 	var names []fsm.Repo
 	for _, text := range u.Ahead {
-		withoutPrefix, _ := below(u.As, text)
+		withoutPrefix, _ := below(u.As, u.resolvePattern(text))
 		if name, ok := u.localName(remote.Name(u.Name).Expand(withoutPrefix)); ok {
 			names = append(names, name)
 		}

@@ -187,12 +187,13 @@ func (u Upstream) home(repo fsm.Repo) string {
 }
 
 // selects reports whether one of the patterns matches a mirrored repository. For example, docker.io/library/alpine is
-// matched by its full name, by library/alpine, and by alpine.
+// matched by its full name, by docker.io/alpine, by library/alpine, and by alpine.
 func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	name := u.remoteName(repo)
 
 	for _, text := range patterns {
-		if p := pattern.Pattern(text); p.Match(name) || p.Match(string(repo)) {
+		resolved := pattern.Pattern(u.resolvePattern(text))
+		if pattern.Pattern(text).Match(name) || resolved.Match(string(repo)) {
 			return true
 		}
 
@@ -293,22 +294,18 @@ func (all Upstreams) hasHost(host string) bool {
 	return slices.ContainsFunc(all, func(u Upstream) bool { return u.Host() == host || u.As == host })
 }
 
-// expandShortName turns a name such as docker.io/alpine into docker.io/library/alpine, if Docker Hub is an upstream.
+// expandShortName applies addLibrary to a repository name, unless the result would be too long.
 func (all Upstreams) expandShortName(name fsm.Repo) fsm.Repo {
-	hub, ok := all.Named(DockerHub)
-	if !ok || hub.As == "" {
+	expanded := all.addLibrary(string(name))
+	if expanded == string(name) {
 		return name
 	}
 
-	short, isBelow := below(hub.As, string(name))
-	if !isBelow {
+	repo, err := fsm.ParseRepo(expanded)
+	if err != nil {
 		return name
 	}
-
-	if expanded, ok := hub.localName(remote.Name(DockerHub).Expand(short)); ok {
-		return expanded
-	}
-	return name
+	return repo
 }
 
 // Mirrors reports whether an upstream serves the registry with the host ns, or a part of that registry.

@@ -96,6 +96,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 
 	p := &planner{Options: opts, client: c, file: file, current: current}
 	p.caller = p.findCaller(ctx)
+	p.checkPatterns()
 
 	robots := p.robots()
 	grants := p.grants()

@@ -1,0 +1,43 @@
+package apply
+
+import (
+	"cmp"
+	"slices"
+
+	"pier/images/mirror"
+)
+
+// checkPatterns rejects the file's grants, policies and webhooks whose repository patterns would never apply. A pattern
+// must suit the cluster's present upstreams as well as the planned ones, because the node may see it with either.
+func (p *planner) checkPatterns() {
+	present := validUpstreams(p.current.Upstreams)
+	planned := slices.Concat(validUpstreams(p.file.Upstreams), present)
+
+	check := func(kind, name string, patterns ...string) {
+		if err := cmp.Or(planned.CheckPatterns(patterns...), present.CheckPatterns(patterns...)); err != nil {
+			p.reject(Change{Kind: kind, Name: name}, err)
+		}
+	}
+
+	for _, grant := range p.file.Grants {
+		check("grant", grant.Subject+" "+grant.Right+" "+grant.Pattern, grant.Pattern)
+	}
+	for _, policy := range p.file.Policies {
+		check("policy", policy.Pattern, policy.Pattern)
+	}
+	for _, entry := range p.file.Webhooks {
+		check("webhook", entry.Name, entry.Repositories...)
+	}
+}
+
+// validUpstreams parses upstream entries. It skips the invalid ones, which are reported when the upstreams are planned.
+func validUpstreams(entries []upstream) mirror.Upstreams {
+	var valid mirror.Upstreams
+	for _, entry := range entries {
+		if u, err := entry.parse(); err == nil {
+			valid = append(valid, u)
+		}
+	}
+
+	return valid
+}

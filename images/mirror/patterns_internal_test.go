@@ -1,0 +1,44 @@
+package mirror
+
+import "testing"
+
+func TestResolvePattern(t *testing.T) {
+	hub := Upstreams{{Name: DockerHub, As: DockerHub}}
+	renamed := Upstreams{{Name: DockerHub, As: "hub"}}
+	standIn := Upstreams{{Name: "hq.lan/docker.io", As: DockerHub}}
+	underAlias := Upstreams{{Name: DockerHub, As: "index.docker.io"}}
+
+	for _, test := range []struct {
+		upstreams  Upstreams
+		text, want string
+	}{
+		{hub, "docker.io/alpine", "docker.io/library/alpine"},
+		{hub, "docker.io/*", "docker.io/library/*"},
+		{hub, "index.docker.io/alpine", "docker.io/library/alpine"},
+		{hub, "registry-1.docker.io/**", "docker.io/**"},
+		{hub, "docker.io/bitnami/*", "docker.io/bitnami/*"},
+		{hub, "alpine", "alpine"},
+		{renamed, "hub/alpine", "hub/library/alpine"},
+		{renamed, "index.docker.io/bitnami/**", "hub/bitnami/**"},
+		{standIn, "index.docker.io/**", "docker.io/**"},
+		{underAlias, "index.docker.io/alpine", "index.docker.io/library/alpine"},
+		{nil, "docker.io/alpine", "docker.io/alpine"},
+		{nil, "index.docker.io/**", "index.docker.io/**"},
+	} {
+		if got := test.upstreams.ResolvePattern(test.text); got != test.want {
+			t.Errorf("%s resolves to %s, want %s", test.text, got, test.want)
+		}
+		if err := test.upstreams.CheckPatterns(test.want); err != nil {
+			t.Errorf("the suggested pattern is refused: %v", err)
+		}
+	}
+}
+
+func TestAllowListAcceptsEveryNameOfAnImage(t *testing.T) {
+	for _, text := range []string{"alpine", "library/alpine", "docker.io/alpine", "index.docker.io/library/alpine"} {
+		hub := Upstream{Name: DockerHub, As: DockerHub, Allow: []string{text}}
+		if !hub.allows("docker.io/library/alpine") || hub.allows("docker.io/library/redis") {
+			t.Errorf("%s doesn't select exactly docker.io/library/alpine", text)
+		}
+	}
+}
