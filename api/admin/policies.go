@@ -110,10 +110,11 @@ func (ps policies) withUsage(list []fsm.PolicyUse) ([]client.Policy, error) {
 	return converted, nil
 }
 
-func (ps policies) explainPolicy(_ context.Context, _ *access.Session, in client.ListRequest) ([]client.Policy, error) {
-	// The name can't simply be resolved, because the caller was authorized for the name in the request.
+func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client.ListRequest) ([]client.Policy, error) {
+	// The name can't simply be resolved, because the caller was authorized for the name in the request. Nor can it be
+	// refused, because a repository may have been pushed under that name before the upstream was added.
 	if err := ps.mirror.Upstreams().CheckPatterns(in.Repository); err != nil {
-		return nil, err
+		s.Request.Warn(err.Error())
 	}
 
 	all, _, err := ps.state.PoliciesOf(fsm.Repo(in.Repository))
