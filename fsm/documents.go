@@ -173,6 +173,13 @@ func (s *State) Documents(kind string) ([]Document, error) {
 	return s.DocumentsWithPrefix(kind, "")
 }
 
+// AllDocuments returns the documents of every kind, sorted by kind and name. It fails only if the state can't be read.
+func (s *State) AllDocuments() ([]Document, error) {
+	return query(s, func(tx *bolt.Tx) ([]Document, error) {
+		return recordsOf[Document](tx, bucketDocuments, nil)
+	})
+}
+
 // DocumentsWithPrefix is like Documents, but returns only those whose names start with namePrefix. It fails only if the
 // state can't be read.
 func (s *State) DocumentsWithPrefix(kind, namePrefix string) ([]Document, error) {

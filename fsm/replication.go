@@ -11,8 +11,8 @@ import (
 
 var replicationCommands = numbered{60: RecordFlags{}, 61: SetReplication{}}
 
-// settingReplication is the key in bucketSettings under which the replicationRecord is stored.
-const settingReplication = "replication"
+// SettingReplication is the cluster setting that holds the encoded replicationRecord.
+const SettingReplication = "replication"
 
 // replicationRecord holds the cluster's replication settings. It also remembers each node's command-line flags, in
 // order to detect when an operator changes them.
@@ -60,7 +60,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 	c.noteError(err)
 
 	var record replicationRecord
-	c.getRecord(bucketSettings, []byte(settingReplication), &record)
+	c.getRecord(bucketSettings, []byte(SettingReplication), &record)
 
 	previous, known := record.previousFlags(node, members)
 	if !known {
@@ -78,7 +78,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 		record.followFlags(previous, members)
 	}
 
-	c.putRecord(bucketSettings, []byte(settingReplication), &record)
+	c.putRecord(bucketSettings, []byte(SettingReplication), &record)
 	return Done{}, nil
 }
 
@@ -200,11 +200,11 @@ func (s SetReplication) apply(c *change) (Result, error) {
 	}
 
 	var record replicationRecord
-	c.getRecord(bucketSettings, []byte(settingReplication), &record)
+	c.getRecord(bucketSettings, []byte(SettingReplication), &record)
 
 	record.Decided = true
 	record.Settings = s.Settings
-	c.putRecord(bucketSettings, []byte(settingReplication), &record)
+	c.putRecord(bucketSettings, []byte(SettingReplication), &record)
 
 	return Done{}, nil
 }
@@ -225,7 +225,7 @@ func (s *State) readReplication() replicationRecord {
 	}
 
 	record, err := query(s, func(tx *bolt.Tx) (replicationRecord, error) {
-		record, _, err := read[replicationRecord](tx, bucketSettings, []byte(settingReplication))
+		record, _, err := read[replicationRecord](tx, bucketSettings, []byte(SettingReplication))
 		return record, err
 	})
 	if err != nil && cached != nil {

@@ -41,3 +41,16 @@ func (s *State) Setting(name string) (string, error) {
 		return string(tx.Bucket(bucketSettings).Get([]byte(name))), nil
 	})
 }
+
+// Settings returns all cluster settings, keyed by name. It fails only if the state can't be read.
+func (s *State) Settings() (map[string]string, error) {
+	return query(s, func(tx *bolt.Tx) (map[string]string, error) {
+		settings := map[string]string{}
+		err := tx.Bucket(bucketSettings).ForEach(func(name, value []byte) error {
+			settings[string(name)] = string(value)
+			return nil
+		})
+
+		return settings, err
+	})
+}

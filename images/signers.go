@@ -47,6 +47,13 @@ func ParseSigner(name string, pemKeys []string) (Signer, error) {
 	return newSigner(name, keys), nil
 }
 
+// SignerFingerprints returns the fingerprints of the keys in the body of an fsm.KindSigner document. It fails if the
+// body holds anything other than valid public keys.
+func SignerFingerprints(body []byte) ([]string, error) {
+	keys, err := signature.ParseKeys(string(body))
+	return newSigner("", keys).Fingerprints, err
+}
+
 func newSigner(name string, keys []signature.Key) Signer {
 	signer := Signer{Name: name}
 	for _, key := range keys {

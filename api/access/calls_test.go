@@ -122,6 +122,7 @@ var calls = map[string]string{
 	"POST /access/remove":          admins,
 	"POST /access/robot/add":       admins,
 	"POST /access/robot/rotate":    admins,
+	"GET /access/inventory":        admins,
 	"GET /access/providers":        admins,
 	"POST /access/provider/add":    admins,
 	"POST /access/provider/remove": admins,

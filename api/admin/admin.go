@@ -45,6 +45,8 @@ type Options struct {
 	Doctor func(ctx context.Context) []client.Finding
 	// SharedSettings returns this node's values of the settings that must be the same on all nodes, keyed by name.
 	SharedSettings func() map[string]string
+	// TrustSettings returns the settings that decide whom this node trusts, keyed by name. They include no secrets.
+	TrustSettings func() map[string]string
 	// Audit is this node's audit log.
 	Audit *audit.Log
 	// Webhooks manages the cluster's webhooks. It must not be nil.
@@ -115,6 +117,7 @@ func New(
 		a.Doctor.routes(),
 		a.History.routes(),
 		accounts{state: state, now: control.Now}.routes(),
+		inventory{node: node, state: state, cluster: cluster, options: o}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
 		backup{state: state, blobs: all.Blobs}.routes(),

@@ -53,6 +53,8 @@ type ClientCertVerifier struct {
 // caBundle holds the CAs from one version of the CA file.
 type caBundle struct {
 	pool *x509.CertPool
+	// fingerprints holds the SHA-256 of each CA's certificate, in hexadecimal.
+	fingerprints []string
 	// ends is the earliest expiry time among the CAs.
 	ends time.Time
 	// seen caches verification results by the hash of the client's chain.
@@ -108,6 +110,9 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 	}, nil
 }
 
+// Fingerprints returns the SHA-256 fingerprints of the CAs in use. The caller must not modify the result.
+func (c *ClientCertVerifier) Fingerprints() []string { return c.Current().fingerprints }
+
 // parseBundle parses a PEM file of CA certificates. It rejects the whole file if any part is invalid, because accepting
 // a truncated file would silently lock some clients out.
 func parseBundle(data []byte) (*caBundle, error) {
@@ -132,6 +137,7 @@ func parseBundle(data []byte) (*caBundle, error) {
 		}
 
 		bundle.pool.AddCert(cert)
+		bundle.fingerprints = append(bundle.fingerprints, fmt.Sprintf("%x", sha256.Sum256(cert.Raw)))
 		if count == 1 || cert.NotAfter.Before(bundle.ends) {
 			bundle.ends = cert.NotAfter
 		}

@@ -125,6 +125,7 @@ func (p *UI) routeAll() {
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
+	inventoryPage{p}.route()
 	accountPage{p}.route()
 	clusterPage{p}.route()
 }

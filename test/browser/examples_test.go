@@ -40,7 +40,7 @@ func examples() []example {
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
 	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples())
-	return slices.Concat(features, signerExamples(), reportExamples(), []example{
+	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", html.Repositories{
 			Total: 128, Tags: 9431, Bytes: 214 << 30, First: 1, Last: 50, Next: "?page=2", Repositories: repositories(),

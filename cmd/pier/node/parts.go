@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -101,6 +102,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			CA:             p.certs.CA,
 			Doctor:         p.doctor().Examine,
 			SharedSettings: p.sharedSettings,
+			TrustSettings:  p.trustSettings,
 			Audit:          p.audit,
 			Exposure:       n.Exposure,
 			URL:            n.uiURL(),
@@ -129,6 +131,16 @@ func (p *parts) apiConfig(n *Node) api.Config {
 	}
 
 	return cfg
+}
+
+// trustSettings returns this node's part of `pier access inventory`.
+func (p *parts) trustSettings() map[string]string {
+	settings := p.cfg.TrustSettings()
+	if p.certs.Clients != nil {
+		settings["tls-client-ca-fingerprints"] = strings.Join(p.certs.Clients.Fingerprints(), ",")
+	}
+
+	return settings
 }
 
 // accessConfig returns the configuration for authenticating clients.

@@ -106,6 +106,7 @@ func (n *Node) healthyConfig() api.Config {
 		Access: access.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
 		Options: admin.Options{
 			SharedSettings: func() map[string]string { return nil },
+			TrustSettings:  func() map[string]string { return nil },
 			CA:             func() (*certs.CA, error) { return certs.NewCA(make([]byte, 32)) },
 			Exposure:       func() string { return "" },
 			Doctor:         func(context.Context) []client.Finding { return nil },

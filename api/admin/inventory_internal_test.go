@@ -1,0 +1,70 @@
+package admin
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestInventoryClassifiesTheState reads the declarations in package fsm, so that nobody can add a kind of document, a
+// setting or a bucket without deciding whether it confers trust.
+func TestInventoryClassifiesTheState(t *testing.T) {
+	buckets := []string{
+		// The inventory lists these.
+		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
+		// These describe images, which the inventory says that it doesn't list.
+		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
+		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
+		// These are the bookkeeping of the log.
+		"meta", "proposers", "answers",
+	}
+	source := readStateSource(t)
+
+	for _, test := range []struct {
+		table, declaration string
+		classified         []string
+	}{
+		{"documentClasses", `\b[kK]ind[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(documentClasses))},
+		{"settingConfersTrust", `\b[sS]etting[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(settingConfersTrust))},
+		{"this test", `\bbucket[A-Z]\w* += \[\]byte\("(.+?)"`, buckets},
+	} {
+		declared := regexp.MustCompile(test.declaration).FindAllStringSubmatch(source, -1)
+		if len(declared) < len(test.classified) {
+			t.Errorf("%s has %d names, but package fsm declares only %d", test.table, len(test.classified), len(declared))
+		}
+
+		for _, match := range declared {
+			if !slices.Contains(test.classified, match[1]) {
+				t.Errorf("decide whether %q confers trust, and add it to %s", match[1], test.table)
+			}
+		}
+	}
+}
+
+func readStateSource(t *testing.T) string {
+	t.Helper()
+
+	paths, err := filepath.Glob("../../fsm/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var source []byte
+	for _, path := range paths {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		source = append(source, content...)
+	}
+
+	return string(source)
+}

@@ -1,0 +1,21 @@
+package ui_test
+
+import (
+	"testing"
+
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+)
+
+func TestInventoryPageIsForAdministrators(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		f.User("root")
+		f.User("alice", "pull:**")
+		f.AddSigner("release")
+
+		node := f.Nodes[0]
+		f.See(node, "/-/inventory", 200, logIn(f, node, "root"), "release", "pier user password", "!is incomplete")
+		f.See(node, "/-/inventory", 403, logIn(f, node, "alice"), "!pier user password")
+	})
+}

@@ -1,0 +1,29 @@
+package config
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestSettingsAreClassified(t *testing.T) {
+	notInInventory := []string{
+		// The inventory takes these from the node's record.
+		"name", "cluster-advertise", "zone", "voter",
+		// These confer no trust. Blobs from any source are verified by their digests.
+		"data-dir", "bootstrap-expect", "max-voters", "raft-timeout", "blob-dir", "replicas", "write-quorum",
+		"replication-rate", "repair-delay", "disk-reserve", "upload-ttl", "blob-source", "capacity", "acme-email",
+		"max-in-flight", "log-level", "log-format", "access-log", "audit-pulls",
+	}
+
+	var cfg Config
+	shown := cfg.TrustSettings()
+	if len(shown) != len(trustSettings) {
+		t.Errorf("only %d of the %d names in trustSettings are settings", len(shown), len(trustSettings))
+	}
+
+	for _, setting := range cfg.Settings() {
+		if _, isShown := shown[setting.Name]; isShown == slices.Contains(notInInventory, setting.Name) {
+			t.Errorf("add %s to trustSettings if it confers trust, and otherwise to this test", setting.Name)
+		}
+	}
+}
