@@ -67,6 +67,10 @@ func checkedCA(cmd *cobra.Command, address, want string) (content []byte, finger
 	if err != nil {
 		return nil, "", err
 	}
+	if ca == nil && want != "" {
+		return nil, "", fmt.Errorf("%s sends no CA to compare with --fingerprint, but a certificate that this machine "+
+			"already trusts; if you expect that, leave out the flag", address)
+	}
 	if ca == nil {
 		fmt.Fprintf(cmd.OutOrStdout(), "this machine trusts the certificate of %s already\n", address)
 		return nil, "", nil

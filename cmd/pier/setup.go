@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,6 +20,7 @@ import (
 type setupOptions struct {
 	dryRun      bool
 	undo        bool
+	noFallback  bool
 	fingerprint string
 	root        string
 	mirrors     []string
@@ -38,7 +38,10 @@ func newSetup() *cobra.Command {
 			"the listed registries.\n\n" +
 			"List all nodes of the cluster, because each machine tries them in a different order. Write\n" +
 			"http://HOST:PORT for a node without TLS.\n\n" +
-			"The command never replaces or removes a file that someone else has written or edited.\n\n" + fingerprintHelp,
+			"Clients fall back to the original registry when Pier is down or refuses an image. --no-fallback\n" +
+			"prevents that for containerd, Podman and CRI-O, and stays in force until --undo.\n\n" +
+			"The command never replaces or removes a file that someone else has written or edited, and never\n" +
+			"overrides what such a file says about a registry.\n\n" + fingerprintHelp,
 		Example: "  sudo pier setup a.lan:5000 b.lan:5000 c.lan:5000 --mirror docker.io,quay.io\n" +
 			"  sudo pier setup --undo",
 		Args: o.checkArgs,
@@ -50,6 +53,7 @@ func newSetup() *cobra.Command {
 		"registries to pull through Pier, such as docker.io,quay.io; replaces the previous list")
 	completeFlag(cmd, "mirror", "docker.io", "quay.io", "ghcr.io", "registry.k8s.io")
 	cmd.Flags().Uint16Var(&o.mirrorPort, "mirror-port", 0, "port of the nodes' --mirror-listen, for Docker before 24.0.8")
+	cmd.Flags().BoolVar(&o.noFallback, "no-fallback", false, "pull from the mirrored registries only through Pier")
 	cmd.Flags().BoolVar(&o.undo, "undo", false, "remove the files that pier wrote on this machine")
 
 	return cmd
@@ -60,8 +64,9 @@ func (o *setupOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 
-	if len(args) > 0 || len(o.mirrors) > 0 {
-		return usageError("--undo removes all files that pier wrote; leave out the nodes and --mirror")
+	hasSettings := slices.ContainsFunc([]string{"mirror", "mirror-port", "no-fallback", "fingerprint"}, cmd.Flags().Changed)
+	if len(args) > 0 || hasSettings {
+		return usageError("--undo removes all files that pier wrote; leave out the nodes and their flags")
 	}
 
 	return nil
@@ -123,7 +128,7 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 		return files.undo()
 	}
 
-	if err := o.checkMirrors(); err != nil {
+	if err := o.checkFlags(cmd); err != nil {
 		return err
 	}
 
@@ -133,15 +138,23 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	allEndpoints := slices.Concat(nodes, atPort(nodes, o.mirrorPort))
-	if err := o.installCAs(cmd, files, allEndpoints); err != nil {
+	if len(o.mirrors) == 0 {
+		return o.installCAs(cmd, files, allEndpoints)
+	}
+
+	plan, err := planMirrors(files, mirrorConfig{
+		registries: slices.Compact(slices.Sorted(slices.Values(o.mirrors))),
+		nodes:      orderFor(o.machineID(), nodes),
+		noFallback: o.noFallback,
+	})
+	if err != nil {
 		return err
 	}
 
-	if len(o.mirrors) == 0 {
-		return nil
+	if err := o.installCAs(cmd, files, allEndpoints); err != nil {
+		return err
 	}
-
-	if err := o.installMirrors(cmd.OutOrStdout(), files, nodes); err != nil {
+	if err := plan.install(o.mirrorPort); err != nil {
 		return err
 	}
 
@@ -152,7 +165,18 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (o *setupOptions) checkMirrors() error {
+func (o *setupOptions) checkFlags(cmd *cobra.Command) error {
+	if cmd.Flags().Changed("fingerprint") && strings.Trim(o.fingerprint, ":") == "" {
+		return usageError("--fingerprint is empty; `pier ca -o json` on a node prints the fingerprint")
+	}
+
+	if cmd.Flags().Changed("no-fallback") && !o.noFallback {
+		return usageError("--no-fallback can't be turned off; run `pier setup --undo`, and set the machine up again")
+	}
+	if o.noFallback && len(o.mirrors) == 0 {
+		return usageError("--no-fallback applies to mirrored registries; add --mirror")
+	}
+
 	for _, m := range o.mirrors {
 		if !registryHost.MatchString(m) {
 			return usageError("--mirror %q: want the host of a registry, such as docker.io", m)
@@ -183,6 +207,10 @@ func (o *setupOptions) endpoints(cmd *cobra.Command, args []string) ([]endpoint,
 
 		if node.plain && len(o.mirrors) == 0 {
 			return nil, usageError("%s has no CA to install; add --mirror to pull through it", arg)
+		}
+
+		if node.plain && o.fingerprint != "" {
+			return nil, usageError("%s has no TLS, so --fingerprint can't be checked; leave out http:// or the flag", arg)
 		}
 
 		if !node.plain {
@@ -242,7 +270,7 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 	}
 
 	for _, fingerprint := range unconfirmed {
-		question := "Does `pier ca -o json` on a node print the same fingerprint (" + fingerprint[:8] + "…)? Type yes: "
+		question := "Does `pier ca -o json` on a node print the same fingerprint (" + fingerprint + ")? Type yes: "
 		if answer, err := ask(cmd, cmd.InOrStdin(), question); err != nil || answer != "yes" {
 			return errors.New("the CA's fingerprint wasn't confirmed, so nothing was written")
 		}
@@ -281,53 +309,6 @@ func (o *setupOptions) checkReplaceable(files *clientFiles, f clientFile, previo
 
 const containerdHint = `containerd needs config_path = "/etc/containerd/certs.d" in its configuration, ` +
 	"and ctr --hosts-dir with that path."
-
-// installMirrors writes the configuration files that make container tools use the nodes as registry mirrors, and
-// removes the files for registries that are no longer listed. If someone else has written or edited one of the files,
-// installMirrors prints the lines to add to it, continues with the other files, and returns an error at the end.
-func (o *setupOptions) installMirrors(out io.Writer, files *clientFiles, nodes []endpoint) error {
-	mirrors := mirrorConfig{
-		registries: slices.Compact(slices.Sorted(slices.Values(o.mirrors))),
-		nodes:      orderFor(o.machineID(), nodes),
-	}
-	wanted := mirrors.files()
-
-	var skipped []string
-	fmt.Fprintln(out)
-	for _, f := range wanted {
-		existing, err := files.conflict(f)
-		if err != nil {
-			return err
-		}
-
-		if existing != nil {
-			skipped = append(skipped, filepath.Join(o.root, f.path))
-			fmt.Fprintf(out, "\n# %s: add this to %s\n%s\n", f.program, f.path, bytes.TrimPrefix(f.content, []byte(fileHeader)))
-			continue
-		}
-
-		if err := files.write(f); err != nil {
-			return err
-		}
-	}
-
-	isObsolete := func(path string) bool {
-		isWanted := slices.ContainsFunc(wanted, func(f clientFile) bool { return f.path == path })
-		return filepath.Base(path) == "hosts.toml" && !isWanted
-	}
-	if err := files.remove(isObsolete); err != nil {
-		return err
-	}
-
-	mirrors.printHints(out, o.mirrorPort)
-
-	if len(skipped) > 0 {
-		return fmt.Errorf("skipped %s, which someone else has written or edited; add the lines above by hand",
-			strings.Join(skipped, ", "))
-	}
-
-	return nil
-}
 
 // machineID returns a string that distinguishes this machine from others. It ignores errors, because the string only
 // serves to spread the machines' pulls over the nodes.

@@ -78,6 +78,22 @@ func (c *clientFiles) read(path string) ([]byte, error) {
 	return nil, nil
 }
 
+// list returns the sorted paths of the files in a directory, which need not exist.
+func (c *clientFiles) list(dir string) ([]string, error) {
+	entries, err := os.ReadDir(filepath.Join(c.root, dir))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+
+	var paths []string
+	for _, entry := range entries {
+		if !entry.IsDir() {
+			paths = append(paths, dir+"/"+entry.Name())
+		}
+	}
+	return paths, nil
+}
+
 // conflict returns the existing contents that writing f would destroy. It returns nil if writing is safe, because the
 // file is missing, is already up to date, or is unchanged since pier wrote it.
 func (c *clientFiles) conflict(f clientFile) ([]byte, error) {
@@ -154,9 +170,28 @@ func (c *clientFiles) removeUnlessEdited(name string) error {
 			return err
 		}
 		fmt.Fprintf(c.out, "removed %s\n", path)
+		return removeEmptyHostDir(filepath.Dir(path))
 	}
 
 	return nil
+}
+
+// removeEmptyHostDir removes a registry's directory in certs.d if it is empty. Even an empty directory makes containerd
+// ignore the settings in _default.
+func removeEmptyHostDir(dir string) error {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() || filepath.Base(filepath.Dir(dir)) != "certs.d" {
+		return nil
+	}
+
+	entries, err := os.ReadDir(dir)
+	if err != nil || len(entries) > 0 {
+		return err
+	}
+	return os.Remove(dir)
 }
 
 // undo removes all files that pier has written on this machine, except those that were edited since.
