@@ -448,7 +448,7 @@ func (c *checker) policies() error {
 
 		var used, mirrored int64
 		for _, rec := range c.repos {
-			if !slices.Contains(patternsOf(rec.Name), string(pattern)) {
+			if !slices.Contains(PatternsOf(rec.Name), string(pattern)) {
 				continue
 			}
 

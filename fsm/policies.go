@@ -150,9 +150,9 @@ func (p *Policy) unset(name string) bool {
 	return true
 }
 
-// patternsOf lists all policy patterns that match a repository, most specific first. For a/b, these are a/b, a/** and
+// PatternsOf lists all policy patterns that match a repository, most specific first. For a/b, these are a/b, a/** and
 // **.
-func patternsOf(name Repo) []string {
+func PatternsOf(name Repo) []string {
 	patterns := []string{string(name)}
 
 	parent := string(name)
@@ -183,7 +183,7 @@ func policiesOf(tx *bolt.Tx, name Repo) ([]PolicyUse, error) {
 	}
 
 	var policies []PolicyUse
-	for _, candidate := range patternsOf(name) {
+	for _, candidate := range PatternsOf(name) {
 		policy, found, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
 		if err != nil {
 			return nil, err
@@ -391,8 +391,8 @@ func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, ru
 }
 
 func policiesWith(tx *bolt.Tx, draft Policy, name string) ([]PolicyUse, error) {
-	// If the name is itself a pattern such as team/**, patternsOf lists it twice.
-	candidates := slices.Compact(patternsOf(Repo(name)))
+	// If the name is itself a pattern such as team/**, PatternsOf lists it twice.
+	candidates := slices.Compact(PatternsOf(Repo(name)))
 
 	var matching []PolicyUse
 	for _, candidate := range candidates {

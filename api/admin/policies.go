@@ -208,6 +208,11 @@ func (ps policies) effect(
 		return client.PolicyEffect{}, err
 	}
 
+	fallbacks := ps.mirror.Upstreams().SignedUnder(change.Now)
+	if len(fallbacks) > 0 {
+		s.Request.Warn(client.FallbackWarning(fallbacks...))
+	}
+
 	return client.PolicyEffect{
 		RuleChange: client.CompareRules(clientPolicies(before), clientPolicies(after)),
 		Tags:       forecast.Tags,
@@ -218,6 +223,7 @@ func (ps policies) effect(
 		Results:    convertAll(forecast.Decisions, clientDecision),
 		Unsigned:   convertAll(forecast.Unsigned, clientUnsignedTag),
 		Inversions: convertAll(forecast.Inversions, clientInversion),
+		Fallbacks:  fallbacks,
 	}, nil
 }
 

@@ -235,6 +235,11 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 	}
 	response.Excluded = repoNames(excluded)
 
+	response.RequiresSignatures, err = us.mirror.RequiresSignatures(u)
+	if err != nil {
+		return response, err
+	}
+
 	// If an upstream is mirrored without a prefix, finding collisions requires a working connection to it.
 	if response.Failure != "" && u.As == "" {
 		return response, nil

@@ -196,6 +196,15 @@ type PolicyEffect struct {
 	Blocks int `json:"blocks,omitempty"`
 	// Unsigned lists the first 1,000 tags whose image lacks a required signature.
 	Unsigned []UnsignedTag `json:"unsigned,omitempty"`
+	// Fallbacks names the upstreams for whose images the policy requires signatures. Clients that use Pier as a mirror
+	// can bypass the policy by falling back to these upstreams.
+	Fallbacks []string `json:"fallbacks,omitempty"`
+}
+
+// FallbackWarning tells an administrator that clients can bypass a signature policy for the images of some upstreams.
+func FallbackWarning(upstreams ...string) string {
+	return "clients that use Pier as a mirror fall back to " + strings.Join(upstreams, ", ") + " when Pier refuses an " +
+		"unsigned image; run `pier setup --no-fallback` on them, and for Docker, block the upstream in your firewall"
 }
 
 var (

@@ -258,6 +258,9 @@ type UpstreamChange struct {
 	Collisions []string `json:"collisions,omitempty"`
 	// Excluded lists up to 100 mirrored repositories that the `allow` setting excludes. They can't be pulled.
 	Excluded []string `json:"excluded,omitempty"`
+	// RequiresSignatures is true if a policy requires signatures for images of the upstream. Clients that use Pier as a
+	// mirror can bypass that policy by falling back to the upstream.
+	RequiresSignatures bool `json:"requires_signatures,omitempty"`
 	// Plan shows what a sync run would download. Only `/upstream/plan` returns it, and only if the `ahead` setting is
 	// used.
 	Plan *Pass `json:"plan,omitempty"`

@@ -47,6 +47,8 @@ const (
 	AcceptedMove      = "%s points at %s now."
 	NotAllowed        = "The allow list excludes these mirrored repositories, so they can't be pulled: %s."
 	ImageIsBlocked    = "Pier won't fetch it from the upstream again, but clients that fall back to the upstream can."
+	ClientsFallBack   = "Clients that use Pier as a mirror fall back to %s when Pier refuses an unsigned image."
+	PreventFallback   = "Run pier setup --no-fallback on them. For Docker, block the upstream in your firewall."
 	NotCopied         = "These repositories were pushed here, so they are not copied: %s."
 )
 
@@ -54,7 +56,7 @@ const (
 var noticeTexts = []string{
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
-	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked,
+	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,
 }
 
 const (

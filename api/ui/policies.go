@@ -127,8 +127,17 @@ func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	html.SetNotice(w, append(html.Say(html.SavedPolicy, policy.Pattern), rulesNotice(effect.RuleChange)...))
+	saved := html.Say(html.SavedPolicy, policy.Pattern)
+	html.SetNotice(w, slices.Concat(saved, rulesNotice(effect.RuleChange), fallbackNotice(effect.Fallbacks...)))
 	return nil
+}
+
+// fallbackNotice warns that clients can bypass a signature policy for the images of the given upstreams, if any.
+func fallbackNotice(upstreams ...string) html.Notice {
+	if len(upstreams) == 0 {
+		return nil
+	}
+	return slices.Concat(listNotice(html.ClientsFallBack, upstreams), html.Say(html.PreventFallback))
 }
 
 // parsePolicy converts a form into a policy change. An empty field removes its rule, and an absent field leaves its

@@ -127,7 +127,12 @@ func (p upstreamPages) save(
 		r.PostForm.Set("to", "/-/upstream?name="+url.QueryEscape(saved.Name))
 		collisions := listNotice(html.NotCopied, saved.Collisions)
 		excluded := listNotice(html.NotAllowed, saved.Excluded)
-		html.SetNotice(w, slices.Concat(html.Say(html.SavedUpstream, saved.Name), collisions, excluded))
+		notice := slices.Concat(html.Say(html.SavedUpstream, saved.Name), collisions, excluded)
+		if saved.RequiresSignatures {
+			notice = append(notice, fallbackNotice(saved.Name)...)
+		}
+
+		html.SetNotice(w, notice)
 		return nil
 	}
 }

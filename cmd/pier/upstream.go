@@ -186,6 +186,9 @@ func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {
 	if len(c.Excluded) > 0 {
 		o.warn(excludedText(c.Excluded))
 	}
+	if c.RequiresSignatures {
+		o.warn(client.FallbackWarning(c.Name))
+	}
 }
 
 func excludedText(names []string) string {

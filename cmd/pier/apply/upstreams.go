@@ -106,6 +106,9 @@ func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstre
 		if result.Failure != "" {
 			p.Warn("the upstream " + result.Name + " fails: " + result.Failure)
 		}
+		if result.RequiresSignatures {
+			p.Warn(client.FallbackWarning(result.Name))
+		}
 		return err
 	})
 

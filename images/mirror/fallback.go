@@ -1,0 +1,41 @@
+package mirror
+
+import (
+	"slices"
+
+	"pier/fsm"
+)
+
+// A client that uses Pier as a mirror falls back to the upstream when Pier refuses an image, and so bypasses a
+// signature policy. Pier can't prevent that, but it can tell the administrator which upstreams are affected.
+
+// SignedUnder returns the names of the upstreams for whose images a policy requires signatures.
+func (all Upstreams) SignedUnder(policy fsm.Policy) []string {
+	var names []string
+	for _, u := range all {
+		if u.isSignedUnder(policy) {
+			names = append(names, u.Name)
+		}
+	}
+	return names
+}
+
+// RequiresSignatures reports whether any policy requires signatures for images of an upstream. It fails only if this
+// node's state can't be read.
+func (m *Mirror) RequiresSignatures(u Upstream) (bool, error) {
+	policies, err := m.cfg.State.Policies()
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(policies, func(p fsm.PolicyUse) bool { return u.isSignedUnder(p.Policy) }), nil
+}
+
+func (u Upstream) isSignedUnder(policy fsm.Policy) bool {
+	if len(policy.Signers) == 0 && len(policy.SignedTags) == 0 {
+		return false
+	}
+
+	_, coversPart := below(u.As, policy.Pattern)
+	coversAll := slices.Contains(fsm.PatternsOf(fsm.Repo(u.As+"/**")), policy.Pattern)
+	return coversPart || coversAll
+}
