@@ -64,8 +64,8 @@ func (o *setupOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 
-	hasSettings := slices.ContainsFunc([]string{"mirror", "mirror-port", "no-fallback", "fingerprint"}, cmd.Flags().Changed)
-	if len(args) > 0 || hasSettings {
+	settings := []string{"mirror", "mirror-port", "no-fallback", "fingerprint"}
+	if len(args) > 0 || slices.ContainsFunc(settings, cmd.Flags().Changed) {
 		return usageError("--undo removes all files that pier wrote; leave out the nodes and their flags")
 	}
 
