@@ -53,6 +53,20 @@ const (
 
 const maxDocument = 256 << 10
 
+// Check returns ErrIDInvalid or ErrDocumentTooBig if the state can't store the document.
+func (d Document) Check() error {
+	if err := checkID(d.Kind); err != nil {
+		return err
+	}
+	if err := checkID(d.Name); err != nil {
+		return err
+	}
+	if len(d.Body) > maxDocument {
+		return ErrDocumentTooBig
+	}
+	return nil
+}
+
 // documentChanged invalidates whatever depends on a document that was just stored or removed.
 func (c *change) documentChanged(kind, name string) {
 	switch kind {
@@ -87,14 +101,8 @@ type DocumentResult struct {
 
 func (cmd PutDocument) apply(c *change) (Result, error) {
 	doc := cmd.Document
-	if err := checkID(doc.Kind); err != nil {
+	if err := doc.Check(); err != nil {
 		return nil, err
-	}
-	if err := checkID(doc.Name); err != nil {
-		return nil, err
-	}
-	if len(doc.Body) > maxDocument {
-		return nil, ErrDocumentTooBig
 	}
 
 	k := key(doc.Kind, doc.Name)

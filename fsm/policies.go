@@ -58,8 +58,8 @@ type PolicyUse struct {
 // maxPolicyPatterns limits the length of each list in a policy.
 const maxPolicyPatterns = 100
 
-// check returns ErrPolicyInvalid if the policy's pattern or one of its rules is invalid.
-func (p Policy) check() error {
+// Check returns ErrPolicyInvalid if the policy's pattern or one of its rules is invalid.
+func (p Policy) Check() error {
 	if p.Pattern != "**" {
 		if _, err := ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil {
 			return ErrPolicyInvalid
@@ -297,7 +297,7 @@ type PolicyResult struct{ Was, Now Policy }
 
 // result computes the policy that the command would produce, without storing it.
 func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
-	if err := cmd.Policy.check(); err != nil {
+	if err := cmd.Policy.Check(); err != nil {
 		return PolicyResult{}, err
 	}
 

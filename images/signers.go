@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	maxSigners    = 100
+	// MaxSigners limits how many signers a cluster can have.
+	MaxSigners    = 100
 	maxSignerKeys = 10
 )
 
@@ -118,8 +119,8 @@ func (s *Signers) Add(ctx context.Context, caller Caller, signer Signer) (SavedS
 	if _, exists := findSigner(all, signer.Name); exists {
 		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier signer set` replaces its keys", signer.Name)
 	}
-	if len(all) >= maxSigners {
-		return SavedSigner{}, refuse(Conflict, "there are %d signers already; remove one first", maxSigners)
+	if len(all) >= MaxSigners {
+		return SavedSigner{}, refuse(Conflict, "there are %d signers already; remove one first", MaxSigners)
 	}
 	return s.save(ctx, caller, signer, all)
 }

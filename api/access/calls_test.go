@@ -87,6 +87,7 @@ var calls = map[string]string{
 	"POST /upstream/add":     admins,
 	"POST /upstream/set":     admins,
 	"POST /upstream/plan":    admins,
+	"POST /upstream/check":   admins,
 	"POST /upstream/test":    admins,
 	"POST /upstream/sync":    admins,
 	"POST /upstream/accept":  admins,

@@ -126,8 +126,7 @@ func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
 	// Clients that may push can also pull unsigned images, so requiring signatures has no effect without access control.
-	requiresSignatures := len(in.Signers) > 0 || len(in.SignedTags) > 0
-	if requiresSignatures {
+	if in.RequiresSignatures() {
 		return enforced(ps.accessGuard, ps.putPolicy)(ctx, s, in)
 	}
 	return ps.putPolicy(ctx, s, in)

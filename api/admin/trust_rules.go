@@ -15,9 +15,6 @@ import (
 	"pier/images"
 )
 
-// maxRules limits the number of trust rules, since an ID token may have to be checked against all of them.
-const maxRules = 256
-
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
 type trustRules struct{ accessGuard }
 
@@ -58,7 +55,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 
 	count := len(snapshot.Rules)
 	exists := slices.ContainsFunc(snapshot.Rules, func(r identity.Rule) bool { return r.Name == rule.Name })
-	if count >= maxRules && !exists {
+	if count >= identity.MaxRules && !exists {
 		return client.None{}, invalid(fmt.Errorf("there are already %d trust rules; remove one first", count))
 	}
 

@@ -34,6 +34,7 @@ func (us upstreams) routes() []route {
 		callRoute(client.AddUpstream, latest(us.put(true))),
 		callRoute(client.SetUpstream, latest(us.put(false))),
 		callRoute(client.PlanUpstream, latest(do(us.plan))),
+		callRoute(client.CheckUpstreams, latest(do(us.checkSteps))),
 		callRoute(client.TestUpstream, latest(do(us.test))),
 		callRoute(client.SyncUpstream, us.sync),
 		callRoute(client.AcceptMove, latest(us.accept)),
@@ -279,6 +280,28 @@ func (us upstreams) plan(ctx context.Context, in client.PlanRequest) (client.Ups
 		response.Plan = clientSyncRun(plan, time.Now().UTC())
 	}
 	return response, nil
+}
+
+// checkSteps is a dry run of a series of changes, each of which may depend on the ones before it.
+func (us upstreams) checkSteps(ctx context.Context, in client.UpstreamSteps) ([]client.UpstreamRefusal, error) {
+	dryRun := us.mirror.DryRun()
+	refusals := []client.UpstreamRefusal{}
+
+	for _, step := range in.Steps {
+		name := upstreamName(step.Name)
+
+		var err error
+		if step.Remove {
+			err = dryRun.Remove(name)
+		} else {
+			err = dryRun.Put(ctx, step.Name, step.Settings, step.Password)
+		}
+
+		if err != nil {
+			refusals = append(refusals, client.UpstreamRefusal{Name: name, Reason: err.Error()})
+		}
+	}
+	return refusals, nil
 }
 
 func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.UpstreamTest, error) {

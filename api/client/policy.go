@@ -48,6 +48,9 @@ type Policy struct {
 	Mirrored int64 `json:"mirrored,omitempty"`
 }
 
+// RequiresSignatures reports whether the policy sets one of the signature rules.
+func (p Policy) RequiresSignatures() bool { return len(p.Signers) > 0 || len(p.SignedTags) > 0 }
+
 // RuleNames lists the names of all policy rules, in display order.
 var RuleNames = []string{
 	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",

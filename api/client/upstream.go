@@ -70,6 +70,27 @@ type PlanRequest struct {
 
 func (r PlanRequest) target() string { return r.UpstreamRequest.target() }
 
+// UpstreamSteps is a series of changes to upstreams.
+type UpstreamSteps struct {
+	// Steps lists the changes in the order in which they would be made.
+	Steps []UpstreamStep `json:"steps"`
+}
+
+// UpstreamStep adds an upstream, changes it if it exists, or removes it.
+type UpstreamStep struct {
+	UpstreamRequest
+	// Remove removes the upstream. The settings and the password are then ignored.
+	Remove bool `json:"remove,omitempty"`
+}
+
+// UpstreamRefusal says why a change to an upstream would be refused.
+type UpstreamRefusal struct {
+	// Name is the upstream's name in normalized form.
+	Name string `json:"name"`
+	// Reason is the error message.
+	Reason string `json:"reason"`
+}
+
 // UpstreamName identifies an upstream.
 type UpstreamName struct {
 	// Name is the name of the upstream, such as `docker.io`.
@@ -290,6 +311,9 @@ var (
 	// PlanUpstream previews adding or changing an upstream, without changing anything. It reads every manifest that a
 	// sync run would mirror, which can take minutes.
 	PlanUpstream = Call[PlanRequest, UpstreamChange]{Path: "/upstream/plan", Target: PlanRequest.target}
+
+	// CheckUpstreams validates a series of changes without making them, and lists those that would be refused.
+	CheckUpstreams = Call[UpstreamSteps, []UpstreamRefusal]{Path: "/upstream/check"}
 
 	// TestUpstream tests the connection to an upstream from the node that receives the call.
 	TestUpstream = Call[UpstreamName, UpstreamTest]{Path: "/upstream/test", Target: UpstreamName.target}

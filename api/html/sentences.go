@@ -68,6 +68,7 @@ var predicates = map[string]predicate{
 	"/signer/remove":  {"remove", "removed", "the signer `1`|a signer"},
 	"/upstream/add":   {"add", "added", "the upstream `1`|an upstream"},
 	"/upstream/set":   {"change", "changed", "the upstream `1`|an upstream"},
+	"/upstream/check": {"try", "tried", "changes to upstreams"},
 	"/upstream/plan":  {"try", "tried", "settings for the upstream `1`|settings for an upstream"},
 	"/webhook/add":    {"add", "added", "the webhook `1`|a webhook"},
 	"/webhook/set":    {"change", "changed", "the webhook `1`|a webhook"},

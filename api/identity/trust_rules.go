@@ -22,6 +22,9 @@ const (
 	maxAudience = 512
 )
 
+// MaxRules limits the number of trust rules, since an ID token may have to be checked against all of them.
+const MaxRules = 256
+
 // Rule is a parsed trust rule. A trust rule lets CI jobs log in as a robot account if their ID tokens match it.
 type Rule struct {
 	client.TrustRule

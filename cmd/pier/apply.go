@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -18,8 +19,8 @@ const applyHelp = "The file can have the sections replication, robots, grants, t
 	"upstreams, signers and webhooks. It contains no secrets, only the paths of files that hold\n" +
 	"them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
 	"--send-secrets.\n\n" +
-	"The command validates the whole file first, and then makes the changes one at a time. If a\n" +
-	"change fails, run the command again to make the remaining ones.\n\n" +
+	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
+	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
 	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
 
 // applyOptions holds the flags of `pier apply`.
@@ -131,13 +132,19 @@ func (o *applyOptions) apply(cmd *cobra.Command) error {
 // the output is JSON, each successful change is also printed. A dry run reports all changes without making them.
 func (o *applyOptions) makeChanges(cmd *cobra.Command, changes []apply.Change) ([]apply.Change, error) {
 	done := []apply.Change{}
+	total := len(slices.DeleteFunc(slices.Clone(changes), func(c apply.Change) bool { return c.Interim }))
 
-	for _, change := range changes {
+	for i, change := range changes {
 		if !o.dryRun {
 			if err := change.Run(cmd.Context()); err != nil {
+				o.warnUnfinished(changes[:i], changes[i:])
 				return done, fmt.Errorf("%w\nmade %d of %s; run the command again for the rest",
-					err, len(done), counted(len(changes), "change"))
+					err, len(done), counted(total, "change"))
 			}
+		}
+
+		if change.Interim {
+			continue
 		}
 
 		done = append(done, change)
@@ -147,4 +154,14 @@ func (o *applyOptions) makeChanges(cmd *cobra.Command, changes []apply.Change) (
 	}
 
 	return done, nil
+}
+
+// warnUnfinished names the entries that an interim step has narrowed, and whose final change is still pending.
+func (o *applyOptions) warnUnfinished(made, pending []apply.Change) {
+	for _, step := range made {
+		isSameEntry := func(c apply.Change) bool { return c.Kind == step.Kind && c.Name == step.Name }
+		if step.Interim && slices.ContainsFunc(pending, isSameEntry) {
+			o.warn(step.Kind + " " + step.Name + " is partly changed, and allows less than it will in the end")
+		}
+	}
 }

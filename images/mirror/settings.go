@@ -53,17 +53,21 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 // Prepare makes the changed settings of an upstream ready for Put. It completes them if the upstream is new or has a
 // new address, and then validates them. It returns the errors of Complete and Check.
 func (m *Mirror) Prepare(ctx context.Context, old, changed Upstream) (Upstream, error) {
-	isNew := old.Generation == 0
-	if !isNew && changed.URL == old.URL && !changed.Offline {
-		return changed, m.Check(changed)
-	}
-
-	completed, err := m.Complete(ctx, changed)
+	completed, err := m.completeIfMoved(ctx, old, changed)
 	if err != nil {
 		return Upstream{}, err
 	}
 
 	return completed, m.Check(completed)
+}
+
+// completeIfMoved calls Complete if an upstream is new or has a new address.
+func (m *Mirror) completeIfMoved(ctx context.Context, old, changed Upstream) (Upstream, error) {
+	isNew := old.Generation == 0
+	if !isNew && changed.URL == old.URL && !changed.Offline {
+		return changed, nil
+	}
+	return m.Complete(ctx, changed)
 }
 
 // Draft returns a copy of u that is treated as not yet stored. Testing a draft leaves the recorded health and the
@@ -103,19 +107,11 @@ func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) erro
 		return err
 	}
 
-	if err := m.Check(u); err != nil {
-		return err
-	}
-	if err := log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
-		return err
-	}
-
-	body, err := json.Marshal(u)
+	document, err := m.checkedDocument(ctx, m.Upstreams(), u)
 	if err != nil {
 		return err
 	}
 
-	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
 	if _, err := log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation}); err != nil {
 		return err
 	}
@@ -124,14 +120,36 @@ func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) erro
 	return nil
 }
 
+// checkedDocument returns the stored form of an upstream, or the reason why it can't join the upstreams in all.
+func (m *Mirror) checkedDocument(ctx context.Context, all Upstreams, u Upstream) (fsm.Document, error) {
+	if err := m.checkAmong(all, u); err != nil {
+		return fsm.Document{}, err
+	}
+	if err := m.cfg.Images.Log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
+		return fsm.Document{}, err
+	}
+
+	body, err := json.Marshal(u)
+	if err != nil {
+		return fsm.Document{}, err
+	}
+
+	document := fsm.Document{Kind: fsm.KindUpstream, Name: u.Name, Body: body}
+	return document, document.Check()
+}
+
 // Check returns a *model.SettingError if an upstream is invalid, conflicts with the others in the local state, or would
 // detach a repository from an upstream that its tags still need.
 func (m *Mirror) Check(u Upstream) error {
-	if err := m.Upstreams().Admit(u); err != nil {
+	return m.checkAmong(m.Upstreams(), u)
+}
+
+func (m *Mirror) checkAmong(all Upstreams, u Upstream) error {
+	if err := all.Admit(u); err != nil {
 		return err
 	}
 
-	return m.checkTransition(u, m.Upstreams().With(u),
+	return m.checkTransition(u, all.With(u),
 		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
 }
 
@@ -213,7 +231,7 @@ func (m *Mirror) Remove(ctx context.Context, caller images.Caller, name string, 
 	}
 
 	if !force {
-		if err := m.checkRemoval(u, len(updates)); err != nil {
+		if err := m.checkRemoval(m.Upstreams(), u, len(updates)); err != nil {
 			return err
 		}
 	}
@@ -233,7 +251,7 @@ func (m *Mirror) Remove(ctx context.Context, caller images.Caller, name string, 
 
 // checkRemoval returns a *model.SettingError if removing an upstream could leave some of its images missing or
 // incomplete in Pier.
-func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
+func (m *Mirror) checkRemoval(all Upstreams, u Upstream, pendingUpdates int) error {
 	record, err := m.Syncer.record(u)
 	if err != nil {
 		return err
@@ -252,6 +270,6 @@ func (m *Mirror) checkRemoval(u Upstream, pendingUpdates int) error {
 			"%s, could then be pulled again; delete them first, or run `pier upstream rm --force`", u.Name, excluded[0])
 	}
 
-	return m.checkTransition(u, m.Upstreams().without(u.Name),
+	return m.checkTransition(u, all.without(u.Name),
 		"pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`")
 }

@@ -15,8 +15,8 @@ import (
 	"pier/internal/model"
 )
 
-// maxWebhooks limits how many webhooks a cluster can have.
-const maxWebhooks = 100
+// MaxWebhooks limits how many webhooks a cluster can have.
+const MaxWebhooks = 100
 
 // ErrNoRegistry means that a webhook names no registry, and that the node has no default.
 var ErrNoRegistry = model.InvalidSetting("registry",
@@ -115,8 +115,8 @@ func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook)
 		if err != nil {
 			return err
 		}
-		if len(existing) >= maxWebhooks {
-			return model.InvalidSetting("", "a cluster can have at most %d webhooks; remove one first", maxWebhooks)
+		if len(existing) >= MaxWebhooks {
+			return model.InvalidSetting("", "a cluster can have at most %d webhooks; remove one first", MaxWebhooks)
 		}
 
 		_, events, err := ws.cfg.State.Events(0, 0)

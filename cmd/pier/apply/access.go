@@ -76,6 +76,11 @@ func (c caller) mayBe(subject string) bool {
 	return c.unknown || slices.Contains(c.subjects, subject)
 }
 
+// mayUse reports whether the caller might have logged in through an identity provider.
+func (c caller) mayUse(entry provider) bool {
+	return c.unknown || c.provider == entry.Name
+}
+
 // isAdmin reports whether a grant gives the admin permission on the whole registry.
 func isAdmin(g client.Grant) bool {
 	return g.Right == auth.Admin.String() && g.Pattern == auth.Everything
@@ -85,6 +90,16 @@ func isAdmin(g client.Grant) bool {
 func (p *planner) hasAdmin(r robot) bool {
 	return slices.ContainsFunc(p.current.Grants, func(g client.Grant) bool {
 		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
+	})
+}
+
+// keepsAdmin reports whether the robot will be an administrator once the file is applied.
+func (p *planner) keepsAdmin(r robot) bool {
+	kept := remaining(p, p.file.Grants, p.current.Grants, grantName)
+
+	return slices.ContainsFunc(slices.Concat(p.current.Grants, p.file.Grants), func(g client.Grant) bool {
+		_, isKept := kept[grantName(g)]
+		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject) && (isKept || p.caller.mayBe(g.Subject))
 	})
 }
 
@@ -135,7 +150,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 
 	if p.isCallersRobot(r.Name) {
 		getsDisabled := r.Disabled && !old.Disabled
-		if getsDisabled || !p.hasAdmin(r) {
+		if getsDisabled || !p.keepsAdmin(r) {
 			return errors.New("this change could remove your own admin permission; run the command on a node")
 		}
 	}
@@ -148,19 +163,65 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return err
 	}
 
-	compare(c, old, r)
-	if old == nil {
-		queue(p, c, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
+	if old != nil {
+		p.updateRobot(c, *old, r)
+		return nil
 	}
 
-	if old != nil || r.Disabled || len(r.Groups) > 0 {
-		// The list must not be nil, because null in a request means "don't change".
-		groups := append([]string{}, r.Groups...)
-		request := client.PrincipalChange{Name: r.Name, Groups: &groups, Disabled: &r.Disabled}
-		queue(p, c, client.ChangePrincipal, request)
+	// A new robot has no secret, so it allows nothing until a trust rule names it.
+	c.needsAccessControl = true
+	queue(p, c, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
+	if r.Disabled || len(r.Groups) > 0 {
+		queue(p, c, client.ChangePrincipal, r.request())
 	}
 
 	return nil
+}
+
+func (p *planner) updateRobot(c *Change, old, r robot) {
+	compare(c, &old, r)
+	queue(p, c, client.ChangePrincipal, r.request())
+
+	if p.isCallersRobot(r.Name) {
+		c.stage = stageCaller
+		return
+	}
+
+	interim := robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
+	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, r)) > 0)
+	if c.stage == stageSwitch {
+		queue(p, c.addInterim(), client.ChangePrincipal, interim.request())
+	}
+}
+
+// request returns the request that gives an existing robot the settings of r.
+func (r robot) request() client.PrincipalChange {
+	// The list must not be nil, because null in a request means "don't change".
+	groups := append([]string{}, r.Groups...)
+	return client.PrincipalChange{Name: r.Name, Groups: &groups, Disabled: &r.Disabled}
+}
+
+func grantName(g client.Grant) string { return g.Subject + " " + g.Right + " " + g.Pattern }
+
+// isSuperseded reports whether the file gives a grant's permission to the same subject on a broader prefix.
+func (p *planner) isSuperseded(old client.Grant) bool {
+	return slices.ContainsFunc(p.file.Grants, func(g client.Grant) bool {
+		prefix, isPrefix := strings.CutSuffix(g.Pattern, "**")
+		return g.Subject == old.Subject && g.Right == old.Right && isPrefix && strings.HasPrefix(old.Pattern, prefix)
+	})
+}
+
+// losesProvider reports whether the named user logs in through a provider that the file prunes.
+func (p *planner) losesProvider(user string) bool {
+	if !p.Prune || p.file.Providers == nil {
+		return false
+	}
+
+	return slices.ContainsFunc(p.current.access.Principals, func(u client.Principal) bool {
+		isUsers := func(entry provider) bool { return entry.Name == u.Provider }
+		return u.Name == user && slices.ContainsFunc(p.current.Providers, isUsers) &&
+			!slices.ContainsFunc(p.file.Providers, isUsers)
+	})
 }
 
 // grants plans the changes to grants. A grant is identified by all its fields, so it is only ever added or removed.
@@ -171,8 +232,8 @@ func (p *planner) grants() changes {
 		kind: "grant",
 		want: p.file.Grants,
 		have: p.current.Grants,
-		name: func(g client.Grant) string { return g.Subject + " " + g.Right + " " + g.Pattern },
-		put: func(c *Change, _ *client.Grant, g client.Grant) error {
+		name: grantName,
+		put: func(c *Change, old *client.Grant, g client.Grant) error {
 			permission, err := auth.ParseRight(g.Right)
 			if err != nil {
 				return err
@@ -185,12 +246,23 @@ func (p *planner) grants() changes {
 					"or create it with `pier user add`")
 			}
 
+			if old == nil && p.losesProvider(g.Subject) {
+				return errors.New("the file removes this user's provider; keep the provider, or leave out the grant")
+			}
+
+			c.stage = stageWiden
+			c.needsAccessControl = true
 			queue(p, c, client.AddGrant, g)
 			return auth.Grant{Subject: g.Subject, Right: permission, Pattern: g.Pattern}.Validate()
 		},
 		remove: func(c *Change, g client.Grant) error {
 			if isAdmin(g) && p.caller.mayBe(g.Subject) {
 				return errLockout
+			}
+
+			// Revoking such a grant early would interrupt access that both configurations allow.
+			if p.isSuperseded(g) {
+				c.stage = stageCleanUp
 			}
 
 			queue(p, c, client.RevokeGrant, g)
@@ -204,10 +276,11 @@ func (p *planner) trust() changes {
 	hasRobot := p.hasRobot()
 
 	return section[client.TrustRule]{
-		kind: "trust",
-		want: p.file.Trust,
-		have: p.current.Trust,
-		name: func(r client.TrustRule) string { return r.Name },
+		kind:  "trust",
+		want:  p.file.Trust,
+		have:  p.current.Trust,
+		limit: identity.MaxRules,
+		name:  func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
 				return fmt.Errorf("no robot %.80q; add it to the robots section", r.Robot)
@@ -218,9 +291,20 @@ func (p *planner) trust() changes {
 				return err
 			}
 
+			switch {
+			case old == nil:
+				c.stage = stageWiden
+			case p.isCallersRobot(old.Robot):
+				c.stage = stageCaller
+			default:
+				c.stage = stageSwitch
+				queue(p, c.addInterim(), client.RemoveTrustRule, client.NameRequest{Name: r.Name})
+			}
+
 			compare(c, old, r)
+			c.needsAccessControl = true
 			queue(p, c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
-			return nil
+			return checkStorable(c, r)
 		},
 		remove: func(c *Change, r client.TrustRule) error {
 			if p.isCallersRobot(r.Robot) {
@@ -242,7 +326,7 @@ func (p *planner) providers() changes {
 		name: func(entry provider) string { return entry.Name },
 		put:  p.putProvider,
 		remove: func(c *Change, entry provider) error {
-			if p.caller.unknown || p.caller.provider == entry.Name {
+			if p.caller.mayUse(entry) {
 				return errLockout
 			}
 
@@ -255,6 +339,22 @@ func (p *planner) providers() changes {
 // putProvider plans the creation of an identity provider, or its replacement if old isn't nil.
 func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
 	compare(c, old, entry)
+	c.needsAccessControl = true
+
+	switch {
+	case old != nil && p.caller.mayUse(entry):
+		c.stage = stageCaller
+		if len(c.Details) > 0 {
+			p.Warn("provider " + entry.Name + " changes last, because your login may depend on it; " +
+				"until then, new grants also apply to the users that it admits now")
+		}
+	case len(c.Details) > 0:
+		c.stage = stageSwitch
+		queue(p, c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
+	default:
+		c.stage = stageWiden
+	}
+
 	if !p.needsSecrets(c, entry.SecretFile) {
 		return nil
 	}
@@ -278,5 +378,12 @@ func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
 	}
 
 	queue(p, c, client.AddProvider, client.ProviderRequest{Provider: settings, Replace: old != nil})
-	return identity.Check(settings)
+	return errors.Join(identity.Check(settings), checkStorable(c, settings))
+}
+
+// suspendProvider returns a request that replaces a provider with one that admits nobody. Removing the provider instead
+// would also remove its users.
+func suspendProvider(name string) client.ProviderRequest {
+	unreachable := &client.OIDC{Issuer: "https://" + placeholder + ".invalid", ClientID: placeholder}
+	return client.ProviderRequest{Provider: client.Provider{Name: name, OIDC: unreachable}, Replace: true}
 }

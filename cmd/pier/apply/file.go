@@ -38,7 +38,7 @@ type File struct {
 
 // hiddenKeys lists the fields of the admin API's types that aren't allowed in a file's entries. These fields either
 // hold secrets, or make sense only in a request or a response.
-var hiddenKeys = []string{"bind_password", "client_secret", "unset", "used", "fingerprints", "policies"}
+var hiddenKeys = []string{"bind_password", "client_secret", "unset", "used", "mirrored", "fingerprints", "policies"}
 
 // fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.
 func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {
@@ -314,11 +314,11 @@ func differences[T any](before, after T) []string {
 	flatten(reflect.ValueOf(before), "", oldValues)
 	flatten(reflect.ValueOf(after), "", newValues)
 
-	union := maps.Clone(oldValues)
-	maps.Copy(union, newValues)
+	both := maps.Clone(oldValues)
+	maps.Copy(both, newValues)
 
 	var details []string
-	for _, key := range slices.Sorted(maps.Keys(union)) {
+	for _, key := range slices.Sorted(maps.Keys(both)) {
 		if oldValues[key] != newValues[key] {
 			details = append(details, describeDifference(key, oldValues[key], newValues[key]))
 		}

@@ -2,12 +2,14 @@ package apply
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/client"
+	"pier/fsm"
 )
 
 // maxErrors is the maximum number of errors that Plan reports.
@@ -47,7 +49,15 @@ type Change struct {
 	Kind    string   `json:"kind"`
 	Name    string   `json:"name"`
 	Details []string `json:"details,omitempty"`
-	calls   []func(context.Context) error
+	// Interim marks a step that only narrows the entry. A later change gives the entry its final form.
+	Interim bool `json:"-"`
+
+	calls []func(context.Context) error
+	stage stage
+	// interim is the step that narrows the entry first, or nil if the change needs none.
+	interim *Change
+	// needsAccessControl is set if the cluster refuses the change while access control is off.
+	needsAccessControl bool
 }
 
 // String describes the change in one line, such as "~ policy team/**: keep_last 10 → 20".
@@ -104,7 +114,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	providers := p.providers()
 	signers := p.signers()
 	policies := p.policies(ctx)
-	upstreams := p.upstreams()
+	upstreams := p.upstreams(ctx)
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
 
@@ -112,17 +122,16 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		return nil, errors.Join(p.errs[:min(len(p.errs), maxErrors)]...)
 	}
 
-	return slices.Concat(
+	// This is the order within each stage.
+	return inSafeOrder(slices.Concat(
 		// The replication settings come first, because the cluster refuses them if too few nodes are healthy.
 		replication,
-		// An entry is added before the entries that refer to it, and removed after them.
-		robots.put, grants.put, trust.put, signers.put, policies.put, hooks.put,
-		// Old upstreams are removed first, because a new upstream may reuse the prefix of an old one.
-		upstreams.removed, upstreams.put,
-		hooks.removed, policies.removed, signers.removed, trust.removed, grants.removed, robots.removed,
-		// Providers come last, because changing a provider logs out its users, who may include the caller.
-		providers.put, providers.removed,
-	), nil
+		// Removing a robot also removes its grants and trust rules, so their own changes must come before that.
+		grants.removed, trust.removed, trust.put, robots.removed,
+		providers.removed, hooks.removed, signers.removed,
+		// An entry is added before the entries that refer to it.
+		robots.put, signers.put, policies, upstreams, hooks.put, providers.put, grants.put,
+	)), nil
 }
 
 // section describes how to compare and change one kind of entry, such as robots or policies.
@@ -130,6 +139,8 @@ type section[T any] struct {
 	kind string
 	// want lists the file's entries, and have lists the cluster's entries. want is nil if the file omits the section.
 	want, have []T
+	// limit is the maximum number of entries in a cluster, or 0 if there is no such limit.
+	limit int
 	// name returns the key by which an entry in the file is matched with an entry in the cluster.
 	name func(T) string
 	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
@@ -187,7 +198,43 @@ func (s section[T]) plan(p *planner) changes {
 		planned.removed = s.prune(p, wanted)
 	}
 
+	s.checkPlan(p, planned)
 	return planned
+}
+
+// checkPlan rejects the changes that are valid in themselves, but that the cluster would refuse in its present state.
+func (s section[T]) checkPlan(p *planner, planned changes) {
+	count := len(s.have)
+	for _, change := range planned.removed {
+		if change.stage == stageNarrow {
+			count--
+		}
+	}
+
+	for _, change := range planned.put {
+		if change.Action == actionAdd {
+			count++
+		}
+		if change.Action == actionAdd && s.limit > 0 && count > s.limit {
+			p.reject(change, fmt.Errorf("a cluster can have at most %d such entries; remove some first", s.limit))
+		}
+	}
+
+	for _, change := range slices.Concat(planned.put, planned.removed) {
+		if change.needsAccessControl && !p.current.access.On {
+			p.reject(change, errors.New("access control is off, so this change would have no effect; "+
+				"add the first user with `pier user add NAME`, or run `pier access enable`"))
+		}
+	}
+}
+
+// checkStorable returns an error if the settings of an entry don't fit into the replicated state.
+func checkStorable(c *Change, settings any) error {
+	body, err := json.Marshal(settings)
+	if err != nil {
+		return err
+	}
+	return fsm.Document{Kind: c.Kind, Name: c.Name, Body: body}.Check()
 }
 
 // prune returns the changes that remove the cluster's entries whose names aren't in wanted.

@@ -9,102 +9,110 @@ import (
 	"strings"
 
 	"pier/api/client"
-	"pier/images"
+	"pier/fsm"
 )
-
-func signerName(s client.Signer) string { return s.Name }
 
 func policyPattern(p client.Policy) string { return p.Pattern }
 
-// signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
-func (p *planner) signers() changes {
-	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
-
-	return section[client.Signer]{
-		kind: "signer",
-		want: p.file.Signers,
-		have: p.current.Signers,
-		name: signerName,
-		put: func(c *Change, old *client.Signer, s client.Signer) error {
-			signer, err := images.ParseSigner(s.Name, s.Keys)
-			if err != nil {
-				return err
-			}
-			s.Keys = signer.Keys
-
-			compare(c, old, s)
-			if old == nil {
-				queue(p, c, client.AddSigner, s)
-			} else {
-				queue(p, c, client.SetSigner, s)
-			}
-			return nil
-		},
-		remove: func(c *Change, s client.Signer) error {
-			for _, pattern := range s.Policies {
-				if slices.Contains(policies[pattern].Signers, s.Name) {
-					return fmt.Errorf("the signer can't be pruned, because the policy for %s uses it", pattern)
-				}
-			}
-
-			queue(p, c, client.RemoveSigner, client.NameRequest{Name: s.Name})
-			return nil
-		},
-	}.plan(p)
-}
-
 // policies plans the changes to repository policies.
-func (p *planner) policies(ctx context.Context) changes {
+func (p *planner) policies(ctx context.Context) []Change {
 	signers := remaining(p, p.file.Signers, p.current.Signers, signerName)
-	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
+	transition := policyTransition{
+		before: remaining(p, nil, p.current.Policies, policyPattern),
+		after:  remaining(p, p.file.Policies, p.current.Policies, policyPattern),
+	}
 
-	// Apply the broadest policies first, because a narrower policy may rely on the signers that it inherits from them.
-	want := slices.Clone(p.file.Policies)
-	slices.SortStableFunc(want, func(a, b client.Policy) int {
-		return cmp.Compare(len(strings.TrimSuffix(a.Pattern, "**")), len(strings.TrimSuffix(b.Pattern, "**")))
-	})
-
-	return section[client.Policy]{
+	planned := section[client.Policy]{
 		kind: "policy",
-		want: want,
+		want: p.file.Policies,
 		have: p.current.Policies,
 		name: policyPattern,
 		put: func(c *Change, old *client.Policy, policy client.Policy) error {
-			if err := checkPolicy(policy, signers, policies); err != nil {
+			if err := checkPolicy(policy, signers, transition.after); err != nil {
 				return err
 			}
-			return p.putPolicy(ctx, c, old, policy)
+
+			// Format the durations as the cluster does, so that another spelling isn't a difference.
+			undo, keepUsed, err := policy.Hours()
+			if err != nil {
+				return err
+			}
+			policy.Undo = client.FormatHours(undo)
+			policy.KeepUsed = client.FormatHours(keepUsed)
+
+			compare(c, old, policy)
+			if old != nil && len(c.Details) == 0 {
+				return nil
+			}
+			return p.changePolicy(ctx, c, transition, policy)
 		},
 		remove: func(c *Change, old client.Policy) error {
-			queue(p, c, client.RemovePolicy, client.Policy{Pattern: old.Pattern})
-			return p.forecast(ctx, c, client.Policy{Pattern: old.Pattern, Unset: ruleNames(old)})
+			return p.changePolicy(ctx, c, transition, client.Policy{Pattern: old.Pattern})
 		},
 	}.plan(p)
+
+	// The broadest policies change first, because the more specific ones inherit their rules.
+	all := slices.Concat(planned.put, planned.removed)
+	slices.SortStableFunc(all, func(a, b Change) int {
+		return cmp.Compare(len(strings.TrimSuffix(a.Name, "**")), len(strings.TrimSuffix(b.Name, "**")))
+	})
+	return all
 }
 
-// putPolicy plans the creation of a policy, or its update if old isn't nil.
-func (p *planner) putPolicy(ctx context.Context, c *Change, old *client.Policy, policy client.Policy) error {
-	// Format the durations as the cluster does, so that another spelling of the same duration isn't a difference.
-	undo, keepUsed, err := policy.Hours()
+// changePolicy plans the steps that lead to a policy's new rules. A policy without rules is removed.
+func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransition, policy client.Policy) error {
+	old := t.before[policy.Pattern]
+	old.Pattern = policy.Pattern
+
+	interim, err := t.interim(policy.Pattern)
 	if err != nil {
 		return err
 	}
-	policy.Undo = client.FormatHours(undo)
-	policy.KeepUsed = client.FormatHours(keepUsed)
 
-	if old != nil {
-		compare(c, old, policy)
-		if len(c.Details) == 0 {
-			return nil
-		}
-
-		// SetPolicy keeps the rules that a request doesn't mention, so unset those that the file no longer has.
-		kept := ruleNames(policy)
-		policy.Unset = slices.DeleteFunc(ruleNames(*old), func(rule string) bool { return slices.Contains(kept, rule) })
+	request := policyRequest(old, policy)
+	if err := p.forecast(ctx, c, request); err != nil {
+		return err
 	}
 
-	queue(p, c, client.SetPolicy, policy)
-	return p.forecast(ctx, c, policy)
+	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, policy)) > 0)
+	if c.stage == stageSwitch {
+		if err := checkLists(interim); err != nil {
+			return fmt.Errorf("the old and the new rules must briefly apply together; change fewer at once: %w", err)
+		}
+
+		// The interim step is never optional, because it shields the pattern while broader policies change.
+		c.stage = stageWiden
+		first := policyRequest(old, interim)
+		c.needsAccessControl = first.RequiresSignatures()
+		queue(p, c.addInterim(), client.SetPolicy, first)
+		request = policyRequest(interim, policy)
+	}
+
+	if c.Action == actionRemove {
+		queue(p, c, client.RemovePolicy, policy)
+		return nil
+	}
+
+	c.needsAccessControl = c.needsAccessControl || request.RequiresSignatures()
+	queue(p, c, client.SetPolicy, request)
+	return nil
+}
+
+// policyRequest returns the request that turns one version of a policy into another. SetPolicy keeps the rules that a
+// request doesn't mention.
+func policyRequest(from, to client.Policy) client.Policy {
+	request := to
+	request.Unset = missing(ruleNames(from), ruleNames(to))
+
+	// The cluster would check unchanged signature rules again, and refuse them while access control is off.
+	if slices.Equal(from.Signers, to.Signers) {
+		request.Signers = nil
+	}
+	if slices.Equal(from.SignedTags, to.SignedTags) {
+		request.SignedTags = nil
+	}
+
+	return request
 }
 
 // ruleNames returns the names of the rules that a policy sets.
@@ -118,7 +126,7 @@ func ruleNames(policy client.Policy) []string {
 }
 
 // checkPolicy validates a policy against the signers and the policies that will exist once the file is applied.
-func checkPolicy(policy client.Policy, signers map[string]client.Signer, policies map[string]client.Policy) error {
+func checkPolicy(policy client.Policy, signers map[string]client.Signer, policies policySet) error {
 	if len(client.RulesOf(policy)) == 0 {
 		return errors.New("the policy is empty; add a rule, such as keep_last: 10")
 	}
@@ -129,19 +137,25 @@ func checkPolicy(policy client.Policy, signers map[string]client.Signer, policie
 		}
 	}
 
-	mustInheritSigners := len(policy.SignedTags) > 0 && len(policy.Signers) == 0
-	if !mustInheritSigners {
-		return nil
+	if hasSignedTags(policy) && !hasSigners(policies.source(policy.Pattern, hasSigners)) {
+		return errors.New("signed_tags needs signers, in this policy or in one with a broader pattern")
 	}
 
-	for pattern, other := range policies {
-		prefix, isPrefix := strings.CutSuffix(pattern, "**")
-		if isPrefix && strings.HasPrefix(policy.Pattern, prefix) && len(other.Signers) > 0 {
-			return nil
-		}
+	if err := checkLists(policy); err != nil {
+		return fmt.Errorf("%w; want the pattern NAME, PREFIX/** or **, and up to 100 tag patterns such as v* per rule", err)
 	}
+	return nil
+}
 
-	return errors.New("signed_tags needs signers, in this policy or in one with a broader pattern")
+// checkLists validates the pattern and the lists of a policy, including those that forecast leaves out.
+func checkLists(policy client.Policy) error {
+	return fsm.Policy{
+		Pattern:    policy.Pattern,
+		Immutable:  policy.Immutable,
+		KeepTags:   policy.KeepTags,
+		Signers:    policy.Signers,
+		SignedTags: policy.SignedTags,
+	}.Check()
 }
 
 // forecast sends a policy to the cluster as a dry run, which validates it. If retention would delete tags, forecast

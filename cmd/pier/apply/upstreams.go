@@ -1,8 +1,12 @@
 package apply
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 
 	"pier/api/client"
@@ -27,50 +31,127 @@ func (e upstream) parse() (mirror.Upstream, error) {
 	return mirror.NewUpstream(e.Name).WithSettings(e.Name, e.Settings, "")
 }
 
+// upstreamPlanner plans the changes to upstreams. All of them are in stageSwitch, because an upstream both serves the
+// names that it covers and protects them from pushes.
+type upstreamPlanner struct {
+	*planner
+	stored mirror.Upstreams
+	// settings holds each changed upstream as the file has it, and each pruned one as the cluster has it, by name.
+	settings map[string]mirror.Upstream
+	// steps holds the request for each of those upstreams.
+	steps map[string]client.UpstreamStep
+}
+
 // upstreams plans the changes to upstream registries.
-func (p *planner) upstreams() changes {
-	// Pruned upstreams are removed first, so they can't conflict with the entries of the file.
-	kept := remaining(p, p.file.Upstreams, p.current.Upstreams, upstream.name)
+func (p *planner) upstreams(ctx context.Context) []Change {
+	if p.file.Upstreams == nil {
+		return nil
+	}
 
-	var planned mirror.Upstreams
+	up := upstreamPlanner{planner: p, settings: map[string]mirror.Upstream{}, steps: map[string]client.UpstreamStep{}}
 	for _, entry := range p.current.Upstreams {
-		if _, isKept := kept[entry.name()]; !isKept || p.file.Upstreams == nil {
-			continue
-		}
-
 		u, err := entry.parse()
 		if err != nil {
 			p.errs = append(p.errs, fmt.Errorf("read the cluster's upstream %s: %w", entry.Name, err))
-			return changes{}
+			return nil
 		}
-		planned = append(planned, u)
+		up.stored = append(up.stored, u)
 	}
 
-	return section[upstream]{
-		kind: "upstream",
-		want: p.file.Upstreams,
-		have: p.current.Upstreams,
-		name: upstream.name,
-		put: func(c *Change, _ *upstream, entry upstream) error {
-			return p.putUpstream(c, &planned, entry)
-		},
-		remove: func(c *Change, entry upstream) error {
-			queue(p, c, client.RemoveUpstream, client.UpstreamName{Name: entry.Name})
-			return nil
-		},
+	planned := section[upstream]{
+		kind:   "upstream",
+		want:   p.file.Upstreams,
+		have:   p.current.Upstreams,
+		name:   upstream.name,
+		put:    up.put,
+		remove: up.remove,
 	}.plan(p)
+
+	ordered := up.order(planned)
+	up.checkAtNode(ctx, ordered)
+	return ordered
 }
 
-// putUpstream plans the change for one entry. planned lists the upstreams that the cluster will have just before the
-// change runs. putUpstream updates that list for the next entry.
-func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstream) error {
+// order sorts the changes so that a repository name passes directly from its old upstream to its new one. The longest
+// prefix wins, so long prefixes are added first and removed last. order rejects upstreams that conflict with others.
+func (p upstreamPlanner) order(planned changes) []Change {
+	depth := func(c Change) int {
+		return len(strings.FieldsFunc(p.settings[c.Name].As, func(r rune) bool { return r == '/' }))
+	}
+	slices.SortStableFunc(planned.put, func(a, b Change) int { return cmp.Compare(depth(b), depth(a)) })
+	slices.SortStableFunc(planned.removed, func(a, b Change) int { return cmp.Compare(depth(a), depth(b)) })
+
+	all := slices.Clone(p.stored)
+	var ordered, postponed []Change
+
+	for _, change := range planned.put {
+		// The conflict may be with an upstream that is about to be changed or removed.
+		if all.Admit(p.settings[change.Name]) != nil {
+			postponed = append(postponed, change)
+			continue
+		}
+		all = all.With(p.settings[change.Name])
+		ordered = append(ordered, change)
+	}
+
+	all = slices.DeleteFunc(all, func(u mirror.Upstream) bool { return p.steps[u.Name].Remove })
+	ordered = append(ordered, planned.removed...)
+
+	for _, change := range postponed {
+		if err := all.Admit(p.settings[change.Name]); err != nil {
+			p.reject(change, err)
+			continue
+		}
+		all = all.With(p.settings[change.Name])
+		ordered = append(ordered, change)
+	}
+
+	return ordered
+}
+
+// checkAtNode asks the node which changes it would refuse. That depends on its repositories and its network.
+func (p upstreamPlanner) checkAtNode(ctx context.Context, ordered []Change) {
+	if len(ordered) == 0 {
+		return
+	}
+
+	var request client.UpstreamSteps
+	for _, change := range ordered {
+		request.Steps = append(request.Steps, p.steps[change.Name])
+	}
+
+	refusals, err := client.CheckUpstreams.Do(ctx, p.client, request)
+	if failure, ok := errors.AsType[*client.Error](err); ok && failure.Status == http.StatusNotFound {
+		p.Warn("this node is too old to check changes to upstreams in advance, so it may still refuse them")
+		return
+	}
+	if err != nil {
+		p.errs = append(p.errs, fmt.Errorf("check the upstreams: %w", err))
+		return
+	}
+
+	for _, refusal := range refusals {
+		p.errs = append(p.errs, fmt.Errorf("upstream %s: %s", refusal.Name, refusal.Reason))
+	}
+}
+
+func (p upstreamPlanner) remove(c *Change, entry upstream) error {
+	c.stage = stageSwitch
+	p.settings[c.Name], _ = p.stored.Named(c.Name)
+	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: client.UpstreamRequest{Name: entry.Name}, Remove: true}
+
+	queue(p.planner, c, client.RemoveUpstream, client.UpstreamName{Name: entry.Name})
+	return nil
+}
+
+func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 	u, err := entry.parse()
 	if err != nil {
 		return err
 	}
 
 	call := client.AddUpstream
-	if old, exists := planned.Named(u.Name); exists {
+	if old, exists := p.stored.Named(u.Name); exists {
 		// If the file gives no scheme, keep the scheme that the cluster has detected.
 		if _, host, _ := strings.Cut(old.URL, "://"); host == u.URL {
 			u.URL = old.URL
@@ -89,17 +170,16 @@ func (p *planner) putUpstream(c *Change, planned *mirror.Upstreams, entry upstre
 		return err
 	}
 
-	if err := planned.Admit(u); err != nil {
-		return err
-	}
-	*planned = planned.With(u)
-
 	// The request names every setting, so that any setting that the file omits is reset to its default.
 	request := client.UpstreamRequest{Name: entry.Name, Settings: client.UpstreamSettings{}, Password: u.Password}
 	for _, name := range client.UpstreamSettingNames {
 		request.Settings[name] = entry.Settings[name]
 	}
 	request.Settings["url"] = u.URL
+
+	c.stage = stageSwitch
+	p.settings[c.Name] = u
+	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: request}
 
 	c.calls = append(c.calls, func(ctx context.Context) error {
 		result, err := call.Do(ctx, p.client, request)

@@ -10,6 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/webhook"
+	"pier/internal/pattern"
 )
 
 // hook is an entry in the webhooks section of a file.
@@ -48,16 +49,41 @@ func (p *planner) webhooks(ctx context.Context) changes {
 	p.needsRegistry = len(p.file.Webhooks) > 0 && p.lacksDefaultRegistry(ctx)
 
 	return section[hook]{
-		kind: "webhook",
-		want: p.file.Webhooks,
-		have: p.current.Webhooks,
-		name: func(h hook) string { return h.Name },
-		put:  p.putWebhook,
+		kind:  "webhook",
+		want:  p.file.Webhooks,
+		have:  p.current.Webhooks,
+		name:  func(h hook) string { return h.Name },
+		limit: webhook.MaxWebhooks,
+		put: func(c *Change, old *hook, entry hook) error {
+			if err := p.checkHookPatterns(ctx, entry); err != nil {
+				return err
+			}
+			return p.putWebhook(c, old, entry)
+		},
 		remove: func(c *Change, h hook) error {
 			queue(p, c, client.RemoveWebhook, client.WebhookName{Name: h.Name})
 			return nil
 		},
 	}.plan(p)
+}
+
+// checkHookPatterns returns an error if a webhook has a pattern that some nodes of the cluster are too old for.
+func (p *planner) checkHookPatterns(ctx context.Context, entry hook) error {
+	needsUpgrade := func(text string) bool { return pattern.Pattern(text).HasInnerDoubleStar() }
+	if !slices.ContainsFunc(missing(entry.Repositories, p.current.hooks[entry.Name].Repositories), needsUpgrade) {
+		return nil
+	}
+
+	status, err := readStatus(ctx, p.client)
+	if err != nil {
+		return err
+	}
+
+	// A cluster has settings of its own once all its nodes have been upgraded.
+	if status.Settings == nil {
+		return errors.New("** can appear only at the end of a pattern until all nodes have been upgraded to this version")
+	}
+	return nil
 }
 
 // putWebhook plans the creation of a webhook, or its update if old isn't nil.
@@ -145,21 +171,34 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 		return webhook.ErrNoRegistry
 	}
 
-	current, exists := p.current.hooks[entry.Name]
-	if exists {
-		queue(p, c, client.SetWebhook, request)
-	} else {
-		queue(p, c, client.AddWebhook, request)
+	p.queueWebhookCalls(c, request, entry.Paused)
+	return checkStorable(c, w)
+}
+
+// queueWebhookCalls orders the calls so that a webhook that should be paused sends nothing with its new settings.
+func (p *planner) queueWebhookCalls(c *Change, request client.WebhookRequest, paused bool) {
+	name := client.WebhookName{Name: request.Name}
+
+	current, exists := p.current.hooks[request.Name]
+	if !exists {
+		c.stage = stageWiden
+		if !paused {
+			queue(p, c, client.AddWebhook, request)
+			return
+		}
+
+		silent := request
+		silent.Repositories = &[]string{placeholder}
+		queue(p, c, client.AddWebhook, silent)
 	}
 
-	switch {
-	case entry.Paused && !current.Paused:
-		queue(p, c, client.PauseWebhook, client.WebhookName{Name: entry.Name})
-	case !entry.Paused && current.Paused:
-		queue(p, c, client.ResumeWebhook, client.WebhookName{Name: entry.Name})
+	if paused && !current.Paused {
+		queue(p, c, client.PauseWebhook, name)
 	}
-
-	return nil
+	queue(p, c, client.SetWebhook, request)
+	if !paused && current.Paused {
+		queue(p, c, client.ResumeWebhook, name)
+	}
 }
 
 // lacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. Nodes that run version

@@ -1,0 +1,110 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+
+	"pier/api/client"
+	"pier/fsm"
+)
+
+// policySet holds policies, keyed by their patterns.
+type policySet map[string]client.Policy
+
+// ruleTest reports whether a policy sets a certain rule.
+type ruleTest func(client.Policy) bool
+
+func hasImmutable(p client.Policy) bool  { return len(p.Immutable) > 0 }
+func hasSigners(p client.Policy) bool    { return len(p.Signers) > 0 }
+func hasSignedTags(p client.Policy) bool { return len(p.SignedTags) > 0 }
+func hasUndo(p client.Policy) bool       { return p.Undo != "" }
+
+func hasRetention(p client.Policy) bool {
+	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed != "" || len(p.KeepTags) > 0
+}
+
+// source returns the policy from which the repositories of a pattern get a rule, or an empty policy if none sets it.
+func (all policySet) source(pattern string, has ruleTest) client.Policy {
+	if has(all[pattern]) {
+		return all[pattern]
+	}
+	return all.inherited(pattern, has)
+}
+
+// inherited is like source, but considers only the policies with broader patterns.
+func (all policySet) inherited(pattern string, has ruleTest) client.Policy {
+	for _, broader := range fsm.PatternsOf(fsm.Repo(pattern)) {
+		if broader != pattern && has(all[broader]) {
+			return all[broader]
+		}
+	}
+	return client.Policy{}
+}
+
+// policyTransition holds all policies, as they are before and after a file is applied.
+type policyTransition struct{ before, after policySet }
+
+// sources returns the policies from which a pattern gets a rule before and after the transition. Both are empty if the
+// pattern inherits the rule throughout, because the interim version of the broader policy then takes care of the rule.
+func (t policyTransition) sources(pattern string, has ruleTest) (before, after client.Policy) {
+	if !has(t.before[pattern]) && !has(t.after[pattern]) {
+		return client.Policy{}, client.Policy{}
+	}
+	return t.before.source(pattern, has), t.after.source(pattern, has)
+}
+
+// interim returns a policy for the pattern that is as strict as its old and its new rules together. Inherited rules
+// count too: adding a rule overrides a broader policy's rule, which may be stricter.
+func (t policyTransition) interim(pattern string) (client.Policy, error) {
+	interim, err := t.interimRetention(pattern)
+	if err != nil {
+		return client.Policy{}, err
+	}
+	interim.Pattern = pattern
+
+	// A more specific policy can't override these two rules.
+	before, after := t.before[pattern], t.after[pattern]
+	interim.Quota = cmp.Or(min(before.Quota, after.Quota), before.Quota, after.Quota)
+	interim.SparseIndexes = before.SparseIndexes && after.SparseIndexes
+
+	before, after = t.sources(pattern, hasImmutable)
+	interim.Immutable = union(before.Immutable, after.Immutable)
+
+	before, after = t.sources(pattern, hasSigners)
+	interim.Signers = union(before.Signers, after.Signers)
+
+	before, after = t.sources(pattern, hasSignedTags)
+	interim.SignedTags = union(before.SignedTags, after.SignedTags)
+
+	interim.Undo, _, err = longerPeriods(t.sources(pattern, hasUndo))
+	return interim, err
+}
+
+// interimRetention returns retention rules that keep every tag that the old or the new rules keep.
+func (t policyTransition) interimRetention(pattern string) (client.Policy, error) {
+	before, after := t.sources(pattern, hasRetention)
+
+	if hasRetention(before) != hasRetention(after) {
+		// One side keeps all tags. That takes a rule of its own only if there is a broader rule to override.
+		if hasRetention(t.before.inherited(pattern, hasRetention)) || hasRetention(t.after.inherited(pattern, hasRetention)) {
+			return client.Policy{KeepTags: []string{"*"}}, nil
+		}
+		return client.Policy{}, nil
+	}
+
+	_, keepUsed, err := longerPeriods(before, after)
+	return client.Policy{
+		KeepLast:     max(before.KeepLast, after.KeepLast),
+		KeepVersions: max(before.KeepVersions, after.KeepVersions),
+		KeepUsed:     keepUsed,
+		KeepTags:     union(before.KeepTags, after.KeepTags),
+	}, err
+}
+
+// longerPeriods returns the longer undo period and the longer keep_used period of two policies.
+func longerPeriods(a, b client.Policy) (undo, keepUsed string, err error) {
+	undoA, keepUsedA, errA := a.Hours()
+	undoB, keepUsedB, errB := b.Hours()
+
+	return client.FormatHours(max(undoA, undoB)), client.FormatHours(max(keepUsedA, keepUsedB)), errors.Join(errA, errB)
+}

@@ -1,0 +1,155 @@
+package access
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/cmd/pier/apply"
+	"pier/fsm"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
+)
+
+// Every entry gains something and loses something between these two files. The verb stands for a public key.
+const (
+	firstFile = `
+robots: [{name: ci, groups: [dev]}, {name: leaked}]
+grants: [{subject: "group:dev", right: push, pattern: a/**}, {subject: leaked, right: push, pattern: "**"}]
+trust: [{name: job, robot: leaked, issuer: "https://127.0.0.1:1", audience: r.lan, claims: [ref=main]}]
+providers: [{name: sso, oidc: {issuer: "https://127.0.0.1:1", client_id: first}}]
+signers: [{name: release, keys: [%[1]q]}, {name: first, keys: [%[1]q]}]
+policies:
+  - {pattern: "**", immutable: [v*], keep_last: 5}
+  - {pattern: a/**, signers: [first], keep_last: 9}
+  - {pattern: b/x, signers: [release]}
+upstreams: [{name: quay.io, settings: {offline: true, allow: a/*}}]
+`
+	secondFile = `
+robots: [{name: ci, groups: [ops]}]
+grants: [{subject: "group:dev", right: push, pattern: b/**}, {subject: anonymous, right: pull, pattern: "**"}]
+trust: [{name: job, robot: ci, issuer: "https://127.0.0.1:1", audience: r.lan, claims: [ref=next]}]
+providers: [{name: sso, oidc: {issuer: "https://127.0.0.1:1", client_id: second}}]
+signers: [{name: release, keys: [%[1]q]}]
+policies:
+  - {pattern: "**", signers: [release]}
+  - {pattern: a/x, immutable: [stable], keep_last: 1}
+upstreams: [{name: quay.io, settings: {offline: true, allow: b/*}}]
+`
+)
+
+func (g *securedCluster) planFile(text string) ([]apply.Change, error) {
+	file, err := apply.Parse(strings.NewReader(text))
+	g.Must(err)
+	return apply.Plan(g.T.Context(), g.Nodes[0].Control(), file, apply.Options{Prune: true, Warn: func(string) {}})
+}
+
+// allowances lists what the cluster's configuration allows. Only the given keys can sign.
+func (g *securedCluster) allowances(keys []string) []string {
+	file, err := apply.Export(g.T.Context(), g.Nodes[0].Control())
+	g.Must(err)
+
+	var all []string
+	note := func(isAllowed bool, what ...any) {
+		if isAllowed {
+			all = append(all, fmt.Sprintln(what...))
+		}
+	}
+
+	for _, grant := range file.Grants {
+		note(true, grant)
+	}
+	for _, rule := range file.Trust {
+		note(true, rule)
+	}
+	for _, robot := range file.Robots {
+		note(len(robot.Groups) > 0, robot)
+	}
+	for _, provider := range file.Providers {
+		note(!strings.HasSuffix(provider.OIDC.Issuer, ".invalid"), "log in at", provider.OIDC.ClientID)
+	}
+	for _, upstream := range file.Upstreams {
+		note(true, "mirror", upstream.Settings["allow"])
+	}
+	for _, signer := range file.Signers {
+		note(signer.Name == "release" && slices.Contains(keys, signer.Keys[0]), "sign with", signer.Fingerprints)
+	}
+
+	for _, repo := range []fsm.Repo{"a/x", "a/y", "b/x", "c"} {
+		_, rules, err := g.Nodes[0].State().PoliciesOf(repo)
+		g.Must(err)
+
+		note(!rules.IsImmutable("v1"), repo, "move v1")
+		note(!rules.IsImmutable("stable"), repo, "move stable")
+		note(!slices.Contains(rules.Signers, "release"), repo, "pull without release")
+		note(!slices.Contains(rules.Signers, "first"), repo, "pull without first")
+		for age := range 10 {
+			note(rules.KeepLast > 0 && age >= rules.KeepLast, repo, "delete image", age)
+		}
+	}
+	return all
+}
+
+func TestApplyNarrowsBeforeItWidens(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := enableAccessControl(t, harness.Start(t, 1), nil)
+		keys := []string{cosign.NewKey().Public(), cosign.NewKey().Public()}
+		first := fmt.Sprintf(firstFile, keys[0])
+		second := fmt.Sprintf(secondFile, keys[1])
+
+		for _, file := range []string{first, second, first} {
+			changes, err := g.planFile(file)
+			g.Must(err)
+
+			before := g.allowances(keys)
+			var states [][]string
+			for _, change := range changes {
+				g.Must(change.Run(t.Context()))
+				states = append(states, g.allowances(keys))
+			}
+
+			after := g.allowances(keys)
+			for i, state := range states {
+				gained := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(before, s) })
+				stale := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(after, s) })
+				if gained >= 0 && stale >= 0 {
+					t.Errorf("after %q, the cluster already allows %q, and still %q", changes[i], state[gained], state[stale])
+				}
+			}
+
+			if rest, err := g.planFile(file); err != nil || len(rest) > 0 {
+				t.Fatalf("a second run plans %v: %v", rest, err)
+			}
+		}
+	})
+}
+
+func TestApplyFindsRefusalsInAdvance(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := enableAccessControl(t, harness.Start(t, 1), nil)
+		key := cosign.NewKey().Public()
+
+		// The sync from this upstream never completes.
+		unreachable := client.UpstreamRequest{Name: "http://127.0.0.1:1", Settings: client.UpstreamSettings{"ahead": "app"}}
+		g.Must(client.AddUpstream.Run(t.Context(), g.Nodes[0].Control(), unreachable))
+
+		var signers []string
+		for i := range 101 {
+			signers = append(signers, fmt.Sprintf("{name: s%d, keys: [%q]}", i, key))
+		}
+		badTags := "signers: [" + signers[0] + "]\npolicies: [{pattern: a, signers: [s0], signed_tags: ['[']}]"
+
+		for want, file := range map[string]string{
+			"was not removed":            "upstreams: []",
+			"at most 100":                "signers: [" + strings.Join(signers, ", ") + "]",
+			fsm.ErrPolicyInvalid.Error(): badTags,
+		} {
+			if _, err := g.planFile(file); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error with %q", err, want)
+			}
+		}
+	})
+}
