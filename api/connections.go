@@ -63,6 +63,10 @@ type connections struct {
 	overflow limits.Pool // holds the connections that arrive while open is full; see overflow.go
 	stalls   stalls
 	shed     func() // tries to free a connection when a new client is waiting and none is idle
+
+	// An address with up to fleetSlots slots in the overflow pool counts as one machine of a fleet.
+	fleetSlots int64
+	slots      slotCounts
 }
 
 // newConnections returns limits for the given numbers of open connections, overflow slots and header permits. A single
@@ -70,6 +74,8 @@ type connections struct {
 // then the first to lose its idle connections when other clients arrive.
 func newConnections(open, overflow, headers int64) *connections {
 	return &connections{
+		fleetSlots: min(machineConnections, overflow/2),
+		slots:      slotCounts{bySource: make(map[string]int64)},
 		open: limits.Pool{
 			Size:     open,
 			Share:    open,

@@ -60,8 +60,9 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 	seconds := int(each / time.Second)
 	d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(seconds*speed))
 	fleet := &slowFleet{server: f.Serve(f.Nodes[0].API.Server(f.Listen(), nil))}
-	for range clients {
-		conn := f.Dial(fleet.server, "")
+	for i := range clients {
+		// The first 24 clients share an address, and each further one has its own.
+		conn := dialFrom(f, fleet.server, max(0, i-23), "")
 		f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
 		f.Must(fmt.Fprintf(conn, "GET /v2/a/blobs/%s HTTP/1.1\r\nHost: x\r\n\r\n", d))
 		fleet.Go(func() {
@@ -86,7 +87,7 @@ func fewFiles(c *api.Config) { c.Resources.Files = 64 }
 
 // Slow downloads fill the pool. They all end well, and so do those that had to wait, for a place or for a connection.
 func TestSlowDownloadsAreNotEnded(t *testing.T) {
-	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 30: 50 * time.Second} {
+	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 100: 50 * time.Second} {
 		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				fleet := newSlowFleet(apitest.New(t, 1, fewFiles), clients, each)

@@ -42,6 +42,7 @@ func (a *API) MonitorServer(l net.Listener) (*http.Server, net.Listener) {
 
 	overflow := min(a.cfg.Resources.Connections()/8, maxMonitorOverflow)
 	conns := newConnections(monitorConnections, overflow, monitorConnections)
+	conns.fleetSlots = 0 // No fleet pulls from this port.
 	return server, conns.listener(l, false)
 }
 

@@ -42,6 +42,10 @@ func TestNoClientStarvesTheProbes(t *testing.T) {
 		for port, open := range ports {
 			for _, h := range hogs {
 				for _, addresses := range []int{1, 100} {
+					if addresses > 1 && port != "metrics" {
+						continue // On the ports for pulls, these clients are a fleet, and keep their places in the queue.
+					}
+
 					server, listener := open(node.API, f.Listen())
 					if got := h.probeDuring(f, f.Serve(server, listener), addresses); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
 						t.Errorf("%s port, %s, %d addresses: the probe got %q", port, h.name, addresses, got)
@@ -59,9 +63,7 @@ func (h hog) probeDuring(f *apitest.Fixture, server *apitest.Node, addresses int
 	var conns []net.Conn
 	flood := func(count int) {
 		for i := range count {
-			conn, err := f.Net.From(fmt.Sprint("127.0.0.", 1+i%addresses)).Dial(f.Context(), server.Address())
-			f.Must(conn, err)
-			f.Cleanup(func() { _ = conn.Close() })
+			conn := dialFrom(f, server, i%addresses, "")
 			f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
 			f.Must(io.WriteString(conn, h.first))
 			conns = append(conns, conn)
@@ -82,4 +84,14 @@ func (h hog) probeDuring(f *apitest.Fixture, server *apitest.Node, addresses int
 	f.Must(nil, probe.SetReadDeadline(time.Now().Add(time.Millisecond)))
 	response, _ := io.ReadAll(probe) // A timeout leaves the response empty.
 	return string(response)
+}
+
+// dialFrom connects from the address of the numbered machine, and sends a text. Machine 0 is the fixture's own client.
+func dialFrom(f *apitest.Fixture, server *apitest.Node, machine int, text string) net.Conn {
+	conn, err := f.Net.From(fmt.Sprint("127.0.0.", 1+machine)).Dial(f.Context(), server.Address())
+	f.Must(conn, err)
+	f.Cleanup(func() { _ = conn.Close() })
+
+	f.Must(io.WriteString(conn, text))
+	return conn
 }

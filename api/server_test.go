@@ -268,15 +268,14 @@ func TestLargeChunksOverTLS(t *testing.T) {
 	})
 }
 
-// When all connections are in their handshake, further clients wait in the overflow pool, and none is closed. One
-// address may have them all.
+// When all connections are in their handshake, further clients wait, and none is closed. One address may have them all.
 func TestHandshakesAreNotIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
 		crowded := f.Serve(api.NewServer(api.NotFoundOnceAdmitted(), nil), api.Limit(f.Listen(), 8, false))
 		var clients sync.WaitGroup
-		for range 8 + api.Overflow {
-			conn := f.Dial(crowded, "GET / HTTP/1.1\r\n")
+		for i := range 40 {
+			conn := dialFrom(f, crowded, max(0, i-7), "GET / HTTP/1.1\r\n")
 			clients.Go(func() {
 				time.Sleep(8 * time.Second)
 				_, _ = io.WriteString(conn, "Host: x\r\n\r\n")
