@@ -213,7 +213,7 @@ func summarizePurgedImage(image mirror.PurgedImage) documentSummary {
 }
 
 func summarizeInUse(list images.InUseList) documentSummary {
-	return documentSummary{details: details{"references": strconv.Itoa(len(list.References()))}}
+	return documentSummary{details: details{"owner": list.Owner, "references": strconv.Itoa(len(list.References()))}}
 }
 
 func summarizeWebhook(hook webhook.Webhook) documentSummary {
