@@ -21,6 +21,11 @@ import (
 // ErrNotFound means that the registry responded with 404.
 var ErrNotFound = errors.New("not found in the upstream registry")
 
+// ErrReferrersUnknown means that a list of referrers may be incomplete, because the registry failed to deliver it. The
+// error that wraps it also wraps the *Error with the reason, so test for ErrReferrersUnknown first. It says nothing
+// about whether the registry can deliver images.
+var ErrReferrersUnknown = errors.New("the referrers can't be listed")
+
 // Error explains why a registry gave no usable response. It matches model.ErrUnavailable, and its text is safe to show
 // to clients. Nodes send it to each other as JSON.
 type Error struct {
