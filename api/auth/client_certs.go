@@ -122,6 +122,7 @@ func parseBundle(data []byte) (*caBundle, error) {
 	}
 	bundle := &caBundle{pool: x509.NewCertPool(), seen: seen}
 
+	begun := bytes.Count(data, []byte("-----BEGIN"))
 	count := 0
 	for {
 		var block *pem.Block
@@ -143,8 +144,8 @@ func parseBundle(data []byte) (*caBundle, error) {
 		}
 	}
 
-	truncated := bytes.Contains(data, []byte("-----BEGIN"))
-	if count == 0 || truncated {
+	// pem.Decode silently skips malformed blocks.
+	if count == 0 || count != begun {
 		return nil, fmt.Errorf("invalid PEM after %d CA certificates", count)
 	}
 

@@ -13,6 +13,7 @@ import (
 	"pier/cluster"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/cafile"
 	"pier/internal/model"
 )
 
@@ -59,8 +60,8 @@ func systemRootsWith(caFile string) (*x509.CertPool, error) {
 		roots = x509.NewCertPool()
 	}
 
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s contains no PEM certificate", caFile)
+	if err := cafile.AddTo(roots, string(pem)); err != nil {
+		return nil, fmt.Errorf("%s: %w", caFile, err)
 	}
 
 	return roots, nil

@@ -13,6 +13,7 @@ import (
 
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/internal/cafile"
 )
 
 // Provider holds the settings of an LDAP or OpenID identity provider.
@@ -83,7 +84,7 @@ func checkMapping(mapping map[string]string, prefix string) []error {
 }
 
 // rootsOf parses PEM-encoded CA certificates. For an empty string it returns nil, which makes crypto/tls use the
-// system's CAs. On error it returns an empty pool, so a caller that ignores the error trusts no server.
+// system's CAs. On error the pool holds at most the valid certificates, so it is safe to ignore the error.
 func rootsOf(text string) (*x509.CertPool, error) {
 	if text == "" {
 		return nil, nil
@@ -94,7 +95,7 @@ func rootsOf(text string) (*x509.CertPool, error) {
 		return x509.NewCertPool(), fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
 	}
 
-	return pool, nil
+	return pool, cafile.Check(text)
 }
 
 // externalID hashes the permanent ID that a provider has assigned to a user. The hash is kept short because every token

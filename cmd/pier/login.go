@@ -1,7 +1,6 @@
 package main
 
 import (
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/cafile"
 	"pier/internal/disk"
 )
 
@@ -254,8 +254,8 @@ func readCA(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if !x509.NewCertPool().AppendCertsFromPEM(data) {
-		return "", fmt.Errorf("%s contains no certificate in PEM format", path)
+	if err := cafile.Check(string(data)); err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
 	}
 
 	return string(data), nil

@@ -3,7 +3,6 @@ package webhook
 import (
 	"cmp"
 	"crypto/rand"
-	"crypto/x509"
 	"encoding/base64"
 	"net/netip"
 	"net/url"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"pier/fsm"
+	"pier/internal/cafile"
 	"pier/internal/egress"
 	"pier/internal/model"
 )
@@ -156,8 +156,10 @@ func (w Webhook) checkReceiver() error {
 		return model.InvalidSetting("", "%s is a link-local or metadata address, not a receiver", w.Host())
 	case w.Secret == "" || len(w.Secret) > 1024 || !httpguts.ValidHeaderFieldValue(w.Secret):
 		return model.InvalidSetting("", "the secret must be one line of at most 1,024 bytes")
-	case w.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(w.CA)):
-		return model.InvalidSetting("ca", "no PEM certificate was found")
+	}
+
+	if err := cafile.Check(w.CA); w.CA != "" && err != nil {
+		return &model.SettingError{Setting: "ca", Err: err}
 	}
 
 	for name, value := range w.Headers {

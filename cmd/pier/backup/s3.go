@@ -20,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"pier/internal/cafile"
 	"pier/internal/disk"
 )
 
@@ -87,8 +88,8 @@ func (o Options) s3Transport(secure bool) (*http.Transport, error) {
 	}
 
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate in PEM format", caFile)
+	if err := cafile.AddTo(roots, string(pem)); err != nil {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s: %w", caFile, err)
 	}
 
 	transport.TLSClientConfig.RootCAs = roots

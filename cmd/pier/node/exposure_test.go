@@ -87,7 +87,7 @@ func TestUnusableFiles(t *testing.T) {
 		missing.ACMECAFile, bad.ACMECAFile = none, text
 		for want, access := range map[string]config.Access{
 			"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
-			"acme-ca-file: open": missing, "contains no PEM certificate": bad,
+			"acme-ca-file: open": missing, "no PEM certificate": bad,
 		} {
 			cfg := config.Default()
 			cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access

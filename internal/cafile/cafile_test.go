@@ -1,0 +1,34 @@
+package cafile_test
+
+import (
+	"encoding/pem"
+	"net/http/httptest"
+	"testing"
+
+	"pier/internal/cafile"
+)
+
+func TestCheck(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	encode := func(der []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	}
+	good := encode(server.Certificate().Raw)
+
+	if err := cafile.Check(good + "# a comment\n" + good); err != nil {
+		t.Error(err)
+	}
+
+	for name, text := range map[string]string{
+		"empty":             "",
+		"no end":            good + good[:100],
+		"no beginning":      good[100:] + good,
+		"invalid base64":    good[:100] + "!" + good[100:] + good,
+		"not a certificate": good + encode([]byte("junk")),
+	} {
+		if cafile.Check(text) == nil {
+			t.Errorf("%s: the file was accepted", name)
+		}
+	}
+}
