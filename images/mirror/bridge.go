@@ -95,7 +95,7 @@ func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next 
 	// Read the local tag first. If a pull moves it afterwards, PushManifest won't overwrite it with an older image.
 	current, _ = b.m.cfg.State.ResolveTag(r.name, tag)
 
-	latest, err := b.upstream.registry.StatManifest(ctx, r.remoteName(), name)
+	latest, err := r.statManifest(ctx, name)
 	if errors.Is(err, remote.ErrNotFound) {
 		return "", "", fs.ErrNotExist
 	}

@@ -30,6 +30,7 @@ func remoteConfig(u Upstream, cfg Config) remote.Config {
 		URL:      u.URL,
 		User:     u.User,
 		Password: u.Password,
+		Helpers:  cfg.Helpers,
 		CA:       u.CA,
 		Network:  u.Network,
 		Timeout:  u.Timeout,
@@ -47,12 +48,14 @@ type Counters struct {
 	HitBytes int64 `json:"HitBytes"`
 	// FetchedBytes is the number of bytes received from the upstream.
 	FetchedBytes int64 `json:"FetchedBytes"`
+	// Fallbacks counts the requests for a tag that got its last complete image instead of the upstream's current one.
+	Fallbacks int64 `json:"Fallbacks"`
 }
 
 // stats holds an upstream's health and cache hits on this node. Unlike a client, it survives changes of the settings.
 type stats struct {
 	remote.Health
-	hits, misses, hitBytes atomic.Int64
+	hits, misses, hitBytes, fallbacks atomic.Int64
 }
 
 // count records that a client pulled a manifest or a layer of the given size.
@@ -75,6 +78,7 @@ func (s *stats) activity() Activity {
 			Misses:       s.misses.Load(),
 			HitBytes:     s.hitBytes.Load(),
 			FetchedBytes: s.FetchedBytes(),
+			Fallbacks:    s.fallbacks.Load(),
 		},
 	}
 }

@@ -277,7 +277,7 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 }
 
 // evictOldest evicts the least recently pulled candidates until it has freed the given number of bytes. It skips the
-// images of upstreams that turn out to be down.
+// images of upstreams and repositories that turn out to be down.
 func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error {
 	// Pulls that were reported together have the same time, so ties are broken by when the images were stored.
 	slices.SortStableFunc(candidates, func(a, b candidate) int {
@@ -285,14 +285,16 @@ func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error
 	})
 
 	down := make(map[string]bool)
+	failing := make(map[fsm.Repo]bool)
 	for _, img := range candidates {
-		if down[img.repo.Upstream()] || len(img.Blobs) == 0 {
+		if down[img.repo.Upstream()] || failing[img.repo.name] || len(img.Blobs) == 0 {
 			continue
 		}
 
 		freed, err := img.evict(ctx)
 		if failure, ok := errors.AsType[*remote.Error](err); ok {
-			down[failure.Upstream] = failure.Outage
+			down[failure.Upstream] = failure.WholeRegistry
+			failing[img.repo.name] = failure.Outage
 		} else if err != nil {
 			return err
 		}

@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/kit/bubble"
 	"pier/test/kit/upstream"
 )
@@ -34,7 +36,7 @@ func TestUpstreamSays404(t *testing.T) {
 		}
 		late := s.publish("app", "2", 1000)
 		s.get(tagPath(late), http.StatusNotFound, "MANIFEST_UNKNOWN")
-		if n := s.hub.Count("/manifests/2"); n != 1 {
+		if n := s.hub.Count("GET", "/manifests/2"); n != 1 {
 			t.Errorf("the upstream was asked %d times within a minute", n)
 		}
 		expire()
@@ -55,7 +57,6 @@ func TestUpstreamFails(t *testing.T) {
 		"429 with a time": {upstream.Status(429, "Retry-After", "100"), "429", 100 * time.Second},
 		"500":             {upstream.Status(500), "500", 30 * time.Second},
 		"503 with a time": {upstream.Status(503, "Retry-After", "50"), "503", 50 * time.Second},
-		"silence":         {upstream.Silence, "sent nothing for 3s", 30 * time.Second},
 		"hangs up":        {hangUp, "EOF", 30 * time.Second},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
@@ -89,6 +90,64 @@ func TestUpstreamFails(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTimeoutAppliesOnlyToCachedTags(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Fresh = time.Second })
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			time.Sleep(5 * time.Second)
+			next.ServeHTTP(w, r)
+		}, "/manifests/1"))
+
+		old := s.publish("app", "1", 10)
+		s.Must(s.Nodes[0].Pull(old))
+
+		next := s.publish("app", "1", 10)
+		time.Sleep(2 * time.Second)
+		s.wantStale(old, "sent nothing for 3s")
+		if n := s.status().Fallbacks; n != 2 {
+			t.Errorf("counted %d fallbacks, want 2", n)
+		}
+
+		s.Eventually("the new image arrives without another pull", func() bool { return s.has(next) })
+	})
+}
+
+func TestFailingRepositoryIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		busy := s.publish("busy", "1", 10)
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/busy/"))
+		s.get(tagPath(busy), http.StatusServiceUnavailable, "429")
+		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10)))
+
+		s.get("/metrics", http.StatusOK, `pier_upstream_failing_repositories{upstream="hub.example"} 1`)
+		s.get("/-/upstream?name="+hubName, http.StatusOK, "429 Too Many Requests")
+		findings, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
+		if !strings.Contains(fmt.Sprint(findings), "such as hub/busy") {
+			t.Errorf("pier doctor says %v and %v", findings, err)
+		}
+
+		s.hub.Fail(nil)
+		time.Sleep(2 * time.Second)
+		s.Must(s.Nodes[0].Pull(busy))
+		if failing := s.status().Failing; len(failing) > 0 {
+			t.Errorf("after a successful pull, the status lists %v", failing)
+		}
+	})
+}
+
+func TestUnresolvedUpstreamIsLocatedLater(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) {
+			u.Network = egress.Public
+			u.Unresolved = true
+		})
+
+		s.Eventually("the upstream is located", func() bool { return !s.status().Unresolved })
+		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10)))
+	})
 }
 
 // Docker Hub answers 401 for a repository that doesn't exist.

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -27,9 +28,6 @@ func cachedList[T any](
 
 	return share(ctx, &r.m.tasks, key, func(ctx context.Context) ([]T, error) {
 		entries, err := fetch(ctx)
-		if err != nil {
-			entries = nil
-		}
 
 		size := 0
 		for _, entry := range entries {
@@ -41,9 +39,18 @@ func cachedList[T any](
 	})
 }
 
+// listTimeout returns how long the upstream may stay silent when a client asks for a list. The time is short only if
+// the repository has local entries to serve instead.
+func (r *Repository) listTimeout() time.Duration {
+	if r.exists {
+		return r.upstream.Timeout
+	}
+	return remote.LongTimeout
+}
+
 func (r *Repository) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
 	return cachedList(ctx, r, r.key("tags", ""), sizeOfTag, func(ctx context.Context) ([]fsm.Tag, error) {
-		return r.upstream.registry.Tags(ctx, r.remoteName())
+		return r.upstream.registry.Tags(remote.WithTimeout(ctx, r.listTimeout()), r.remoteName())
 	})
 }
 
@@ -58,17 +65,19 @@ func (r *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
 }
 
 // Referrers returns the referrers that the upstream has for a manifest. The list is cached, so the caller must not
-// modify it. Referrers returns a *remote.Error if the upstream fails.
+// modify it. If the list may be incomplete, it comes with an error that wraps remote.ErrReferrersUnknown.
 func (r *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
-	fetch := func(ctx context.Context) ([]fsm.Descriptor, error) {
-		return r.upstream.registry.Referrers(ctx, r.remoteName(), subject)
-	}
+	return r.remoteReferrers(ctx, subject, r.listTimeout())
+}
 
-	referrers, err := cachedList(ctx, r, r.key("referrers", subject), sizeOfReferrer, fetch)
-	if errors.Is(err, remote.ErrNotFound) {
-		return nil, nil
-	}
-	return referrers, err
+func (r *Repository) remoteReferrers(
+	ctx context.Context, subject digest.Digest, timeout time.Duration,
+) ([]fsm.Descriptor, error) {
+	key := r.key("referrers within "+timeout.String(), subject)
+
+	return cachedList(ctx, r, key, sizeOfReferrer, func(ctx context.Context) ([]fsm.Descriptor, error) {
+		return r.upstream.registry.Referrers(remote.WithTimeout(ctx, timeout), r.remoteName(), subject)
+	})
 }
 
 func sizeOfTag(tag fsm.Tag) int {

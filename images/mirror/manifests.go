@@ -85,7 +85,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 	}
 
 	// The tag is up to date, but the upstream may have failed before it sent all layers.
-	outage := r.upstream.stats.CheckBackoff(remote.Blobs)
+	outage := r.upstream.stats.CheckBackoff(remote.Blobs, r.remoteName())
 	if outage != nil && !r.m.cfg.State.IsComplete(r.name, local.Digest) {
 		return r.fallBack(ctx, caller, ref.Tag, local, outage, fetch)
 	}
@@ -122,6 +122,8 @@ func (r *Repository) countHit(found Found, fetch bool) Found {
 func (r *Repository) fallBack(
 	ctx context.Context, caller images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
+	r.upstream.stats.fallbacks.Add(1)
+
 	found := Found{Resolved: current, Warning: cause.Error()}
 	if errors.Is(cause, remote.ErrNotFound) {
 		found.Warning = "the upstream " + r.Upstream() + " no longer has this tag"
@@ -216,10 +218,26 @@ func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest,
 	return m, err
 }
 
+// statManifest looks a tag or a digest up at the upstream. If that takes a download, it keeps the manifest for
+// readManifest, so that the pull counts only once against a rate limit.
+func (r *Repository) statManifest(ctx context.Context, ref string) (remote.Manifest, error) {
+	m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
+	if m.Body != nil {
+		r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
+	}
+
+	m.Body = nil
+	return m, err
+}
+
 // readManifest reads a manifest from the repository, or downloads it if the repository has no undamaged copy.
 func (r *Repository) readManifest(ctx context.Context, d digest.Digest) (m remote.Manifest, stored bool, err error) {
 	if local, err := r.m.cfg.State.Manifest(r.name, d); err == nil {
 		return remote.Manifest{MediaType: local.MediaType, Body: local.Body}, true, nil
+	}
+
+	if m, _, ok := cached[remote.Manifest](r.upstream.responses, r.key("manifest", d)); ok {
+		return m, false, nil
 	}
 
 	m, err = share(ctx, &r.m.tasks, r.key("get", d), func(ctx context.Context) (remote.Manifest, error) {

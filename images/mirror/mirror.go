@@ -24,7 +24,7 @@ import (
 // maxPrefetches is how many partly pulled images this node completes at a time.
 const maxPrefetches = 4
 
-// Config holds the parts of a node that a Mirror uses. All fields except Dial are required.
+// Config holds the parts of a node that a Mirror uses. All fields except Dial and Helpers are required.
 type Config struct {
 	State  *fsm.State
 	Log    images.Log
@@ -33,6 +33,8 @@ type Config struct {
 	Peers  blobsync.Peers
 	// Dial opens connections to upstreams. If it is nil, the machine's network is used.
 	Dial egress.DialFunc
+	// Helpers are this node's credential helpers.
+	Helpers remote.Helpers
 	// Version is Pier's version, for the User-Agent header.
 	Version string
 	Logger  *slog.Logger
@@ -88,6 +90,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { m.Syncer.run(ctx) })
 	work.Go(func() { m.evictor.run(ctx) })
+	work.Go(func() { m.locateUnresolved(ctx) })
 	work.Wait()
 
 	waitForTasks()
@@ -99,6 +102,9 @@ func (m *Mirror) Run(ctx context.Context) error {
 
 // Upstreams returns the upstreams in this node's state. The caller must not modify them.
 func (m *Mirror) Upstreams() Upstreams { return m.settings().upstreams }
+
+// CredentialHelper returns this node's credential helper for the host in an upstream's URL, or nil if there is none.
+func (m *Mirror) CredentialHelper(u Upstream) *remote.Helper { return m.cfg.Helpers.For(u.URL) }
 
 // settings returns the current upstreams, and reloads them first if the state has changed.
 func (m *Mirror) settings() *settings {
@@ -271,7 +277,7 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 	if r == nil {
 		return nil, fsm.ErrNotMirrored
 	}
-	if err := r.upstream.stats.CheckRateLimit(remote.Blobs); err != nil {
+	if err := r.upstream.stats.CheckRateLimit(remote.Blobs, r.remoteName()); err != nil {
 		return nil, err
 	}
 

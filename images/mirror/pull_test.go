@@ -84,7 +84,8 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 					t.Errorf("a layer of %d bytes was downloaded %d times", len(img.Blobs[d]), n)
 				}
 			}
-			if n := s.hub.Count("GET", "/manifests/"); n != 1 {
+			missingAttachments := s.hub.Count("GET", "/manifests/sha256-")
+			if n := s.hub.Count("GET", "/manifests/") - missingAttachments; n != 1 {
 				t.Errorf("the manifest was fetched %d times", n)
 			}
 			s.hub.Fail(upstream.Status(http.StatusBadGateway))

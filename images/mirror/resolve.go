@@ -124,15 +124,49 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 	return r.checkUpstream(ctx, request.ref(), "")
 }
 
-// resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed.
+// resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed. If a
+// cached image can be served instead, it waits only for the upstream's timeout, and finishes in the background.
 func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) resolution {
 	current, _ := r.m.cfg.State.ResolveTag(r.name, tag)
-	latest := r.checkUpstream(ctx, string(tag), current)
+	move := tagMove{tag: tag, from: current}
+
+	// Even an incomplete image is of use to the clients that have its layers, so any cached tag counts.
+	if current == "" {
+		return r.followTag(ctx, move, r.checkUpstream(ctx, string(tag), current), fetch)
+	}
+
+	key := string(tag) + " " + string(current)
+	check := r.m.tasks.start(r.key("check cached tag", key), func(ctx context.Context) (any, error) {
+		return r.checkUpstream(ctx, string(tag), current), nil
+	})
+	follow := func(ctx context.Context) resolution {
+		if err := check.wait(ctx); err != nil {
+			return r.newResolution(remote.Manifest{}, err)
+		}
+		return r.followTag(ctx, move, check.value.(resolution), fetch)
+	}
+
+	if check.endsWithin(ctx, r.upstream.Timeout) {
+		return follow(ctx)
+	}
+
+	r.m.tasks.start(r.key("follow", key), func(ctx context.Context) (any, error) { return follow(ctx), nil })
+	return r.newResolution(remote.Manifest{}, r.timeoutError())
+}
+
+// timeoutError is the reason for serving cached content while a request to the upstream is still running.
+func (r *Repository) timeoutError() error {
+	failure := r.failure(fmt.Sprintf("the registry sent nothing for %s", r.upstream.Timeout))
+	failure.Outage = true
+	return failure
+}
+
+// followTag applies latest, the upstream's response for a tag, to the local tag.
+func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolution, fetch bool) resolution {
 	if latest.err() != nil {
 		return latest
 	}
 
-	move := tagMove{tag: tag, from: current}
 	allowed, err := r.judge(ctx, move, latest.Digest, false)
 	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)
@@ -144,9 +178,9 @@ func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) re
 		result.TTL = min(latest.TTL, allowed.delay)
 		err = r.keepDuringDelay(ctx, move, allowed)
 
-	case latest.Digest == current:
+	case latest.Digest == move.from:
 
-	case current != "" && r.m.cfg.State.IsComplete(r.name, current):
+	case move.from != "" && r.m.cfg.State.IsComplete(r.name, move.from):
 		err = tagUpdate{Repository: r, move: move, image: latest.Digest}.advance(ctx)
 
 	case fetch || r.mustStore(move, latest.Digest):
@@ -208,9 +242,7 @@ func (r *Repository) checkUpstream(ctx context.Context, ref string, current dige
 	}
 
 	result, err := share(ctx, &r.m.tasks, key, func(ctx context.Context) (resolution, error) {
-		m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
-		m.Body = nil
-
+		m, err := r.statManifest(ctx, ref)
 		result := r.newResolution(m, err)
 		r.upstream.responses.put(key, tagCheck{resolution: result, local: current}, result.TTL, 0)
 		return result, nil

@@ -76,14 +76,14 @@ func cached[T any](c *responseCache, key string) (value T, ttl time.Duration, ok
 // ttlFor returns how long to cache the result of a request that ended with err, which may be nil. An outage isn't
 // cached, because the backoff already prevents further requests to the upstream.
 func (c *client) ttlFor(err error) time.Duration {
-	failure, fromUpstream := errors.AsType[*remote.Error](err)
+	_, fromUpstream := errors.AsType[*remote.Error](err)
 
 	switch {
 	case err == nil:
 		return c.Fresh
 	case errors.Is(err, remote.ErrNotFound):
 		return min(c.Fresh, notFoundTTL)
-	case fromUpstream && !failure.Outage:
+	case fromUpstream && !remote.IsOutage(err):
 		return min(c.Fresh, remote.DefaultBackoff)
 	}
 	return 0

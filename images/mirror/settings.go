@@ -11,6 +11,7 @@ import (
 	"pier/images"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
 // maxUpstreams bounds the number of upstreams in a cluster.
@@ -47,7 +48,43 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 
 	u.URL = located.URL
 	u.Network = located.Network
+	u.Unresolved = located.Unresolved
 	return u, nil
+}
+
+// locateUnresolved completes the upstreams that were added while their hosts didn't resolve, until ctx ends. Only the
+// first DNS response counts, so a public registry can't move into a private network later.
+func (m *Mirror) locateUnresolved(ctx context.Context) {
+	// A name that is about to appear is noticed quickly, and one that never does causes few lookups.
+	const quickAttempts, slowInterval = 60, 10
+
+	for seconds := 0; wait.Sleep(ctx, time.Second) == nil; seconds++ {
+		unresolved := slices.DeleteFunc(slices.Clone(m.Upstreams()), func(u Upstream) bool {
+			return !u.Unresolved || u.Offline
+		})
+		if len(unresolved) == 0 || !m.cfg.Log.Leading() {
+			seconds = 0
+			continue
+		}
+
+		if seconds < quickAttempts || seconds%slowInterval == 0 {
+			for _, u := range unresolved {
+				m.locate(ctx, u)
+			}
+		}
+	}
+}
+
+// locate stores the network of an upstream, if its host resolves now.
+func (m *Mirror) locate(ctx context.Context, u Upstream) {
+	located, err := m.Complete(ctx, u)
+	if err != nil || located.Unresolved {
+		return
+	}
+
+	if err := m.Put(ctx, images.Internal("upstream "+u.Name), located); err != nil {
+		m.cfg.Logger.Warn("can't store the network of an upstream", "upstream", u.Name, "err", err)
+	}
 }
 
 // Prepare makes the changed settings of an upstream ready for Put. It completes them if the upstream is new or has a

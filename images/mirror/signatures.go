@@ -20,14 +20,12 @@ type signatureSource struct{ *Repository }
 
 // FetchSignatures stores the signatures of a manifest, and those of the newest index that lists it.
 func (s signatureSource) FetchSignatures(ctx context.Context, d digest.Digest) error {
-	if err := s.fetchSignaturesOf(ctx, d); err != nil {
-		return err
-	}
+	err := s.fetchSignaturesOf(ctx, d)
 
 	if index, _ := s.m.cfg.State.NewestParent(s.name, d); index != "" {
-		return s.fetchSignaturesOf(ctx, index)
+		return errors.Join(err, s.fetchSignaturesOf(ctx, index))
 	}
-	return nil
+	return err
 }
 
 // fetchSignaturesOf stores the manifest under an image's signature tag, and the signature bundles among its referrers.
@@ -47,7 +45,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 		s.prefetchConfig(ctx, tag)
 	}
 
-	referrers, listErr := s.Referrers(ctx, d)
+	referrers, listErr := s.remoteReferrers(ctx, d, remote.LongTimeout)
 	for _, bundle := range signatureBundles(referrers) {
 		if _, err := s.m.cfg.State.StatManifest(s.name, bundle); err != nil {
 			fetch(resolveRequest{Repo: s.name, Digest: bundle, Fetch: true}, "")

@@ -1,7 +1,10 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
+	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +17,9 @@ import (
 // peerTimeout is how long this node waits for another node's statistics.
 const peerTimeout = 2 * time.Second
 
+// maxFailing is how many failing repositories an Activity lists.
+const maxFailing = 20
+
 // Activity describes the traffic between an upstream and one or all nodes, since those nodes started. Nodes send it to
 // each other as JSON.
 type Activity struct {
@@ -22,6 +28,22 @@ type Activity struct {
 	RateLimit remote.RateLimit `json:"RateLimit"`
 	// Copying is the progress of the current sync run, or nil if none is running.
 	Copying *Progress `json:"Copying"`
+	// Failing lists the first 20 repositories that fail while the upstream as a whole works, by their names in Pier.
+	Failing []remote.FailingRepository `json:"Failing"`
+	// MoreFailing is how many repositories Failing leaves out. Each node that leaves a repository out counts it.
+	MoreFailing int `json:"MoreFailing"`
+}
+
+// addFailing merges repositories into the Failing field. For each repository, it keeps the backoff that ends last.
+func (a *Activity) addFailing(more []remote.FailingRepository) {
+	all := slices.Concat(a.Failing, more)
+	slices.SortFunc(all, func(x, y remote.FailingRepository) int {
+		return cmp.Or(cmp.Compare(x.Name, y.Name), y.Until.Compare(x.Until))
+	})
+	all = slices.CompactFunc(all, func(x, y remote.FailingRepository) bool { return x.Name == y.Name })
+
+	a.Failing = all[:min(len(all), maxFailing)]
+	a.MoreFailing += len(all) - len(a.Failing)
 }
 
 // add merges the activity of another node into a.
@@ -30,6 +52,9 @@ func (a *Activity) add(other Activity) {
 	a.Misses += other.Misses
 	a.HitBytes += other.HitBytes
 	a.FetchedBytes += other.FetchedBytes
+	a.Fallbacks += other.Fallbacks
+	a.MoreFailing += other.MoreFailing
+	a.addFailing(other.Failing)
 
 	if other.Contact.Time.After(a.Contact.Time) {
 		a.Contact = other.Contact
@@ -48,6 +73,13 @@ func (m *Mirror) Activity() map[string]Activity {
 	for name, c := range m.settings().clients {
 		activity := c.stats.activity()
 		activity.Copying = m.Syncer.progress(name)
+
+		failing := c.stats.FailingRepositories()
+		for i := range failing {
+			failing[i].Name = path.Join(c.As, failing[i].Name)
+		}
+		activity.addFailing(failing)
+
 		all[name] = activity
 	}
 	return all

@@ -68,9 +68,9 @@ func TestMigration(t *testing.T) {
 			!strings.Contains(last.Failures[0].Reason, "lacks the layer") {
 			t.Errorf("the sync run: %+v", last)
 		}
-		downloads := s.hub.Count("GET", "/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
-		if again := s.sync(); again.Changed > 0 ||
-			s.hub.Count("GET", "/blobs/")+s.hub.Count("GET", "/team/app/manifests/") > downloads {
+		downloads := s.hub.Count("GET", "/team/app/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
+		if again := s.sync(); again.Changed > 0 || again.Bytes > 0 ||
+			s.hub.Count("GET", "/team/app/blobs/")+s.hub.Count("GET", "/team/app/manifests/") > downloads {
 			t.Errorf("the next sync run copied again: %+v", again)
 		}
 		m := s.Nodes[0].Mirror()

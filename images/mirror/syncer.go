@@ -253,7 +253,7 @@ func (s *Syncer) isDue(c *client) bool {
 
 	// The end of the last run can lie in the future if the clock of an earlier leader was wrong.
 	elapsed := time.Since(record.Ended).Abs()
-	return elapsed >= interval && c.stats.CheckRateLimit(remote.Manifests) == nil
+	return elapsed >= interval && c.stats.CheckRateLimit(remote.Manifests, "") == nil
 }
 
 // runAndRecord carries out a sync run and stores its result. If another run was requested in the meantime, the result

@@ -1,13 +1,13 @@
 package mirror
 
 import (
-	"crypto/x509"
 	"slices"
 	"strings"
 	"time"
 
 	"pier/fsm"
 	"pier/images/remote"
+	"pier/internal/cafile"
 	"pier/internal/egress"
 	"pier/internal/model"
 	"pier/internal/pattern"
@@ -24,7 +24,7 @@ type Upstream struct {
 	// Name is a host, such as docker.io or old.lan:5000. If a path follows, as in hq.example.org/team, only the
 	// repositories below that path are mirrored, and As replaces the path in their names.
 	Name string `json:"name"`
-	// URL is the registry's scheme and host. Mirror.Complete adds a missing scheme.
+	// URL is the registry's scheme and host, and any path above /v2. Mirror.Complete adds a missing scheme.
 	URL      string `json:"url,omitempty"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
@@ -33,6 +33,8 @@ type Upstream struct {
 	// Network is the kind of network to which the URL resolved when it was set. Redirects to a more private network are
 	// refused.
 	Network egress.Network `json:"network,omitempty"`
+	// Unresolved means that the URL's host hasn't resolved yet. The leader sets Network as soon as it does.
+	Unresolved bool `json:"unresolved,omitempty"`
 	// As is the prefix of the mirrored repositories in Pier. It is empty if they keep their original names.
 	As string `json:"as"`
 	// Offline means that nothing is fetched. The upstream only maps names, and its repositories accept pushes.
@@ -44,7 +46,7 @@ type Upstream struct {
 	Fresh time.Duration `json:"fresh"`
 	// Delay is how long a tag keeps its old image in Pier after it has moved at the upstream.
 	Delay time.Duration `json:"delay,omitempty"`
-	// Timeout is how long a pull waits for each response from the upstream.
+	// Timeout is how long a pull waits for the upstream before it gets a cached image instead.
 	Timeout time.Duration `json:"timeout"`
 	// Limit is the total size in bytes above which cached layers are evicted, or 0 for no limit.
 	Limit int64 `json:"limit,omitempty"`
@@ -115,12 +117,14 @@ func (u Upstream) checkConnection() error {
 	case u.Offline && needsFetching:
 		return model.InvalidSetting("offline",
 			`an offline upstream fetches nothing; leave out the settings "user", "ahead", "delay" and "limit"`)
-	case !u.Offline && !remote.IsOrigin(u.URL) && !remote.IsOrigin("https://"+u.URL):
-		return model.InvalidSetting("url", "want a URL without a path or credentials, such as https://old.lan:5000")
+	case !u.Offline && !remote.IsBaseURL(u.URL) && !remote.IsBaseURL("https://"+u.URL):
+		return model.InvalidSetting("url", "want a URL without a query or credentials, such as https://old.lan:5000")
 	case (u.User == "") != (u.Password == ""):
 		return model.InvalidSetting("user", "credentials need both a user and a password")
-	case u.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(u.CA)):
-		return model.InvalidSetting("ca", "no PEM certificate was found")
+	}
+
+	if err := cafile.Check(u.CA); u.CA != "" && err != nil {
+		return &model.SettingError{Setting: "ca", Err: err}
 	}
 
 	return nil

@@ -3,28 +3,31 @@ package remote
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
 	"oras.land/oras-go/v2/registry"
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"pier/internal/cache"
 	"pier/internal/egress"
 )
 
 const (
-	// LongTimeout replaces Config.Timeout for blob downloads and for background requests.
+	// LongTimeout is how long a registry may stay silent before or during its response to a GET request.
 	LongTimeout = 30 * time.Second
+	// headTimeout is how long Pier waits for the response to a HEAD request before it tries GET.
+	headTimeout = 10 * time.Second
 	// totalTimeout bounds the time to read a whole manifest, or all pages of a list.
 	totalTimeout = 2 * time.Minute
-	// maxFetches is how many manifests and lists a Client reads at a time.
+	// maxFetches is how many manifests, and how many lists, a Client reads at a time.
 	maxFetches = 16
 )
 
@@ -32,15 +35,19 @@ const (
 type Config struct {
 	// Name appears in errors. If it has a path, the Client's repository names are relative to that path.
 	Name Name
-	// URL is the registry's scheme and host.
+	// URL is the registry's scheme and host, followed by a path if its /v2 API isn't at the root.
 	URL string
 	// User and Password are empty for anonymous access.
 	User, Password string
+	// Helpers supplies the credentials if User is empty.
+	Helpers Helpers
 	// CA holds PEM certificates to trust in addition to the system's.
 	CA string
 	// Network is the kind of network that the registry is in. Redirects to a more private network are refused.
 	Network egress.Network
-	// Timeout is how long the registry may stay silent before or during a response.
+	// Unresolved is set by Locate if the DNS lookup failed, so that Network is only assumed to be public.
+	Unresolved bool
+	// Timeout is how long the registry may stay silent when Pier only tests whether it works.
 	Timeout time.Duration
 	// Version is Pier's version, for the User-Agent header.
 	Version string
@@ -54,33 +61,36 @@ type Config struct {
 // *Error for any other failure.
 type Client struct {
 	cfg       Config
+	base      url.URL // Config.URL, without /v2 at its end
 	health    *Health
+	helper    *Helper // nil unless the credentials come from a helper
 	transport *http.Transport
-	http      *auth.Client
-	fetches   chan struct{} // semaphore for the manifests and lists that are being read
+	tokens    tokenStore
+	probes    singleflight.Group
+
+	manifestReads, listReads *semaphore.Weighted
+	// skipBlobHeadUntil is the Unix time until which blobs are looked up with GET, because HEAD has proved useless.
+	skipBlobHeadUntil atomic.Int64
 }
 
 // New returns a client that records the registry's state in health, which several clients may share. It opens no
 // connection.
 func New(cfg Config, health *Health) *Client {
 	c := &Client{
-		cfg:       cfg,
-		health:    health,
-		transport: egress.NewTransport(cfg.Network, cfg.CA, cfg.Dial),
-		fetches:   make(chan struct{}, maxFetches),
+		cfg:           cfg,
+		health:        health,
+		transport:     egress.NewTransport(cfg.Network, cfg.CA, cfg.Dial),
+		tokens:        tokenStore{tokens: cache.New[string, token](maxTokenBytes)},
+		manifestReads: semaphore.NewWeighted(maxFetches),
+		listReads:     semaphore.NewWeighted(maxFetches),
 	}
 
-	timed := timedTransport{next: c.transport, timeout: cfg.Timeout, health: health}
-	c.http = &auth.Client{
-		Client:               &http.Client{Transport: timed},
-		Cache:                auth.NewCache(),
-		ClientID:             "pier-mirror",
-		Header:               http.Header{"User-Agent": {"pier/" + cfg.Version}},
-		BlockedRealmPrefixes: []netip.Prefix{}, // The transport already checks the address of every request.
+	// With an invalid URL, which Locate refuses, every request fails.
+	if base, err := url.Parse(strings.TrimSuffix(cfg.URL, "/v2")); err == nil {
+		c.base = *base
 	}
-
-	if cfg.User != "" {
-		c.http.Credential = auth.StaticCredential(c.host(), auth.Credential{Username: cfg.User, Password: cfg.Password})
+	if cfg.User == "" {
+		c.helper = cfg.Helpers.For(cfg.URL)
 	}
 	return c
 }
@@ -92,8 +102,8 @@ func (c *Client) CloseIdleConnections() {
 
 type backgroundKey struct{}
 
-// InBackground returns a context for requests that no pull is waiting for. Such requests use LongTimeout, and they
-// neither start nor observe a backoff, unless the registry responds with 429.
+// InBackground returns a context for requests that no pull is waiting for. Such requests neither start nor observe a
+// backoff, unless the registry responds with 429.
 func InBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
@@ -103,48 +113,15 @@ func IsBackground(ctx context.Context) bool {
 	return ctx.Value(backgroundKey{}) != nil
 }
 
-// Ping checks that the registry responds and accepts the credentials, even during a backoff. Success ends all backoffs.
-// Every failure is returned as an *Error.
-func (c *Client) Ping(ctx context.Context) error {
-	if err := c.ping(ctx); err != nil {
-		failure := &Error{Upstream: string(c.cfg.Name), Status: statusOf(err), Reason: Describe(err), Outage: true}
-		c.health.recordOutage(Manifests, failure, true)
-		return failure
-	}
-
-	c.health.ResetBackoff()
-	c.health.recordSuccess(Manifests)
-	return nil
+// WithTimeout returns a context in which the registry may stay silent only for the given time instead of LongTimeout.
+// It is for callers that have something else to serve.
+func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
+	ctx, _ = withTrace(ctx, timeout)
+	return ctx
 }
 
-// ping requests /v2/ without recording the result.
-func (c *Client) ping(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.cfg.URL+"/v2/", nil)
-	if err != nil {
-		return err
-	}
-
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	// Some registries refuse an anonymous token for /v2/, although they accept it for public repositories.
-	sentAnonymousToken := c.cfg.User == "" && strings.HasPrefix(resp.Request.Header.Get("Authorization"), "Bearer ")
-	if sentAnonymousToken && resp.StatusCode == http.StatusUnauthorized {
-		return nil
-	}
-
-	if resp.StatusCode != http.StatusOK {
-		return &errcode.ErrorResponse{URL: req.URL, StatusCode: resp.StatusCode}
-	}
-	return nil
-}
-
-func (c *Client) host() string {
-	_, host, _ := strings.Cut(c.cfg.URL, "://")
-	return host
+func (c *Client) isAnonymous() bool {
+	return c.cfg.User == "" && c.helper == nil
 }
 
 func (c *Client) usesPlainHTTP() bool {
@@ -152,7 +129,7 @@ func (c *Client) usesPlainHTTP() bool {
 }
 
 func (c *Client) reference(repo string) registry.Reference {
-	return registry.Reference{Registry: c.host(), Repository: c.cfg.Name.Absolute(repo)}
+	return registry.Reference{Registry: c.base.Host, Repository: c.cfg.Name.Absolute(repo)}
 }
 
 // send requests a manifest or a blob, and returns the response if its status is 200 or 206. We don't use the methods of
@@ -161,93 +138,52 @@ func (c *Client) send(ctx context.Context, method, repo, path string, header htt
 	ref := c.reference(repo)
 	ctx = auth.AppendRepositoryScope(ctx, ref, auth.ActionPull)
 
-	req, err := http.NewRequestWithContext(ctx, method, c.cfg.URL+"/v2/"+ref.Repository+path, nil)
+	return c.request(ctx, method, ref.Repository+path, header)
+}
+
+// request is like send, for any path below /v2/.
+func (c *Client) request(ctx context.Context, method, path string, header http.Header) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.base.String()+"/v2/"+path, nil)
 	if err != nil {
 		return nil, err
 	}
 	req.Header = header
 
-	resp, err := c.http.Do(req)
+	resp, err := c.authorize(req)
 	if err != nil {
 		return nil, err
 	}
 
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent {
-		_, _ = io.CopyN(io.Discard, resp.Body, 4<<10) // Drain the body, so that the connection can be reused.
-		_ = resp.Body.Close()
+		discard(resp)
 		return nil, &errcode.ErrorResponse{URL: req.URL, StatusCode: resp.StatusCode}
 	}
 	return resp, nil
 }
 
-// fetch is like do, for requests with large responses. It limits how many of them run at a time, to bound memory use.
-func (c *Client) fetch(ctx context.Context, kind Kind, request func(context.Context) error) error {
-	select {
-	case c.fetches <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-c.fetches }()
-
-	return c.do(ctx, kind, request)
+// discard closes a response. It drains a short body first, so that the connection can be reused.
+func discard(resp *http.Response) {
+	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
+	_ = resp.Body.Close()
 }
 
 // do runs request within totalTimeout and classifies its error. During a backoff, it returns the failure that caused
 // the backoff instead.
-func (c *Client) do(ctx context.Context, kind Kind, request func(context.Context) error) error {
-	if err := c.health.checkBackoff(kind, IsBackground(ctx)); err != nil {
+func (c *Client) do(ctx context.Context, s scope, request func(context.Context) error) error {
+	if err := c.health.checkBackoff(s, IsBackground(ctx)); err != nil {
 		return err
 	}
 
+	ctx, _ = withTrace(ctx, traceOf(ctx).timeout)
+	return c.classify(ctx, s, withinTotalTimeout(ctx, request))
+}
+
+func withinTotalTimeout(ctx context.Context, request func(context.Context) error) error {
 	bounded, cancel := context.WithTimeoutCause(ctx, totalTimeout, invalidContent("the registry's response doesn't end"))
 	defer cancel()
 
-	err := request(bounded)
-	if err != nil && ctx.Err() == nil {
-		err = cmp.Or(context.Cause(bounded), err)
+	if err := request(bounded); err != nil {
+		return cmp.Or(context.Cause(bounded), err)
 	}
-
-	// oras-go silently stops reading at its size limit, so an oversized list looks truncated.
-	if kind == Lists && errors.Is(err, io.ErrUnexpectedEOF) {
-		err = invalidContent(fmt.Sprintf("the registry's list is truncated, or larger than %d MiB", maxListBytes>>20))
-	}
-
-	return c.classify(ctx, kind, err)
-}
-
-// classify records the result of a request in the Health, and converts its error to ErrNotFound or an *Error.
-func (c *Client) classify(ctx context.Context, kind Kind, err error) error {
-	if err == nil {
-		c.health.recordSuccess(kind)
-		return nil
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-
-	status := statusOf(err)
-	if status == http.StatusNotFound {
-		c.health.recordSuccess(kind)
-		return ErrNotFound
-	}
-
-	failure := &Error{Upstream: string(c.cfg.Name), Status: status, Reason: Describe(err), RetryAfter: DefaultBackoff}
-
-	// Docker Hub responds with 401 for a repository that doesn't exist. One client's typo must not stop other pulls.
-	refused := status == http.StatusUnauthorized || status == http.StatusForbidden
-	if refused && c.ping(ctx) == nil {
-		failure.Reason += ": the repository doesn't exist, or needs other credentials"
-		return failure
-	}
-
-	if _, invalid := errors.AsType[invalidContent](err); invalid {
-		return failure
-	}
-
-	_, unreachable := errors.AsType[*url.Error](err)
-	if refused || unreachable || failure.IsRateLimit() || status >= http.StatusInternalServerError {
-		failure.Outage = true
-		c.health.recordOutage(kind, failure, IsBackground(ctx))
-	}
-	return failure
+	return nil
 }

@@ -32,7 +32,7 @@ type fixture struct {
 	hub    upstream.Registry
 }
 
-func start(t *testing.T) *fixture {
+func start(t *testing.T, changes ...func(*remote.Config)) *fixture {
 	f := &fixture{}
 	f.hub.Put("team/app", "1", []byte(manifest), map[digest.Digest][]byte{digest.FromString(layer): []byte(layer)})
 
@@ -46,13 +46,18 @@ func start(t *testing.T) *fixture {
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 
-	f.Client = remote.New(remote.Config{
+	cfg := remote.Config{
 		Name:    "hub.example/team",
 		URL:     "http://" + listener.Addr().String(),
 		Network: egress.Loopback,
 		Timeout: 3 * time.Second,
 		Dial:    network.Client().DialContext,
-	}, &f.health)
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
+
+	f.Client = remote.New(cfg, &f.health)
 	t.Cleanup(f.CloseIdleConnections)
 	return f
 }
@@ -97,7 +102,7 @@ func TestBackoff(t *testing.T) {
 	}{
 		"server error":                   {upstream.Status(500), false, "500", remote.DefaultBackoff},
 		"server error in the background": {upstream.Status(500), true, "500", 0},
-		"silence":                        {upstream.Silence, false, "nothing for 3s", remote.DefaultBackoff},
+		"silence":                        {upstream.Silence, false, "nothing for 30s", remote.DefaultBackoff},
 		"silence in the background":      {upstream.Silence, true, "nothing for 30s", 0},
 		"rate limit in the background":   {upstream.Status(429, "Retry-After", "100"), true, "429", 100 * time.Second},
 		"excessive Retry-After":          {upstream.Status(429, "Retry-After", "999999"), false, "429", 6 * time.Hour},
@@ -111,6 +116,10 @@ func TestBackoff(t *testing.T) {
 			ctx := t.Context()
 			if test.background {
 				ctx = remote.InBackground(ctx)
+			}
+
+			if err := f.Ping(ctx); err != nil {
+				t.Fatal(err)
 			}
 
 			f.hub.Fail(test.fault)
@@ -146,13 +155,19 @@ func TestPingEndsTheBackoff(t *testing.T) {
 
 		f.hub.Fail(upstream.Status(429, "RateLimit-Limit", "100;w=21600", "RateLimit-Remaining", "0;w=21600"))
 		wantFailure(t, f.Ping(t.Context()), "429")
-		wantFailure(t, f.health.CheckRateLimit(remote.Manifests), "429")
+		if err := f.health.CheckBackoff(remote.Manifests, "app"); err != nil {
+			t.Errorf("the ping alone has started a backoff: %v", err)
+		}
+
+		_, err := f.GetManifest(t.Context(), "app", "1")
+		wantFailure(t, err, "429")
+		wantFailure(t, f.health.CheckRateLimit(remote.Manifests, ""), "429")
 		if limit := f.health.RateLimit(); !limit.Applies() || limit.Limit != 100 || limit.Window != 6*time.Hour {
 			t.Errorf("the rate limit is %+v", limit)
 		}
 
 		f.hub.Fail(nil)
-		if err := errors.Join(f.Ping(t.Context()), f.health.CheckBackoff(remote.Manifests)); err != nil {
+		if err := errors.Join(f.Ping(t.Context()), f.health.CheckBackoff(remote.Manifests, "")); err != nil {
 			t.Error(err)
 		}
 	})
@@ -240,10 +255,11 @@ func TestLocate(t *testing.T) {
 	host := plain.Listener.Addr().String()
 
 	for address, want := range map[string]string{
-		host:              "http://" + host,
-		"https://" + host: "https://" + host,
-		"169.254.169.254": "metadata address",
-		host + "/path":    "invalid",
+		host:                 "http://" + host,
+		"https://" + host:    "https://" + host,
+		"169.254.169.254":    "metadata address",
+		host + "/path":       "http://" + host + "/path",
+		host + "/path?query": "invalid",
 	} {
 		cfg, err := remote.Locate(t.Context(), remote.Config{URL: address, Timeout: remote.LongTimeout})
 		got := cfg.URL
@@ -259,9 +275,11 @@ func TestLocate(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	for text, want := range map[string][3]string{
-		"Docker.io":            {"https://registry-1.docker.io", "docker.io", "library/app"},
-		"http://old.lan:5000/": {"http://old.lan:5000", "old.lan-5000", "app"},
-		"hq.lan/team":          {"hq.lan", "hq.lan/team", "team/app"},
+		"Docker.io":                               {"https://registry-1.docker.io", "docker.io", "library/app"},
+		"http://old.lan:5000/":                    {"http://old.lan:5000", "old.lan-5000", "app"},
+		"https://hq.lan/A/v2/":                    {"https://hq.lan/A", "hq.lan", "app"},
+		"https://hq.lan/artifactory/api/docker/a": {"https://hq.lan/artifactory/api/docker/a", "hq.lan", "app"},
+		"hq.lan/team":                             {"hq.lan", "hq.lan/team", "team/app"},
 	} {
 		name, address := remote.ParseName(text)
 		if got := [3]string{address, name.LocalPrefix(), name.Absolute("app")}; got != want || name.Check() != nil {

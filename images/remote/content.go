@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"net/http"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -16,6 +17,13 @@ import (
 
 const acceptedTypes = fsm.TypeOCIIndex + ", " + fsm.TypeOCIManifest + ", " + fsm.TypeDockerList + ", " +
 	fsm.TypeDockerManifest + ", */*;q=0.1"
+
+const (
+	// blobHeadPause is how long blobs are looked up with GET alone, after GET has succeeded where HEAD failed.
+	blobHeadPause = 10 * time.Minute
+	// maxMeasuredBlob bounds the bytes that are downloaded to learn a size that the registry doesn't report.
+	maxMeasuredBlob = 32 << 30
+)
 
 // Manifest describes a manifest in a registry. Nodes send it to each other as JSON.
 type Manifest struct {
@@ -26,55 +34,87 @@ type Manifest struct {
 }
 
 // StatManifest looks up a tag or a digest with a HEAD request, which Docker Hub doesn't count as a pull. It falls back
-// to GetManifest if the response's headers are incomplete or name another digest. It fails with ErrNotFound or an
-// *Error.
+// to GET if that request fails in any way, or if its headers are incomplete or name another digest. It fails with
+// ErrNotFound or an *Error.
 func (c *Client) StatManifest(ctx context.Context, repo, ref string) (Manifest, error) {
-	var m Manifest
-	err := c.do(ctx, Manifests, func(ctx context.Context) error {
-		resp, err := c.send(ctx, http.MethodHead, repo, "/manifests/"+ref, http.Header{"Accept": {acceptedTypes}})
-		if err != nil {
-			return err
+	return c.findManifest(ctx, repo, func(ctx context.Context) (Manifest, error) {
+		m, err := c.headManifest(ctx, repo, ref)
+		if err == nil || isConnectTimeout(ctx, err) {
+			return m, err
 		}
-
-		m.MediaType, _, _ = mime.ParseMediaType(resp.Header.Get("Content-Type"))
-		m.Digest, _ = fsm.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
-		m.Size = resp.ContentLength
-		return resp.Body.Close()
+		return c.downloadManifest(ctx, repo, ref)
 	})
-	if err != nil {
-		return Manifest{}, err
-	}
+}
 
-	requested, _ := fsm.ParseDigest(ref)
-	wrongDigest := requested != "" && requested != m.Digest
-	incomplete := m.Digest == "" || m.Size <= 0 || m.MediaType == ""
-	if incomplete || wrongDigest {
-		return c.GetManifest(ctx, repo, ref)
-	}
-
-	return m, nil
+// isConnectTimeout reports whether a request timed out before it was even sent, so that another method can't help.
+func isConnectTimeout(ctx context.Context, err error) bool {
+	return errors.Is(err, errSilence) && traceOf(ctx).unreachable
 }
 
 // GetManifest downloads a manifest by tag or by digest, without parsing it. It fails with ErrNotFound or an *Error. A
 // manifest that exceeds fsm.MaxManifest or doesn't match the requested digest results in an *Error.
 func (c *Client) GetManifest(ctx context.Context, repo, ref string) (Manifest, error) {
-	var m Manifest
-	err := c.fetch(ctx, Manifests, func(ctx context.Context) error {
-		resp, err := c.send(ctx, http.MethodGet, repo, "/manifests/"+ref, http.Header{"Accept": {acceptedTypes}})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = resp.Body.Close() }()
+	return c.findManifest(ctx, repo, func(ctx context.Context) (Manifest, error) {
+		return c.downloadManifest(ctx, repo, ref)
+	})
+}
 
-		m, err = readManifest(resp, ref)
+// findManifest runs a request for a manifest, and records its result in the Health.
+func (c *Client) findManifest(
+	ctx context.Context, repo string, request func(context.Context) (Manifest, error),
+) (Manifest, error) {
+	var m Manifest
+	err := c.do(ctx, scope{Manifests, repo}, func(ctx context.Context) (err error) {
+		m, err = request(ctx)
 		return err
 	})
 	if err != nil {
 		return Manifest{}, err
 	}
 
-	c.health.fetchedBytes.Add(m.Size)
+	if m.Body != nil {
+		c.health.recordDownload(repo, m)
+	}
 	return m, nil
+}
+
+func (c *Client) requestManifest(ctx context.Context, method, repo, ref string) (*http.Response, error) {
+	return c.send(ctx, method, repo, "/manifests/"+ref, http.Header{"Accept": {acceptedTypes}})
+}
+
+func (c *Client) headManifest(ctx context.Context, repo, ref string) (Manifest, error) {
+	resp, err := c.requestManifest(ctx, http.MethodHead, repo, ref)
+	if err != nil {
+		return Manifest{}, err
+	}
+	discard(resp)
+
+	m := Manifest{MediaType: mediaTypeOf(resp), Size: resp.ContentLength}
+	m.Digest, _ = fsm.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
+
+	requested, _ := fsm.ParseDigest(ref)
+	wrongDigest := requested != "" && requested != m.Digest
+	incomplete := m.Digest == "" || m.Size <= 0 || !strings.HasSuffix(m.MediaType, "+json")
+	if incomplete || wrongDigest {
+		return Manifest{}, invalidContent("the registry's headers don't describe the manifest")
+	}
+	return m, nil
+}
+
+func (c *Client) downloadManifest(ctx context.Context, repo, ref string) (Manifest, error) {
+	resp, err := c.requestManifest(ctx, http.MethodGet, repo, ref)
+	if err != nil {
+		return Manifest{}, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	// Only reading needs memory. Requests that get no response must not keep other repositories waiting.
+	if err := c.manifestReads.Acquire(ctx, 1); err != nil {
+		return Manifest{}, err
+	}
+	defer c.manifestReads.Release(1)
+
+	return readManifest(resp, ref)
 }
 
 // readManifest reads the manifest in a response, and verifies it if ref is a digest.
@@ -94,27 +134,83 @@ func readManifest(resp *http.Response, ref string) (Manifest, error) {
 		return Manifest{}, invalidContent("the registry sent wrong bytes for the manifest " + ref)
 	}
 
-	mediaType, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
-	return Manifest{Digest: d, MediaType: mediaType, Size: int64(len(body)), Body: body}, nil
+	return Manifest{Digest: d, MediaType: mediaTypeOf(resp), Size: int64(len(body)), Body: body}, nil
 }
 
-// StatBlob confirms that a repository has a blob, and returns the blob's size in bytes. It fails with ErrNotFound or an
-// *Error.
+// StatBlob confirms that a repository has a blob, and returns the blob's size in bytes. It falls back to GET if a HEAD
+// request fails in any way, or doesn't tell the size. It fails with ErrNotFound or an *Error.
 func (c *Client) StatBlob(ctx context.Context, repo string, d digest.Digest) (int64, error) {
 	var size int64
-	err := c.do(ctx, Blobs, func(ctx context.Context) error {
-		resp, err := c.send(ctx, http.MethodHead, repo, "/blobs/"+d.String(), http.Header{})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = resp.Body.Close() }()
-
-		if resp.ContentLength < 0 {
-			return invalidContent("the registry doesn't report the size of the layer " + d.String())
-		}
-		size = resp.ContentLength
-		return nil
+	err := c.do(ctx, scope{Blobs, repo}, func(ctx context.Context) (err error) {
+		size, err = c.findBlobSize(ctx, repo, "/blobs/"+d.String())
+		return err
 	})
+	return size, err
+}
+
+func (c *Client) findBlobSize(ctx context.Context, repo, path string) (int64, error) {
+	if time.Now().Unix() < c.skipBlobHeadUntil.Load() {
+		return c.getBlobSize(ctx, repo, path)
+	}
+
+	resp, err := c.send(ctx, http.MethodHead, repo, path, http.Header{})
+	if isConnectTimeout(ctx, err) {
+		return 0, err
+	}
+	if err == nil {
+		discard(resp)
+		if resp.ContentLength > 0 {
+			return resp.ContentLength, nil
+		}
+	}
+
+	size, err := c.getBlobSize(ctx, repo, path)
+	if err == nil && size > 0 {
+		c.skipBlobHeadUntil.Store(time.Now().Add(blobHeadPause).Unix())
+	}
+	return size, err
+}
+
+// getBlobSize learns the size of a blob by requesting its first byte, or all of it if the registry refuses ranges.
+func (c *Client) getBlobSize(ctx context.Context, repo, path string) (int64, error) {
+	size, err := c.measureBlob(ctx, repo, path, http.Header{"Range": {"bytes=0-0"}})
+
+	status := statusOf(err)
+	isConclusive := status == http.StatusNotFound || status == http.StatusTooManyRequests || errors.Is(err, errSilence)
+	if err == nil || isConclusive {
+		return size, err
+	}
+	return c.measureBlob(ctx, repo, path, http.Header{})
+}
+
+// measureBlob returns the size of a blob according to a GET request. It reads the blob only if no header has the size.
+func (c *Client) measureBlob(ctx context.Context, repo, path string, header http.Header) (int64, error) {
+	const errNoSize = invalidContent("the registry doesn't report the size of a layer")
+
+	resp, err := c.send(ctx, http.MethodGet, repo, path, header)
+	if err != nil {
+		return 0, err
+	}
+	defer discard(resp)
+
+	if resp.StatusCode == http.StatusPartialContent {
+		_, total, _ := strings.Cut(resp.Header.Get("Content-Range"), "/")
+		size, err := strconv.ParseInt(total, 10, 64)
+		if err != nil || size < 0 {
+			return 0, errNoSize
+		}
+		return size, nil
+	}
+
+	if resp.ContentLength >= 0 {
+		return resp.ContentLength, nil
+	}
+
+	size, err := io.Copy(io.Discard, io.LimitReader(resp.Body, maxMeasuredBlob))
+	c.health.fetchedBytes.Add(size)
+	if size == maxMeasuredBlob {
+		return 0, errNoSize
+	}
 	return size, err
 }
 
@@ -124,21 +220,22 @@ func (c *Client) StatBlob(ctx context.Context, repo string, d digest.Digest) (in
 func (c *Client) OpenBlob(
 	ctx context.Context, repo string, d digest.Digest, offset int64,
 ) (io.ReadCloser, int64, error) {
-	// A header without values isn't sent, but lets isBlobDownload recognize the request.
-	header := http.Header{"Range": nil}
+	ctx, _ = withTrace(ctx, LongTimeout)
+
+	header := http.Header{}
 	if offset > 0 {
 		header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
 
 	resp, sendErr := c.send(ctx, http.MethodGet, repo, "/blobs/"+d.String(), header)
-	if err := c.classify(ctx, Blobs, sendErr); err != nil {
+	if err := c.classify(ctx, scope{Blobs, repo}, sendErr); err != nil {
 		return nil, 0, err
 	}
 	resp.Body = countingBody{ReadCloser: resp.Body, health: c.health}
 
 	remaining, err := seekResponse(resp, d, offset)
 	if err != nil {
-		return nil, 0, errors.Join(c.classify(ctx, Blobs, err), resp.Body.Close())
+		return nil, 0, errors.Join(c.classify(ctx, scope{Blobs, repo}, err), resp.Body.Close())
 	}
 	return resp.Body, remaining, nil
 }

@@ -36,8 +36,10 @@ type Error struct {
 	Reason string `json:"reason"`
 	// RetryAfter is how long clients should wait before they try again.
 	RetryAfter time.Duration `json:"retryAfter"`
-	// Outage is set if the failure affects the whole registry, and not just one image.
+	// Outage is set if the failure is likely to pass, and to affect the repository's other images until then.
 	Outage bool `json:"-"`
+	// WholeRegistry is set in addition to Outage if further requests have shown that the registry as a whole is failing.
+	WholeRegistry bool `json:"-"`
 }
 
 // Error names the registry and the reason for its failure.
@@ -55,10 +57,10 @@ func (e *Error) IsRateLimit() bool {
 	return e.Status == http.StatusTooManyRequests
 }
 
-// IsOutage reports whether err is or wraps an *Error that affects the whole registry.
+// IsOutage reports whether err is or wraps an *Error with Outage set. A failure to list referrers doesn't count.
 func IsOutage(err error) bool {
 	failure, ok := errors.AsType[*Error](err)
-	return ok && failure.Outage
+	return ok && failure.Outage && !errors.Is(err, ErrReferrersUnknown)
 }
 
 // IsRefusal reports whether a working registry has refused one request with a 4xx status, such as 403. Rate limits and
@@ -85,6 +87,10 @@ type invalidContent string
 
 func (e invalidContent) Error() string { return string(e) }
 
+func isDenial(status int) bool {
+	return status == http.StatusUnauthorized || status == http.StatusForbidden
+}
+
 // statusOf returns the HTTP status that an error from oras-go stands for, or 0 if there is none.
 func statusOf(err error) int {
 	if response, ok := errors.AsType[*errcode.ErrorResponse](err); ok {
@@ -109,6 +115,9 @@ func Describe(err error) string {
 		return strings.TrimSpace(fmt.Sprintf("the registry answers %d %s", status, http.StatusText(status)))
 	}
 
+	if failure, ok := errors.AsType[helperError](err); ok {
+		err = failure
+	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err
 	}
@@ -117,8 +126,11 @@ func Describe(err error) string {
 	}
 
 	text := urlQuery.ReplaceAllString(err.Error(), "")
-	text = strings.Map(blankUnprintable, text)
-	return fmt.Sprintf("%.300s", strings.TrimPrefix(text, "connect: "))
+	return printable(strings.TrimPrefix(text, "connect: "))
+}
+
+func printable(text string) string {
+	return fmt.Sprintf("%.300s", strings.Map(blankUnprintable, text))
 }
 
 func blankUnprintable(r rune) rune {

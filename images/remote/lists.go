@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
-	"sync"
+	"strings"
 
-	"github.com/opencontainers/go-digest"
-	v1 "github.com/opencontainers/image-spec/specs-go/v1"
-	"oras.land/oras-go/v2/errdef"
 	oras "oras.land/oras-go/v2/registry/remote"
 
 	"pier/fsm"
@@ -33,7 +32,7 @@ func (c *Client) Tags(ctx context.Context, repo string) ([]fsm.Tag, error) {
 	lister.MaxMetadataBytes = maxListBytes
 
 	var tags []fsm.Tag
-	err := c.fetch(ctx, Lists, func(ctx context.Context) error {
+	err := c.list(ctx, repo, func(ctx context.Context) error {
 		return lister.Tags(ctx, "", eachEntry(func(entry string) {
 			if tag, err := fsm.ParseTag(entry); err == nil {
 				tags = append(tags, tag)
@@ -52,13 +51,13 @@ func (c *Client) Tags(ctx context.Context, repo string) ([]fsm.Tag, error) {
 // ErrNotFound or an *Error. Many public registries have no catalog, which IsUnsupported detects.
 func (c *Client) Catalog(ctx context.Context) ([]string, error) {
 	var lister oras.Registry
-	lister.Client = c.http
-	lister.Reference.Registry = c.host()
+	lister.Client = listClient{c}
+	lister.Reference.Registry = c.base.Host
 	lister.PlainHTTP = c.usesPlainHTTP()
 	lister.MaxMetadataBytes = maxListBytes
 
 	var names []string
-	err := c.fetch(ctx, Lists, func(ctx context.Context) error {
+	err := c.list(ctx, "", func(ctx context.Context) error {
 		return lister.Repositories(ctx, "", eachEntry(func(entry string) {
 			name, isBelow := c.cfg.Name.Relative(entry)
 			if _, err := fsm.ParseRepo(name); isBelow && err == nil {
@@ -94,7 +93,7 @@ func eachEntry(visit func(string)) func(page []string) error {
 // lister returns the oras-go client that pages through a repository's tags and referrers.
 func (c *Client) lister(repo string) *oras.Repository {
 	return &oras.Repository{
-		Client:               c.http,
+		Client:               listClient{c},
 		Reference:            c.reference(repo),
 		PlainHTTP:            c.usesPlainHTTP(),
 		TagListMaxPages:      maxPages,
@@ -102,83 +101,43 @@ func (c *Client) lister(repo string) *oras.Repository {
 	}
 }
 
-// Referrers returns the manifests that have the given subject. If the registry lacks the referrers API, it reads the
-// index under the subject's fallback tag (sha256-…) instead. It fails with ErrNotFound or an *Error.
-func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]fsm.Descriptor, error) {
-	return c.listReferrers(ctx, c.lister(repo), subject)
-}
-
-// listReferrers collects a subject's referrers. On failure, it also returns those that it has received so far.
-func (c *Client) listReferrers(
-	ctx context.Context, lister *oras.Repository, subject digest.Digest,
-) ([]fsm.Descriptor, error) {
-	var list referrerList
-	err := c.fetch(ctx, Lists, func(ctx context.Context) error {
-		err := lister.Referrers(ctx, v1.Descriptor{Digest: subject}, "", list.addPage)
-		if errors.Is(err, errdef.ErrUnsupported) {
-			return errdef.ErrNotFound
-		}
-		return err
+// list is like do, for a request that reads a list.
+func (c *Client) list(ctx context.Context, repo string, request func(context.Context) error) error {
+	return c.do(ctx, scope{Lists, repo}, func(ctx context.Context) error {
+		return c.readList(ctx, request)
 	})
-	return list.referrers, err
 }
 
-// referrerList accumulates pages of referrers, and bounds their number and size.
-type referrerList struct {
-	referrers []fsm.Descriptor
-	bytes     int
+// readList runs a request for a list. It limits how many of them run at a time, to bound memory use.
+func (c *Client) readList(ctx context.Context, request func(context.Context) error) error {
+	if err := c.listReads.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.listReads.Release(1)
+
+	// oras-go silently stops reading at its size limit, so an oversized list looks truncated.
+	err := request(ctx)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return invalidContent(fmt.Sprintf("the registry's list is truncated, or larger than %d MiB", maxListBytes>>20))
+	}
+	return err
 }
 
-func (l *referrerList) addPage(page []v1.Descriptor) error {
-	for _, d := range page {
-		l.bytes += len(d.MediaType) + len(d.ArtifactType) + len(fmt.Sprint(d.Annotations))
-		if len(l.referrers) == maxReferrers || l.bytes > fsm.MaxManifest {
-			return invalidContent(fmt.Sprintf("the registry lists more than %d referrers, or 4 MiB of them", maxReferrers))
-		}
+// listClient sends the requests of oras-go v2.7.0, which expects the API at the root of its host, and a Content-Type
+// without parameters.
+type listClient struct{ *Client }
 
-		if _, err := fsm.ParseDigest(string(d.Digest)); err != nil {
-			continue
-		}
-
-		l.referrers = append(l.referrers, fsm.Descriptor{
-			MediaType:    d.MediaType,
-			Digest:       d.Digest,
-			Size:         d.Size,
-			ArtifactType: d.ArtifactType,
-			Annotations:  d.Annotations,
-		})
-	}
-	return nil
-}
-
-// ReferrerFinder lists referrers during one transfer. Unlike Client.Referrers, it doesn't read fallback tags, because a
-// transfer copies those as tags. It is safe for concurrent use.
-type ReferrerFinder struct {
-	Client *Client
-
-	unsupported sync.Map // set of the repositories that lack the referrers API
-}
-
-// Find returns the digests of the manifests that have the given subject. If a repository lacks the referrers API, Find
-// returns no digests and doesn't query that repository again. On failure, Find returns an *Error together with the
-// digests received so far.
-func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	if _, unsupported := f.unsupported.Load(repo); unsupported {
-		return nil, nil
+func (c listClient) Do(req *http.Request) (*http.Response, error) {
+	if req.URL.Host == c.base.Host && strings.HasPrefix(req.URL.Path, "/v2/") {
+		req = req.Clone(req.Context())
+		req.URL.Path = c.base.Path + req.URL.Path
 	}
 
-	lister := f.Client.lister(repo)
-	_ = lister.SetReferrersCapability(true) // This disables the fallback, and can't fail on a new lister.
-
-	referrers, err := f.Client.listReferrers(ctx, lister, subject)
-	if IsUnsupported(err) {
-		f.unsupported.Store(repo, true)
-		return nil, nil
+	resp, err := c.authorize(req)
+	if err != nil {
+		return nil, err
 	}
 
-	var digests []digest.Digest
-	for _, referrer := range referrers {
-		digests = append(digests, referrer.Digest)
-	}
-	return digests, err
+	resp.Header.Set("Content-Type", mediaTypeOf(resp))
+	return resp, nil
 }

@@ -24,15 +24,18 @@ func Locate(ctx context.Context, cfg Config) (Config, error) {
 	}
 
 	parsed, err := url.Parse(cfg.URL)
-	if err != nil || !IsOrigin(cfg.URL) {
+	if err != nil || !IsBaseURL(cfg.URL) {
 		return cfg, errors.New("the registry's URL is invalid; want one such as https://old.lan:5000")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
 
-	// A failed lookup is ignored, because public names may not resolve behind a proxy.
-	cfg.Network, _ = egress.LookUp(ctx, parsed.Hostname())
+	// Behind a proxy, public names may never resolve.
+	cfg.Network, err = egress.LookUp(ctx, parsed.Hostname())
+	proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: parsed})
+	cfg.Unresolved = err != nil && proxy == nil && cfg.Dial == nil
+
 	if cfg.Network == egress.Metadata {
 		return cfg, fmt.Errorf("%s is a link-local or metadata address, not a registry", parsed.Hostname())
 	}
@@ -44,13 +47,14 @@ func Locate(ctx context.Context, cfg Config) (Config, error) {
 		return cfg, fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", address)
 	}
 
-	cfg.URL = "http://" + parsed.Host
+	cfg.URL = "http://" + address
 	return cfg, nil
 }
 
 // speaksPlainHTTP reports whether the registry responds to a TLS handshake with plain HTTP. It sends no credentials.
 func speaksPlainHTTP(ctx context.Context, cfg Config) bool {
 	cfg.User = ""
+	cfg.Helpers = nil
 	c := New(cfg, &Health{})
 	defer c.CloseIdleConnections()
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"path"
+	"regexp"
 	"strings"
 
 	"pier/fsm"
@@ -19,6 +20,10 @@ const maxNameLength = 200
 // hq.example.org/team, the name stands for only the repositories below that path.
 type Name string
 
+// apiBelowPath matches a host and a path that leads to a registry's API rather than to some of its repositories: one of
+// Artifactory's paths, or any path that ends in /v2/.
+var apiBelowPath = regexp.MustCompile(`^([^/]+)(?:(/artifactory/api/docker/[^/]+)(?:/v2)?/?|(/.*)?/v2/)$`)
+
 // ParseName normalizes a registry name as a user typed it, and returns it with the registry's address. The address has
 // a scheme only if the text has one or names Docker Hub; Locate adds a missing scheme. Use Check to validate the name.
 func ParseName(text string) (name Name, address string) {
@@ -26,6 +31,11 @@ func ParseName(text string) (name Name, address string) {
 	if !hasScheme {
 		rest = text
 	}
+	if api := apiBelowPath.FindStringSubmatch(rest); hasScheme && api != nil {
+		name = Name(strings.ToLower(api[1]))
+		return name, scheme + "://" + string(name) + api[2] + api[3]
+	}
+
 	name = Name(strings.ToLower(strings.Trim(rest, "/")))
 
 	switch {
@@ -93,6 +103,17 @@ func CanonicalHost(host string) string {
 		return DockerHub
 	}
 	return host
+}
+
+// IsBaseURL reports whether text is an origin, optionally followed by the plain path below which the /v2 API is.
+func IsBaseURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+
+	origin, isPlain := strings.CutSuffix(text, u.Path)
+	return isPlain && IsOrigin(origin) && (u.Path == "" || u.Path == path.Clean(u.Path))
 }
 
 // IsOrigin reports whether text is an HTTP or HTTPS URL that consists of only a scheme, a host and an optional port.

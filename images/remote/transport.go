@@ -3,53 +3,95 @@ package remote
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"mime"
 	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 )
 
-// timedTransport cancels a request when the server stays silent for too long, before or during its response. It carries
-// all requests of a Client, including those to token services and those that follow redirects.
-type timedTransport struct {
-	next    http.RoundTripper
+// trace accompanies the requests of one operation, which run one after another. It collects what the errors of oras-go
+// don't tell.
+type trace struct {
+	// timeout is how long a server may stay silent.
 	timeout time.Duration
-	health  *Health
+	// tokenStatus is the status of the token service's latest response, or 0 if there was none.
+	tokenStatus int
+	exchange
 }
 
-func (t timedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	timeout := t.timeout
-	if isBlobDownload(req) || IsBackground(req.Context()) {
-		timeout = LongTimeout
+// exchange describes the latest request of a trace, and its response.
+type exchange struct {
+	host        string
+	unreachable bool // No connection to the registry's own host could be established.
+	isJSON      bool
+	limitUsedUp bool // The response says that no pulls are left.
+	retryAfter  time.Duration
+}
+
+type traceKey struct{}
+
+func withTrace(ctx context.Context, timeout time.Duration) (context.Context, *trace) {
+	t := &trace{timeout: timeout}
+	return context.WithValue(ctx, traceKey{}, t), t
+}
+
+func traceOf(ctx context.Context) *trace {
+	if t, ok := ctx.Value(traceKey{}).(*trace); ok {
+		return t
+	}
+	return &trace{timeout: LongTimeout}
+}
+
+// errSilence is wrapped by the error for a request that has timed out.
+var errSilence = errors.New("the registry sent nothing")
+
+// roundTrip cancels a request when the server stays silent for too long, before or during its response. It carries all
+// requests of a Client, including those to token services and those that follow redirects.
+func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
+	trace := traceOf(req.Context())
+	trace.exchange = exchange{host: req.URL.Host}
+
+	timeout := trace.timeout
+	if req.Method == http.MethodHead {
+		timeout = headTimeout
 	}
 
 	ctx, cancel := context.WithCancelCause(req.Context())
 	timer := time.AfterFunc(timeout, func() {
-		cancel(fmt.Errorf("the registry sent nothing for %s", timeout))
+		cancel(fmt.Errorf("%w for %s", errSilence, timeout))
 	})
 
-	resp, err := t.next.RoundTrip(req.WithContext(ctx))
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
+
+	resp, err := c.transport.RoundTrip(req.WithContext(ctx))
 	timer.Stop()
 	if err != nil {
+		trace.unreachable = !connected.Load() && req.URL.Host == c.base.Host
 		err = cmp.Or(context.Cause(ctx), err)
 		cancel(nil)
 		return nil, err
 	}
 
-	t.health.observeHeaders(resp)
+	trace.isJSON = mediaTypeOf(resp) == "application/json"
+	trace.limitUsedUp = c.health.observeRateLimit(resp.Header)
+	trace.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
+
 	resp.Body = &timedBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, timer: timer, timeout: timeout}
 	resp.Request = req
 	return resp, nil
 }
 
-// isBlobDownload reports whether a request comes from OpenBlob, directly or through redirects.
-func isBlobDownload(req *http.Request) bool {
-	for req.Response != nil {
-		req = req.Response.Request
-	}
-
-	_, hasRange := req.Header["Range"]
-	return hasRange
+// mediaTypeOf returns a response's Content-Type without its parameters, or "" if the header is invalid.
+func mediaTypeOf(resp *http.Response) string {
+	mediaType, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
+	return mediaType
 }
 
 // timedBody is a response body that fails if a single read takes longer than the timeout.

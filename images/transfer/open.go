@@ -29,6 +29,8 @@ type OpenOptions struct {
 	FullNames bool
 	// User and Password are the credentials for a registry, and CA holds additional PEM certificates to trust.
 	User, Password, CA string
+	// CredentialHelpers holds settings of the form HOST=PROGRAM. One of them must be for the registry's host.
+	CredentialHelpers []string
 	// Version is Pier's version, for the User-Agent header.
 	Version string
 	// Dial opens connections to a registry. If it is nil, the machine's network is used.

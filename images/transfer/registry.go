@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/images/remote"
+	"pier/internal/cafile"
 )
 
 // ErrSourceDown ends a transfer whose source registry has stopped responding, or is rate-limiting requests.
@@ -26,7 +26,7 @@ type registry struct {
 	referrers remote.ReferrerFinder
 }
 
-// openRegistry connects to a registry, and checks that it accepts the credentials.
+// openRegistry connects to a registry.
 func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, error) {
 	cfg, err := registryConfig(text, o)
 	if err != nil {
@@ -38,19 +38,21 @@ func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, erro
 		return nil, err
 	}
 
+	if len(cfg.Helpers) > 0 && (cfg.Helpers.For(cfg.URL) == nil || cfg.User != "") {
+		return nil, fmt.Errorf("--credential-helper must name the host %s, and can't be combined with --user",
+			cfg.Name.Host())
+	}
+
+	// If the ping fails although the registry is reachable, the requests for images decide.
 	client := remote.New(cfg, &remote.Health{})
-	err = client.Ping(ctx)
-	if failure, failed := errors.AsType[*remote.Error](err); failed {
+	if failure, failed := errors.AsType[*remote.Error](client.Ping(ctx)); failed && failure.WholeRegistry {
 		client.CloseIdleConnections()
-		if failure.Status == http.StatusUnauthorized {
-			return nil, fmt.Errorf("%s: %s; check --user and the password", cfg.Name, failure.Reason)
-		}
 		return nil, fmt.Errorf("%s: %s", cfg.Name, failure.Reason)
 	}
 
 	return &registry{
 		name:      cfg.Name,
-		anonymous: o.User == "",
+		anonymous: o.User == "" && len(cfg.Helpers) == 0,
 		client:    client,
 		referrers: remote.ReferrerFinder{Client: client},
 	}, nil
@@ -70,8 +72,13 @@ func registryConfig(text string, o OpenOptions) (remote.Config, error) {
 	if (o.User == "") != (o.Password == "") {
 		return remote.Config{}, errors.New("credentials need both a user and a password")
 	}
-	if o.CA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(o.CA)) {
-		return remote.Config{}, errors.New("the CA file has no PEM certificate")
+	if err := cafile.Check(o.CA); o.CA != "" && err != nil {
+		return remote.Config{}, fmt.Errorf("the CA file is invalid: %w", err)
+	}
+
+	helpers, err := remote.ParseHelpers(o.CredentialHelpers)
+	if err != nil {
+		return remote.Config{}, err
 	}
 
 	return remote.Config{
@@ -79,6 +86,7 @@ func registryConfig(text string, o OpenOptions) (remote.Config, error) {
 		URL:      address,
 		User:     o.User,
 		Password: o.Password,
+		Helpers:  helpers,
 		CA:       o.CA,
 		Timeout:  remote.LongTimeout,
 		Version:  o.Version,
@@ -101,6 +109,9 @@ func (r *registry) convertError(ctx context.Context, err error) error {
 	failure, ok := errors.AsType[*remote.Error](err)
 	if !ok {
 		return err
+	}
+	if failure.WholeRegistry && failure.Status == http.StatusUnauthorized {
+		return fatalError{fmt.Errorf("%s: %s; check --user and the password", r.name, failure.Reason)}
 	}
 
 	// One damaged image can cause a 500 too, so a ping has to confirm an outage.

@@ -1,0 +1,172 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+	"oras.land/oras-go/v2/errdef"
+
+	"pier/fsm"
+)
+
+// unsupportedStatuses are the statuses with which registries say that they have no referrers API.
+var unsupportedStatuses = []int{
+	http.StatusBadRequest, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotAcceptable,
+	http.StatusNotImplemented,
+}
+
+// Referrers returns the manifests that have the given subject. If the referrers API is missing or fails, it reads the
+// index under the subject's fallback tag (sha256-…) instead. If that doesn't settle the question, Referrers returns
+// what it has found, with an error that wraps ErrReferrersUnknown. Its failures never start a backoff.
+func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]fsm.Descriptor, error) {
+	search := referrerSearch{client: c, repo: repo, subject: subject}
+
+	err := search.try(ctx, search.readAPI)
+	if err != nil {
+		err = search.fallBack(ctx, err)
+	}
+	return search.referrers, err
+}
+
+// referrerSearch collects the referrers of one manifest.
+type referrerSearch struct {
+	client  *Client
+	repo    string
+	subject digest.Digest
+	referrerList
+}
+
+// try reads one source of referrers, unless a backoff is in effect. It returns ErrNotFound if that source doesn't
+// exist, and an *Error for any other failure.
+func (s *referrerSearch) try(ctx context.Context, read func(context.Context) error) error {
+	if err := s.client.health.checkBackoff(scope{Manifests, s.repo}, IsBackground(ctx)); err != nil {
+		return err
+	}
+
+	ctx, trace := withTrace(ctx, traceOf(ctx).timeout)
+	err := withinTotalTimeout(ctx, read)
+	if err == nil {
+		return nil
+	}
+
+	isMissing := errors.Is(err, errdef.ErrUnsupported) || slices.Contains(unsupportedStatuses, statusOf(err))
+	if isMissing && s.bytes == 0 {
+		return ErrNotFound
+	}
+	return s.client.newError(err, trace)
+}
+
+// fallBack reads the fallback tag after the API has ended with apiErr, and returns the error of the whole search.
+func (s *referrerSearch) fallBack(ctx context.Context, apiErr error) error {
+	// An API that has sent a part of its list is in use, so the tag can't stand in for it.
+	err := apiErr
+	if s.bytes == 0 {
+		tagErr := s.try(ctx, s.readTag)
+		if tagErr == nil || errors.Is(apiErr, ErrNotFound) {
+			err = tagErr
+		}
+	}
+
+	if err == nil || errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w", ErrReferrersUnknown, err))
+}
+
+func (s *referrerSearch) readAPI(ctx context.Context) error {
+	lister := s.client.lister(s.repo)
+	_ = lister.SetReferrersCapability(true) // This disables the library's fallback, and can't fail on a new lister.
+
+	return s.client.readList(ctx, func(ctx context.Context) error {
+		return lister.Referrers(ctx, v1.Descriptor{Digest: s.subject}, "", s.addPage)
+	})
+}
+
+func (s *referrerSearch) readTag(ctx context.Context) error {
+	tag := fmt.Sprintf("%s-%.64s", s.subject.Algorithm(), s.subject.Encoded())
+	m, err := s.client.downloadManifest(ctx, s.repo, tag)
+	if err != nil {
+		return err
+	}
+
+	// Some tools tag an image with its own digest.
+	if m.MediaType != fsm.TypeOCIIndex || m.Digest == s.subject {
+		return errdef.ErrNotFound
+	}
+
+	return s.client.readList(ctx, func(context.Context) error {
+		var index v1.Index
+		if err := json.Unmarshal(m.Body, &index); err != nil {
+			return invalidContent("the tag " + tag + " is not a valid index")
+		}
+		return s.addPage(index.Manifests)
+	})
+}
+
+// referrerList accumulates pages of referrers, and bounds their number and size.
+type referrerList struct {
+	referrers []fsm.Descriptor
+	bytes     int
+}
+
+func (l *referrerList) addPage(page []v1.Descriptor) error {
+	for _, d := range page {
+		l.bytes += len(d.MediaType) + len(d.ArtifactType) + len(fmt.Sprint(d.Annotations))
+		if len(l.referrers) == maxReferrers || l.bytes > fsm.MaxManifest {
+			return invalidContent(fmt.Sprintf("the registry lists more than %d referrers, or 4 MiB of them", maxReferrers))
+		}
+
+		if _, err := fsm.ParseDigest(string(d.Digest)); err != nil {
+			continue
+		}
+
+		l.referrers = append(l.referrers, fsm.Descriptor{
+			MediaType:    d.MediaType,
+			Digest:       d.Digest,
+			Size:         d.Size,
+			ArtifactType: d.ArtifactType,
+			Annotations:  d.Annotations,
+		})
+	}
+	return nil
+}
+
+// ReferrerFinder lists referrers during one transfer. Unlike Client.Referrers, it doesn't read the fallback tags of a
+// registry without the referrers API, because a transfer copies those as tags. It is safe for concurrent use.
+type ReferrerFinder struct {
+	Client *Client
+
+	unsupported sync.Map // set of the repositories that lack the referrers API
+}
+
+// Find returns the digests of the manifests that have the given subject. If a repository lacks the referrers API, Find
+// returns no digests and doesn't query that repository again. It fails like Client.Referrers.
+func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
+	if _, unsupported := f.unsupported.Load(repo); unsupported {
+		return nil, nil
+	}
+
+	search := referrerSearch{client: f.Client, repo: repo, subject: subject}
+	err := search.try(ctx, search.readAPI)
+	if errors.Is(err, ErrNotFound) {
+		f.unsupported.Store(repo, true)
+		return nil, nil
+	}
+	if err != nil {
+		err = search.fallBack(ctx, err)
+	}
+
+	var digests []digest.Digest
+	for _, referrer := range search.referrers {
+		digests = append(digests, referrer.Digest)
+	}
+	return digests, err
+}
