@@ -16,6 +16,10 @@ func upstreamCollector(m *mirror.Mirror) collectorFunc {
 				"Bytes that were served from the pull-through cache.")
 			upstream.counter("pier_upstream_fetched_bytes_total", float64(activity.FetchedBytes),
 				"Bytes received from the upstream.")
+			upstream.counter("pier_upstream_fallbacks_total", float64(activity.Fallbacks),
+				"Requests for a tag that were answered with its last complete image and a warning.")
+			upstream.gauge("pier_upstream_failing_repositories", float64(len(activity.Failing)+activity.MoreFailing),
+				"Repositories that this node has recently backed off from, and that haven't succeeded since.")
 
 			if activity.RateLimit.Applies() {
 				upstream.gauge("pier_upstream_remaining_pulls", float64(activity.RateLimit.Remaining),

@@ -7,7 +7,6 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
-	"pier/images/remote"
 )
 
 const (
@@ -37,11 +36,13 @@ func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 		}
 
 		tests.Go(func() {
-			finding := us.checkUpstream(ctx, upstream, activity[upstream.Name].Contact)
+			finding := us.checkUpstream(ctx, upstream, activity[upstream.Name])
+			helperFindings := us.checkHelper(ctx, upstream)
 
 			mu.Lock()
 			defer mu.Unlock()
 			findings = append(findings, finding)
+			findings = append(findings, helperFindings...)
 		})
 	}
 
@@ -49,15 +50,21 @@ func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 	return append(findings, us.checkQuotas()...)
 }
 
-// checkUpstream warns if an upstream fails the connection test, or if the last request to it failed recently.
-func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last remote.Contact) client.Finding {
+// checkUpstream warns if an upstream fails the connection test, or if it or some of its repositories failed recently.
+func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, activity mirror.Activity) client.Finding {
 	// Test an unsaved copy of the settings, so that a successful test doesn't reset the upstream's backoff.
 	failure := us.ping(ctx, u.Draft()).Failure
-	if failure == "" && time.Since(last.Time) < recentFailure {
-		failure = last.Failure
+	if failure == "" && time.Since(activity.Contact.Time) < recentFailure {
+		failure = activity.Contact.Failure
 	}
 
 	check := "upstream " + u.Name
+	if failure == "" && len(activity.Failing) > 0 {
+		first := activity.Failing[0]
+		return client.Warning(check,
+			client.Textf("the upstream %s fails for some repositories, such as %s: %s", u.Name, first.Name, first.Reason),
+			client.Textf("only their cached images can be pulled; `pier upstream ls %s` lists them", u.Name))
+	}
 	if failure == "" {
 		return client.Fine(check, "the upstream is reachable from this node")
 	}
@@ -65,6 +72,29 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, last r
 		client.Textf("the upstream %s fails: %s", u.Name, failure),
 		client.Textf("only cached images can be pulled; "+
 			"check the network and the credentials, then run `pier upstream test %s`", u.Name))
+}
+
+// checkHelper tests this node's credential helper for an upstream, if it has one.
+func (us upstreams) checkHelper(ctx context.Context, u mirror.Upstream) []client.Finding {
+	// If the connection test has used up the time, the helper can't be judged.
+	helper := us.mirror.CredentialHelper(u)
+	if helper == nil || ctx.Err() != nil {
+		return nil
+	}
+
+	check := "credentials " + u.Name
+	if u.User != "" {
+		return []client.Finding{client.Warning(check,
+			client.Textf("the credential helper is not used, because the upstream %s has a user", u.Name),
+			client.Textf("remove the helper, or run `pier upstream set %s --user ''`", u.Name))}
+	}
+
+	if err := helper.Check(ctx); err != nil {
+		return []client.Finding{client.Warning(check,
+			client.Textf("the upstream %s has no credentials: %s", u.Name, err.Error()),
+			client.Textf("run `echo HOST | PROGRAM get` as the node's user to see the helper's message"))}
+	}
+	return []client.Finding{client.Fine(check, "the credential helper works")}
 }
 
 // checkSyncRuns warns about upstreams whose last sync run didn't copy all images.

@@ -69,6 +69,12 @@ func clientUpstream(s mirror.Status) client.Upstream {
 		FailsSince:   s.Contact.Since,
 		Due:          s.Sync.Due,
 		Waiting:      s.Waiting,
+		MoreFailing:  s.MoreFailing > 0,
+	}
+
+	for _, failing := range s.Failing {
+		upstream.Failing = append(upstream.Failing,
+			client.FailingRepository{Repository: failing.Name, Reason: failing.Reason, Until: failing.Until})
 	}
 
 	if s.RateLimit.Applies() {

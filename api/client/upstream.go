@@ -130,10 +130,14 @@ type Upstream struct {
 	FetchedBytes int64 `json:"fetched_bytes"`
 	// Asked is the time of the last request to the upstream.
 	Asked time.Time `json:"asked,omitzero"`
-	// Failure explains why the last request to the upstream failed. It is omitted if the request succeeded.
+	// Failure explains why the upstream as a whole is failing. It is omitted if the upstream works.
 	Failure string `json:"failure,omitempty"`
 	// FailsSince is when the current series of failures began.
 	FailsSince time.Time `json:"fails_since,omitzero"`
+	// Failing lists up to 20 repositories whose latest request has failed, while the upstream as a whole works.
+	Failing []FailingRepository `json:"failing,omitempty"`
+	// MoreFailing is true if `failing` leaves out some repositories.
+	MoreFailing bool `json:"more_failing,omitempty"`
 	// RateLimit is the upstream's pull rate limit, if it reports one.
 	RateLimit *RateLimit `json:"rate_limit,omitempty"`
 	// Copying is the sync run that is in progress, if any.
@@ -165,6 +169,16 @@ func (u Upstream) HitRate() string {
 		return ""
 	}
 	return strconv.FormatInt(100*u.Hits/(u.Hits+u.Misses), 10) + "%"
+}
+
+// FailingRepository is a mirrored repository for which the upstream has recently failed.
+type FailingRepository struct {
+	// Repository is the repository's name in this registry.
+	Repository string `json:"repository"`
+	// Reason explains why the latest request failed.
+	Reason string `json:"reason"`
+	// Until is when the backoff ends. The first pull after that time queries the upstream again.
+	Until time.Time `json:"until"`
 }
 
 // RateLimit is the pull rate limit that an upstream last reported.

@@ -50,6 +50,12 @@ func printUpstreams(w io.Writer, all []client.Upstream) {
 func upstreamState(u client.Upstream) string {
 	parts := []string{upstreamActivity(u)}
 
+	if u.MoreFailing {
+		parts = append(parts, "fails for more than "+counted(len(u.Failing), "repository"))
+	} else if len(u.Failing) > 0 {
+		parts = append(parts, "fails for "+counted(len(u.Failing), "repository"))
+	}
+
 	if rate := u.RateLimit; rate != nil {
 		if rate.Limit > 0 {
 			parts = append(parts, fmt.Sprintf("%d of %d pulls left", rate.Remaining, rate.Limit))
@@ -116,6 +122,13 @@ func printUpstream(w io.Writer, u client.Upstream) {
 	if p := u.LastPass; p != nil {
 		fmt.Fprintf(w, "\nlast copy, %s: %s\n", localTime(p.Ended), syncSummary(*p))
 		printSyncProblems(w, *p)
+	}
+
+	if len(u.Failing) > 0 {
+		fmt.Fprintln(w, "\nFAILING\tBACKOFF UNTIL\tREASON")
+	}
+	for _, f := range u.Failing {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", f.Repository, localTime(f.Until), f.Reason)
 	}
 
 	if len(u.Moves) > 0 {
