@@ -73,14 +73,14 @@ var arrows = map[string][]string{
 		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
 		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
-		"cmd/pier/repair", "fsm", "images", "images/mirror",
+		"cmd/pier/repair", "fsm", "images", "images/mirror", "images/remote",
 		"images/webhook",
 	},
 	"cmd/pier/apply": {
 		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",
 	},
 	"cmd/pier/backup":  {"api/client", "fsm", "images/inspect", "images/transfer"},
-	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir"},
+	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir", "images/remote"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",

@@ -72,6 +72,8 @@ func newImport() *cobra.Command {
 	flags.StringVar(&o.open.User, "user", "", "user name for the source registry")
 	flags.StringVar(&o.passwordFile, "password-file", "",
 		"file with the password or token of --user; - for standard input")
+	flags.StringSliceVar(&o.open.CredentialHelpers, "credential-helper", nil,
+		"Docker credential helper for the source registry, as HOST=PROGRAM")
 	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
 
 	return cmd
@@ -93,6 +95,9 @@ func (o *importOptions) check(cmd *cobra.Command, source string) error {
 		return usageError("--user, --password-file and --ca apply only when the source is a registry; " +
 			"give its URL, such as https://old.lan")
 	}
+	if len(o.open.CredentialHelpers) > 0 && !transfer.IsRegistry(source) {
+		return usageError("--credential-helper applies only when the source is a registry")
+	}
 	if hasUser != hasPassword {
 		return usageError("use --user and --password-file together")
 	}
@@ -106,7 +111,7 @@ func (o *importOptions) check(cmd *cobra.Command, source string) error {
 	}
 
 	if hasPassword {
-		password, err := readSecret(cmd, o.passwordFile)
+		password, err := readRegistryPassword(cmd, o.passwordFile)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"pier/cmd/pier/apply"
 )
 
 const (
@@ -137,9 +139,22 @@ func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
 	return nil
 }
 
+// readRegistryPassword is like readSecret, but returns all lines; see apply.ReadRegistryPassword. On a terminal, the
+// password still ends with its first line.
+func readRegistryPassword(cmd *cobra.Command, file string) (string, error) {
+	if _, isTerminal := terminal(cmd); isTerminal && file == "-" {
+		return readSecret(cmd, file)
+	}
+	return readSecretWith(cmd, file, apply.ReadRegistryPassword)
+}
+
 // readSecret returns the first line of a file, or of standard input if file is "-". It returns "" if no file is named,
 // and an error if the line is empty.
 func readSecret(cmd *cobra.Command, file string) (string, error) {
+	return readSecretWith(cmd, file, func(in io.Reader) (string, error) { return firstLine(in, "the secret") })
+}
+
+func readSecretWith(cmd *cobra.Command, file string, read func(io.Reader) (string, error)) (string, error) {
 	if file == "" {
 		return "", nil
 	}
@@ -154,7 +169,7 @@ func readSecret(cmd *cobra.Command, file string) (string, error) {
 		in = f
 	}
 
-	secret, err := firstLine(in, "the secret")
+	secret, err := read(in)
 	if err != nil {
 		return "", err
 	}

@@ -87,7 +87,7 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 		return client.UpstreamRequest{}, usageError("--user needs --password-file")
 	}
 
-	password, err := readSecret(cmd, u.passwordFile)
+	password, err := readRegistryPassword(cmd, u.passwordFile)
 	if err != nil {
 		return client.UpstreamRequest{}, err
 	}

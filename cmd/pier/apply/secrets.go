@@ -53,6 +53,29 @@ func (s secret) line(dir string) (string, error) {
 	return strings.TrimRight(line, "\r"), nil
 }
 
+// registryPassword returns the file's contents as ReadRegistryPassword does.
+func (s secret) registryPassword(dir string) (string, error) {
+	text, err := s.read(dir)
+	if err != nil {
+		return "", err
+	}
+	return ReadRegistryPassword(strings.NewReader(text))
+}
+
+// ReadRegistryPassword reads the password for another registry, and removes the line endings after it. The password may
+// have many lines, as Google's JSON keys do. It fails if the input can't be read, or is larger than 64 KiB.
+func ReadRegistryPassword(in io.Reader) (string, error) {
+	data, err := io.ReadAll(io.LimitReader(in, maxSecretSize+1))
+	if err != nil {
+		return "", fmt.Errorf("read the password: %w", err)
+	}
+	if len(data) > maxSecretSize {
+		return "", errors.New("the password is larger than 64 KiB; check that you named the right file")
+	}
+
+	return strings.TrimRight(string(data), "\r\n"), nil
+}
+
 var errURLForPath = errors.New("want the path of a file, not a URL; put the URL into a file")
 
 // ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map.

@@ -165,7 +165,7 @@ func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 		return nil
 	}
 
-	u.Password, err = entry.PasswordFile.line(p.Dir)
+	u.Password, err = entry.PasswordFile.registryPassword(p.Dir)
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ type Config struct {
 	BlobDir           string
 	Listen            string
 	MirrorListen      string
+	CredentialHelpers []string
 	MetricsListen     string
 	ClusterListen     string
 	ClusterAdvertise  string

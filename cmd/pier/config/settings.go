@@ -146,9 +146,12 @@ func (c *Config) mirrorSection() Section {
 		Settings: []Setting{
 			{"mirror-listen", &c.MirrorListen,
 				"address that serves the pull-through cache of Docker Hub to Docker before 24.0.8"},
+			{"credential-helper", &c.CredentialHelpers,
+				"Docker credential helpers for upstreams, each as HOST=PROGRAM"},
 		},
 		Note: "Other clients don't need a separate port; see [Pull-through cache](mirror.md). This port serves only\n" +
-			"pulls, with the same HTTPS and access control as `--listen`.",
+			"pulls, with the same HTTPS and access control as `--listen`.\n\n" +
+			"Give all nodes the same [credential helpers](mirror.md#credential-helpers).",
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"pier/api/certs"
 	"pier/api/certs/acme"
+	"pier/images/remote"
 )
 
 // zoneName matches valid zone names. They have the syntax of Kubernetes label values, so that a zone can be taken from
@@ -85,6 +86,9 @@ func (p *problems) checkAddresses(c Config) {
 	if c.MirrorListen != "" {
 		p.require(isListenAddress(c.MirrorListen), "mirror-listen", malformed, c.MirrorListen)
 	}
+
+	_, helperErr := remote.ParseHelpers(c.CredentialHelpers)
+	p.require(helperErr == nil, "credential-helper", "%v", helperErr)
 
 	p.require(isListenAddress(c.ClusterListen), "cluster-listen", malformed, c.ClusterListen)
 	if c.ClusterAdvertise != "" {

@@ -23,6 +23,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/remote"
 	"pier/images/webhook"
 )
 
@@ -56,7 +57,12 @@ func (p *parts) open(n *Node) error {
 	}
 	replicas.Sync = p.blobs
 
-	p.openImages()
+	helpers, err := remote.ParseHelpers(p.cfg.CredentialHelpers)
+	if err != nil {
+		return fmt.Errorf("credential-helper: %w", err)
+	}
+
+	p.openImages(helpers)
 	if err := p.openAPI(n, secrets); err != nil {
 		return err
 	}
@@ -95,7 +101,7 @@ func (p *parts) openBlobs() error {
 }
 
 // openImages sets up the audit log, the images, the pull-through cache and the webhooks.
-func (p *parts) openImages() {
+func (p *parts) openImages(helpers remote.Helpers) {
 	p.audit = audit.Open(audit.Config{
 		Dir:    p.cfg.DataDir,
 		ID:     string(p.cluster.ID()),
@@ -122,6 +128,7 @@ func (p *parts) openImages() {
 		Images:  p.images,
 		Blobs:   p.blobs,
 		Peers:   p.cluster,
+		Helpers: helpers,
 		Dial:    p.opts.dialer(),
 		Version: p.opts.Version,
 		Logger:  p.opts.Logger,
