@@ -20,6 +20,8 @@ type Caller struct {
 	// responsible for checking for a majority, for turning to other nodes if a disk is full or a manifest is damaged,
 	// and for retrying after fsm.ErrAccessChanged.
 	Relayed bool
+	// Inspecting is set if the caller reads a manifest without using its image. Such a read isn't recorded as a pull.
+	Inspecting bool
 	// Request lets a slow operation give up the resources of its request. It may be nil.
 	Request Request
 }

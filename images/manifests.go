@@ -106,7 +106,9 @@ func (m *Manifests) Admit(
 	}
 	found.Unsigned = warning
 
-	m.leases.pulls.record(ref.Repo, found.ManifestInfo)
+	if !caller.Inspecting {
+		m.leases.pulls.record(ref.Repo, found.ManifestInfo)
+	}
 
 	if ref.Tag != "" {
 		return found, nil // A tagged manifest is safe from garbage collection, so it needs no lease.

@@ -81,7 +81,7 @@ func (c *Client) HasBlob(ctx context.Context, repo string, d digest.Digest) (boo
 // errors. Any other error status is returned as an *Error.
 func (c *Client) HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error) {
 	// Use GET, because a HEAD request wouldn't detect that the stored manifest is damaged.
-	resp, err := c.getManifest(ctx, repo, d)
+	resp, err := c.getManifest(ctx, repo, d, inspecting)
 	if statusOf(err) >= http.StatusInternalServerError {
 		return false, nil
 	}
@@ -89,8 +89,11 @@ func (c *Client) HasManifest(ctx context.Context, repo string, d digest.Digest) 
 	return found(resp, err)
 }
 
-func (c *Client) getManifest(ctx context.Context, repo string, d digest.Digest) (*http.Response, error) {
-	return c.send(ctx, http.MethodGet, "/v2/"+repo+"/manifests/"+d.String(), pullScope(repo), "", nil)
+// inspecting holds the header for reads that aren't pulls.
+var inspecting = http.Header{model.HeaderInspect: {"true"}}
+
+func (c *Client) getManifest(ctx context.Context, repo string, d digest.Digest, h http.Header) (*http.Response, error) {
+	return c.sendOnce(ctx, registryRequest{method: http.MethodGet, repo: repo, path: "manifests/" + d.String(), header: h})
 }
 
 // found interprets the result of a request as an existence check, in which status 404 means false. It closes the
@@ -211,7 +214,15 @@ func (c *Client) resolvesTo(ctx context.Context, repo, path string, d digest.Dig
 // PullManifest returns a manifest's media type and content. The caller must verify the digest. If the manifest doesn't
 // exist, PullManifest returns an *Error with status 404.
 func (c *Client) PullManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
-	resp, err := c.getManifest(ctx, repo, d)
+	return readManifest(c.getManifest(ctx, repo, d, nil))
+}
+
+// ReadManifest is like PullManifest, but doesn't count as a use of the image for retention policies.
+func (c *Client) ReadManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
+	return readManifest(c.getManifest(ctx, repo, d, inspecting))
+}
+
+func readManifest(resp *http.Response, err error) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err
 	}

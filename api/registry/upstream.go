@@ -21,7 +21,9 @@ import (
 func (h *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (images.Resolved, error) {
 	mirrored := h.mirror.Repository(rt.repo)
 	if mirrored == nil {
-		return h.images.Manifests.Resolve(r.Context(), s.Who(), rt.reference())
+		caller := s.Who()
+		caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
+		return h.images.Manifests.Resolve(r.Context(), caller, rt.reference())
 	}
 
 	found, err := mirrored.Resolve(r.Context(), s.Who(), rt.reference(), r.Method == http.MethodGet)

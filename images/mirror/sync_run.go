@@ -24,9 +24,6 @@ const (
 	maxFailures = 100
 	// maxOutages is how many images in a row may fail with an outage before a sync run gives up.
 	maxOutages = 16
-	// maxFailedListings is how many listings of referrers in a row may fail with an outage before a sync run continues
-	// without referrers.
-	maxFailedListings = 3
 )
 
 // Progress describes a sync run, while it is in progress or afterwards. The state stores it as JSON.
@@ -70,10 +67,6 @@ type syncRun struct {
 	counted       map[digest.Digest]bool // the blobs that Progress.Bytes includes
 	outages       int                    // how many images in a row have failed with an outage
 	retry         bool                   // A failure may be temporary, so the next run should start soon.
-
-	failedListings  int    // how many listings of referrers in a row have failed with an outage
-	skippedListings int    // how many listings were skipped after maxFailedListings was reached
-	firstSkipped    string // the subject of the first skipped listing, as REPOSITORY@DIGEST
 }
 
 func (m *Mirror) newSyncRun(upstream *client) *syncRun {
@@ -105,7 +98,6 @@ func (s *syncRun) run(ctx context.Context) Progress {
 		s.mu.Unlock()
 	}
 
-	s.reportSkippedListings()
 	return s.snapshot()
 }
 
@@ -226,7 +218,7 @@ func (s *syncRun) recordDownload(b model.Blob) {
 	}
 }
 
-// recordOutcome counts a finished image. It ends the run if the upstream is rate-limiting requests or stays down.
+// recordOutcome counts a finished image. It ends the run if the upstream stays down.
 func (s *syncRun) recordOutcome(outcome transfer.Outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -239,8 +231,8 @@ func (s *syncRun) recordOutcome(outcome transfer.Outcome) {
 		s.recordFailure(outcome.Name, outcome.Err)
 	}
 
-	if _, isListing := errors.AsType[listingError](outcome.Err); isListing {
-		return // Referrers has counted this failure.
+	if errors.Is(outcome.Err, remote.ErrReferrersUnknown) {
+		return // The upstream may still deliver images.
 	}
 
 	failure, fromUpstream := errors.AsType[*remote.Error](outcome.Err)
@@ -250,7 +242,7 @@ func (s *syncRun) recordOutcome(outcome transfer.Outcome) {
 	}
 
 	s.outages++
-	if s.outages == maxOutages || failure.IsRateLimit() {
+	if s.outages == maxOutages {
 		s.stop(failure)
 	}
 }

@@ -346,8 +346,8 @@ func TestSyncSetsTagsWhileReferrersCannotBeListed(t *testing.T) {
 		}
 
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/referrers/"))
-		if last := s.sync(); !strings.Contains(last.Error, "429") {
-			t.Errorf("the rate limit didn't end the sync run: %+v", last)
+		if last := s.sync(); last.Error != "" || !strings.Contains(fmt.Sprint(last.Failures), "429") {
+			t.Errorf("the sync run didn't continue and report the referrers: %+v", last)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"pier/images/mirror"
 	"pier/images/transfer"
 	"pier/internal/egress"
+	"pier/test/kit/cosign"
 	testimage "pier/test/kit/image"
 	"pier/test/kit/upstream"
 )
@@ -67,22 +68,13 @@ func (m *migration) publish(tag string, image object) object {
 func (m *migration) run(tags string, failures ...string) {
 	m.T.Helper()
 
-	if m.bySync {
-		wantFailures(m.T, m.sync(tags), failures...)
-		return
-	}
-
-	source, err := transfer.Open(m.T.Context(), m.url, transfer.OpenOptions{Dial: m.DialContext})
-	m.Must(err)
-	defer func() { m.Must(source.Close()) }()
-
-	result, err := transfer.Copy(m.T.Context(), source, m.Nodes[0].Control(), selecting("", "app:"+tags))
+	result, err := m.attempt(tags)
 	m.Must(err)
 	wantFailures(m.T, result, failures...)
 }
 
 // sync adds the registry as an upstream for one sync run. Removing it again keeps later pulls from filling any gaps.
-func (m *migration) sync(tags string) transfer.Result {
+func (m *migration) sync(tags string) (transfer.Result, error) {
 	ctx, node, caller := m.T.Context(), m.Nodes[0].Mirror(), images.Internal("test")
 
 	u := mirror.NewUpstream(m.url)
@@ -104,15 +96,15 @@ func (m *migration) sync(tags string) transfer.Result {
 	m.Must(node.Remove(ctx, caller, u.Name, true))
 	m.Eventually("the upstream is gone", func() bool { return len(node.Upstreams()) == 0 })
 
-	if state.Last.Error != "" || state.Last.Done != state.Last.Tags {
-		m.T.Errorf("the sync run is unfinished: %+v", state.Last)
-	}
-
 	var result transfer.Result
 	for _, failure := range state.Last.Failures {
 		result.Failures = append(result.Failures, transfer.Failure{Image: failure.Image, Reason: failure.Reason})
 	}
-	return result
+
+	if state.Last.Error != "" || state.Last.Done != state.Last.Tags {
+		return result, fmt.Errorf("the sync run is unfinished: %+v", state.Last)
+	}
+	return result, nil
 }
 
 func TestSparseIndexNeedsAPolicy(t *testing.T) {
@@ -185,6 +177,9 @@ func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 
 		m.run("*", "app@"+img.Digest.String()+" 500")
 		m.has("app", map[string]object{"1": img})
+
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/referrers/"))
+		m.run("*", "app@"+img.Digest.String()+" 429")
 	})
 }
 
@@ -275,5 +270,27 @@ func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
 
 		m.run("*", "app:ordinary 403")
 		m.hasTags("app", "foreign=2020")
+	})
+}
+
+func TestSignedTagsArriveInOneRun(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		ctx, control, key := m.T.Context(), m.Nodes[0].Control(), cosign.NewKey()
+		policy := client.Policy{Pattern: "app", Signers: []string{"release"}, SignedTags: []string{"v*"}}
+		_, err := client.AddUser.Do(ctx, control, client.UserRequest{Name: "root", Password: "root's password"})
+		m.Must(err)
+		m.Must(client.AddSigner.Run(ctx, control, client.Signer{Name: "release", Keys: []string{key.Public()}}))
+		m.Must(client.SetPolicy.Run(ctx, control, policy))
+
+		byTag := m.publish("v1", image(2020, layer()))
+		byReferrer := m.publish("v2", image(2020, layer()))
+		m.publish("v3", byReferrer)
+		m.publish("v4", image(2020, layer()))
+		for _, a := range []cosign.Artifact{key.SignWithTag(byTag.Digest), key.Sign(byReferrer.Digest)} {
+			m.hub.Put("app", a.Tag, a.Body(), a.Blobs)
+		}
+
+		m.run("*", "app:v4 release")
+		m.hasTags("app", "v3=2020 v2=2020 v1=2020")
 	})
 }

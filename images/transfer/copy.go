@@ -58,6 +58,13 @@ type Destination interface {
 	PushBlob(ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error)) error
 }
 
+// contentReader is implemented by a Destination whose content can be read back.
+type contentReader interface {
+	// ReadManifest returns a manifest without counting that as a pull.
+	ReadManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
+	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
+}
+
 // Options control a Copy.
 type Options struct {
 	Selection
@@ -137,6 +144,7 @@ type strategy interface {
 type copier struct {
 	from       ManifestSource
 	to         strategy
+	stored     contentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
 	selection  Selection
 	platforms  []string // If this is empty, all platforms are copied.
 	dryRun     bool
@@ -152,7 +160,8 @@ type copier struct {
 	onProgress func(Result)
 	onFinished func(Outcome)
 
-	stop context.CancelCauseFunc
+	stop  context.CancelCauseFunc
+	limit rateLimit
 
 	mu     sync.Mutex
 	result Result
@@ -177,7 +186,14 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 		onProgress: o.Progress,
 	}
 
+	if _, isRegistry := from.(*registry); isRegistry {
+		c.stored, _ = to.(contentReader)
+	}
+
 	result, err := c.run(ctx)
+	if isRateLimit(err) {
+		return result, fmt.Errorf("%w; %w", err, ErrSourceDown)
+	}
 	if err != nil {
 		return result, err
 	}
@@ -200,9 +216,10 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 	}
 
 	eachRepository(ctx, repos, func(r *repository) { r.copyAll(ctx) })
+	limitErr := c.reportPostponed(ctx)
 
 	slices.SortFunc(c.result.Failures, func(a, b Failure) int { return strings.Compare(a.Image, b.Image) })
-	return c.result, context.Cause(ctx)
+	return c.result, cmp.Or(context.Cause(ctx), limitErr)
 }
 
 // eachRepository calls do for several repositories at a time, until all are done or ctx ends.
@@ -253,7 +270,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 		}
 
 		if err != nil {
-			c.finish(ctx, Outcome{Name: fmt.Sprintf("%.255s", cmp.Or(r.name, "layout")), Err: err})
+			r.finish(ctx, Outcome{Name: fmt.Sprintf("%.255s", cmp.Or(r.name, "layout")), Err: err})
 		}
 	})
 
@@ -271,8 +288,8 @@ func (c *copier) update(change func(*Result)) {
 	}
 }
 
-// finish records an outcome, unless the transfer has already ended. A fatalError ends the transfer.
-func (c *copier) finish(ctx context.Context, outcome Outcome) {
+// record adds an outcome to the result, unless the transfer has already ended. A fatalError ends the transfer.
+func (c *copier) record(ctx context.Context, outcome Outcome) {
 	if fatal, ok := errors.AsType[fatalError](outcome.Err); ok {
 		c.stop(fatal.error)
 	}

@@ -44,8 +44,7 @@ func missingManifest(reference string) error {
 // isMissing reports whether an error means that the source lacks something. Fatal errors don't count, because a missing
 // control socket matches fs.ErrNotExist too.
 func isMissing(err error) bool {
-	_, fatal := errors.AsType[fatalError](err)
-	return !fatal && errors.Is(err, fs.ErrNotExist)
+	return !isFatal(err) && errors.Is(err, fs.ErrNotExist)
 }
 
 // isTemporary reports whether another attempt might succeed, as it might after a 502 response.
@@ -78,6 +77,11 @@ func (e sparseError) Unwrap() error {
 type fatalError struct{ error }
 
 func (e fatalError) Unwrap() error { return e.error }
+
+func isFatal(err error) bool {
+	_, fatal := errors.AsType[fatalError](err)
+	return fatal
+}
 
 // classify wraps an error from the cluster in a fatalError, unless the error is nil or affects only one image.
 func classify(err error) error {

@@ -66,6 +66,19 @@ func (m *memo[T]) has(d digest.Digest) bool {
 	return m.results[d] != nil
 }
 
+// get returns the result for d, or the zero value if there is none. It waits for a result that is being computed.
+func (m *memo[T]) get(d digest.Digest) (value T) {
+	m.mu.Lock()
+	result := m.results[d]
+	m.mu.Unlock()
+
+	if result == nil {
+		return value
+	}
+	<-result.done
+	return result.value
+}
+
 // claim returns the entry for d. If isFirst is true, the entry is new, and the caller must complete it.
 func (m *memo[T]) claim(d digest.Digest) (result *memoResult[T], isFirst bool) {
 	m.mu.Lock()

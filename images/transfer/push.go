@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func (p *pusher) begin(ctx context.Context, r *repository) error {
 // copyTagged copies everything that a tag's manifest references. The manifest itself is pushed together with the tag,
 // which saves one request for each image.
 func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error) {
-	m, err := w.load(ctx, image)
+	m, err := p.loadTagged(ctx, w.repository, image)
 	if err != nil {
 		return tagChange{}, err
 	}
@@ -71,16 +72,46 @@ func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChang
 		return change, p.completeExisting(ctx, w, m)
 	}
 
-	if image.Pushed.IsZero() || p.ByCreation {
-		image.Pushed = p.created(ctx, w.repository, m)
+	// Only an existing tag needs the date in advance. After the copy, the date can be read without using the source.
+	if current.Digest != "" {
+		image.Pushed, err = p.pushTime(ctx, w.repository, image, m)
+		if err != nil {
+			return tagChange{}, err
+		}
+		if err := p.checkMove(current, image); err != nil {
+			return tagChange{}, err
+		}
 	}
-	if err := p.checkMove(current, image); err != nil {
+
+	change.missingChild, err = w.copyReferences(ctx, m, 0)
+	if err != nil {
 		return tagChange{}, err
 	}
 
-	change.Pushed = image.Pushed
-	change.missingChild, err = w.copyReferences(ctx, m, 0)
+	change.Pushed, err = p.pushTime(ctx, w.repository, image, m)
 	return change, err
+}
+
+// loadTagged reads the manifest of a tag. It doesn't download a manifest that an earlier transfer has already tagged.
+func (p *pusher) loadTagged(ctx context.Context, r *repository, image Image) (manifest, error) {
+	current := r.destTags[image.Tag].Digest
+	source, isRegistry := p.from.(*registry)
+	if !isRegistry || current == "" {
+		return r.load(ctx, image)
+	}
+
+	latest, err := source.resolve(ctx, r.name, image.Tag)
+	switch {
+	case isMissing(err):
+		return manifest{}, missingManifest(image.Tag)
+	case err != nil:
+		return manifest{}, err
+	case latest.Body != nil:
+		return r.parse(ctx, latest.Digest, latest.MediaType, latest.Body)
+	case latest.Digest == current:
+		return r.loadDigest(ctx, current, true)
+	}
+	return r.load(ctx, image)
 }
 
 // completeExisting copies any missing parts of an image that is already tagged in the destination.
@@ -100,7 +131,7 @@ func (p *pusher) completeExisting(ctx context.Context, w *walk, m manifest) erro
 // checkMove returns an error if pointing the destination's tag at the image could replace a newer image.
 func (p *pusher) checkMove(current model.Tag, image Image) error {
 	switch {
-	case p.Replace, current.Digest == "", current.Digest == image.Replaces:
+	case p.Replace, current.Digest == image.Replaces:
 		return nil
 	case image.Pushed.IsZero():
 		return errors.New("the tag already exists, and the imported image has no date to compare; add --replace to move it")
@@ -110,19 +141,44 @@ func (p *pusher) checkMove(current model.Tag, image Image) error {
 	return nil
 }
 
-// created returns when an image in the source was built, or the zero time if that is unknown.
-func (p *pusher) created(ctx context.Context, r *repository, m manifest) time.Time {
+// pushTime returns the time to record for a tag: when it was pushed, or else when its image was built, or else the zero
+// time. It fails only if a later attempt might find the time.
+func (p *pusher) pushTime(ctx context.Context, r *repository, image Image, m manifest) (time.Time, error) {
+	if !image.Pushed.IsZero() && !p.ByCreation {
+		return image.Pushed, nil
+	}
+
+	var readErr error
 	source := inspect.Source{
 		Manifest: func(ctx context.Context, d digest.Digest) (fsm.Parsed, error) {
-			child, err := r.load(ctx, Image{Digest: d})
+			child, err := r.loadDigest(ctx, d, true)
+			readErr = cmp.Or(err, readErr)
 			return child.Parsed, err
 		},
 		Blob: func(ctx context.Context, d digest.Digest) (io.ReadCloser, error) {
-			content, _, err := p.from.Blob(ctx, r.name, d)
+			content, err := p.openConfig(ctx, r, d)
+			readErr = cmp.Or(err, readErr)
 			return content, err
 		},
 	}
-	return inspect.Created(ctx, source, m.Parsed)
+
+	created := inspect.Created(ctx, source, m.Parsed)
+	if isRateLimit(readErr) || isTemporary(readErr) {
+		return time.Time{}, readErr
+	}
+	return created, nil
+}
+
+// openConfig opens an image's configuration, in the destination if that spares a request to a registry.
+func (p *pusher) openConfig(ctx context.Context, r *repository, d digest.Digest) (io.ReadCloser, error) {
+	if r.stored != nil {
+		if content, _, err := r.stored.PullBlob(ctx, r.destName, d); err == nil {
+			return content, nil
+		}
+	}
+
+	content, _, err := p.from.Blob(ctx, r.name, d)
+	return content, err
 }
 
 // refusesSparse normally lets the destination decide when the index is pushed. A dry run pushes nothing, and so assumes

@@ -100,7 +100,7 @@ func (r *registry) Close() error {
 }
 
 // convertError turns an error from the client into the error that a Source must return. It ends the transfer if the
-// registry is down or is rate-limiting requests.
+// registry is down.
 func (r *registry) convertError(ctx context.Context, err error) error {
 	if errors.Is(err, remote.ErrNotFound) {
 		return fs.ErrNotExist
@@ -115,7 +115,7 @@ func (r *registry) convertError(ctx context.Context, err error) error {
 	}
 
 	// One damaged image can cause a 500 too, so a ping has to confirm an outage.
-	if failure.IsRateLimit() || (failure.Outage && r.client.Ping(ctx) != nil) {
+	if failure.Outage && !failure.IsRateLimit() && r.client.Ping(ctx) != nil {
 		return fatalError{fmt.Errorf("%s: %s; %w", r.name, failure.Reason, ErrSourceDown)}
 	}
 	return registryError{failure}
@@ -145,14 +145,19 @@ func (r *registry) Manifest(ctx context.Context, repo, reference string) (string
 	return m.MediaType, m.Body, r.convertError(ctx, err)
 }
 
+// resolve looks up a tag with a HEAD request, which rate limits usually don't count.
+func (r *registry) resolve(ctx context.Context, repo, tag string) (remote.Manifest, error) {
+	m, err := r.client.StatManifest(remote.InBackground(ctx), repo, tag)
+	return m, r.convertError(ctx, err)
+}
+
 func (r *registry) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
 	content, size, err := r.client.OpenBlob(remote.InBackground(ctx), repo, d, 0)
 	return content, size, r.convertError(ctx, err)
 }
 
 func (r *registry) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	referrers, err := r.referrers.Find(remote.InBackground(ctx), repo, d)
-	return referrers, r.convertError(ctx, err)
+	return r.referrers.Find(remote.InBackground(ctx), repo, d)
 }
 
 func (r *registry) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {

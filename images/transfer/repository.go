@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,8 +18,8 @@ import (
 )
 
 const (
-	// tagBatch is how many images of a repository are copied before their tags are set.
-	tagBatch = 100
+	// maxWaiting is how many images of a repository may be copied ahead of the next tag to set.
+	maxWaiting = 100
 	// maxHeld is the size in bytes of the largest manifest that stays in memory until its tag is set.
 	maxHeld = 64 << 10
 )
@@ -39,8 +38,17 @@ type repository struct {
 
 // contents is what a transfer has learned about a destination repository.
 type contents struct {
-	manifests memo[error]    // the result of copying each manifest
-	complete  memo[struct{}] // the manifests whose references have all been copied
+	manifests memo[error] // the result of copying each manifest
+	// complete holds the manifests whose references have all been copied. The channel is closed once their referrers
+	// have been copied too.
+	complete memo[chan struct{}]
+
+	failedListings  atomic.Int64 // how many listings of referrers in a row have failed
+	skippedListings atomic.Int64
+
+	// copySignatures indexes the attachments by subject, and notes the subjects whose attachments it has copied.
+	bySubject   map[digest.Digest][]Image
+	copiedEarly map[digest.Digest]bool
 
 	// Only Copy uses these two fields.
 	destTags map[string]model.Tag // the tags from before the transfer
@@ -61,6 +69,10 @@ func (r *repository) list(ctx context.Context) error {
 		return err
 	}
 	r.destName = destName
+
+	if err := r.limit.check(r); err != nil {
+		return err
+	}
 
 	images, err := r.from.Images(ctx, r.name)
 	if err != nil {
@@ -132,6 +144,7 @@ func (r *repository) copyAll(ctx context.Context) {
 	}
 
 	r.copyImages(ctx, r.selected)
+	r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return r.copiedEarly[image.subject()] })
 
 	// An attachment can have attachments of its own, such as the signature of an SBOM.
 	for {
@@ -143,6 +156,7 @@ func (r *repository) copyAll(ctx context.Context) {
 	}
 
 	r.skip(len(r.attachments))
+	r.reportSkippedListings(ctx)
 }
 
 // takeWantedAttachments removes the attachments that should be copied now from r.attachments, and returns them.
@@ -177,32 +191,45 @@ func (r *repository) skip(images int) {
 	r.update(func(result *Result) { result.Images -= images })
 }
 
-// copyImages copies images in batches. After each batch it sets the tags one by one, because their order decides which
-// of two tags with the same time is newer.
-func (r *repository) copyImages(ctx context.Context, images []Image) {
-	for batch := range slices.Chunk(images, tagBatch) {
-		changes := r.copyBatch(ctx, batch)
+// startedImage is an image that is being copied. The channel delivers the result of copyImage.
+type startedImage struct {
+	Image
+	change chan tagChange
+}
 
-		for i, change := range changes {
-			if change.Tag != "" && ctx.Err() == nil {
-				err := r.setTag(ctx, change)
-				r.finishImage(ctx, batch[i], err)
-			}
+// copyImages copies images concurrently. It sets each tag as early as possible, so that an interruption loses little,
+// but in the given order, because that order decides which of two tags with the same time is newer.
+func (r *repository) copyImages(ctx context.Context, images []Image) {
+	queue := make(chan startedImage, maxWaiting)
+	go r.startImages(ctx, images, queue)
+
+	for image := range queue {
+		change := <-image.change
+		if change.Tag == "" || ctx.Err() != nil {
+			continue
 		}
+
+		err := r.setTag(ctx, change)
+		if err != nil && !isFatal(err) && image.subject() == "" {
+			// A policy may reserve the tag for signed images.
+			r.copySignatures(ctx, change.Digest)
+			err = r.setTag(ctx, change)
+		}
+		r.finishImage(ctx, image.Image, err)
 	}
 }
 
-// copyBatch copies images concurrently, and returns the result of copyImage for each of them.
-func (r *repository) copyBatch(ctx context.Context, batch []Image) []tagChange {
-	changes := make([]tagChange, len(batch))
-	var work sync.WaitGroup
+// startImages starts to copy each image once a slot is free, and finally closes the queue.
+func (r *repository) startImages(ctx context.Context, images []Image, queue chan<- startedImage) {
+	defer close(queue)
 
-	for i, image := range batch {
+	for _, image := range images {
 		if err := r.imageSlots.Acquire(ctx, 1); err != nil {
-			break
+			return
 		}
 
-		work.Go(func() {
+		started := startedImage{Image: image, change: make(chan tagChange, 1)}
+		go func() {
 			defer r.imageSlots.Release(1)
 			r.update(func(result *Result) { result.Begun++ })
 
@@ -210,14 +237,41 @@ func (r *repository) copyBatch(ctx context.Context, batch []Image) []tagChange {
 			if change.Tag == "" {
 				r.finishImage(ctx, image, err)
 			}
-			changes[i] = change
 
 			r.update(func(result *Result) { result.Done++ })
-		})
+			started.change <- change
+		}()
+		queue <- started
+	}
+}
+
+// copySignatures copies the attachments and referrers of one image ahead of their turn.
+func (r *repository) copySignatures(ctx context.Context, subject digest.Digest) {
+	if r.bySubject == nil {
+		r.bySubject = make(map[digest.Digest][]Image)
+		r.copiedEarly = make(map[digest.Digest]bool)
+		for _, image := range r.attachments {
+			r.bySubject[image.subject()] = append(r.bySubject[image.subject()], image)
+		}
 	}
 
-	work.Wait()
-	return changes
+	if r.copiedEarly[subject] {
+		return
+	}
+	r.copiedEarly[subject] = true
+	r.copyImages(ctx, r.bySubject[subject])
+
+	// The walk for another tag of the same image may still be copying the referrers.
+	if done := r.complete.get(subject); done != nil {
+		<-done
+	}
+}
+
+// finish records an outcome, unless a rate limit has postponed the work.
+func (r *repository) finish(ctx context.Context, outcome Outcome) {
+	if !r.limit.postpones(r, outcome) {
+		r.record(ctx, outcome)
+	}
 }
 
 func (r *repository) finishImage(ctx context.Context, image Image, err error) {
@@ -229,8 +283,13 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 	if image.Err != nil {
 		return tagChange{}, image.Err
 	}
+	if err := r.limit.check(r); err != nil {
+		return tagChange{}, err
+	}
 
-	w := &walk{repository: r, visited: new(atomic.Int64)}
+	w := &walk{repository: r, visited: new(atomic.Int64), done: make(chan struct{})}
+	defer close(w.done)
+
 	if r.oneSubject && image.Subject != "" {
 		w.visited = &r.visitedByReferrers
 	}
@@ -321,6 +380,16 @@ func (r *repository) load(ctx context.Context, image Image) (manifest, error) {
 	}
 
 	return r.parse(ctx, image.Digest, mediaType, body)
+}
+
+// loadDigest is like load, but spares a registry the request if the destination has the manifest.
+func (r *repository) loadDigest(ctx context.Context, d digest.Digest, mayBeAtDest bool) (manifest, error) {
+	if mayBeAtDest && r.stored != nil {
+		if mediaType, body, err := r.stored.ReadManifest(ctx, r.destName, d); err == nil {
+			return r.parse(ctx, d, mediaType, body)
+		}
+	}
+	return r.load(ctx, Image{Digest: d})
 }
 
 // hasManifest validates a digest that came from the source, and reports whether the destination has that manifest.

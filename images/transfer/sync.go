@@ -73,7 +73,8 @@ type Outcome struct {
 
 // Sync copies the images in all repositories of a source, and their referrers, to a destination that obtains blobs by
 // itself. Images that fail are listed in the result, which counts no blobs or bytes. Sync returns an error if the
-// repositories can't be listed, if they have more than a million tags and Unlimited isn't set, or if ctx ends.
+// repositories can't be listed, if they have more than a million tags and Unlimited isn't set, if a rate limit has
+// postponed images, or if ctx ends.
 func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOptions) (Result, error) {
 	var selection Selection
 	for _, tags := range o.Tags {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -24,6 +23,7 @@ type walk struct {
 	*repository
 	visited  *atomic.Int64   // the number of manifests that count towards maxManifests
 	subjects []digest.Digest // queue of the manifests whose referrers have yet to be copied
+	done     chan struct{}   // closed when the walk has ended
 }
 
 // copyManifest copies a manifest and everything that it references, unless another walk has done so. depth is the
@@ -53,7 +53,7 @@ func (w *walk) loadAndCopy(ctx context.Context, d digest.Digest, depth int) erro
 		return err
 	}
 
-	m, err := w.load(ctx, Image{Digest: d})
+	m, err := w.loadDigest(ctx, d, atDest)
 	if isMissing(err) && atDest {
 		return nil // An incremental bundle omits the manifests that an earlier bundle delivered.
 	}
@@ -112,7 +112,7 @@ func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (diges
 		return "", sparseError{missingChild}
 	}
 
-	if isFirst := w.complete.offer(m.digest, struct{}{}); isFirst {
+	if isFirst := w.complete.offer(m.digest, w.done); isFirst {
 		w.subjects = append(w.subjects, m.digest)
 	}
 	return missingChild, nil
@@ -178,9 +178,9 @@ func (w *walk) copyReferrers(ctx context.Context) {
 		subject := w.subjects[0]
 		w.subjects = w.subjects[1:]
 
-		referrers, err := w.from.Referrers(ctx, w.name, subject)
+		referrers, err := w.listReferrers(ctx, subject)
 		if err != nil {
-			w.failManifest(ctx, subject, fmt.Errorf("list the image's referrers: %w", err))
+			w.failManifest(ctx, subject, err)
 		}
 
 		for _, referrer := range referrers {

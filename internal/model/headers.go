@@ -4,3 +4,7 @@ package model
 // the time, in RFC 3339 format, at which the tag was originally pushed, so that retention policies see the image's real
 // age. See fsm.PutManifest for the restrictions on that time.
 const HeaderPushed = "Pier-Pushed"
+
+// HeaderInspect marks a request for a manifest as not being a pull, so that it doesn't change when the image was last
+// used. Any value that isn't empty has this effect.
+const HeaderInspect = "Pier-Inspect"

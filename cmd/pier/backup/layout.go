@@ -12,6 +12,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/specs-go"
@@ -113,12 +114,14 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 }
 
 // layoutBuilder is both the source and the destination of a transfer.Sync: it reads one repository from the state, and
-// writes the manifests to the backup. It handles one image at a time.
+// writes the manifests to the backup.
 type layoutBuilder struct {
-	run     *run
-	state   *fsm.State
-	repo    fsm.Repo
-	abort   context.CancelCauseFunc
+	run   *run
+	state *fsm.State
+	repo  fsm.Repo
+	abort context.CancelCauseFunc
+
+	mu      sync.Mutex               // A tag may be set while the next image is being copied.
 	entries map[string]v1.Descriptor // the entries of index.json, by tag or by the digest of a referrer
 }
 
@@ -153,8 +156,12 @@ func (b *layoutBuilder) Manifest(_ context.Context, _, reference string) (string
 }
 
 func (b *layoutBuilder) Referrers(_ context.Context, _ string, subject digest.Digest) ([]digest.Digest, error) {
+	return referrersIn(b.state, b.repo, subject)
+}
+
+func referrersIn(state *fsm.State, repo fsm.Repo, subject digest.Digest) ([]digest.Digest, error) {
 	var referrers []digest.Digest
-	err := b.state.Referrers(b.repo, subject, fsm.ReferrerQuery{Brief: true}, func(d fsm.Descriptor) bool {
+	err := state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true}, func(d fsm.Descriptor) bool {
 		referrers = append(referrers, d.Digest)
 		return true
 	})
@@ -202,6 +209,9 @@ func (b *layoutBuilder) HasManifest(context.Context, string, digest.Digest) (boo
 
 // PushManifest stores a manifest. Tags and referrers also get an entry in index.json, where other programs find them.
 func (b *layoutBuilder) PushManifest(ctx context.Context, _ string, m model.ManifestPush) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
 	entry := v1.Descriptor{MediaType: m.MediaType, Digest: m.Digest, Size: int64(len(m.Body))}
 
 	err := b.run.store(ctx, m.Digest, entry.Size, func() (io.ReadCloser, error) {

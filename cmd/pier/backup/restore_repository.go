@@ -260,9 +260,9 @@ func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io
 	return r, b.Size, nil
 }
 
-// Referrers returns nothing, because Images already lists every manifest in the repository.
-func (pointSource) Referrers(context.Context, string, digest.Digest) ([]digest.Digest, error) {
-	return nil, nil
+// Referrers lists the referrers of a manifest, so that signatures are restored before the tags that need them.
+func (s pointSource) Referrers(_ context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
+	return referrersIn(s.state, fsm.Repo(repo), subject)
 }
 
 // holders returns the repositories that contained a blob when the backup was made. If the cluster still has the blob in

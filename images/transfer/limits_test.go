@@ -1,0 +1,59 @@
+package transfer_test
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"pier/images/transfer"
+	"pier/test/kit/upstream"
+)
+
+// attempt runs one import or sync run, which may end early.
+func (m *migration) attempt(tags string) (transfer.Result, error) {
+	if m.bySync {
+		return m.sync(tags)
+	}
+	return m.importWith(selecting("", "app:"+tags))
+}
+
+func (m *migration) importWith(o transfer.Options) (transfer.Result, error) {
+	source, err := transfer.Open(m.T.Context(), m.url, transfer.OpenOptions{Dial: m.DialContext})
+	m.Must(err)
+	defer func() { m.Must(source.Close()) }()
+
+	return transfer.Import(m.T.Context(), source, m.Nodes[0].Control(), transfer.ImportOptions{Options: o})
+}
+
+func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		images := make(map[string]object)
+		for i := range 10 {
+			tag := fmt.Sprint(i)
+			images[tag] = m.publish(tag, index(image(2020), image(2020, layer())))
+		}
+
+		var allowance atomic.Int64
+		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if allowance.Add(-1) < 0 {
+				w.WriteHeader(http.StatusTooManyRequests)
+				return
+			}
+			next.ServeHTTP(w, r)
+		}, "GET", "/manifests/"))
+
+		// There are 21 manifests. The second period is only enough if the first has kept its progress.
+		allowance.Store(17)
+		result, err := m.attempt("*")
+		wantError(m.T, err, "429")
+		wantFailures(m.T, result, "app has postponed")
+
+		allowance.Store(12)
+		m.run("*")
+		m.has("app", images)
+
+		allowance.Store(0)
+		m.run("*")
+	})
+}
