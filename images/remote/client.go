@@ -69,6 +69,8 @@ type Client struct {
 	probes    singleflight.Group
 
 	manifestReads, listReads *semaphore.Weighted
+	// headWorks is set unless the latest HEAD request for a manifest met an outage or a rate limit.
+	headWorks atomic.Bool
 	// skipBlobHeadUntil is the Unix time until which blobs are looked up with GET, because HEAD has proved useless.
 	skipBlobHeadUntil atomic.Int64
 }

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,15 @@ type Manifest struct {
 // to GET if that request fails in any way, or if its headers are incomplete or name another digest. It fails with
 // ErrNotFound or an *Error.
 func (c *Client) StatManifest(ctx context.Context, repo, ref string) (Manifest, error) {
+	// Once Docker Hub's limit is used up, HEAD requests can still confirm that cached tags are current.
+	limited := c.health.CheckRateLimit(Manifests, repo)
+	if limited != nil && c.health.RateLimit().Applies() && c.headWorks.Load() {
+		if m, err := c.headManifest(ctx, repo, ref); err == nil {
+			return m, nil
+		}
+		return Manifest{}, cmp.Or(ctx.Err(), limited)
+	}
+
 	return c.findManifest(ctx, repo, func(ctx context.Context) (Manifest, error) {
 		m, err := c.headManifest(ctx, repo, ref)
 		if err == nil || isConnectTimeout(ctx, err) {
@@ -84,6 +94,7 @@ func (c *Client) requestManifest(ctx context.Context, method, repo, ref string) 
 
 func (c *Client) headManifest(ctx context.Context, repo, ref string) (Manifest, error) {
 	resp, err := c.requestManifest(ctx, http.MethodHead, repo, ref)
+	c.headWorks.Store(err == nil || statusOf(err) == http.StatusNotFound || isDenial(statusOf(err)))
 	if err != nil {
 		return Manifest{}, err
 	}
