@@ -321,3 +321,19 @@ func TestShortAnswerBreaksNoLaterPull(t *testing.T) {
 		s.get(path, http.StatusOK, string(img.Blobs[largest(img)]))
 	})
 }
+
+func TestBrokenRepositoryDoesNotEndASyncRun(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		for i := range 40 {
+			s.publish("broken", fmt.Sprint(i), 10)
+		}
+		working := s.publish("working", "1", 10)
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusInternalServerError), "/broken/manifests/"))
+
+		s.set(copyAll)
+		if last := s.sync(); last.Error != "" || last.Failed != 40 || !s.has(working) {
+			t.Errorf("the sync run: %+v", last)
+		}
+	})
+}

@@ -133,3 +133,19 @@ func TestSignatureIsServedDuringAnOutage(t *testing.T) {
 		s.wantStatus(200, img, signature.Tag)
 	})
 }
+
+func TestUnlistedReferrersDontMeanUnsigned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"))
+
+		byReferrer := s.publish("app", "1", 100)
+		s.putArtifact("app", key.Sign(byReferrer.Digest))
+		s.wantStatus(http.StatusServiceUnavailable, byReferrer, "1")
+
+		byTag := s.publish("app", "2", 100)
+		s.putArtifact("app", key.SignWithTag(byTag.Digest))
+		s.wantStatus(http.StatusOK, byTag, "2")
+	})
+}

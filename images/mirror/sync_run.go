@@ -22,7 +22,7 @@ import (
 const (
 	// maxFailures is how many failures, and how many collisions, a Progress lists.
 	maxFailures = 100
-	// maxOutages is how many images in a row may fail with an outage before a sync run gives up.
+	// maxOutages is how many images in a row may fail with an outage of the whole upstream before a run gives up.
 	maxOutages = 16
 )
 
@@ -236,7 +236,7 @@ func (s *syncRun) recordOutcome(outcome transfer.Outcome) {
 	}
 
 	failure, fromUpstream := errors.AsType[*remote.Error](outcome.Err)
-	if !fromUpstream || !failure.Outage {
+	if !fromUpstream || !failure.WholeRegistry {
 		s.outages = 0
 		return
 	}

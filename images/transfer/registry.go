@@ -114,8 +114,8 @@ func (r *registry) convertError(ctx context.Context, err error) error {
 		return fatalError{fmt.Errorf("%s: %s; check --user and the password", r.name, failure.Reason)}
 	}
 
-	// One damaged image can cause a 500 too, so a ping has to confirm an outage.
-	if failure.Outage && !failure.IsRateLimit() && r.client.Ping(ctx) != nil {
+	// The outage may have been brief, so a ping has to confirm it.
+	if failure.WholeRegistry && !failure.IsRateLimit() && r.client.Ping(ctx) != nil {
 		return fatalError{fmt.Errorf("%s: %s; %w", r.name, failure.Reason, ErrSourceDown)}
 	}
 	return registryError{failure}
