@@ -57,11 +57,14 @@ func TestUpstreamInMetricsAndDoctor(t *testing.T) {
 
 		status.Store(429) // it still passes a test
 		f.Want(f.Do("GET", "/v2/hub/app/manifests/2", nil, f.As("root")), 503, apierr.Unavailable)
-		want(client.LevelWarning, "up 0")
+		want(client.LevelWarning, "up 1", "failing_repositories 1")
 		time.Sleep(time.Hour)
 		want(client.LevelOK)
 		status.Store(500)
 		want(client.LevelWarning)
+
+		f.Want(f.Do("GET", "/v2/hub/app/manifests/1", nil, f.As("root")), 200, "")
+		want(client.LevelWarning, "up 0", "failing_repositories 0", "fallbacks_total 1")
 	})
 }
 
