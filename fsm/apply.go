@@ -82,7 +82,7 @@ func IsPush(c Command) bool {
 	switch c := c.(type) {
 	case Guarded:
 		return IsPush(c.Command)
-	case LinkBlob, PutManifest:
+	case LinkBlob, PutManifest, ImportManifest:
 		return true
 	}
 

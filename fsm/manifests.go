@@ -57,7 +57,7 @@ type manifestRecord struct {
 	By      string
 }
 
-var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}}
+var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}, 50: ImportManifest{}}
 
 // PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
 // manifests that the manifest requires. The command returns a PutManifestResult.
@@ -103,12 +103,17 @@ type PutManifestResult struct {
 }
 
 func (cmd PutManifest) apply(c *change) (Result, error) {
-	return cmd.store(c, false)
+	return cmd.store(c, storeOptions{})
 }
 
-// store validates the command, stores the manifest and moves the tags. A mirrored manifest is accepted even if the
-// repository doesn't have what it references.
-func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestResult, error) {
+// storeOptions say which of a manifest's references the repository may lack.
+type storeOptions struct {
+	mirrored bool // all of them
+	sparse   bool // the manifests that an index lists
+}
+
+// store validates the command, stores the manifest and moves the tags.
+func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, error) {
 	parsed, err := cmd.parse()
 	if err != nil {
 		return PutManifestResult{}, err
@@ -117,9 +122,10 @@ func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestResult, error
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 	policy := c.policyOf(cmd.Repo)
+	policy.SparseIndexes = policy.SparseIndexes || o.sparse
 
 	missing := missingReferences(c.tx, repo, required(parsed, policy), false)
-	if len(missing) > 0 && !mirrored {
+	if len(missing) > 0 && !o.mirrored {
 		return PutManifestResult{}, &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 	if err := cmd.checkAllowed(c, repo, h, parsed); err != nil {
@@ -132,7 +138,7 @@ func (cmd PutManifest) store(c *change, mirrored bool) (PutManifestResult, error
 	c.repo(repo).Upstream = ""
 
 	mayBeSparse := policy.SparseIndexes && len(parsed.Manifests) > 0
-	c.putManifest(repo, h, parsed, cmd.Body, mirrored || mayBeSparse)
+	c.putManifest(repo, h, parsed, cmd.Body, o.mirrored || mayBeSparse)
 
 	if cmd.Pushed == 0 || len(cmd.Tags) == 0 {
 		c.tagOrLease(repo, h, cmd.Tags, c.now)

@@ -50,7 +50,7 @@ func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 // addsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
 func addsContent(cmd fsm.Command) bool {
 	switch cmd.(type) {
-	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.CopyBlob, fsm.CopyManifest,
+	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
 		fsm.RestoreManifest, fsm.RestoreRepository, fsm.RenameRepository:
 		return true
 	}
@@ -83,6 +83,8 @@ func manifestSize(cmd fsm.Command) int64 {
 	switch c := cmd.(type) {
 	case fsm.PutManifest:
 		return int64(len(c.Body))
+	case fsm.ImportManifest:
+		return int64(len(c.Put.Body))
 	case fsm.CopyManifest:
 		return int64(len(c.Put.Body))
 	case fsm.RestoreManifest:
@@ -115,6 +117,9 @@ func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) e
 			return err
 		}
 		return g.signatures.CheckTags(ctx, caller, c.Repo, c.Digest, c.Tags)
+
+	case fsm.ImportManifest:
+		return g.checkRules(ctx, caller, c.Put)
 
 	case fsm.CopyBlob:
 		return g.mirrors().CheckPull(c.Link.Repo)

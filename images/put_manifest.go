@@ -42,10 +42,18 @@ type Push struct {
 	// Tags lists tags to set in addition to the tag in the Reference.
 	Tags []fsm.Tag
 	// If holds an optional precondition for the push. It is called with the digest that the reference currently
-	// resolves to, or with "" if the reference doesn't exist yet.
+	// resolves to, or with "" if the reference doesn't exist yet. If a push by digest sets exactly one tag, the
+	// precondition applies to that tag.
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
+	// Sparse and Keep are the options of fsm.ImportManifest. Check SupportsImports before setting them.
+	Sparse, Keep bool
+}
+
+// SupportsImports reports whether all nodes are known to support the Sparse and Keep options of a Push.
+func (m *Manifests) SupportsImports(ctx context.Context) bool {
+	return m.log.log.CheckLevel(ctx, fsm.ImportManifest{}.Level()) == nil
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
@@ -75,13 +83,22 @@ func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push 
 	cmd.MediaType = parsed.MediaType
 
 	if push.If != nil {
+		if len(cmd.Tags) == 1 {
+			ref.Tag = cmd.Tags[0]
+		}
+
 		cmd.If, err = m.checkPrecondition(ctx, caller, ref, push.If)
 		if err != nil {
 			return fsm.PutManifestResult{}, err
 		}
 	}
 
-	return m.replicateAndStore(ctx, caller, cmd, parsed)
+	if push.Sparse {
+		parsed.Optional = append(parsed.Optional, parsed.Manifests...)
+		parsed.Manifests = nil
+	}
+
+	return m.replicateAndStore(ctx, caller, fsm.ImportManifest{Put: cmd, Sparse: push.Sparse, Keep: push.Keep}, parsed)
 }
 
 // command builds the command that stores the manifest under ref. It computes the digest for a push by tag, and verifies
@@ -166,16 +183,16 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
 // and both steps are repeated once.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
+	ctx context.Context, caller Caller, cmd fsm.ImportManifest, parsed fsm.Parsed,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
 	for attempt := 1; ; attempt++ {
-		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Repo, parsed)
+		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Put.Repo, parsed)
 		if err != nil {
 			return fsm.PutManifestResult{}, err
 		}
-		cmd.Counted = index
+		cmd.Put.Counted = index
 
 		if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
 			return fsm.PutManifestResult{}, err
@@ -282,8 +299,14 @@ func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error
 
 // store proposes the command that stores a manifest. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, references int,
+	ctx context.Context, caller Caller, withOptions fsm.ImportManifest, references int,
 ) (fsm.PutManifestResult, error) {
+	cmd := withOptions.Put
+	var proposal fsm.Command = cmd
+	if withOptions.Sparse || withOptions.Keep {
+		proposal = withOptions
+	}
+
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 
@@ -293,7 +316,7 @@ func (m *Manifests) store(
 	}
 	defer turn.Release()
 
-	result, err := m.gate.Enter(ctx, caller, cmd)
+	result, err := m.gate.Enter(ctx, caller, proposal)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}

@@ -6,7 +6,9 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -68,6 +70,51 @@ func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
 		}
 		request.After = page.Next
 	}
+}
+
+// PullableTags returns the names of a repository's tags, including those that a mirrored repository has only at its
+// upstream. confirmed is false if the node warns that the list may be incomplete. An error status is returned as an
+// *Error.
+func (c *Client) PullableTags(ctx context.Context, repo string) (tags []string, confirmed bool, err error) {
+	confirmed = true
+	err = c.eachTagPage(ctx, repo, "", func(page tagPage, header http.Header) {
+		tags = append(tags, page.Tags...)
+		confirmed = confirmed && header.Get("Warning") == ""
+	})
+	return tags, confirmed, err
+}
+
+// UntaggedImages returns the images of a repository that no tag leads to. The list is empty unless the caller may push.
+// An error status is returned as an *Error.
+func (c *Client) UntaggedImages(ctx context.Context, repo string) (images []digest.Digest, err error) {
+	err = c.eachTagPage(ctx, repo, "untagged=true", func(page tagPage, _ http.Header) {
+		images = slices.AppendSeq(images, maps.Keys(page.Manifest))
+	})
+	return images, err
+}
+
+type tagPage struct {
+	Tags     []string
+	Manifest map[digest.Digest]struct{}
+}
+
+func (c *Client) eachTagPage(ctx context.Context, repo, query string, visit func(tagPage, http.Header)) error {
+	for more := true; more; {
+		resp, err := c.sendWithRetries(ctx, registryRequest{method: http.MethodGet, repo: repo, path: "tags/list?" + query})
+		if err != nil {
+			return err
+		}
+
+		var page tagPage
+		if err := decode(resp, &page); err != nil {
+			return err
+		}
+		visit(page, resp.Header)
+
+		link, _, _ := strings.Cut(resp.Header.Get("Link"), ">")
+		_, query, more = strings.Cut(link, "?")
+	}
+	return nil
 }
 
 // HasBlob reports whether the repository contains the blob and at least one node can serve it. An error status other
@@ -154,16 +201,26 @@ func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, ope
 
 // PushManifest uploads a manifest, and tags it if push.Tag is set. If the repository lacks content that the manifest
 // references, PushManifest returns an *Error with status 400. If the tag doesn't currently point at push.Replaces, the
-// status is 412. The tag's current digest is checked only for manifests with a SHA-256 digest.
+// status is 412. If the manifest was stored but the cluster can't apply push.Keep, the status is 409.
 func (c *Client) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
-	request := newManifestRequest(repo, push)
-	err := discard(c.sendWithRetries(ctx, request))
+	resp, err := c.sendWithRetries(ctx, newManifestRequest(repo, push))
 
 	// The precondition also fails if an earlier attempt has already set the tag, which counts as success.
-	if statusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, request.path, push.Digest) {
+	if statusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, "manifests/"+push.Tag, push.Digest) {
 		return nil
 	}
-	return err
+	if err := discard(resp, err); err != nil {
+		return err
+	}
+
+	if push.Keep && resp.Header.Get(model.HeaderKeep) == "" {
+		return &Error{
+			Status:  http.StatusConflict,
+			Code:    "UNSUPPORTED",
+			Message: "the image was stored, but will expire; give it a tag, or upgrade all nodes and try again",
+		}
+	}
+	return nil
 }
 
 // newManifestRequest builds the PUT request for a manifest, including the precondition on its tag.
@@ -178,20 +235,27 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 		},
 	}
 
-	switch {
-	case push.Tag == "":
-		request.path = "manifests/" + push.Digest.String()
+	if push.Sparse {
+		request.header.Set(model.HeaderSparse, "true")
+	}
+	if push.Keep {
+		request.header.Set(model.HeaderKeep, "true")
+	}
 
-	case push.Digest.Algorithm() != digest.Canonical:
+	if push.Tag == "" {
+		request.path = "manifests/" + push.Digest.String()
+		return request
+	}
+
+	request.path = "manifests/" + push.Tag
+	if push.Digest.Algorithm() != digest.Canonical {
 		// Pushing by tag would give the manifest a SHA-256 digest instead of its original one.
 		request.path = "manifests/" + push.Digest.String() + "?tag=" + push.Tag
+	}
 
-	case push.Replaces == "":
-		request.path = "manifests/" + push.Tag
+	if push.Replaces == "" {
 		request.header.Set("If-None-Match", "*")
-
-	default:
-		request.path = "manifests/" + push.Tag
+	} else {
 		request.header.Set("If-Match", strconv.Quote(push.Replaces.String()))
 	}
 

@@ -119,6 +119,13 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 	memory.Shrink(pushMemory(int64(len(push.Body))))
 
+	sparse := r.Header.Get(model.HeaderSparse) == "true"
+	keep := r.Header.Get(model.HeaderKeep) == "true"
+	if (sparse || keep) && h.images.Manifests.SupportsImports(r.Context()) {
+		push.Sparse = sparse
+		push.Keep = keep
+	}
+
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
 	if err != nil {
 		return err
@@ -126,6 +133,9 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 	header := w.Header()
 	header.Set("ETag", etag(result.Digest))
+	if push.Keep {
+		header.Set(model.HeaderKeep, "true")
+	}
 	if result.Subject != "" {
 		header.Set(headerSubject, result.Subject.String())
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/access"
 	"pier/fsm"
 	"pier/images"
@@ -14,12 +16,18 @@ import (
 type tagList struct {
 	Name fsm.Repo  `json:"name"`
 	Tags []fsm.Tag `json:"tags"`
+	// Manifest has the digests of untagged images as its keys. Google's registries use the same field.
+	Manifest map[digest.Digest]struct{} `json:"manifest,omitzero"`
 }
 
 // getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
 func (h *base) getTags(
-	_ http.ResponseWriter, _ *http.Request, rt route, s *access.Session, p page,
+	_ http.ResponseWriter, r *http.Request, rt route, s *access.Session, p page,
 ) (response any, next string, err error) {
+	if r.URL.Query().Get("untagged") == "true" {
+		return h.getUntagged(rt.repo, s, p)
+	}
+
 	tags, err := h.localTags(rt.repo, s, p)
 	if err != nil {
 		return nil, "", err
@@ -39,6 +47,26 @@ func (h *base) getTags(
 	}
 
 	return tagList{Name: rt.repo, Tags: tags[:min(len(tags), p.n)]}, next, nil
+}
+
+// getUntagged lists a repository's untagged images instead of its tags. These include deleted and replaced images, so
+// the list is omitted unless the caller may push. A page may be empty even though another one follows.
+func (h *base) getUntagged(repo fsm.Repo, s *access.Session, p page) (tagList, string, error) {
+	list := tagList{Name: repo, Tags: []fsm.Tag{}}
+	if !s.MayPush(repo) {
+		return list, "", nil
+	}
+
+	untagged, next, err := h.state.UntaggedImages(repo, digest.Digest(p.after), p.n)
+	if err != nil {
+		return tagList{}, "", err
+	}
+
+	list.Manifest = make(map[digest.Digest]struct{})
+	for _, d := range untagged {
+		list.Manifest[d] = struct{}{}
+	}
+	return list, string(next), nil
 }
 
 // localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page

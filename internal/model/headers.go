@@ -8,3 +8,11 @@ const HeaderPushed = "Pier-Pushed"
 // HeaderInspect marks a request for a manifest as not being a pull, so that it doesn't change when the image was last
 // used. Any value that isn't empty has this effect.
 const HeaderInspect = "Pier-Inspect"
+
+// HeaderSparse and HeaderKeep are optional headers in the PUT request for a manifest. With the value "true", they set
+// the options of fsm.ImportManifest. A cluster with nodes of version 0.1.0 ignores them, so the response repeats
+// HeaderKeep if that header was applied.
+const (
+	HeaderSparse = "Pier-Sparse"
+	HeaderKeep   = "Pier-Keep"
+)

@@ -19,6 +19,11 @@ type ManifestPush struct {
 	Digest    digest.Digest
 	Body      []byte
 
+	// Sparse asks the registry to accept an index that lacks some of its manifests.
+	Sparse bool
+	// Keep asks the registry to protect the manifest from garbage collection even without a tag.
+	Keep bool
+
 	// Tag is the tag to set. If it is empty, Pushed and Replaces are ignored.
 	Tag string
 	// Pushed is when the tag was originally pushed. The zero time means now.

@@ -1,0 +1,72 @@
+package remote
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// manifestPage is a page of a tag list with the "manifest" extension. Google's registries always send that field, and
+// Pier sends it for the query untagged=true.
+type manifestPage struct {
+	Manifest map[string]struct{ Tag []string }
+}
+
+// Untagged returns the sorted digests of a repository's manifests that have no tag. It fails with ErrNotFound if the
+// registry has no such list, as most don't, and otherwise with an *Error.
+func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, error) {
+	var untagged []digest.Digest
+	var page manifestPage
+
+	add := eachEntry(func(entry string) {
+		if d, err := fsm.ParseDigest(entry); err == nil && len(page.Manifest[entry].Tag) == 0 {
+			untagged = append(untagged, d)
+		}
+	})
+
+	for query := "untagged=true"; query != ""; {
+		var next string
+		err := c.fetch(ctx, Lists, func(ctx context.Context) (err error) {
+			page, next, err = c.readManifestPage(ctx, repo, query)
+			if err != nil {
+				return err
+			}
+			return add(slices.Collect(maps.Keys(page.Manifest)))
+		})
+		if err != nil {
+			return nil, err
+		}
+		if page.Manifest == nil {
+			return nil, ErrNotFound
+		}
+		query = next
+	}
+
+	slices.Sort(untagged)
+	return slices.Compact(untagged), nil
+}
+
+// readManifestPage returns one page, and the query for the next page if there is one.
+func (c *Client) readManifestPage(ctx context.Context, repo, query string) (page manifestPage, next string, err error) {
+	resp, err := c.send(ctx, http.MethodGet, repo, "/tags/list?"+query, http.Header{})
+	if err != nil {
+		return manifestPage{}, "", err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxListBytes)).Decode(&page); err != nil {
+		return manifestPage{}, "", invalidContent("the list of manifests is invalid, or larger than 8 MiB")
+	}
+
+	link, _, _ := strings.Cut(resp.Header.Get("Link"), ">")
+	_, next, _ = strings.Cut(link, "?")
+	return page, next, nil
+}
