@@ -213,6 +213,9 @@ func (o *controlOptions) verifyBackups(cmd *cobra.Command, name string, keys bac
 		for _, fault := range result.Faults {
 			fmt.Fprintln(w, fault)
 		}
+		for _, image := range result.Incomplete {
+			fmt.Fprintf(w, "note: %s was only partly stored in the registry, so the backup alone can't restore it\n", image)
+		}
 		fmt.Fprintf(w, "read %s, %s: %s\n",
 			counted(result.Files, "file"), size(result.Bytes), counted(len(result.Faults), "fault"))
 	})

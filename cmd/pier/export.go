@@ -14,25 +14,33 @@ import (
 func newExport() *cobra.Command {
 	o := &controlOptions{}
 	var export transfer.ExportOptions
+	var digestsFile string
 
 	cmd := &cobra.Command{
 		Use:   "export FILE PATTERN...",
 		Short: "Export images to a bundle file for an air-gapped site",
 		Long: "A PATTERN selects repositories or tags, such as 'factory/**' or 'factory/app:v*'. Signatures and\n" +
 			"other referrers are included. The bundle is a tar archive of an OCI image layout, which\n" +
-			"`pier import` can read.\n\n" +
+			"`pier import` can read. Untagged images are included only if you name them as REPOSITORY@DIGEST.\n\n" +
 			"With --since, the bundle is incremental: it contains only what has changed since an earlier bundle.\n" +
 			"Import such bundles in the order in which you exported them.\n\n" +
 			"If an image can't be read, it is left out and the exit code is 1.",
 		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			digests, err := readDigests(digestsFile, "")
+			if err != nil {
+				return err
+			}
+
+			export.Digests = digests
 			export.Patterns = args[1:]
 			return o.exportBundle(cmd, args[0], export)
 		},
 	}
 
 	o.addFlags(cmd)
+	addDigests(cmd, &digestsFile)
 	cmd.Flags().StringVar(&export.Since, "since", "",
 		"earlier bundle file; export only what has changed since that bundle")
 	cmd.Flags().BoolVar(&export.DryRun, "dry-run", false, "show what the bundle would contain without writing it")
@@ -50,12 +58,12 @@ func (o *controlOptions) exportBundle(cmd *cobra.Command, file string, export tr
 	bundle, err := transfer.Export(cmd.Context(), o.client(), file, export)
 	bar.clear()
 	if err != nil {
-		return orInterrupted(cmd, err, "no bundle was written")
+		return o.endEarly(cmd, &bundle, &bundle.Omissions, orInterrupted(cmd, err, "no bundle was written"))
 	}
 
 	err = o.print(cmd, bundle, func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", file, describeBundle(bundle))
-		printFailures(w, bundle.Result)
+		printOmissions(w, bundle.Omissions)
 		if export.DryRun {
 			fmt.Fprintln(w, "nothing was written (--dry-run)")
 		}
@@ -83,6 +91,9 @@ func checkExportArgs(file string, patterns []string) error {
 
 func describeBundle(r transfer.Exported) string {
 	text := counted(r.Added+r.Moved, "tag")
+	if r.Untagged > 0 {
+		text += ", " + counted(r.Untagged, "untagged image")
+	}
 	if r.Referrers > 0 {
 		text += " and " + counted(r.Referrers, "referrer")
 	}

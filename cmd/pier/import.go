@@ -16,13 +16,16 @@ import (
 
 const importHelp = "Use this command to migrate from another registry, or to load images at an air-gapped site.\n" +
 	"SOURCE is never modified, and is one of the following:\n\n" +
-	"  the storage directory of distribution (registry:2), Harbor, GitLab or zot\n" +
+	"  the storage directory of distribution (registry:2) or zot\n" +
 	"  an OCI image layout, as a directory or a tar archive\n" +
 	"  a file written by `docker save` or `pier export`; - for standard input\n" +
 	"  a registry, as a URL or as HOST:PORT\n\n" +
 	"An archive may be compressed with gzip, zstd, xz or bzip2.\n\n" +
 	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. By default,\n" +
-	"everything is imported.\n\n" +
+	"everything is imported. REPOSITORY@DIGEST selects a single image.\n\n" +
+	"Untagged images are imported and kept if the source lists them. Most registries don't, so use\n" +
+	"--digests for the images that deployments pin. Harbor and GitLab keep tags in a database, so\n" +
+	"import from their URL, not from their directory.\n\n" +
 	"Digests and the age of tags are preserved, and signatures and other referrers are included.\n" +
 	"If an image fails, the others are still imported and the exit code is 1. After an\n" +
 	"interruption, run the command again: it sends only what is still missing."
@@ -30,6 +33,7 @@ const importHelp = "Use this command to migrate from another registry, or to loa
 // importOptions holds the flags of `pier import`.
 type importOptions struct {
 	controlOptions
+	digestsFile  string
 	copy         transfer.ImportOptions
 	open         transfer.OpenOptions
 	passwordFile string
@@ -57,6 +61,7 @@ func newImport() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd)
+	addDigests(cmd, &o.digestsFile)
 
 	flags := cmd.Flags()
 	flags.StringVar(&o.copy.As, "as", "",
@@ -64,6 +69,7 @@ func newImport() *cobra.Command {
 	flags.BoolVar(&o.open.FullNames, "full-names", false,
 		"keep the registry host in names from docker save, as in docker.io/library/alpine")
 	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "show how much would be copied without changing anything")
+	flags.BoolVar(&o.copy.SkipUntagged, "skip-untagged", false, "leave out untagged images, except those named by digest")
 	flags.BoolVar(&o.copy.Replace, "replace", false, "overwrite an existing tag even if it points at a newer image")
 	flags.BoolVar(&o.copy.ByCreation, "by-creation", false,
 		"date each tag by its image's creation time; use this if the files have lost their timestamps")
@@ -128,6 +134,12 @@ func isArchive(arg string) bool {
 }
 
 func (o *importOptions) run(cmd *cobra.Command, name string) error {
+	digests, err := readDigests(o.digestsFile, name)
+	if err != nil {
+		return err
+	}
+	o.copy.Digests = digests
+
 	if name == "-" {
 		name = "/dev/stdin"
 	}
@@ -149,8 +161,8 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 		return fmt.Errorf("%w, or add --any-order", err)
 	}
 	if err != nil {
-		printFailures(cmd.ErrOrStderr(), result)
-		return orInterrupted(cmd, err, "run the command again to copy the rest")
+		err = orInterrupted(cmd, err, "run the command again to copy the rest")
+		return o.endEarly(cmd, &result, &result.Omissions, err)
 	}
 
 	err = o.print(cmd, result, func(w io.Writer) { o.summarize(w, result) })
@@ -170,7 +182,12 @@ func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
 	}
 
 	fmt.Fprintf(w, "%s: %s; %s copied\n", counted(r.Repositories, "repository"), strings.Join(tags, ", "), size(r.Bytes))
-	printFailures(w, r)
+	printOmissions(w, r.Omissions)
+
+	if r.Untagged > 0 {
+		fmt.Fprintf(w, "%s kept for deployments that pin a digest; -o json lists the digests\n",
+			counted(r.Untagged, "untagged image"))
+	}
 
 	if o.copy.DryRun {
 		fmt.Fprintln(w, "nothing was changed (--dry-run)")
@@ -185,8 +202,52 @@ func copyProgress(bar *progress) func(transfer.Result) {
 	}
 }
 
-// printFailures lists the images that an import or export couldn't copy, with the reason for each.
-func printFailures(w io.Writer, r transfer.Result) {
+func addDigests(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "digests", "", "file with further images to copy, one REPOSITORY@DIGEST on each line")
+}
+
+// readDigests reads the file of the --digests flag, if there is one. The references may begin with the source's host.
+func readDigests(file, source string) ([]string, error) {
+	if file == "" {
+		return nil, nil
+	}
+
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+
+	var host string
+	if transfer.IsRegistry(source) {
+		host = strings.TrimPrefix(strings.TrimPrefix(source, "https://"), "http://")
+		host = strings.TrimSuffix(host, "/") + "/"
+	}
+
+	var selection transfer.Selection
+	for line := range strings.Lines(string(text)) {
+		line, _, _ = strings.Cut(line, "#")
+		for reference := range strings.FieldsSeq(line) {
+			selection.Digests = append(selection.Digests, strings.TrimPrefix(reference, host))
+		}
+	}
+
+	if err := selection.Check(); err != nil {
+		return nil, usageError("%s: %w", file, err)
+	}
+	return selection.Digests, nil
+}
+
+// endEarly prints what is known about a transfer that has failed, and returns the cause. omissions points into result.
+func (o *controlOptions) endEarly(cmd *cobra.Command, result any, omissions *transfer.Omissions, cause error) error {
+	omissions.Error = cause.Error()
+	if err := o.print(cmd, result, func(io.Writer) { printOmissions(cmd.ErrOrStderr(), *omissions) }); err != nil {
+		return errors.Join(cause, err)
+	}
+	return cause
+}
+
+// printOmissions lists what a transfer has left out, with the reason for each item.
+func printOmissions(w io.Writer, r transfer.Omissions) {
 	if r.Failed > 0 {
 		fmt.Fprintf(w, "%d could not be copied:\n", r.Failed)
 	}
@@ -198,5 +259,13 @@ func printFailures(w io.Writer, r transfer.Result) {
 
 	if more := r.Failed - len(r.Failures); more > 0 {
 		fmt.Fprintf(w, "  and %d more\n", more)
+	}
+
+	for _, note := range r.Notes {
+		text := strings.TrimPrefix(note.Image+": "+note.Text, ": ")
+		fmt.Fprintln(w, "note:", singleLine.Replace(text))
+	}
+	if r.MoreNotes > 0 {
+		fmt.Fprintf(w, "and %s\n", counted(r.MoreNotes, "more note"))
 	}
 }

@@ -186,16 +186,18 @@ func (o *restoreOptions) restoreRepositories(
 	bar := newProgress(cmd)
 	result, err := from.RestoreRepositories(cmd.Context(), point, pattern, o.as, o.client(), bar.bytes)
 	bar.clear()
-	if err != nil {
-		return err
-	}
 
 	for _, image := range result.Lost {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is incomplete or damaged in the backup, so it was left out\n", image)
 	}
+	if err != nil {
+		err = orInterrupted(cmd, err, "run the command again to restore the rest")
+		return o.endEarly(cmd, &result, &result.Omissions, err)
+	}
 
+	printOmissions(cmd.ErrOrStderr(), result.Omissions)
 	err = o.show(cmd, result, "restored %s as of %s; sent %s, %s",
 		describeContents(result.Repositories, result.Tags), localTime(point.Time),
 		counted(int(result.SentBlobs), "blob"), size(result.SentBytes))
-	return exitUnless(len(result.Lost) == 0, exitFailure, err)
+	return exitUnless(result.Failed == 0, exitFailure, err)
 }

@@ -171,6 +171,9 @@ func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, f
 		return err
 	}
 
+	if u.LastPass != nil {
+		o.warn("a sync copies no untagged images; if deployments pin digests, copy those with `pier import --digests`")
+	}
 	return o.print(cmd, u, func(w io.Writer) { printUpstreamRemoved(w, u) })
 }
 

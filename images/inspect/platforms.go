@@ -79,6 +79,13 @@ func (m Manifest) Excluded(filters []string) map[digest.Digest]bool {
 	return excluded
 }
 
+// Matched returns the filters that select at least one platform of an index.
+func (m Manifest) Matched(filters []string) []string {
+	return slices.DeleteFunc(slices.Clone(filters), func(filter string) bool {
+		return !slices.ContainsFunc(m.Manifests, func(entry Entry) bool { return entry.Platform.Matches(filter) })
+	})
+}
+
 // Entries iterates over the entries of an index, and replaces each nested index with its own entries. It reads at most
 // limit bytes of nested indexes in total, down to MaxDepth. A nested index that it can't read is yielded as it is.
 func (r *Reader) Entries(repo fsm.Repo, index Manifest, limit int64) iter.Seq[Entry] {

@@ -66,17 +66,18 @@ func (b *bridge) ParseManifest(ctx context.Context, repo, mediaType string, body
 	return m.Parsed, err
 }
 
-// ExcludedManifests finds the entries of an index that are for other platforms, within the node's memory budget.
-func (b *bridge) ExcludedManifests(
+// SelectPlatforms finds the entries of an index that are for other platforms, within the node's memory budget.
+func (b *bridge) SelectPlatforms(
 	ctx context.Context, index []byte, platforms []string,
-) (map[digest.Digest]bool, error) {
+) (map[digest.Digest]bool, []string, error) {
 	permit, err := b.m.cfg.Images.Parsing.Acquire(ctx, b.upstream.caller().Source, int64(len(index)), nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer permit.Release()
 
-	return inspect.DecodeManifest(index).Excluded(platforms), nil
+	decoded := inspect.DecodeManifest(index)
+	return decoded.Excluded(platforms), decoded.Matched(platforms), nil
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {

@@ -318,6 +318,13 @@ func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
 		if n := s.hub.Count(parts[0].Digest.Encoded()); n > 0 {
 			t.Errorf("%d requests for the other platform or its signature", n)
 		}
+
+		for _, mistyped := range [][]string{{"linux/amr64"}, {"linux/arm64", "linux/amr64"}} {
+			s.set(func(u *mirror.Upstream) { u.Platforms = mistyped })
+			if last := s.sync(); last.Failed != 1 || !strings.Contains(fmt.Sprint(last.Failures), "linux/amr64") {
+				t.Errorf("%v: %+v", mistyped, last)
+			}
+		}
 	})
 }
 

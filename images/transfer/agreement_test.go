@@ -28,21 +28,27 @@ type migration struct {
 	bySync bool
 }
 
+func newMigration(s site) *migration {
+	listener, err := s.Net.Of("hub").Listen(s.Net.Address())
+	s.Must(err)
+	m := &migration{site: s, url: "http://" + listener.Addr().String()}
+
+	server := &http.Server{Handler: &m.hub}
+	go func() { _ = server.Serve(listener) }()
+	s.T.Cleanup(func() { _ = server.Close() })
+
+	return m
+}
+
 // bothWays runs a test once with `pier import` and once with a scheduled sync, which must give the same results.
 func bothWays(t *testing.T, test func(m *migration)) {
 	t.Parallel()
 
 	for _, way := range []string{"import", "sync"} {
 		t.Run(way, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, s site) {
-				listener, err := s.Net.Of("hub").Listen(s.Net.Address())
-				s.Must(err)
-				m := &migration{site: s, url: "http://" + listener.Addr().String(), bySync: way == "sync"}
-
-				server := &http.Server{Handler: &m.hub}
-				go func() { _ = server.Serve(listener) }()
-				t.Cleanup(func() { _ = server.Close() })
-
+			inBubble(t, func(_ *testing.T, s site) {
+				m := newMigration(s)
+				m.bySync = way == "sync"
 				test(m)
 			})
 		})

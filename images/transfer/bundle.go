@@ -144,8 +144,8 @@ type borrowedBlobError struct {
 }
 
 func (e *borrowedBlobError) Error() string {
-	return fmt.Sprintf("the layer %s came with %.200s, but this registry doesn't have it; "+
-		"import that bundle again, or export without --since", e.blob, e.bundle)
+	return fmt.Sprintf("the layer %s came with %.200s, but no selected repository has it here; "+
+		"import that bundle again, select more repositories, or export without --since", e.blob, e.bundle)
 }
 
 func (e *borrowedBlobError) Unwrap() error { return fs.ErrNotExist }
@@ -178,14 +178,16 @@ func Import(ctx context.Context, from Source, to Destination, o ImportOptions) (
 		o.Holders = func(d digest.Digest) []string { return b.holders(d, o.Selection) }
 	}
 
+	o.Partial = partialImagesOf(from)
 	return Copy(ctx, from, to, o.Options)
 }
 
-// holders returns the destination repositories to which earlier bundles delivered a blob.
+// holders returns the destination repositories to which earlier bundles delivered a blob. The bundle only claims that,
+// so repositories outside the selection don't count: their layers may be private.
 func (b *bundle) holders(d digest.Digest, s Selection) []string {
 	var names []string
 	for _, repo := range b.list.Borrowed[d].Repositories {
-		if name, err := s.rename(repo); err == nil {
+		if name, err := s.rename(repo); err == nil && len(s.tagPatterns(repo)) > 0 {
 			names = append(names, name)
 		}
 	}

@@ -45,6 +45,7 @@ type exportedRepository struct {
 	manifests   map[digest.Digest]exportedManifest
 	blobs       map[digest.Digest]bool
 	changedTags []Image
+	kept        []digest.Digest // the images that were selected by digest
 }
 
 type exportedManifest struct {
@@ -149,15 +150,15 @@ func (w *bundleWriter) PushBlob(_ context.Context, _ string, b model.Blob, open 
 	return nil
 }
 
-// PushManifest records a manifest. The manifest is written to the file only if it gets a tag, or if no earlier bundle
-// has delivered it to this repository.
+// PushManifest records a manifest. The manifest is written to the file only if it is tagged or kept, or if no earlier
+// bundle has delivered it to this repository.
 func (w *bundleWriter) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
 	parsed, err := fsm.ParseManifest(m.MediaType, m.Body)
 	if err != nil {
 		return err
 	}
 
-	if m.Tag != "" || !w.wasDelivered(repo, m.Digest) {
+	if m.Tag != "" || m.Keep || !w.wasDelivered(repo, m.Digest) {
 		open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(m.Body)), nil }
 		if err := w.PushBlob(ctx, repo, model.Blob{Digest: m.Digest, Size: parsed.Size}, open); err != nil {
 			return err
@@ -173,6 +174,9 @@ func (w *bundleWriter) PushManifest(ctx context.Context, repo string, m model.Ma
 		size:      parsed.Size,
 		needs:     parsed.Needs,
 		subject:   parsed.Subject,
+	}
+	if m.Keep {
+		r.kept = append(r.kept, m.Digest)
 	}
 	if m.Tag != "" {
 		r.changedTags = append(r.changedTags, Image{Tag: m.Tag, Digest: m.Digest, Pushed: m.Pushed, Replaces: m.Replaces})
@@ -293,7 +297,7 @@ func (w *bundleWriter) buildIndex(changes imageSet) (top index, referrers int) {
 
 			if image.Tag != "" {
 				entry.Annotations.Name = image.nameIn(repo)
-			} else {
+			} else if image.Subject != "" {
 				referrers++
 			}
 			top.Manifests = append(top.Manifests, entry)
@@ -319,6 +323,7 @@ func (w *bundleWriter) listContents(list *bundleList, repo string) {
 	}
 
 	roots := slices.AppendSeq(r.referrers(), maps.Values(tags))
+	roots = append(roots, r.kept...)
 	manifests, blobs := r.reach(roots)
 
 	var lacking []digest.Digest
@@ -343,7 +348,15 @@ func (w *bundleWriter) listContents(list *bundleList, repo string) {
 func (w *bundleWriter) listChanges(list *bundleList, repo string) {
 	r := w.repos[repo]
 
-	changes := slices.Clone(r.changedTags)
+	changes := slices.Concat(r.changedTags, imagesOfDigests(r.kept))
+
+	// A sparse index can gain a platform while its tag stays the same.
+	for _, d := range w.earlier.Repositories[repo].Lacking {
+		if _, arrived := slices.BinarySearch(list.Repositories[repo].Manifests, d); arrived {
+			changes = append(changes, Image{Digest: d, Expires: true})
+		}
+	}
+
 	for _, d := range r.referrers() {
 		if !w.wasDelivered(repo, d) {
 			changes = append(changes, Image{Digest: d, Subject: r.manifests[d].subject})

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"io"
 	"io/fs"
 	"net/http"
@@ -17,6 +18,8 @@ import (
 type Cluster interface {
 	Repositories(ctx context.Context) ([]string, error)
 	Tags(ctx context.Context, repo string) ([]model.Tag, error)
+	PullableTags(ctx context.Context, repo string) (tags []string, confirmed bool, err error)
+	UntaggedImages(ctx context.Context, repo string) ([]digest.Digest, error)
 	PullManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
 	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
 	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
@@ -26,20 +29,47 @@ type Cluster interface {
 // clusterSource adapts a Cluster to the Source interface.
 type clusterSource struct{ Cluster }
 
+// errUnconfirmedTags accompanies a list of images that is usable, but may lack attachments.
+var errUnconfirmedTags = errors.New("signatures that aren't stored here may be missing, " +
+	"because the upstream or the other nodes couldn't be asked")
+
+// Images lists the stored tags. For a mirrored repository, it adds the attachment tags that aren't cached yet.
 func (c clusterSource) Images(ctx context.Context, repo string) ([]Image, error) {
 	tags, err := c.Tags(ctx, repo)
 	if err != nil {
 		return nil, classify(err)
 	}
-	if len(tags) == 0 {
-		return nil, fs.ErrNotExist
-	}
 
 	var images []Image
+	stored := make(map[string]bool)
 	for _, tag := range slices.Backward(tags) {
 		images = append(images, Image{Tag: tag.Name, Digest: tag.Digest, Pushed: tag.Pushed})
+		stored[tag.Name] = true
+	}
+
+	pullable, confirmed, err := c.PullableTags(ctx, repo)
+	if err != nil {
+		return nil, classifyPull(err)
+	}
+
+	for _, tag := range pullable {
+		if image := (Image{Tag: tag, onlyWithSubject: true}); !stored[tag] && image.subject() != "" {
+			images = append(images, image)
+		}
+	}
+
+	switch {
+	case len(images) == 0:
+		return nil, fs.ErrNotExist
+	case !confirmed:
+		return images, errUnconfirmedTags
 	}
 	return images, nil
+}
+
+func (c clusterSource) Untagged(ctx context.Context, repo string) ([]Image, error) {
+	digests, err := c.UntaggedImages(ctx, repo)
+	return imagesOfDigests(digests), classifyPull(err)
 }
 
 func (c clusterSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {

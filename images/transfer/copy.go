@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -29,7 +30,7 @@ const (
 const (
 	// maxImages bounds the number of images in one transfer.
 	maxImages = 1_000_000
-	// maxFailures bounds the length of Result.Failures.
+	// maxFailures bounds the length of each list in a Result.
 	maxFailures = 1000
 )
 
@@ -76,6 +77,10 @@ type Options struct {
 	ByCreation bool
 	// Thorough checks every manifest and blob on both sides, even if the destination already has the image.
 	Thorough bool
+	// SkipUntagged leaves out the untagged images that the selection doesn't name, and notes how many there are.
+	SkipUntagged bool
+	// Partial says which incomplete multi-platform images are accepted.
+	Partial PartialImages
 	// Holders returns destination repositories from which a blob might be mounted. It may be nil.
 	Holders func(digest.Digest) []string
 	// Progress is called after each step, by one goroutine at a time. It may be nil.
@@ -96,14 +101,36 @@ type Result struct {
 	Unchanged int `json:"unchanged"`
 	// Referrers counts the referrers that were new to the destination.
 	Referrers int `json:"referrers"`
+	// Untagged counts the images that are kept for their digests. UntaggedImages lists up to 1,000 of them, by their
+	// names in the destination.
+	Untagged       int      `json:"untagged"`
+	UntaggedImages []string `json:"untagged_images,omitempty"`
 	// Blobs and Bytes count the blobs that were sent, and their total size.
 	Blobs int64 `json:"blobs"`
 	Bytes int64 `json:"bytes"`
 	// Expected is the size in bytes of the blobs that were sent or are being sent.
 	Expected int64 `json:"-"`
+
+	Omissions
+}
+
+// Omissions lists what a transfer has left out.
+type Omissions struct {
 	// Failed counts the images and repositories that could not be copied. Failures lists up to 1,000 of them.
 	Failed   int       `json:"failed"`
 	Failures []Failure `json:"failures,omitempty"`
+	// Notes lists up to 1,000 omissions that aren't failures, and MoreNotes counts the rest.
+	Notes     []Note `json:"notes,omitempty"`
+	MoreNotes int    `json:"more_notes,omitempty"`
+	// Error is set by commands to say why a transfer has ended early, in which case more may be missing.
+	Error string `json:"error,omitempty"`
+}
+
+// Note describes content that was left out on purpose, or that the source doesn't have or doesn't reveal.
+type Note struct {
+	// Image has the same form as Failure.Image. It is empty if the note is about the whole source.
+	Image string `json:"image,omitempty"`
+	Text  string `json:"text"`
 }
 
 // Fraction estimates how much of the work is done, from 0 to 1.
@@ -136,25 +163,29 @@ type strategy interface {
 	addBlobs(
 		ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
 	) (missing map[digest.Digest]error, err error)
-	// refusesSparse reports whether an index that lacks some of its manifests fails without being pushed.
-	refusesSparse(r *repository, index manifest) bool
+	// acceptSparse reports whether an index may be pushed although some of its manifests are missing.
+	acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error)
 }
 
 // copier holds the state of one transfer.
 type copier struct {
-	from       ManifestSource
-	to         strategy
-	stored     contentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
-	selection  Selection
-	platforms  []string // If this is empty, all platforms are copied.
-	dryRun     bool
-	isBundle   bool
-	unlimited  bool // If this is set, maxImages doesn't apply.
-	imageSlots *semaphore.Weighted
+	from         ManifestSource
+	to           strategy
+	stored       contentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
+	selection    Selection
+	platforms    []string // If this is empty, all platforms are copied.
+	dryRun       bool
+	isBundle     bool
+	skipUntagged bool
+	partial      PartialImages
+	unlimited    bool // If this is set, maxImages doesn't apply.
+	imageSlots   *semaphore.Weighted
 
 	// If oneSubject is set, the walks of all listed referrers count their manifests together, in visitedByReferrers.
 	oneSubject         bool
 	visitedByReferrers atomic.Int64
+
+	matchedPlatforms sync.Map // set of the selected platforms that some index lists
 
 	// Both callbacks may be nil, and are called with mu held.
 	onProgress func(Result)
@@ -176,14 +207,16 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 
 	_, isBundle := from.(*bundle)
 	c := &copier{
-		from:       from,
-		to:         &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)},
-		selection:  o.Selection,
-		dryRun:     o.DryRun,
-		isBundle:   isBundle,
-		unlimited:  isBundle, // A bundle also lists referrers, which its export didn't count towards maxImages.
-		imageSlots: semaphore.NewWeighted(imagesAtOnce),
-		onProgress: o.Progress,
+		from:         from,
+		to:           &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)},
+		selection:    o.Selection,
+		dryRun:       o.DryRun,
+		isBundle:     isBundle,
+		skipUntagged: o.SkipUntagged,
+		partial:      o.Partial,
+		unlimited:    isBundle, // A bundle also lists referrers, which its export didn't count towards maxImages.
+		imageSlots:   semaphore.NewWeighted(imagesAtOnce),
+		onProgress:   o.Progress,
 	}
 
 	if _, isRegistry := from.(*registry); isRegistry {
@@ -216,8 +249,14 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 	}
 
 	eachRepository(ctx, repos, func(r *repository) { r.copyAll(ctx) })
-	limitErr := c.reportPostponed(ctx)
 
+	limitErr := c.reportPostponed(ctx)
+	if limitErr == nil {
+		c.reportUnmatchedPlatforms(ctx)
+	}
+
+	slices.Sort(c.result.UntaggedImages)
+	slices.SortFunc(c.result.Notes, func(a, b Note) int { return strings.Compare(a.Image, b.Image) })
 	slices.SortFunc(c.result.Failures, func(a, b Failure) int { return strings.Compare(a.Image, b.Image) })
 	return c.result, cmp.Or(context.Cause(ctx), limitErr)
 }
@@ -251,12 +290,17 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 			return nil, err
 		}
 	}
+
+	pinned := c.selection.pinned()
+	names = slices.AppendSeq(slices.Clone(names), maps.Keys(pinned))
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 
 	var repos []*repository
 	for _, name := range names {
 		if patterns := c.selection.tagPatterns(name); len(patterns) > 0 {
-			repos = append(repos, &repository{copier: c, name: name, tagPatterns: patterns})
+			repos = append(repos, &repository{copier: c, name: name, tagPatterns: patterns, pinned: pinned[name]})
+		} else if pinned[name] != nil {
+			c.note(name, "the listed digests were left out, because no pattern selects this repository")
 		}
 	}
 
@@ -303,6 +347,21 @@ func (c *copier) record(ctx context.Context, outcome Outcome) {
 		}
 		if c.onFinished != nil {
 			c.onFinished(outcome)
+		}
+	})
+}
+
+// note adds a note to the result, unless the result already has it.
+func (c *copier) note(image, text string) {
+	note := Note{Image: image, Text: text}
+
+	c.update(func(r *Result) {
+		switch {
+		case slices.Contains(r.Notes, note):
+		case len(r.Notes) < maxFailures || image == "":
+			r.Notes = append(r.Notes, note)
+		default:
+			r.MoreNotes++
 		}
 	})
 }

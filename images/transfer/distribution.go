@@ -128,16 +128,24 @@ func (s *distribution) Blob(_ context.Context, repo string, d digest.Digest) (io
 
 // Referrers reads all manifests of the repository once, because distribution keeps no index of referrers.
 func (s *distribution) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	return s.referrers.lookUp(ctx, s, repo, d, func() ([]digest.Digest, error) {
-		revisions, err := s.list(s.path(repo, "_manifests/revisions/sha256"))
-		if err != nil {
-			return nil, err
-		}
+	return s.referrers.lookUp(ctx, s, repo, d, func() ([]digest.Digest, error) { return s.revisions(repo) })
+}
 
-		var manifests []digest.Digest
-		for _, entry := range revisions {
-			manifests = append(manifests, digest.NewDigestFromEncoded(digest.SHA256, entry.Name()))
-		}
-		return manifests, nil
-	})
+func (s *distribution) Untagged(_ context.Context, repo string) ([]Image, error) {
+	manifests, err := s.revisions(repo)
+	return imagesOfDigests(manifests), err
+}
+
+// revisions returns the digests of all manifests that have been pushed to a repository.
+func (s *distribution) revisions(repo string) ([]digest.Digest, error) {
+	entries, err := s.list(s.path(repo, "_manifests/revisions/sha256"))
+	if err != nil {
+		return nil, err
+	}
+
+	var manifests []digest.Digest
+	for _, entry := range entries {
+		manifests = append(manifests, digest.NewDigestFromEncoded(digest.SHA256, entry.Name()))
+	}
+	return manifests, nil
 }

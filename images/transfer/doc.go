@@ -13,6 +13,7 @@
 //   - A manifest keeps its bytes. It is stored after everything that it references, and its tag is set last.
 //   - A repository receives only the layers that the same repository has in the source.
 //   - An image that fails doesn't stop the others, and a referrer that fails doesn't stop its subject.
+//   - Whatever is left out appears in the Result, as a Failure or as a Note.
 //   - No state is kept between transfers. Repeating a transfer sends what the destination still lacks.
 //   - Every list and every graph of manifests in a source has a size limit.
 package transfer

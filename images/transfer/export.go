@@ -15,6 +15,8 @@ import (
 type ExportOptions struct {
 	// Patterns select the repositories and tags to export; see Selection.Patterns.
 	Patterns []string
+	// Digests names untagged images to include; see Selection.Digests.
+	Digests []string
 	// Since is the path of an earlier bundle. If it is set, the new bundle omits what that bundle and its predecessors
 	// have delivered.
 	Since string
@@ -72,9 +74,12 @@ func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Ex
 // fillBundle copies the selected images into a bundle, and completes the bundle.
 func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOptions) (Exported, error) {
 	result, err := Copy(ctx, clusterSource{from}, w, Options{
-		Selection: Selection{Patterns: o.Patterns},
-		Replace:   true,
-		Progress:  o.Progress,
+		Selection: Selection{Patterns: o.Patterns, Digests: o.Digests},
+		Partial:   WithoutManifests,
+		// Most untagged images have been deleted or replaced, and shouldn't leave the site.
+		SkipUntagged: true,
+		Replace:      true,
+		Progress:     o.Progress,
 		// The writer has to see everything that is still in use, so that it can drop the rest from the bundle's list.
 		Thorough: true,
 	})
@@ -83,7 +88,7 @@ func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOpti
 		return exported, err
 	}
 
-	succeeded := result.Added + result.Moved + result.Unchanged
+	succeeded := result.Added + result.Moved + result.Unchanged + result.Untagged
 	if result.Failed > 0 && succeeded == 0 {
 		return exported, fmt.Errorf("%s: %w", result.Failures[0].Image, result.Failures[0].Err)
 	}

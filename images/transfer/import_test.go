@@ -275,8 +275,8 @@ func (busySource) ParseManifest(context.Context, string, string, []byte) (fsm.Pa
 	return fsm.Parsed{}, errors.New("busy")
 }
 
-func (busySource) ExcludedManifests(context.Context, []byte, []string) (map[digest.Digest]bool, error) {
-	return nil, errors.New("busy")
+func (busySource) SelectPlatforms(context.Context, []byte, []string) (map[digest.Digest]bool, []string, error) {
+	return nil, nil, errors.New("busy")
 }
 
 func TestParsingIsLeftToASourceThatLimitsIt(t *testing.T) {

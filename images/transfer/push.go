@@ -63,6 +63,9 @@ func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChang
 		return tagChange{}, err
 	}
 
+	m.tag = image.Tag
+	w.noteParts(m)
+
 	current := w.destTags[image.Tag]
 	change := tagChange{ManifestPush: m.push()}
 	change.Tag = image.Tag
@@ -179,10 +182,4 @@ func (p *pusher) openConfig(ctx context.Context, r *repository, d digest.Digest)
 
 	content, _, err := p.from.Blob(ctx, r.name, d)
 	return content, err
-}
-
-// refusesSparse normally lets the destination decide when the index is pushed. A dry run pushes nothing, and so assumes
-// that a new sparse index would be refused.
-func (p *pusher) refusesSparse(_ *repository, index manifest) bool {
-	return p.DryRun && !index.atDest
 }

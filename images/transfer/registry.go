@@ -140,6 +140,14 @@ func (r *registry) Images(ctx context.Context, repo string) ([]Image, error) {
 	return ImagesOfTags(tags), r.convertError(ctx, err)
 }
 
+func (r *registry) Untagged(ctx context.Context, repo string) ([]Image, error) {
+	digests, err := r.client.Untagged(remote.InBackground(ctx), repo)
+	if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
+		return nil, errors.ErrUnsupported
+	}
+	return imagesOfDigests(digests), r.convertError(ctx, err)
+}
+
 func (r *registry) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
 	m, err := r.client.GetManifest(remote.InBackground(ctx), repo, reference)
 	return m.MediaType, m.Body, r.convertError(ctx, err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -30,6 +31,7 @@ type repository struct {
 	name        string // The name in the source is empty for an OCI layout that has only tags.
 	destName    string
 	tagPatterns []string
+	pinned      []digest.Digest // the images that the selection names by digest
 	selected    []Image
 	attachments []Image // referrers, and tags such as sha256-….sig
 
@@ -42,6 +44,7 @@ type contents struct {
 	// complete holds the manifests whose references have all been copied. The channel is closed once their referrers
 	// have been copied too.
 	complete memo[chan struct{}]
+	parts    memo[struct{}] // see noteParts
 
 	failedListings  atomic.Int64 // how many listings of referrers in a row have failed
 	skippedListings atomic.Int64
@@ -74,7 +77,7 @@ func (r *repository) list(ctx context.Context) error {
 		return err
 	}
 
-	images, err := r.from.Images(ctx, r.name)
+	images, err := r.listImages(ctx)
 	if err != nil {
 		return err
 	}
@@ -87,6 +90,17 @@ func (r *repository) list(ctx context.Context) error {
 		}
 	}
 	slices.SortStableFunc(r.selected, func(a, b Image) int { return compareAge(a.Pushed, b.Pushed) })
+
+	isPinned := func(image Image) bool { return image.Tag == "" && slices.Contains(r.pinned, image.Digest) }
+	r.selected = slices.DeleteFunc(r.selected, isPinned)
+	r.selected = append(r.selected, imagesOfDigests(r.pinned)...)
+
+	if len(r.selected) == 0 {
+		r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return image.onlyWithSubject })
+		if len(images) > 0 && len(r.attachments) == 0 && r.selectsAllTags() {
+			return fs.ErrNotExist
+		}
+	}
 
 	// Attachments are of no use if no image is selected. The exception is an incremental bundle, which may bring new
 	// signatures for the images of an earlier bundle.
@@ -105,6 +119,24 @@ func (r *repository) list(ctx context.Context) error {
 		}
 	})
 	return nil
+}
+
+// listImages returns the result of Images, or the untagged images if the repository has no others.
+func (r *repository) listImages(ctx context.Context) ([]Image, error) {
+	images, err := r.from.Images(ctx, r.name)
+	if errors.Is(err, errUnconfirmedTags) {
+		r.note(r.displayName(), err.Error())
+		return images, nil
+	}
+	if len(images) > 0 || (err != nil && !isMissing(err)) {
+		return images, err
+	}
+
+	images = r.listUntagged(ctx, func(image Image) bool { return slices.Contains(r.pinned, image.Digest) })
+	if len(images) == 0 && len(r.pinned) == 0 {
+		return nil, err
+	}
+	return images, nil
 }
 
 func (r *repository) imageCount() int {
@@ -143,6 +175,7 @@ func (r *repository) copyAll(ctx context.Context) {
 		return
 	}
 
+	listed := slices.Concat(r.selected, r.attachments)
 	r.copyImages(ctx, r.selected)
 	r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return r.copiedEarly[image.subject()] })
 
@@ -156,6 +189,7 @@ func (r *repository) copyAll(ctx context.Context) {
 	}
 
 	r.skip(len(r.attachments))
+	r.copyUntagged(ctx, listed)
 	r.reportSkippedListings(ctx)
 }
 
@@ -163,7 +197,7 @@ func (r *repository) copyAll(ctx context.Context) {
 func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
 	var wanted, remaining []Image
 	for _, image := range r.attachments {
-		if r.wantsAttachmentsOf(ctx, image.subject()) {
+		if r.wantsAttachment(ctx, image) {
 			wanted = append(wanted, image)
 		} else {
 			remaining = append(remaining, image)
@@ -174,10 +208,11 @@ func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
 	return wanted
 }
 
-// wantsAttachmentsOf reports whether a manifest's attachments should be copied. If the transfer is limited to some tags
+// wantsAttachment reports whether an attachment should be copied. If the transfer is limited to some tags
 // or platforms, attachments are copied only for the manifests that the destination has.
-func (r *repository) wantsAttachmentsOf(ctx context.Context, subject digest.Digest) bool {
-	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0
+func (r *repository) wantsAttachment(ctx context.Context, image Image) bool {
+	subject := image.subject()
+	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0 && !image.onlyWithSubject
 	if selectsEverything || r.complete.has(subject) {
 		return true
 	}
@@ -296,7 +331,11 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 	defer w.copyReferrers(ctx)
 
 	if image.Tag == "" {
-		return tagChange{}, w.copyManifest(ctx, image.Digest, 0)
+		err := w.copyManifest(ctx, image.Digest, 0)
+		if image.discovered && errors.Is(err, missingManifest(image.Digest.String())) {
+			return tagChange{}, nil // The source has deleted the manifest, but still has a trace of it.
+		}
+		return tagChange{}, err
 	}
 
 	change, err := r.to.copyTagged(ctx, w, image)
@@ -357,6 +396,7 @@ func (r *repository) pushManifest(ctx context.Context, push model.ManifestPush, 
 		return nil
 	}
 
+	push.Sparse = missingChild != "" && r.partial != NoPartialImages
 	err := r.to.PushManifest(ctx, r.destName, push)
 	if missingChild != "" && statusOf(err) == http.StatusBadRequest {
 		return sparseError{missingChild}

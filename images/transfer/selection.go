@@ -1,10 +1,14 @@
 package transfer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/internal/pattern"
@@ -14,7 +18,11 @@ import (
 // and keeps their names.
 type Selection struct {
 	// Patterns are repository patterns (see pattern.Pattern). Each may end with a tag pattern, as in team/app:v*.
+	// REPOSITORY@DIGEST selects a single image.
 	Patterns []string
+	// Digests names further images in the selected repositories, each as REPOSITORY@DIGEST. A tag before the @ is
+	// ignored.
+	Digests []string
 	// As is a prefix for the destination names, where "/" stands for the empty prefix. If there is exactly one pattern,
 	// As replaces its literal segments: with team/* and the prefix old, team/app becomes old/app.
 	As string
@@ -22,7 +30,20 @@ type Selection struct {
 
 // Check returns an error for the first invalid pattern, or for an invalid prefix.
 func (s Selection) Check() error {
+	for _, text := range s.pinnedReferences() {
+		repo, d := splitPinned(text)
+		_, repoErr := fsm.ParseRepo(repo)
+		_, digestErr := fsm.ParseDigest(string(d))
+		if err := cmp.Or(repoErr, digestErr); err != nil {
+			return fmt.Errorf("%.400q is not of the form REPOSITORY@DIGEST: %w", text, err)
+		}
+	}
+
 	for _, text := range s.Patterns {
+		if hasDigest(text) {
+			continue
+		}
+
 		repos, tags := splitPattern(text)
 		if _, err := pattern.Parse(string(repos)); err != nil {
 			return err
@@ -40,8 +61,39 @@ func (s Selection) Check() error {
 	return nil
 }
 
+func hasDigest(text string) bool { return strings.Contains(text, "@") }
+
+func splitPinned(text string) (string, digest.Digest) {
+	repo, _ := splitReference(text)
+	_, d, _ := strings.Cut(text, "@")
+	return repo, digest.Digest(d)
+}
+
+func (s Selection) pinnedReferences() []string {
+	references := slices.DeleteFunc(slices.Clone(s.Patterns), func(text string) bool { return !hasDigest(text) })
+	return append(references, s.Digests...)
+}
+
+// pinned returns the digests that the selection names, by repository.
+func (s Selection) pinned() map[string][]digest.Digest {
+	pinned := make(map[string][]digest.Digest)
+	for _, text := range s.pinnedReferences() {
+		repo, d := splitPinned(text)
+		pinned[repo] = append(pinned[repo], d)
+	}
+	return pinned
+}
+
+// noTags is a tag pattern that matches no tag.
+const noTags = "@"
+
 // splitPattern separates the repository pattern from the tag pattern, which defaults to *.
 func splitPattern(text string) (pattern.Pattern, string) {
+	if hasDigest(text) {
+		repo, _ := splitPinned(text)
+		return pattern.Pattern(repo), noTags
+	}
+
 	repos, tags, hasTags := strings.Cut(text, ":")
 	if !hasTags {
 		tags = "*"

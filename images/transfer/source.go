@@ -47,8 +47,10 @@ type BlobChecker interface {
 type ManifestParser interface {
 	// ParseManifest does the work of fsm.ParseManifest.
 	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error)
-	// ExcludedManifests decodes an index, and returns the result of inspect.Manifest.Excluded.
-	ExcludedManifests(ctx context.Context, index []byte, platforms []string) (map[digest.Digest]bool, error)
+	// SelectPlatforms decodes an index, and returns the results of inspect.Manifest.Excluded and Matched.
+	SelectPlatforms(
+		ctx context.Context, index []byte, platforms []string,
+	) (excluded map[digest.Digest]bool, matched []string, err error)
 }
 
 // defaultParser is a ManifestParser without a memory limit.
@@ -58,10 +60,11 @@ func (defaultParser) ParseManifest(_ context.Context, _, mediaType string, body 
 	return fsm.ParseManifest(mediaType, body)
 }
 
-func (defaultParser) ExcludedManifests(
+func (defaultParser) SelectPlatforms(
 	_ context.Context, index []byte, platforms []string,
-) (map[digest.Digest]bool, error) {
-	return inspect.DecodeManifest(index).Excluded(platforms), nil
+) (map[digest.Digest]bool, []string, error) {
+	decoded := inspect.DecodeManifest(index)
+	return decoded.Excluded(platforms), decoded.Matched(platforms), nil
 }
 
 func parserOf(source ManifestSource) ManifestParser {
@@ -82,8 +85,13 @@ type Image struct {
 	Replaces digest.Digest `json:"replaces,omitempty"`
 	// Subject is set for an untagged referrer.
 	Subject digest.Digest `json:"subject,omitempty"`
+	// Expires leaves an untagged manifest to garbage collection. Other untagged images are kept.
+	Expires bool `json:"expires,omitempty"`
 	// Err explains why the source can't read this tag.
 	Err error `json:"-"`
+
+	discovered      bool // The image comes from an UntaggedLister.
+	onlyWithSubject bool // The attachment is wanted only if its subject is copied.
 }
 
 // check returns an error unless the image has a valid tag, a valid digest, or both.
@@ -163,7 +171,8 @@ type manifest struct {
 	fsm.Parsed
 	digest digest.Digest
 	body   []byte
-	atDest bool // The destination is known to have the manifest.
+	tag    string // the tag by which the manifest was found, if any
+	atDest bool   // The destination is known to have the manifest.
 }
 
 // parse verifies and parses a manifest. If d is empty, the digest is computed from the body.

@@ -134,6 +134,6 @@ func (s syncer) addBlobs(
 	return missing, nil
 }
 
-func (s syncer) refusesSparse(r *repository, _ manifest) bool {
-	return !s.AcceptsSparseIndexes(r.destName)
+func (s syncer) acceptSparse(r *repository, _ manifest, _ map[digest.Digest]bool) (bool, error) {
+	return s.AcceptsSparseIndexes(r.destName), nil
 }

@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -89,46 +88,21 @@ func (w *walk) copyLoaded(ctx context.Context, m manifest, depth int) error {
 // copyReferences copies the manifests and blobs that a manifest references, and queues the manifest for copyReferrers.
 // For a sparse index, it returns the first manifest that the source lacks.
 func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (digest.Digest, error) {
-	children, err := w.selectPlatforms(ctx, m)
+	w.noteParts(m)
+
+	missingChild, err := w.copyChildren(ctx, m, depth)
 	if err != nil {
 		return "", err
-	}
-
-	var missingChild digest.Digest
-	for _, child := range children {
-		err := w.copyManifest(ctx, child.Digest, depth+1)
-		if errors.Is(err, missingManifest(child.Digest.String())) {
-			missingChild = cmp.Or(missingChild, child.Digest)
-		} else if err != nil {
-			return "", err
-		}
 	}
 
 	if err := w.copyBlobs(ctx, m, depth); err != nil {
 		return "", err
 	}
 
-	if missingChild != "" && w.to.refusesSparse(w.repository, m) {
-		return "", sparseError{missingChild}
-	}
-
 	if isFirst := w.complete.offer(m.digest, w.done); isFirst {
 		w.subjects = append(w.subjects, m.digest)
 	}
 	return missingChild, nil
-}
-
-// selectPlatforms returns the manifests that an index lists, without those for unwanted platforms.
-func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descriptor, error) {
-	if len(w.platforms) == 0 || len(m.Manifests) == 0 {
-		return m.Manifests, nil
-	}
-
-	excluded, err := parserOf(w.from).ExcludedManifests(ctx, m.body, w.platforms)
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d fsm.Descriptor) bool { return excluded[d.Digest] }), nil
 }
 
 // copyBlobs copies the configuration and layers of a manifest, and any references of an unknown kind.

@@ -85,3 +85,8 @@ func (z *zot) Referrers(ctx context.Context, repo string, d digest.Digest) ([]di
 		return list.digests(), err
 	})
 }
+
+func (z *zot) Untagged(_ context.Context, repo string) ([]Image, error) {
+	list, err := z.index(repo)
+	return imagesOfDigests(list.digests()), err
+}

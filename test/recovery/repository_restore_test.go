@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -236,5 +237,42 @@ func TestRestoreRepositoryNeedsRights(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "quota") {
 			t.Errorf("a restore into a full quota: %v", err)
 		}
+	})
+}
+
+func TestRestoreSparseAndUntaggedImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		admin := c.Nodes[0].Control()
+		img := harness.NewImage("app", "1", 100)
+		c.Must(c.Nodes[0].Push(img))
+		present, absent := image.NewBlob(fsm.TypeOCIManifest, img.Manifest), image.NewBlob(fsm.TypeOCIManifest, []byte("{}"))
+
+		push := func(tag string, entries ...image.Blob) image.Blob {
+			index := image.Index{Manifests: image.Descriptors(entries...)}.Build()
+			c.Must(admin.PushManifest(t.Context(), "app", model.ManifestPush{
+				MediaType: index.MediaType, Digest: index.Digest, Body: index.Body, Tag: tag, Sparse: true, Keep: tag == "",
+			}))
+			return index
+		}
+		push("sparse", absent, present)
+		push("empty", absent)
+		pinned := push("", present)
+		saved, p := save(c, t.TempDir())
+
+		verified, err := saved.Verify(t.Context())
+		if err != nil || len(verified.Faults) > 0 || !slices.Equal(verified.Incomplete, []string{"app:empty"}) {
+			t.Errorf("%+v, %v", verified, err)
+		}
+
+		r, err := saved.RestoreRepositories(t.Context(), p, "app", "new", admin, noProgress)
+		if err != nil || r.Tags != 2 || len(r.Notes) != 1 || !slices.Equal(r.Lost, []string{"app:empty"}) {
+			t.Errorf("%+v, %v", r, err)
+		}
+
+		c.Eventually("the untagged image is kept", func() bool {
+			kept, err := c.Nodes[0].State().IsKept("new", pinned.Digest)
+			return kept && err == nil
+		})
 	})
 }

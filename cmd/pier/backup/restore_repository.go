@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -27,8 +26,10 @@ type Restored struct {
 	// SentBlobs and SentBytes count the blobs that had to be uploaded because the cluster didn't have them.
 	SentBlobs int64 `json:"sent_blobs"`
 	SentBytes int64 `json:"sent_bytes"`
-	// Lost lists the tagged images that couldn't be restored, because they are incomplete or corrupt in the backup.
+	// Lost lists the images that couldn't be restored, because they are incomplete or corrupt in the backup.
 	Lost []string `json:"lost,omitempty"`
+	// Omissions gives the reasons for the lost images, and lists everything else that was left out.
+	transfer.Omissions
 }
 
 // RestoreRepositories pushes the backed-up repositories that match a pattern to a running cluster. It uploads only what
@@ -68,6 +69,7 @@ func (t *Target) RestoreRepositories(
 	result, copyErr := transfer.Copy(ctx, source, to, transfer.Options{
 		Selection: transfer.Selection{Patterns: []string{patternText}, As: newName},
 		Thorough:  true,
+		Partial:   transfer.WithoutLayers, // A pull-through cache has only what clients have pulled.
 		Holders:   source.holders,
 		Progress:  func(r transfer.Result) { progress(int64(r.Fraction()*float64(totalBytes)), totalBytes) },
 	})
@@ -88,14 +90,14 @@ func summarize(result transfer.Result, repositoryCount int) (Restored, error) {
 		Tags:         uint64(result.Added + result.Unchanged),
 		SentBlobs:    result.Blobs,
 		SentBytes:    result.Bytes,
+		Omissions:    result.Omissions,
 	}
 
 	var firstErr error
 	for _, failure := range result.Failures {
 		lost := isLost(failure.Err)
-		tagged := !strings.Contains(failure.Image, "@")
 
-		if lost && tagged {
+		if lost {
 			restored.Lost = append(restored.Lost, failure.Image)
 		}
 		if !lost && firstErr == nil {
@@ -200,25 +202,31 @@ func (s pointSource) Repositories(context.Context) ([]string, error) {
 	return names, nil
 }
 
-// Images returns the tags of a repository, oldest first, followed by its untagged manifests.
+// Images returns the tags of a repository, oldest first.
 func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
-	tagged := make(map[digest.Digest]bool)
 	for t, err := range s.state.AllTagsByTime(fsm.Repo(repo)) {
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, transfer.Image{Tag: string(t.Tag), Digest: t.Digest, Pushed: t.Pushed})
-		tagged[t.Digest] = true
 	}
-	slices.Reverse(all)
 
+	slices.Reverse(all)
+	return all, nil
+}
+
+// Untagged returns all manifests of a repository. Those that were due to expire will expire after the restore too.
+func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Image, err error) {
 	for d, err := range s.state.AllManifests(fsm.Repo(repo)) {
 		if err != nil {
 			return nil, err
 		}
-		if !tagged[d] {
-			all = append(all, transfer.Image{Digest: d})
+
+		kept, err := s.state.IsKept(fsm.Repo(repo), d)
+		if err != nil {
+			return nil, err
 		}
+		all = append(all, transfer.Image{Digest: d, Expires: !kept})
 	}
 
 	return all, nil

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/internal/model"
 )
 
@@ -42,6 +44,9 @@ type Verification struct {
 	Files  int      `json:"files"`
 	Bytes  int64    `json:"bytes"`
 	Faults []string `json:"faults"`
+	// Incomplete lists the images that were only partly cached when the newest backup was made, up to 1,000 tags for
+	// each repository. They aren't faults of the backup, but can't be pulled without their upstream.
+	Incomplete []string `json:"incomplete,omitempty"`
 }
 
 // Verify checks that every backup in the target can be restored. It restores each state to a temporary file, and checks
@@ -62,7 +67,8 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 
 	v := &verifier{target: t, from: from, checked: make(map[digest.Digest]bool)}
 	for _, p := range points {
-		v.verifyPoint(ctx, p)
+		isNewest := !slices.ContainsFunc(points, func(other Point) bool { return other.Time.After(p.Time) })
+		v.verifyPoint(ctx, p, isNewest)
 	}
 
 	return v.result, ctx.Err()
@@ -84,7 +90,7 @@ func (v *verifier) note(what string, fault error) {
 }
 
 // verifyPoint verifies one backup: its summary, the blobs that it lists, and its state.
-func (v *verifier) verifyPoint(ctx context.Context, p Point) {
+func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 	name := p.Time.Format(time.RFC3339)
 	if p.Damaged {
 		v.note("the summary of "+name, ErrDamaged)
@@ -119,7 +125,28 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point) {
 		v.note(d.String(), fmt.Errorf("an image in the backup of %s needs this blob, but the backup lacks it", name))
 	}
 
+	if isNewest {
+		v.note("the state of "+name, v.listIncomplete(state))
+	}
 	v.note("the state of "+name, errors.Join(err, closeState()))
+}
+
+// listIncomplete adds the tags for which a state has no complete platform to the result.
+func (v *verifier) listIncomplete(state *fsm.State) error {
+	const maxListed = 1000
+
+	for name, err := range state.AllRepositories("", "") {
+		if err != nil {
+			return err
+		}
+
+		tagged, _, err := state.IncompleteImages(name, maxListed)
+		if err != nil {
+			return err
+		}
+		v.result.Incomplete = append(v.result.Incomplete, tagged...)
+	}
+	return nil
 }
 
 // verifyBlob checks a blob, unless it was already checked as part of another backup.

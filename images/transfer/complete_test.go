@@ -1,0 +1,203 @@
+package transfer_test
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/images/mirror"
+	"pier/images/transfer"
+	"pier/internal/egress"
+	"pier/internal/model"
+	"pier/test/kit/upstream"
+)
+
+func wantNote(t testing.TB, r transfer.Omissions, text string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(r.Notes), text) {
+		t.Errorf("notes: %v\nwant %q", r.Notes, text)
+	}
+}
+
+// keeps checks whether garbage collection will spare an untagged manifest.
+func (s site) keeps(repo string, o object, want bool) {
+	s.T.Helper()
+	s.has(repo, map[string]object{"@": o})
+
+	_, err := s.Nodes[0].Control().Tags(s.T.Context(), repo) // This brings the state up to date.
+	s.Must(err)
+
+	if kept, err := s.Nodes[0].State().IsKept(fsm.Repo(repo), o.Digest); kept != want || err != nil {
+		s.T.Errorf("%s@%s: kept is %v, want %v; %v", repo, o.Digest, kept, want, err)
+	}
+}
+
+func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
+	platform := image(2020, layer())
+	pinned := index(platform)
+	images := map[string]object{"1": image(2021), "@1": pinned, "@2": platform, "@3": signature(pinned)}
+	dir := tree{}.distribution("app", images).distribution("bare", map[string]object{"@": pinned}).write(t)
+
+	inBubble(t, func(t *testing.T, s site) {
+		check := func(repo string) {
+			t.Helper()
+			s.keeps(repo, pinned, true)
+			s.keeps(repo, platform, false)
+			s.keeps(repo, images["@3"], false)
+		}
+
+		wantNote(t, s.imports(dir, transfer.Options{SkipUntagged: true}).Omissions, "bare untagged images were left out")
+		planned := s.imports(dir, transfer.Options{DryRun: true})
+		s.lacks("app", pinned)
+
+		result := s.imports(dir, transfer.Options{})
+		if result.Untagged != 2 || !slices.Equal(result.UntaggedImages, planned.UntaggedImages) {
+			t.Errorf("%+v\nthe dry run: %+v", result, planned)
+		}
+		wantNote(t, result.Omissions, "Harbor")
+		check("app")
+		s.keeps("bare", pinned, true)
+
+		s.imports(tree{}.layout("", images).write(t), selecting("layout"))
+		check("layout")
+		s.imports(tree{}.layout("zot", images).write(t), transfer.Options{})
+		check("zot")
+
+		fromPier := &migration{site: s, url: s.Nodes[0].URL()}
+		_, err := fromPier.importWith(selecting("factory/app", "app"))
+		s.Must(err)
+		check("factory/app")
+
+		file, exported := s.exports(t.TempDir(), "bundle.tar", "")
+		wantNote(t, exported.Omissions, "left out (1)")
+		byDigest := transfer.ExportOptions{Patterns: []string{"app@" + pinned.Digest.String()}}
+		_, err = transfer.Export(t.Context(), s.Nodes[0].Control(), file, byDigest)
+		s.Must(err)
+		s.imports(file, selecting("away"))
+		check("away/app")
+		s.hasTags("away/app", "")
+
+		mixed := tree{}.layout("", map[string]object{"a:1": images["1"], "b:1": images["1"], "@": pinned}).write(t)
+		s.imports(mixed, transfer.Options{}, "layout --as")
+		s.imports(mixed, selecting("", "c@"+pinned.Digest.String()))
+		s.keeps("c", pinned, true)
+	})
+}
+
+func TestUntaggedImagesOfARegistry(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		m := newMigration(s)
+		m.publish("1", image(2020))
+		named, listed, absent := m.publish("", image(2021)), m.publish("", image(2022)), image(2023)
+
+		o := selecting("", "app")
+		o.Digests = []string{"app:old@" + named.Digest.String(), "app@" + absent.Digest.String()}
+		result, err := m.importWith(o)
+		s.Must(err)
+		wantFailures(t, result, o.Digests[1]+" lacks the manifest")
+		wantNote(t, result.Omissions, "doesn't list untagged images")
+		s.keeps("app", named, true)
+
+		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			fmt.Fprintf(w, `{"child":[],"tags":["1"],"manifest":{%q:{"tag":[],"imageSizeBytes":"1"}}}`, listed.Digest)
+		}, "/tags/list"))
+		m.run("*")
+		s.keeps("app", listed, true)
+	})
+}
+
+func TestImageWithOnlySomePlatforms(t *testing.T) {
+	present, absent, withoutLayer := image(2020, layer()), image(2020, layer()), image(2020, layer())
+	files := tree{"manifest.json": []byte("[]")}.layout("", map[string]object{
+		"factory/app:1": index(absent, present, withoutLayer), "factory/app:empty": index(absent),
+	})
+	delete(files, "blobs/sha256/"+absent.Digest.Encoded())
+	delete(files, "blobs/sha256/"+withoutLayer.parts[0].Digest.Encoded())
+	saved := writeFile(t, files.tar(t))
+
+	inBubble(t, func(t *testing.T, s site) {
+		for _, dryRun := range []bool{true, false, false} {
+			result := s.imports(saved, transfer.Options{DryRun: dryRun}, "factory/app:empty only its index")
+			wantNote(t, result.Omissions, absent.Digest.String())
+		}
+
+		dir := t.TempDir()
+		monday, _ := s.exports(dir, "monday.tar", "")
+		s.imports(monday, selecting("away"))
+		s.hasTags("away/factory/app", "1=2020")
+		s.has("away/factory/app", map[string]object{"@": present})
+
+		s.push("factory/app", map[string]object{"@": absent})
+		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		s.imports(tuesday, selecting("away"))
+		s.keeps("away/factory/app", absent, false)
+	})
+}
+
+func TestBundleBorrowsOnlyFromSelectedRepositories(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir, images := t.TempDir(), map[string]object{"1": image(2020, layer())}
+		s.push("factory/private", images)
+		monday, _ := s.exports(dir, "monday.tar", "")
+		s.push("factory/public", images)
+		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		s.imports(monday, selecting("away", "factory/*"))
+
+		s.imports(tuesday, selecting("away", "factory/pub*"), "factory/public:1 no selected repository")
+		s.imports(tuesday, selecting("away", "factory/*"))
+		s.has("away/public", images)
+	})
+}
+
+func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		m := newMigration(s)
+		img, other := m.publish("1", index(image(2020, layer()))), m.publish("2", image(2021))
+		signed, unwanted := m.publish(signatureTag(img), image(2022)), m.publish(signatureTag(other), image(2023))
+		referrer := m.publish("", signature(img))
+
+		u := mirror.NewUpstream(m.url)
+		u.As = "factory"
+		u.Network = egress.Loopback
+		s.Must(s.Nodes[0].Mirror().Put(t.Context(), images.Internal("test"), u))
+		s.Eventually("the index is cached", func() bool {
+			_, _, err := s.Nodes[0].Want(200, "GET", "/v2/factory/app/manifests/1", nil)
+			return err == nil
+		})
+
+		file := filepath.Join(t.TempDir(), "bundle.tar")
+		_, err := transfer.Export(t.Context(), s.Nodes[0].Control(), file, transfer.ExportOptions{Patterns: []string{"**"}})
+		s.Must(err)
+		s.imports(file, selecting("away", "factory/app"))
+		s.has("away", map[string]object{"1": img, signatureTag(img): signed, "@": referrer})
+		s.lacks("away", unwanted)
+	})
+}
+
+func TestTagPreconditionWithSHA512(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		current, next := image(2020), image(2021)
+		s.push("app", map[string]object{"1": current, "2": next})
+		control := s.Nodes[0].Control()
+
+		push := model.ManifestPush{
+			MediaType: next.MediaType, Digest: digest.SHA512.FromBytes(next.data), Body: next.data, Tag: "1",
+		}
+		if control.PushManifest(t.Context(), "app", push) == nil {
+			t.Error("the push has replaced a tag that it didn't expect")
+		}
+
+		push.Replaces = current.Digest
+		for range 2 {
+			s.Must(control.PushManifest(t.Context(), "app", push))
+		}
+		s.has("app", map[string]object{"1": next})
+	})
+}

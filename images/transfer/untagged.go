@@ -1,0 +1,140 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+)
+
+// UntaggedLister is implemented by a Source that may have manifests which Images doesn't list. Deployments can refer to
+// those by digest, so a transfer of a whole repository includes them.
+type UntaggedLister interface {
+	// Untagged lists the untagged images of a repository, and may include any of its other manifests. It returns
+	// errors.ErrUnsupported if the source doesn't reveal them.
+	Untagged(ctx context.Context, repo string) ([]Image, error)
+}
+
+const (
+	unlistedNote = "the source doesn't list untagged images for this user, so none were looked for; " +
+		"if deployments pin images by digest, name those images with --digests"
+	databaseNote = "the directory has untagged images. If it belongs to Harbor or GitLab, which keep tags in a " +
+		"database, then its tags may be missing or outdated; import from the running registry with --replace"
+)
+
+// listUntagged returns the manifests that the source lists without a tag, except those that the transfer has handled.
+func (r *repository) listUntagged(ctx context.Context, isHandled func(Image) bool) []Image {
+	lister, ok := r.from.(UntaggedLister)
+	if !ok || !r.selectsAllTags() || r.limit.check(r) != nil {
+		return nil
+	}
+
+	images, err := lister.Untagged(ctx, r.name)
+	if errors.Is(err, errors.ErrUnsupported) {
+		r.note("", unlistedNote)
+	} else if err != nil && !isMissing(err) {
+		r.finish(ctx, Outcome{Name: r.displayName(), Err: fmt.Errorf("list the untagged images: %w", err)})
+	}
+
+	images = slices.DeleteFunc(images, isHandled)
+	if r.skipUntagged && len(images) > 0 {
+		r.note(r.displayName(), fmt.Sprintf("untagged images were left out (%d); name any that you need with --digests",
+			len(images)))
+		return nil
+	}
+
+	for i := range images {
+		images[i].discovered = true
+	}
+	return images
+}
+
+// copyUntagged copies the manifests that no tag has led to. listed holds everything that has been copied so far.
+func (r *repository) copyUntagged(ctx context.Context, listed []Image) {
+	known := make(map[digest.Digest]bool, len(listed))
+	for _, image := range listed {
+		known[image.Digest] = true
+	}
+
+	untagged := r.listUntagged(ctx, func(image Image) bool { return known[image.Digest] || r.manifests.has(image.Digest) })
+	r.update(func(result *Result) { result.Images += len(untagged) })
+	r.copyImages(ctx, untagged)
+
+	// Only now is it known which of the manifests are merely parts of others.
+	var group errgroup.Group
+	group.SetLimit(imagesAtOnce)
+	for _, image := range slices.Concat(r.selected, untagged) {
+		if !r.needsKeeping(image) {
+			continue
+		}
+
+		group.Go(func() error {
+			if err := r.keep(ctx, image); err != nil {
+				r.finish(ctx, Outcome{Name: image.nameIn(r.displayName()), Err: err})
+			}
+			return nil
+		})
+	}
+	_ = group.Wait()
+}
+
+// needsKeeping reports whether an image has been copied, but garbage collection would remove it again.
+func (r *repository) needsKeeping(image Image) bool {
+	if image.Tag != "" || image.Expires || image.Err != nil {
+		return false
+	}
+
+	isCopied := r.complete.has(image.Digest) && r.manifests.get(image.Digest) == nil
+	isPart := image.discovered && r.parts.has(image.Digest)
+	return isCopied && !isPart
+}
+
+// noteParts records the manifests that live as long as another one: the entries of an index, and referrers.
+func (r *repository) noteParts(m manifest) {
+	for _, entry := range slices.Concat(m.Manifests, m.Others) {
+		r.parts.offer(entry.Digest, struct{}{})
+	}
+	if m.Subject != "" {
+		r.parts.offer(m.digest, struct{}{})
+	}
+}
+
+// keep protects a copied image from garbage collection, and counts the image.
+func (r *repository) keep(ctx context.Context, image Image) error {
+	if !r.dryRun {
+		m, err := r.loadDigest(ctx, image.Digest, true)
+		if err != nil {
+			return err
+		}
+
+		push := m.push()
+		push.Keep = true
+		push.Sparse = r.partial != NoPartialImages
+		if err := r.to.PushManifest(ctx, r.destName, push); err != nil {
+			return err
+		}
+	}
+
+	if _, isDirectory := r.from.(*distribution); isDirectory && image.discovered {
+		r.note("", databaseNote)
+	}
+
+	r.update(func(result *Result) {
+		result.Untagged++
+		if len(result.UntaggedImages) < maxFailures {
+			result.UntaggedImages = append(result.UntaggedImages, image.nameIn(r.destName))
+		}
+	})
+	return nil
+}
+
+func imagesOfDigests(digests []digest.Digest) []Image {
+	var images []Image
+	for _, d := range slices.Compact(slices.Sorted(slices.Values(digests))) {
+		images = append(images, Image{Digest: d})
+	}
+	return images
+}
