@@ -34,7 +34,7 @@ func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, er
 
 	for query := "untagged=true"; query != ""; {
 		var next string
-		err := c.fetch(ctx, Lists, func(ctx context.Context) (err error) {
+		err := c.list(ctx, repo, func(ctx context.Context) (err error) {
 			page, next, err = c.readManifestPage(ctx, repo, query)
 			if err != nil {
 				return err
