@@ -110,6 +110,13 @@ func TestUntaggedImagesOfARegistry(t *testing.T) {
 		}, "/tags/list"))
 		m.run("*")
 		s.keeps("app", listed, true)
+
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/tags/list"))
+		result, err = m.importWith(selecting("unlisted", "app:1", o.Digests[0]))
+		s.Must(err)
+		wantNote(t, result.Omissions, "refuses to list tags")
+		s.hasTags("unlisted/app", "1=2020")
+		s.keeps("unlisted/app", named, true)
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/pattern"
 )
@@ -128,6 +129,9 @@ func (r *repository) listImages(ctx context.Context) ([]Image, error) {
 		r.note(r.displayName(), err.Error())
 		return images, nil
 	}
+	if _, isRegistry := r.from.(*registry); isRegistry && remote.IsRefusal(err) {
+		return r.namedImages(err)
+	}
 	if len(images) > 0 || (err != nil && !isMissing(err)) {
 		return images, err
 	}
@@ -137,6 +141,27 @@ func (r *repository) listImages(ctx context.Context) ([]Image, error) {
 		return nil, err
 	}
 	return images, nil
+}
+
+// namedImages returns the selected tags of a repository that refuses to list its tags. It fails with listErr if a
+// pattern has a wildcard.
+func (r *repository) namedImages(listErr error) ([]Image, error) {
+	var tags []fsm.Tag
+	for _, text := range r.tagPatterns {
+		if text == noTags {
+			continue
+		}
+
+		tag, err := fsm.ParseTag(text)
+		if err != nil {
+			return nil, listErr
+		}
+		tags = append(tags, tag)
+	}
+
+	r.note(r.displayName(), "the source refuses to list tags, so signatures with tags such as sha256-….sig may be missing")
+	slices.Sort(tags)
+	return ImagesOfTags(slices.Compact(tags)), nil
 }
 
 func (r *repository) imageCount() int {
