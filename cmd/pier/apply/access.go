@@ -168,9 +168,16 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return nil
 	}
 
-	// A new robot has no secret, so it allows nothing until a trust rule names it.
+	// A new robot is created early, because other entries may refer to it. It joins its groups only when access widens,
+	// since a client certificate with its name could log in at once.
+	creation := c
+	if len(r.Groups) > 0 && !r.Disabled {
+		c.stage = stageWiden
+		creation = c.addInterim()
+	}
+
 	c.needsAccessControl = true
-	queue(p, c, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
+	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
 	if r.Disabled || len(r.Groups) > 0 {
 		queue(p, c, client.ChangePrincipal, r.request())
 	}
