@@ -323,7 +323,9 @@ func TestAdminAPIPermissions(t *testing.T) {
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)
 					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
-					may := row == anyToken && header != "" && who != "a guess" || row == users && who == "alice"
+					// These callers all administer some repository, which includes the report permission.
+					isOpenToThem := row == anyToken || path == client.Prefix+client.SetInUse.Path
+					may := isOpenToThem && header != "" && who != "a guess" || row == users && who == "alice"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
 						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)
 					}

@@ -39,7 +39,9 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	root := newRoot()
 	all, found := known(root, map[string]bool{"--help": true}), 0
 	// The documents name these flags of other programs without their commands.
-	foreign := map[string]bool{"--src-shared-blob-dir": true, "--pull": true, "--recursive": true}
+	foreign := map[string]bool{
+		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
+	}
 	paths, err := filepath.Glob("../../docs/*.md")
 	if err != nil || len(paths) == 0 {
 		t.Fatal("no pages in docs:", err)
