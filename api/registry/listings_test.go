@@ -198,7 +198,7 @@ func TestReferrers(t *testing.T) {
 			f.WantHeader(got, "OCI-Subject: "+subject.String())
 		}
 		for i := range 9 {
-			attach(i, []string{"example/sbom", "example/sig"}[i%2], "")
+			attach(i, []string{"example/sbom+json", "example/sig"}[i%2], "")
 		}
 		digests := func(body []byte) []string {
 			var l struct {
@@ -219,10 +219,13 @@ func TestReferrers(t *testing.T) {
 		if len(all) != 9 || pages != 3 || !slices.Equal(all, paged) {
 			t.Errorf("%d in one, %d on %d pages", len(all), len(paged), pages)
 		}
-		sbom := path + "?artifactType=" + url.QueryEscape("example/sbom")
+		sbom := path + "?artifactType=" + url.QueryEscape("example/sbom+json")
 		f.WantHeader(f.Do("GET", sbom, nil), "OCI-Filters-Applied: artifactType")
 		if found, pages := follow(f, sbom+"&n=2", digests); len(found) != 5 || pages != 3 {
 			t.Errorf("filtered: %d on %d pages", len(found), pages)
+		}
+		if found, _ := follow(f, path+"?artifactType=example/sbom+json&n=2", digests); len(found) != 5 {
+			t.Errorf("a filter with an unescaped plus sign finds %d referrers", len(found))
 		}
 		for query, status := range map[string]int{
 			"?n=-1": 400, "?n=x": 400, "?n=1000000000": 200, "?last=gone": 200, "?last=%00%ff": 200,

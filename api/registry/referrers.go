@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -36,7 +37,7 @@ func (h *base) getReferrers(
 ) (response any, next string, err error) {
 	w.Header().Set("Cache-Control", cacheNever)
 
-	artifactType := r.URL.Query().Get("artifactType")
+	artifactType := artifactTypeFilter(r)
 	if artifactType != "" {
 		w.Header().Set("OCI-Filters-Applied", "artifactType")
 	}
@@ -48,6 +49,14 @@ func (h *base) getReferrers(
 	}
 
 	return referrerIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: found}, next, err
+}
+
+// artifactTypeFilter returns the request's artifactType parameter. Some clients don't escape the plus sign in a type
+// such as application/spdx+json, so it arrives as a space. A media type can have real spaces only in its parameters.
+func artifactTypeFilter(r *http.Request) string {
+	filter := r.URL.Query().Get("artifactType")
+	name, _, _ := strings.Cut(filter, ";")
+	return strings.ReplaceAll(name, " ", "+") + filter[len(name):]
 }
 
 // collectReferrers merges the local referrers with those of the upstream, and returns one page of them, ordered by
