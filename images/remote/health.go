@@ -92,7 +92,7 @@ type Health struct {
 	backoffs     [kindCount]backoff // of the whole registry
 	repositories map[scope]backoff
 
-	streak []string         // the repositories whose manifests have failed since the latest download, up to suspiciousStreak
+	streak []string         // up to suspiciousStreak repositories that have failed since the last download
 	known  [2]knownManifest // the latest downloads from two different repositories, newest first
 	probed time.Time        // when a streak last caused requests for the known manifests
 }
