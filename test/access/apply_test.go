@@ -74,8 +74,11 @@ func (g *securedCluster) allowances(keys []string) []string {
 	for _, upstream := range file.Upstreams {
 		note(true, "mirror", upstream.Settings["allow"])
 	}
-	for _, signer := range file.Signers {
-		note(signer.Name == "release" && slices.Contains(keys, signer.Keys[0]), "sign with", signer.Fingerprints)
+
+	// No policy can require a signer that doesn't exist, so until it does, images pass with any key.
+	release := slices.IndexFunc(file.Signers, func(s client.Signer) bool { return s.Name == "release" })
+	for i, key := range keys {
+		note(release < 0 || slices.Contains(file.Signers[release].Keys, key), "sign with key", i)
 	}
 
 	for _, repo := range []fsm.Repo{"a/x", "a/y", "b/x", "c"} {
