@@ -24,7 +24,7 @@ type InUseList struct {
 	Name     string    `json:"-"`
 	Reported time.Time `json:"reported"`
 	// Owner is the account that the list belongs to. If AdminOnly is set instead, the list belongs to the administrators
-	// together. Version 0.1.0 stored neither; such a list is treated as that of the account with the same name.
+	// together. Version 0.1.0 stored neither; the account with the same name adopts such a list by reporting again.
 	Owner     string `json:"owner,omitempty"`
 	AdminOnly bool   `json:"admin_only,omitempty"`
 	// Tags and Digests hold the reported images of each repository. They may include images that don't exist here.
@@ -85,13 +85,13 @@ func readInUse(state *fsm.State) (lists []InUseList, orphans []fsm.Document, err
 			return nil, nil, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
 		}
 
-		removal, _, err := state.Document(fsm.KindRemoved, cmp.Or(list.Owner, list.Name))
+		removal, _, err := state.Document(fsm.KindRemoved, list.Owner)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		// Comparing log indexes keeps a new account with the same name from reviving the list.
-		if !list.AdminOnly && removal.Generation > document.Generation {
+		if list.Owner != "" && removal.Generation > document.Generation {
 			orphans = append(orphans, document)
 		} else {
 			lists = append(lists, list)

@@ -98,6 +98,8 @@ func TestInUseListsHaveOwners(t *testing.T) {
 
 		// A list of version 0.1.0 stays in effect, and its reporter can continue it once it has the permission.
 		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindInUse, Name: "edge", Body: []byte("{}")}})
+		f.Propose(fsm.DeletePrincipal{Name: "edge"}) // The list may just as well have come from an administrator.
+		f.User("edge", "push:**")
 		f.Want(report("edge"), 403, "DENIED")
 		wantLists("edge", "prod")
 		f.Grant("edge", "report:team/**")
