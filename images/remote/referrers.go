@@ -50,7 +50,11 @@ func (s *referrerSearch) try(ctx context.Context, read func(context.Context) err
 	if err := s.client.health.checkBackoff(scope{Manifests, s.repo}, IsBackground(ctx)); err != nil {
 		return err
 	}
+	return s.tryNow(ctx, read)
+}
 
+// tryNow is like try, but ignores the backoff.
+func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) error) error {
 	ctx, trace := withTrace(ctx, traceOf(ctx).timeout)
 	err := withinTotalTimeout(ctx, read)
 	if err == nil {
@@ -154,8 +158,9 @@ func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.D
 		return nil, nil
 	}
 
+	// A limit on manifests says nothing about the referrers API, and a transfer finishes the images that it has begun.
 	search := referrerSearch{client: f.Client, repo: repo, subject: subject}
-	err := search.try(ctx, search.readAPI)
+	err := search.tryNow(ctx, search.readAPI)
 	if errors.Is(err, ErrNotFound) {
 		f.unsupported.Store(repo, true)
 		return nil, nil
