@@ -101,12 +101,16 @@ func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 		Changed:      p.Changed,
 		Failed:       p.Failed,
 		Bytes:        p.Bytes,
+		MoreNotes:    p.MoreNotes,
 		Collisions:   repoNames(p.Collisions),
 		Error:        p.Error,
 	}
 
 	for _, failure := range p.Failures {
 		syncRun.Failures = append(syncRun.Failures, client.PassFailure(failure))
+	}
+	for _, note := range p.Notes {
+		syncRun.Notes = append(syncRun.Notes, client.PassNote(note))
 	}
 	return syncRun
 }

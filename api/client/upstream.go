@@ -209,6 +209,10 @@ type Pass struct {
 	Bytes int64 `json:"bytes"`
 	// Failures lists up to 100 of the images that couldn't be mirrored.
 	Failures []PassFailure `json:"failures,omitempty"`
+	// Notes lists up to 100 omissions that aren't failures, such as images for other platforms.
+	Notes []PassNote `json:"notes,omitempty"`
+	// MoreNotes is the number of notes that aren't listed.
+	MoreNotes int `json:"more_notes,omitempty"`
 	// Collisions lists up to 100 repositories that were skipped because a locally pushed repository has the same name.
 	Collisions []string `json:"collisions,omitempty"`
 	// Error explains why the run ended early, if it did.
@@ -235,6 +239,14 @@ type PassFailure struct {
 	Image string `json:"image"`
 	// Reason is the error message.
 	Reason string `json:"reason"`
+}
+
+// PassNote describes content that a sync run has left out on purpose, or that the upstream doesn't reveal.
+type PassNote struct {
+	// Image is the name of the repository or image.
+	Image string `json:"image"`
+	// Text says what was left out, and why.
+	Text string `json:"text"`
 }
 
 // WaitingMove is a delayed tag update: the tag has moved at the upstream, but the `delay` setting keeps it on its old

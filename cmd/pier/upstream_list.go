@@ -188,4 +188,11 @@ func printSyncProblems(w io.Writer, p client.Pass) {
 	if len(p.Collisions) > 0 {
 		fmt.Fprintln(w, collisionsText(p.Collisions))
 	}
+
+	for _, note := range p.Notes {
+		fmt.Fprintf(w, "note: %s: %s\n", note.Image, note.Text)
+	}
+	if p.MoreNotes > 0 {
+		fmt.Fprintf(w, "and %s\n", counted(p.MoreNotes, "more note"))
+	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// maxFailures is how many failures, and how many collisions, a Progress lists.
+	// maxFailures is how many entries each list in a Progress can have.
 	maxFailures = 100
 	// maxOutages is how many images in a row may fail with an outage of the whole upstream before a run gives up.
 	maxOutages = 16
@@ -41,6 +41,9 @@ type Progress struct {
 	Bytes int64 `json:"Bytes"`
 	// Failures lists up to 100 of the failed images.
 	Failures []Failure `json:"Failures"`
+	// Notes lists up to 100 omissions that aren't failures, and MoreNotes counts the rest. Both are set at the end.
+	Notes     []transfer.Note `json:"Notes,omitempty"`
+	MoreNotes int             `json:"MoreNotes,omitempty"`
 	// Collisions lists up to 100 repositories that were skipped because clients have already pushed to a repository of
 	// the same name.
 	Collisions []fsm.Repo `json:"Collisions"`
@@ -84,21 +87,30 @@ func (s *syncRun) run(ctx context.Context) Progress {
 	ctx, s.stop = context.WithCancelCause(remote.InBackground(ctx))
 	defer s.stop(nil)
 
-	_, err := transfer.Sync(ctx, s, s.bridge, transfer.SyncOptions{
+	result, err := transfer.Sync(ctx, s, s.bridge, transfer.SyncOptions{
 		Tags:      s.upstream.Tags,
 		Platforms: s.upstream.Platforms,
 		DryRun:    s.dryRun,
 		Progress:  s.recordCounts,
 		Finished:  s.recordOutcome,
 	})
+
+	s.recordEnd(result, err)
+	return s.snapshot()
+}
+
+func (s *syncRun) recordEnd(result transfer.Result, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	listed := min(len(result.Notes), maxFailures)
+	s.progress.Notes = result.Notes[:listed]
+	s.progress.MoreNotes = result.MoreNotes + len(result.Notes) - listed
+
 	if err != nil {
-		s.mu.Lock()
 		s.progress.Error = err.Error()
 		s.retry = true
-		s.mu.Unlock()
 	}
-
-	return s.snapshot()
 }
 
 // Repositories returns the local names of the repositories to sync, and records those that collide with pushed ones.

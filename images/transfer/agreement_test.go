@@ -103,6 +103,7 @@ func (m *migration) sync(tags string) (transfer.Result, error) {
 	m.Eventually("the upstream is gone", func() bool { return len(node.Upstreams()) == 0 })
 
 	var result transfer.Result
+	result.Notes = state.Last.Notes
 	for _, failure := range state.Last.Failures {
 		result.Failures = append(result.Failures, transfer.Failure{Image: failure.Image, Reason: failure.Reason})
 	}

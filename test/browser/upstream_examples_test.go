@@ -33,6 +33,7 @@ func upstreamExamples() []example {
 		LastPass: &client.Pass{
 			Ended: ago(time.Hour), Tags: 640, Done: 640, Changed: 12, Failed: 1, Bytes: 900 * mega,
 			Collisions: []string{"team/app"},
+			Notes:      []client.PassNote{{Image: "team/app", Text: "the source refuses to list referrers"}},
 			Failures:   []client.PassFailure{{Image: "team/old:1", Reason: "old.lan:5000 lacks the layer " + digestOf("1")}},
 		},
 	}
