@@ -123,7 +123,7 @@ func (a attachments) Images(ctx context.Context, repo string) ([]transfer.Image,
 	var images []transfer.Image
 
 	referrers, err := a.Referrers(ctx, repo, a.subject)
-	if err != nil {
+	if err != nil && !errors.Is(err, remote.ErrReferrersRefused) {
 		images = append(images, transfer.Image{Digest: a.subject, Err: err})
 	}
 	for _, d := range referrers {

@@ -26,6 +26,10 @@ var ErrNotFound = errors.New("not found in the upstream registry")
 // about whether the registry can deliver images.
 var ErrReferrersUnknown = errors.New("the referrers can't be listed")
 
+// ErrReferrersRefused means that the referrers API denies access or redirects to something else, and that the manifest
+// has no fallback tag. Such a registry probably has no referrers API, and trying again won't help.
+var ErrReferrersRefused = errors.New("the registry refuses to list referrers")
+
 // Error explains why a registry gave no usable response. It matches model.ErrUnavailable, and its text is safe to show
 // to clients. Nodes send it to each other as JSON.
 type Error struct {

@@ -42,6 +42,9 @@ type referrerSearch struct {
 	repo    string
 	subject digest.Digest
 	referrerList
+
+	refused    bool // A request was denied, or redirected to something unusable.
+	tagMissing bool // The fallback tag is known not to exist.
 }
 
 // try reads one source of referrers, unless a backoff is in effect. It returns ErrNotFound if that source doesn't
@@ -65,6 +68,10 @@ func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) 
 	if isMissing && s.bytes == 0 {
 		return ErrNotFound
 	}
+
+	status := statusOf(err)
+	isDiverted := status/100 == 3 || (trace.redirected && status/100 != 5)
+	s.refused = isDenial(status) || isDiverted
 	return s.client.newError(err, trace)
 }
 
@@ -74,6 +81,7 @@ func (s *referrerSearch) fallBack(ctx context.Context, apiErr error) error {
 	err := apiErr
 	if s.bytes == 0 {
 		tagErr := s.try(ctx, s.readTag)
+		s.tagMissing = errors.Is(tagErr, ErrNotFound)
 		if tagErr == nil || errors.Is(apiErr, ErrNotFound) {
 			err = tagErr
 		}
@@ -149,10 +157,12 @@ type ReferrerFinder struct {
 	Client *Client
 
 	unsupported sync.Map // set of the repositories that lack the referrers API
+	working     sync.Map // set of the repositories in which the referrers API has delivered a list
 }
 
 // Find returns the digests of the manifests that have the given subject. If a repository lacks the referrers API, Find
-// returns no digests and doesn't query that repository again. It fails like Client.Referrers.
+// returns no digests and doesn't query that repository again. It fails like Client.Referrers, or with
+// ErrReferrersRefused unless the API has already worked in the repository.
 func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
 	if _, unsupported := f.unsupported.Load(repo); unsupported {
 		return nil, nil
@@ -165,8 +175,15 @@ func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.D
 		f.unsupported.Store(repo, true)
 		return nil, nil
 	}
-	if err != nil {
+	if err == nil {
+		f.working.Store(repo, true)
+	} else {
 		err = search.fallBack(ctx, err)
+	}
+
+	_, hasWorked := f.working.Load(repo)
+	if search.refused && search.tagMissing && !hasWorked {
+		return nil, ErrReferrersRefused
 	}
 
 	var digests []digest.Digest

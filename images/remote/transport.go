@@ -27,6 +27,7 @@ type trace struct {
 type exchange struct {
 	host        string
 	unreachable bool // No connection to the registry's own host could be established.
+	redirected  bool // The request follows a redirect.
 	isJSON      bool
 	limitUsedUp bool // The response says that no pulls are left.
 	retryAfter  time.Duration
@@ -53,7 +54,7 @@ var errSilence = errors.New("the registry sent nothing")
 // requests of a Client, including those to token services and those that follow redirects.
 func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	trace := traceOf(req.Context())
-	trace.exchange = exchange{host: req.URL.Host}
+	trace.exchange = exchange{host: req.URL.Host, redirected: req.Response != nil}
 
 	timeout := trace.timeout
 	if req.Method == http.MethodHead {

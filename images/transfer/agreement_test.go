@@ -177,6 +177,30 @@ func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
 	})
 }
 
+func TestRefusedReferrersAreOneNote(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		m.publish("1", index(image(2020), image(2021), image(2022), image(2023)))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"))
+
+		result, err := m.attempt("1")
+		m.Must(err)
+		wantFailures(m.T, result)
+		wantNote(m.T, result.Omissions, "app the source refuses to list referrers")
+		if len(result.Notes) != 1 {
+			m.T.Errorf("want one note: %v", result.Notes)
+		}
+
+		// A refusal is a failure if the API works for other manifests, or if the fallback tag can't be read either.
+		refused := m.publish("2", index(image(2020)))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"+refused.Digest.String()))
+		m.run("2", "app@"+refused.Digest.String()+" 403")
+
+		unknown := m.publish("3", image(2020))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), unknown.Digest.Encoded()))
+		m.run("3", "app@"+unknown.Digest.String()+" 403")
+	})
+}
+
 func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 	bothWays(t, func(m *migration) {
 		img := m.publish("1", image(2020, layer()))

@@ -92,18 +92,29 @@ type listingError string
 func (e listingError) Error() string { return "referrers may be missing " + string(e) }
 func (e listingError) Unwrap() error { return remote.ErrReferrersUnknown }
 
+const refusedNote = "the source refuses to list referrers, so only those with tags such as sha256-… were looked for"
+
 // listReferrers lists the referrers of a manifest. After maxFailedListings failures in a row, it makes no more requests
-// and returns empty lists, which reportSkippedListings reports.
+// and returns empty lists, which reportSkippedListings reports. Refusals end the requests too, but only cause a note.
 func (r *repository) listReferrers(ctx context.Context, subject digest.Digest) ([]digest.Digest, error) {
+	if r.refusedListings.Load() >= maxFailedListings {
+		return nil, nil
+	}
 	if r.failedListings.Load() >= maxFailedListings {
 		r.skippedListings.Add(1)
 		return nil, nil
 	}
 
 	referrers, err := r.from.Referrers(ctx, r.name, subject)
-	if err == nil {
+	switch {
+	case err == nil:
 		r.failedListings.Store(0)
+		r.refusedListings.Store(0)
 		return referrers, nil
+	case errors.Is(err, remote.ErrReferrersRefused):
+		r.refusedListings.Add(1)
+		r.note(r.displayName(), refusedNote)
+		return nil, nil
 	}
 
 	failure, fromRegistry := errors.AsType[*remote.Error](err)

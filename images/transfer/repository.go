@@ -48,6 +48,7 @@ type contents struct {
 	parts    memo[struct{}] // see noteParts
 
 	failedListings  atomic.Int64 // how many listings of referrers in a row have failed
+	refusedListings atomic.Int64 // how many in a row have ended with remote.ErrReferrersRefused
 	skippedListings atomic.Int64
 
 	// copySignatures indexes the attachments by subject, and notes the subjects whose attachments it has copied.

@@ -91,7 +91,8 @@ func checkTagList(s *site, r release) {
 // TestFallbacks uses invented registries in which the ping, HEAD and the referrers API all fail with one status.
 func TestFallbacks(t *testing.T) {
 	for _, status := range []int{401, 403, 404, 405, 429, 500} {
-		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: status != http.StatusNotFound}
+		isTemporary := status == http.StatusTooManyRequests || status == http.StatusInternalServerError
+		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: isTemporary}
 		p.traits = []trait{
 			on(ping, fail(status)),
 			// Private ECR responds to expired credentials with 403 (rules_img#715).

@@ -20,8 +20,8 @@ type profile struct {
 
 	// fallbackTags says that referrers are published under sha256-… tags, because the referrers API doesn't work.
 	fallbackTags bool
-	// referrersUncertain says that the referrers API fails with a status that doesn't prove its absence. A transfer may
-	// then report that referrers could be missing.
+	// referrersUncertain says that the referrers API fails with a status that may be temporary. A transfer may
+	// then fail because referrers could be missing.
 	referrersUncertain bool
 
 	traits []trait // in the order in which they see a request
@@ -58,7 +58,7 @@ func github() profile {
 		realm: "/token", service: "ghcr.io", pingScope: pullScope("user/image"), deniesUnknown: true,
 	}
 
-	return profile{name: "ghcr.io", fallbackTags: true, referrersUncertain: true, traits: []trait{
+	return profile{name: "ghcr.io", fallbackTags: true, traits: []trait{
 		storage,
 		at("/-/packages", fail(http.StatusTooManyRequests)),
 		tokens.authenticate,
