@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"pier/images/remote"
+	"pier/images/transfer"
 )
 
 // client holds what this node needs to query one upstream. It is replaced whenever the upstream's settings change, and
@@ -13,6 +14,8 @@ type client struct {
 	registry  *remote.Client
 	stats     *stats
 	responses *responseCache
+
+	skipped transfer.SkippedIndexes
 }
 
 func newClient(u Upstream, s *stats, cfg Config) *client {

@@ -90,6 +90,7 @@ func (s *syncRun) run(ctx context.Context) Progress {
 	result, err := transfer.Sync(ctx, s, s.bridge, transfer.SyncOptions{
 		Tags:      s.upstream.Tags,
 		Platforms: s.upstream.Platforms,
+		Skipped:   &s.upstream.skipped,
 		DryRun:    s.dryRun,
 		Progress:  s.recordCounts,
 		Finished:  s.recordOutcome,

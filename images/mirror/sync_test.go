@@ -376,3 +376,27 @@ func TestPlanCountsOnlyHostedForeignLayers(t *testing.T) {
 		}
 	})
 }
+
+func TestSyncDownloadsAnIndexOfOtherPlatformsOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		other, _ := s.publishIndex("app", "1", "amd64")
+		s.publishIndex("app", "2", "amd64", "arm64")
+		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
+
+		for range 2 {
+			last := s.sync()
+			if last.Failed > 0 || last.Done != last.Tags || !strings.Contains(fmt.Sprint(last.Notes), "hub/app:1") {
+				t.Errorf("want only a note: %+v", last)
+			}
+		}
+		if n := s.hub.Count("GET", other.Digest.String()); n != 1 {
+			t.Errorf("the index was downloaded %d times", n)
+		}
+
+		s.set(func(u *mirror.Upstream) { u.Platforms = []string{"linux/amd64"} })
+		if last := s.sync(); !s.has(other) {
+			t.Errorf("the index is still skipped after its platform was selected: %+v", last)
+		}
+	})
+}

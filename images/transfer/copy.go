@@ -185,7 +185,9 @@ type copier struct {
 	oneSubject         bool
 	visitedByReferrers atomic.Int64
 
-	matchedPlatforms sync.Map // set of the selected platforms that some index lists
+	matchedPlatforms sync.Map        // set of the selected platforms that some index lists
+	skipped          *SkippedIndexes // This may be nil.
+	hasSkippedIndex  atomic.Bool
 
 	// Both callbacks may be nil, and are called with mu held.
 	onProgress func(Result)

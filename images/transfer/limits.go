@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -74,12 +73,7 @@ func (l *rateLimit) postpones(r *repository, outcome Outcome) bool {
 // source's error if there is such a repository. Call it after all work has ended.
 func (c *copier) reportPostponed(ctx context.Context) error {
 	for r, names := range c.limit.postponed {
-		text := strings.Join(names[:min(len(names), maxNamed)], ", ")
-		if len(names) > maxNamed {
-			text = fmt.Sprintf("%d images, including %s", len(names), text)
-		}
-
-		err := fmt.Errorf("the source's rate limit (429) has postponed %s", text)
+		err := fmt.Errorf("the source's rate limit (429) has postponed %s", nameSome(names, maxNamed))
 		c.record(ctx, Outcome{Name: r.displayName(), Err: err})
 	}
 	return c.limit.first

@@ -27,10 +27,29 @@ const (
 	WithoutLayers
 )
 
-var (
-	errNoPlatform     error = missingError("all platforms of the image, and has only its index")
-	errOtherPlatforms       = errors.New("the image has none of the selected platforms")
-)
+var errNoPlatform error = missingError("all platforms of the image, and has only its index")
+
+// SkippedIndexes remembers up to 200,000 indexes that have none of the selected platforms, so that later transfers
+// don't spend the source's rate limit on them. It is valid for only one selection of platforms. The zero value is ready
+// to use, and is safe for concurrent use.
+type SkippedIndexes struct{ digests memo[struct{}] }
+
+func (s *SkippedIndexes) add(index digest.Digest) {
+	if s != nil {
+		s.digests.offer(index, struct{}{})
+	}
+}
+
+func (s *SkippedIndexes) has(index digest.Digest) bool {
+	return s != nil && s.digests.has(index)
+}
+
+// skipIndex records that an index has none of the selected platforms, and returns errOtherPlatforms.
+func (c *copier) skipIndex(index digest.Digest) error {
+	c.skipped.add(index)
+	c.hasSkippedIndex.Store(true)
+	return errOtherPlatforms
+}
 
 // partialImagesOf returns the PartialImages for a source that Open has returned.
 func partialImagesOf(source Source) PartialImages {
@@ -72,7 +91,7 @@ func (w *walk) copyChildren(ctx context.Context, m manifest, depth int) (digest.
 	}
 
 	if unwanted > 0 && unwanted == len(m.Manifests) {
-		return "", fmt.Errorf("%w (%s); check --platform", errOtherPlatforms, strings.Join(w.platforms, ", "))
+		return "", w.skipIndex(m.digest)
 	}
 	if len(missing) == 0 {
 		return "", nil
@@ -153,14 +172,15 @@ func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descripto
 
 func isIndex(d fsm.Descriptor) bool { return inspect.IsIndex(d.MediaType) }
 
-// reportUnmatchedPlatforms records a failure for each selected platform that no image has, since it may be mistyped. If
-// no platform has matched at all, each index has already failed.
+// reportUnmatchedPlatforms records a failure for each selected platform that no image has, since it may be mistyped.
 func (c *copier) reportUnmatchedPlatforms(ctx context.Context) {
 	unmatched := slices.DeleteFunc(slices.Clone(c.platforms), func(platform string) bool {
 		_, matched := c.matchedPlatforms.Load(platform)
 		return matched
 	})
-	if len(unmatched) == len(c.platforms) || c.oneSubject {
+
+	sawPlatforms := len(unmatched) < len(c.platforms) || c.hasSkippedIndex.Load()
+	if !sawPlatforms || c.oneSubject {
 		return
 	}
 

@@ -36,6 +36,8 @@ type repository struct {
 	selected    []Image
 	attachments []Image // referrers, and tags such as sha256-….sig
 
+	omitted map[omission][]string // the names of the images that were left out, guarded by mu
+
 	*contents // This is set only during copyAll, so that finished repositories take no memory.
 }
 
@@ -217,6 +219,7 @@ func (r *repository) copyAll(ctx context.Context) {
 	r.skip(len(r.attachments))
 	r.copyUntagged(ctx, listed)
 	r.reportSkippedListings(ctx)
+	r.reportOmitted()
 }
 
 // takeWantedAttachments removes the attachments that should be copied now from r.attachments, and returns them.
@@ -328,8 +331,16 @@ func (r *repository) copySignatures(ctx context.Context, subject digest.Digest) 
 	}
 }
 
-// finish records an outcome, unless a rate limit has postponed the work.
+// finish records an outcome, unless a rate limit has postponed the work. An omission counts as a success.
 func (r *repository) finish(ctx context.Context, outcome Outcome) {
+	if reason, isOmitted := errors.AsType[omission](outcome.Err); isOmitted {
+		r.omit(outcome.Name, reason)
+		if !outcome.Selected {
+			return
+		}
+		outcome.Err = nil
+	}
+
 	if !r.limit.postpones(r, outcome) {
 		r.record(ctx, outcome)
 	}

@@ -45,6 +45,8 @@ type SyncOptions struct {
 	Tags []string
 	// Platforms limits the manifests that are copied from an index to these platforms, such as linux/amd64.
 	Platforms []string
+	// Skipped is shared by transfers that have the same Platforms. It may be nil.
+	Skipped *SkippedIndexes
 	// DryRun prevents all calls of PushManifest.
 	DryRun bool
 	// Concurrency is how many images are copied at a time. The default is 8.
@@ -86,6 +88,7 @@ func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOp
 		to:         syncer{to},
 		selection:  selection,
 		platforms:  o.Platforms,
+		skipped:    o.Skipped,
 		dryRun:     o.DryRun,
 		unlimited:  o.Unlimited,
 		oneSubject: o.OneSubject,

@@ -47,6 +47,10 @@ func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) err
 }
 
 func (w *walk) loadAndCopy(ctx context.Context, d digest.Digest, depth int) error {
+	if w.skipped.has(d) {
+		return w.skipIndex(d)
+	}
+
 	atDest, err := w.hasManifest(ctx, d)
 	if err != nil {
 		return err

@@ -1,0 +1,45 @@
+package transfer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// omission is a reason for leaving an image out that isn't a failure. Each repository gets one note for each reason.
+type omission string
+
+func (o omission) Error() string { return string(o) }
+
+const errOtherPlatforms omission = "images that have none of the selected platforms were left out"
+
+// omit remembers an image for reportOmitted.
+func (r *repository) omit(image string, reason omission) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.omitted == nil {
+		r.omitted = make(map[omission][]string)
+	}
+	r.omitted[reason] = append(r.omitted[reason], image)
+}
+
+// reportOmitted adds the notes about omitted images. Call it after all work in the repository has ended.
+func (r *repository) reportOmitted() {
+	// A sync run stores its notes in the replicated state, so they have to be short.
+	const examples = 3
+
+	for reason, images := range r.omitted {
+		slices.Sort(images)
+		r.note(r.displayName(), fmt.Sprintf("%s: %s", reason, nameSome(images, examples)))
+	}
+	r.omitted = nil
+}
+
+// nameSome joins up to limit names of images, and gives their number if there are more.
+func nameSome(images []string, limit int) string {
+	if len(images) <= limit {
+		return strings.Join(images, ", ")
+	}
+	return fmt.Sprintf("%d images, including %s", len(images), strings.Join(images[:limit], ", "))
+}
