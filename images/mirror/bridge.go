@@ -127,6 +127,28 @@ func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next 
 	return current, latest.Digest, nil
 }
 
+// entriesInUse implements transfer.SyncOptions.InUse, with the same rule that applies when a pull moves a tag.
+func (b *bridge) entriesInUse(
+	ctx context.Context, repo, tag string, current, next digest.Digest,
+) ([]digest.Digest, error) {
+	r := b.repository(repo)
+	index, _, err := r.readManifest(ctx, next) // A dry run hasn't stored the index.
+	if err != nil {
+		return nil, err
+	}
+
+	permit, err := b.m.cfg.Images.Parsing.Acquire(ctx, b.upstream.caller().Source, int64(len(index.Body)), nil)
+	if err != nil {
+		return nil, err
+	}
+	decoded := inspect.DecodeManifest(index.Body)
+	entries := slices.Collect(b.m.cfg.Images.Inspector.Entries(r.name, decoded, inspect.MaxListed))
+	permit.Release()
+
+	update := tagUpdate{Repository: r, move: tagMove{tag: fsm.Tag(tag), from: current}, image: next}
+	return update.selectInUse(ctx, entries), nil
+}
+
 // AcceptsSparseIndexes reports whether the repository's policy allows indexes that lack some platforms. The state
 // machine checks this policy for a push, but can't do so for mirrored repositories, where a pull stores an index before
 // any of its platforms.

@@ -91,6 +91,7 @@ func (s *syncRun) run(ctx context.Context) Progress {
 		Tags:      s.upstream.Tags,
 		Platforms: s.upstream.Platforms,
 		Skipped:   &s.upstream.skipped,
+		InUse:     s.entriesInUse,
 		DryRun:    s.dryRun,
 		Progress:  s.recordCounts,
 		Finished:  s.recordOutcome,

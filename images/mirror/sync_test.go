@@ -400,3 +400,28 @@ func TestSyncDownloadsAnIndexOfOtherPlatformsOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestSyncMovesATagWithAllPlatformsInUse(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
+		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/amd64"} })
+		s.sync()
+		s.pullPlatforms(old, oldPlatforms[1])
+
+		_, platforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
+		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), s.status().Upstream); plan.Bytes < 6000 {
+			t.Errorf("the plan doesn't count two platforms: %+v", plan)
+		}
+
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), largest(platforms[1]).String()))
+		if last := s.sync(); last.Changed > 0 || last.Failed != 1 {
+			t.Errorf("the tag didn't wait for arm64: %+v", last)
+		}
+
+		s.hub.Fail(nil)
+		if last := s.sync(); last.Changed != 1 || !s.has(platforms[1]) || s.has(platforms[2]) {
+			t.Errorf("want the tag to move with arm64, and without s390x: %+v", last)
+		}
+	})
+}

@@ -163,7 +163,11 @@ func (u tagUpdate) neededImages(ctx context.Context) []digest.Digest {
 	if len(entries) == 0 {
 		return []digest.Digest{u.image}
 	}
+	return u.selectInUse(ctx, entries)
+}
 
+// selectInUse returns the digests of the entries that are for platforms in use.
+func (u tagUpdate) selectInUse(ctx context.Context, entries []inspect.Entry) []digest.Digest {
 	inUse := u.platformsInUse(ctx)
 	var needed []digest.Digest
 	for _, entry := range entries {

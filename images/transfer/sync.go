@@ -47,6 +47,9 @@ type SyncOptions struct {
 	Platforms []string
 	// Skipped is shared by transfers that have the same Platforms. It may be nil.
 	Skipped *SkippedIndexes
+	// InUse is called before a tag moves, if Platforms is set. It returns the entries of the next image that have to be
+	// copied whatever Platforms says, because clients use those platforms of the current image. It may be nil.
+	InUse func(ctx context.Context, repo, tag string, current, next digest.Digest) ([]digest.Digest, error)
 	// DryRun prevents all calls of PushManifest.
 	DryRun bool
 	// Concurrency is how many images are copied at a time. The default is 8.
@@ -85,7 +88,7 @@ func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOp
 
 	c := &copier{
 		from:       from,
-		to:         syncer{to},
+		to:         syncer{SyncDestination: to, options: o},
 		selection:  selection,
 		platforms:  o.Platforms,
 		skipped:    o.Skipped,
@@ -100,7 +103,10 @@ func Sync(ctx context.Context, from ManifestSource, to SyncDestination, o SyncOp
 }
 
 // syncer is the strategy of Sync. It leaves each decision to the destination.
-type syncer struct{ SyncDestination }
+type syncer struct {
+	SyncDestination
+	options SyncOptions
+}
 
 func (syncer) begin(context.Context, *repository) error { return nil }
 
@@ -119,7 +125,29 @@ func (s syncer) copyTagged(ctx context.Context, w *walk, image Image) (tagChange
 		return tagChange{}, err
 	}
 
-	return tagChange{ManifestPush: model.ManifestPush{Tag: image.Tag, Digest: next, Replaces: current}}, nil
+	change := tagChange{ManifestPush: model.ManifestPush{Tag: image.Tag, Digest: next, Replaces: current}}
+	return change, s.copyPlatformsInUse(ctx, w, change)
+}
+
+// copyPlatformsInUse keeps a moving tag complete for the platforms that aren't selected, but in use. It ignores a
+// platform that the source lacks, which would otherwise hold the tag back for good.
+func (s syncer) copyPlatformsInUse(ctx context.Context, w *walk, change tagChange) error {
+	moves := change.Replaces != "" && change.Replaces != change.Digest
+	if !moves || len(w.platforms) == 0 || s.options.InUse == nil {
+		return nil
+	}
+
+	entries, err := s.options.InUse(ctx, w.destName, change.Tag, change.Replaces, change.Digest)
+	if err != nil {
+		return err
+	}
+
+	for _, entry := range entries {
+		if err := w.copyManifest(ctx, entry, 1); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s syncer) addBlobs(
