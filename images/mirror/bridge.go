@@ -189,7 +189,7 @@ func (b *bridge) FetchBlobs(
 ) ([]digest.Digest, error) {
 	r := b.repository(repo)
 	if b.dryRun {
-		b.countDownloads(required)
+		b.countDownloads(r, required)
 		return nil, b.countOptionalDownloads(ctx, r, optional)
 	}
 
@@ -211,10 +211,10 @@ func (b *bridge) FetchBlobs(
 	return missing, b.m.cfg.Blobs.Ensure(ctx, linked)
 }
 
-// countDownloads reports the blobs that the cluster doesn't have yet.
-func (b *bridge) countDownloads(blobs []fsm.Descriptor) {
+// countDownloads reports the blobs that the cluster doesn't have from this upstream yet.
+func (b *bridge) countDownloads(r *Repository, blobs []fsm.Descriptor) {
 	for _, d := range blobs {
-		if _, err := b.m.cfg.State.BlobByDigest(d.Digest); err != nil {
+		if _, ok := r.delivered(d.Digest); !ok {
 			b.onDownload(model.Blob{Digest: d.Digest, Size: max(d.Size, 0)})
 		}
 	}
@@ -223,7 +223,7 @@ func (b *bridge) countDownloads(blobs []fsm.Descriptor) {
 // countOptionalDownloads is like countDownloads, but reports only the blobs that the upstream serves.
 func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blobs []fsm.Descriptor) error {
 	for _, d := range blobs {
-		if _, err := b.m.cfg.State.BlobByDigest(d.Digest); err == nil {
+		if _, ok := r.delivered(d.Digest); ok {
 			continue
 		}
 

@@ -425,3 +425,24 @@ func TestSyncMovesATagWithAllPlatformsInUse(t *testing.T) {
 		}
 	})
 }
+
+func TestPlanCountsLayersThatCameFromElsewhere(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := harness.NewImage("app", "1", 1000)
+		s.Must(s.Nodes[0].Push(img))
+		s.put(img)
+
+		u := s.status().Upstream
+		copyAll(&u)
+		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes < 1000 {
+			t.Errorf("before the sync: %+v", plan)
+		}
+
+		s.set(copyAll)
+		s.sync()
+		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes > 0 {
+			t.Errorf("after the sync: %+v", plan)
+		}
+	})
+}
