@@ -307,32 +307,36 @@ func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io
 }
 
 // Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails,
-// Referrers returns the digests that it has read so far along with the error.
-func (c *Client) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	var referrers []digest.Digest
+// Referrers returns the digests that it has read so far along with the error. confirmed is false if the node warns that
+// the list may be incomplete.
+func (c *Client) Referrers(
+	ctx context.Context, repo string, d digest.Digest,
+) (referrers []digest.Digest, confirmed bool, err error) {
+	confirmed = true
 	var query string
 
 	for {
 		path := "referrers/" + d.String() + query
 		resp, err := c.sendWithRetries(ctx, registryRequest{method: http.MethodGet, repo: repo, path: path})
 		if err != nil {
-			return referrers, err
+			return referrers, false, err
 		}
 
 		var page struct {
 			Manifests []struct{ Digest digest.Digest }
 		}
 		if err := decode(resp, &page); err != nil {
-			return referrers, err
+			return referrers, false, err
 		}
 
 		for _, manifest := range page.Manifests {
 			referrers = append(referrers, manifest.Digest)
 		}
+		confirmed = confirmed && resp.Header.Get("Warning") == ""
 
 		isLastPage := len(page.Manifests) == 0 || resp.Header.Get("Link") == ""
 		if isLastPage {
-			return referrers, nil
+			return referrers, confirmed, nil
 		}
 		query = "?last=" + referrers[len(referrers)-1].String()
 	}

@@ -23,14 +23,14 @@ type Cluster interface {
 	PullManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
 	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
 	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
-	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
+	Referrers(ctx context.Context, repo string, d digest.Digest) (referrers []digest.Digest, confirmed bool, err error)
 }
 
 // clusterSource adapts a Cluster to the Source interface.
 type clusterSource struct{ Cluster }
 
-// errUnconfirmedTags accompanies a list of images that is usable, but may lack attachments.
-var errUnconfirmedTags = errors.New("signatures that aren't stored here may be missing, " +
+// errUnconfirmed accompanies a list of images or referrers that is usable, but may lack attachments.
+var errUnconfirmed = errors.New("signatures that aren't stored here may be missing, " +
 	"because the upstream or the other nodes couldn't be asked")
 
 // Images lists the stored tags. For a mirrored repository, it adds the attachment tags that aren't cached yet.
@@ -62,7 +62,7 @@ func (c clusterSource) Images(ctx context.Context, repo string) ([]Image, error)
 	case len(images) == 0:
 		return nil, fs.ErrNotExist
 	case !confirmed:
-		return images, errUnconfirmedTags
+		return images, errUnconfirmed
 	}
 	return images, nil
 }
@@ -100,7 +100,10 @@ func (c clusterSource) CheckBlob(ctx context.Context, repo string, d digest.Dige
 }
 
 func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	all, err := c.Cluster.Referrers(ctx, repo, d)
+	all, confirmed, err := c.Cluster.Referrers(ctx, repo, d)
+	if err == nil && !confirmed {
+		return all, errUnconfirmed
+	}
 	return all, classifyPull(err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -185,6 +186,14 @@ func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 		s.imports(file, selecting("away", "factory/app"))
 		s.has("away", map[string]object{"1": img, signatureTag(img): signed, "@": referrer})
 		s.lacks("away", unwanted)
+
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), "/referrers/"))
+		time.Sleep(u.Fresh)
+		_, exported := s.exports(t.TempDir(), "unconfirmed.tar", "")
+		wantNote(t, exported.Omissions, "may be missing")
+		if exported.Referrers != 1 {
+			t.Errorf("the cached referrer is missing: %+v", exported)
+		}
 	})
 }
 

@@ -105,6 +105,9 @@ func (r *repository) listReferrers(ctx context.Context, subject digest.Digest) (
 		r.failedListings.Store(0)
 		r.refusedListings.Store(0)
 		return referrers, nil
+	case errors.Is(err, errUnconfirmed):
+		r.note(r.displayName(), err.Error())
+		return referrers, nil
 	case errors.Is(err, remote.ErrReferrersRefused):
 		r.refusedListings.Add(1)
 		r.note(r.displayName(), refusedNote)

@@ -128,7 +128,7 @@ func (r *repository) list(ctx context.Context) error {
 // listImages returns the result of Images, or the untagged images if the repository has no others.
 func (r *repository) listImages(ctx context.Context) ([]Image, error) {
 	images, err := r.from.Images(ctx, r.name)
-	if errors.Is(err, errUnconfirmedTags) {
+	if errors.Is(err, errUnconfirmed) {
 		r.note(r.displayName(), err.Error())
 		return images, nil
 	}
