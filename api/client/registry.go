@@ -2,7 +2,9 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"net/http"
@@ -84,18 +86,28 @@ func (c *Client) PullableTags(ctx context.Context, repo string) (tags []string, 
 	return tags, confirmed, err
 }
 
-// UntaggedImages returns the images of a repository that no tag leads to. The list is empty unless the caller may push.
-// An error status is returned as an *Error.
+// UntaggedImages returns the images of a repository that no tag leads to. It fails with model.ErrUntaggedWithheld
+// unless the caller may push, and with errors.ErrUnsupported on a node of version 0.1.0. An error status is returned as
+// an *Error.
 func (c *Client) UntaggedImages(ctx context.Context, repo string) (images []digest.Digest, err error) {
+	var unlisted error
 	err = c.eachTagPage(ctx, repo, "untagged=true", func(page tagPage, _ http.Header) {
-		images = slices.AppendSeq(images, maps.Keys(page.Manifest))
+		switch {
+		case page.Withheld:
+			unlisted = model.ErrUntaggedWithheld
+		case page.Manifest == nil:
+			unlisted = errors.ErrUnsupported
+		default:
+			images = slices.AppendSeq(images, maps.Keys(page.Manifest))
+		}
 	})
-	return images, err
+	return images, cmp.Or(err, unlisted)
 }
 
 type tagPage struct {
 	Tags     []string
 	Manifest map[digest.Digest]struct{}
+	Withheld bool
 }
 
 func (c *Client) eachTagPage(ctx context.Context, repo, query string, visit func(tagPage, http.Header)) error {

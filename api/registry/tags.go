@@ -18,6 +18,8 @@ type tagList struct {
 	Tags []fsm.Tag `json:"tags"`
 	// Manifest has the digests of untagged images as its keys. Google's registries use the same field.
 	Manifest map[digest.Digest]struct{} `json:"manifest,omitzero"`
+	// Withheld is set instead of Manifest if the caller may not list untagged images.
+	Withheld bool `json:"withheld,omitempty"`
 }
 
 // getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
@@ -54,6 +56,7 @@ func (h *base) getTags(
 func (h *base) getUntagged(repo fsm.Repo, s *access.Session, p page) (tagList, string, error) {
 	list := tagList{Name: repo, Tags: []fsm.Tag{}}
 	if !s.MayPush(repo) {
+		list.Withheld = true
 		return list, "", nil
 	}
 

@@ -12,16 +12,19 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // manifestPage is a page of a tag list with the "manifest" extension. Google's registries always send that field, and
 // Pier sends it for the query untagged=true.
 type manifestPage struct {
 	Manifest map[string]struct{ Tag []string }
+	Withheld bool // Only Pier sends this field.
 }
 
 // Untagged returns the sorted digests of a repository's manifests that have no tag. It fails with ErrNotFound if the
-// registry has no such list, as most don't, and otherwise with an *Error.
+// registry has no such list, as most don't, with model.ErrUntaggedWithheld if the user may not see the list, and
+// otherwise with an *Error.
 func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, error) {
 	var untagged []digest.Digest
 	var page manifestPage
@@ -43,6 +46,9 @@ func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, er
 		})
 		if err != nil {
 			return nil, err
+		}
+		if page.Withheld {
+			return nil, model.ErrUntaggedWithheld
 		}
 		if page.Manifest == nil {
 			return nil, ErrNotFound

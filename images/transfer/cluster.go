@@ -69,6 +69,9 @@ func (c clusterSource) Images(ctx context.Context, repo string) ([]Image, error)
 
 func (c clusterSource) Untagged(ctx context.Context, repo string) ([]Image, error) {
 	digests, err := c.UntaggedImages(ctx, repo)
+	if isUnlisted(err) {
+		return nil, err
+	}
 	return imagesOfDigests(digests), classifyPull(err)
 }
 

@@ -86,7 +86,7 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 		s.hasTags("away/app", "")
 
 		mixed := tree{}.layout("", map[string]object{"a:1": images["1"], "b:1": images["1"], "@": pinned}).write(t)
-		s.imports(mixed, transfer.Options{}, "layout --as")
+		s.imports(mixed, transfer.Options{}, "(unnamed) --as")
 		s.imports(mixed, selecting("", "c@"+pinned.Digest.String()))
 		s.keeps("c", pinned, true)
 	})
@@ -103,7 +103,7 @@ func TestUntaggedImagesOfARegistry(t *testing.T) {
 		result, err := m.importWith(o)
 		s.Must(err)
 		wantFailures(t, result, o.Digests[1]+" lacks the manifest")
-		wantNote(t, result.Omissions, "doesn't list untagged images")
+		wantNote(t, result.Omissions, "doesn't list untagged images, so only those that you named")
 		s.keeps("app", named, true)
 
 		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {

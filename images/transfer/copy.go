@@ -316,7 +316,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 		}
 
 		if err != nil {
-			r.finish(ctx, Outcome{Name: fmt.Sprintf("%.255s", cmp.Or(r.name, "layout")), Err: err})
+			r.finish(ctx, Outcome{Name: fmt.Sprintf("%.255s", cmp.Or(r.name, "(unnamed)")), Err: err})
 		}
 	})
 

@@ -180,3 +180,25 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 		}
 	})
 }
+
+func TestExportWithoutThePushPermissionNotesUntaggedImages(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		s.push("app", map[string]object{"1": image(2020), "@": image(2021)})
+
+		control := s.Nodes[0].Control()
+		s.Must(client.AddUser.Run(t.Context(), control, client.UserRequest{Name: "root", Password: "root's password"}))
+		robot, err := client.AddRobot.Do(t.Context(), control, client.RobotRequest{
+			Name: "reader", Grants: []client.Grant{{Right: "pull", Pattern: "app"}},
+		})
+		s.Must(err)
+		reader := client.New(client.Options{
+			Server: s.Nodes[0].URL(), Login: client.Login{Robot: "reader", Token: robot.Secret}, Dial: s.DialContext,
+		})
+
+		file := filepath.Join(t.TempDir(), "bundle.tar")
+		exported, err := transfer.Export(t.Context(), reader, file, transfer.ExportOptions{})
+		s.Must(err)
+		wantFailures(t, exported.Result)
+		wantNote(t, exported.Omissions, "needs the push permission")
+	})
+}

@@ -119,7 +119,7 @@ func TestImportSelects(t *testing.T) {
 		s.hasTags("other", "")
 		_, err := s.tryImport(dir, transfer.ImportOptions{Options: selecting("", "nothing/**")})
 		wantError(t, err, "no images that match")
-		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "layout give it a name with --as")
+		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "(unnamed) give it a name with --as")
 	})
 }
 

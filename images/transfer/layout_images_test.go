@@ -82,7 +82,7 @@ func TestImportUnnamedImages(t *testing.T) {
 		s.hasTags("listed", "latest=2020")
 
 		mixed := layout().layout("", map[string]object{"app:1": first}).savedByID(second).write(t)
-		s.imports(mixed, transfer.Options{}, "layout --as")
+		s.imports(mixed, transfer.Options{}, "(unnamed) --as")
 		s.hasTags("app", "1=2020")
 		s.imports(mixed, selecting("mixed"))
 		s.hasTags("mixed", shortID(second)+"=2021")

@@ -1,9 +1,12 @@
 package transfer
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+
+	"pier/internal/model"
 )
 
 // omission is a reason for leaving an image out that isn't a failure. Each repository gets one note for each reason.
@@ -42,4 +45,31 @@ func nameSome(images []string, limit int) string {
 		return strings.Join(images, ", ")
 	}
 	return fmt.Sprintf("%d images, including %s", len(images), strings.Join(images[:limit], ", "))
+}
+
+// isUnlisted reports whether an error from an UntaggedLister means that the source doesn't reveal untagged images.
+func isUnlisted(err error) bool {
+	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, model.ErrUntaggedWithheld)
+}
+
+// noteUnlisted notes that untagged images may be missing, after an error for which isUnlisted is true.
+func (c *copier) noteUnlisted(err error) {
+	reason := "the source doesn't list untagged images"
+	if errors.Is(err, model.ErrUntaggedWithheld) {
+		reason = err.Error()
+	}
+
+	if len(c.selection.Digests) > 0 {
+		c.note("", reason+", so only those that you named were looked for")
+		return
+	}
+	c.note("", reason+", so none were looked for; if deployments pin images by digest, name them with --digests")
+}
+
+func (r *repository) noteSkippedUntagged(count int) {
+	text := fmt.Sprintf("untagged images were left out (%d)", count)
+	if len(r.selection.Digests) == 0 {
+		text += "; name any that you need with --digests"
+	}
+	r.note(r.displayName(), text)
 }

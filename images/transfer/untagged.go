@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -14,13 +13,11 @@ import (
 // those by digest, so a transfer of a whole repository includes them.
 type UntaggedLister interface {
 	// Untagged lists the untagged images of a repository, and may include any of its other manifests. It returns
-	// errors.ErrUnsupported if the source doesn't reveal them.
+	// errors.ErrUnsupported or model.ErrUntaggedWithheld if the source doesn't reveal them.
 	Untagged(ctx context.Context, repo string) ([]Image, error)
 }
 
 const (
-	unlistedNote = "the source doesn't list untagged images for this user, so none were looked for; " +
-		"if deployments pin images by digest, name those images with --digests"
 	databaseNote = "the directory has untagged images. If it belongs to Harbor or GitLab, which keep tags in a " +
 		"database, then its tags may be missing or outdated; import from the running registry with --replace"
 )
@@ -33,16 +30,15 @@ func (r *repository) listUntagged(ctx context.Context, isHandled func(Image) boo
 	}
 
 	images, err := lister.Untagged(ctx, r.name)
-	if errors.Is(err, errors.ErrUnsupported) {
-		r.note("", unlistedNote)
+	if isUnlisted(err) {
+		r.noteUnlisted(err)
 	} else if err != nil && !isMissing(err) {
 		r.finish(ctx, Outcome{Name: r.displayName(), Err: fmt.Errorf("list the untagged images: %w", err)})
 	}
 
 	images = slices.DeleteFunc(images, isHandled)
 	if r.skipUntagged && len(images) > 0 {
-		r.note(r.displayName(), fmt.Sprintf("untagged images were left out (%d); name any that you need with --digests",
-			len(images)))
+		r.noteSkippedUntagged(len(images))
 		return nil
 	}
 
