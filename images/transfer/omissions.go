@@ -16,6 +16,10 @@ func (o omission) Error() string { return string(o) }
 
 const errOtherPlatforms omission = "images that have none of the selected platforms were left out"
 
+// ErrNotCached is the Image.Err for an image whose layers a pull-through cache has evicted, or has never fetched. The
+// image is reported in a note, and not as a failure.
+const ErrNotCached omission = "untagged images whose layers weren't cached were left out"
+
 // omit remembers an image for reportOmitted.
 func (r *repository) omit(image string, reason omission) {
 	r.mu.Lock()

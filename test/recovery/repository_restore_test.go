@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/upstream"
 )
 
 // putManifest pushes a manifest and returns it. If tag is empty, the manifest is pushed by its digest.
@@ -274,5 +275,37 @@ func TestRestoreSparseAndUntaggedImages(t *testing.T) {
 			kept, err := c.Nodes[0].State().IsKept("new", pinned.Digest)
 			return kept && err == nil
 		})
+	})
+}
+
+func TestRestoreOfACacheNotesImagesWithoutLayers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		admin := c.Nodes[0].Control()
+
+		var hub upstream.Registry
+		listener, err := c.Net.Of("hub").Listen(c.Net.Address())
+		c.Must(err)
+		server := &http.Server{Handler: &hub}
+		go func() { _ = server.Serve(listener) }()
+		t.Cleanup(func() { _ = server.Close() })
+
+		c.Must(client.AddUpstream.Run(t.Context(), admin, client.UpstreamRequest{
+			Name: "http://" + listener.Addr().String(), Settings: client.UpstreamSettings{"as": "hub"},
+		}))
+
+		cached, uncached := harness.NewImage("hub/app", "1", 100), harness.NewImage("hub/app", "", 100)
+		hub.Put("app", cached.Tag, cached.Manifest, cached.Blobs)
+		hub.Put("app", "", uncached.Manifest, nil)
+		c.Eventually("the tag is cached", func() bool { return c.Nodes[0].Pull(cached) == nil })
+		_, _, err = c.Nodes[0].Want(http.StatusOK, "GET", "/v2/hub/app/manifests/"+uncached.Digest.String(), nil)
+		c.Must(err)
+
+		saved, p := save(c, t.TempDir())
+		r, err := saved.RestoreRepositories(t.Context(), p, "hub/app", "new", admin, noProgress)
+		isNoted := strings.Contains(fmt.Sprint(r.Notes), uncached.Digest.String())
+		if err != nil || r.Tags != 1 || r.Failed > 0 || !isNoted {
+			t.Errorf("%+v, %v", r, err)
+		}
 	})
 }

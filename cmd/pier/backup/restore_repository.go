@@ -226,10 +226,27 @@ func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Im
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, transfer.Image{Digest: d, Expires: !kept})
+
+		image := transfer.Image{Digest: d, Expires: !kept}
+		if s.isUncached(fsm.Repo(repo), d) {
+			image.Err = transfer.ErrNotCached
+		}
+		all = append(all, image)
 	}
 
 	return all, nil
+}
+
+// isUncached reports whether a mirrored repository had an intact manifest without its layers. That is normal for a
+// pull-through cache, and doesn't mean that the backup has lost anything.
+func (s pointSource) isUncached(repo fsm.Repo, d digest.Digest) bool {
+	info, err := s.state.RepoInfo(repo)
+	if err != nil || info.Upstream == "" {
+		return false
+	}
+
+	_, err = s.state.Manifest(repo, d)
+	return err == nil && !s.state.IsComplete(repo, d)
 }
 
 // Manifest returns the media type and body of the manifest with the given digest, or fs.ErrNotExist.
@@ -269,8 +286,10 @@ func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io
 }
 
 // Referrers lists the referrers of a manifest, so that signatures are restored before the tags that need them.
+// It leaves uncached referrers to Untagged.
 func (s pointSource) Referrers(_ context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	return referrersIn(s.state, fsm.Repo(repo), subject)
+	referrers, err := referrersIn(s.state, fsm.Repo(repo), subject)
+	return slices.DeleteFunc(referrers, func(d digest.Digest) bool { return s.isUncached(fsm.Repo(repo), d) }), err
 }
 
 // holders returns the repositories that contained a blob when the backup was made. If the cluster still has the blob in
