@@ -183,6 +183,7 @@ To prevent that, add --no-fallback.
 const noFallbackHint = `
 With these files, containerd, Podman, Buildah, Skopeo and CRI-O don't fall back to the mirrored registries, and
 can't push to them. That stays so until you run this command with --undo.
+Skopeo can't list tags through a mirror: use "skopeo inspect --no-tags", or put Pier's address into the image name.
 k3s falls back unless you start it with --disable-default-registry-endpoint.
 Docker's registry-mirrors and BuildKit always fall back; block the registries in your firewall to stop them.
 `
