@@ -337,3 +337,21 @@ func TestBrokenRepositoryDoesNotEndASyncRun(t *testing.T) {
 		}
 	})
 }
+
+func TestNewSecretAppliesRightAfterARefusedLogin(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "robot", "revoked" })
+		img := s.publish("app", "1", 10)
+		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if _, password, _ := r.BasicAuth(); password != "renewed" {
+				upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", "Basic")(w, r, next)
+				return
+			}
+			next.ServeHTTP(w, r)
+		})
+		s.get(tagPath(img), http.StatusServiceUnavailable, "401")
+
+		s.set(func(u *mirror.Upstream) { u.Password = "renewed" })
+		s.get(tagPath(img), http.StatusOK, "")
+	})
+}

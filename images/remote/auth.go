@@ -33,6 +33,8 @@ const (
 	freshTokenAge = 10 * time.Second
 	// maxTokenBytes bounds the memory for the tokens of one Client.
 	maxTokenBytes = 4 << 20
+	// entryOverhead is the memory in bytes that a cached token or refusal needs in addition to its strings.
+	entryOverhead = 256
 	// maxTokenResponse bounds the response of a token service, in bytes.
 	maxTokenResponse = 128 << 10
 )
@@ -81,12 +83,16 @@ type attempt struct {
 	refused bool // The previous attempt was refused, so the credential helper has to be asked again.
 
 	reused        token // the cached token that was sent, if any
+	isPing        bool
 	usedHelper    bool
+	identityToken string // from the credential helper, if it has supplied one instead of a password
 	fetchingToken bool
 	lifetime      time.Duration // of the token that is being fetched
 }
 
 func (a *attempt) send(req *http.Request) (*http.Response, error) {
+	a.isPing = strings.HasSuffix(req.URL.Path, "/v2/")
+
 	client := auth.Client{
 		Client:               &http.Client{Transport: a},
 		Cache:                a,
@@ -125,7 +131,9 @@ func (a *attempt) credential(ctx context.Context, host string) (auth.Credential,
 	}
 
 	a.usedHelper = true
-	return c.helper.get(ctx, a.refused)
+	credential, err := c.helper.get(ctx, a.refused)
+	a.identityToken = credential.RefreshToken
+	return credential, err
 }
 
 func (a *attempt) GetScheme(context.Context, string) (auth.Scheme, error) {
@@ -167,8 +175,6 @@ func (a *attempt) Set(
 func (a *attempt) fetchToken(
 	ctx context.Context, key string, scheme auth.Scheme, fetch func(context.Context) (string, error),
 ) (string, error) {
-	const entryOverhead = 256
-
 	a.fetchingToken = true
 	defer func() { a.fetchingToken = false }()
 
@@ -198,14 +204,14 @@ func tokenKey(ctx context.Context, host string, scheme auth.Scheme) string {
 var challengeScope = regexp.MustCompile(`\bscope="[^"]*"`)
 
 func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := a.client.roundTrip(req)
+	resp, err := a.sendUnlessRefused(req)
 	if err != nil {
 		return nil, err
 	}
 
 	// ghcr.io names a placeholder repository in its challenge for /v2/, and then refuses a token for it.
 	challenge := resp.Header.Get("WWW-Authenticate")
-	if challenge != "" && strings.HasSuffix(req.URL.Path, "/v2/") {
+	if challenge != "" && a.isPing {
 		resp.Header.Set("WWW-Authenticate", challengeScope.ReplaceAllString(challenge, `scope=""`))
 	}
 

@@ -66,6 +66,7 @@ type Client struct {
 	helper    *Helper // nil unless the credentials come from a helper
 	transport *http.Transport
 	tokens    tokenStore
+	refusals  refusedLogins
 	probes    singleflight.Group
 
 	manifestReads, listReads *semaphore.Weighted
@@ -83,6 +84,7 @@ func New(cfg Config, health *Health) *Client {
 		health:        health,
 		transport:     egress.NewTransport(cfg.Network, cfg.CA, cfg.Dial),
 		tokens:        tokenStore{tokens: cache.New[string, token](maxTokenBytes)},
+		refusals:      refusedLogins{times: cache.New[login, time.Time](maxRefusalBytes)},
 		manifestReads: semaphore.NewWeighted(maxFetches),
 		listReads:     semaphore.NewWeighted(maxFetches),
 	}
