@@ -31,6 +31,7 @@ const (
 
 // Stat looks up a blob in the mirrored repository, and then at the upstream. If only the upstream has the blob, CopyIn
 // is set in the result. Stat returns fsm.ErrBlobUnknown if neither has it, and a *remote.Error if the upstream fails.
+// A blob that a rule here or at the upstream withholds results in an *images.RequestError.
 func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Digest) (model.Blob, error) {
 	b, err := r.m.cfg.Images.Blobs.Stat(ctx, caller, r.name, d)
 	if !images.IsUnknown(err) {
@@ -45,7 +46,7 @@ func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Di
 	if errors.Is(err, remote.ErrNotFound) {
 		return b, fsm.ErrBlobUnknown
 	}
-	return b, err
+	return b, relayDenial(err)
 }
 
 // blobCheck is the upstream's cached response to a HEAD request for a blob.

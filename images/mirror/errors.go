@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"pier/fsm"
+	"pier/images/remote"
 )
 
 var (
@@ -29,4 +30,13 @@ func (e *ReadOnlyError) Error() string {
 		return fmt.Sprintf("%s is mirrored from an upstream, and doesn't accept pushes; use another name", e.Repo)
 	}
 	return fmt.Sprintf("%s is a read-only mirror of %s; push there, or use another name", e.Repo, e.Home)
+}
+
+// relayDenial turns an upstream's explained refusal into a refusal for the client, and returns other errors unchanged.
+// Retrying wouldn't help, and Docker and Podman don't show the message of a 503 response.
+func relayDenial(err error) error {
+	if failure, ok := errors.AsType[*remote.Error](err); ok && failure.Denial != "" {
+		return forbid("the upstream %s refuses this request: %s", failure.Upstream, failure.Denial)
+	}
+	return err
 }

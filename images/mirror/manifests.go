@@ -27,8 +27,8 @@ type Found struct {
 // upstream has.
 //
 // If the upstream fails, a cached tag resolves to its newest complete image, and anything uncached fails with a
-// *remote.Error. An image that a rule withholds results in an *images.RequestError. The other errors are those of
-// images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
+// *remote.Error. An image that a rule here or at the upstream withholds results in an *images.RequestError. The other
+// errors are those of images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
 func (r *Repository) Resolve(
 	ctx context.Context, caller images.Caller, ref images.Reference, fetch bool,
 ) (Found, error) {
@@ -79,7 +79,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 	case result.NotFound:
 		return Found{}, fsm.ErrManifestUnknown
 	case result.Failure != nil:
-		return Found{}, result.err()
+		return Found{}, relayDenial(result.err())
 	case result.Digest != local.Digest:
 		return r.describeNew(ctx, caller, result, fetch)
 	}

@@ -2,10 +2,13 @@ package mirror_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"pier/api/client"
+	"pier/images/mirror"
+	"pier/internal/egress"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -147,5 +150,28 @@ func TestUnlistedReferrersDontMeanUnsigned(t *testing.T) {
 		byTag := s.publish("app", "2", 100)
 		s.putArtifact("app", key.SignWithTag(byTag.Digest))
 		s.wantStatus(http.StatusOK, byTag, "2")
+	})
+}
+
+func TestSecondPierRelaysASignatureRefusal(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.demandSignatures()
+		unsigned := s.publish("app", "1", 100)
+
+		u := mirror.NewUpstream("main.example/hub")
+		u.URL = s.Nodes[0].URL()
+		u.As = "hub"
+		u.Network = egress.Loopback
+		second := s.StartAlone()
+		s.Must(second.Mirror().Put(t.Context(), admin(), u))
+
+		for _, ref := range []string{unsigned.Tag, unsigned.Digest.String()} {
+			body, _, err := second.Want(http.StatusForbidden, http.MethodGet, "/v2/hub/app/manifests/"+ref, nil)
+			s.Must(err)
+			if !strings.Contains(string(body), "is not signed by vendor") {
+				t.Errorf("the response for %s lacks the reason: %s", ref, body)
+			}
+		}
 	})
 }

@@ -72,7 +72,8 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 
 	// Docker Hub responds with 401 for a repository that doesn't exist. One client's typo must not stop other pulls.
 	if !failure.Outage && affected == oneRepository {
-		failure.Reason += ": the repository doesn't exist, or needs other credentials"
+		failure.Denial = trace.denial
+		failure.Reason += ": " + cmp.Or(trace.denial, "the repository doesn't exist, or needs other credentials")
 		return failure
 	}
 

@@ -3,6 +3,7 @@ package remote
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
@@ -29,6 +30,8 @@ const (
 	totalTimeout = 2 * time.Minute
 	// maxFetches is how many manifests, and how many lists, a Client reads at a time.
 	maxFetches = 16
+	// maxErrorBody is how many bytes of an error response are read.
+	maxErrorBody = 4 << 10
 )
 
 // Config says how to reach a registry.
@@ -159,15 +162,35 @@ func (c *Client) request(ctx context.Context, method, path string, header http.H
 	}
 
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent {
+		traceOf(ctx).denial = c.readDenial(resp)
 		discard(resp)
 		return nil, &errcode.ErrorResponse{URL: req.URL, StatusCode: resp.StatusCode}
 	}
 	return resp, nil
 }
 
+// readDenial returns the message with which the registry itself explains a 403 response, or "" if there is none.
+func (c *Client) readDenial(resp *http.Response) string {
+	if resp.StatusCode != http.StatusForbidden || resp.Request.URL.Host != c.base.Host {
+		return ""
+	}
+
+	var body struct{ Errors errcode.Errors }
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBody)).Decode(&body); err != nil {
+		return ""
+	}
+
+	for _, entry := range body.Errors {
+		if entry.Code == errcode.ErrorCodeDenied {
+			return printable(urlQuery.ReplaceAllString(entry.Message, ""))
+		}
+	}
+	return ""
+}
+
 // discard closes a response. It drains a short body first, so that the connection can be reused.
 func discard(resp *http.Response) {
-	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
+	_, _ = io.CopyN(io.Discard, resp.Body, maxErrorBody)
 	_ = resp.Body.Close()
 }
 

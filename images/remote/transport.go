@@ -31,6 +31,7 @@ type exchange struct {
 	isJSON      bool
 	limitUsedUp bool // The response says that no pulls are left.
 	retryAfter  time.Duration
+	denial      string // the registry's explanation for a 403 response
 }
 
 type traceKey struct{}
