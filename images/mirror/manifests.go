@@ -57,6 +57,9 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 
 	isCached := err == nil
 	if isCached && ref.Tag == "" {
+		if fetch {
+			r.cacheIndexOf(ctx, local.Digest)
+		}
 		return r.countHit(Found{Resolved: local}, fetch), nil
 	}
 
@@ -81,7 +84,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 	case result.Failure != nil:
 		return Found{}, relayDenial(result.err())
 	case result.Digest != local.Digest:
-		return r.describeNew(ctx, caller, result, fetch)
+		return r.describeNew(ctx, caller, ref.Tag, result, fetch)
 	}
 
 	// The tag is up to date, but the upstream may have failed before it sent all layers.
@@ -95,9 +98,14 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 
 // describeNew returns the result of a cache miss.
 func (r *Repository) describeNew(
-	ctx context.Context, caller images.Caller, result resolution, fetch bool,
+	ctx context.Context, caller images.Caller, tag fsm.Tag, result resolution, fetch bool,
 ) (Found, error) {
 	if !result.Stored {
+		// The owner remembers the tag too, but it doesn't see the pull of a platform that is already cached.
+		if tag != "" {
+			r.rememberCheck(tagMove{tag: tag}, result.Manifest)
+		}
+
 		info := fsm.ManifestInfo{Digest: result.Digest, MediaType: result.MediaType, Size: result.Size}
 		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
 	}
@@ -223,11 +231,16 @@ func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest,
 func (r *Repository) statManifest(ctx context.Context, ref string) (remote.Manifest, error) {
 	m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
 	if m.Body != nil {
-		r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
+		r.keepDownload(m)
 	}
 
 	m.Body = nil
 	return m, err
+}
+
+// keepDownload saves readManifest from downloading a manifest again in the next minute.
+func (r *Repository) keepDownload(m remote.Manifest) {
+	r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
 }
 
 // readManifest reads a manifest from the repository, or downloads it if the repository has no undamaged copy.

@@ -187,8 +187,8 @@ func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolut
 		err = r.cacheManifest(ctx, latest.Digest, move)
 
 	default:
-		// If the client needs the image, it will fetch the manifest by digest next. The tag is added then.
-		r.upstream.responses.addMove(r.key("tags of", latest.Digest), move)
+		// If the client needs the image, it will fetch the manifest or a platform next. The tag is added then.
+		r.rememberCheck(move, latest.Manifest)
 		return latest
 	}
 
@@ -269,20 +269,8 @@ func (r *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolut
 		return result
 	}
 
+	r.cacheIndexOf(ctx, d)
+
 	result.Stored = true
 	return result
-}
-
-// cacheWithRecentTags stores a manifest, and adds the tags that recent HEAD requests have resolved to its digest.
-func (r *Repository) cacheWithRecentTags(ctx context.Context, d digest.Digest) error {
-	if moves, _, isRecent := cached[[]tagMove](r.upstream.responses, r.key("tags of", d)); isRecent {
-		for _, move := range moves {
-			if err := r.cacheManifest(ctx, d, move); err != nil {
-				return err
-			}
-		}
-	}
-
-	// Store the manifest without a tag, in case no tag could be added.
-	return r.cacheManifest(ctx, d, tagMove{})
 }

@@ -22,8 +22,8 @@ const (
 // responseCache holds an upstream's recent responses in memory, each with its own TTL. It is safe for concurrent use.
 type responseCache struct {
 	entries *cache.LRU[string, cachedResponse]
-	// movesMu makes addMove, which reads an entry and then replaces it, atomic.
-	movesMu sync.Mutex
+	// listsMu makes addRecent, which reads an entry and then replaces it, atomic.
+	listsMu sync.Mutex
 }
 
 type cachedResponse struct {
@@ -40,27 +40,33 @@ func (c *responseCache) put(key string, value any, ttl time.Duration, size int) 
 	c.entries.Add(key, cachedResponse{value: value, expires: time.Now().Add(ttl)}, size+entryOverhead)
 }
 
-// addMove appends a tag move to the list under a key. It replaces any earlier move of the same tag, and drops the
-// oldest moves if the list is full.
-func (c *responseCache) addMove(key string, move tagMove) {
+// addRecent moves or appends a small item to the end of the list under a key, and drops the oldest item if the list is
+// full.
+func addRecent[T comparable](c *responseCache, key string, item T) {
 	const (
-		maxMoves     = 32
-		bytesPerMove = 256
+		maxItems     = 32
+		bytesPerItem = 256
 	)
 
-	c.movesMu.Lock()
-	defer c.movesMu.Unlock()
+	c.listsMu.Lock()
+	defer c.listsMu.Unlock()
 
-	var moves []tagMove
-	if earlier, _, ok := cached[[]tagMove](c, key); ok {
-		moves = slices.DeleteFunc(slices.Clone(earlier), func(m tagMove) bool { return m.tag == move.tag })
-	}
-	if len(moves) > maxMoves {
-		moves = moves[len(moves)-maxMoves:]
+	items := slices.DeleteFunc(recent[T](c, key), func(other T) bool { return other == item })
+	if len(items) >= maxItems {
+		items = items[1:]
 	}
 
-	moves = append(moves, move)
-	c.put(key, moves, notFoundTTL, bytesPerMove*len(moves))
+	items = append(items, item)
+	c.put(key, items, notFoundTTL, bytesPerItem*len(items))
+}
+
+// recent returns a copy of the list that addRecent has built under a key, or nil if the list has expired.
+func recent[T any](c *responseCache, key string) []T {
+	items, _, ok := cached[[]T](c, key)
+	if !ok {
+		return nil
+	}
+	return slices.Clone(items)
 }
 
 // cached returns the value under a key, and its remaining TTL. ok is false if the value is missing or has expired,

@@ -1,0 +1,78 @@
+package mirror_test
+
+import (
+	"net/http"
+	"testing"
+
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
+)
+
+func (s *site) head(x *harness.Node, img harness.Image) {
+	s.T.Helper()
+	_, _, err := x.Want(http.StatusOK, http.MethodHead, tagPath(img), nil)
+	s.Must(err)
+}
+
+func (s *site) wantDownloads(img harness.Image, want int) {
+	s.T.Helper()
+	if got := s.hub.Count("GET", "/manifests/"+img.Digest.String()); got != want {
+		s.T.Errorf("the manifest of %s was downloaded %d times, want %d", img.Tag, got, want)
+	}
+}
+
+// A client that already has an index never fetches it (goharbor/harbor#19910).
+func TestPulledPlatformBringsItsCheckedIndex(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		var indexes []harness.Image
+
+		for i, x := range s.Nodes {
+			index, platforms := s.publishIndex("app", "new-"+x.Name, "amd64", "arm64")
+			s.head(x, index)
+			s.Must(s.Nodes[(i+1)%3].PullDigests(platforms[0]))
+			indexes = append(indexes, index)
+
+			index, platforms = s.publishIndex("app", "cached-"+x.Name, "amd64", "arm64")
+			s.Must(x.PullDigests(platforms[0]))
+			s.head(x, index)
+			s.Must(x.PullDigests(platforms[0]))
+			indexes = append(indexes, index)
+		}
+
+		s.hub.Fail(upstream.Status(http.StatusBadGateway))
+		expire()
+		for _, index := range indexes {
+			s.wantStale(index, "502")
+		}
+	})
+}
+
+func TestWatchedIndexSparesTheRateLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		node := s.Nodes[0]
+		watched, platforms := s.publishIndex("app", "watched", "amd64")
+		s.head(node, watched)
+
+		pulled, others := s.publishIndex("app", "pulled", "amd64")
+		s.pullPlatforms(pulled, others...)
+
+		checked, others := s.publishIndex("app", "checked", "amd64")
+		s.head(node, checked)
+		s.Must(node.PullDigests(others[0]))
+		s.wantDownloads(checked, 1)
+		s.wantDownloads(watched, 0)
+
+		// Only a download shows that the index doesn't list a pinned image.
+		for range 2 {
+			s.Must(node.PullDigests(s.publish("app", "", 10)))
+		}
+		s.wantDownloads(watched, 1)
+		s.wantDownloads(platforms[0], 0)
+		if _, err := node.State().ResolveTag("hub/app", "watched"); err == nil {
+			t.Error("the watched tag was stored")
+		}
+	})
+}
