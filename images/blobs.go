@@ -34,10 +34,12 @@ type Blobs struct {
 // only if the blob is missing from the local state.
 func (b *Blobs) Stat(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (model.Blob, error) {
 	return lookUp(ctx, b.log, caller, func() (model.Blob, error) {
-		if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo}); err != nil {
+		// A missing blob isn't checked for a purge, because a newer state may have another image that shares it.
+		blob, lookupErr := b.state.Blob(repo, d)
+		if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: blob.Digest}); err != nil {
 			return model.Blob{}, err
 		}
-		return b.state.Blob(repo, d)
+		return blob, lookupErr
 	})
 }
 
@@ -131,7 +133,7 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d d
 		if from == "" {
 			return b.state.BlobByDigest(d)
 		}
-		if _, err := b.gate.Leave(ctx, caller, Content{Repo: from}); err != nil {
+		if _, err := b.gate.Leave(ctx, caller, Content{Repo: from, Blob: d}); err != nil {
 			return model.Blob{}, fsm.ErrBlobUnknown
 		}
 		return b.state.Blob(from, d)

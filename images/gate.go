@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -23,8 +24,9 @@ type Mirrors interface {
 	// CheckRestoreElsewhere returns an error if restoring the deleted repository under a new name would let the caller
 	// evade the delay or the allow list of its upstream.
 	CheckRestoreElsewhere(caller Caller, name fsm.Repo) error
-	// CheckPurged returns an error if the manifest was purged from the mirrored repository.
-	CheckPurged(name fsm.Repo, d digest.Digest) error
+	// CheckBlocked returns an error if the repository is mirrored, and the manifest or blob belongs only to an image
+	// that was purged from it.
+	CheckBlocked(ctx context.Context, name fsm.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
 	// upstream.
 	Purge(ctx context.Context, caller Caller, name fsm.Repo, d digest.Digest, remove func() error) (bool, error)
@@ -122,10 +124,13 @@ func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) e
 		return g.checkRules(ctx, caller, c.Put)
 
 	case fsm.CopyBlob:
-		return g.mirrors().CheckPull(c.Link.Repo)
+		if err := g.mirrors().CheckPull(c.Link.Repo); err != nil {
+			return err
+		}
+		return g.mirrors().CheckBlocked(ctx, c.Link.Repo, c.Link.Digest)
 
 	case fsm.CopyManifest:
-		if err := g.mirrors().CheckPurged(c.Put.Repo, c.Put.Digest); err != nil {
+		if err := g.mirrors().CheckBlocked(ctx, c.Put.Repo, c.Put.Digest); err != nil {
 			return err
 		}
 		return g.signatures.CheckTags(ctx, caller, c.Put.Repo, c.Put.Digest, c.Put.Tags)
@@ -221,6 +226,8 @@ type Content struct {
 	// Manifest is the image that is being pulled. It is empty for a blob, a listing or a description of an image, to which
 	// signature policies don't apply.
 	Manifest digest.Digest
+	// Blob is the blob that is being read, if any.
+	Blob digest.Digest
 	// Tag is the tag by which the caller has requested the manifest, if any.
 	Tag fsm.Tag
 	// Upstream fetches missing signatures. If it is nil, only stored signatures count.
@@ -231,11 +238,19 @@ type Content struct {
 // lacks a required signature, and may be sent only because the caller may push.
 //
 // Leave returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
-// can't be read now, ErrBehind, and the errors of Mirrors.CheckPull.
+// can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.
 func (g *Gate) Leave(ctx context.Context, caller Caller, content Content) (warning *UnsignedError, err error) {
 	if err := g.mirrors().CheckPull(content.Repo); err != nil {
 		return nil, err
 	}
+
+	// A fetch can pass Enter just before a purge, and be committed after it.
+	if d := cmp.Or(content.Manifest, content.Blob); d != "" {
+		if err := g.mirrors().CheckBlocked(ctx, content.Repo, d); err != nil {
+			return nil, err
+		}
+	}
+
 	if content.Manifest == "" {
 		return nil, nil
 	}

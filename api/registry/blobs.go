@@ -117,13 +117,16 @@ func wrapSendError(err error) error {
 
 // sendBlob sends a whole blob. Unless awaitStored is nil, sendBlob calls it before sending the last byte, or after an
 // earlier failure. See blobOpener for the reason.
-func sendBlob(w io.Writer, src *blobsync.Reader, size int64, awaitStored func()) error {
+func sendBlob(w io.Writer, src *blobsync.Reader, size int64, awaitStored func() error) error {
 	remaining := size
 	if awaitStored != nil && size > 0 {
 		_, err := src.Send(w, size-1)
-		awaitStored()
+		refusal := awaitStored()
 		if err != nil {
 			return err
+		}
+		if refusal != nil {
+			return refusal
 		}
 		remaining = 1
 	}

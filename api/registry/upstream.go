@@ -48,8 +48,10 @@ func warnUnconfirmed(w http.ResponseWriter, reason string) {
 //
 // awaitStored is nil unless the blob comes from an upstream registry. That function waits briefly until the blob is
 // cached. The caller must call it before sending the last byte, so that a finished pull can be repeated without the
-// upstream.
-type blobOpener func(ctx context.Context, b model.Blob, ranges bool) (r *blobsync.Reader, awaitStored func(), err error)
+// upstream. If it fails, the last byte must not be sent.
+type blobOpener func(
+	ctx context.Context, b model.Blob, ranges bool,
+) (r *blobsync.Reader, awaitStored func() error, err error)
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
 func (h *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blob, blobOpener, error) {
@@ -69,7 +71,7 @@ func (h *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blo
 }
 
 // openBlob is the blobOpener for repositories that aren't mirrored.
-func (h *base) openBlob(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, func(), error) {
+func (h *base) openBlob(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, func() error, error) {
 	reader, err := h.images.Blobs.Open(ctx, blob, ranges)
 	return reader, nil, err
 }

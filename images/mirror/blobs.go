@@ -81,10 +81,10 @@ func (r *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blo
 //
 // If awaitStored isn't nil, call it before sending the last byte. It waits briefly until the blob is linked, so that a
 // finished pull no longer depends on the upstream. Also call it before breaking the connection after a failed read, so
-// that the failure is known by the time the client retries.
+// that the failure is known by the time the client retries. It fails if the blob was purged in the meantime.
 func (r *Repository) Open(
 	ctx context.Context, b model.Blob, ranges bool,
-) (reader *blobsync.Reader, awaitStored func(), err error) {
+) (reader *blobsync.Reader, awaitStored func() error, err error) {
 	if b.CopyIn == "" {
 		reader, err := r.openLinked(ctx, b, ranges)
 		return reader, nil, err
@@ -120,7 +120,10 @@ func (r *Repository) Open(
 	}
 
 	reader, err = r.m.cfg.Images.Blobs.Open(ctx, source, ranges)
-	awaitStored = func() { _ = fill.failureWithin(ctx, linkWait) }
+	awaitStored = func() error {
+		_ = fill.failureWithin(ctx, linkWait)
+		return r.checkPurgedPart(b.Digest)
+	}
 	return reader, awaitStored, r.explainDownload(b.Digest, err)
 }
 
@@ -254,6 +257,9 @@ func (r *Repository) explainDownload(d digest.Digest, err error) error {
 func (r *Repository) fetchBlob(ctx context.Context, d digest.Digest) (b model.Blob, downloaded bool, err error) {
 	if linked, err := r.m.cfg.State.Blob(r.name, d); err == nil {
 		return linked, false, nil
+	}
+	if err := r.checkPurgedPart(d); err != nil {
+		return model.Blob{}, false, err
 	}
 
 	b, err = r.statRemote(ctx, d)

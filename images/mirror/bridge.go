@@ -28,6 +28,7 @@ import (
 type bridge struct {
 	m         *Mirror
 	upstream  *client
+	start     uint64 // the log index at which the bridge was created
 	referrers remote.ReferrerFinder
 
 	dryRun     bool
@@ -39,13 +40,14 @@ func (m *Mirror) newBridge(upstream *client) *bridge {
 	return &bridge{
 		m:          m,
 		upstream:   upstream,
+		start:      m.cfg.State.AppliedIndex(),
 		referrers:  remote.ReferrerFinder{Client: upstream.registry},
 		onDownload: func(model.Blob) {},
 	}
 }
 
 func (b *bridge) repository(name string) *Repository {
-	return &Repository{m: b.m, upstream: b.upstream, name: fsm.Repo(name)}
+	return &Repository{m: b.m, upstream: b.upstream, name: fsm.Repo(name), syncStart: b.start}
 }
 
 // Manifest downloads a manifest only if the mirrored repository lacks it, to use as little of the upstream's rate limit

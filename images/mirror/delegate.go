@@ -21,6 +21,7 @@ type blobRequest struct {
 	Digest     digest.Digest `json:"digest"`
 	Size       int64         `json:"size"`
 	Background bool          `json:"background,omitempty"` // This is set if no client is waiting for the blob.
+	SyncStart  uint64        `json:"syncStart,omitempty"`  // See Repository.syncStart.
 }
 
 // delegate asks another node to store a blob that doesn't fit on this node's disk. When it returns nil, the local state
@@ -32,7 +33,13 @@ func (r *Repository) delegate(ctx context.Context, b model.Blob) error {
 			return nil, disk.ErrNoSpace
 		}
 
-		request := blobRequest{Repo: r.name, Digest: b.Digest, Size: b.Size, Background: remote.IsBackground(ctx)}
+		request := blobRequest{
+			Repo:       r.name,
+			Digest:     b.Digest,
+			Size:       b.Size,
+			Background: remote.IsBackground(ctx),
+			SyncStart:  r.syncStart,
+		}
 		var result resolution
 		if err := r.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
 			r.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
@@ -49,6 +56,7 @@ func (r *Repository) delegate(ctx context.Context, b model.Blob) error {
 
 // storeForPeer serves a blobRequest. It never delegates the download again.
 func (r *Repository) storeForPeer(ctx context.Context, request blobRequest) error {
+	r.syncStart = request.SyncStart
 	if request.Background {
 		ctx = remote.InBackground(ctx)
 	}

@@ -196,6 +196,8 @@ type Repository struct {
 	upstream *client
 	name     fsm.Repo
 	exists   bool
+	// syncStart is the log index at which the sync that uses this value began. It is 0 for a pull.
+	syncStart uint64
 }
 
 // Upstream returns the name of the repository's upstream.
@@ -265,6 +267,7 @@ func (c *client) caller() images.Caller {
 
 // enter commits a command that adds the upstream's content to the repository.
 func (r *Repository) enter(ctx context.Context, cmd fsm.Command) error {
+	ctx = context.WithValue(ctx, syncStartKey{}, r.syncStart)
 	_, err := r.m.cfg.Images.Gate.Enter(ctx, r.upstream.caller(), cmd)
 	return err
 }

@@ -29,6 +29,8 @@ type PurgedImage struct {
 	Parts []digest.Digest `json:"parts,omitempty"`
 	By    string          `json:"by,omitempty"`
 	Time  time.Time       `json:"time"`
+
+	logIndex uint64 // the position in the log at which the image was blocked
 }
 
 func (p PurgedImage) refusal() error {
@@ -53,6 +55,7 @@ func (m *Mirror) purgedImages(namePrefix string) ([]PurgedImage, error) {
 		if err := json.Unmarshal(document.Body, &purged[i]); err != nil {
 			return nil, err
 		}
+		purged[i].logIndex = document.Generation
 	}
 	return purged, nil
 }
@@ -84,23 +87,44 @@ func (m *Mirror) CheckPurged(name fsm.Repo, d digest.Digest) error {
 	return purged[0].refusal()
 }
 
+// syncStartKey is the context key under which Repository.syncStart passes through images.Gate.
+type syncStartKey struct{}
+
+// CheckBlocked returns an *images.RequestError if a repository is mirrored, and a manifest or a blob belongs only to an
+// image that was purged from it.
+func (m *Mirror) CheckBlocked(ctx context.Context, name fsm.Repo, d digest.Digest) error {
+	r := m.Repository(name)
+	if r == nil {
+		return nil
+	}
+
+	r.syncStart, _ = ctx.Value(syncStartKey{}).(uint64)
+	return r.checkPurgedPart(d)
+}
+
 // checkPurgedPart is like CheckPurged, but also refuses a platform or a layer of a purged image, unless another image
 // in the repository uses it.
 func (r *Repository) checkPurgedPart(d digest.Digest) error {
-	purged, err := r.m.purgedImages(purgeDocument(r.name, ""))
-	if err != nil || len(purged) == 0 {
+	if err := r.m.CheckPurged(r.name, d); err != nil {
 		return err
 	}
 
+	// Pulls of cached content end here, without reading all of the repository's purged images.
 	parent, err := r.m.cfg.State.NewestParent(r.name, d)
+	if err != nil || parent != "" || r.hasManifest(d) {
+		return err
+	}
+
+	purged, err := r.m.purgedImages(purgeDocument(r.name, ""))
 	if err != nil {
 		return err
 	}
-	isShared := parent != "" || r.hasManifest(d)
 
 	for _, image := range purged {
-		isOwnPart := !isShared && slices.Contains(image.Parts, d)
-		if image.Digest == d || isOwnPart {
+		// A sync stores the parts of an image before the manifest that would show them to be shared. It skips the
+		// images that were purged before it began, so it can want their parts only for another image.
+		isSkippedBySync := image.logIndex <= r.syncStart
+		if !isSkippedBySync && slices.Contains(image.Parts, d) {
 			return image.refusal()
 		}
 	}
