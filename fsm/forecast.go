@@ -16,8 +16,8 @@ func hourTime(tx *bolt.Tx, hour uint32) time.Time {
 }
 
 // KeptUntil estimates the earliest time at which garbage collection may remove an unreferenced or deleted manifest. It
-// returns the zero time if the manifest is still referenced, and ErrManifestUnknown if it is neither in the repository
-// nor in its trash.
+// returns the zero time if the manifest is pinned or still referenced, and ErrManifestUnknown if it is neither in the
+// repository nor in its trash.
 func (s *State) KeptUntil(name Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		repo := findRepo(tx, name)
@@ -38,10 +38,10 @@ func (s *State) KeptUntil(name Repo, d digest.Digest) (time.Time, error) {
 	})
 }
 
-// leaseEnd estimates when an item's lease expires. It returns the zero time if the item has no lease.
+// leaseEnd estimates when an item's lease expires. It returns the zero time if the item has no lease or is pinned.
 func leaseEnd(tx *bolt.Tx, it item) time.Time {
 	lease := leaseOf(tx, it)
-	if lease == nil {
+	if lease == nil || isPin(lease) {
 		return time.Time{}
 	}
 
@@ -120,7 +120,7 @@ func (f forecast) addExpiringManifests(location repoID) {
 		}
 
 		h := hash(k[len(keyPrefix):])
-		if _, known := f.expiring[h]; known {
+		if _, known := f.expiring[h]; known || isPinned(f.tx, manifestItem(f.repo, h)) {
 			continue
 		}
 		if !location.isTrash() && hasTag(f.tx, location, h) {

@@ -62,7 +62,7 @@ func parseItem(k []byte) item {
 const leaseBytes = 12
 
 func expiryHour(lease []byte) uint32 { return binary.BigEndian.Uint32(lease) }
-func grantIndex(lease []byte) uint64 { return binary.BigEndian.Uint64(lease[4:]) }
+func grantIndex(lease []byte) uint64 { return binary.BigEndian.Uint64(lease[4:]) &^ pinFlag }
 
 // leaseKey returns the bucket and the key under which an item's lease is stored. Most blobs have a lease, so a blob's
 // lease is stored as the value of its entry in bucketLinks instead of under a separate key.
@@ -95,15 +95,19 @@ func (c *change) lease(it item, hours uint32) {
 }
 
 func (c *change) leaseUntil(it item, hour uint32) {
+	if old := leaseOf(c.tx, it); old == nil || expiryHour(old) < hour {
+		c.replaceLease(it, hour, c.index)
+	}
+}
+
+// replaceLease gives an item a lease with the given expiry hour and log index, whatever lease it had before.
+func (c *change) replaceLease(it item, hour uint32, index uint64) {
 	if old := leaseOf(c.tx, it); old != nil {
-		if expiryHour(old) >= hour {
-			return
-		}
 		c.del(bucketDue, it.dueKey(old))
 	}
 
 	lease := binary.BigEndian.AppendUint32(nil, hour)
-	lease = binary.BigEndian.AppendUint64(lease, c.index)
+	lease = binary.BigEndian.AppendUint64(lease, index)
 
 	bucket, k := it.leaseKey()
 	c.put(bucket, k, lease)
@@ -205,7 +209,7 @@ type Sweep struct {
 	// Hour is the current cluster hour. Passing the next hour advances the cluster to it.
 	Hour uint32
 	// Before is a log index. If it isn't 0, the sweep ends all leases that were granted before that index, even if they
-	// haven't expired.
+	// haven't expired. Pinned manifests stay.
 	Before uint64
 	// Repo, unless it is empty, limits the sweep to the repositories with this name, including deleted ones.
 	Repo Repo
@@ -328,7 +332,7 @@ func (s Sweep) modeFor(tx *bolt.Tx, it item) sweepMode {
 // endsLease reports whether the sweep treats an encoded lease as expired in the given cluster hour.
 func (s Sweep) endsLease(lease []byte, hour uint32) bool {
 	if s.Before != 0 {
-		return grantIndex(lease) < s.Before
+		return grantIndex(lease) < s.Before && !isPin(lease)
 	}
 
 	return expiryHour(lease) <= hour

@@ -11,8 +11,8 @@ type ImportManifest struct {
 	Put PutManifest
 	// Sparse accepts an index even if the repository lacks some of its manifests, whatever the policy says.
 	Sparse bool
-	// Keep protects the manifest from garbage collection for ten years even without a tag, because deployments may refer
-	// to its digest. The manifest can still be deleted.
+	// Keep pins the manifest: garbage collection keeps it even without a tag, because deployments may refer to its
+	// digest. The manifest can still be deleted.
 	Keep bool
 }
 
@@ -26,13 +26,13 @@ func (cmd ImportManifest) apply(c *change) (Result, error) {
 	}
 
 	if cmd.Keep {
-		c.lease(manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest)), cacheLease)
+		c.pin(manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest)))
 	}
 	return result, nil
 }
 
-// IsKept reports whether a manifest is protected from garbage collection for longer than an ordinary push or pull would
-// protect it, as after an ImportManifest with Keep. It fails only if the state can't be read.
+// IsKept reports whether a manifest is kept for the sake of its digest, because an import has pinned it or a
+// pull-through cache holds it. It fails only if the state can't be read.
 func (s *State) IsKept(name Repo, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		policy, err := policyOf(tx, name)
@@ -41,7 +41,7 @@ func (s *State) IsKept(name Repo, d digest.Digest) (bool, error) {
 		}
 
 		lease := leaseOf(tx, manifestItem(findRepo(tx, name), hashOf(d)))
-		return lease != nil && expiryHour(lease) > readHour(tx)+max(policy.untagged(), pullLease), nil
+		return lease != nil && expiryHour(lease) > readHour(tx)+max(policy.untagged(), cacheLease/2), nil
 	})
 }
 

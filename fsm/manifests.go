@@ -448,10 +448,16 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 		c.deleteTag(repo, tag)
 	}
 
+	wasPinned := isPinned(c.tx, manifestItem(repo, h))
 	body := c.copyBody(repo, h, manifest)
 	c.removeManifest(repo, h, manifest)
 	c.storeManifest(repo.trash(), h, manifest, body)
-	c.lease(manifestItem(repo.trash(), h), c.undoOf(repo))
+
+	trashed := manifestItem(repo.trash(), h)
+	c.lease(trashed, c.undoOf(repo))
+	if wasPinned {
+		c.rememberPin(trashed)
+	}
 
 	return Done{}, nil
 }

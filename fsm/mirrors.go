@@ -18,7 +18,7 @@ import (
 // downloaded. Pushing to a mirrored repository, or renaming it, turns it into an ordinary repository that the upstream
 // no longer changes.
 
-// cacheLease is how many hours a pull-through cache or an import keeps an untagged manifest: ten years.
+// cacheLease is how many hours a pull-through cache keeps an untagged manifest: ten years.
 const cacheLease = 10 * 365 * 24
 
 var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}, 44: SeparateMirrorQuotas{}}

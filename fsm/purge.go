@@ -12,10 +12,10 @@ import (
 // revokedHour is the expiry hour that marks a lease as revoked by a purge.
 const revokedHour = 0
 
-// revoke makes an item's lease expire immediately. It does nothing if the item doesn't exist, or if it is outside the
-// trash and still referenced.
+// revoke makes an item's lease expire immediately. It does nothing if the item doesn't exist, if it is pinned, or if
+// it is outside the trash and still referenced.
 func (c *change) revoke(it item) {
-	if !exists(c.tx, it) {
+	if !exists(c.tx, it) || isPinned(c.tx, it) {
 		return
 	}
 	if !it.repo.isTrash() && isReferenced(c.tx, it) {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"slices"
@@ -237,6 +238,9 @@ func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool)
 
 		for _, bucket := range repoBuckets {
 			for _, k := range keysBelow[string](c.tx, bucket, location.key(), max(left, 0)) {
+				if bytes.Equal(bucket, bucketManifests) {
+					c.unpin(manifestItem(location, hash(k))) // Other leases expire by themselves.
+				}
 				c.del(bucket, location.key(k))
 				left--
 			}

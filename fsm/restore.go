@@ -246,13 +246,18 @@ func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 		return &MissingError{Digests: missing[:min(len(missing), maxMissing)]}
 	}
 
+	wasPinned := hasPinFlag(leaseOf(c.tx, manifestItem(repo.trash(), h)))
 	c.removeManifest(repo.trash(), h, manifest)
 	for _, referenced := range manifest.Needs {
 		if c.hasLink(repo.trash(), referenced) && !c.hasLink(repo, referenced) {
 			c.moveLink(repo.trash(), repo, referenced)
 		}
 	}
+
 	c.putManifest(repo, h, parsed, body, manifest.Partial)
+	if wasPinned {
+		c.pin(manifestItem(repo, h))
+	}
 
 	return nil
 }

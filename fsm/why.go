@@ -22,6 +22,8 @@ type Reason struct {
 	Tags []Tag
 	// Until is when the lease of the last manifest in Path expires. It is only set if that manifest has no tags.
 	Until time.Time
+	// Pinned is set instead of Until if an import has pinned that manifest.
+	Pinned bool
 }
 
 // Why explains which tags and leases keep a blob or a manifest in the registry, with up to ten reasons per repository.
@@ -93,9 +95,12 @@ func reasons(tx *bolt.Tx, name Repo, start item) []Reason {
 			parents = referencingManifests(tx, current.repo, hash(current.name))
 		}
 
-		if len(tags) > 0 {
+		switch {
+		case len(tags) > 0:
 			found = append(found, Reason{Repo: name, Path: current.path, Tags: tags})
-		} else if len(parents) == 0 {
+		case isPinned(tx, current.item):
+			found = append(found, Reason{Repo: name, Path: current.path, Pinned: true})
+		case len(parents) == 0:
 			found = append(found, Reason{Repo: name, Path: current.path, Until: leaseEnd(tx, current.item)})
 		}
 

@@ -35,7 +35,7 @@ type Collected struct {
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
 // all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
 // backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
-// image.
+// image, unless it is pinned.
 func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool) (Collected, error) {
 	usage, err := ReadUsage(r.state)
 	if err != nil {
@@ -46,8 +46,16 @@ func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo
 	if err != nil {
 		return Collected{}, err
 	}
-	if len(untagged) > 0 {
-		image := untagged[0]
+
+	for _, image := range untagged {
+		reasons, err := r.state.WhyIn(image.Repo, image.Digest)
+		if err != nil {
+			return Collected{}, err
+		}
+		if slices.ContainsFunc(reasons, func(reason fsm.Reason) bool { return reason.Pinned }) {
+			continue
+		}
+
 		list := usage.Of(image.Repo, "", image.Digest)[0]
 		return Collected{}, refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
 			"tag, or remove the list with `pier in-use rm`", image, list.Name)

@@ -161,6 +161,7 @@ func clientReason(reason images.Reason) client.Reason {
 		Path:       toStrings(reason.Path),
 		Tags:       toStrings(reason.Tags),
 		Until:      reason.Until,
+		Pinned:     reason.Pinned,
 		InUse:      clientUses(reason.InUse),
 	}
 }

@@ -85,6 +85,8 @@ type Reason struct {
 	Tags []string `json:"tags,omitempty"`
 	// Until is when the grace period of the last manifest in the path ends. It is omitted if that manifest is tagged.
 	Until time.Time `json:"until,omitzero"`
+	// Pinned is set instead of `until` if an import has pinned that manifest, which then stays until it is deleted.
+	Pinned bool `json:"pinned,omitempty"`
 	// InUse names the in-use lists that contain one of these manifests or tags.
 	InUse []InUse `json:"in_use,omitempty"`
 }

@@ -36,14 +36,15 @@ func newGC() *cobra.Command {
 
 	o.addFlags(cmd)
 	confirm.add(cmd)
-	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove all untagged images immediately")
+	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove untagged, unpinned images immediately")
 
 	return cmd
 }
 
 // collectGarbage runs garbage collection immediately in one repository, or in all repositories if repo is empty.
 func (o *controlOptions) collectGarbage(cmd *cobra.Command, repo string, confirm confirmFlags) error {
-	question := "This empties the trash and removes all untagged images, even those in use by digest. " +
+	question := "This empties the trash and removes untagged images, even if clients pull them by digest. " +
+		"Images that an import has pinned stay. " +
 		"It can't be undone, and pushes in progress may have to upload layers again. Continue?"
 	if err := confirm.ask(cmd, question); err != nil {
 		return err

@@ -63,6 +63,8 @@ func printReasons(w io.Writer, reasons []client.Reason) {
 			fmt.Fprintf(w, "without a tag; kept: %s\n", inUseIn(r.InUse))
 		case len(r.Tags) > 0:
 			fmt.Fprintf(w, "tagged %s\n", strings.Join(r.Tags, ", "))
+		case r.Pinned:
+			fmt.Fprintln(w, "without a tag; pinned by an import, and kept until it is deleted")
 		case r.Until.IsZero():
 			fmt.Fprintln(w, "without a tag")
 		default:
