@@ -9,7 +9,7 @@ import (
 // the same result and errors, except for the two options.
 type ImportManifest struct {
 	Put PutManifest
-	// Sparse accepts an index even if the repository lacks some of its manifests, whatever the policy says.
+	// Sparse accepts an index if the repository has at least one of its manifests, whatever the policy says.
 	Sparse bool
 	// Keep pins the manifest: garbage collection keeps it even without a tag, because deployments may refer to its
 	// digest. The manifest can still be deleted.

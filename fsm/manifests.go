@@ -109,7 +109,7 @@ func (cmd PutManifest) apply(c *change) (Result, error) {
 // storeOptions say which of a manifest's references the repository may lack.
 type storeOptions struct {
 	mirrored bool // all of them
-	sparse   bool // the manifests that an index lists
+	sparse   bool // all but one of the manifests that an index lists
 }
 
 // store validates the command, stores the manifest and moves the tags.
@@ -122,7 +122,11 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 	repo := findRepo(c.tx, cmd.Repo)
 	h := hashOf(cmd.Digest)
 	policy := c.policyOf(cmd.Repo)
-	policy.SparseIndexes = policy.SparseIndexes || o.sparse
+
+	isPresent := func(child Descriptor) bool { return exists(c.tx, manifestItem(repo, hashOf(child.Digest))) }
+	if o.sparse && slices.ContainsFunc(parsed.Manifests, isPresent) {
+		policy.SparseIndexes = true
+	}
 
 	missing := missingReferences(c.tx, repo, required(parsed, policy), false)
 	if len(missing) > 0 && !o.mirrored {

@@ -47,13 +47,27 @@ type Push struct {
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
-	// Sparse and Keep are the options of fsm.ImportManifest. Check SupportsImports before setting them.
+	// Sparse and Keep are the options of fsm.ImportManifest. Check MayImport before setting them.
 	Sparse, Keep bool
 }
 
-// SupportsImports reports whether all nodes are known to support the Sparse and Keep options of a Push.
-func (m *Manifests) SupportsImports(ctx context.Context) bool {
-	return m.log.log.CheckLevel(ctx, fsm.ImportManifest{}.Level()) == nil
+// MayImport reports whether the caller can use the Sparse and Keep options of a Push. They override the repository's
+// policy, so they need the admin permission, and all nodes must support them. MayImport fails if it can't find out what
+// the nodes support, as without a quorum.
+func (m *Manifests) MayImport(ctx context.Context, caller Caller, repo fsm.Repo) (bool, error) {
+	err := m.log.log.CheckLevel(ctx, fsm.ImportManifest{}.Level())
+	if errors.Is(err, model.ErrNeedsUpgrade) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+
+	// CheckLevel has brought the state up to date, which may have changed the caller's permissions.
+	if err := caller.Permissions.Recheck(); err != nil {
+		return false, err
+	}
+	return caller.Permissions.MayAdmin(repo), nil
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
@@ -62,8 +76,8 @@ func (m *Manifests) SupportsImports(ctx context.Context) bool {
 // Its errors fall into four groups:
 //   - The manifest is invalid: fsm.ErrManifestTooBig, *fsm.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
-//   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType or
-//     fsm.ErrQuota.
+//   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
+//     fsm.ErrQuota, or a *RequestError for Keep together with a tag.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
@@ -74,6 +88,11 @@ func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push 
 	cmd, err := push.command(ref)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
+	}
+
+	if push.Keep && len(cmd.Tags) > 0 {
+		return fsm.PutManifestResult{}, refuse(Invalid,
+			"%s pins only untagged images; push by digest, or leave out the header", model.HeaderKeep)
 	}
 
 	parsed, err := m.parse(ctx, caller, push)

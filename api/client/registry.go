@@ -227,9 +227,10 @@ func (c *Client) PushManifest(ctx context.Context, repo string, push model.Manif
 
 	if push.Keep && resp.Header.Get(model.HeaderKeep) == "" {
 		return &Error{
-			Status:  http.StatusConflict,
-			Code:    "UNSUPPORTED",
-			Message: "the image was stored, but will expire; give it a tag, or upgrade all nodes and try again",
+			Status: http.StatusConflict,
+			Code:   "UNSUPPORTED",
+			Message: "the image was stored, but will expire; give it a tag, or try again with the admin " +
+				"permission on the repository once no node has version 0.1.0",
 		}
 	}
 	return nil

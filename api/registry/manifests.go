@@ -121,9 +121,14 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 	sparse := r.Header.Get(model.HeaderSparse) == "true"
 	keep := r.Header.Get(model.HeaderKeep) == "true"
-	if (sparse || keep) && h.images.Manifests.SupportsImports(r.Context()) {
-		push.Sparse = sparse
-		push.Keep = keep
+	if sparse || keep {
+		allowed, err := h.images.Manifests.MayImport(r.Context(), s.Who(), rt.repo)
+		if err != nil {
+			return err
+		}
+
+		push.Sparse = sparse && allowed
+		push.Keep = keep && allowed
 	}
 
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)

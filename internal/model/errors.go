@@ -34,9 +34,12 @@ func (e *UnavailableError) Unwrap() []error {
 	return []error{ErrUnavailable, e.Err}
 }
 
+// ErrNeedsUpgrade matches the errors that NeedsUpgrade returns.
+var ErrNeedsUpgrade = errors.New("a node needs a newer version of pier")
+
 // NeedsUpgrade returns an *UnavailableError for a change that can't be made until the named node runs a newer version
 // of Pier.
 func NeedsUpgrade(node string) error {
 	const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
-	return &UnavailableError{Reason: fmt.Sprintf(text, node)}
+	return &UnavailableError{Reason: fmt.Sprintf(text, node), Err: ErrNeedsUpgrade}
 }

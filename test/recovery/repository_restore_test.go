@@ -257,6 +257,7 @@ func TestRestoreSparseAndUntaggedImages(t *testing.T) {
 			return index
 		}
 		push("sparse", absent, present)
+		c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "app", SparseIndexes: true}))
 		push("empty", absent)
 		pinned := push("", present)
 		saved, p := save(c, t.TempDir())
