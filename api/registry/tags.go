@@ -17,9 +17,14 @@ type tagList struct {
 	Name fsm.Repo  `json:"name"`
 	Tags []fsm.Tag `json:"tags"`
 	// Manifest has the digests of untagged images as its keys. Google's registries use the same field.
-	Manifest map[digest.Digest]struct{} `json:"manifest,omitzero"`
+	Manifest map[digest.Digest]untaggedImage `json:"manifest,omitzero"`
 	// Withheld is set instead of Manifest if the caller may not list untagged images.
 	Withheld bool `json:"withheld,omitempty"`
+}
+
+type untaggedImage struct {
+	// Expires tells an importer not to pin the image, because it is only waiting for garbage collection.
+	Expires bool `json:"expires,omitempty"`
 }
 
 // getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
@@ -65,9 +70,20 @@ func (h *base) getUntagged(repo fsm.Repo, s *access.Session, p page) (tagList, s
 		return tagList{}, "", err
 	}
 
-	list.Manifest = make(map[digest.Digest]struct{})
+	usage, err := images.ReadUsage(h.state)
+	if err != nil {
+		return tagList{}, "", err
+	}
+
+	list.Manifest = make(map[digest.Digest]untaggedImage)
 	for _, d := range untagged {
-		list.Manifest[d] = struct{}{}
+		kept, err := h.state.IsKept(repo, d)
+		if err != nil {
+			return tagList{}, "", err
+		}
+
+		inUse := len(usage.Of(repo, "", d)) > 0
+		list.Manifest[d] = untaggedImage{Expires: !kept && !inUse}
 	}
 	return list, string(next), nil
 }

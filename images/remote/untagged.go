@@ -18,20 +18,23 @@ import (
 // manifestPage is a page of a tag list with the "manifest" extension. Google's registries always send that field, and
 // Pier sends it for the query untagged=true.
 type manifestPage struct {
-	Manifest map[string]struct{ Tag []string }
+	Manifest map[string]struct {
+		Tag     []string
+		Expires bool // Only Pier sends this field.
+	}
 	Withheld bool // Only Pier sends this field.
 }
 
-// Untagged returns the sorted digests of a repository's manifests that have no tag. It fails with ErrNotFound if the
-// registry has no such list, as most don't, with model.ErrUntaggedWithheld if the user may not see the list, and
-// otherwise with an *Error.
-func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, error) {
-	var untagged []digest.Digest
+// Untagged maps each untagged manifest of a repository to whether the registry is going to garbage collect it. It fails
+// with ErrNotFound if the registry has no such list, as most don't, with model.ErrUntaggedWithheld if the user may not
+// see the list, and otherwise with an *Error.
+func (c *Client) Untagged(ctx context.Context, repo string) (map[digest.Digest]bool, error) {
+	expires := make(map[digest.Digest]bool)
 	var page manifestPage
 
 	add := eachEntry(func(entry string) {
 		if d, err := fsm.ParseDigest(entry); err == nil && len(page.Manifest[entry].Tag) == 0 {
-			untagged = append(untagged, d)
+			expires[d] = page.Manifest[entry].Expires
 		}
 	})
 
@@ -56,8 +59,7 @@ func (c *Client) Untagged(ctx context.Context, repo string) ([]digest.Digest, er
 		query = next
 	}
 
-	slices.Sort(untagged)
-	return slices.Compact(untagged), nil
+	return expires, nil
 }
 
 // readManifestPage returns one page, and the query for the next page if there is one.

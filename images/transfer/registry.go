@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -141,11 +143,16 @@ func (r *registry) Images(ctx context.Context, repo string) ([]Image, error) {
 }
 
 func (r *registry) Untagged(ctx context.Context, repo string) ([]Image, error) {
-	digests, err := r.client.Untagged(remote.InBackground(ctx), repo)
+	expires, err := r.client.Untagged(remote.InBackground(ctx), repo)
 	if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
 		return nil, errors.ErrUnsupported
 	}
-	return imagesOfDigests(digests), r.convertError(ctx, err)
+
+	images := imagesOfDigests(slices.Collect(maps.Keys(expires)))
+	for i, image := range images {
+		images[i].Expires = expires[image.Digest]
+	}
+	return images, r.convertError(ctx, err)
 }
 
 func (r *registry) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {

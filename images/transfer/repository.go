@@ -48,6 +48,7 @@ type contents struct {
 	// have been copied too.
 	complete memo[chan struct{}]
 	parts    memo[struct{}] // see noteParts
+	attached memo[struct{}] // the manifests that have a subject
 
 	failedListings  atomic.Int64 // how many listings of referrers in a row have failed
 	refusedListings atomic.Int64 // how many in a row have ended with remote.ErrReferrersRefused

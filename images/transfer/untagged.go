@@ -7,6 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
+
+	"pier/fsm"
 )
 
 // UntaggedLister is implemented by a Source that may have manifests which Images doesn't list. Deployments can refer to
@@ -20,6 +22,8 @@ type UntaggedLister interface {
 const (
 	databaseNote = "the directory has untagged images. If it belongs to Harbor or GitLab, which keep tags in a " +
 		"database, then its tags may be missing or outdated; import from the running registry with --replace"
+	expiringNote = "untagged images that the source is going to garbage collect will expire here too; " +
+		"to pin any of them, name them with --digests"
 )
 
 // listUntagged returns the manifests that the source lists without a tag, except those that the transfer has handled.
@@ -40,6 +44,11 @@ func (r *repository) listUntagged(ctx context.Context, isHandled func(Image) boo
 	if r.skipUntagged && len(images) > 0 {
 		r.noteSkippedUntagged(len(images))
 		return nil
+	}
+
+	_, isRegistry := r.from.(*registry)
+	if isRegistry && slices.ContainsFunc(images, func(image Image) bool { return image.Expires }) {
+		r.note(r.displayName(), expiringNote)
 	}
 
 	for i := range images {
@@ -94,6 +103,17 @@ func (r *repository) noteParts(m manifest) {
 		r.parts.offer(entry.Digest, struct{}{})
 	}
 	if m.Subject != "" {
+		r.parts.offer(m.digest, struct{}{})
+		r.attached.offer(m.digest, struct{}{})
+	}
+}
+
+// noteFallbackIndex records an index as a part if it lists only referrers. At a registry without the referrers API,
+// clients replace such an index for each new signature, and leave the old one untagged. The entries of the index must
+// have been copied.
+func (r *repository) noteFallbackIndex(m manifest) {
+	isImage := func(entry fsm.Descriptor) bool { return !r.attached.has(entry.Digest) }
+	if len(m.Manifests) > 0 && !slices.ContainsFunc(m.Manifests, isImage) {
 		r.parts.offer(m.digest, struct{}{})
 	}
 }

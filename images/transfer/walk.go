@@ -98,6 +98,7 @@ func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (diges
 	if err != nil {
 		return "", err
 	}
+	w.noteFallbackIndex(m)
 
 	if err := w.copyBlobs(ctx, m, depth); err != nil {
 		return "", err
