@@ -58,9 +58,12 @@ type Inversion struct {
 // Forecast predicts what would happen if policy replaced the stored policy with the same pattern. It examines only the
 // repositories that the viewer may pull. Unless detailed is set, it skips repositories without retention rules or
 // signers. If the state can't be read or ctx ends, it may return an error together with a partial result.
-func (i *Images) Forecast(ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool) (Forecast, error) {
+// The in-use lists named in withoutLists are disregarded.
+func (i *Images) Forecast(
+	ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool, withoutLists ...string,
+) (Forecast, error) {
 	state := i.Catalog.state
-	usage, err := ReadUsage(state)
+	usage, err := ReadUsage(state, withoutLists...)
 	if err != nil {
 		return Forecast{}, err
 	}

@@ -166,13 +166,14 @@ type Usage struct {
 	lists  []InUseList
 }
 
-// ReadUsage reads all lists of images in use. This takes a few milliseconds per list, so reuse the result when checking
-// many images. ReadUsage fails if the state can't be read or a list can't be decoded.
-func ReadUsage(state *fsm.State) (Usage, error) {
+// ReadUsage reads all lists of images in use, except the named ones. This takes a few milliseconds per list, so reuse
+// the result when checking many images. ReadUsage fails if the state can't be read or a list can't be decoded.
+func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
 	lists, err := InUseLists(state)
 	if err != nil {
 		return Usage{}, err
 	}
+	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(except, list.Name) })
 
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),

@@ -164,8 +164,10 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 }
 
 // testPolicy is a dry run: it reports what a policy change would do, without storing the change.
-func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	cmd, err := policyCommand(in, ps.mirror.Upstreams())
+func (ps policies) testPolicy(
+	ctx context.Context, s *access.Session, in client.PolicyTest,
+) (client.PolicyEffect, error) {
+	cmd, err := policyCommand(in.Policy, ps.mirror.Upstreams())
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
@@ -183,13 +185,13 @@ func (ps policies) testPolicy(ctx context.Context, s *access.Session, in client.
 		return client.PolicyEffect{}, err
 	}
 
-	return ps.effect(ctx, s, change, true)
+	return ps.effect(ctx, s, change, true, in.WithoutLists...)
 }
 
 // effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
 // it also lists the tags.
 func (ps policies) effect(
-	ctx context.Context, s *access.Session, change fsm.PolicyResult, dryRun bool,
+	ctx context.Context, s *access.Session, change fsm.PolicyResult, dryRun bool, withoutLists ...string,
 ) (client.PolicyEffect, error) {
 	before, _, err := ps.state.PoliciesWith(change.Was, change.Now.Pattern)
 	if err != nil {
@@ -202,7 +204,7 @@ func (ps policies) effect(
 	}
 
 	// Once the change has been made, the call must succeed even if its effect on the tags can't be computed.
-	forecast, err := ps.images.Forecast(ctx, s, change.Now, dryRun)
+	forecast, err := ps.images.Forecast(ctx, s, change.Now, dryRun, withoutLists...)
 	if err != nil && dryRun {
 		return client.PolicyEffect{}, err
 	}

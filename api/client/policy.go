@@ -51,6 +51,13 @@ type Policy struct {
 // RequiresSignatures reports whether the policy sets one of the signature rules.
 func (p Policy) RequiresSignatures() bool { return len(p.Signers) > 0 || len(p.SignedTags) > 0 }
 
+// PolicyTest asks what a change of a policy would do.
+type PolicyTest struct {
+	Policy
+	// WithoutLists names in-use lists to disregard, as if they had been removed.
+	WithoutLists []string `json:"without_lists,omitempty"`
+}
+
 // RuleNames lists the names of all policy rules, in display order.
 var RuleNames = []string{
 	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",
@@ -222,7 +229,7 @@ var (
 	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Target: Policy.Describe}
 
 	// TestPolicy previews the effect of `/policy/set` without changing anything.
-	TestPolicy = Call[Policy, PolicyEffect]{Path: "/policy/test", Target: Policy.Describe}
+	TestPolicy = Call[PolicyTest, PolicyEffect]{Path: "/policy/test", Target: PolicyTest.Describe}
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.

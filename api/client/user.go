@@ -138,7 +138,7 @@ var (
 	// `ttl` changes.
 	ChangePrincipal = Call[PrincipalChange, None]{Path: "/access/change", Target: PrincipalChange.target}
 
-	// RemovePrincipal removes a user or a robot, along with its grants and trust rules.
+	// RemovePrincipal removes a user or a robot, along with its grants, its trust rules and its in-use list.
 	RemovePrincipal = Call[RemovalRequest, None]{Path: "/access/remove", Target: RemovalRequest.target}
 
 	// AddRobot adds a robot and returns its secret.

@@ -99,7 +99,7 @@ func (p policyPages) preview(
 		return nil, err
 	}
 
-	effect, err := admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, policy)
+	effect, err := admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, client.PolicyTest{Policy: policy})
 	if err != nil {
 		return nil, err
 	}

@@ -228,7 +228,8 @@ func (o *controlOptions) testPolicy(cmd *cobra.Command, pattern string, rules *p
 		return err
 	}
 
-	effect, err := callAndPrint(cmd, o, client.TestPolicy, request, func(w io.Writer, effect client.PolicyEffect) {
+	test := client.PolicyTest{Policy: request}
+	effect, err := callAndPrint(cmd, o, client.TestPolicy, test, func(w io.Writer, effect client.PolicyEffect) {
 		// When only signatures are at stake, the retention table is left out, because every row would say "keep".
 		onlySignatures := len(request.Signers) > 0 && effect.Deletes == 0 && effect.Checked > 0
 		if onlySignatures {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -170,13 +171,30 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a " + kind + " and its grants",
+		Short:   "Remove a " + kind + ", its grants and its in-use list",
 		Example: "  pier " + kind + " rm old-" + kind,
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.RemovePrincipal, func(args []string) (client.RemovalRequest, string) {
-			return client.RemovalRequest{Name: args[0], Kind: kind}, fmt.Sprintf("removed %s and its grants", args[0])
-		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return o.removePrincipal(cmd, kind, args[0])
+		},
 	}
+}
+
+func (o *controlOptions) removePrincipal(cmd *cobra.Command, kind, name string) error {
+	outcome := "removed " + name + " and its grants"
+
+	// An unreadable list must not keep an administrator from revoking access.
+	lists, err := callAPI(cmd, o, client.ListInUse, client.None{})
+	if err != nil {
+		outcome += "\nif it had an in-use list, retention policies can now delete those images"
+	} else if slices.ContainsFunc(lists, func(list client.InUseList) bool { return list.Owner == name }) {
+		outcome += "\nits in-use list has ended, so retention policies can now delete those images; " +
+			"`pier policy test '**'` shows which"
+	}
+
+	request := client.RemovalRequest{Name: name, Kind: kind}
+	_, err = callAndPrint(cmd, o, client.RemovePrincipal, request, printLine(outcome))
+	return err
 }
 
 // newListPrincipals returns the ls command for one kind of account, which is "user" or "robot".

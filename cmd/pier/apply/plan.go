@@ -91,6 +91,8 @@ type planner struct {
 
 	// needsRegistry is set if each webhook must name the registry's host, because the node has no default for it.
 	needsRegistry bool
+	// endingLists names the in-use lists whose owners the plan removes.
+	endingLists []string
 }
 
 // Plan compares a file with the cluster, and returns the necessary changes in the order in which they must run. It
@@ -112,6 +114,12 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	grants := p.grants()
 	trust := p.trust()
 	providers := p.providers()
+
+	// The forecasts of the policies depend on which in-use lists remain.
+	if err := p.noteEndingLists(ctx, robots.removed, providers.removed); err != nil {
+		return nil, err
+	}
+
 	signers := p.signers()
 	policies := p.policies(ctx)
 	upstreams := p.upstreams(ctx)

@@ -165,7 +165,7 @@ func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy)
 	policy.Signers = nil
 	policy.SignedTags = nil
 
-	effect, err := client.TestPolicy.Do(ctx, p.client, policy)
+	effect, err := p.testPolicy(ctx, policy)
 	if err != nil {
 		return err
 	}
