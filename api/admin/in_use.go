@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -104,11 +106,11 @@ func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseReques
 	}
 	s.Request.Object.Target = report.Name
 
-	if len(in.Images) > client.MaxInUse {
+	report.Images = slices.Concat(in.Images, u.mirroredNames(in.External))
+	if len(report.Images) > client.MaxInUse {
 		return client.InUseList{}, images.ErrListTooLarge
 	}
 
-	report.Images = in.Images
 	list, skipped, err := u.images.Repositories.ReportInUse(ctx, s.Who(), report)
 	if err != nil {
 		return client.InUseList{}, err
@@ -117,6 +119,31 @@ func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseReques
 	response := u.describe(list)
 	response.Missing = append(response.Missing, convertAll(skipped, apierr.OneLine)...)
 	return response, nil
+}
+
+// mirroredNames translates references to other registries into the names that a pull through the mirror would use. It
+// leaves out the references that no upstream serves.
+func (u inUse) mirroredNames(external []string) []string {
+	upstreams := u.mirror.Upstreams()
+
+	var names []string
+	for _, reference := range external {
+		host, name, _ := strings.Cut(reference, "/")
+		repoEnd := strings.IndexAny(name, ":@")
+		if repoEnd < 0 {
+			continue
+		}
+
+		repo, err := fsm.ParseRepo(name[:repoEnd])
+		if err != nil {
+			continue
+		}
+
+		if mirrored, ok := upstreams.Resolve(host, repo); ok {
+			names = append(names, string(mirrored)+name[repoEnd:])
+		}
+	}
+	return names
 }
 
 func (u inUse) remove(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {

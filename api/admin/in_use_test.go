@@ -117,3 +117,20 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		wantLists("edge", "prod")
 	})
 }
+
+func TestInUseListsIncludeImagesOfUpstreams(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+		f.AddUpstream("docker.io", client.UpstreamSettings{"offline": "true"})
+
+		external := []string{"docker.io/library/nginx:1", "index.docker.io/team/app:2", "quay.io/db:3", "docker.io/X:4"}
+		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", External: external}), 200, "")
+
+		const want = "[docker.io/library/nginx:1 docker.io/team/app:2]"
+		lists, err := images.InUseLists(f.Nodes[0].State)
+		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != want {
+			t.Errorf("the lists are %v: %v", lists, err)
+		}
+	})
+}

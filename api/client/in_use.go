@@ -14,6 +14,9 @@ type InUseRequest struct {
 	// Images lists up to 4,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
 	// host.
 	Images []string `json:"images"`
+	// External lists references that begin with another registry's host, such as `docker.io/library/nginx:1`. Those
+	// that an upstream serves count as the mirrored image, and the others are ignored.
+	External []string `json:"external,omitempty"`
 }
 
 func (r InUseRequest) target() string { return r.Name }

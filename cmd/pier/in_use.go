@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -48,7 +48,8 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 		Use:   "set",
 		Short: "Replace your list of the images that are in use",
 		Long: "The command reads either the JSON output of kubectl or one image name per line from standard input.\n" +
-			"An image counts only if its name has this registry's host, and you have the report permission on it.\n\n" +
+			"An image counts only if its name has the host of this registry or of an upstream, and you have the\n" +
+			"report permission on it.\n\n" +
 			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
 			"previous list remains in effect.",
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
@@ -74,17 +75,61 @@ func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []strin
 		return err
 	}
 
-	images, err := o.ownImages(cmd, running, hosts)
+	request, err := o.splitByHost(cmd, running, hosts)
+	if err != nil {
+		return err
+	}
+	request.Name = name
+
+	if len(request.Images) == 0 {
+		o.warnOfUnknownHosts(running)
+	}
+
+	list, err := callAPI(cmd, o, client.SetInUse, request)
+	if len(request.Images) > 0 && len(request.External) > 0 && mayBeDueToExternal(err) {
+		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
+		o.warn("images that are named by an upstream's host are left out, " +
+			"because the list is too large or the node has version 0.1.0")
+		request.External = nil
+		list, err = callAPI(cmd, o, client.SetInUse, request)
+	}
 	if err != nil {
 		return err
 	}
 
-	_, err = callAndPrint(cmd, o, client.SetInUse, client.InUseRequest{Name: name, Images: images}, printInUseSummary)
-	return err
+	return o.print(cmd, list, func(w io.Writer) { printInUseSummary(w, list) })
+}
+
+// mayBeDueToExternal reports whether a refused report might succeed without the images of other registries.
+func mayBeDueToExternal(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	if !ok {
+		return false
+	}
+
+	isOldNode := strings.Contains(refusal.Message, `unknown field "external"`)
+	return isOldNode || refusal.Status == http.StatusRequestEntityTooLarge
+}
+
+// warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.
+func (o *controlOptions) warnOfUnknownHosts(running workloads.Images) {
+	var hosts []string
+	for img := range running {
+		if img.Host != workloads.DefaultHost {
+			hosts = append(hosts, img.Host)
+		}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+
+	slices.Sort(hosts)
+	o.warn("no image has this registry's host, so only mirrored images count; " +
+		"if one of these hosts is this registry, name it with --host: " + firstNames(slices.Compact(hosts)))
 }
 
 func printInUseSummary(w io.Writer, l client.InUseList) {
-	fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images)+len(l.Missing), "image"))
+	fmt.Fprintf(w, "%s uses %s of this registry", l.Name, counted(len(l.Images), "image"))
 	if len(l.Missing) > 0 {
 		fmt.Fprintf(w, "; missing here, or without the report permission: %s", firstNames(l.Missing))
 	}
@@ -110,37 +155,37 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 	return workloads.Read(cmd.InOrStdin())
 }
 
-// ownImages returns the sorted names of the images that come from this registry, or an error if there are none. aliases
-// lists additional host names of this registry.
-func (o *controlOptions) ownImages(cmd *cobra.Command, all workloads.Images, aliases []string) ([]string, error) {
+// splitByHost builds a report that separates the images with this registry's host from the others. aliases lists
+// additional host names of this registry.
+func (o *controlOptions) splitByHost(
+	cmd *cobra.Command, all workloads.Images, aliases []string,
+) (client.InUseRequest, error) {
 	if len(all) == 0 {
-		return nil, errors.New("the input has no image name with a registry host, so the old list stays in effect")
+		return client.InUseRequest{}, errors.New("the input has no image name, so the old list stays in effect")
 	}
 
-	var names []string
+	var names, external []string
 	isOwn := map[string]bool{}
 
 	for img := range all {
 		if _, checked := isOwn[img.Host]; !checked {
 			own, err := o.isOwnHostOrAlias(cmd, img.Host, aliases)
 			if err != nil {
-				return nil, err
+				return client.InUseRequest{}, err
 			}
 			isOwn[img.Host] = own
 		}
 
 		if isOwn[img.Host] {
 			names = append(names, img.Name)
+		} else {
+			external = append(external, img.Host+"/"+img.Name)
 		}
 	}
 
-	if len(names) == 0 {
-		return nil, fmt.Errorf("the input has no image of this registry, so the old list stays in effect; "+
-			"if one of these hosts is this registry, name it with --host: %s", firstNames(slices.Sorted(maps.Keys(isOwn))))
-	}
-
 	slices.Sort(names)
-	return slices.Compact(names), nil
+	slices.Sort(external)
+	return client.InUseRequest{Images: slices.Compact(names), External: external}, nil
 }
 
 func (o *controlOptions) isOwnHostOrAlias(cmd *cobra.Command, host string, aliases []string) (bool, error) {
@@ -198,7 +243,7 @@ func printInUseLists(w io.Writer, lists []client.InUseList) {
 	fmt.Fprintln(w, "NAME\tIMAGES\tMISSING\tREPORTED\tOWNER")
 	for _, l := range lists {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\n",
-			l.Name, len(l.Images)+len(l.Missing), len(l.Missing), ago(l.Reported), cmp.Or(l.Owner, "-"))
+			l.Name, len(l.Images), len(l.Missing), ago(l.Reported), cmp.Or(l.Owner, "-"))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -22,6 +23,12 @@ const (
 	maxToken = 4 << 20
 )
 
+// DefaultHost is the registry of a reference that names none.
+const DefaultHost = "docker.io"
+
+// imageID matches the ID that a runtime shows for an image without a name.
+var imageID = regexp.MustCompile(`^(sha256:[0-9a-f]+|[0-9a-f]{12}|[0-9a-f]{64})$`)
+
 // Image identifies an image in a registry, either by tag or by digest.
 type Image struct {
 	Host string // the registry, as HOST or HOST:PORT
@@ -32,16 +39,27 @@ type Image struct {
 type Images map[Image]bool
 
 // add parses a reference such as registry.lan/team/app:1@sha256:…, and adds one entry for its tag and one for its
-// digest. It ignores bare image IDs, and references without a host, which refer to Docker Hub.
+// digest. A reference without a host refers to Docker Hub. Bare image IDs are ignored.
 func (images Images) add(reference string) error {
 	// The Docker runtime reports images as docker-pullable://NAME@DIGEST.
 	if _, rest, ok := strings.Cut(reference, "://"); ok {
 		reference = rest
 	}
 
+	if reference == "" || imageID.MatchString(reference) {
+		return nil
+	}
+
 	host, path, hasSlash := strings.Cut(reference, "/")
 	hasHost := hasSlash && (strings.ContainsAny(host, ".:") || host == "localhost")
-	if !hasHost || len(reference) > maxName {
+	if !hasHost {
+		host = DefaultHost
+		path = reference
+	}
+	if !hasSlash {
+		path = "library/" + path
+	}
+	if len(host+"/"+path) > maxName {
 		return nil
 	}
 

@@ -31,10 +31,12 @@ func names(all Images) string {
 }
 
 func TestRead(t *testing.T) {
-	const inPods = "q.io db:2, q.io db@sha256:bb, r.lan:5000 app@sha256:aa, r.lan:5000 init:latest, r.lan:5000 model:7"
+	const inPods = "docker.io library/nginx:1, " +
+		"q.io db:2, q.io db@sha256:bb, r.lan:5000 app@sha256:aa, r.lan:5000 init:latest, r.lan:5000 model:7"
 	for input, want := range map[string]string{
 		pods: inPods, "\n" + pods + pods: inPods, "": "",
-		"r.lan/team/app:1\r\nteam/hub:1\n3f227cd1404b localhost/b": "localhost b:latest, r.lan team/app:1",
+		"r.lan/team/app:1\r\nteam/hub:1\n3f227cd1404b localhost/b": "docker.io team/hub:1, localhost b:latest, " +
+			"r.lan team/app:1",
 	} {
 		if all, err := Read(strings.NewReader(input)); err != nil || names(all) != want {
 			t.Errorf("%.40q has %s: %v", input, names(all), err)
