@@ -36,6 +36,8 @@ func (b *inventoryBuilder) addSettings() error {
 		switch {
 		case !isKnown:
 			b.add("unknown", "setting/"+name, 0, nil)
+		case name == fsm.SettingAccess && value == fsm.AccessNew:
+			b.add("setting", name, 0, details{"value": "no user has been added yet"})
 		case confersTrust:
 			b.add("setting", name, 0, details{"value": value})
 		}
