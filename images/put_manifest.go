@@ -47,27 +47,35 @@ type Push struct {
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
-	// Sparse and Keep are the options of fsm.ImportManifest. Check MayImport before setting them.
+	// Sparse and Keep are the options of fsm.ImportManifest. Pass a client's choice through AllowedOptions.
 	Sparse, Keep bool
 }
 
-// MayImport reports whether the caller can use the Sparse and Keep options of a Push. They override the repository's
-// policy, so they need the admin permission, and all nodes must support them. MayImport fails if it can't find out what
-// the nodes support, as without a quorum.
-func (m *Manifests) MayImport(ctx context.Context, caller Caller, repo fsm.Repo) (bool, error) {
+// AllowedOptions returns the push without Sparse and Keep if the caller can't use them. All nodes must
+// support them, and Keep needs the admin permission, because it overrides retention. AllowedOptions fails if it can't
+// find out what the nodes support, as without a quorum.
+func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo fsm.Repo, push Push) (Push, error) {
+	if !push.Sparse && !push.Keep {
+		return push, nil
+	}
+
 	err := m.log.log.CheckLevel(ctx, fsm.ImportManifest{}.Level())
 	if errors.Is(err, model.ErrNeedsUpgrade) {
-		return false, nil
+		push.Sparse = false
+		push.Keep = false
+		return push, nil
 	}
 	if err != nil {
-		return false, err
+		return Push{}, err
 	}
 
 	// CheckLevel has brought the state up to date, which may have changed the caller's permissions.
 	if err := caller.Permissions.Recheck(); err != nil {
-		return false, err
+		return Push{}, err
 	}
-	return caller.Permissions.MayAdmin(repo), nil
+
+	push.Keep = push.Keep && caller.Permissions.MayAdmin(repo)
+	return push, nil
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,

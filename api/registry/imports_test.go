@@ -50,9 +50,8 @@ func TestImportHeaders(t *testing.T) {
 		wantEcho("owner", "true")
 		f.Want(put("owner", keep, "?tag=1", present), 400, "INVALID")
 
-		f.Want(put("ci", sparse, "", present, absent), 400, "MANIFEST_BLOB_UNKNOWN")
-		f.Want(put("owner", sparse, "", absent), 400, "MANIFEST_BLOB_UNKNOWN")
-		f.Want(put("owner", sparse, "", present, absent), 201, "")
+		f.Want(put("ci", sparse, "", absent), 400, "MANIFEST_BLOB_UNKNOWN")
+		f.Want(put("ci", sparse, "", present, absent), 201, "")
 
 		node.UseLog(failingLevelCheck{node.Log, model.NeedsUpgrade("old")})
 		wantEcho("owner", "")

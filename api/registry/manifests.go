@@ -119,16 +119,11 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 	memory.Shrink(pushMemory(int64(len(push.Body))))
 
-	sparse := r.Header.Get(model.HeaderSparse) == "true"
-	keep := r.Header.Get(model.HeaderKeep) == "true"
-	if sparse || keep {
-		allowed, err := h.images.Manifests.MayImport(r.Context(), s.Who(), rt.repo)
-		if err != nil {
-			return err
-		}
-
-		push.Sparse = sparse && allowed
-		push.Keep = keep && allowed
+	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
+	push.Keep = r.Header.Get(model.HeaderKeep) == "true"
+	push, err = h.images.Manifests.AllowedOptions(r.Context(), s.Who(), rt.repo, push)
+	if err != nil {
+		return err
 	}
 
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)

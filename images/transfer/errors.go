@@ -65,8 +65,8 @@ func (e registryError) Unwrap() error { return e.cause }
 type sparseError struct{ missing digest.Digest }
 
 func (e sparseError) Error() string {
-	return fmt.Sprintf("%v; to accept an index with only some platforms, run `pier policy set` with --sparse-indexes "+
-		"(files and backups need no policy if you have the admin permission on the repository)", e.Unwrap())
+	return fmt.Sprintf("%v; to accept an index with only some platforms, run `pier policy set` with --sparse-indexes",
+		e.Unwrap())
 }
 
 func (e sparseError) Unwrap() error {
