@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -188,7 +187,7 @@ func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 		s.lacks("away", unwanted)
 
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), "/referrers/"))
-		time.Sleep(u.Fresh)
+		s.advanceClock(u.Fresh)
 		_, exported := s.exports(t.TempDir(), "unconfirmed.tar", "")
 		wantNote(t, exported.Omissions, "may be missing")
 		if exported.Referrers != 1 {

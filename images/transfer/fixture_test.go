@@ -186,6 +186,9 @@ func inBubble(t *testing.T, test func(t *testing.T, s site)) {
 	})
 }
 
+// advanceClock lets time pass in the site's bubble.
+func (s site) advanceClock(d time.Duration) { time.Sleep(d) }
+
 func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result, error) {
 	source, err := transfer.Open(s.T.Context(), name, transfer.OpenOptions{})
 	if err != nil {
