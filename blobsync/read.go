@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -153,6 +154,10 @@ func (r *Reader) Read(p []byte) (int, error) {
 		return 0, err
 	}
 
+	if memory, ok := part.(*bytes.Reader); ok {
+		return r.readMemory(memory, p)
+	}
+
 	n, err := io.ReadFull(part, p[:size])
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		r.fileRemoved(size - int64(n))
@@ -160,6 +165,18 @@ func (r *Reader) Read(p []byte) (int, error) {
 	}
 
 	return n, err
+}
+
+// readMemory reads a part of a small blob. It holds the lock, because a concurrent Close would pass the part's memory
+// on to another request.
+func (r *Reader) readMemory(part *bytes.Reader, p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.closed {
+		return 0, io.EOF
+	}
+	return part.Read(p)
 }
 
 // fileRemoved handles a part that ended early, which happens when the store deletes and truncates a file to free its

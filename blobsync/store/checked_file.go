@@ -92,7 +92,8 @@ type File struct {
 	d         digest.Digest
 	file      *os.File // nil if the content is in small
 	checksums *pieceChecksums
-	small     []byte // the whole content of a blob of at most smallSize bytes
+	small     []byte           // the whole content of a blob of at most smallSize bytes
+	buffer    *[smallSize]byte // the pooled memory behind small, if any
 
 	pos          int64     // the offset at which the next read from file begins
 	piece        int64     // the index of the piece that was checked last
@@ -102,9 +103,16 @@ type File struct {
 // Size returns the blob's size in bytes.
 func (f *File) Size() int64 { return f.checksums.version.Size }
 
-// Close closes the underlying file if there is one, and returns the error of os.File.Close.
+// Close closes the underlying file if there is one, and returns the error of os.File.Close. Readers that Part has
+// returned must not be used afterwards.
 func (f *File) Close() error {
-	if f.small != nil {
+	if f.buffer != nil {
+		f.s.smallBuffers.Put(f.buffer)
+		f.buffer = nil
+	}
+
+	f.small = nil
+	if f.file == nil {
 		return nil
 	}
 
@@ -130,17 +138,35 @@ func (s *verifier) readSmall(d digest.Digest) *File {
 		return nil
 	}
 
-	data := make([]byte, size)
-	n, err := syscall.Read(fd, data)
+	f := &File{s: s, checksums: checksums}
+	f.allocateSmall()
+
+	n, err := syscall.Read(fd, f.small)
 	_ = syscall.Close(fd)
 
-	complete := err == nil && n == len(data)
-	if !complete || crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) != checksums.sums[0] {
+	complete := err == nil && n == len(f.small)
+	if !complete || crc32.Checksum(f.small, crc32.MakeTable(crc32.Castagnoli)) != checksums.sums[0] {
 		s.verified.Remove(d)
 		return nil
 	}
 
-	return &File{checksums: checksums, small: data}
+	return f
+}
+
+// allocateSmall provides the memory for f.small. A tiny blob gets its own, so that it doesn't tie up a whole buffer.
+func (f *File) allocateSmall() {
+	if f.Size() <= smallSize/8 {
+		f.small = make([]byte, f.Size())
+		return
+	}
+
+	buffer, ok := f.s.smallBuffers.Get().(*[smallSize]byte)
+	if !ok {
+		buffer = new([smallSize]byte)
+	}
+
+	f.buffer = buffer
+	f.small = buffer[:f.Size()]
 }
 
 // Part returns a reader for between 1 and n bytes starting at offset, and the number of bytes that it will yield. The
@@ -157,6 +183,9 @@ func (f *File) Part(offset, n int64) (io.Reader, int64, error) {
 
 	if f.small != nil {
 		return bytes.NewReader(f.small[offset : offset+n]), n, nil
+	}
+	if f.file == nil {
+		return nil, 0, os.ErrClosed
 	}
 
 	if err := f.verifyPiece(offset / pieceSize); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"syscall"
 
 	"github.com/opencontainers/go-digest"
@@ -23,7 +24,8 @@ const (
 // verifier opens blob files, verifies them, and quarantines those that are damaged.
 type verifier struct {
 	*files
-	hashing singleflight.Group // merges concurrent verifications of the same digest
+	hashing      singleflight.Group // merges concurrent verifications of the same digest
+	smallBuffers sync.Pool          // holds values of type *[smallSize]byte
 
 	// These fields hold the functions of the same names, so that tests can replace them.
 	inPageCache   func(f *os.File, offset, n int64) bool
