@@ -6,11 +6,16 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // maxBytes is the capacity of the queue, which is enough for about 10,000 lines. It doesn't include the batch that is
 // currently being written.
 const maxBytes = 2 << 20
+
+// batchInterval is the pause after each write. Without it, a busy node would wake a thread and make a system call for
+// every request. A line that follows a quiet period is still written at once.
+const batchInterval = 10 * time.Millisecond
 
 // Queue is an io.Writer that keeps log lines in memory until Run passes them on. It is safe for concurrent use.
 type Queue struct {
@@ -92,6 +97,11 @@ func (q *Queue) Run(ctx context.Context, resumed func(lost int64)) {
 		if lost > reported && q.hasRoom() {
 			resumed(lost - reported)
 			reported = lost
+		}
+
+		select {
+		case <-time.After(batchInterval):
+		case <-ctx.Done():
 		}
 	}
 }
