@@ -55,8 +55,10 @@ func (f *file) append(line client.AuditLine) error {
 
 	length := int64(len(data))
 	isChange := kindOf(data) == change
-	if err := f.space(length); err != nil && !isChange {
-		return err
+	if !isChange {
+		if err := f.space(length); err != nil {
+			return err
+		}
 	}
 
 	if f.f == nil {

@@ -157,11 +157,16 @@ func openPath(path string, flag int) (*os.File, error) {
 
 // createFile creates an empty file. It leaves an existing file unchanged.
 func createFile(path string) error {
-	f, err := openPath(path, os.O_CREATE|os.O_WRONLY)
-	if err != nil {
-		return err
+	// Creating an os.File would take another system call and several allocations.
+	for {
+		fd, err := syscall.Open(path, syscall.O_CREAT|syscall.O_WRONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0o600)
+		if err == nil {
+			return syscall.Close(fd)
+		}
+		if !errors.Is(err, syscall.EINTR) {
+			return &fs.PathError{Op: "open", Path: path, Err: err}
+		}
 	}
-	return f.Close()
 }
 
 func (s *files) blobPath(d digest.Digest) string { return Path(s.cfg.Dir, d) }

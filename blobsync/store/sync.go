@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -283,10 +284,6 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (syncDue bool
 
 // markAndRename creates the marker file, and then renames path to target.
 func markAndRename(path, marker, target string) error {
-	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
-		return err
-	}
-
 	// A hard link is faster to create than a file, but some file systems don't support links.
 	if err := os.Link(path, marker); err != nil {
 		if err := createFile(marker); err != nil {
@@ -294,6 +291,15 @@ func markAndRename(path, marker, target string) error {
 		}
 	}
 
+	// Unlike os.Rename, the system call doesn't look at the target first. It rarely fails, and mostly because this is the
+	// first blob in its directory.
+	if err := syscall.Rename(path, target); err == nil {
+		return nil
+	}
+
+	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
+		return err
+	}
 	return os.Rename(path, target)
 }
 
