@@ -17,6 +17,7 @@ var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsyn
 // addition, every package outside internal may import the packages inside it.
 var arrows = map[string][]string{
 	"internal":           {"internal/wait"},
+	"internal/boltfile":  {"internal/disk"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},

@@ -54,12 +54,13 @@ type Store struct {
 	*journaled
 	cfg         Config
 	once        sync.Once
+	skipMarker  atomic.Bool // set after a fatal error, and by the first Close
 	tailDeleted atomic.Bool // whether entries were deleted from the end of the log since the last append
 }
 
 // Remove deletes the log at path and its journal. The log must not be open. It isn't an error if the files don't exist.
 func Remove(path string) error {
-	for _, name := range []string{path, path + JournalSuffix} {
+	for _, name := range []string{path, path + JournalSuffix, path + boltfile.MarkerSuffix} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -91,7 +92,7 @@ func Open(cfg Config) (*Store, error) {
 
 	if cfg.Fatal != nil {
 		if err := s.checkUnapplied(); err != nil {
-			return nil, errors.Join(err, s.Close())
+			return nil, errors.Join(err, journal.Close())
 		}
 	}
 
@@ -101,7 +102,13 @@ func Open(cfg Config) (*Store, error) {
 // openBolt checks the log's bbolt file for damage, reports its entries to cfg.Stored, and opens it.
 func openBolt(cfg Config) (*raftboltdb.BoltStore, error) {
 	options := &bolt.Options{Timeout: 5 * time.Second, NoFreelistSync: true, FreelistType: bolt.FreelistMapType}
-	if err := boltfile.Check(cfg.Path, options); err != nil {
+
+	// Unlike the state, the log is always checked before it is used, because it holds the votes. Its size is bounded.
+	check := boltfile.Check
+	if boltfile.TakeClean(cfg.Path) {
+		check = boltfile.CheckCached
+	}
+	if err := check(cfg.Path, options); err != nil {
 		return nil, err
 	}
 
@@ -119,6 +126,21 @@ func openBolt(cfg Config) (*raftboltdb.BoltStore, error) {
 		return err
 	})
 	return db, err
+}
+
+// Close closes the log, and returns any error from bbolt. If the disk has rejected no write, the next Open may check
+// the log in the page cache instead of reading it from the disk again.
+func (s *Store) Close() error {
+	skipMarker := s.skipMarker.Swap(true)
+	if err := s.journaled.Close(); err != nil {
+		return err
+	}
+
+	if !skipMarker && !s.Failed() {
+		_ = boltfile.MarkClean(s.cfg.Path, boltfile.LargeSize) // A failure only makes the next Open slower.
+	}
+
+	return nil
 }
 
 // bounds returns the indexes of the first and the last entry in the log. Both are 0 if the log is empty.
@@ -280,6 +302,8 @@ func (s *Store) Failed() bool { return s.cfg.Disk.Failure() != nil }
 
 // die passes the first fatal error to Config.Fatal.
 func (s *Store) die(err error) {
+	s.skipMarker.Store(true)
+
 	if s.cfg.Fatal != nil {
 		s.once.Do(func() { s.cfg.Fatal(err) })
 	}

@@ -2,6 +2,7 @@ package boltfile
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -92,6 +93,12 @@ func Open(path string, options *bolt.Options) (*bolt.DB, error) {
 		return nil, err
 	}
 
+	return OpenUnchecked(path, options)
+}
+
+// OpenUnchecked is like Open, and returns the same errors, but skips the check. Use it only if TakeClean has returned
+// true and the file was closed with a freelist, and call DeferCheck next.
+func OpenUnchecked(path string, options *bolt.Options) (*bolt.DB, error) {
 	var db *bolt.DB
 	err := Guard(path, func() (err error) {
 		db, err = bolt.Open(path, 0o600, options)
@@ -103,7 +110,19 @@ func Open(path string, options *bolt.Options) (*bolt.DB, error) {
 // Check reads a database file from the disk, and returns a *DamagedError if any of its pages would make bbolt fail. A
 // missing or empty file passes. If a writer keeps the file locked for options.Timeout, Check returns bbolt's
 // ErrTimeout.
-func Check(path string, options *bolt.Options) error {
+func Check(path string, options *bolt.Options) error { return checkFile(path, options, DropPageCache) }
+
+// CheckCached is like Check, and returns the same errors, but reads from the page cache where it can. That is enough if
+// TakeClean has returned true, because only a failed write makes the cache differ from the disk.
+func CheckCached(path string, options *bolt.Options) error {
+	return checkFile(path, options, (*os.File).Sync)
+}
+
+func checkFile(path string, options *bolt.Options, flush func(*os.File) error) error {
+	if err := markedDamage(path); err != nil {
+		return err
+	}
+
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -113,7 +132,7 @@ func Check(path string, options *bolt.Options) error {
 	}
 	defer func() { _ = f.Close() }()
 
-	if err := DropPageCache(f); err != nil {
+	if err := flush(f); err != nil {
 		return fmt.Errorf("read %s from the disk: %w", path, err)
 	}
 
@@ -126,37 +145,77 @@ func Check(path string, options *bolt.Options) error {
 	}
 
 	return Guard(path, func() error {
-		data, err := syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_SHARED)
+		data, err := mapFile(f)
 		if err != nil {
-			return fmt.Errorf("map %s: %w", path, err)
+			return err
 		}
 		defer func() { _ = syscall.Munmap(data) }()
 
 		return View(path, options.Timeout, func(tx *bolt.Tx) error {
-			if err := checkPages(tx, data); err != nil {
-				return &DamagedError{Path: path, Reason: err}
+			w, err := newWalk(tx, data)
+			if err != nil {
+				return err
 			}
-			return nil
+
+			return w.run(context.Background())
 		})
 	})
 }
 
-// checkPages checks the B+tree and the freelist that a transaction sees. data is the whole memory-mapped file.
-func checkPages(tx *bolt.Tx, data []byte) error {
+// newWalk prepares a check of the B+tree and the freelist that a transaction sees. data is the whole mapped file.
+// No later transaction may have been committed yet, because commits overwrite the meta pages.
+func newWalk(tx *bolt.Tx, data []byte) (*walk, error) {
+	path := tx.DB().Path()
 	if tx.Size() > int64(len(data)) {
-		return fmt.Errorf("the file has only %d of %d bytes", len(data), tx.Size())
+		reason := fmt.Errorf("the file has only %d of %d bytes", len(data), tx.Size())
+		return nil, &DamagedError{Path: path, Reason: reason}
 	}
-	readAhead(data[:tx.Size()])
 
+	// bbolt alternates between the two meta pages at the start of the file.
 	pageSize := uint64(tx.DB().Info().PageSize)
-	w := walk{data: data, pageSize: pageSize, seen: make([]bool, uint64(tx.Size())/pageSize)}
+	meta := rawPage(data)
+	if meta.transaction() != uint64(tx.ID()) {
+		meta = data[pageSize:]
+	}
 
-	root := uint64(tx.Cursor().Bucket().Root())
-	if _, err := w.checkTree(root, nil, nil); err != nil {
+	return &walk{
+		path:     path,
+		data:     data,
+		pageSize: pageSize,
+		root:     uint64(tx.Cursor().Bucket().Root()),
+		freelist: meta.freelist(),
+		seen:     make([]bool, uint64(tx.Size())/pageSize),
+	}, nil
+}
+
+// readAheadBytes is how much of a file is loaded at a time. A check can be interrupted between these steps.
+const readAheadBytes = 16 << 20
+
+// run returns a *DamagedError if a page is corrupt, and the context's error if ctx ends first.
+func (w *walk) run(ctx context.Context) error {
+	used := w.data[:uint64(len(w.seen))*w.pageSize]
+	for chunk := range slices.Chunk(used, readAheadBytes) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		readAhead(chunk)
+	}
+
+	w.interrupted = ctx.Err
+	err := w.checkPages()
+	if err == nil || errors.Is(err, ctx.Err()) {
 		return err
 	}
 
-	return w.checkFreelist(uint64(tx.ID()))
+	return &DamagedError{Path: w.path, Reason: err}
+}
+
+func (w *walk) checkPages() error {
+	if _, err := w.checkTree(w.root, nil, nil); err != nil {
+		return err
+	}
+
+	return w.checkFreelist()
 }
 
 // These constants describe bbolt's file format. A page consists of a header, one element for each key, and then the
@@ -181,9 +240,13 @@ const (
 	bucketFlag       = 1
 	bucketHeaderSize = 16
 
-	// These are the offsets of the freelist's page ID and of the transaction ID in a meta page.
+	// These are the offsets of the page size, the freelist's page ID and the transaction ID in a meta page.
+	metaPageSize    = 24
 	metaFreelist    = 48
 	metaTransaction = 64
+
+	// metaSize is the number of bytes that a meta page uses.
+	metaSize = 80
 )
 
 // rawPage decodes the bytes of a page. If a corrupt field points outside the page, the methods panic, and Guard turns
@@ -194,6 +257,10 @@ func (p rawPage) id() uint64       { return binary.NativeEndian.Uint64(p) }
 func (p rawPage) flags() uint16    { return binary.NativeEndian.Uint16(p[8:]) }
 func (p rawPage) count() int       { return int(binary.NativeEndian.Uint16(p[10:])) }
 func (p rawPage) overflow() uint64 { return uint64(binary.NativeEndian.Uint32(p[12:])) }
+
+// These two methods apply only to meta pages.
+func (p rawPage) freelist() uint64    { return binary.NativeEndian.Uint64(p[metaFreelist:]) }
+func (p rawPage) transaction() uint64 { return binary.NativeEndian.Uint64(p[metaTransaction:]) }
 
 func elementOffset(i int) uint64 { return uint64(headerSize + i*elementSize) }
 
@@ -226,14 +293,23 @@ func (p rawPage) value(i int) (value []byte, isBucket bool) {
 
 // walk holds the state of one pass over all reachable pages of a file.
 type walk struct {
+	path     string
 	data     []byte
 	pageSize uint64
+	root     uint64 // the ID of the tree's root page
+	freelist uint64 // the ID of the freelist's first page
 	seen     []bool // records by page ID which pages have been visited
+
+	interrupted func() error // returns an error if the walk should end early
 }
 
 // checkTree checks a page and all pages below it, and returns their last key. The keys must be sorted, with
 // low <= key < high. A nil bound doesn't restrict them.
 func (w *walk) checkTree(id uint64, low, high []byte) (last []byte, err error) {
+	if err := w.interrupted(); err != nil {
+		return nil, err
+	}
+
 	page, err := w.visit(id, branchFlag, leafFlag)
 	if err != nil {
 		return nil, err
@@ -336,20 +412,13 @@ func (w *walk) checkValue(id uint64, leaf rawPage, i int) error {
 }
 
 // checkFreelist checks that no page is both free and in use. It must run after checkTree has marked the pages in use.
-func (w *walk) checkFreelist(transaction uint64) error {
-	// bbolt alternates between the two meta pages at the start of the file.
-	meta := w.data[:w.pageSize]
-	if binary.NativeEndian.Uint64(meta[metaTransaction:]) != transaction {
-		meta = w.data[w.pageSize:]
-	}
-
-	id := binary.NativeEndian.Uint64(meta[metaFreelist:])
-	if id == math.MaxUint64 {
+func (w *walk) checkFreelist() error {
+	if w.freelist == math.MaxUint64 {
 		// The transaction didn't store a freelist.
 		return nil
 	}
 
-	page, err := w.visit(id, freeFlag)
+	page, err := w.visit(w.freelist, freeFlag)
 	if err != nil {
 		return err
 	}
