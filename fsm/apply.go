@@ -326,23 +326,24 @@ func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 }
 
 // Close commits the open transaction, waits for running queries, and closes the state file. It returns an error only
-// if the file can't be closed.
+// if the file can't be closed. A deferred check is interrupted, and left to the next Open.
 func (a *applier) Close() error {
+	a.check.cancel()
+	<-a.check.done
+
 	a.writing.Lock()
 	defer a.writing.Unlock()
 
 	a.commitTimer.Stop()
 	if a.open != nil {
 		// If the commit fails, Raft applies the entries again after the next start.
-		_, _ = a.commitOnce()
+		if _, err := a.commitOnce(); err != nil {
+			a.stopped.Store(true)
+		}
 	}
 
 	a.swap.Lock()
 	defer a.swap.Unlock()
 
-	// This empty transaction writes bbolt's list of free pages, which speeds up the next Open.
-	a.db.NoFreelistSync = false
-	_ = a.db.Update(func(*bolt.Tx) error { return nil })
-
-	return a.db.Close()
+	return a.closeFile()
 }

@@ -23,6 +23,7 @@ type stateFile struct {
 	budget  *disk.Budget
 	stopped atomic.Bool
 	fatal   sync.Once
+	check   *fileCheck
 
 	// swap guards db. It is read-locked to begin a transaction, and write-locked to replace the file with a snapshot.
 	swap sync.RWMutex
@@ -51,12 +52,24 @@ const formatVersion = 1
 // openFile opens or creates a state file. It also returns the index of the last applied log entry and the version of
 // the access rules.
 func openFile(path string) (db *bolt.DB, applied, accessVersion uint64, err error) {
-	db, err = openBolt(path)
+	db, err = openBolt(path, boltfile.Open)
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)
 	}
 
-	err = db.Update(func(tx *bolt.Tx) error {
+	applied, accessVersion, err = prepareFile(db)
+	if err != nil {
+		_ = db.Close()
+		return nil, 0, 0, err
+	}
+
+	return db, applied, accessVersion, nil
+}
+
+// prepareFile creates any missing buckets. It returns the index of the last applied log entry and the version of the
+// access rules.
+func prepareFile(db *bolt.DB) (applied, accessVersion uint64, err error) {
+	prepare := func(tx *bolt.Tx) error {
 		for _, name := range slices.Concat(sharedBuckets, repoBuckets) {
 			if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 				return err
@@ -70,20 +83,20 @@ func openFile(path string) (db *bolt.DB, applied, accessVersion uint64, err erro
 		applied = readNumber(tx, keyApplied)
 		accessVersion = readNumber(tx, keyAccess)
 		return nil
-	})
-	if err != nil {
-		_ = db.Close()
-		return nil, 0, 0, fmt.Errorf("prepare the state file: %w", err)
 	}
 
-	return db, applied, accessVersion, nil
+	if err := boltfile.Guard(db.Path(), func() error { return db.Update(prepare) }); err != nil {
+		return 0, 0, fmt.Errorf("prepare the state file: %w", err)
+	}
+
+	return applied, accessVersion, nil
 }
 
 // openBolt opens a bbolt file, and retries with smaller memory mappings if the system refuses a large one. QEMU 7.2
 // does that even if the address space isn't limited.
-func openBolt(path string) (*bolt.DB, error) {
+func openBolt(path string, open func(string, *bolt.Options) (*bolt.DB, error)) (*bolt.DB, error) {
 	for size := initialMmap(); ; size /= 8 {
-		db, err := boltfile.Open(path, &bolt.Options{
+		db, err := open(path, &bolt.Options{
 			Timeout:         5 * time.Second,
 			NoFreelistSync:  true,
 			FreelistType:    bolt.FreelistMapType,

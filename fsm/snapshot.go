@@ -126,6 +126,11 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // open for as long as a slow follower takes to download the snapshot, and bbolt couldn't reuse freed pages during that
 // time.
 func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
+	// Damage must not spread to other nodes or into a backup.
+	if err := a.check.finish(); err != nil {
+		return nil, nil, err
+	}
+
 	path := a.cfg.Path + sentSuffix + uuid.NewString()
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
@@ -263,6 +268,11 @@ func (s *sink) verifyAndSync() error {
 // Restore returns ErrNewerState if a newer version of Pier wrote the snapshot, and ErrOverwritten if the snapshot ends
 // before the last applied entry. Both errors stop the state.
 func (a *applier) Restore(io.ReadCloser) error {
+	// A deferred check must end first, so that its result isn't attributed to the new file.
+	if err := a.check.finish(); err != nil {
+		return err
+	}
+
 	if err := a.Commit(); err != nil {
 		return err
 	}

@@ -26,6 +26,9 @@ type Config struct {
 	// MakeRoom is called to free up space when the disk is full, and reports whether to retry the write. If wait is true,
 	// it blocks until there may be free space, and returns false only if the process is shutting down.
 	MakeRoom func(wait bool) bool
+	// DeferCheckSize is the size in bytes from which a cleanly closed file is checked in the background, after
+	// StartCheck, instead of by Open. Damage is then reported to Fatal. If it is 0, Open always checks the file.
+	DeferCheckSize int64
 }
 
 // State is one node's copy of the replicated state. Raft applies log entries to it from a single goroutine. Queries are
@@ -54,19 +57,22 @@ func Open(cfg Config) (*State, error) {
 		return nil, err
 	}
 
-	db, applied, accessVersion, err := openFile(cfg.Path)
-	if err != nil {
-		return nil, err
-	}
-
 	s := &State{applier: applier{
-		stateFile: stateFile{cfg: cfg, db: db, budget: new(disk.Budget)},
+		stateFile: stateFile{cfg: cfg, budget: new(disk.Budget)},
 		writing:   make(writeLock, 1),
-		progress:  progress{applied: applied, from: applied, changed: make(chan struct{})},
+		progress:  progress{changed: make(chan struct{})},
 	}}
 	if cfg.Disk != nil {
 		s.budget = &cfg.Disk.Budget
 	}
+
+	applied, accessVersion, err := s.load()
+	if err != nil {
+		return nil, err
+	}
+
+	s.applied = applied
+	s.from = applied
 	s.accessVersion.Store(accessVersion)
 	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
 
