@@ -38,6 +38,8 @@ type files struct {
 	blobs atomic.Int64 // the number of files in blobs/
 	bytes atomic.Int64 // the total size of the files in blobs/
 
+	counts [Folders]folderCount
+
 	// Quarantined, if not nil, is called whenever a blob has been moved to quarantine. It must be set before the store
 	// is used concurrently.
 	Quarantined func(digest.Digest)
@@ -85,7 +87,7 @@ func (s *files) checkAccess() error {
 // Names returns the names of the files and directories that a store creates directly in its directory. A name may
 // appear more than once.
 func Names() []string {
-	names := []string{scrubFile}
+	names := []string{scrubFile, countsFile}
 	for _, folder := range folders {
 		name, _, _ := strings.Cut(folder, "/")
 		names = append(names, name)
@@ -226,7 +228,8 @@ func (s *files) moveOut(d digest.Digest, folder string) error {
 
 // move renames a blob's file to a path outside blobs/, and drops the blob's checksums and cache marker.
 func (s *files) move(d digest.Digest, size int64, target string) error {
-	if err := os.Rename(s.blobPath(d), target); err != nil {
+	rename := func() error { return os.Rename(s.blobPath(d), target) }
+	if err := s.countMove(d, tally{Blobs: -1, Bytes: -size}, rename); err != nil {
 		return err
 	}
 
@@ -235,7 +238,6 @@ func (s *files) move(d digest.Digest, size int64, target string) error {
 	}
 	s.verified.Remove(d)
 	s.cache.forget(d)
-	s.count(-1, -size)
 
 	return nil
 }
@@ -266,8 +268,11 @@ func (s *files) Walk(ctx context.Context, fn func(d digest.Digest, size int64) e
 const Folders = 256
 
 // WalkFolder is like Walk, and fails in the same cases, but visits only the blobs whose digest has folder as its first
-// byte. folder ranges from 0 to Folders-1.
+// byte. folder ranges from 0 to Folders-1. A complete walk also corrects the totals that Count returns.
 func (s *files) WalkFolder(ctx context.Context, folder int, fn func(d digest.Digest, size int64) error) error {
+	version := s.counts[folder].version()
+	var found tally
+
 	for _, algorithm := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
 		entries, err := os.ReadDir(s.path("blobs", string(algorithm), fmt.Sprintf("%02x", folder)))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -284,12 +289,16 @@ func (s *files) WalkFolder(ctx context.Context, folder int, fn func(d digest.Dig
 				continue
 			}
 
+			found.Blobs++
+			found.Bytes += size
+
 			if err := fn(d, size); err != nil {
 				return err
 			}
 		}
 	}
 
+	s.correctCount(folder, version, found)
 	return ctx.Err()
 }
 
@@ -310,15 +319,6 @@ func (s *files) statEntry(algorithm digest.Algorithm, entry fs.DirEntry) (digest
 	}
 
 	return d, info.Size(), true
-}
-
-// Count returns the number of blobs and their total size in bytes, including cached blobs.
-func (s *files) Count() (blobs, bytes int64) { return s.blobs.Load(), s.bytes.Load() }
-
-// count adjusts the totals that Count returns.
-func (s *files) count(blobs, bytes int64) {
-	s.blobs.Add(blobs)
-	s.bytes.Add(bytes)
 }
 
 // syncPath fsyncs a file or a directory, and returns ErrLost if the fsync fails. The data must then be treated as lost

@@ -10,7 +10,6 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/errgroup"
 
 	"pier/internal/disk"
 
@@ -132,23 +131,6 @@ func newStore(cfg Config) (*Store, error) {
 	s.Space.Cached = s.Cache.bytes.Load
 
 	return s, nil
-}
-
-// countBlobs initializes the totals that Count returns. It reads several directories concurrently, because after a
-// reboot the work is limited by disk latency rather than by the CPU.
-func (s *Store) countBlobs() error {
-	countOne := func(_ digest.Digest, size int64) error {
-		s.count(1, size)
-		return nil
-	}
-
-	var group errgroup.Group
-	group.SetLimit(8)
-	for folder := range Folders {
-		group.Go(func() error { return s.WalkFolder(context.Background(), folder, countOne) })
-	}
-
-	return group.Wait()
 }
 
 // Run does the store's background work until ctx ends: it fsyncs new blobs, removes idle uploads, and deletes old files

@@ -270,10 +270,10 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (syncDue bool
 		s.dirty += size
 	}
 
-	if err := markAndRename(path, s.pathIn("unsynced", d), target); err != nil {
+	rename := func() error { return markAndRename(path, s.pathIn("unsynced", d), target) }
+	if err := s.countMove(d, tally{Blobs: 1, Bytes: size}, rename); err != nil {
 		return false, fmt.Errorf("store %s: %w", d, disk.Wrap(err))
 	}
-	s.count(1, size)
 
 	// The write budget doesn't apply while the disk's speed is only a guess. The next periodic sync measures the speed.
 	load := s.cfg.Disk.Load()
