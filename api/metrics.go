@@ -36,6 +36,7 @@ type NodeStats struct {
 	RaftTerm      uint64
 	RaftApplied   uint64 // the index of the last applied log entry
 	StateInstalls uint64 // how many snapshots from other nodes were installed
+	StateChecked  bool   // whether the state file has passed its check since the start
 	RaftRole      string // "leader", "voter" or "nonvoter"
 	RaftVoting    bool   // the node is a voter and currently takes part in elections
 	HasLeader     bool

@@ -39,6 +39,8 @@ func collectCluster(out metricWriter, stats NodeStats) {
 	out.boolean("pier_raft_has_leader", stats.HasLeader, "1 if the node knows a leader.")
 	out.counter("pier_raft_snapshots_installed_total", float64(stats.StateInstalls),
 		"Raft snapshots that this node has received and installed.")
+	out.boolean("pier_state_checked", stats.StateChecked,
+		"1 once the state file has passed its check, which may run in the background after a start.")
 
 	out.gauge("pier_cluster_nodes", float64(stats.Nodes), "Members of the cluster.")
 	out.gauge("pier_cluster_voters", float64(stats.Voters), "Members of the cluster that have a vote.")

@@ -59,6 +59,10 @@ func (c *collector) isPinned(d digest.Digest) bool {
 
 // run collects garbage every collectInterval, and more often while the disk is full, until ctx ends.
 func (c *collector) run(ctx context.Context) {
+	if err := c.cfg.WaitChecked(ctx); err != nil {
+		return
+	}
+
 	timer := time.NewTimer(diskCheckInterval)
 	defer timer.Stop()
 
@@ -109,6 +113,10 @@ func (c *collector) cleanQuarantine(ctx context.Context) {
 // state, and finally restores the blobs that this state references. A push can't lose a replica that it has counted,
 // because it counts only blobs that are already in the state, and never counts hidden files.
 func (c *collector) collect(ctx context.Context) (int64, error) {
+	if err := c.cfg.WaitChecked(ctx); err != nil {
+		return 0, err
+	}
+
 	select {
 	case c.lock <- struct{}{}:
 		defer func() { <-c.lock }()

@@ -67,6 +67,10 @@ func (s *surplusBlobs) count() int64 {
 
 // run releases surplus replicas until ctx ends.
 func (s *surplusBlobs) run(ctx context.Context) {
+	if err := s.cfg.WaitChecked(ctx); err != nil {
+		return
+	}
+
 	for {
 		if err := wait.Sleep(ctx, minReleaseBackoff); err != nil {
 			return

@@ -138,6 +138,10 @@ type Config struct {
 	// the number of faults that it found, and an error if any may remain.
 	CheckState func(context.Context) (int64, error)
 
+	// WaitChecked blocks until the state's file is known to be intact, and fails if it isn't. No blob is removed or
+	// released before then, because a damaged state could make a needed blob look like garbage.
+	WaitChecked func(context.Context) error
+
 	// StateDisk and StateSpace describe the disk that holds the Raft log and the replicated state. A push writes to
 	// that disk too. Both fields default to the store's disk.
 	StateDisk  *disk.Disk
@@ -149,6 +153,9 @@ type Config struct {
 func (cfg Config) withDefaults(st *store.Store) Config {
 	if cfg.Replication == nil {
 		cfg.Replication = func() model.Replication { return model.Replication{} }
+	}
+	if cfg.WaitChecked == nil {
+		cfg.WaitChecked = func(context.Context) error { return nil }
 	}
 	if cfg.CheckState == nil {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }

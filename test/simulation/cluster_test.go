@@ -73,6 +73,12 @@ func (s *simulation) startCluster(shape topology) {
 		if isFirstStart {
 			x.Flags = common + " " + shape.nodes[len(s.nodes)]
 			x.Disk.Resize(diskSize)
+
+			// Every other node checks its state file in the background after a clean stop, however small the file is.
+			if len(s.nodes)%2 == 0 {
+				x.DeferCheckSize = 1
+			}
+
 			s.nodes = append(s.nodes, &node{Node: x})
 		}
 	}

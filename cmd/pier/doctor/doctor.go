@@ -57,6 +57,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkWrites(ctx),
 		d.checkDisk(),
 		d.checkDataDisk(),
+		d.checkStateVerified(),
 		d.checkBlobs(),
 		d.checkAudit(),
 		d.checkGossip(ctx),

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"pier/blobsync/store"
 	"pier/cmd/pier/config"
@@ -38,6 +39,8 @@ type disks struct {
 	// unlockBlobs releases the lock on the blob directory. It is nil if the blobs are in the data directory.
 	unlockBlobs func() error
 	store       *store.Store
+	// saveCounts keeps a repeated close from writing to a directory that is no longer locked.
+	saveCounts sync.Once
 }
 
 // open opens the blob store and sets up the monitoring of the disks. restart is called when the data disk works again
@@ -125,6 +128,11 @@ func (d *disks) workers() []func(context.Context) error {
 }
 
 func (d *disks) close() {
+	if d.store != nil {
+		// A failure only makes the next start slower.
+		d.saveCounts.Do(func() { _ = d.store.SaveCounts() })
+	}
+
 	if d.unlockBlobs != nil {
 		_ = d.unlockBlobs()
 	}

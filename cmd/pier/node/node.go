@@ -49,6 +49,9 @@ type Options struct {
 	Clock func() time.Time
 	// TrailingLogs is the number of Raft log entries that are kept after a snapshot. Zero selects the default.
 	TrailingLogs uint64
+	// DeferCheckSize is the size in bytes from which the state file is checked in the background after a clean stop.
+	// Zero selects the default.
+	DeferCheckSize int64
 	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
 	StatDisk func(dir string) (disk.Stats, error)
 }
@@ -129,6 +132,7 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 	}
 
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	opts.DeferCheckSize = cmp.Or(opts.DeferCheckSize, boltfile.LargeSize)
 	if opts.LostLogLines == nil {
 		opts.LostLogLines = func() int64 { return 0 }
 	}

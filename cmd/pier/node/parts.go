@@ -243,6 +243,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.hooks.Sender.Run,
 		p.api.Run,
 		p.addFirstUser,
+		p.checkStateFile,
 	)
 
 	group, ctx := errgroup.WithContext(ctx)
@@ -363,6 +364,7 @@ func (p *parts) apiStats() api.NodeStats {
 		RaftVoting:    p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
 		RaftApplied:   p.state.AppliedIndex(),
 		StateInstalls: p.state.Installs(),
+		StateChecked:  p.state.Checked(),
 
 		Stats:        blobs,
 		Capacity:     p.disks.capacity,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"pier/api"
 	"pier/internal/model"
@@ -63,11 +64,38 @@ func (p *parts) checkMember() error {
 	return nil
 }
 
+// stateCheckDelay is how long a node serves clients before it begins a deferred check of its state file, so that the
+// check doesn't compete with the start.
+const stateCheckDelay = 500 * time.Millisecond
+
+// checkStateFile runs the check of the state file, if it was deferred. It always returns nil, because the state itself
+// stops the node if the file is damaged.
+func (p *parts) checkStateFile(ctx context.Context) error {
+	if p.state.Checked() {
+		return nil
+	}
+
+	p.opts.Logger.Info("checking the state file in the background")
+	timer := time.AfterFunc(stateCheckDelay, p.state.StartCheck)
+	defer timer.Stop()
+
+	if err := p.state.WaitChecked(ctx); err == nil {
+		p.opts.Logger.Info("the state file is intact")
+	}
+
+	return nil
+}
+
 // caughtUp returns nil once this node has caught up after starting: its state is current, it votes if it should, and it
 // has the blobs that are assigned to it.
 func (p *parts) caughtUp() error {
 	if err := p.cluster.CheckRejoined(); err != nil {
 		return err
+	}
+
+	// A rolling restart must not stop the next node while this one may still turn out to be damaged.
+	if !p.state.Checked() {
+		return errors.New("this node is still checking its state file")
 	}
 
 	return p.blobs.CheckCaughtUp()

@@ -84,6 +84,7 @@ func (p *parts) openBlobs() error {
 		Replication: p.cluster.Replication,
 		Rate:        int64(p.cfg.ReplicationRate),
 		Source:      source,
+		WaitChecked: p.state.WaitChecked,
 		StateDisk:   p.disks.data.disk,
 		StateSpace:  p.disks.data.space,
 		Logger:      p.opts.Logger,
@@ -184,6 +185,8 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		Disk:     p.disks.data.disk,
 		Fatal:    n.end,
 		MakeRoom: p.disks.data.space.MakeRoom,
+
+		DeferCheckSize: p.opts.DeferCheckSize,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)

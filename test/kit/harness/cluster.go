@@ -64,6 +64,9 @@ type Node struct {
 	*node.Node
 	*Client
 
+	// DeferCheckSize is passed on to the node at its next start; see node.Options.
+	DeferCheckSize int64
+
 	Name string
 	Dir  string
 	// Flags are the settings for the next start, such as "--zone=a --voter=false". Later flags override earlier ones.
@@ -322,12 +325,13 @@ func (x *Node) TryStart() error {
 	}
 
 	n, err := node.New(cfg, node.Options{
-		Network:      x.cluster.network(x.Name),
-		Logger:       x.log.logger(x.Name),
-		Version:      "test",
-		Clock:        x.cluster.opts.Clock,
-		TrailingLogs: x.cluster.opts.TrailingLogs,
-		StatDisk:     x.Disk.stat,
+		Network:        x.cluster.network(x.Name),
+		Logger:         x.log.logger(x.Name),
+		Version:        "test",
+		Clock:          x.cluster.opts.Clock,
+		TrailingLogs:   x.cluster.opts.TrailingLogs,
+		DeferCheckSize: x.DeferCheckSize,
+		StatDisk:       x.Disk.stat,
 	})
 	if err != nil {
 		return err
