@@ -25,6 +25,19 @@ func (s *State) AllRepositories(prefix, after string) iter.Seq2[Repo, error] {
 	})
 }
 
+// RepositoryNamed is like AllRepositories, but yields only the repository with exactly this name, if it exists. It
+// yields an error if the state can't be read.
+func (s *State) RepositoryNamed(name string) iter.Seq2[Repo, error] {
+	return paginate("", func(string) ([]Repo, string, error) {
+		first, _, err := s.Repositories(name, "", 1)
+		if len(first) == 0 || string(first[0]) != name {
+			return nil, "", err
+		}
+
+		return first, "", err
+	})
+}
+
 // AllDeletedRepositories iterates over the repositories in the trash, sorted by name. It yields an error if the state
 // can't be read.
 func (s *State) AllDeletedRepositories() iter.Seq2[Deleted, error] {

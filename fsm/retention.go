@@ -1,14 +1,12 @@
 package fsm
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/opencontainers/go-digest"
-	bolt "go.etcd.io/bbolt"
 )
 
 // ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
@@ -57,29 +55,17 @@ func (p Policy) HasRetention() bool {
 func (s *State) Retention(name Repo, policy Policy) (*Retention, error) {
 	var tags []TagAt
 	if policy.KeepVersions > 0 {
-		err := s.EachTag(name, func(tag TagAt) { tags = append(tags, tag) })
+		err := s.EachTag(name, func(tag TagAt) {
+			if _, isVersion := ParseVersion(tag.Tag); isVersion {
+				tags = append(tags, tag)
+			}
+		})
 		if err != nil {
 			return nil, err
 		}
 	}
 
 	return newRetention(policy, tags), nil
-}
-
-// EachTag calls visit for each tag of a repository, in byte order. The callback must not query the state. EachTag fails
-// only if the state can't be read.
-func (s *State) EachTag(name Repo, visit func(TagAt)) error {
-	return s.view(func(tx *bolt.Tx) error {
-		keyPrefix := findRepo(tx, name).key()
-
-		cursor := tx.Bucket(bucketTags).Cursor()
-		for k, v := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
-			manifest := hash(v[min(len(v), sortKeyBytes):])
-			visit(TagAt{Tag: Tag(k[repoBytes:]), Digest: manifest.digest()})
-		}
-
-		return nil
-	})
 }
 
 // newRetention works out which versions the KeepVersions rule keeps, given all tags of a repository. Only releases

@@ -393,19 +393,10 @@ func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, 
 			position := sortKey(k[:sortKeyBytes])
 			tag := Tag(k[sortKeyBytes:])
 
-			var lastMove move
-			record := tx.Bucket(bucketHistory).Get(repo.key(position.historyKey(tag)))
-			if err := decode(record, &lastMove); err != nil {
+			info, err := readTagInfo(tx, repo, tag, position, rec.Restored, hour)
+			if err != nil {
 				return err
 			}
-
-			info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed)}
-			lastUsed := max(lastMove.Hour, rec.Restored)
-			if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
-				info.Pulled = FromMillis(pullTime(lastPull))
-				lastUsed = max(lastUsed, min(pullHour(lastPull)+pullHours, hour))
-			}
-			info.Unused = hour - lastUsed
 
 			tags = append(tags, info)
 		}
@@ -417,4 +408,24 @@ func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, 
 	})
 
 	return tags, next, err
+}
+
+// readTagInfo describes an existing tag. restored is the cluster hour in which the repository was last restored, and
+// hour is the current one.
+func readTagInfo(tx *bolt.Tx, repo repoID, tag Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
+	var lastMove move
+	record := tx.Bucket(bucketHistory).Get(repo.key(position.historyKey(tag)))
+	if err := decode(record, &lastMove); err != nil {
+		return TagInfo{}, err
+	}
+
+	info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed)}
+	lastUsed := max(lastMove.Hour, restored)
+	if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
+		info.Pulled = FromMillis(pullTime(lastPull))
+		lastUsed = max(lastUsed, min(pullHour(lastPull)+pullHours, hour))
+	}
+	info.Unused = hour - lastUsed
+
+	return info, nil
 }

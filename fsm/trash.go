@@ -1,12 +1,16 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/pattern"
 )
 
 // Deleted describes a tag, a manifest or a repository that can be restored. Tag is empty for a manifest, and both Tag
@@ -81,6 +85,60 @@ func (s *State) Trash(name Repo, after string, limit int) (items []Deleted, next
 	return items, next, err
 }
 
+// TrashedTags lists the deleted tags of a repository that match a tag pattern. Its pages work like those of
+// MatchingTags. TrashedTags fails only if the state can't be read.
+func (s *State) TrashedTags(name Repo, glob, from string, limit int) (items []Deleted, next string, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		repo := findRepo(tx, name)
+
+		var tags []storedTag
+		tags, next = scanTags(tx, repo.trash(), glob, from, limit)
+		for _, tag := range tags {
+			deleted, err := deletedItem(tx, deletedTagItem(repo, tag.name))
+			if err != nil {
+				return err
+			}
+			deleted.Repo = name
+			items = append(items, deleted)
+		}
+
+		return nil
+	})
+
+	return items, next, err
+}
+
+// TrashedImages returns the first entry that Trash lists for each image whose digest starts with short. There is
+// usually at most one such image. TrashedImages fails only if the state can't be read.
+func (s *State) TrashedImages(name Repo, short ShortDigest) ([]Deleted, error) {
+	return query(s, func(tx *bolt.Tx) ([]Deleted, error) {
+		repo := findRepo(tx, name)
+
+		// If only a tag was deleted, its manifest is still in the repository.
+		candidates := slices.Concat(short.completions(tx, repo), short.completions(tx, repo.trash()))
+		slices.Sort(candidates)
+
+		var items []Deleted
+		for _, d := range slices.Compact(candidates) {
+			it := manifestItem(repo.trash(), hashOf(d))
+			if tags := keysBelow[Tag](tx, bucketTagged, it.repo.key(it.name), 1); len(tags) > 0 {
+				it = deletedTagItem(repo, tags[0])
+			} else if !exists(tx, it) {
+				continue
+			}
+
+			deleted, err := deletedItem(tx, it)
+			if err != nil {
+				return nil, err
+			}
+			deleted.Repo = name
+			items = append(items, deleted)
+		}
+
+		return items, nil
+	})
+}
+
 // deletedItem describes a tag or a manifest in the trash. It leaves the Repo field empty.
 func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 	deleted := Deleted{Until: leaseEnd(tx, it)}
@@ -120,13 +178,27 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 func (s *State) DeletedRepositories(
 	after string, limit int, include func(Repo) bool,
 ) (repos []Deleted, next string, err error) {
+	return s.MatchingDeletedRepositories(pattern.All, after, limit, include)
+}
+
+// MatchingDeletedRepositories is like DeletedRepositories, but lists only the repositories that match a pattern, and
+// reads only those that begin with its literal prefix. It fails only if the state can't be read.
+func (s *State) MatchingDeletedRepositories(
+	selected pattern.Pattern, after string, limit int, include func(Repo) bool,
+) (repos []Deleted, next string, err error) {
+	keyPrefix := []byte(selected.Prefix())
+	if selected.IsLiteral() {
+		keyPrefix = prefix(string(selected))
+	}
+	start := []byte(max(after, string(keyPrefix)))
+
 	err = s.view(func(tx *bolt.Tx) error {
 		lastKey := after
 
 		cursor := tx.Bucket(bucketDeleted).Cursor()
-		for k, _ := cursor.Seek([]byte(after)); k != nil; k, _ = cursor.Next() {
+		for k, _ := cursor.Seek(start); k != nil && bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
 			name, _, _ := strings.Cut(string(k), separator)
-			if string(k) == after || !include(Repo(name)) {
+			if string(k) == after || !selected.Match(name) || !include(Repo(name)) {
 				continue
 			}
 

@@ -3,6 +3,7 @@ package pattern
 import (
 	"fmt"
 	"path"
+	"strings"
 )
 
 // The replicated state validates and matches the tag patterns of policies with the functions in this file. Their
@@ -26,4 +27,14 @@ func MatchTag(tag string, patterns ...string) bool {
 	}
 
 	return false
+}
+
+// TagPrefix returns the text with which every tag that matches a pattern begins. That is the whole pattern if it has no
+// special characters.
+func TagPrefix(text string) string {
+	if i := strings.IndexAny(text, `*?[\`); i >= 0 {
+		return text[:i]
+	}
+
+	return text
 }

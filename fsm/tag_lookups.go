@@ -1,0 +1,202 @@
+package fsm
+
+import (
+	"bytes"
+	"iter"
+
+	"github.com/vmihailenco/msgpack/v5"
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/pattern"
+)
+
+// storedTag is an entry of bucketTags.
+type storedTag struct {
+	name     Tag
+	position sortKey
+	manifest hash
+}
+
+// scanTags reads up to limit tags of a repository or a trash, starting at the name from, and returns those that match a
+// tag pattern. It reads only the tags that begin with the pattern's literal prefix, or a single tag if the pattern is a
+// plain name. next is the first tag that remains to be read, or empty if there is none.
+func scanTags(tx *bolt.Tx, repo repoID, glob, from string, limit int) (tags []storedTag, next string) {
+	literal := pattern.TagPrefix(glob)
+	keyPrefix := repo.key(literal)
+
+	cursor := tx.Bucket(bucketTags).Cursor()
+	for k, v := cursor.Seek(repo.key(max(literal, from))); bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+		name := string(k[repoBytes:])
+		if literal == glob && name != glob {
+			break
+		}
+		if limit == 0 {
+			return tags, name
+		}
+		limit--
+
+		if len(v) >= sortKeyBytes && pattern.MatchTag(name, glob) {
+			tag := storedTag{name: Tag(name), position: sortKey(v[:sortKeyBytes]), manifest: hash(v[sortKeyBytes:])}
+			tags = append(tags, tag)
+		}
+	}
+
+	return tags, ""
+}
+
+// MatchingTags lists the tags of a repository that match a tag pattern, in byte order. It reads at most limit tags, so
+// a page may be short or empty: pass next as from until next is empty. MatchingTags returns ErrNameUnknown if the
+// repository doesn't exist.
+func (s *State) MatchingTags(name Repo, glob, from string, limit int) (tags []TagInfo, next string, err error) {
+	err = s.view(func(tx *bolt.Tx) error {
+		repo := findRepo(tx, name)
+		if repo == 0 {
+			return nameUnknown(name)
+		}
+
+		rec, err := repoOf(tx, repo)
+		if err != nil {
+			return err
+		}
+		hour := readHour(tx)
+
+		var matches []storedTag
+		matches, next = scanTags(tx, repo, glob, from, limit)
+		for _, tag := range matches {
+			info, err := readTagInfo(tx, repo, tag.name, tag.position, rec.Restored, hour)
+			if err != nil {
+				return err
+			}
+			tags = append(tags, info)
+		}
+
+		return nil
+	})
+
+	return tags, next, err
+}
+
+// EachTag calls visit for each tag of a repository, in byte order. Like the iterators, it reads one page in each
+// transaction. EachTag fails only if the state can't be read.
+func (s *State) EachTag(name Repo, visit func(TagAt)) error {
+	readPage := func(from string) (tags []storedTag, next string, err error) {
+		err = s.view(func(tx *bolt.Tx) error {
+			tags, next = scanTags(tx, findRepo(tx, name), "*", from, iteratorPage)
+			return nil
+		})
+
+		return tags, next, err
+	}
+
+	for tag, err := range paginate("", readPage) {
+		if err != nil {
+			return err
+		}
+		visit(TagAt{Tag: tag.name, Digest: tag.manifest.digest()})
+	}
+
+	return nil
+}
+
+// TaggedImage is an image together with the first of its tags.
+type TaggedImage struct {
+	TagAt
+	// MayHaveAttachments is false if the image has neither referrers nor attachment tags, and isn't an index, whose
+	// entries could be attestations or have attachments of their own.
+	MayHaveAttachments bool
+}
+
+// imagePage is how many tags AllTaggedImages reads in one transaction.
+const imagePage = 250
+
+// AllTaggedImages iterates over the images of a repository in the byte order of their first tags, starting after the
+// given tag. Only the tags for which include returns true count, and include must not query the state. The iterator
+// yields an error only if the state can't be read.
+func (s *State) AllTaggedImages(name Repo, after string, include func(Tag) bool) iter.Seq2[TaggedImage, error] {
+	return paginate(after+separator, func(from string) (images []TaggedImage, next string, err error) {
+		err = s.view(func(tx *bolt.Tx) error {
+			repo := findRepo(tx, name)
+
+			var tags []storedTag
+			tags, next = scanTags(tx, repo, "*", from, imagePage)
+			images = newImageReader(tx, repo).imagesOf(tags, include)
+			return nil
+		})
+
+		return images, next, err
+	})
+}
+
+// imageReader looks up many images of one repository. It reuses its cursors and its decoder, which would otherwise be
+// allocated again for every image.
+type imageReader struct {
+	tx                      *bolt.Tx
+	repo                    repoID
+	tags, tagged, referrers *bolt.Cursor
+	decoder                 *msgpack.Decoder
+}
+
+func newImageReader(tx *bolt.Tx, repo repoID) imageReader {
+	return imageReader{
+		tx:        tx,
+		repo:      repo,
+		tags:      tx.Bucket(bucketTags).Cursor(),
+		tagged:    tx.Bucket(bucketTagged).Cursor(),
+		referrers: tx.Bucket(bucketReferrers).Cursor(),
+		decoder:   msgpack.NewDecoder(bytes.NewReader(nil)),
+	}
+}
+
+// imagesOf returns the images whose first included tag is among the given tags, which must be sorted by name.
+func (r imageReader) imagesOf(tags []storedTag, include func(Tag) bool) []TaggedImage {
+	images := make([]TaggedImage, 0, len(tags))
+	seen := make(map[hash]bool, len(tags))
+
+	for _, tag := range tags {
+		if seen[tag.manifest] || !include(tag.name) {
+			continue
+		}
+		seen[tag.manifest] = true
+
+		if r.firstTag(tag.manifest, include) == tag.name {
+			images = append(images, TaggedImage{
+				TagAt:              TagAt{Tag: tag.name, Digest: tag.manifest.digest()},
+				MayHaveAttachments: r.mayHaveAttachments(tag.manifest),
+			})
+		}
+	}
+
+	return images
+}
+
+func (r imageReader) firstTag(h hash, include func(Tag) bool) Tag {
+	keyPrefix := r.repo.key(string(h))
+	for k, _ := r.tagged.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = r.tagged.Next() {
+		if tag := Tag(k[len(keyPrefix):]); include(tag) {
+			return tag
+		}
+	}
+
+	return ""
+}
+
+func (r imageReader) mayHaveAttachments(h hash) bool {
+	manifestKey := r.repo.key(string(h))
+	if k, _ := r.referrers.Seek(manifestKey); bytes.HasPrefix(k, manifestKey) {
+		return true
+	}
+
+	tagPrefix := r.repo.key(string(attachedTag(h, "")))
+	if k, _ := r.tags.Seek(tagPrefix); bytes.HasPrefix(k, tagPrefix) {
+		return true
+	}
+
+	// A manifestRecord is an array that begins with the media type. An unreadable record rules nothing out.
+	r.decoder.Reset(bytes.NewReader(valueOf(r.tx, bucketManifests, manifestKey)))
+	if _, err := r.decoder.DecodeArrayLen(); err != nil {
+		return true
+	}
+
+	mediaType, err := r.decoder.DecodeString()
+	return err != nil || mediaType == TypeOCIIndex || mediaType == TypeDockerList
+}

@@ -1,0 +1,66 @@
+package fsm
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// The limit of a page counts the keys that are read, so a lookup that ends on its first page has read no more.
+func TestTagLookupsReadOnlyWhatCanMatch(t *testing.T) {
+	for _, size := range []int{3, 30} {
+		s := open(t, filepath.Join(t.TempDir(), "s"))
+		tags := []Tag{"v", "w1", "w2"}
+		for i := range size {
+			tags = append(tags, Tag(fmt.Sprint("v", i)))
+		}
+		d := push(t, s, "a", []int{1}, "", tags...)
+		keysRead := map[string]int{"v": 1, "w*": 2, "w[12]": 2, "w": 0}
+
+		for glob, want := range keysRead {
+			found, next, err := s.MatchingTags("a", glob, "", want)
+			if err != nil || len(found) != want || next != "" {
+				t.Errorf("%s: got %v, next %q, %v", glob, found, next, err)
+			}
+		}
+
+		for _, tag := range tags {
+			must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: tag}}})
+		}
+		for glob, want := range keysRead {
+			found, next, err := s.TrashedTags("a", glob, "", want)
+			if err != nil || len(found) != want || next != "" {
+				t.Errorf("%s in the trash: got %v, next %q, %v", glob, found, next, err)
+			}
+		}
+
+		found, err := s.TrashedImages("a", ShortDigest{digits: d.Encoded()[:12]})
+		if err != nil || len(found) != 1 || found[0].Tag != "v" {
+			t.Errorf("by digest: got %v, %v", found, err)
+		}
+	}
+}
+
+func TestTaggedImagesAppearUnderTheirFirstTag(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	push(t, s, "a", []int{1}, "", "a", "z")
+	withReferrer := push(t, s, "a", []int{2}, "", "b")
+	push(t, s, "a", []int{3}, withReferrer)
+	withTag := push(t, s, "a", []int{4}, "", "c")
+	push(t, s, "a", []int{5}, "", attachedTag(hashOf(withTag), ".att"))
+
+	for after, want := range map[string][]string{"": {"a false", "b true", "c true"}, "b": {"c true"}} {
+		var got []string
+		for found, err := range s.AllTaggedImages("a", after, func(tag Tag) bool { return len(tag) == 1 }) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, fmt.Sprintf("%s %t", found.Tag, found.MayHaveAttachments))
+		}
+
+		if !slices.Equal(got, want) {
+			t.Errorf("after %q: got %q, want %q", after, got, want)
+		}
+	}
+}
