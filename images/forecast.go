@@ -8,12 +8,8 @@ import (
 	"pier/images/inspect"
 )
 
-const (
-	// maxForecastTags limits how many tags a forecast examines.
-	maxForecastTags = 100_000
-	// maxForecastExamples limits each list in a Forecast.
-	maxForecastExamples = 1000
-)
+// maxForecastExamples limits each list in a Forecast.
+const maxForecastExamples = 1000
 
 // Forecast describes what a policy would do to the tags that exist now.
 type Forecast struct {
@@ -24,7 +20,7 @@ type Forecast struct {
 	// from being pulled.
 	Checked int
 	Blocks  int
-	// Incomplete reports that some tags were not examined.
+	// Incomplete reports that some tags were not examined, because the context ended.
 	Incomplete bool
 
 	// Decisions lists up to 1,000 kept tags and 1,000 deleted tags. It is filled in only for a detailed forecast.
@@ -111,7 +107,7 @@ func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
 		if err != nil {
 			return err
 		}
-		if f.Tags >= maxForecastTags || ctx.Err() != nil {
+		if ctx.Err() != nil {
 			f.Incomplete = true
 			break
 		}
