@@ -87,21 +87,18 @@ func (r *Reader) NewSearch(text string, scope *Scope) (*Search, error) {
 // Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
 // empty. It reports whether the page can take more results. It fails if ctx ends or the state can't be read.
 func (s *Search) Repository(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
-	for tag, err := range s.reader.state.AllTags(repo, after) {
-		if errors.Is(err, fsm.ErrNameUnknown) {
-			break // The repository was deleted in the meantime.
-		}
+	// As a position in Next, an attachment tag could reveal the digest of a deleted image.
+	isImageTag := func(tag fsm.Tag) bool { return !inspect.IsAttachmentTag(tag) }
+
+	for image, err := range s.reader.state.AllTaggedImages(repo, after, isImageTag) {
 		if err != nil {
 			return false, err
 		}
-		if inspect.IsAttachmentTag(tag) {
-			continue // As a position in Next, such a tag could reveal the digest of a deleted image.
-		}
 
-		if err := s.searchTag(ctx, repo, tag); err != nil {
+		if err := s.searchTagged(ctx, repo, image); err != nil {
 			return false, err
 		}
-		if s.endIfFull(repo, string(tag)) {
+		if s.endIfFull(repo, string(image.Tag)) {
 			return false, nil
 		}
 	}
@@ -149,20 +146,17 @@ func (s *Search) searchUntagged(ctx context.Context, repo fsm.Repo, after string
 	return true, nil
 }
 
-// searchTag searches the image of a tag. An image with several tags is searched only under the first of them.
-func (s *Search) searchTag(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
-	d, err := s.reader.state.ResolveTag(repo, tag)
-	if errors.Is(err, fsm.ErrManifestUnknown) || errors.Is(err, fsm.ErrNameUnknown) {
-		return nil
+// searchTagged searches a tagged image. An image without attachments is only counted.
+func (s *Search) searchTagged(ctx context.Context, repo fsm.Repo, image fsm.TaggedImage) error {
+	if s.scope != nil && !s.scope.Includes(repo, image.Digest) {
+		return ctx.Err()
 	}
-	if err != nil {
-		return err
-	}
-	if s.scope != nil && !s.scope.Includes(repo, d) {
-		return nil
+	if !image.MayHaveAttachments {
+		s.Coverage.add(nil)
+		return ctx.Err()
 	}
 
-	tags, err := s.reader.state.TagsOf(repo, d, maxImageTags)
+	tags, err := s.reader.state.TagsOf(repo, image.Digest, maxImageTags)
 	if err != nil {
 		return err
 	}
@@ -172,12 +166,10 @@ func (s *Search) searchTag(ctx context.Context, repo fsm.Repo, tag fsm.Tag) erro
 		names = append(names, string(name))
 	}
 	if len(names) == 0 {
-		names = []string{string(tag)}
+		names = []string{string(image.Tag)}
 	}
 
-	if names[0] >= string(tag) {
-		s.searchImage(ctx, Match{Repo: repo, Tags: names, Digest: d})
-	}
+	s.searchImage(ctx, Match{Repo: repo, Tags: names, Digest: image.Digest})
 	return ctx.Err()
 }
 
