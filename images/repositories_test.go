@@ -85,9 +85,9 @@ func TestTrashIsListedInPages(t *testing.T) {
 			r.Must(r.repos.DeleteTags(ctx, r.caller, "app", []fsm.TagAt{{Tag: fsm.Tag(tag)}}))
 		}
 
-		first, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, "**", "", 2)
+		first, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, images.TrashFilter{Repositories: "**"}, "", 2)
 		r.Must(first, err)
-		second, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, "**", cursor, 2)
+		second, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, images.TrashFilter{Repositories: "**"}, cursor, 2)
 		r.Must(second, err)
 		r.expect(cursor, "")
 

@@ -102,6 +102,32 @@ func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, erro
 	return found, err
 }
 
+// TagsByName returns the first tag of up to n images, sorted by name and starting after the given tag, and reports
+// whether there are more. It selects tags as SortedTags does, but reads only as far as the page needs. It fails only if
+// the state can't be read.
+func (c *Catalog) TagsByName(repo fsm.Repo, filter, after string, n int) (tags []fsm.Tag, more bool, err error) {
+	for image, err := range c.state.AllTaggedImages(repo, after, tagFilter(filter)) {
+		if err != nil {
+			return nil, false, err
+		}
+		if len(tags) == n {
+			return tags, true, nil
+		}
+		tags = append(tags, image.Tag)
+	}
+
+	return tags, false, nil
+}
+
+// tagFilter returns a function that accepts the tags that contain text, ignoring case, except for attachment tags.
+func tagFilter(text string) func(fsm.Tag) bool {
+	text = strings.ToLower(text)
+
+	return func(tag fsm.Tag) bool {
+		return strings.Contains(strings.ToLower(string(tag)), text) && !inspect.IsAttachmentTag(tag)
+	}
+}
+
 // TagOrder is a sort order for SortedTags. Tags that compare equal stay sorted by name.
 type TagOrder string
 
@@ -128,11 +154,11 @@ type sortableTag struct {
 // attachment tags. If more than 100,000 tags match, it sorts the first 100,000 by name and sets truncated. It fails if
 // the repository can't be read.
 func (c *Catalog) SortedTags(repo fsm.Repo, filter string, order TagOrder) (tags []fsm.Tag, truncated bool, err error) {
-	filter = strings.ToLower(filter)
+	isListed := tagFilter(filter)
 
 	var matches []sortableTag
 	err = c.state.EachTag(repo, func(tag fsm.TagAt) {
-		if !strings.Contains(strings.ToLower(string(tag.Tag)), filter) || inspect.IsAttachmentTag(tag.Tag) {
+		if !isListed(tag.Tag) {
 			return
 		}
 		if len(matches) == maxSortedTags {

@@ -74,17 +74,27 @@ func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, resto
 	return err
 }
 
+// TrashFilter selects entries of the trash. If Tags or Digest is set, deleted repositories are left out.
+type TrashFilter struct {
+	Repositories pattern.Pattern
+	// Tags, unless it is empty, selects the deleted tags that match this tag pattern.
+	Tags string
+	// Digest, unless it is nil, selects the first entry of the image with this digest. Tags takes precedence.
+	Digest *fsm.ShortDigest
+}
+
 // Trash returns a page of up to n deleted items, from the selected repositories that the viewer may push to. Deleted
 // repositories come first, followed by the deleted tags and images of existing repositories. Trash also returns the
 // cursor for the next page, which may contain arbitrary bytes and is empty after the last page. Trash fails if ctx
 // ends.
 func (c *Catalog) Trash(
-	ctx context.Context, viewer Viewer, selected pattern.Pattern, cursor string, n int,
+	ctx context.Context, viewer Viewer, filter TrashFilter, cursor string, n int,
 ) ([]fsm.Deleted, string, error) {
 	// A cursor is the name of a repository and a position in its trash. The name is empty while deleted repositories
 	// are still being listed.
 	const separator = "\x00"
 	first, position, _ := strings.Cut(cursor, separator)
+	selected := filter.Repositories
 	isVisible := func(repo fsm.Repo) bool { return selected.Match(string(repo)) && viewer.MayPush(repo) }
 
 	var items []fsm.Deleted
@@ -92,9 +102,16 @@ func (c *Catalog) Trash(
 	addFrom := func(repo fsm.Repo, position string) (more bool, err error) {
 		var page []fsm.Deleted
 		var next string
-		if repo == "" {
-			page, next, err = c.state.DeletedRepositories(position, n, isVisible)
-		} else if isVisible(repo) {
+		switch {
+		case repo == "" && filter.Tags == "" && filter.Digest == nil:
+			page, next, err = c.state.MatchingDeletedRepositories(selected, position, n, viewer.MayPush)
+		case repo == "" || !isVisible(repo):
+			return true, nil
+		case filter.Tags != "":
+			page, next, err = c.state.TrashedTags(repo, filter.Tags, position, n-len(items))
+		case filter.Digest != nil:
+			page, err = c.state.TrashedImages(repo, *filter.Digest)
+		default:
 			page, next, err = c.state.Trash(repo, position, n-len(items))
 		}
 
@@ -111,6 +128,10 @@ func (c *Catalog) Trash(
 	}
 
 	err = viewer.EachRepository(ctx, string(selected), first, func(repo fsm.Repo) (bool, error) {
+		if len(items) >= n && filter.Digest != nil {
+			nextCursor = string(repo) + separator
+			return false, nil
+		}
 		return addFrom(repo, "")
 	})
 	return items, nextCursor, err

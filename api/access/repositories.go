@@ -29,7 +29,12 @@ func (s *Session) EachRepository(
 			continue
 		}
 
-		for name, err := range s.control.state.AllRepositories(prefix, position) {
+		candidates := s.control.state.AllRepositories(prefix, position)
+		if selected.IsLiteral() {
+			candidates = s.control.state.RepositoryNamed(prefix)
+		}
+
+		for name, err := range candidates {
 			if err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/pattern"
 )
 
 // pageSize is the maximum number of entries on one page of a listing.
@@ -184,13 +185,37 @@ func (rs Repositories) listTrash(ctx context.Context, s *access.Session, in clie
 		return client.Trash{}, err
 	}
 
-	selected, err := access.ParsePattern(in.Pattern)
+	filter, err := parseTrashFilter(in)
 	if err != nil {
 		return client.Trash{}, err
 	}
 
-	items, next, err := rs.images.Catalog.Trash(ctx, s, selected, cursor, pageSize)
+	items, next, err := rs.images.Catalog.Trash(ctx, s, filter, cursor, pageSize)
 	return client.Trash{Deleted: convertAll(items, clientDeleted), Next: encodeCursor(next)}, err
+}
+
+func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
+	selected, err := access.ParsePattern(in.Pattern)
+	if err != nil {
+		return images.TrashFilter{}, err
+	}
+	filter := images.TrashFilter{Repositories: selected, Tags: in.Tag}
+
+	if in.Tag != "" {
+		if err := pattern.CheckTag(in.Tag); err != nil {
+			return images.TrashFilter{}, invalid(err)
+		}
+	}
+
+	if in.Digest != "" {
+		short, err := parseShortDigest(in.Digest)
+		if err != nil {
+			return images.TrashFilter{}, err
+		}
+		filter.Digest = &short
+	}
+
+	return filter, nil
 }
 
 // DeletedTags returns the n most recently deleted tags of a repository. The caller must have checked that the visitor

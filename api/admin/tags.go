@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
 const (
@@ -39,7 +40,7 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 	}
 
 	repo := fsm.Repo(in.Repository)
-	tags, next, err := rs.state.TagsByTime(repo, cursor, limit)
+	tags, next, err := rs.readTags(repo, in.Tag, cursor, limit)
 	if err != nil {
 		return client.Tags{}, err
 	}
@@ -55,6 +56,18 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		}
 	}
 	return page, nil
+}
+
+// readTags reads one page of the tags that match a tag pattern, or of all tags if the pattern is empty.
+func (rs Repositories) readTags(repo fsm.Repo, glob, cursor string, limit int) ([]fsm.TagInfo, string, error) {
+	if glob == "" {
+		return rs.state.TagsByTime(repo, cursor, limit)
+	}
+
+	if err := pattern.CheckTag(glob); err != nil {
+		return nil, "", invalid(err)
+	}
+	return rs.state.MatchingTags(repo, glob, cursor, limit)
 }
 
 // describeTag converts a tag, and adds the optional details that the request asks for.

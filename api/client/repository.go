@@ -32,6 +32,12 @@ type ListRequest struct {
 	Pattern string `json:"pattern,omitempty"`
 	// Repository names the repository when listing tags or explaining policies.
 	Repository string `json:"repository,omitempty"`
+	// Tag limits a listing of tags or of the trash to one tag, or to a tag pattern such as `pr-*`. The tags are then
+	// sorted by name, and a page can be empty even if more pages follow.
+	Tag string `json:"tag,omitempty"`
+	// Digest limits a listing of the trash to the first entry of one image in each repository. It is a full digest, or
+	// at least its first 12 hexadecimal digits, and has no effect together with `tag`.
+	Digest string `json:"digest,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
 	// Reclaimable adds the reclaimable size to a listing of repositories, which makes the call slower.

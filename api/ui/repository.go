@@ -169,13 +169,16 @@ func (p repositoryPages) rows(r *http.Request, s *access.Session, page *html.Tag
 		return tags, err
 	}
 
-	// Sorting and filtering both read all tags of the repository.
+	// Sorting and filtering may both read all tags of the repository.
 	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer scan.Release()
 
+	if order == images.ByName {
+		return p.rowsByName(page, query.Get("last"))
+	}
 	if order.IsValid() {
 		from, _ := strconv.Atoi(query.Get("from"))
 		return p.sortedRows(page, order, max(from, 0))
@@ -203,13 +206,35 @@ func (p repositoryPages) sortedRows(page *html.Tags, order images.TagOrder, from
 		page.Next = html.Path(page.Name, "") + "?" + next.Encode()
 	}
 
+	return p.describeTags(repo, names), nil
+}
+
+// rowsByName returns one page of the tags in name order. last is the last tag of the previous page, if there is one.
+func (p repositoryPages) rowsByName(page *html.Tags, last string) ([]fsm.TagInfo, error) {
+	repo := fsm.Repo(page.Name)
+	names, more, err := p.catalog.TagsByName(repo, page.Filter, last, PageRows)
+	if err != nil {
+		return nil, err
+	}
+
+	page.Sort = string(images.ByName)
+	if more {
+		next := url.Values{"sort": {page.Sort}, "filter": {page.Filter}, "last": {string(names[len(names)-1])}}
+		page.Next = html.Path(page.Name, "") + "?" + next.Encode()
+	}
+
+	return p.describeTags(repo, names), nil
+}
+
+// describeTags looks tags up by name, and skips those that were deleted in the meantime.
+func (p repositoryPages) describeTags(repo fsm.Repo, names []fsm.Tag) []fsm.TagInfo {
 	var tags []fsm.TagInfo
 	for _, name := range names {
 		if tag, ok := p.catalog.Tag(repo, name); ok {
 			tags = append(tags, tag)
 		}
 	}
-	return tags, nil
+	return tags
 }
 
 // policy returns the combined rules of the policies that match a repository.

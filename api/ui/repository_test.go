@@ -64,6 +64,10 @@ func TestSortedTags(t *testing.T) {
 			pushVersions(f, "long", fmt.Sprint("1.", i))
 		}
 		f.See(f.Nodes[0], "/long?sort=version", 200, "", "<b>1.2</b>", "!<b>1.1</b>", "from=50")
+		f.See(f.Nodes[0], "/long?sort=name", 200, "", "<b>1.7</b>", "!<b>1.8</b>", "last=1.7")
+		if got := order("/long?sort=name&last=1.7"); got != "1.8 1.9" {
+			t.Errorf("the second page by name has %q", got)
+		}
 		if got := order("/long?sort=version&from=50"); got != "1.1 1.0" {
 			t.Errorf("the second page has %q", got)
 		}
