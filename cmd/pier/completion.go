@@ -116,7 +116,7 @@ func (o *controlOptions) groupCandidates(cmd *cobra.Command, kind, typed string)
 }
 
 func (o *controlOptions) trashNames(cmd *cobra.Command) (names []string) {
-	trash, _ := o.trash(cmd, "")
+	trash, _ := o.trash(cmd, image{}, maxCompletedTags)
 	for _, entry := range trash {
 		names = append(names, deletedImage(entry).String())
 	}

@@ -54,6 +54,11 @@ func (i image) String() string {
 	return i.repo
 }
 
+// selects reports whether a tag matches the argument's tag pattern, and its digest too if the argument has one.
+func (i image) selects(tag, digest string) bool {
+	return pattern.MatchTag(tag, i.tag) && hasDigest(digest, i.digest)
+}
+
 // shortDigest abbreviates a digest to its algorithm and twelve hex digits for display.
 func shortDigest(digest string) string {
 	if algorithm, hex, ok := strings.Cut(digest, ":"); ok && len(hex) > 12 {

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"errors"
 	"iter"
+	"net/http"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -34,6 +37,44 @@ func pages[Request, Page any](
 			}
 		}
 	}
+}
+
+// narrowedPages is like pages, for a request that may select a tag or a digest. Nodes that run version 0.1.0 refuse
+// those fields, and are asked for the whole list instead, so the caller must filter the entries too.
+//
+// The two lists have different cursors. If a load balancer switches to an old node after the first page, the iterator
+// therefore yields an error.
+func narrowedPages[Page any](
+	cmd *cobra.Command, o *controlOptions, list client.Call[client.ListRequest, Page], request client.ListRequest,
+	advance func(*client.ListRequest, Page) bool,
+) iter.Seq2[Page, error] {
+	whole := request
+	whole.Tag = ""
+	whole.Digest = ""
+
+	return func(yield func(Page, error) bool) {
+		isFirst := true
+		for page, err := range pages(cmd, o, list, request, advance) {
+			if isFirst && isUnknownField(err) {
+				pages(cmd, o, list, whole, advance)(yield)
+				return
+			}
+			isFirst = false
+
+			if isUnknownField(err) {
+				err = errors.New("a node with an older version can't continue the list; name one node with --server")
+			}
+			if !yield(page, err) {
+				return
+			}
+		}
+	}
+}
+
+// isUnknownField reports whether a node refused a request because of a field that its version doesn't have.
+func isUnknownField(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Status == http.StatusBadRequest && strings.Contains(refusal.Message, "unknown field")
 }
 
 func nextRepositories(request *client.ListRequest, page client.Repositories) bool {

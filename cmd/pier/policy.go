@@ -259,6 +259,10 @@ func printRetention(w io.Writer, effect client.PolicyEffect) {
 			result.Repository, result.Tag, ago(result.Pushed), ago(result.Pulled), action, result.Reason)
 	}
 
+	if omitted := effect.Tags - len(effect.Results); omitted > 0 {
+		fmt.Fprintf(w, "and %s, counted but not listed\n", counted(omitted, "more tag"))
+	}
+
 	printEnded(w, effect.Ended)
 	fmt.Fprintf(w, "%s would be deleted\n", describeDeletions(effect))
 }

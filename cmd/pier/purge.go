@@ -57,6 +57,7 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm confir
 // purgeRequests returns one request for each distinct image that the arguments select. Every argument must match.
 func (o *controlOptions) purgeRequests(cmd *cobra.Command, args []string) ([]client.PurgeRequest, error) {
 	var requests []client.PurgeRequest
+	seen := make(map[client.PurgeRequest]bool)
 
 	for _, arg := range args {
 		found, err := o.findToPurge(cmd, parseImage(arg))
@@ -68,7 +69,8 @@ func (o *controlOptions) purgeRequests(cmd *cobra.Command, args []string) ([]cli
 		}
 
 		for _, request := range found {
-			if !slices.Contains(requests, request) {
+			if !seen[request] {
+				seen[request] = true
 				requests = append(requests, request)
 			}
 		}
@@ -128,14 +130,20 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 		return requests, nil
 	}
 
-	trash, err := o.trash(cmd, img.repo)
+	// A pattern such as * also selects the deleted images that have no tag.
+	wanted := img
+	if pattern.MatchTag("", img.tag) {
+		wanted.tag = ""
+	}
+
+	trash, err := o.trash(cmd, wanted, noLimit)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, entry := range trash {
 		isImage := entry.Digest != ""
-		if isImage && pattern.MatchTag(entry.Tag, img.tag) && hasDigest(entry.Digest, img.digest) {
+		if isImage && img.selects(entry.Tag, entry.Digest) {
 			requests = append(requests, client.PurgeRequest{Repository: entry.Repository, Digest: entry.Digest})
 		}
 	}
@@ -149,7 +157,8 @@ func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.
 	var lines []string
 
 	for _, request := range requests {
-		reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: request.Digest})
+		why := client.WhyRequest{Repository: request.Repository, Digest: request.Digest}
+		reasons, err := callAPI(cmd, o, client.Why, why)
 		if err != nil {
 			return "", err
 		}

@@ -89,19 +89,44 @@ func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string, confirm
 		return err
 	}
 
-	for _, request := range requests {
-		if _, err := callAPI(cmd, o, client.DeleteImages, request); err != nil {
-			return fmt.Errorf("%s: %w", request.Repository, err)
-		}
+	if err := o.deleteAll(cmd, requests, len(found.names)); err != nil {
+		return err
 	}
 
 	return o.show(cmd, requests, "deleted %s; undo with `pier trash restore` within %s", summary, undo)
+}
+
+// deleteAll sends the requests, which cover total images, and shows the progress. If it fails or is interrupted, it
+// says how far it got.
+func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteRequest, total int) error {
+	bar := newProgress(cmd)
+	defer bar.clear()
+
+	node := o.client()
+	done := 0
+
+	for _, request := range requests {
+		if err := client.DeleteImages.Run(cmd.Context(), node, request); err != nil {
+			bar.clear()
+			if done > 0 {
+				o.warn(fmt.Sprintf("stopped after deleting at least %d of %s; `pier trash ls` lists them",
+					done, counted(total, "image")))
+			}
+			return fmt.Errorf("%s: %w", request.Repository, err)
+		}
+
+		done += max(len(request.Tags), 1)
+		bar.update(int64(done), int64(total), fmt.Sprintf("deleted %d of %s", done, counted(total, "image")))
+	}
+
+	return nil
 }
 
 // deletion looks up the images that the arguments of `pier rm` select, and remembers them for the summary.
 type deletion struct {
 	o   *controlOptions
 	cmd *cobra.Command
+	bar *progress
 	// names lists the tags and digests that were found so far.
 	names []string
 	// sizes maps the digest of each image that was found by tag to its size in bytes.
@@ -109,7 +134,7 @@ type deletion struct {
 }
 
 func newDeletion(cmd *cobra.Command, o *controlOptions) *deletion {
-	return &deletion{o: o, cmd: cmd, sizes: make(map[string]int64)}
+	return &deletion{o: o, cmd: cmd, bar: newProgress(cmd), sizes: make(map[string]int64)}
 }
 
 func (d *deletion) totalBytes() int64 {
@@ -164,20 +189,19 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 		return nil, err
 	}
 
+	defer d.bar.clear()
+
 	var requests []client.DeleteRequest
-	for _, repo := range repos {
-		listing := client.ListRequest{Repository: repo.Name, InUse: true}
-		tags, _, err := d.o.tags(d.cmd, listing, int(repo.Tags)+deleteBatch)
+	for i, repo := range repos {
+		tags, err := d.matchingTags(repo.Name, img, func(found int) {
+			d.bar.update(int64(i), int64(len(repos)), "found "+counted(len(d.names)+found, "image"))
+		})
 		if err != nil {
 			return nil, err
 		}
 
 		var matching []client.TagAt
 		for _, tag := range tags {
-			if !pattern.MatchTag(tag.Name, img.tag) || !hasDigest(tag.Digest, img.digest) {
-				continue
-			}
-
 			matching = append(matching, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
 			d.sizes[tag.Digest] = tag.Bytes
 			d.names = append(d.names, repo.Name+":"+tag.Name)
@@ -192,9 +216,33 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 	return requests, nil
 }
 
+// matchingTags returns the tags of one repository that img selects, the most recently pushed first. After each page, it
+// calls report with the number of tags found so far.
+func (d *deletion) matchingTags(repo string, img image, report func(found int)) ([]client.Tag, error) {
+	var tags []client.Tag
+
+	request := client.ListRequest{Repository: repo, Tag: img.tag, InUse: true}
+	for page, err := range narrowedPages(d.cmd, d.o, client.ListTags, request, nextTags) {
+		if err != nil {
+			return nil, err
+		}
+
+		for _, tag := range page.Tags {
+			if img.selects(tag.Name, tag.Digest) {
+				tags = append(tags, tag)
+			}
+		}
+		report(len(tags))
+	}
+
+	slices.SortStableFunc(tags, func(a, b client.Tag) int { return b.Pushed.Compare(a.Pushed) })
+	return tags, nil
+}
+
 // warnIfInUse prints a warning if an image that is about to be deleted appears in any in-use list.
 func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 	if len(lists) > 0 {
+		d.bar.clear()
 		d.o.warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
 	}
 }

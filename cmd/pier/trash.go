@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 func newTrash() *cobra.Command {
@@ -17,39 +20,78 @@ func newTrash() *cobra.Command {
 		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
 }
 
-// trash returns what was deleted in the repositories that match a pattern, or in all of them if the pattern is empty.
-func (o *controlOptions) trash(cmd *cobra.Command, text string) ([]client.Deleted, error) {
+// noLimit asks for all entries of a list.
+const noLimit = math.MaxInt
+
+// trash returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty. It
+// stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag or
+// digest, but the result may contain other entries too.
+func (o *controlOptions) trash(cmd *cobra.Command, wanted image, limit int) ([]client.Deleted, error) {
+	selected := pattern.Pattern(cmp.Or(wanted.repo, pattern.All))
+	isUnwanted := func(d client.Deleted) bool { return !selected.Match(d.Repository) }
+
+	request := client.ListRequest{Tag: wanted.tag}
+	if _, err := fsm.ParseShortDigest(wanted.digest); err == nil {
+		request.Digest = wanted.digest
+	}
+
 	list := func(text string) ([]client.Deleted, error) {
 		all := []client.Deleted{}
-		request := client.ListRequest{Pattern: text}
+		request.Pattern = text
 
-		for page, err := range pages(cmd, o, client.ListTrash, request, nextTrash) {
+		for page, err := range narrowedPages(cmd, o, client.ListTrash, request, nextTrash) {
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, page.Deleted...)
+
+			// listMatching may have broadened the pattern, and what that adds must not count toward the limit.
+			all = append(all, slices.DeleteFunc(page.Deleted, isUnwanted)...)
+			if len(all) > limit {
+				break
+			}
 		}
 
 		return all, nil
 	}
 
-	return listMatching(text, list, func(d client.Deleted) string { return d.Repository })
+	return listMatching(wanted.repo, list, func(d client.Deleted) string { return d.Repository })
 }
 
 func newTrashList(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	var limit int
+
+	cmd := &cobra.Command{
 		Use:     "ls [PATTERN]",
 		Short:   "List what was deleted and can be restored",
-		Example: "  pier trash ls\n  pier trash ls 'team/**'",
+		Example: "  pier trash ls\n  pier trash ls 'team/**' --limit 1000",
 		Args:    cobra.MaximumNArgs(1),
-		RunE:    o.listTrash,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return o.listTrash(cmd, optionalArg(args), limit)
+		},
 	}
+	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of entries to list; without this flag, -o json lists all")
+
+	return cmd
 }
 
-func (o *controlOptions) listTrash(cmd *cobra.Command, args []string) error {
-	trash, err := o.trash(cmd, optionalArg(args))
+func (o *controlOptions) listTrash(cmd *cobra.Command, repos string, limit int) error {
+	if limit < 1 {
+		return usageError("--limit: want at least 1")
+	}
+	if o.format == "json" && !cmd.Flags().Changed("limit") {
+		limit = noLimit
+	}
+
+	trash, err := o.trash(cmd, image{repo: repos}, limit)
 	if err != nil {
 		return err
+	}
+
+	if len(trash) > limit {
+		// The warning follows the list, where it doesn't scroll out of sight.
+		defer o.warn(fmt.Sprintf("the entries from %s on are not listed; name a repository, or raise --limit above %d",
+			deletedImage(trash[limit]), limit))
+		trash = trash[:limit]
 	}
 
 	return o.print(cmd, trash, func(w io.Writer) {
@@ -88,7 +130,12 @@ func newTrashRestore(o *controlOptions) *cobra.Command {
 // restoreFromTrash restores a deleted tag, image or repository. If newName isn't empty, it becomes the name of the
 // restored tag or repository.
 func (o *controlOptions) restoreFromTrash(cmd *cobra.Command, img image, newName string) error {
-	trash, err := o.trash(cmd, img.repo)
+	limit := noLimit
+	if img.tag == "" && img.digest == "" {
+		limit = 1 // Deleted repositories are listed first.
+	}
+
+	trash, err := o.trash(cmd, img, limit)
 	if err != nil {
 		return err
 	}
