@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"bufio"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +14,7 @@ import (
 )
 
 // maxArchiveFiles bounds the number of files and links in an archive, for exports as well as imports. Each of them
-// takes about 100 bytes of memory.
+// takes about 60 bytes of memory.
 const maxArchiveFiles = 5_000_000
 
 // To stop decompression bombs, an archive may expand to at most maxExpansion times its compressed size, plus
@@ -32,18 +31,15 @@ type archive struct {
 	io.Closer
 	content io.ReaderAt
 	size    int64
-	entries map[pathKey]entry
-	links   map[pathKey]pathKey
+	entries map[fingerprint]entry
+	links   map[fingerprint]fingerprint
 }
 
-// pathKey is the hash of a path. Unlike the path, it takes little memory however long the path is.
-type pathKey [sha256.Size]byte
-
-func keyOf(name string) pathKey {
-	return sha256.Sum256([]byte(path.Clean(name)))
+func keyOf(name string) fingerprint {
+	return fingerprintOf(path.Clean(name))
 }
 
-// entry locates a regular file within an archive.
+// entry locates a regular file within an archive, or a value within a scratchFile.
 type entry struct{ offset, size int64 }
 
 // readArchive indexes the headers of an uncompressed archive. It refuses paths and links that escape the archive.
@@ -52,8 +48,8 @@ func readArchive(content io.ReaderAt, size int64) (*archive, error) {
 		Closer:  io.NopCloser(nil),
 		content: content,
 		size:    size,
-		entries: make(map[pathKey]entry),
-		links:   make(map[pathKey]pathKey),
+		entries: make(map[fingerprint]entry),
+		links:   make(map[fingerprint]fingerprint),
 	}
 
 	if err := a.eachHeader(a.add); err != nil {
@@ -206,12 +202,8 @@ func spool(ctx context.Context, in io.Reader, decompress decompressor) (*os.File
 		content = decompressed
 	}
 
-	temp, err := os.CreateTemp("", "pier-import-")
+	temp, err := createUnlinked(os.TempDir())
 	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(temp.Name()); err != nil {
-		_ = temp.Close()
 		return nil, err
 	}
 

@@ -86,11 +86,27 @@ func TestArchiveIndexesALargeBundle(t *testing.T) {
 	}
 }
 
-func TestExportSharesTheLimitsOfImport(t *testing.T) {
-	w, err := newBundleWriter(nil, "dry-run.tar", bundleList{})
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func dryRunWriter(t *testing.T) *bundleWriter {
+	t.Helper()
+
+	scratch, err := newScratchFile(t.TempDir())
+	must(t, err)
+	t.Cleanup(func() { _ = scratch.file.Close() })
+
+	w, err := newBundleWriter(nil, "dry-run.tar", newLedger(scratch, ""))
+	must(t, err)
+	return w
+}
+
+func TestExportSharesTheLimitsOfImport(t *testing.T) {
+	w := dryRunWriter(t)
 
 	w.filesLeft = 1
 	if err := w.PushBlob(t.Context(), "app", model.Blob{Digest: digest.FromString("1")}, nil); err != nil {
@@ -100,8 +116,8 @@ func TestExportSharesTheLimitsOfImport(t *testing.T) {
 		t.Error("the export accepted too many files")
 	}
 
-	unreadable := delivery{Name: strings.Repeat("x", maxEntrySize+1<<20)}
-	if err := w.writeList(listFile, unreadable, &bundleList{}); err == nil {
+	w.list.latest.name = strings.Repeat("x", maxEntrySize+1<<20)
+	if err := w.finish(t.Context(), &Exported{}); err == nil {
 		t.Error("the export accepted a list that an import refuses")
 	}
 }
@@ -137,8 +153,12 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// An import keeps only what it needs.
+	want.Blobs = nil
+	want.Repositories["app"] = delivered{Lacking: repo.Lacking}
+
 	var got bundleList
-	if err := decodeList(bytes.NewReader(data), int64(len(data)), &got); err != nil {
+	if err := decodeList(bytes.NewReader(data), int64(len(data)), got.decode); err != nil {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -146,9 +166,64 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 	}
 }
 
+// Version 0.1.0 reads and writes a bundleList in one piece, with encoding/json.
+func TestStreamedListKeepsItsFormat(t *testing.T) {
+	const mediaType = "application/vnd.oci.image.manifest.v1+json"
+	config := digest.FromString("{}")
+	body := `{"schemaVersion":2,"layers":[],"config":{"mediaType":"application/vnd.oci.image.config.v1+json",` +
+		`"size":2,"digest":"` + config.String() + `"}}`
+
+	d := digest.FromString(body)
+	images := []Image{{Tag: "1", Digest: d}}
+	content := delivered{Tags: map[string]digest.Digest{"1": d}, Manifests: []digest.Digest{d}}
+	monday := bundleList{
+		Version:      listVersion,
+		delivery:     delivery{Name: "monday.tar", Changes: imageSet{"old": images}},
+		Repositories: map[string]delivered{"old": content},
+		Blobs:        map[digest.Digest]origin{config: {Bundle: "monday.tar", Repositories: []string{"old"}}},
+	}
+	data, err := json.Marshal(monday)
+	must(t, err)
+
+	w := dryRunWriter(t)
+	must(t, w.earlier.read(t.Context(), archiveOf(map[string]string{listFile: string(data)})))
+
+	for repo, changedTag := range map[string]string{"old": "", "new": "1"} {
+		_, err := w.Tags(t.Context(), repo)
+		must(t, err)
+		_, err = w.HasBlob(t.Context(), repo, config)
+		must(t, err)
+
+		push := model.ManifestPush{MediaType: mediaType, Digest: d, Body: []byte(body), Tag: changedTag}
+		must(t, w.PushManifest(t.Context(), repo, push))
+		must(t, w.finishRepository(repo))
+		if len(w.repos) > 0 {
+			t.Errorf("the finished repository %s is still in memory", repo)
+		}
+	}
+
+	at, err := w.scratch.add(w.encodeList)
+	must(t, err)
+	got, err := io.ReadAll(w.scratch.open(at))
+	must(t, err)
+
+	want, err := json.Marshal(bundleList{
+		Version:      listVersion,
+		delivery:     delivery{Name: "dry-run.tar", Changes: imageSet{"new": images}},
+		Previous:     &monday.delivery,
+		Borrowed:     monday.Blobs,
+		Repositories: map[string]delivered{"new": content, "old": content},
+		Blobs:        map[digest.Digest]origin{config: {Bundle: "monday.tar", Repositories: []string{"new", "old"}}},
+	})
+	must(t, err)
+	if !bytes.Equal(got, want) {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
 func TestMalformedListsAreRefused(t *testing.T) {
 	for _, text := range []string{``, `[]`, `{}{}`, `{"manifests":{}}`, `{"manifests":[{}`, `{"manifests":[{}]`} {
-		if err := decodeList(strings.NewReader(text), int64(len(text)), &index{}); err == nil {
+		if err := decodeList(strings.NewReader(text), int64(len(text)), new(index).decode); err == nil {
 			t.Errorf("%q was accepted", text)
 		}
 	}

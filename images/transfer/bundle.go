@@ -22,7 +22,7 @@ const (
 
 // bundleList is the content of pier-bundle.json, the file that turns an OCI layout into a bundle. Bundles can form a
 // series, in which each one omits what its predecessors have delivered. A new field must also be added to the decode
-// methods in list_decoder.go.
+// methods in list_decoder.go and bundle_ledger.go, and to bundleWriter.encodeList.
 type bundleList struct {
 	Version int `json:"version"`
 	// The embedded delivery lists the changes in this bundle.
@@ -32,7 +32,7 @@ type bundleList struct {
 	// Borrowed lists the blobs that this bundle's images need, but that an earlier bundle delivered.
 	Borrowed map[digest.Digest]origin `json:"borrowed,omitempty"`
 	// Repositories and Blobs describe everything that the receiver has after this bundle, so that the next bundle can
-	// omit that content.
+	// omit that content. An import keeps only the repositories' names and what they lack.
 	Repositories map[string]delivered     `json:"repositories"`
 	Blobs        map[digest.Digest]origin `json:"blobs"`
 }
@@ -53,6 +53,11 @@ type delivered struct {
 	Lacking []digest.Digest `json:"lacking,omitempty"`
 }
 
+func (r *delivered) hasManifest(d digest.Digest) bool {
+	_, found := slices.BinarySearch(r.Manifests, d)
+	return found
+}
+
 // origin names the bundle that contains a blob, and up to maxMounts repositories from which the receiver can mount it.
 type origin struct {
 	Bundle       string   `json:"bundle"`
@@ -61,14 +66,18 @@ type origin struct {
 
 func readList(in files) (bundleList, error) {
 	var list bundleList
-	if err := readListFile(in, listFile, &list); err != nil {
+	if err := readListFile(in, listFile, list.decode); err != nil {
 		return bundleList{}, err
 	}
 
-	if list.Version != listVersion {
-		return bundleList{}, fmt.Errorf("the bundle has format version %d; upgrade Pier to read it", list.Version)
+	return list, checkListVersion(list.Version)
+}
+
+func checkListVersion(version int) error {
+	if version != listVersion {
+		return fmt.Errorf("the bundle has format version %d; upgrade Pier to read it", version)
 	}
-	return list, nil
+	return nil
 }
 
 // bundle is a Source that reads a file written by Export. It lists only the images that the bundle changes.

@@ -85,6 +85,8 @@ type Options struct {
 	Holders func(digest.Digest) []string
 	// Progress is called after each step, by one goroutine at a time. It may be nil.
 	Progress func(Result)
+
+	onCopied func(repo string) error // see copier.onCopied
 }
 
 // Result counts what a transfer has done so far.
@@ -193,6 +195,9 @@ type copier struct {
 	onProgress func(Result)
 	onFinished func(Outcome)
 
+	// onCopied is called when all work in a repository has ended, and may be nil. An error ends the transfer.
+	onCopied func(repo string) error
+
 	stop  context.CancelCauseFunc
 	limit rateLimit
 
@@ -219,6 +224,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 		unlimited:    isBundle, // A bundle also lists referrers, which its export didn't count towards maxImages.
 		imageSlots:   semaphore.NewWeighted(imagesAtOnce),
 		onProgress:   o.Progress,
+		onCopied:     o.onCopied,
 	}
 
 	if _, isRegistry := from.(*registry); isRegistry {
@@ -250,7 +256,10 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 		return c.result, err
 	}
 
-	eachRepository(ctx, repos, func(r *repository) { r.copyAll(ctx) })
+	eachRepository(ctx, repos, func(r *repository) {
+		r.copyAll(ctx)
+		r.release(ctx)
+	})
 
 	limitErr := c.reportPostponed(ctx)
 	if limitErr == nil {

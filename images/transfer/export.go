@@ -38,11 +38,21 @@ type Exported struct {
 //
 // Export fails if no image can be exported, if the transfer ends early, or if the file exists and isn't a bundle.
 func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Exported, error) {
-	var earlier bundleList
+	// The temporary directory may be in memory, so only a dry run uses it.
+	dir := filepath.Dir(file)
+	if o.DryRun {
+		dir = os.TempDir()
+	}
+
+	scratch, err := newScratchFile(dir)
+	if err != nil {
+		return Exported{}, err
+	}
+	defer func() { _ = scratch.file.Close() }()
+
+	earlier := newLedger(scratch, "")
 	if o.Since != "" {
-		var err error
-		earlier, err = readListOf(ctx, o.Since)
-		if err != nil {
+		if err := readBundle(ctx, o.Since, earlier.read); err != nil {
 			return Exported{}, err
 		}
 	}
@@ -62,7 +72,6 @@ func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Ex
 		return err
 	}
 
-	var err error
 	if o.DryRun {
 		err = write(nil)
 	} else {
@@ -73,7 +82,8 @@ func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Ex
 
 // fillBundle copies the selected images into a bundle, and completes the bundle.
 func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOptions) (Exported, error) {
-	result, err := Copy(ctx, clusterSource{from}, w, Options{
+	source := incrementalSource{clusterSource: clusterSource{from}, earlier: w.earlier.blobs}
+	result, err := Copy(ctx, source, w, Options{
 		Selection: Selection{Patterns: o.Patterns, Digests: o.Digests},
 		Partial:   WithoutManifests,
 		// Most untagged images have been deleted or replaced, and shouldn't leave the site.
@@ -82,6 +92,8 @@ func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOpti
 		Progress:     o.Progress,
 		// The writer has to see everything that is still in use, so that it can drop the rest from the bundle's list.
 		Thorough: true,
+
+		onCopied: w.finishRepository,
 	})
 	exported := Exported{Result: result}
 	if err != nil {
@@ -93,26 +105,35 @@ func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOpti
 		return exported, fmt.Errorf("%s: %w", result.Failures[0].Image, result.Failures[0].Err)
 	}
 
-	err = w.finish(&exported)
+	err = w.finish(ctx, &exported)
 	return exported, err
 }
 
-// readListOf reads the list of changes from the bundle at a path.
-func readListOf(ctx context.Context, name string) (bundleList, error) {
+// readBundle opens the bundle at a path, and calls read to read its list.
+func readBundle(ctx context.Context, name string, read func(context.Context, files) error) error {
 	in, err := openFiles(ctx, name)
 	if err != nil {
-		return bundleList{}, err
+		return err
 	}
 	defer func() { _ = in.Close() }()
 
-	list, err := readList(in)
+	err = read(ctx, in)
 	if errors.Is(err, fs.ErrNotExist) {
-		return bundleList{}, fmt.Errorf("%s is truncated, or is not a bundle from `pier export`", name)
+		return fmt.Errorf("%s is truncated, or is not a bundle from `pier export`", name)
 	}
 	if err != nil {
-		return bundleList{}, fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	return list, nil
+	return nil
+}
+
+// checkList returns an error unless the files include a valid pier-bundle.json.
+func checkList(ctx context.Context, in files) error {
+	var list bundleList
+	if err := readListFile(in, listFile, onlyChecking(ctx, list.decode)); err != nil {
+		return err
+	}
+	return checkListVersion(list.Version)
 }
 
 // checkReplaceable returns an error if an export would overwrite its own predecessor, or a file that isn't a bundle.
@@ -127,7 +148,7 @@ func checkReplaceable(ctx context.Context, file, since string) error {
 	}
 
 	if info.Mode().IsRegular() {
-		if _, err := readListOf(ctx, file); err == nil {
+		if err := readBundle(ctx, file, checkList); err == nil {
 			return nil
 		}
 	}

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
 	"pier/images/transfer"
@@ -200,5 +203,39 @@ func TestExportWithoutThePushPermissionNotesUntaggedImages(t *testing.T) {
 		s.Must(err)
 		wantFailures(t, exported.Result)
 		wantNote(t, exported.Omissions, "needs the push permission")
+	})
+}
+
+// blobCheckCounter counts how often an export asks whether a repository has a blob.
+type blobCheckCounter struct {
+	transfer.Cluster
+	checks atomic.Int64
+}
+
+func (c *blobCheckCounter) HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error) {
+	c.checks.Add(1)
+	return c.Cluster.HasBlob(ctx, repo, d)
+}
+
+func TestIncrementalExportDoesNotCheckDeliveredBlobs(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir := t.TempDir()
+
+		for _, tag := range []string{"1", "2"} {
+			s.push("factory/app", map[string]object{tag: image(2020, layer())})
+			since, _ := s.exports(dir, "full.tar", "")
+
+			for _, name := range []string{"second.tar", "third.tar"} {
+				source := &blobCheckCounter{Cluster: s.Nodes[0].Control()}
+				file := filepath.Join(dir, name)
+
+				out, err := transfer.Export(t.Context(), source, file, transfer.ExportOptions{Since: since})
+				s.Must(err)
+				if checks := source.checks.Load(); checks != 0 || out.Blobs != 0 || out.After != "full.tar" {
+					t.Errorf("%s checked %d blobs: %+v", name, checks, out)
+				}
+				since = file
+			}
+		}
 	})
 }

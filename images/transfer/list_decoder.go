@@ -2,10 +2,12 @@ package transfer
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"unique"
 )
 
 // These limits apply to index.json and pier-bundle.json, which grow with the size of a registry. An export decodes what
@@ -27,29 +29,36 @@ type listDecoder struct {
 	*json.Decoder
 	in      *io.LimitedReader // The limit is renewed for each entry.
 	entries int64
+
+	discard     bool         // If this is set, slices and maps are checked, but stay empty.
+	interrupted func() error // This is called after each entry, unless it is nil.
 }
 
-// streamable is the content of a file that a listDecoder reads.
-type streamable interface {
-	decode(*listDecoder) error
+// onlyChecking returns a variant of decode that keeps no entries, and that stops when ctx ends.
+func onlyChecking(ctx context.Context, decode func(*listDecoder) error) func(*listDecoder) error {
+	return func(d *listDecoder) error {
+		d.discard = true
+		d.interrupted = ctx.Err
+		return decode(d)
+	}
 }
 
 // readListFile decodes a file. The error matches fs.ErrNotExist if there is no such file.
-func readListFile(in files, name string, into streamable) error {
+func readListFile(in files, name string, decode func(*listDecoder) error) error {
 	f, err := in.open(name)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
 
-	if err := decodeList(f, f.size, into); err != nil {
+	if err := decodeList(f, f.size, decode); err != nil {
 		return fmt.Errorf("%.200s is invalid: %.200s", name, err)
 	}
 	return nil
 }
 
 // decodeList decodes JSON text that is size bytes long.
-func decodeList(content io.Reader, size int64, into streamable) error {
+func decodeList(content io.Reader, size int64, decode func(*listDecoder) error) error {
 	if size > maxListSize {
 		return fmt.Errorf("the file has more than %d MiB", maxListSize>>20)
 	}
@@ -57,7 +66,7 @@ func decodeList(content io.Reader, size int64, into streamable) error {
 	in := &io.LimitedReader{R: bufio.NewReader(io.LimitReader(content, size)), N: maxEntrySize}
 	d := &listDecoder{Decoder: json.NewDecoder(in), in: in}
 
-	err := into.decode(d)
+	err := decode(d)
 	if err != nil && in.N == 0 {
 		return fmt.Errorf("an entry has more than %d MiB", maxEntrySize>>20)
 	}
@@ -111,11 +120,15 @@ func (d *listDecoder) skip() error {
 	return d.Decode(new(json.RawMessage))
 }
 
-// countEntry accounts for an entry that stays in memory.
+// countEntry accounts for an entry that may stay in memory.
 func (d *listDecoder) countEntry() error {
 	d.entries++
 	if d.entries > freeEntries+d.InputOffset()/minEntrySize {
 		return fmt.Errorf("the file has more than %d entries that are too short to hold a digest", freeEntries)
+	}
+
+	if d.interrupted != nil {
+		return d.interrupted()
 	}
 	return nil
 }
@@ -127,13 +140,20 @@ func decodeValue[T any](into *T, d *listDecoder) error {
 
 // decodeSlice reads an array of small values.
 func decodeSlice[T any](into *[]T, d *listDecoder) error {
+	return eachElement(d, func(value T) { *into = append(*into, value) })
+}
+
+// eachElement reads an array of small values, and passes each of them to keep.
+func eachElement[T any](d *listDecoder, keep func(T)) error {
 	return d.each('[', func() error {
 		var value T
 		if err := d.Decode(&value); err != nil {
 			return err
 		}
 
-		*into = append(*into, value)
+		if !d.discard {
+			keep(value)
+		}
 		return d.countEntry()
 	})
 }
@@ -141,14 +161,25 @@ func decodeSlice[T any](into *[]T, d *listDecoder) error {
 // decodeMap reads an object, and uses decode for each of its values.
 func decodeMap[M ~map[K]V, K ~string, V any](into *M, d *listDecoder, decode func(*V, *listDecoder) error) error {
 	*into = make(M)
+	return eachMember(d, decode, func(key string, value V) { (*into)[K(key)] = value })
+}
 
+// skipMap consumes an object of any size whose values are small.
+func skipMap[V any](d *listDecoder) error {
+	return eachMember(d, decodeValue[V], func(string, V) {})
+}
+
+// eachMember reads an object, uses decode for each of its values, and passes the result to keep.
+func eachMember[V any](d *listDecoder, decode func(*V, *listDecoder) error, keep func(key string, value V)) error {
 	return d.object(func(key string) error {
 		var value V
 		if err := decode(&value, d); err != nil {
 			return err
 		}
 
-		(*into)[K(key)] = value
+		if !d.discard {
+			keep(key, value)
+		}
 		return d.countEntry()
 	})
 }
@@ -156,7 +187,10 @@ func decodeMap[M ~map[K]V, K ~string, V any](into *M, d *listDecoder, decode fun
 func (i *index) decode(d *listDecoder) error {
 	return d.object(func(key string) error {
 		if key == "manifests" {
-			return decodeSlice(&i.Manifests, d)
+			return eachElement(d, func(listed indexEntry) {
+				listed.MediaType = unique.Make(listed.MediaType).Value()
+				i.Manifests = append(i.Manifests, listed)
+			})
 		}
 		return d.skip()
 	})
@@ -173,9 +207,9 @@ func (l *bundleList) decode(d *listDecoder) error {
 		case "borrowed":
 			return decodeMap(&l.Borrowed, d, decodeValue)
 		case "repositories":
-			return decodeMap(&l.Repositories, d, (*delivered).decode)
+			return decodeMap(&l.Repositories, d, (*delivered).decodeLacking)
 		case "blobs":
-			return decodeMap(&l.Blobs, d, decodeValue)
+			return skipMap[origin](d)
 		}
 		return l.decodeMember(d, key)
 	})
@@ -203,4 +237,13 @@ func (r *delivered) decode(d *listDecoder) error {
 		}
 		return d.skip()
 	})
+}
+
+// decodeLacking is like decode, but keeps only what an import needs.
+func (r *delivered) decodeLacking(d *listDecoder) error {
+	var all delivered
+	err := all.decode(d)
+
+	r.Lacking = all.Lacking
+	return err
 }

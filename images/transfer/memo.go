@@ -12,24 +12,31 @@ const maxRemembered = 200_000
 // memo remembers one result for each digest. The zero value is ready to use, and is safe for concurrent use.
 type memo[T any] struct {
 	mu      sync.Mutex
-	results map[digest.Digest]*memoResult[T]
+	results map[fingerprint]T
+	pending map[fingerprint]*memoResult[T] // the results that are being computed
 }
 
 type memoResult[T any] struct {
-	done  chan struct{} // closed once value is set
+	done  chan struct{} // closed once value is set; nil if it was set from the start
 	value T
+}
+
+func (r *memoResult[T]) wait() T {
+	if r.done != nil {
+		<-r.done
+	}
+	return r.value
 }
 
 // do returns the result for d. The first caller computes the result, and concurrent callers wait for it.
 func (m *memo[T]) do(d digest.Digest, compute func() T) T {
-	result, isFirst := m.claim(d)
-	if isFirst {
-		result.value = compute()
-		close(result.done)
-	}
+	key := fingerprintOf(d)
 
-	<-result.done
-	return result.value
+	result, isFirst := m.claim(key)
+	if isFirst {
+		m.settle(key, result, compute())
+	}
+	return result.wait()
 }
 
 // attempt is like m.do, but forgets a temporary error, so that the next caller tries again. Callers that were already
@@ -44,18 +51,20 @@ func attempt(m *memo[error], d digest.Digest, try func() error) error {
 	})
 }
 
+// forget keeps the result that is being computed for d from being remembered.
 func (m *memo[T]) forget(d digest.Digest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.results, d)
+	delete(m.pending, fingerprintOf(d))
 }
 
 // offer sets the result for d and returns true, unless a result already exists or is being computed.
 func (m *memo[T]) offer(d digest.Digest, value T) bool {
-	result, isFirst := m.claim(d)
+	key := fingerprintOf(d)
+
+	result, isFirst := m.claim(key)
 	if isFirst {
-		result.value = value
-		close(result.done)
+		m.settle(key, result, value)
 	}
 	return isFirst
 }
@@ -63,36 +72,62 @@ func (m *memo[T]) offer(d digest.Digest, value T) bool {
 func (m *memo[T]) has(d digest.Digest) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.results[d] != nil
+	return m.find(fingerprintOf(d)) != nil
 }
 
 // get returns the result for d, or the zero value if there is none. It waits for a result that is being computed.
 func (m *memo[T]) get(d digest.Digest) (value T) {
 	m.mu.Lock()
-	result := m.results[d]
+	result := m.find(fingerprintOf(d))
 	m.mu.Unlock()
 
 	if result == nil {
 		return value
 	}
-	<-result.done
-	return result.value
+	return result.wait()
 }
 
-// claim returns the entry for d. If isFirst is true, the entry is new, and the caller must complete it.
-func (m *memo[T]) claim(d digest.Digest) (result *memoResult[T], isFirst bool) {
+// claim returns the entry for a key. If isFirst is true, the entry is new, and the caller must settle it.
+func (m *memo[T]) claim(key fingerprint) (result *memoResult[T], isFirst bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if existing := m.results[d]; existing != nil {
+	if existing := m.find(key); existing != nil {
 		return existing, false
 	}
 
-	if m.results == nil || len(m.results) == maxRemembered {
-		m.results = make(map[digest.Digest]*memoResult[T])
+	if m.pending == nil {
+		m.pending = make(map[fingerprint]*memoResult[T])
 	}
 
 	result = &memoResult[T]{done: make(chan struct{})}
-	m.results[d] = result
+	m.pending[key] = result
 	return result, true
+}
+
+// find returns the entry for a key, or nil. The caller must hold mu.
+func (m *memo[T]) find(key fingerprint) *memoResult[T] {
+	if value, found := m.results[key]; found {
+		return &memoResult[T]{value: value}
+	}
+	return m.pending[key]
+}
+
+// settle passes a value to the waiting callers, and remembers it unless forget was called.
+func (m *memo[T]) settle(key fingerprint, result *memoResult[T], value T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	result.value = value
+	close(result.done)
+
+	if m.pending[key] != result {
+		return
+	}
+	delete(m.pending, key)
+
+	if m.results == nil || len(m.results) == maxRemembered {
+		m.results = make(map[fingerprint]T)
+	}
+	m.results[key] = value
 }

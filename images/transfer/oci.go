@@ -160,7 +160,7 @@ type ociLayout struct {
 // readLayout reads index.json, and returns it with a layout that has no images yet.
 func readLayout(in files) (*ociLayout, index, error) {
 	var list index
-	if err := readListFile(in, v1.ImageIndexFile, &list); err != nil {
+	if err := readListFile(in, v1.ImageIndexFile, list.decode); err != nil {
 		return nil, index{}, err
 	}
 

@@ -41,7 +41,7 @@ func FuzzImport(f *testing.F) {
 
 func archiveOf(files map[string]string) *archive {
 	var content []byte
-	entries := make(map[pathKey]entry)
+	entries := make(map[fingerprint]entry)
 	for name, data := range files {
 		entries[keyOf(name)] = entry{offset: int64(len(content)), size: int64(len(data))}
 		content = append(content, data...)

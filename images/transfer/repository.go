@@ -204,7 +204,7 @@ func (r *repository) copyAll(ctx context.Context) {
 		return
 	}
 
-	listed := slices.Concat(r.selected, r.attachments)
+	attachments := slices.Clone(r.attachments)
 	r.copyImages(ctx, r.selected)
 	r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return r.copiedEarly[image.subject()] })
 
@@ -218,9 +218,22 @@ func (r *repository) copyAll(ctx context.Context) {
 	}
 
 	r.skip(len(r.attachments))
-	r.copyUntagged(ctx, listed)
+	r.copyUntagged(ctx, attachments)
 	r.reportSkippedListings(ctx)
 	r.reportOmitted()
+}
+
+// release frees the memory of a repository that has been copied, and lets the destination do the same.
+func (r *repository) release(ctx context.Context) {
+	r.selected = nil
+	r.attachments = nil
+
+	if r.onCopied == nil || ctx.Err() != nil {
+		return
+	}
+	if err := r.onCopied(r.destName); err != nil {
+		r.stop(err)
+	}
 }
 
 // takeWantedAttachments removes the attachments that should be copied now from r.attachments, and returns them.

@@ -57,11 +57,13 @@ func (r *repository) listUntagged(ctx context.Context, isHandled func(Image) boo
 	return images
 }
 
-// copyUntagged copies the manifests that no tag has led to. listed holds everything that has been copied so far.
-func (r *repository) copyUntagged(ctx context.Context, listed []Image) {
-	known := make(map[digest.Digest]bool, len(listed))
-	for _, image := range listed {
-		known[image.Digest] = true
+// copyUntagged copies the manifests that no tag has led to. attachments holds all that the source has listed.
+func (r *repository) copyUntagged(ctx context.Context, attachments []Image) {
+	known := make(map[digest.Digest]bool)
+	for _, listed := range [][]Image{r.selected, attachments} {
+		for _, image := range listed {
+			known[image.Digest] = true
+		}
 	}
 
 	untagged := r.listUntagged(ctx, func(image Image) bool { return known[image.Digest] || r.manifests.has(image.Digest) })

@@ -47,7 +47,7 @@ func openZot(dir directory) (Opened, error) {
 func (z *zot) Repositories(context.Context) ([]string, error) { return z.names, nil }
 
 func (z *zot) index(repo string) (list index, err error) {
-	err = readListFile(z, path.Join(repo, v1.ImageIndexFile), &list)
+	err = readListFile(z, path.Join(repo, v1.ImageIndexFile), list.decode)
 	return list, err
 }
 
