@@ -48,6 +48,9 @@ type testCluster struct {
 	blobs   []model.Blob
 	links   uint64 // the number of calls of link, which serves as the log index
 	changed chan struct{}
+
+	removals     []digest.Digest // the blobs that Removals reports
+	removalsFrom uint64          // the log index from which Removals is complete
 }
 
 // testNode is a node of a testCluster, with a real store and HTTP server. It implements Peers.
@@ -349,6 +352,12 @@ func (g *testCluster) Uploads(after uint64) (out []model.Blob, last uint64, comp
 	return out, last, true
 }
 
+func (g *testCluster) Removals(after uint64) ([]digest.Digest, uint64, bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clone(g.removals), g.links, after >= g.removalsFrom
+}
+
 func (g *testCluster) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -366,6 +375,7 @@ func (g *testCluster) Drop(_ context.Context, b model.Blob) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.blobs = slices.DeleteFunc(g.blobs, func(x model.Blob) bool { return x == b })
+	g.removals = append(g.removals, b.Digest)
 	return nil
 }
 

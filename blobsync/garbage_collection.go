@@ -30,6 +30,10 @@ type collector struct {
 	*cluster
 	lock chan struct{} // holds a token while a garbage collection runs
 
+	// collected is the log index up to which the files of removed blobs were collected, or 0 before the first garbage
+	// collection. It is guarded by lock.
+	collected uint64
+
 	mu     sync.Mutex
 	pinned []digest.Digest // has one element for each call of Pin that is still in effect
 }
@@ -83,7 +87,7 @@ func (c *collector) run(ctx context.Context) {
 		}
 
 		lastCollection = time.Now()
-		freed, err := c.collect(ctx)
+		freed, err := c.collect(ctx, 0)
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("can't remove the files of deleted images now", "err", err)
 		}
@@ -107,12 +111,13 @@ func (c *collector) cleanQuarantine(ctx context.Context) {
 	_ = c.discardDamaged(ctx)
 }
 
-// collect moves the files of unreferenced blobs to removed/, and returns their total size in bytes.
+// collect moves the files of unreferenced blobs to removed/, and returns their total size in bytes. See
+// Sync.CollectSince for the meaning of since.
 //
 // This node's state may not include the latest uploads yet. So collect first hides the files, then waits for the latest
 // state, and finally restores the blobs that this state references. A push can't lose a replica that it has counted,
 // because it counts only blobs that are already in the state, and never counts hidden files.
-func (c *collector) collect(ctx context.Context) (int64, error) {
+func (c *collector) collect(ctx context.Context, since uint64) (int64, error) {
 	if err := c.cfg.WaitChecked(ctx); err != nil {
 		return 0, err
 	}
@@ -124,8 +129,8 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 		return 0, ctx.Err()
 	}
 
-	// Even if Hide fails, it may have hidden some files, which Settle must still restore or remove.
-	hideErr := c.store.Aside.Hide(ctx, c.isGarbage)
+	// Even if hiding fails, it may have hidden some files, which Settle must still restore or remove.
+	covered, hideErr := c.hideGarbage(ctx, since)
 
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
@@ -139,7 +144,28 @@ func (c *collector) collect(ctx context.Context) (int64, error) {
 	freed, settleErr := c.store.Aside.Settle(func(d digest.Digest) bool { return !c.isGarbage(d) })
 	discardErr := c.discardDamaged(ctx)
 
+	if hideErr == nil && settleErr == nil {
+		c.collected = covered
+	}
+
 	return freed, errors.Join(hideErr, discardErr, settleErr)
+}
+
+// hideGarbage hides the files of the blobs that have left the state since the last garbage collection, and returns the
+// log index that it has covered. It walks all files if since is 0, or if the state can't name those blobs.
+func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, error) {
+	removed, last, complete := c.index.Removals(min(since, c.collected))
+
+	// The list never reaches back before this node's start. Older garbage is left to the periodic walk.
+	if c.collected == 0 {
+		_, _, complete = c.index.Removals(since)
+	}
+
+	if since == 0 || !complete {
+		return last, c.store.Aside.Hide(ctx, c.isGarbage)
+	}
+
+	return last, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
 }
 
 // isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.
@@ -181,12 +207,16 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 // Collect runs garbage collection on this node now, and permanently deletes all removed files. It returns the total
 // size in bytes of the unreferenced blobs that it found. It fails with the error of Index.Current if this node can't
 // get the latest state, and also if a file can't be moved or deleted.
-func (s *Sync) Collect(ctx context.Context) (int64, error) {
+func (s *Sync) Collect(ctx context.Context) (int64, error) { return s.CollectSince(ctx, 0) }
+
+// CollectSince is like Collect, and fails in the same cases, but is only certain to find the blobs that have left the
+// state after the log index since. In return, it usually doesn't walk all files. If since is 0, it finds all garbage.
+func (s *Sync) CollectSince(ctx context.Context, since uint64) (int64, error) {
 	// Catch up first, so that the garbage collection includes the latest deletions.
 	if err := s.index.Current(ctx); err != nil {
 		return 0, err
 	}
 
-	freed, err := s.collector.collect(ctx)
+	freed, err := s.collector.collect(ctx, since)
 	return freed, errors.Join(err, s.store.Removed.Purge())
 }

@@ -165,8 +165,34 @@ func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 			u.Linked()
 			return nil
 		}
-		if _, err := x.collector.collect(t.Context()); err != nil || !x.store.Has(d, 0) {
+		if _, err := x.collector.collect(t.Context(), 0); err != nil || !x.store.Has(d, 0) {
 			t.Errorf("the file is gone: %v", err)
+		}
+	})
+}
+
+// The file of a blob whose removal the state has forgotten shows whether a node has walked all its files.
+func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		forgotten := g.nodes[0].push(payload(10, "forgotten"))
+		purged := g.nodes[0].push(payload(20, "purged"))
+
+		x := g.nodes[1]
+		x.arrives(forgotten)
+		x.arrives(purged)
+
+		if err := errors.Join(g.Drop(t.Context(), forgotten), g.Drop(t.Context(), purged)); err != nil {
+			t.Fatal(err)
+		}
+		g.removals = g.removals[1:]
+		g.removalsFrom = purged.Since
+
+		for _, b := range []model.Blob{purged, forgotten} {
+			freed, err := x.CollectSince(t.Context(), b.Since)
+			if err != nil || freed != b.Size || x.holds(b) {
+				t.Errorf("since index %d: freed %d bytes, %v; want %d", b.Since, freed, err, b.Size)
+			}
 		}
 	})
 }

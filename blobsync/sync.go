@@ -94,6 +94,9 @@ type Index interface {
 	// covers. complete is false if the list may have gaps.
 	Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool)
 
+	// Removals is like Uploads, for the blobs that have left the state. Some of them may have been uploaded again.
+	Removals(after uint64) (blobs []digest.Digest, last uint64, complete bool)
+
 	// Changed returns a channel that is closed when the state next changes.
 	Changed() <-chan struct{}
 

@@ -277,6 +277,7 @@ func (a *applier) commit() {
 		return
 	}
 
+	a.noteRemovals(attempt.last, attempt.change.removedBlobs)
 	a.advance(attempt.last, attempt.change.uploads)
 }
 

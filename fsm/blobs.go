@@ -166,6 +166,7 @@ func (c *change) unlink(repo repoID, h hash) {
 	}
 
 	c.del(bucketBlobs, []byte(h))
+	c.removedBlobs = append(c.removedBlobs, h)
 	c.counts.Blobs--
 	c.counts.Bytes -= blob.Size
 }

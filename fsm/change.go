@@ -32,6 +32,8 @@ type change struct {
 
 	// uploads lists the blobs that were uploaded in this transaction.
 	uploads []model.Blob
+	// removedBlobs lists the blobs that have left the state in this transaction.
+	removedBlobs []hash
 	// urgent is true if the transaction contains an entry other than a push, and must be committed without delay.
 	urgent bool
 	// hasWebhookEvent is true if the transaction added an event while a webhook was configured.

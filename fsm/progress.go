@@ -20,6 +20,10 @@ type progress struct {
 	uploads []model.Blob
 	// from is the log index at which uploads begins: the list contains every upload after that index.
 	from uint64
+
+	// removals lists the blobs that have left the state after the log index removalsFrom, oldest first.
+	removals     []removal
+	removalsFrom uint64
 }
 
 // advance records that all entries up to index are committed, and adds the blobs that were uploaded since the last
@@ -48,6 +52,8 @@ func (p *progress) install(index uint64) {
 	p.applied = index
 	p.from = index
 	p.uploads = nil
+	p.removalsFrom = index
+	p.removals = nil
 	p.installs++
 
 	p.notify()

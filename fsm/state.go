@@ -73,6 +73,7 @@ func Open(cfg Config) (*State, error) {
 
 	s.applied = applied
 	s.from = applied
+	s.removalsFrom = applied
 	s.accessVersion.Store(accessVersion)
 	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 
 	"pier/api/access"
@@ -30,7 +31,9 @@ func (c garbageCollection) routes() []route {
 		callRoute(client.Purge, latest(c.purge)),
 		callRoute(client.Why, latest(c.why)),
 		peerRoute("/collect", func(r *http.Request) (client.None, error) {
-			return client.None{}, c.removeFilesOn(r.Context(), c.node.ID)
+			// Version 0.1.0 neither sends nor reads this parameter. Without it, a node walks all its files.
+			since, _ := strconv.ParseUint(r.URL.Query().Get("since"), 10, 64)
+			return client.None{}, c.removeFilesOn(r.Context(), c.node.ID, since)
 		}),
 	}
 }
@@ -63,11 +66,17 @@ func (c garbageCollection) getCollection(
 func (c garbageCollection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
+	// A garbage collection of the whole registry also looks for files that the state has never listed.
+	var since uint64
+	if in.Repository != "" || in.Trash {
+		since = c.state.AppliedIndex()
+	}
+
 	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash)
 	if err != nil {
 		return client.Collected{}, err
 	}
-	return c.finish(ctx, s, collected)
+	return c.finish(ctx, s, collected, since)
 }
 
 func (c garbageCollection) purge(
@@ -78,16 +87,19 @@ func (c garbageCollection) purge(
 		return client.Collected{}, err
 	}
 
+	since := c.state.AppliedIndex()
+
 	collected, err := c.changes.Purge(ctx, s.Who(), fsm.Repo(in.Repository), d)
 	if err != nil {
 		return client.Collected{}, err
 	}
-	return c.finish(ctx, s, collected)
+	return c.finish(ctx, s, collected, since)
 }
 
-// finish asks all nodes to remove the files of the collected blobs, and builds the response.
+// finish asks all nodes to remove the files of the collected blobs, and builds the response. since is a log
+// index from before the collection began, or 0 to make the nodes walk all their files.
 func (c garbageCollection) finish(
-	ctx context.Context, s *access.Session, result images.Collected,
+	ctx context.Context, s *access.Session, result images.Collected, since uint64,
 ) (client.Collected, error) {
 	nodes, err := c.state.Nodes()
 	if err != nil {
@@ -98,7 +110,7 @@ func (c garbageCollection) finish(
 		Removed: result.Removed,
 		Shared:  toStrings(result.SharedInRepo),
 		Blocked: result.Blocked,
-		Waiting: c.removeFiles(ctx, nodes),
+		Waiting: c.removeFiles(ctx, nodes, since),
 	}
 
 	// These values reveal whether other repositories have the same blobs, so they require access to all repositories.
@@ -111,11 +123,11 @@ func (c garbageCollection) finish(
 
 // removeFiles asks the nodes to remove the files of deleted blobs, and returns the sorted names of the nodes that
 // failed.
-func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node) []string {
+func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node, since uint64) []string {
 	errs := make([]error, len(nodes))
 	var requests sync.WaitGroup
 	for i, node := range nodes {
-		requests.Go(func() { errs[i] = c.removeFilesOn(ctx, node.ID) })
+		requests.Go(func() { errs[i] = c.removeFilesOn(ctx, node.ID, since) })
 	}
 	requests.Wait()
 
@@ -131,12 +143,12 @@ func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node) 
 	return failed
 }
 
-func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID) error {
+func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, since uint64) error {
 	if id != c.node.ID {
-		return getFromPeer(ctx, c.node, id, "/collect", &client.None{})
+		return getFromPeer(ctx, c.node, id, "/collect?since="+strconv.FormatUint(since, 10), &client.None{})
 	}
 
-	_, err := c.blobs.Collect(ctx)
+	_, err := c.blobs.CollectSince(ctx, since)
 	return err
 }
 

@@ -18,10 +18,47 @@ type Aside struct{ s *Store }
 // Hide spares a new upload until the command that links it to a repository is in the Raft log (see Upload.Linked). A
 // caller that catches up with the log after Hide therefore sees every link to a hidden blob, and can restore that blob.
 func (a Aside) Hide(ctx context.Context, pick func(digest.Digest) bool) error {
+	return a.hide(func(visit blobVisitor) error { return a.s.Walk(ctx, visit) }, pick)
+}
+
+// HideAmong is like Hide, and fails in the same cases, but looks only at the given blobs instead of walking all files.
+func (a Aside) HideAmong(ctx context.Context, blobs []digest.Digest, pick func(digest.Digest) bool) error {
+	return a.hide(func(visit blobVisitor) error { return a.visitEach(ctx, blobs, visit) }, pick)
+}
+
+// blobVisitor is called with a blob's digest and its size in bytes.
+type blobVisitor func(d digest.Digest, size int64) error
+
+// visitEach fsyncs and visits those of the blobs that are on this disk. It stops at the first error.
+func (a Aside) visitEach(ctx context.Context, blobs []digest.Digest, visit blobVisitor) error {
+	for _, d := range blobs {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		a.s.sync(d)
+
+		size, err := a.s.Stat(d)
+		if errors.Is(err, ErrUnknown) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+
+		if err := visit(d, size); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (a Aside) hide(walk func(blobVisitor) error, pick func(digest.Digest) bool) error {
 	a.s.syncAll()
 
 	movedAny := false
-	err := a.s.Walk(ctx, func(d digest.Digest, size int64) error {
+	err := walk(func(d digest.Digest, size int64) error {
 		if !pick(d) {
 			return nil
 		}
