@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/blobsync/placement"
 	"pier/internal/model"
 )
@@ -30,11 +32,12 @@ type comparison struct {
 	// epoch is this node's model.Node.Epoch at the last change of the nodes. Missing blobs that were uploaded before that
 	// change count as overdue.
 	epoch uint64
+	// deferred lists the ranges whose missing blobs aren't listed yet. While there are any, placement is empty.
+	deferred []deferredRange
 }
 
 // comparer compares the blobs in the replicated state with those on this disk, to find missing and surplus replicas. It
-// usually looks only at new uploads. It looks at all blobs after the nodes or the settings have changed, and once an
-// hour.
+// usually looks only at new uploads. It looks at all blobs after the placement has changed, and once an hour.
 type comparer struct {
 	*Sync
 
@@ -63,17 +66,25 @@ func (c *comparer) run(ctx context.Context) {
 			// After a node has restarted or been removed, earlier uploads can no longer be assumed to be on their way.
 			c.missing.endGrace()
 			c.update(func(done *comparison) { done.epoch = c.current.Node(c.peers.ID()).Epoch })
+
+			// A node that has restarted may have lost or gained replicas, or free space.
+			c.missing.recheckDisplaced()
+			c.surplus.retryAll()
+			c.dropUnwantedFetches()
 		}
 
-		if nodesChanged || c.skipped || ticks >= compareAllIntervals {
+		if c.skipped || ticks >= compareAllIntervals {
 			ticks = 0
 			c.compareAll(ctx)
 		}
+
+		c.queueDeferred(ctx)
 
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
+		case <-c.missing.drained:
 		case <-tick.C:
 			ticks++
 			c.missing.retryDisplaced(c.current)
@@ -81,7 +92,8 @@ func (c *comparer) run(ctx context.Context) {
 	}
 }
 
-// readLayout reads the nodes and the settings, and reports whether they have changed.
+// readLayout reads the nodes and the settings, and reports whether they have changed. If the change affects which
+// blobs this node should hold or release, readLayout also schedules a comparison of all blobs.
 func (c *comparer) readLayout() bool {
 	nodes := withoutLiveness(c.peers.Nodes())
 	settings := c.cfg.Replication()
@@ -89,13 +101,17 @@ func (c *comparer) readLayout() bool {
 		return false
 	}
 
+	previous := c.current
 	c.nodes = nodes
 	c.settings = settings
 	c.current = placement.New(nodes, settings)
 
-	if c.current.Fingerprint() != c.progress().placement {
+	if previous == nil || c.current.Fingerprint() != previous.Fingerprint() {
+		c.skipped = true
 		c.update(func(done *comparison) { done.placement = "" })
 		c.confirmed.Purge() // Former holders may now release the replicas that they have confirmed.
+	} else if c.mayRelease(c.current) != c.mayRelease(previous) {
+		c.skipped = true
 	}
 
 	return true
@@ -121,7 +137,9 @@ func (c *comparer) compareUploads() {
 func (c *comparer) compareAll(ctx context.Context) {
 	c.skipped = false
 	c.dropUnwantedFetches()
+	c.update(func(done *comparison) { done.deferred = nil })
 
+	var after digest.Digest
 	err := c.eachPage(ctx, func(page []model.Blob) error {
 		if c.layout().Fingerprint() != c.current.Fingerprint() {
 			return errPlacementChanged
@@ -130,9 +148,9 @@ func (c *comparer) compareAll(ctx context.Context) {
 		// A full comparison takes long in a large registry, and new uploads must not wait for it.
 		c.compareUploads()
 
-		for _, b := range page {
-			c.compareOne(c.current, b, overdue())
-		}
+		c.comparePage(after, page)
+		after = page[len(page)-1].Digest
+
 		return nil
 	})
 	if errors.Is(err, errPlacementChanged) {
@@ -142,8 +160,13 @@ func (c *comparer) compareAll(ctx context.Context) {
 	}
 
 	c.skipped = c.skipped || err != nil
+	c.confirmIfComplete()
+}
+
+// confirmIfComplete lets a census rely on the list of missing blobs, unless some blobs were skipped or deferred.
+func (c *comparer) confirmIfComplete() {
 	c.update(func(done *comparison) {
-		if !c.skipped && done.placement == "" {
+		if !c.skipped && len(done.deferred) == 0 && done.placement == "" {
 			done.placement = c.current.Fingerprint()
 			done.since = time.Now()
 		}
@@ -173,10 +196,14 @@ func (s *Sync) compareOne(layout *placement.Layout, b model.Blob, since time.Tim
 		s.missing.add(b, since)
 	}
 
-	mayRelease := layout.Settings().Replicas > 0 || layout.IsCache(self)
-	if has && !wanted && mayRelease {
+	if has && !wanted && s.mayRelease(layout) {
 		s.surplus.add(b)
 	}
+}
+
+// mayRelease reports whether this node gives up the replicas that it shouldn't hold.
+func (s *Sync) mayRelease(layout *placement.Layout) bool {
+	return layout.Settings().Replicas > 0 || layout.IsCache(s.peers.ID())
 }
 
 // overdue returns the "missing since" time for a blob that isn't a new upload. The time is backdated beyond the grace

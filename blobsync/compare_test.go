@@ -6,12 +6,41 @@ import (
 	"runtime"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/test/kit/bubble"
 )
+
+func TestOnlyAChangedPlacementListsAllBlobs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{}, 0, "a", "b", "c", "cache")
+		x := g.nodes[0]
+		x.push(payload(10, "blob"))
+		time.Sleep(time.Second)
+		before := g.fullListings.Load()
+
+		x.view.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n4": {Epoch: 1}})
+		time.Sleep(compareInterval)
+
+		if n := g.fullListings.Load() - before; n != 0 {
+			t.Errorf("restarts caused %d listings of all blobs", n)
+		}
+		if err := x.CheckCaughtUp(); err != nil {
+			t.Error(err)
+		}
+
+		x.view.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
+		time.Sleep(compareInterval)
+
+		if n := g.fullListings.Load() - before; n != 1 {
+			t.Errorf("a new placement caused %d listings of all blobs, want 1", n)
+		}
+	})
+}
 
 var simulatedBlobs = flag.Int("blobs", 100_000, "how many blobs the state of BenchmarkCompare has")
 
@@ -46,7 +75,7 @@ func (s *simulation) Nodes() []model.Node {
 	return nodes
 }
 
-// BenchmarkCompare compares an empty disk with the state, so the node has to remember its whole share as missing.
+// BenchmarkCompare compares an empty disk with the state, so the node has to count its whole share as missing.
 func BenchmarkCompare(b *testing.B) {
 	st, err := store.Open(store.Config{Dir: b.TempDir()})
 	if err != nil {

@@ -592,14 +592,21 @@ func alignedChunk(buf []byte, offset, end int64) []byte {
 
 // add appends p to a download, after waiting for the rate limit. p must not be longer than copyBuffer.
 func (f *fetcher) add(ctx context.Context, d *download, p []byte) error {
-	f.received.Add(int64(len(p)))
-
-	if len(p) > 0 && f.limit != nil {
-		if err := f.limit.WaitN(ctx, len(p)); err != nil {
-			return err
-		}
+	if err := f.throttle(ctx, len(p)); err != nil {
+		return err
 	}
 
 	_, err := d.partial.Write(p)
 	return err
+}
+
+// throttle counts n downloaded bytes, and waits for the rate limit. n must not exceed copyBuffer.
+func (f *fetcher) throttle(ctx context.Context, n int) error {
+	f.received.Add(int64(n))
+
+	if n == 0 || f.limit == nil {
+		return nil
+	}
+
+	return f.limit.WaitN(ctx, n)
 }

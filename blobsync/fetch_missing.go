@@ -36,12 +36,16 @@ type missingBlobs struct {
 	fetches  *fetcher
 	displace func(context.Context, model.Blob) bool // asks another node to keep a blob in this node's place
 	added    chan struct{}                          // signals that a blob was queued
+	drained  chan struct{}                          // signals that the queue has shrunk to half its limit
 	warnings rate.Sometimes                         // rate-limits the warnings about individual blobs
 
 	mu    sync.Mutex
 	noted uint64 // the highest pending.number assigned so far
 	all   map[digest.Digest]*pending
 	queue queue // the missing blobs that are neither being downloaded nor waiting for a retry
+
+	untried    int // how many blobs in the queue are waiting for their first attempt
+	queueLimit int // the limit for untried; only tests change it
 }
 
 // add records that a blob has been missing since the given time, and queues its download. A blob that is already
@@ -51,13 +55,7 @@ func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	defer m.mu.Unlock()
 
 	if p := m.all[b.Digest]; p != nil {
-		// If this node left the blob to another node for lack of space, retry now, because the other node may be gone.
-		if p.displaced {
-			wasWaiting := p.retry.Stop()
-			if wasWaiting {
-				m.push(p)
-			}
-		}
+		m.retryIfDisplaced(p)
 		return
 	}
 
@@ -65,6 +63,28 @@ func (m *missingBlobs) add(b model.Blob, since time.Time) {
 	p := &pending{blob: b, number: m.noted, since: since, backoff: minBackoff}
 	m.all[b.Digest] = p
 	m.push(p)
+}
+
+// retryIfDisplaced queues a blob that this node has left to another node for lack of space, because the other node may
+// be gone. The caller must hold m.mu.
+func (m *missingBlobs) retryIfDisplaced(p *pending) {
+	if !p.displaced {
+		return
+	}
+
+	if wasWaiting := p.retry.Stop(); wasWaiting {
+		m.push(p)
+	}
+}
+
+// recheckDisplaced queues all displaced blobs, even if they still don't fit, to make sure that other nodes keep them.
+func (m *missingBlobs) recheckDisplaced() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, p := range m.all {
+		m.retryIfDisplaced(p)
+	}
 }
 
 // endGrace makes all missing blobs count as overdue, including recent uploads that were still in their grace period.
@@ -103,6 +123,10 @@ func (m *missingBlobs) retryDisplaced(layout *placement.Layout) {
 
 // push queues a blob for download. The caller must hold m.mu.
 func (m *missingBlobs) push(p *pending) {
+	if p.isUntried() {
+		m.untried++
+	}
+
 	heap.Push(&m.queue, p)
 	signal(m.added)
 }
@@ -125,8 +149,15 @@ func (m *missingBlobs) run(ctx context.Context) {
 			return
 		}
 
+		batch := m.popBatch(p)
+
 		work.Go(func() {
 			defer func() { <-slots }()
+
+			if batch != nil {
+				m.fetchBatch(ctx, batch)
+				return
+			}
 
 			resolved := m.fetch(ctx, p)
 			if !resolved {
@@ -160,7 +191,22 @@ func (m *missingBlobs) pop() *pending {
 		return nil
 	}
 
-	return heap.Pop(&m.queue).(*pending)
+	return m.popLocked()
+}
+
+// popLocked takes the first blob from the queue, which must not be empty. The caller must hold m.mu.
+func (m *missingBlobs) popLocked() *pending {
+	p := heap.Pop(&m.queue).(*pending)
+	if !p.isUntried() {
+		return p
+	}
+
+	m.untried--
+	if m.untried == m.queueLimit/2 {
+		signal(m.drained)
+	}
+
+	return p
 }
 
 // fetch makes one attempt to get a missing blob, and reports whether the blob no longer counts as missing. After a

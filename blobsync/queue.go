@@ -23,6 +23,8 @@ type pending struct {
 	onlyInTrash bool
 	// displaced is true if other nodes keep all the blob's replicas, because this disk has no space for it.
 	displaced bool
+	// batched is true if a batch has failed to deliver the blob, so that it needs its own download.
+	batched bool
 
 	nextReread    time.Time // when to check the blob's quarantined file again
 	rereadBackoff time.Duration
@@ -34,6 +36,9 @@ func (p *pending) isArriving() bool {
 	return !p.displaced && time.Since(p.since) <= model.UploadGrace
 }
 
+// isUntried reports whether the blob has yet to get a download of its own.
+func (p *pending) isUntried() bool { return p.due.IsZero() }
+
 // queue is a priority queue of blobs to download, and implements heap.Interface. Blobs that haven't been tried yet come
 // first, from the smallest to the largest. Retries follow in the order in which they became due.
 type queue []*pending
@@ -43,7 +48,11 @@ func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *queue) Push(p any)   { *q = append(*q, p.(*pending)) }
 
 func (q queue) Less(i, j int) bool {
-	return cmp.Or(q[i].due.Compare(q[j].due), cmp.Compare(q[i].blob.Size, q[j].blob.Size)) < 0
+	return cmp.Or(
+		q[i].due.Compare(q[j].due),
+		cmp.Compare(q[i].blob.Size, q[j].blob.Size),
+		cmp.Compare(q[i].number, q[j].number),
+	) < 0
 }
 
 func (q *queue) Pop() any {

@@ -53,6 +53,18 @@ func (s *surplusBlobs) add(b model.Blob) {
 	signal(s.added)
 }
 
+// retryAll schedules an attempt to release each surplus replica, and resets its backoff.
+func (s *surplusBlobs) retryAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, b := range s.blobs {
+		b.due = time.Time{}
+		b.backoff = minReleaseBackoff
+		signal(s.added)
+	}
+}
+
 func (s *surplusBlobs) remove(d digest.Digest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -42,6 +42,7 @@ func (s *Sync) Handler() http.Handler {
 	mux.HandleFunc("POST /blobs/lacks", h.serveLacks)
 
 	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
+	mux.HandleFunc("POST /blobs/batch", h.serveBatch)
 	mux.HandleFunc("POST /blobs/inventory", h.serveInventory)
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)

@@ -249,12 +249,14 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		downloads:    make(map[digest.Digest]*download),
 	}
 	s.missing = &missingBlobs{
-		cluster:  c,
-		fetches:  s.fetches,
-		displace: s.displace,
-		added:    make(chan struct{}, 1),
-		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
-		all:      make(map[digest.Digest]*pending),
+		cluster:    c,
+		fetches:    s.fetches,
+		displace:   s.displace,
+		added:      make(chan struct{}, 1),
+		drained:    make(chan struct{}, 1),
+		queueLimit: defaultQueueLimit,
+		warnings:   rate.Sometimes{First: 10, Interval: time.Minute},
+		all:        make(map[digest.Digest]*pending),
 	}
 	s.surplus = &surplusBlobs{
 		cluster: c,
@@ -435,6 +437,7 @@ func (s *Sync) Stats() Stats {
 		Tailed:       s.fetches.tailed.stats(),
 	}
 
+	s.comparer.countDeferred(&stats)
 	s.missing.count(&stats)
 	stats.Wanted = stats.Blobs + stats.Missing
 
