@@ -142,9 +142,11 @@ func (i *Images) Run(ctx context.Context) error {
 
 // ApplyRetention deletes the tags that retention policies don't keep. On the leader, Run does the same once an hour.
 // ApplyRetention returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository
-// are only logged.
-func (i *Images) ApplyRetention(ctx context.Context) error {
-	return i.collector.applyRetention(ctx)
+// are logged, and counted in the result.
+func (i *Images) ApplyRetention(ctx context.Context) (RetentionResult, error) {
+	var result RetentionResult
+	err := i.collector.applyRetention(ctx, &result)
+	return result, err
 }
 
 // CheckMajority returns ErrNoMajority if this node has been without a leader for so long that a push is unlikely to

@@ -12,9 +12,17 @@ import (
 // retentionBatch is how many repositories or tags retention examines at a time.
 const retentionBatch = 1000
 
+// RetentionResult says what one run of the retention policies has done.
+type RetentionResult struct {
+	// Deleted counts the deleted tags.
+	Deleted int
+	// Failed counts the repositories that the run couldn't finish. The node's log has the reasons.
+	Failed int
+}
+
 // applyRetention deletes the tags that retention policies don't keep. A failure in one repository is logged, and
-// doesn't stop the others.
-func (c *collector) applyRetention(ctx context.Context) error {
+// doesn't stop the others. It adds what it has done to total.
+func (c *collector) applyRetention(ctx context.Context, total *RetentionResult) error {
 	policies, err := c.state.Policies()
 	if err != nil {
 		return err
@@ -32,7 +40,7 @@ func (c *collector) applyRetention(ctx context.Context) error {
 			return err
 		}
 
-		if err := c.applyRetentionToBatch(ctx, repos); err != nil {
+		if err := c.applyRetentionToBatch(ctx, repos, total); err != nil {
 			return err
 		}
 
@@ -46,18 +54,19 @@ func (c *collector) applyRetention(ctx context.Context) error {
 
 // applyRetentionToBatch applies retention to several repositories. The images in use are read once per batch, so that a
 // long run notices new reports without reading them for every repository.
-func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo) error {
+func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo, total *RetentionResult) error {
 	usage, err := ReadUsage(c.state)
 	if err != nil {
 		return err
 	}
 
 	for _, repo := range repos {
-		err := c.applyRetentionTo(ctx, repo, usage)
+		err := c.applyRetentionTo(ctx, repo, usage, total)
 		if errors.Is(err, model.ErrUnavailable) {
 			return err // The other repositories would fail too, each after a long wait.
 		}
 		if err != nil && !IsUnknown(err) {
+			total.Failed++
 			c.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
 		}
 	}
@@ -65,7 +74,7 @@ func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo)
 }
 
 // applyRetentionTo applies retention to one repository. It proposes at most one deletion for each page of tags.
-func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage) error {
+func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage, total *RetentionResult) error {
 	_, rules, err := c.state.PoliciesOf(repo)
 	if err != nil {
 		return err
@@ -87,7 +96,7 @@ func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage U
 		}
 
 		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
-		err = c.deleteTags(ctx, repo, expiredTags(tags, retention))
+		err = c.deleteTags(ctx, repo, expiredTags(tags, retention), total)
 		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
 			return err
 		}
@@ -112,7 +121,7 @@ func expiredTags(tags []fsm.TagInfo, retention *fsm.Retention) []fsm.TagAt {
 }
 
 // deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.
-func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.TagAt) error {
+func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.TagAt, total *RetentionResult) error {
 	if len(tags) == 0 {
 		return nil
 	}
@@ -124,6 +133,8 @@ func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.Ta
 	if err != nil {
 		return err
 	}
+
+	total.Deleted += result.(fsm.DeleteTagsResult).Deleted
 	if c.audit == nil {
 		return nil
 	}

@@ -71,6 +71,7 @@ var calls = map[string]string{
 	"POST /policy/set":    admins,
 	"POST /policy/remove": admins,
 	"POST /policy/test":   admins,
+	"POST /policy/run":    admins,
 
 	"GET /signers":        admins,
 	"POST /signer/add":    admins,

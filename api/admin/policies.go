@@ -26,6 +26,7 @@ func (ps policies) routes() []route {
 		callRoute(client.ListPolicies, latest(ps.listPolicies)),
 		callRoute(client.SetPolicy, ps.setPolicy),
 		callRoute(client.RemovePolicy, ps.removePolicy),
+		callRoute(client.RunPolicies, ps.runPolicies),
 		callRoute(client.TestPolicy, ps.testPolicy),
 		callRoute(client.ExplainPolicy, latest(ps.explainPolicy)),
 	}
@@ -161,6 +162,18 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 	_ = setAuditTarget(s, removed.Describe())
 
 	return ps.effect(ctx, s, change, false)
+}
+
+// runPolicies applies the retention policies without waiting for the hourly run.
+func (ps policies) runPolicies(ctx context.Context, s *access.Session, _ client.None) (client.PolicyRun, error) {
+	// This node may be a follower, and must not decide by outdated policies, pulls or in-use lists.
+	ps.pulls.Gather(ctx)
+	if err := s.Wait(ctx, images.Latest); err != nil {
+		return client.PolicyRun{}, err
+	}
+
+	result, err := ps.images.ApplyRetention(ctx)
+	return client.PolicyRun{Deleted: result.Deleted, Failed: result.Failed}, err
 }
 
 // testPolicy is a dry run: it reports what a policy change would do, without storing the change.

@@ -211,6 +211,14 @@ type PolicyEffect struct {
 	Fallbacks []string `json:"fallbacks,omitempty"`
 }
 
+// PolicyRun is the result of applying the retention policies.
+type PolicyRun struct {
+	// Deleted is the number of tags that were moved to the trash.
+	Deleted int `json:"deleted"`
+	// Failed is the number of repositories that the run couldn't finish. The node's log has the reasons.
+	Failed int `json:"failed,omitempty"`
+}
+
 // FallbackWarning tells an administrator that clients can bypass a signature policy for the images of some upstreams.
 func FallbackWarning(upstreams ...string) string {
 	return "clients that use Pier as a mirror fall back to " + strings.Join(upstreams, ", ") + " when Pier refuses an " +
@@ -230,6 +238,10 @@ var (
 
 	// TestPolicy previews the effect of `/policy/set` without changing anything.
 	TestPolicy = Call[PolicyTest, PolicyEffect]{Path: "/policy/test", Target: PolicyTest.Describe}
+
+	// RunPolicies applies all retention policies now, as the leader does every hour. Canceling the request stops the
+	// run, and the tags that were deleted until then stay in the trash.
+	RunPolicies = Call[None, PolicyRun]{Path: "/policy/run"}
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.

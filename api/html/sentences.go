@@ -57,6 +57,7 @@ var predicates = map[string]predicate{
 	"/policy/set":           {"change", "changed", "the policy of `1`|a policy"},
 	"/policy/remove":        {"remove", "removed", "the policy of `1`|a policy"},
 	"/policy/test":          {"test", "tested", "a policy for `1`|a policy"},
+	"/policy/run":           {"run", "ran", "the retention policies"},
 
 	"/in-use/set": {"report", "reported", "the images in use in `1`|images in use"},
 	"/in-use/remove": {

@@ -17,7 +17,8 @@ func newPolicy() *cobra.Command {
 
 	return o.group("policy", "Manage retention policies, quotas, immutable tags and required signatures",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
-		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyExplain(o), newPolicyList(o), newPolicyRemove(o))
+		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyRun(o),
+		newPolicyExplain(o), newPolicyList(o), newPolicyRemove(o))
 }
 
 func newPolicyList(o *controlOptions) *cobra.Command {

@@ -44,7 +44,7 @@ func (s *simulation) runRetention(via *node) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
 	defer cancel()
 
-	err := via.Images().ApplyRetention(ctx)
+	_, err := via.Images().ApplyRetention(ctx)
 	s.notef("%s applies the retention policies: %s", via, outcome(err))
 	return err
 }

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+)
+
+func newPolicyRun(o *controlOptions) *cobra.Command {
+	var confirm confirmFlags
+
+	cmd := &cobra.Command{
+		Use:   "run",
+		Short: "Apply the retention policies now, instead of within an hour",
+		Long: "The command deletes the tags that `pier policy test '**'` marks for deletion. They go to the trash,\n" +
+			"from which you can restore them. If you interrupt the command, the next hourly run deletes the rest.",
+		Example: "  pier policy run",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return o.runPolicies(cmd, confirm)
+		},
+	}
+	confirm.add(cmd)
+
+	return cmd
+}
+
+func (o *controlOptions) runPolicies(cmd *cobra.Command, confirm confirmFlags) error {
+	question := "This deletes the tags that the retention policies don't keep; `pier policy test '**'` lists them. " +
+		"Continue?"
+	if err := confirm.ask(cmd, question); err != nil {
+		return err
+	}
+
+	result, err := callAndPrint(cmd, o, client.RunPolicies, client.None{}, func(w io.Writer, result client.PolicyRun) {
+		fmt.Fprintf(w, "moved %s to the trash\n", counted(result.Deleted, "tag"))
+	})
+	if err != nil {
+		return err
+	}
+
+	if result.Failed > 0 {
+		return fmt.Errorf("retention failed in %d of the repositories; the node's log says why", result.Failed)
+	}
+	return nil
+}
