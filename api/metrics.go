@@ -33,8 +33,10 @@ type NodeStats struct {
 	Zone      string
 	Capacity  int64 // the node's weight in the placement of blobs, in bytes
 
-	RaftTerm      uint64
-	RaftApplied   uint64 // the index of the last applied log entry
+	RaftTerm    uint64
+	RaftApplied uint64 // the index of the last applied log entry
+	// RaftApplyTime is the total time that the node has spent applying commands.
+	RaftApplyTime time.Duration
 	StateInstalls uint64 // how many snapshots from other nodes were installed
 	StateChecked  bool   // whether the state file has passed its check since the start
 	RaftRole      string // "leader", "voter" or "nonvoter"

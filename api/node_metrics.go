@@ -35,6 +35,8 @@ func collectCluster(out metricWriter, stats NodeStats) {
 
 	out.gauge("pier_raft_term", float64(stats.RaftTerm), "Current Raft term.")
 	out.gauge("pier_raft_applied_index", float64(stats.RaftApplied), "Index of the last applied command.")
+	out.counter("pier_raft_apply_seconds_total", stats.RaftApplyTime.Seconds(),
+		"Time spent applying commands to the state, without writing them to the disk.")
 	out.boolean("pier_raft_voting", stats.RaftVoting, "1 if the node is a voter and takes part in elections.")
 	out.boolean("pier_raft_has_leader", stats.HasLeader, "1 if the node knows a leader.")
 	out.counter("pier_raft_snapshots_installed_total", float64(stats.StateInstalls),

@@ -55,6 +55,8 @@ type applier struct {
 	writing writeLock
 	// open is the current write transaction. It is nil if all applied entries have been committed.
 	open *uncommitted
+	// applyNanos is the total time that applying entries has taken.
+	applyNanos atomic.Int64
 	// commitTimer calls commitDue when it is time to commit the open transaction.
 	commitTimer *time.Timer
 	// commitQueued is true while a call to commitDue is waiting for the write lock.
@@ -120,7 +122,9 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 			return results
 		}
 
+		began := time.Now()
 		applied, err := a.apply(logs[i : i+1])
+		a.applyNanos.Add(int64(time.Since(began)))
 		if err != nil {
 			a.stop(err)
 			return results

@@ -363,6 +363,7 @@ func (p *parts) apiStats() api.NodeStats {
 		RaftRole:      p.cluster.Role(),
 		RaftVoting:    p.cluster.Role() != "nonvoter" && p.cluster.NotVoting() == "",
 		RaftApplied:   p.state.AppliedIndex(),
+		RaftApplyTime: p.state.ApplyTime(),
 		StateInstalls: p.state.Installs(),
 		StateChecked:  p.state.Checked(),
 
