@@ -29,10 +29,9 @@ var imageSets = []imageSet{
 
 // proxyProgram returns the distribution registry, configured as a pull-through cache of the registry at url.
 func proxyProgram(url string) program {
-	p := distributionProgram()
+	p := distributionWith("proxy: {remoteurl: '" + url + "'}")
 	p.name = "proxy"
 	p.readOnly = true
-	p.start = strings.Replace(p.start, "version: 0.1,", "version: 0.1, proxy: {remoteurl: '"+url+"'},", 1)
 	return p
 }
 

@@ -7,10 +7,14 @@
 //	make bench-import                           # pier import against skopeo sync
 //	go run ./test/peers -quick -rounds 1        # a smoke test of this program, which takes seconds
 //	go run ./test/peers -old BINARY             # bin/pier against an earlier build
+//	go run ./test/peers -old BINARY -rows push  # the same with only the rows that push layers
 //	go run ./test/peers -old BINARY -webhooks   # the same with ten webhooks, and their delivery delay
 //	go run ./test/peers -old BINARY -nodes 3    # the same with clusters of three nodes
 //
-// All servers run at the same time with their default settings, and take turns doing the same work. Each has its own
+// The servers have their default settings, except that make bench-peers turns request logging off for all of them. It
+// runs zot twice: the column zot-commit syncs its writes.
+//
+// All servers run at the same time, and take turns doing the same work. Each has its own
 // journaled ext4 file system in a private mount namespace, which the kernel removes when the server exits, even if this
 // program is killed. The program needs Linux, root and e2fsprogs.
 //

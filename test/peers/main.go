@@ -41,6 +41,7 @@ func run(ctx context.Context) error {
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
 	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
 	hooks := flag.Bool("webhooks", false, "with -old: give the new build ten webhooks")
+	rows := flag.String("rows", "", "measure only rows whose names contain this text; reads need the pushes above them")
 	flag.Parse()
 
 	// Every benchmark divides its amount of work by divisor.
@@ -67,7 +68,7 @@ func run(ctx context.Context) error {
 	case *imports:
 		return runImport(ctx, *pier, workDir, *rounds, divisor)
 	default:
-		return runThroughput(ctx, programs(*pier, *old, *nodes), workDir, *rounds, divisor)
+		return runThroughput(ctx, programs(*pier, *old, *nodes), workDir, *rows, *rounds, divisor)
 	}
 }
 
@@ -76,7 +77,7 @@ func run(ctx context.Context) error {
 const roundsPerDisk = 3
 
 // runThroughput is the default benchmark. It compares how fast the programs accept pushes and serve pulls.
-func runThroughput(ctx context.Context, all []program, dir string, rounds, divisor int) error {
+func runThroughput(ctx context.Context, all []program, dir, rows string, rounds, divisor int) error {
 	var claim ports.Claim
 	defer claim.Release()
 
@@ -93,13 +94,20 @@ func runThroughput(ctx context.Context, all []program, dir string, rounds, divis
 		columns = names(servers)
 
 		isCluster := len(servers[0].urls) > 1
-		return results.compare(servers, rounds, func() []work { return newWork(divisor, isCluster) })
+		return results.compare(servers, rounds, func() []work {
+			round := append(newWork(divisor, isCluster), smallRepositoryWork(divisor))
+			return slices.DeleteFunc(round, func(w work) bool { return !strings.Contains(w.name, rows) })
+		})
 	}
 
 	for done := 0; done < rounds; done += roundsPerDisk {
 		if err := runOnNewDisks(min(roundsPerDisk, rounds-done)); err != nil {
 			return err
 		}
+	}
+
+	if len(results.rows) == 0 {
+		return fmt.Errorf("no row has %q in its name; try -rows push", rows)
 	}
 
 	results.print(columns...)

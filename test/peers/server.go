@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -18,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"pier/test/kit/ports"
+	"pier/test/process"
 )
 
 // program describes how to run a registry.
@@ -48,14 +48,40 @@ func programs(pier, old string, nodes int) []program {
 
 	// The other registries have a single address, so Pier gets its requests at a single node too.
 	current.nodes = 1
+
+	// No registry logs requests. For olareg, that is the default.
+	if nodes == 1 {
+		current.start += " --access-log=false"
+	}
+
 	return []program{
 		current,
-		distributionProgram(),
-		{name: "zot", binary: "zot", nodes: 1, start: `
-			echo '{"storage": {"rootDirectory": "data"}, "http": {"address": "127.0.0.1", "port": "'$PORT'"}}' >config.json
-			exec "$BINARY" serve config.json`},
+		distributionWith("log: {level: warn, accesslog: {disabled: true}}"),
+		zotProgram("zot", false),
+		zotProgram("zot-commit", true),
 		{name: "olareg", binary: "olareg", nodes: 1, start: `exec "$BINARY" serve --dir data --addr 127.0.0.1 --port $PORT`},
 	}
+}
+
+// zotProgram returns zot without its default debug log. With commit, zot syncs the files that it writes, as Pier does.
+// Deduplication and garbage collection stay on, because Pier does both too.
+func zotProgram(name string, commit bool) program {
+	script := fmt.Sprintf(`
+		echo '{
+			"storage": {"rootDirectory": "data", "commit": %t},
+			"http": {"address": "127.0.0.1", "port": "'$PORT'"},
+			"log": {"level": "warn"}
+		}' >config.json
+		exec "$BINARY" serve config.json`, commit)
+
+	return program{name: name, binary: "zot", nodes: 1, start: script}
+}
+
+// distributionWith returns distribution with an additional top-level section, in YAML's flow style.
+func distributionWith(section string) program {
+	p := distributionProgram()
+	p.start = strings.Replace(p.start, "version: 0.1,", "version: 0.1, "+section+",", 1)
+	return p
 }
 
 func pierProgram(name, binary string, nodes int) program {
@@ -221,48 +247,16 @@ func (s *server) flush() error {
 
 // cpu returns the CPU time that the server has used so far.
 func (s *server) cpu() (time.Duration, error) {
-	// This is how clock_getcpuclockid(3) computes the ID of a process's CPU clock.
-	clock := int32(^s.pid<<3 | 2)
-
-	var t unix.Timespec
-	err := unix.ClockGettime(clock, &t)
-	return time.Duration(t.Nano()), err
+	return process.CPUTime(s.pid)
 }
 
 // peakMemory returns the server's peak resident memory in bytes.
 func (s *server) peakMemory() (int64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pid))
-	if err != nil {
-		return 0, err
-	}
-
-	line := regexp.MustCompile(`VmHWM:.*`).Find(status)
-	var kibibytes int64
-	_, err = fmt.Sscanf(string(line), "VmHWM: %d", &kibibytes)
-	return kibibytes << 10, err
+	return process.ProcBytes(s.pid, "status", "VmHWM")
 }
 
 // settledCPU waits until the server has finished its background work, such as replicating layers, and then returns its
 // total CPU time. The server counts as idle when it uses less than 5% of a core.
 func (s *server) settledCPU() (time.Duration, error) {
-	const interval = 100 * time.Millisecond
-
-	previous, err := s.cpu()
-	if err != nil {
-		return 0, err
-	}
-
-	ticks := time.Tick(interval)
-	for {
-		<-ticks
-		current, err := s.cpu()
-		if err != nil {
-			return 0, err
-		}
-
-		if current-previous < interval/20 {
-			return current, nil
-		}
-		previous = current
-	}
+	return process.WaitIdle(context.Background(), s.pid, 100*time.Millisecond)
 }

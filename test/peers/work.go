@@ -29,6 +29,8 @@ type work struct {
 	units float64
 	// clients overrides the default number of concurrent clients, unless it is 0.
 	clients int
+	// prepare pushes what the operations need, before the measurement begins. It may be nil.
+	prepare func(r repository) error
 	// do performs the ith operation. It is called concurrently.
 	do func(r repository, i int) error
 }
@@ -127,6 +129,36 @@ func manifestWork(divisor int, blobs []blob) []work {
 	}
 }
 
+// smallRepositoryWork reads tags in a repository that has only ten. For every read, zot 2.1.23 parses the repository's
+// whole index.json, and olareg 0.2.2 copies it in memory, so the repository of manifestWork shows them at their worst.
+func smallRepositoryWork(divisor int) work {
+	blobs := append([]blob{newConfig("small")}, newLayers(layersPerImage, 1<<10)...)
+	manifests := make([]blob, 10)
+	for i := range manifests {
+		manifests[i] = newManifest(fmt.Sprint(i), blobs)
+	}
+
+	small := func(r repository) repository { return repository{r.server, r.name + "-small"} }
+
+	return work{
+		name:  "read tags, repository of 10 /s",
+		count: 10000 / divisor,
+		units: 1,
+		prepare: func(r repository) error {
+			for i, manifest := range manifests {
+				if err := small(r).pushImage(fmt.Sprint("v", i), manifest, blobs); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+		do: func(r repository, i int) error {
+			i %= len(manifests)
+			return small(r).pullManifest(fmt.Sprint("v", i), manifests[i])
+		},
+	}
+}
+
 // clusterWork is the additional work for clusters: uploads that one node relays to another, and many concurrent writes.
 func clusterWork(divisor int, blobs []blob) []work {
 	relayed := newLayers(max(16/divisor, 1), largeLayerSize)
@@ -180,6 +212,15 @@ func touchMemory() error {
 
 // run does the work in a repository, and measures the server's throughput and CPU time.
 func (w work) run(r repository) (result, error) {
+	if w.prepare != nil {
+		if err := w.prepare(r); err != nil {
+			return result{}, err
+		}
+		if _, err := r.settledCPU(); err != nil {
+			return result{}, err
+		}
+	}
+
 	if err := touchMemory(); err != nil {
 		return result{}, err
 	}
