@@ -133,6 +133,10 @@ bench-cache: build $(BIN)/registry ## compare pulls through an upstream with dis
 bench-import: build $(BIN)/registry ## compare pier import with skopeo sync, as root
 	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -import -rounds 5
 
+.PHONY: bench-large
+bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/large
+	go run ./test/large $(ARGS)
+
 $(BIN)/registry:
 	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
 

@@ -212,16 +212,24 @@ func (c *Cluster) add(host Host, joinArgs []string) *Node {
 // StartAlone starts an additional node, which forms a cluster of its own until the test joins it to this one. It fails
 // if the node can't be started, or isn't ready before ctx ends.
 func (c *Cluster) StartAlone(ctx context.Context) (*Node, error) {
-	host, err := c.localHost()
-	if err != nil {
-		return nil, err
-	}
+n, err := c.Add()
+if err != nil {
+return nil, err
+}
 
-	n := c.add(host, nil)
 	if err := n.Start(); err != nil {
 		return nil, err
 	}
 	return n, n.WaitReady(ctx)
+}
+
+// Add creates another node with the given flags of `pier serve`, but doesn't start it. It fails if no port is free.
+func (c *Cluster) Add(args ...string) (*Node, error) {
+	host, err := c.localHost()
+	if err != nil {
+		return nil, err
+	}
+	return c.add(host, args), nil
 }
 
 // URLs returns the base URL of each node, in the order of c.Nodes.
