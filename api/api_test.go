@@ -193,6 +193,7 @@ func TestMetrics(t *testing.T) {
 						Tailed: blobsync.TailStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
 					},
 					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14, RaftVoting: true, UnresolvedNames: 15,
+					RaftApplyTime: 16 * time.Second,
 				}
 			}
 		})
@@ -215,6 +216,7 @@ func TestMetrics(t *testing.T) {
 			"pier_followed_uploads_kept_total 23", "pier_followed_uploads_dropped_total 24",
 			"pier_blobs_bytes 11", "pier_replication_fetched_bytes_total 12", "pier_replication_served_bytes_total 13",
 			"pier_raft_snapshots_installed_total 14", "pier_raft_voting 1", "pier_unresolved_names 15",
+			"pier_raft_apply_seconds_total 16",
 		} {
 			if !strings.Contains(got, "\n"+line+"\n") {
 				t.Errorf("no %s", line)
