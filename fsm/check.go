@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -12,8 +14,14 @@ import (
 // Check verifies the consistency of the whole state. It returns an error for the first record that is damaged or that
 // contradicts other records. If a manifest doesn't match its digest, the error wraps a *DamagedManifestError.
 func (s *State) Check() error {
+	return s.CheckContext(context.Background(), func(_, _ int64) {})
+}
+
+// CheckContext is like Check, but returns the context's error once ctx is canceled. It regularly tells progress how
+// many of its steps are done. Its memory use depends on the number of repositories, not on their contents.
+func (s *State) CheckContext(ctx context.Context, progress func(done, total int64)) error {
 	return s.view(func(tx *bolt.Tx) error {
-		c := &checker{tx: tx, repos: map[repoID]*repoRecord{}, links: map[hash]uint64{}}
+		c := &checker{tx: tx, repos: map[repoID]*repoRecord{}, seed: maphash.MakeSeed()}
 
 		steps := []func() error{
 			c.names,
@@ -23,12 +31,21 @@ func (s *State) Check() error {
 			c.histories,
 			c.blobLinks,
 			c.blobs,
+			c.linkCounts,
 			c.leases,
 			c.leaks,
 			c.records,
 			c.policies,
 		}
-		for _, step := range steps {
+		for i, step := range steps {
+			c.report = func() error {
+				progress(int64(i), int64(len(steps)))
+				return ctx.Err()
+			}
+			if err := c.report(); err != nil {
+				return err
+			}
+
 			if err := step(); err != nil {
 				return err
 			}
@@ -44,13 +61,38 @@ type checker struct {
 	tx     *bolt.Tx
 	counts Counts
 	repos  map[repoID]*repoRecord
-	links  map[hash]uint64 // number of links to each blob
+
+	// report shows the progress, and returns an error if the check was canceled.
+	report  func() error
+	visited int
+
+	// linkBalance takes the place of a counter for each blob. Each link adds its blob's random weight to the balance of
+	// the blob's group, and each blob record subtracts that weight for every link that it claims. One wrong count always
+	// leaves a balance other than zero, and several cancel each other out only with negligible probability.
+	linkBalance [256]uint64
+	seed        maphash.Seed
 }
+
+// checkReportInterval is the number of keys that a check visits between two reports of its progress.
+const checkReportInterval = 1024
+
+// linkGroup returns the index of a blob in checker.linkBalance.
+func linkGroup(h hash) int { return int(h[len(h)-1]) }
+
+// weight returns a blob's weight in checker.linkBalance. It is odd, so that no multiple of it overflows to zero.
+func (c *checker) weight(h hash) uint64 { return maphash.String(c.seed, string(h)) | 1 }
 
 // each calls fn for each entry of a bucket whose keys start with a repository ID. It passes the ID and the rest of the
 // key separately, and adds the bucket and the key to any error.
 func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) error) error {
 	return c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
+		c.visited++
+		if c.visited%checkReportInterval == 0 {
+			if err := c.report(); err != nil {
+				return err
+			}
+		}
+
 		if err := fn(leadingRepo(k), string(k[repoBytes:]), v); err != nil {
 			return fmt.Errorf("bucket %s, key %x: %w", bucket, k, err)
 		}
@@ -135,7 +177,7 @@ func (c *checker) repo(id repoID) *repoRecord {
 
 // manifests checks and counts all manifests, and checks that the buckets that index them have no surplus entries.
 func (c *checker) manifests() error {
-	references := map[string]bool{}
+	references := 0
 	referrers := 0
 
 	err := c.each(bucketManifests, func(repo repoID, k string, _ []byte) error {
@@ -143,9 +185,13 @@ func (c *checker) manifests() error {
 		if err != nil {
 			return err
 		}
-		if err := c.manifest(repo, hash(k), manifest, references); err != nil {
+		if err := c.manifest(repo, hash(k), manifest); err != nil {
 			return err
 		}
+
+		// A manifest may refer to the same digest twice, which takes only one key in the index.
+		slices.Sort(manifest.Needs)
+		references += len(slices.Compact(manifest.Needs))
 
 		rec := c.repo(repo)
 		rec.Bytes += manifest.Size
@@ -173,18 +219,17 @@ func (c *checker) manifests() error {
 	manifests := c.keyCount(bucketManifests)
 	indexedReferences := c.keyCount(bucketNeeds)
 
-	if bySubject != referrers || byType != referrers || bodies != manifests || indexedReferences != len(references) {
+	if bySubject != referrers || byType != referrers || bodies != manifests || indexedReferences != references {
 		return fmt.Errorf("the state's indexes don't match its manifests: %d referrers and %d referrers by type, "+
 			"expected %d of each; %d bodies, expected %d; %d references, expected %d",
-			bySubject, byType, referrers, bodies, manifests, indexedReferences, len(references))
+			bySubject, byType, referrers, bodies, manifests, indexedReferences, references)
 	}
 
 	return nil
 }
 
-// manifest checks one manifest's body, its index entries and the presence of its blobs. It adds the manifest's keys in
-// bucketNeeds to references.
-func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord, references map[string]bool) error {
+// manifest checks one manifest's body, its index entries and the presence of its blobs.
+func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 	body := valueOf(c.tx, bucketBodies, repo.key(string(h)))
 	if !matchesDigest(body, h.digest()) {
 		return &DamagedManifestError{Repo: c.repo(repo).Name, Digest: h.digest()}
@@ -198,7 +243,6 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord, referen
 		if !c.has(bucketNeeds, k) {
 			return fmt.Errorf("the index of references lacks this manifest's reference to %s", referenced.digest())
 		}
-		references[string(k)] = true
 	}
 
 	parsed, err := ParseManifest(manifest.MediaType, body)
@@ -270,7 +314,8 @@ func (c *checker) tags() error {
 
 // histories checks that each history belongs to an existing or deleted tag, and that its newest entry matches the tag.
 func (c *checker) histories() error {
-	seen := map[string]bool{}
+	// The entries of one tag are adjacent, and the newest comes first.
+	previousTag := ""
 
 	return c.each(bucketHistory, func(repo repoID, k string, v []byte) error {
 		// The tag is followed by a separator and a log index of eight bytes.
@@ -282,8 +327,8 @@ func (c *checker) histories() error {
 		}
 
 		tagKey := string(repo.key(string(tag)))
-		isNewest := !seen[tagKey]
-		seen[tagKey] = true
+		isNewest := tagKey != previousTag
+		previousTag = tagKey
 
 		_, current := readTag(c.tx, repo, tag)
 		if isNewest && current != entry.Digest {
@@ -302,12 +347,12 @@ func (c *checker) histories() error {
 // blobLinks counts the blobs in each repository, and checks that each blob in a trash has a reference or a lease.
 func (c *checker) blobLinks() error {
 	return c.each(bucketLinks, func(repo repoID, k string, lease []byte) error {
-		c.links[hash(k)]++
-
 		var blob blobRecord
 		if err := decode(c.tx.Bucket(bucketBlobs).Get([]byte(k)), &blob); err != nil {
 			return err
 		}
+
+		c.linkBalance[linkGroup(hash(k))] += c.weight(hash(k))
 
 		rec := c.repo(repo)
 		rec.Bytes += blob.Size
@@ -324,7 +369,7 @@ func (c *checker) blobLinks() error {
 	})
 }
 
-// blobs counts all blobs, and checks that each blob's record has the right number of links.
+// blobs counts all blobs, and the links that their records claim.
 func (c *checker) blobs() error {
 	return c.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
 		var blob blobRecord
@@ -335,9 +380,46 @@ func (c *checker) blobs() error {
 		c.counts.Blobs++
 		c.counts.Bytes += blob.Size
 
-		links := c.links[hash(k)]
-		if blob.Links == 0 || blob.Links != links {
-			return fmt.Errorf("the record of the blob %x says %d links, expected %d", k, blob.Links, links)
+		if blob.Links == 0 {
+			return fmt.Errorf("the record of the blob %x says 0 links, expected at least 1", k)
+		}
+
+		c.linkBalance[linkGroup(hash(k))] -= blob.Links * c.weight(hash(k))
+		return nil
+	})
+}
+
+// linkCounts checks that each blob's record has the right number of links. If a group of blobs is out of balance, it
+// counts the links of that group to name the blob.
+func (c *checker) linkCounts() error {
+	group := slices.IndexFunc(c.linkBalance[:], func(balance uint64) bool { return balance != 0 })
+	if group < 0 {
+		return nil
+	}
+
+	links := map[hash]uint64{}
+	err := c.each(bucketLinks, func(_ repoID, k string, _ []byte) error {
+		if linkGroup(hash(k)) == group {
+			links[hash(k)]++
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return c.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
+		if linkGroup(hash(k)) != group {
+			return nil
+		}
+
+		var blob blobRecord
+		if err := decode(v, &blob); err != nil {
+			return err
+		}
+
+		if expected := links[hash(k)]; blob.Links != expected {
+			return fmt.Errorf("the record of the blob %x says %d links, expected %d", k, blob.Links, expected)
 		}
 		return nil
 	})
@@ -415,10 +497,6 @@ func (c *checker) needsLease(it item) bool {
 
 // records compares the stored counts of the registry and of each repository with what the earlier steps have counted.
 func (c *checker) records() error {
-	if len(c.links) != int(c.counts.Blobs) {
-		return fmt.Errorf("the repositories link to %d blobs, but there are %d blob records", len(c.links), c.counts.Blobs)
-	}
-
 	stored, _, err := read[Counts](c.tx, bucketMeta, keyCounts)
 	if err != nil {
 		return err

@@ -31,7 +31,9 @@ func newFsck() *cobra.Command {
 }
 
 func runFsck(cmd *cobra.Command, o *output, dir string) error {
-	findings, err := doctor.Fsck(cmd.Context(), dir)
+	bar := newProgress(cmd)
+	findings, err := doctor.Fsck(cmd.Context(), dir, bar.update)
+	bar.clear()
 	if err != nil {
 		return err
 	}

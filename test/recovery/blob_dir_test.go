@@ -54,7 +54,7 @@ func TestBlobDir(t *testing.T) {
 		if _, err := os.Stat(store.Path(large, img.AnyBlob())); err != nil || store.HasBlobs(x.Dir) {
 			t.Errorf("the new blob isn't in the blob directory alone: %v", err)
 		}
-		found, err := doctor.Fsck(t.Context(), x.Dir)
+		found, err := doctor.Fsck(t.Context(), x.Dir, func(_, _ int64, _ string) {})
 		if last := found[len(found)-1]; err != nil || last.Level != client.LevelOK || !strings.HasPrefix(last.Message, "4 ") {
 			t.Errorf("fsck: %+v, %v", found, err)
 		}

@@ -131,7 +131,7 @@ func wantRepaired(t *testing.T, name, dir string) {
 
 func check(t *testing.T, name, dir string) []client.Finding {
 	t.Helper()
-	found, err := doctor.Fsck(t.Context(), dir)
+	found, err := doctor.Fsck(t.Context(), dir, func(_, _ int64, _ string) {})
 	if err != nil {
 		t.Errorf("%s: %v", name, err)
 	}

@@ -17,11 +17,15 @@ import (
 	"pier/fsm"
 )
 
+// Progress is a callback that is told what Fsck is doing, and how much of that step is done.
+type Progress func(done, total int64, step string)
+
 // Fsck verifies the identity, Raft log, state and blobs in the data directory of a stopped node. It moves corrupt blobs
 // to the quarantine folder, so that the node replaces them when it starts.
 //
-// Damage is reported as findings. Fsck returns an error if datadir.LockStopped fails or the blobs can't be read.
-func Fsck(ctx context.Context, dir string) (_ []client.Finding, err error) {
+// Damage is reported as findings. Fsck returns an error if datadir.LockStopped fails, if the blobs can't be read,
+// or if ctx is canceled.
+func Fsck(ctx context.Context, dir string, progress Progress) (_ []client.Finding, err error) {
 	unlock, err := datadir.LockStopped(dir)
 	if err != nil {
 		return nil, err
@@ -43,12 +47,16 @@ func Fsck(ctx context.Context, dir string) (_ []client.Finding, err error) {
 	}
 	defer func() { _ = state.Close() }()
 
-	if err := state.Check(); err != nil {
+	err = state.CheckContext(ctx, func(done, total int64) { progress(done, total, "checking the state") })
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if err != nil {
 		return append(findings, client.Problem("state", err.Error(), inconsistentStateRemedy(err))), nil
 	}
 	findings = append(findings, client.Fine("state", "all records agree"))
 
-	layerFindings, err := checkLayers(ctx, dir, state)
+	layerFindings, err := checkLayers(ctx, dir, state, progress)
 	return append(findings, layerFindings...), err
 }
 
@@ -120,7 +128,7 @@ func checkClusterFiles(dir string) []client.Finding {
 }
 
 // checkLayers verifies the digest of every blob on the node's disk, and counts the cluster's blobs that aren't there.
-func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Finding, error) {
+func checkLayers(ctx context.Context, dir string, state *fsm.State, progress Progress) ([]client.Finding, error) {
 	const check = "layers"
 
 	blobDir, err := datadir.ClaimBlobDir(dir, datadir.BlobDir(dir))
@@ -134,7 +142,7 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 		return nil, err
 	}
 
-	missing, err := countMissing(state, blobs)
+	missing, err := countMissing(ctx, state, blobs, progress)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +154,13 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 			"start the node; it fetches the layers that it should store"))
 	}
 
+	var done int64
+	total, _ := blobs.Count()
+
 	err = blobs.Walk(ctx, func(d digest.Digest, _ int64) error {
+		progress(done, total, "verifying the layers")
+		done++
+
 		err := blobs.Scrub(d)
 		if _, damaged := errors.AsType[*store.DamagedError](err); !damaged {
 			return err
@@ -170,12 +184,24 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State) ([]client.Fi
 }
 
 // countMissing returns how many of the blobs that the state lists are absent from the store.
-func countMissing(state *fsm.State, blobs *store.Store) (int, error) {
+func countMissing(ctx context.Context, state *fsm.State, blobs *store.Store, progress Progress) (int, error) {
+	counts, err := state.Counts()
+	if err != nil {
+		return 0, err
+	}
+
+	var done int64
 	missing := 0
 	for blob, err := range state.AllBlobs() {
 		if err != nil {
 			return 0, err
 		}
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+
+		progress(done, int64(counts.Blobs), "looking for missing layers")
+		done++
 
 		if _, err := blobs.Stat(blob.Digest); err != nil {
 			missing++
