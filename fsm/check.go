@@ -67,7 +67,7 @@ type checker struct {
 	visited int
 
 	// linkBalance takes the place of a counter for each blob. Each link adds its blob's random weight to the balance of
-	// the blob's group, and each blob record subtracts that weight for every link that it claims. One wrong count always
+	// the blob's group, and each blob record subtracts that weight for each link that it claims. One wrong count always
 	// leaves a balance other than zero, and several cancel each other out only with negligible probability.
 	linkBalance [256]uint64
 	seed        maphash.Seed

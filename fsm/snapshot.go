@@ -110,7 +110,7 @@ func ownMeta(tx *bolt.Tx) *raft.SnapshotMeta {
 // Open opens this node's own snapshot, or the last one that it received from a leader. It fails for any other ID.
 func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == ownSnapshot {
-		return s.state.openOwn()
+		return s.state.openOwn(sha256.New())
 	}
 
 	meta := s.state.received.Load()
@@ -125,7 +125,7 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // openOwn copies the state to a temporary file and returns that file. Without the copy, a read transaction would stay
 // open for as long as a slow follower takes to download the snapshot, and bbolt couldn't reuse freed pages during that
 // time.
-func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	// Damage must not spread to other nodes or into a backup.
 	if err := a.check.finish(); err != nil {
 		return nil, nil, err
@@ -140,7 +140,7 @@ func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	// An unlinked file remains usable while it is open, and disappears when it is closed.
 	_ = os.Remove(path)
 
-	meta, err := a.writeSnapshot(file)
+	meta, err := a.writeSnapshot(file, checksum)
 	if err != nil {
 		_ = file.Close()
 		a.freeSpaceIfFull(err)
@@ -151,9 +151,8 @@ func (a *applier) openOwn() (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 // writeSnapshot writes a checksum and a copy of the state to file, and then rewinds the file.
-func (a *applier) writeSnapshot(file *os.File) (*raft.SnapshotMeta, error) {
+func (a *applier) writeSnapshot(file *os.File, checksum Checksum) (*raft.SnapshotMeta, error) {
 	var meta *raft.SnapshotMeta
-	checksum := sha256.New()
 
 	err := a.view(func(tx *bolt.Tx) error {
 		meta = ownMeta(tx)
@@ -162,7 +161,7 @@ func (a *applier) writeSnapshot(file *os.File) (*raft.SnapshotMeta, error) {
 		}
 
 		// Leave space for the checksum at the start of the file.
-		w := a.budget.Writer(file, sha256.Size)
+		w := a.budget.Writer(file, int64(checksum.Size()))
 		_, err := tx.WriteTo(io.MultiWriter(w, checksum))
 		return errors.Join(err, w.Wait())
 	})

@@ -156,6 +156,7 @@ var calls = map[string]string{
 
 	"POST /backup/hold":          backups,
 	"POST /backup/finish":        backups,
+	"GET /backup/batch":          backups,
 	"GET /backup/state":          backups,
 	"GET /backup/blobs/{digest}": backups,
 }

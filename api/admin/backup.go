@@ -2,19 +2,22 @@ package admin
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/go-chi/chi/v5"
+	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/blobbatch"
 )
 
 // backup serves the calls that `pier backup` uses to download the replicated state and the blobs.
@@ -29,6 +32,7 @@ func (b backup) routes() []route {
 		callRoute(client.FinishBackup, finishBackup),
 		downloadRoute(client.PathState, b.getState),
 		downloadRoute(client.PathBlobs+"{digest}", b.getBlob),
+		downloadRoute(client.PathBlobBatch, b.getBlobBatch),
 	}
 }
 
@@ -70,24 +74,24 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 	return route{method: http.MethodGet, path: path, serve: serve}
 }
 
-// getState sends a copy of the replicated state. The copy comes from a Raft snapshot, which consists of a SHA-256
-// checksum followed by the state file. The checksum is sent in a header, and the file as the body.
-func (b backup) getState(w http.ResponseWriter, _ *http.Request) error {
-	_, snapshot, err := b.state.Snapshots().Open("state")
+// getState sends a copy of the replicated state as the body, and its checksum in a header.
+func (b backup) getState(w http.ResponseWriter, r *http.Request) error {
+	hash := client.NewStateChecksum(r.URL.Query().Get("checksum") == "crc32c")
+
+	snapshot, err := b.state.OpenCopy(hash)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = snapshot.Close() }()
 
-	checksum := make([]byte, sha256.Size)
+	checksum := make([]byte, hash.Size())
 	if _, err := io.ReadFull(snapshot, checksum); err != nil {
 		return err
 	}
 
 	w.Header().Set(client.HeaderChecksum, hex.EncodeToString(checksum))
 	w.WriteHeader(http.StatusOK)
-	_, err = io.Copy(w, snapshot)
-	return err
+	return client.CopyState(w, snapshot)
 }
 
 func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
@@ -110,4 +114,31 @@ func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 	w.WriteHeader(http.StatusOK)
 	_, err = io.Copy(w, content)
 	return err
+}
+
+// getBlobBatch sends several small blobs. It omits those that it can't read, and the client learns the reason when it
+// requests them one by one.
+func (b backup) getBlobBatch(w http.ResponseWriter, r *http.Request) error {
+	list := strings.ReplaceAll(r.URL.Query().Get("digests"), ",", "\n")
+	digests, err := blobbatch.ReadRequest(strings.NewReader(list))
+	if err != nil {
+		return fmt.Errorf("%w: %w", fsm.ErrDigestInvalid, err)
+	}
+
+	w.WriteHeader(http.StatusOK)
+	return blobbatch.WriteResponse(w, digests, func(d digest.Digest) ([]byte, bool) {
+		blob, err := b.state.BlobByDigest(d)
+		if err != nil || blob.Size > blobbatch.MaxBlobSize {
+			return nil, false
+		}
+
+		content, err := b.blobs.OpenIfHeld(r.Context(), blob)
+		if err != nil {
+			return nil, false
+		}
+		defer func() { _ = content.Close() }()
+
+		data, err := io.ReadAll(content)
+		return data, err == nil
+	})
 }

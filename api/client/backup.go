@@ -1,15 +1,21 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
+	"hash/crc32"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/blobbatch"
 )
 
 // HoldRequest pauses garbage collection during a backup. The pause, called a hold, expires unless the request is
@@ -30,28 +36,32 @@ var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
 // backup.
 var FinishBackup = Call[None, None]{Path: "/backup/finish", Right: MayBackUp}
 
-// A backup downloads the replicated state and the blobs from these paths, which are relative to Prefix. Both require
+// A backup downloads the replicated state and the blobs from these paths, which are relative to Prefix. All require
 // the backup permission, and return raw bytes rather than JSON.
 const (
-	PathState = "/backup/state"
-	PathBlobs = "/backup/blobs/"
+	PathState     = "/backup/state"
+	PathBlobs     = "/backup/blobs/"
+	PathBlobBatch = "/backup/batch"
 )
 
 // ReadState writes a consistent snapshot of the cluster's replicated state to w. It returns an error if the download
 // fails or doesn't match its checksum, in which case the caller must discard what was written.
 func (c *Client) ReadState(ctx context.Context, w io.Writer) error {
-	resp, err := c.send(ctx, http.MethodGet, Prefix+PathState, controlScope, "", nil)
+	resp, err := c.send(ctx, http.MethodGet, Prefix+PathState+"?checksum=crc32c", controlScope, "", nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	hash := sha256.New()
-	if _, err := io.Copy(io.MultiWriter(w, hash), resp.Body); err != nil {
+	// A node of version 0.1.0 ignores the parameter, and sends a SHA-256 hash.
+	expected := resp.Header.Get(HeaderChecksum)
+	checksum := NewStateChecksum(len(expected) == hex.EncodedLen(crc32.Size))
+
+	if err := CopyState(io.MultiWriter(w, checksum), resp.Body); err != nil {
 		return fmt.Errorf("download the cluster state: %w", err)
 	}
 
-	if resp.Header.Get(HeaderChecksum) != hex.EncodeToString(hash.Sum(nil)) {
+	if expected != hex.EncodeToString(checksum.Sum(nil)) {
 		return errors.New("the downloaded cluster state is damaged (checksum mismatch); try again")
 	}
 	return nil
@@ -67,5 +77,47 @@ func (c *Client) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, 
 	return resp.Body, nil
 }
 
-// HeaderChecksum is the response header that holds the SHA-256 hash of a state snapshot, in hexadecimal.
+// ReadBlobs downloads up to 256 blobs of at most 256 KiB each in one request, and verifies their digests. The result
+// lacks the blobs that the node didn't supply; request those with OpenBlob. A node of version 0.1.0 doesn't know the
+// request, and refuses it with an *Error.
+func (c *Client) ReadBlobs(ctx context.Context, digests []digest.Digest) (map[digest.Digest][]byte, error) {
+	names := make([]string, len(digests))
+	for i, d := range digests {
+		names[i] = d.String()
+	}
+
+	target := Prefix + PathBlobBatch + "?digests=" + strings.Join(names, ",")
+	resp, err := c.send(ctx, http.MethodGet, target, controlScope, "", nil)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	blobs := make(map[digest.Digest][]byte, len(digests))
+	err = blobbatch.ReadResponse(resp.Body, digests, func(i int, content []byte) error {
+		blobs[digests[i]] = bytes.Clone(content)
+		return nil
+	})
+	return blobs, err
+}
+
+// NewStateChecksum returns the hash for HeaderChecksum: CRC-32C if crc is true, and otherwise SHA-256. The checksum
+// travels with the state, so it can reveal only accidental damage, for which CRC-32C needs much less CPU time.
+func NewStateChecksum(crc bool) hash.Hash {
+	if crc {
+		return crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	}
+
+	return sha256.New()
+}
+
+// CopyState is like io.Copy, but has a buffer that is large enough to copy gigabytes with few system calls.
+func CopyState(to io.Writer, from io.Reader) error {
+	// The wrappers hide the ReadFrom and WriteTo methods, which would bypass the buffer.
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, 256<<10))
+	return err
+}
+
+// HeaderChecksum is the response header that holds the checksum of a state snapshot, in hexadecimal. It is a SHA-256
+// hash, unless the request has the parameter checksum=crc32c.
 const HeaderChecksum = "Pier-Checksum"
