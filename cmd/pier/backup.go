@@ -86,6 +86,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	bar := newProgress(cmd)
+	target.OnStep = bar.update
 	point, err := target.RunAndExpire(cmd.Context(), o.client(), retention, bar.bytes)
 	bar.clear()
 	if err != nil {
@@ -204,7 +205,10 @@ func (o *controlOptions) verifyBackups(cmd *cobra.Command, name string, keys bac
 		return err
 	}
 
+	bar := newProgress(cmd)
+	target.OnStep = bar.update
 	result, err := target.Verify(cmd.Context())
+	bar.clear()
 	if err != nil {
 		return err
 	}

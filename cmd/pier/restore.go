@@ -140,6 +140,7 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, poi
 
 		bar := newProgress(cmd)
 		defer bar.clear()
+		from.OnStep = bar.update
 
 		lost, err = from.Restore(cmd.Context(), point, state, blob, bar.bytes)
 		return err
@@ -184,6 +185,7 @@ func (o *restoreOptions) restoreRepositories(
 	cmd *cobra.Command, from *backup.Target, point backup.Point, pattern string,
 ) error {
 	bar := newProgress(cmd)
+	from.OnStep = bar.update
 	result, err := from.RestoreRepositories(cmd.Context(), point, pattern, o.as, o.client(), bar.bytes)
 	bar.clear()
 

@@ -26,7 +26,7 @@ func (a archive) open(_ context.Context, name string) (io.ReadCloser, error) {
 	return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 }
 
-func (a archive) list(context.Context, string) (map[string]int64, error) { return nil, nil }
+func (a archive) scan(context.Context, string, func(string, int64)) error { return nil }
 
 func (a archive) remove(context.Context, string) error { return nil }
 

@@ -8,18 +8,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"net/http"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
@@ -45,22 +43,50 @@ const (
 // concurrently.
 type Progress func(done, total int64)
 
+// StepProgress is a callback that is told which step is running, and how much of it is done. Each step has its own
+// unit, and total is 0 if it is unknown. The callback may be called concurrently.
+type StepProgress func(done, total int64, step string)
+
+func (p StepProgress) report(done, total int64, step string) {
+	if p != nil {
+		p(done, total, step)
+	}
+}
+
+// fileStatus is what a running backup knows about a blob or manifest.
+type fileStatus struct {
+	size    int64
+	stored  bool // the target had a file of this size when the backup started
+	damaged bool // Verify has marked the file as corrupt
+	listed  bool // the file belongs to this backup
+}
+
+// covers reports whether the backup has no need to write a file of the given size.
+func (f fileStatus) covers(size int64) bool {
+	return f.listed || (f.stored && f.size == size && !f.damaged)
+}
+
 // run is a backup in progress.
 type run struct {
 	// to receives the state and the blobs, and encrypts them if the target is encrypted.
 	to files
 	// concurrency is how many blobs are copied in parallel.
 	concurrency int
-	// existing holds the sizes of the blob files that were in the target when the backup started, keyed by path.
-	existing map[string]int64
+	onStep      StepProgress
+	// previous is the newest earlier backup, or the zero Point.
+	previous Point
+	// noBatches is set once the node has refused a request for a batch of blobs.
+	noBatches atomic.Bool
+	// damagedRepos holds the repositories with a corrupt manifest that couldn't be repaired.
+	damagedRepos []fsm.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.
 	notInLayouts []string
 
-	// mu guards point and listed while blobs are being copied.
+	// mu guards point and known while blobs are being copied.
 	mu    sync.Mutex
 	point Point
-	// listed maps each blob and manifest in this backup to its size.
-	listed map[digest.Digest]int64
+	// known holds the blobs and manifests that are in the target or belong to this backup.
+	known digestMap[fileStatus]
 }
 
 // Run backs up the cluster that the client is connected to, and returns the summary of the new backup. It copies only
@@ -120,30 +146,52 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 
 // newRun prepares a backup by listing the blobs that the target already has, and by choosing the backup's time.
 func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
-	existing := make(map[string]int64)
-	for _, folder := range blobFolders() {
-		sizes, err := to.list(ctx, folder)
-		if err != nil {
-			return nil, err
-		}
-
-		for name, size := range sizes {
-			existing[path.Join(folder, name)] = size
-		}
+	r := &run{to: to, concurrency: t.concurrency, onStep: t.OnStep}
+	if err := r.scanTarget(ctx); err != nil {
+		return nil, err
 	}
 
 	backupTime, err := t.nextTime(ctx)
 	if err != nil {
 		return nil, err
 	}
+	r.point.Time = backupTime
 
-	return &run{
-		to:          to,
-		concurrency: t.concurrency,
-		existing:    existing,
-		point:       Point{Time: backupTime},
-		listed:      make(map[digest.Digest]int64),
-	}, nil
+	// Reading the previous state pays off only on a disk, and is possible only without encryption.
+	if _, isPlainDirectory := to.(directory); isPlainDirectory {
+		r.previous, _ = t.Find(ctx, time.Time{}) // The first backup finds nothing.
+	}
+
+	return r, nil
+}
+
+// scanTarget records which blobs and manifests the target has. It looks at the files themselves rather than at the
+// previous backup's list, so that missing and truncated files are replaced.
+func (r *run) scanTarget(ctx context.Context) error {
+	for _, folder := range blobFolders() {
+		prefix := path.Base(folder) + ":"
+
+		err := r.to.scan(ctx, folder, func(name string, size int64) {
+			r.onStep.report(0, 0, "listing the target's files")
+
+			encoded, isMarker := strings.CutSuffix(name, damagedSuffix)
+			d := digest.Digest(prefix + encoded)
+
+			status := r.known.get(d)
+			if isMarker {
+				status.damaged = true
+			} else {
+				status.stored = true
+				status.size = size
+			}
+			r.known.set(d, status)
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // nextTime returns the timestamp for a new backup, which is normally the current second. If the newest backup has the
@@ -206,12 +254,12 @@ func renewEvery(ctx context.Context, interval time.Duration, renew func()) (fini
 }
 
 // copy downloads a snapshot of the replicated state to tempDir, backs up everything that the snapshot refers to, and
-// finally stores a compacted copy of the snapshot itself.
+// finally stores the snapshot itself.
 func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, progress Progress) error {
-	const compactFile = "compact.db"
-
 	statePath := filepath.Join(tempDir, "state.db")
-	err := writeFile(statePath, func(w io.Writer) error { return from.ReadState(ctx, w) })
+	err := writeFile(statePath, func(w io.Writer) error {
+		return from.ReadState(ctx, io.MultiWriter(w, stepWriter{r.onStep, "downloading the state"}))
+	})
 	if err != nil {
 		return fmt.Errorf("copy the state to a temporary file (set TMPDIR to use another directory): %w", err)
 	}
@@ -225,15 +273,29 @@ func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, pro
 		return errors.Join(err, state.Close())
 	}
 
-	// Delete the original right away, to make space for the compressed file.
-	compactErr := state.Compact(filepath.Join(tempDir, compactFile))
-	if err := errors.Join(compactErr, state.Close(), os.Remove(statePath)); err != nil {
+	if err := state.Close(); err != nil {
 		return err
 	}
 
 	return r.spool(ctx, r.to, tempDir, stateFile, func(w io.Writer) error {
-		return copyFile(ctx, w, directory(tempDir), compactFile)
+		if err := r.compressState(ctx, w, statePath); err != nil {
+			return err
+		}
+
+		// Delete the original right away, because the target may be on the same disk.
+		return os.Remove(statePath)
 	})
+}
+
+// stepWriter reports that a step of unknown length is still running whenever it is written to.
+type stepWriter struct {
+	onStep StepProgress
+	step   string
+}
+
+func (w stepWriter) Write(p []byte) (int, error) {
+	w.onStep.report(0, 0, w.step)
+	return len(p), nil
 }
 
 // copyImages backs up the blobs that state refers to, writes the OCI layouts if the target supports them, and fills in
@@ -242,6 +304,7 @@ func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.St
 	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
 		if err := r.repairManifest(ctx, from, state, m.Repo, m.Digest); err != nil {
 			r.point.Missing = append(r.point.Missing, m.Digest)
+			r.damagedRepos = append(r.damagedRepos, m.Repo)
 		}
 		return ctx.Err()
 	})
@@ -249,10 +312,7 @@ func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.St
 		return err
 	}
 
-	err = eachBlob(ctx, state, r.concurrency, progress, func(ctx context.Context, blob model.Blob) error {
-		return r.copyBlob(ctx, from, state, blob)
-	})
-	if err != nil {
+	if err := r.copyBlobs(ctx, from, state, progress); err != nil {
 		return err
 	}
 
@@ -282,7 +342,7 @@ func (r *run) repairManifest(
 	if err == nil {
 		return state.RepairManifest(repo, d, body)
 	}
-	if r.existing[blobFile(d)] <= 0 {
+	if !r.known.get(d).stored {
 		return err
 	}
 
@@ -294,32 +354,11 @@ func (r *run) repairManifest(
 	return state.RepairManifest(repo, d, stored.Bytes())
 }
 
-// copyBlob adds one of the cluster's blobs to the backup. If no node has the blob, the backup continues without it.
-func (r *run) copyBlob(ctx context.Context, from *client.Client, state *fsm.State, blob model.Blob) error {
-	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
-		return from.OpenBlob(ctx, blob.Digest)
-	})
-
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
-		return r.leaveOut(state, blob.Digest)
-	}
-
-	return err
-}
-
-// spool compresses what fill writes, and stores it under name in the backup's folder. The data goes through a file in
-// tempDir, because the target needs to know the compressed size in advance.
+// spool stores what fill writes under name in the backup's folder. The data goes through a file in
+// tempDir, because the target needs to know the size in advance.
 func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill func(io.Writer) error) error {
 	tempPath := filepath.Join(tempDir, name)
-	err := writeFile(tempPath, func(w io.Writer) error {
-		// Write a frame even if there is no data, so that decompress can treat an empty file as damaged.
-		encoder, err := zstd.NewWriter(w, zstd.WithZeroFrames(true))
-		if err != nil {
-			return err
-		}
-		return errors.Join(fill(encoder), encoder.Close())
-	})
-	if err != nil {
+	if err := writeFile(tempPath, fill); err != nil {
 		return err
 	}
 
@@ -333,14 +372,26 @@ func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill fu
 	})
 }
 
-// writeList writes a "DIGEST SIZE" line for each blob and manifest in the backup, sorted by digest.
+// writeList compresses a "DIGEST SIZE" line for each blob and manifest in the backup, sorted by digest.
 func (r *run) writeList(w io.Writer) error {
-	for _, b := range slices.Sorted(maps.Keys(r.listed)) {
-		if _, err := fmt.Fprintln(w, b, r.listed[b]); err != nil {
-			return err
+	encoder, err := newEncoder(w)
+	if err != nil {
+		return err
+	}
+
+	var line []byte
+	for d, status := range r.known.sorted() {
+		if !status.listed {
+			continue
+		}
+
+		line = appendListLine(line[:0], d, status.size)
+		if _, err := encoder.Write(line); err != nil {
+			return errors.Join(err, encoder.Close())
 		}
 	}
-	return nil
+
+	return encoder.Close()
 }
 
 // eachBlob calls do for each blob in the state, with up to limit calls in parallel. It stops at the first error.
@@ -388,7 +439,7 @@ func (r *run) leaveOut(state *fsm.State, d digest.Digest) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	delete(r.listed, d)
+	r.known.set(d, fileStatus{damaged: r.known.get(d).damaged})
 	if needed {
 		r.point.Missing = append(r.point.Missing, d)
 	}
@@ -402,19 +453,31 @@ func isNeeded(state *fsm.State, b digest.Digest) (bool, error) {
 	return slices.ContainsFunc(reasons, func(r fsm.Reason) bool { return len(r.Path) > 0 }), err
 }
 
+// keep adds a blob or manifest to the backup if the target has an intact copy, and reports whether it has. It is safe
+// for concurrent use.
+func (r *run) keep(d digest.Digest, size int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	status := r.known.get(d)
+	if !status.covers(size) {
+		return false
+	}
+
+	status.listed = true
+	r.known.set(d, status)
+	return true
+}
+
 // store adds a blob or manifest to the backup. It calls open and writes the file only if the target doesn't already
 // have an intact copy. It is safe for concurrent use.
 func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func() (io.ReadCloser, error)) error {
 	r.mu.Lock()
-	_, alreadyListed := r.listed[d]
-	r.listed[d] = size
+	status := r.known.get(d)
+	r.known.set(d, fileStatus{size: size, damaged: status.damaged, listed: true})
 	r.mu.Unlock()
 
-	name := blobFile(d)
-	storedSize, exists := r.existing[name]
-	_, markedDamaged := r.existing[name+damagedSuffix]
-	intact := exists && storedSize == size && !markedDamaged
-	if alreadyListed || intact {
+	if status.covers(size) {
 		return nil
 	}
 
@@ -424,6 +487,7 @@ func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func(
 	}
 	defer func() { _ = content.Close() }()
 
+	name := blobFile(d)
 	fill := verified(d, func(w io.Writer) error {
 		_, err := io.Copy(w, content)
 		return err
@@ -432,7 +496,7 @@ func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func(
 		return err
 	}
 
-	if markedDamaged {
+	if status.damaged {
 		if err := r.to.remove(ctx, name+damagedSuffix); err != nil {
 			return err
 		}

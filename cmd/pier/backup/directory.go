@@ -191,33 +191,39 @@ func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 	})
 }
 
-func (d directory) list(_ context.Context, folder string) (map[string]int64, error) {
+func (d directory) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
+	const entriesPerRead = 1024
+
 	root, folder, err := d.root(folder)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { _ = root.Close() }()
 
-	entries, err := fs.ReadDir(root.FS(), folder)
+	f, err := root.Open(folder)
 	if err != nil {
-		return nil, disk.WithPath(root, err)
+		return disk.WithPath(root, err)
 	}
+	defer func() { _ = f.Close() }()
 
-	sizes := make(map[string]int64, len(entries))
-	for _, entry := range entries {
-		// Pier creates no symbolic links in the folders that it lists, so any link belongs to someone else.
-		if entry.Type() == fs.ModeSymlink {
-			continue
+	for ctx.Err() == nil {
+		entries, err := f.Readdir(entriesPerRead)
+		if errors.Is(err, io.EOF) {
+			return nil
 		}
-
-		info, err := entry.Info()
 		if err != nil {
-			return nil, err
+			return err
 		}
-		sizes[entry.Name()] = info.Size()
+
+		for _, entry := range entries {
+			// Pier creates no symbolic links in the folders that it lists, so any link belongs to someone else.
+			if entry.Mode().Type() != fs.ModeSymlink {
+				visit(entry.Name(), entry.Size())
+			}
+		}
 	}
 
-	return sizes, nil
+	return ctx.Err()
 }
 
 func (d directory) remove(_ context.Context, name string) error {

@@ -97,7 +97,7 @@ func (t *Target) encrypted(ctx context.Context) (files, error) {
 // enableEncryption records the recipients in a new target. It fails if the target already holds unencrypted data.
 func (t *Target) enableEncryption(ctx context.Context) error {
 	for _, folder := range append(blobFolders(), "points") {
-		entries, err := t.list(ctx, folder)
+		entries, err := listFolder(ctx, t, folder)
 		if err != nil || len(entries) > 0 {
 			return errors.Join(err,
 				errors.New("this target has backups that aren't encrypted; use another one for encrypted backups"))
@@ -141,7 +141,7 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 	}
 
 	// The list of recipients may be lost or damaged, so check whether the identities can decrypt any backup's state.
-	points, err := t.list(ctx, "points")
+	points, err := listFolder(ctx, t, "points")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -212,23 +212,15 @@ func (e encryption) write(ctx context.Context, name string, size int64, fill fun
 	})
 }
 
-// list returns the names and sizes that the files had before they were encrypted.
-func (e encryption) list(ctx context.Context, folder string) (map[string]int64, error) {
+// scan reports the names and sizes that the files had before they were encrypted.
+func (e encryption) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
 	const encryptedChunkSize = chunkSize + tagSize
 
-	stored, err := e.files.list(ctx, folder)
-	if err != nil {
-		return nil, err
-	}
-
-	sizes := make(map[string]int64, len(stored))
-	for name, encryptedSize := range stored {
+	return e.files.scan(ctx, folder, func(name string, encryptedSize int64) {
 		payloadSize := encryptedSize - e.headerSize
 		chunks := (payloadSize + encryptedChunkSize - 1) / encryptedChunkSize
-		sizes[strings.TrimSuffix(name, ageSuffix)] = payloadSize - chunks*tagSize
-	}
-
-	return sizes, nil
+		visit(strings.TrimSuffix(name, ageSuffix), payloadSize-chunks*tagSize)
+	})
 }
 
 func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error) {

@@ -171,17 +171,17 @@ func (t *Target) Expire(ctx context.Context, keep Keep, cluster string) (err err
 	return nil
 }
 
-// expirePoints deletes the folders of expired and unfinished backups. It returns the paths of the blobs that the
+// expirePoints deletes the folders of expired and unfinished backups. It returns the blobs that the
 // remaining backups need.
-func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (map[string]bool, error) {
+func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*digestMap[bool], error) {
 	points, err := t.Points(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	neededBlobs := make(map[string]bool)
+	neededBlobs := new(digestMap[bool])
 	markNeeded := func(d digest.Digest, _ int64) error {
-		neededBlobs[blobFile(d)] = true
+		neededBlobs.set(d, true)
 		return nil
 	}
 
@@ -199,7 +199,7 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (m
 		}
 	}
 
-	names, err := t.list(ctx, "points")
+	names, err := listFolder(ctx, t, "points")
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (m
 // removePoint deletes a backup's folder, but leaves any files in it that Pier didn't write. The summary is deleted
 // first, so that a partly deleted backup is never mistaken for a complete one.
 func (t *Target) removePoint(ctx context.Context, folder string) error {
-	stored, err := t.list(ctx, folder)
+	stored, err := listFolder(ctx, t, folder)
 	if errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
@@ -246,20 +246,29 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 	return removeFolder(ctx, t, folder, names...)
 }
 
-// expireBlobs deletes every blob in a folder unless the blob's path is in needed. It continues if a file can't be
+// expireBlobs deletes every blob in a folder unless the blob is in needed. It continues if a file can't be
 // deleted.
-func (t *Target) expireBlobs(ctx context.Context, folder string, needed map[string]bool) error {
-	stored, err := t.list(ctx, folder)
+func (t *Target) expireBlobs(ctx context.Context, folder string, needed *digestMap[bool]) error {
+	// Some file systems skip entries if a folder changes while it is being read, so delete the files afterwards.
+	var expired []string
+	err := t.scan(ctx, folder, func(name string, _ int64) {
+		file := folder + "/" + name
+		if d, ok := blobOf(file); ok && !needed.get(d) {
+			expired = append(expired, file)
+		}
+	})
 	if err != nil {
 		return err
 	}
 
 	var errs []error
-	for name := range stored {
-		file := path.Join(folder, name)
-		if d, ok := blobOf(file); ok && !needed[blobFile(d)] {
-			errs = append(errs, t.remove(ctx, file))
+	for i, file := range expired {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
+
+		t.OnStep.report(int64(i), int64(len(expired)), "removing expired files")
+		errs = append(errs, t.remove(ctx, file))
 	}
 
 	return errors.Join(errs...)

@@ -103,11 +103,11 @@ func testFiles(t *testing.T, at files) {
 		if got, err := read(ctx, at, "blobs/sha256/whole"); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("read %d of %d bytes: %v", len(got), size, err)
 		}
-		if got, err := at.list(ctx, "blobs/sha256"); err != nil || got["whole"] != int64(size) {
+		if got, err := listFolder(ctx, at, "blobs/sha256"); err != nil || got["whole"] != int64(size) {
 			t.Errorf("a file of %d bytes is listed as %v: %v", size, got, err)
 		}
 	}
-	if got, err := at.list(ctx, "blobs"); err != nil || len(got) == 0 {
+	if got, err := listFolder(ctx, at, "blobs"); err != nil || len(got) == 0 {
 		t.Errorf("the folders are %v, %v", got, err)
 	}
 	if err := at.remove(ctx, "blobs/sha256/"); err != nil {
@@ -141,7 +141,7 @@ func TestBucketAfterAKill(t *testing.T) {
 	if _, _, err := b.lock(killed); err != nil {
 		t.Fatal(err)
 	}
-	left, err := b.list(t.Context(), locksFolder)
+	left, err := listFolder(t.Context(), b, locksFolder)
 	if err != nil || len(left) != 1 {
 		t.Fatalf("the writers are %v, %v", left, err)
 	}
@@ -189,10 +189,10 @@ func TestLinksOutOfADirectory(t *testing.T) {
 	if err := at.remove(ctx, "blobs/sha512"); err != nil {
 		t.Error(err)
 	}
-	if _, err := at.list(ctx, "blobs/sha512"); err != nil {
+	if _, err := listFolder(ctx, at, "blobs/sha512"); err != nil {
 		t.Errorf("a folder was removed as if it were a file: %v", err)
 	}
-	files, err := outside.list(ctx, ".")
+	files, err := listFolder(ctx, outside, ".")
 	if err != nil || len(files) != 1 || files["file"] != 4 {
 		t.Errorf("the other folder has %v, %v", files, err)
 	}

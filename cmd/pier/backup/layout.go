@@ -41,23 +41,31 @@ const (
 // writeLayouts writes an OCI image layout for each repository, so that other programs can read the images. It removes
 // the layouts of repositories that no longer exist.
 func (r *run) writeLayouts(ctx context.Context, state *fsm.State, to layouts) error {
-	obsolete, err := r.to.list(ctx, "images")
+	obsolete, err := listFolder(ctx, r.to, "images")
 	if err != nil {
 		return err
 	}
 
+	counts, err := state.Counts()
+	if err != nil {
+		return err
+	}
+
+	var done int64
 	for name, err := range state.AllRepositories("", "") {
 		if err != nil {
 			return err
 		}
 
-		index, err := r.buildLayout(ctx, state, name)
-		if err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 
+		r.onStep.report(done, int64(counts.Repositories), "writing the OCI layouts")
+		done++
+
 		folder := strings.ReplaceAll(string(name), "/", "+") // A repository name can't contain a plus sign.
-		if err := to.layout(ctx, path.Join("images", folder), index); err != nil {
+		if err := r.writeLayout(ctx, state, name, to, path.Join("images", folder)); err != nil {
 			return err
 		}
 		delete(obsolete, folder)
@@ -82,12 +90,12 @@ func (r *run) removeLayout(ctx context.Context, folder string) error {
 	if !ownsLayout(ctx, r.to, folder) {
 		return nil
 	}
-	return removeFolder(ctx, r.to, folder, "index.json", "oci-layout", "blobs", layoutMark)
+	return removeFolder(ctx, r.to, folder, "index.json", "oci-layout", "blobs", layoutCache, layoutMark)
 }
 
 // buildLayout stores the manifests of a repository's tagged images and of their referrers, and returns the content of
-// the layout's index.json.
-func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) ([]byte, error) {
+// the layout's index.json and the list of those manifests.
+func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) (layoutContent, error) {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 
@@ -95,7 +103,7 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 	options := transfer.SyncOptions{Concurrency: 1, Unlimited: true, Finished: b.checkOutcome}
 	result, err := transfer.Sync(ctx, b, b, options)
 	if err != nil {
-		return nil, err
+		return layoutContent{}, err
 	}
 
 	for _, failure := range result.Failures {
@@ -110,7 +118,9 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 	for _, reference := range slices.Sorted(maps.Keys(b.entries)) {
 		index.Manifests = append(index.Manifests, b.entries[reference])
 	}
-	return json.Marshal(index)
+
+	encoded, err := json.Marshal(index)
+	return layoutContent{index: encoded, manifests: b.manifests, complete: len(result.Failures) == 0}, err
 }
 
 // layoutBuilder is both the source and the destination of a transfer.Sync: it reads one repository from the state, and
@@ -121,8 +131,9 @@ type layoutBuilder struct {
 	repo  fsm.Repo
 	abort context.CancelCauseFunc
 
-	mu      sync.Mutex               // A tag may be set while the next image is being copied.
-	entries map[string]v1.Descriptor // the entries of index.json, by tag or by the digest of a referrer
+	mu        sync.Mutex               // A tag may be set while the next image is being copied.
+	entries   map[string]v1.Descriptor // the entries of index.json, by tag or by the digest of a referrer
+	manifests []byte                   // a "DIGEST SIZE" line for each stored manifest
 }
 
 // checkOutcome aborts the backup if an image couldn't be added to the layout, unless the image itself is unusable. An
@@ -177,7 +188,7 @@ func unreadableAsMissing(err error) error {
 	return err
 }
 
-// PlanTag treats every tag as new, because each backup writes the layout's index from scratch.
+// PlanTag treats every tag as new, because buildLayout writes the layout's index from scratch.
 func (b *layoutBuilder) PlanTag(_ context.Context, _, tag string) (current, next digest.Digest, err error) {
 	next, err = b.state.ResolveTag(b.repo, fsm.Tag(tag))
 	return "", next, err
@@ -221,6 +232,8 @@ func (b *layoutBuilder) PushManifest(ctx context.Context, _ string, m model.Mani
 		b.abort(err) // checkOutcome would mistake a missing target directory for a missing manifest.
 		return err
 	}
+
+	b.manifests = appendListLine(b.manifests, m.Digest, entry.Size)
 
 	if m.Tag != "" {
 		entry.Annotations = map[string]string{v1.AnnotationRefName: m.Tag}

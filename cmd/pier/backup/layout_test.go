@@ -61,11 +61,11 @@ func TestDeepManifests(t *testing.T) {
 	if err := state.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	r := &run{to: dir, listed: map[digest.Digest]int64{}}
+	r := &run{to: dir}
 	top, _ := state.ResolveTag("a", "within-the-limit")
-	r.listed[top] = 1 // A client has also pushed this index as a blob.
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.listed) != inspect.MaxDepth+1 {
-		t.Errorf("it has %d manifests: %v", len(r.listed), err)
+	r.known.set(top, fileStatus{size: 1, listed: true}) // A client has also pushed this index as a blob.
+	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.known.binary) != inspect.MaxDepth+1 {
+		t.Errorf("it has %d manifests: %v", len(r.known.binary), err)
 	}
 	if got := strings.Join(r.notInLayouts, " "); got != "a:1" {
 		t.Errorf("reported %q as left out, want a:1", got)
@@ -94,9 +94,9 @@ func TestDeletedSignature(t *testing.T) {
 		}
 		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
 	}
-	r := &run{to: dir, existing: map[string]int64{}, listed: map[digest.Digest]int64{}}
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil || r.listed[signature.Digest] == 0 {
-		t.Errorf("the signature is missing among %v: %v", r.listed, err)
+	r := &run{to: dir}
+	if err := r.writeLayouts(t.Context(), state, dir); err != nil || !r.known.get(signature.Digest).listed {
+		t.Errorf("the signature is missing among %v: %v", r.known, err)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestLayoutHasReferrers(t *testing.T) {
 		chain = append(chain, v1.Descriptor{MediaType: put.MediaType, Digest: put.Digest, Size: int64(len(put.Body))})
 	}
 
-	r := &run{to: dir, listed: map[digest.Digest]int64{}}
+	r := &run{to: dir}
 	if err := r.writeLayouts(t.Context(), state, dir); err != nil {
 		t.Fatal(err)
 	}

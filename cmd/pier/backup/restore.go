@@ -35,10 +35,10 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 }
 
 // extractState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
-func extractState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
+func (t *Target) extractState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
 	err := writeFile(path, func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
-			_, err := io.Copy(w, r)
+			_, err := io.Copy(io.MultiWriter(w, stepWriter{t.OnStep, "extracting the state"}), r)
 			return err
 		})
 	})
@@ -94,7 +94,7 @@ func (t *Target) Restore(
 		return nil, err
 	}
 
-	state, err := extractState(ctx, from, p, statePath)
+	state, err := t.extractState(ctx, from, p, statePath)
 	if err != nil {
 		return nil, err
 	}

@@ -129,7 +129,7 @@ func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, clos
 		return nil, nil, err
 	}
 
-	state, err = extractState(ctx, from, p, filepath.Join(tempDir, "state.db"))
+	state, err = t.extractState(ctx, from, p, filepath.Join(tempDir, "state.db"))
 	if err != nil {
 		return nil, nil, errors.Join(err, os.RemoveAll(tempDir))
 	}

@@ -138,16 +138,15 @@ func (b *bucket) objects(ctx context.Context, folder string, recursive bool) ite
 	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: recursive})
 }
 
-func (b *bucket) list(ctx context.Context, folder string) (map[string]int64, error) {
-	sizes := make(map[string]int64)
+func (b *bucket) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
 	for object := range b.objects(ctx, folder, false) {
 		if object.Err != nil {
-			return nil, object.Err
+			return object.Err
 		}
-		sizes[path.Base(object.Key)] = object.Size
+		visit(path.Base(object.Key), object.Size)
 	}
 
-	return sizes, nil
+	return ctx.Err()
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {

@@ -52,7 +52,7 @@ func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 		if foreign, ok := errors.AsType[*disk.ForeignError](err); !ok || foreign.File != "images/vm.qcow2" {
 			t.Errorf("%v, want an error that names the file", err)
 		}
-		if names, err := at.list(t.Context(), ""); err != nil || len(names) != 1 {
+		if names, err := listFolder(t.Context(), at, ""); err != nil || len(names) != 1 {
 			t.Errorf("the refused target has %v, %v", names, err)
 		}
 		writeAll(t, at, "", string(disk.BackupMark)) // as the error advises
@@ -142,7 +142,7 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 				t.Errorf("%s has %q, %v", name, got, err)
 			}
 		}
-		if names, err := at.list(t.Context(), "points"); err != nil || len(names) != 5 {
+		if names, err := listFolder(t.Context(), at, "points"); err != nil || len(names) != 5 {
 			t.Errorf("points has %v, want all but the unfinished one; %v", names, err)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -40,8 +41,8 @@ type files interface {
 	// write stores a file atomically and durably. fill must write exactly size bytes. If fill fails, nothing is stored.
 	write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error
 
-	// list maps the name of each entry in a folder to its size in bytes.
-	list(ctx context.Context, folder string) (map[string]int64, error)
+	// scan calls visit with the name and the size in bytes of each entry in a folder, in any order.
+	scan(ctx context.Context, folder string, visit func(name string, size int64)) error
 
 	// remove deletes a file, or an empty folder if the name ends with a slash. If the name refers to anything else,
 	// remove does nothing and returns nil.
@@ -55,12 +56,22 @@ type files interface {
 	lock(ctx context.Context) (locked context.Context, unlock func() error, err error)
 }
 
+// listFolder maps the name of each entry in a small folder to its size in bytes.
+func listFolder(ctx context.Context, in files, folder string) (map[string]int64, error) {
+	sizes := make(map[string]int64)
+	err := in.scan(ctx, folder, func(name string, size int64) { sizes[name] = size })
+	return sizes, err
+}
+
 // Target is a place that holds backups. Create one with Open or Archive.
 type Target struct {
 	files
 	keys
 	concurrency int    // how many blobs a backup copies in parallel
 	name        string // the target's path or URL, for use in error messages
+
+	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
+	OnStep StepProgress
 }
 
 // Options configures the encryption of a target and the connection to it. All fields are optional.
@@ -159,7 +170,7 @@ func blobOf(name string) (digest.Digest, bool) {
 	hex, _, _ := strings.Cut(path.Base(name), ".")
 
 	d := digest.NewDigestFromEncoded(algorithm, hex)
-	if d.Validate() != nil {
+	if !isDigest(d) {
 		return "", false
 	}
 
@@ -188,7 +199,7 @@ func blobFile(d digest.Digest) string {
 // Points lists the completed backups in the target, oldest first. It returns an error if there are none, because that
 // usually means that the path is wrong.
 func (t *Target) Points(ctx context.Context) ([]Point, error) {
-	names, err := t.list(ctx, "points")
+	names, err := listFolder(ctx, t, "points")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the backups at %s: %w", t.name, err)
 	}
@@ -254,7 +265,7 @@ func (t *Target) ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) err
 
 	err = copyFile(ctx, w, from, blobFile(d))
 	if errors.Is(err, fs.ErrNotExist) {
-		points, listErr := t.list(ctx, "points")
+		points, listErr := listFolder(ctx, t, "points")
 		if listErr != nil || len(points) == 0 {
 			return t.noBackup()
 		}
@@ -270,8 +281,19 @@ func copyFile(ctx context.Context, w io.Writer, from files, name string) error {
 		return err
 	}
 
-	_, err = io.Copy(w, f)
+	_, err = io.Copy(w, interruptible(ctx, f))
 	return errors.Join(err, f.Close())
+}
+
+// interruptible returns a reader that fails once ctx is canceled, which a local file doesn't do by itself.
+func interruptible(ctx context.Context, r io.Reader) io.Reader {
+	return readerFunc(func(p []byte) (int, error) {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+
+		return r.Read(p)
+	})
 }
 
 // maxRead is the largest file, in bytes, that read loads into memory. Genuine files are smaller. The limit protects a
@@ -304,7 +326,7 @@ func write(ctx context.Context, to files, name string, data []byte) error {
 }
 
 // decompress calls fn with the decompressed contents of a zstd file. It returns ErrDamaged if the file is empty,
-// because spool writes at least one frame even when there is no data.
+// because a backup writes at least one frame even when there is no data.
 func decompress(ctx context.Context, from files, name string, fn func(io.Reader) error) error {
 	f, err := from.open(ctx, name)
 	if err != nil {
@@ -312,7 +334,7 @@ func decompress(ctx context.Context, from files, name string, fn func(io.Reader)
 	}
 	defer func() { _ = f.Close() }()
 
-	in := bufio.NewReader(f)
+	in := bufio.NewReader(interruptible(ctx, f))
 	if _, err := in.Peek(1); errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s is empty: %w", name, ErrDamaged)
 	}
@@ -334,22 +356,34 @@ func (t *Target) blobs(ctx context.Context, p Point, fn func(b digest.Digest, si
 // readList reads the file that lists a backup's blobs, and calls fn for each of its "DIGEST SIZE" lines.
 func (t *Target) readList(ctx context.Context, name string, fn func(d digest.Digest, size int64) error) error {
 	return decompress(ctx, t, name, func(r io.Reader) error {
-		lines := bufio.NewScanner(r)
-		for lines.Scan() {
-			var d digest.Digest
-			var size int64
-			if _, err := fmt.Sscan(lines.Text(), &d, &size); err != nil {
-				return fmt.Errorf("parse the backup's list of blobs: %w", err)
-			}
-			if err := d.Validate(); err != nil {
-				return fmt.Errorf("parse the backup's list of blobs: %w", err)
-			}
+		return parseList(r, fn)
+	})
+}
 
-			if err := fn(d, size); err != nil {
-				return err
-			}
+// parseList calls fn for each "DIGEST SIZE" line.
+func parseList(r io.Reader, fn func(d digest.Digest, size int64) error) error {
+	lines := bufio.NewScanner(r)
+	for lines.Scan() {
+		name, sizeText, _ := strings.Cut(lines.Text(), " ")
+		d := digest.Digest(name)
+
+		size, err := strconv.ParseInt(sizeText, 10, 64)
+		if err != nil || !isDigest(d) {
+			return errors.Join(fmt.Errorf("parse the backup's list of blobs: line %q", lines.Text()), lines.Err())
 		}
 
-		return lines.Err()
-	})
+		if err := fn(d, size); err != nil {
+			return err
+		}
+	}
+
+	return lines.Err()
+}
+
+// appendListLine appends a line in the format that parseList reads.
+func appendListLine(list []byte, d digest.Digest, size int64) []byte {
+	list = append(list, d...)
+	list = append(list, ' ')
+	list = strconv.AppendInt(list, size, 10)
+	return append(list, '\n')
 }

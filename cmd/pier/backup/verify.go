@@ -65,8 +65,12 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 		return Verification{}, errors.Join(err, ctx.Err())
 	}
 
-	v := &verifier{target: t, from: from, checked: make(map[digest.Digest]bool)}
+	v := &verifier{target: t, from: from}
 	for _, p := range points {
+		if ctx.Err() != nil {
+			break
+		}
+
 		isNewest := !slices.ContainsFunc(points, func(other Point) bool { return other.Time.After(p.Time) })
 		v.verifyPoint(ctx, p, isNewest)
 	}
@@ -78,7 +82,7 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 type verifier struct {
 	target  *Target
 	from    files
-	checked map[digest.Digest]bool
+	checked digestMap[bool]
 	result  Verification
 }
 
@@ -96,9 +100,21 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 		v.note("the summary of "+name, ErrDamaged)
 	}
 
-	listed := make(map[digest.Digest]bool)
+	// The first pass only measures the work. The second pass reports a damaged list.
+	var done, total int64
+	_ = v.target.blobs(ctx, p, func(_ digest.Digest, size int64) error {
+		total += size
+		return ctx.Err()
+	})
+
+	step := "verifying the files of " + name
+
+	var listed digestMap[bool]
 	listErr := v.target.blobs(ctx, p, func(d digest.Digest, size int64) error {
-		listed[d] = true
+		v.target.OnStep.report(done, total, step)
+		done += size
+
+		listed.set(d, true)
 		v.verifyBlob(ctx, d, size)
 		return ctx.Err()
 	})
@@ -113,14 +129,14 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 	// The listed blobs were checked above. A blob that the state needs but the list omits counts as lost even if its
 	// file exists, because expiring other backups would delete that file.
 	checkListed := func(_ context.Context, blob model.Blob) error {
-		if listErr == nil && !listed[blob.Digest] {
+		if listErr == nil && !listed.get(blob.Digest) {
 			return fs.ErrNotExist
 		}
 		return nil
 	}
 
-	noProgress := func(_, _ int64) {}
-	lost, err := restoreBlobs(ctx, state, noProgress, checkListed)
+	progress := func(done, total int64) { v.target.OnStep.report(done, total, "verifying the state of "+name) }
+	lost, err := restoreBlobs(ctx, state, progress, checkListed)
 	for _, d := range lost {
 		v.note(d.String(), fmt.Errorf("an image in the backup of %s needs this blob, but the backup lacks it", name))
 	}
@@ -151,10 +167,10 @@ func (v *verifier) listIncomplete(state *fsm.State) error {
 
 // verifyBlob checks a blob, unless it was already checked as part of another backup.
 func (v *verifier) verifyBlob(ctx context.Context, d digest.Digest, size int64) {
-	if v.checked[d] {
+	if v.checked.get(d) {
 		return
 	}
-	v.checked[d] = true
+	v.checked.set(d, true)
 
 	v.result.Files++
 	v.result.Bytes += size

@@ -1,0 +1,123 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/blobbatch"
+	"pier/internal/model"
+)
+
+const (
+	// batchBlobs is the number of small blobs in one request. Its URL stays below the 8 KiB that proxies accept.
+	batchBlobs = 56
+	// reportInterval is how many blobs a backup examines between two reports of its progress if it copies none.
+	reportInterval = 1024
+)
+
+// copyBlobs adds all blobs of the state to the backup, and downloads those that the target lacks.
+func (r *run) copyBlobs(ctx context.Context, from *client.Client, state *fsm.State, progress Progress) error {
+	counts, err := state.Counts()
+	if err != nil {
+		return err
+	}
+
+	var done atomic.Int64
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(r.concurrency)
+
+	download := func(blobs ...model.Blob) {
+		group.Go(func() error {
+			fetched := r.fetchBatch(ctx, from, blobs)
+			for _, blob := range blobs {
+				if err := r.copyBlob(ctx, from, state, blob, fetched); err != nil {
+					return fmt.Errorf("copy %s: %w", blob.Digest, err)
+				}
+				progress(done.Add(blob.Size), counts.Bytes)
+			}
+			return nil
+		})
+	}
+
+	var batch []model.Blob
+	kept := 0
+
+	for blob, err := range state.AllBlobs() {
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			// Report the failed copy that canceled the context, if there is one.
+			return cmp.Or(group.Wait(), err)
+		}
+
+		switch {
+		case r.keep(blob.Digest, blob.Size):
+			done.Add(blob.Size)
+			if kept%reportInterval == 0 {
+				progress(done.Load(), counts.Bytes)
+			}
+			kept++
+		case blob.Size > blobbatch.MaxBlobSize:
+			download(blob)
+		default:
+			batch = append(batch, blob)
+		}
+
+		if len(batch) == batchBlobs {
+			download(batch...)
+			batch = nil
+		}
+	}
+
+	download(batch...)
+	return group.Wait()
+}
+
+// fetchBatch downloads as many of the blobs as it can in one request. It reports no error, because copyBlob requests
+// the remaining blobs one by one.
+func (r *run) fetchBatch(ctx context.Context, from *client.Client, blobs []model.Blob) map[digest.Digest][]byte {
+	if len(blobs) < 2 || r.noBatches.Load() {
+		return nil
+	}
+
+	digests := make([]digest.Digest, len(blobs))
+	for i, blob := range blobs {
+		digests[i] = blob.Digest
+	}
+
+	fetched, err := from.ReadBlobs(ctx, digests)
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status < http.StatusInternalServerError {
+		r.noBatches.Store(true) // The node probably runs version 0.1.0.
+	}
+
+	return fetched
+}
+
+// copyBlob adds one of the cluster's blobs to the backup, and downloads it unless it is in fetched. If no node has the
+// blob, the backup continues without it.
+func (r *run) copyBlob(
+	ctx context.Context, from *client.Client, state *fsm.State, blob model.Blob, fetched map[digest.Digest][]byte,
+) error {
+	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
+		if content, ok := fetched[blob.Digest]; ok {
+			return io.NopCloser(bytes.NewReader(content)), ctx.Err()
+		}
+
+		return from.OpenBlob(ctx, blob.Digest)
+	})
+
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
+		return r.leaveOut(state, blob.Digest)
+	}
+
+	return err
+}

@@ -1,0 +1,133 @@
+package backup
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/klauspost/compress/zstd"
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func applyCommands(t *testing.T, state *fsm.State, commands ...fsm.Command) {
+	t.Helper()
+
+	var entries []*raft.Log
+	for i, command := range commands {
+		data, err := fsm.Encode(fsm.CommandID{}, command)
+		must(t, err)
+
+		index := state.AppliedIndex() + uint64(i) + 1
+		entries = append(entries, &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: data})
+	}
+
+	state.ApplyBatch(entries)
+	must(t, state.Commit())
+}
+
+func numberedManifest(n int) fsm.PutManifest {
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"n":"%d"}}`, n)
+	tags := []fsm.Tag{fsm.Tag(strconv.Itoa(n))}
+
+	return fsm.PutManifest{
+		Repo: "a", Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIIndex, Body: body, Tags: tags,
+	}
+}
+
+// A layout is reused only while both its repository and its files are unchanged.
+func TestLayoutReuse(t *testing.T) {
+	for _, manifests := range []int{2, 10} {
+		dir, state := begin(t)
+		for n := range manifests {
+			applyCommands(t, state, numberedManifest(n))
+		}
+
+		backUp := func(after string, wantReuse bool, wantNewFiles int) {
+			t.Helper()
+
+			r := &run{to: dir}
+			must(t, r.scanTarget(t.Context()))
+
+			fingerprint, err := state.Fingerprint("a")
+			must(t, err)
+
+			_, reused := r.reuseLayout(t.Context(), "images/a", fingerprint)
+			must(t, r.writeLayouts(t.Context(), state, dir))
+
+			if reused != wantReuse || r.point.NewFiles != wantNewFiles {
+				t.Errorf("after %s: reused is %t, with %d new files", after, reused, r.point.NewFiles)
+			}
+			for n := range manifests {
+				if !r.known.get(numberedManifest(n).Digest).listed {
+					t.Errorf("after %s: the backup doesn't list manifest %d", after, n)
+				}
+			}
+		}
+
+		backUp("the first pushes", false, manifests)
+
+		applyCommands(t, state, fsm.Hold{Hours: 1, Backup: "next"})
+		backUp("a hold", true, 0)
+
+		must(t, os.Remove(dir.at(blobFile(numberedManifest(0).Digest))))
+		backUp("the loss of a file", false, 1)
+
+		must(t, os.Truncate(dir.at("images/a/index.json"), 10))
+		backUp("damage to the index", false, 0)
+
+		retagged := numberedManifest(0)
+		retagged.Tags = []fsm.Tag{"latest"}
+		applyCommands(t, state, retagged)
+		backUp("a new tag", false, 0)
+		backUp("no change", true, 0)
+	}
+}
+
+// The saved state is an ordinary zstd file, and only its intact and unchanged frames are reused.
+func TestFrameReuse(t *testing.T) {
+	statePath := filepath.Join(t.TempDir(), "state.db")
+	state, err := fsm.Open(fsm.Config{Path: statePath})
+	must(t, err)
+	must(t, state.Close())
+
+	var saved bytes.Buffer
+	must(t, new(run).compressState(t.Context(), &saved, statePath))
+
+	decoder, err := zstd.NewReader(nil)
+	must(t, err)
+	defer decoder.Close()
+
+	content, err := decoder.DecodeAll(saved.Bytes(), nil)
+	must(t, err)
+	content = content[:min(len(content), frameContent)]
+
+	reuses := func(file, chunk []byte) bool {
+		frames := frameReader{from: bytes.NewReader(file), decoder: decoder}
+		return frames.nextIfEqual(chunk) != nil
+	}
+
+	if !reuses(saved.Bytes(), content) {
+		t.Error("an unchanged frame wasn't reused")
+	}
+	if reuses(saved.Bytes(), make([]byte, len(content))) {
+		t.Error("a frame with other content was reused")
+	}
+
+	clear(saved.Bytes()[30:60])
+	if reuses(saved.Bytes(), content) {
+		t.Error("a damaged frame was reused")
+	}
+}
