@@ -50,6 +50,7 @@ type applier struct {
 	progress
 	accessVersion atomic.Uint64
 	waitsForSpace atomic.Bool
+	forecasts     forecastCache
 
 	// writing is held while entries are applied or committed.
 	writing writeLock
@@ -301,6 +302,8 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 		if err := open.change.store(); err != nil {
 			return err
 		}
+
+		a.forecasts.invalidate(open.last, open.change.touched)
 
 		// AccessVersion promises to change before queries can see the new permissions.
 		a.accessVersion.Store(readNumber(open.tx, keyAccess))

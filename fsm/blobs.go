@@ -115,6 +115,10 @@ func (c *change) link(name Repo, h hash, blob blobRecord) {
 	case rec.Trash > 0 && c.hasLink(repo.trash(), h):
 		c.moveLink(repo.trash(), repo, h)
 	default:
+		if blob.Links == 1 {
+			c.touched.shared = append(c.touched.shared, h.fingerprint())
+		}
+
 		blob.Links++
 		rec.Links++
 		rec.Bytes += blob.Size

@@ -30,6 +30,7 @@ func goldens() []Command {
 		Renew{Uses: []Use{{Repo: "a", Digest: d, Blob: true}, {Repo: "a", Digest: d, Pull: true}}},
 		Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, DeletePolicy{Pattern: "**"},
 		CopyManifest{Upstream: "docker.io", Put: PutManifest{Repo: "a", Digest: d, Pushed: 1e12}, Cached: true},
+		SweepBatch{Sweep: Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, Size: 5, From: []byte("b")},
 		ImportManifest{Put: PutManifest{Repo: "a", Digest: d}, Sparse: true, Keep: true},
 		CopyBlob{Upstream: "docker.io", Link: LinkBlob{Repo: "a", Digest: d, Size: 1}},
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},

@@ -25,7 +25,7 @@ var (
 	}
 	resultTypes = []numbered{{
 		nil, Done{}, PutManifestResult{}, DeleteTagsResult{}, SweepResult{}, PrincipalResult{}, DocumentResult{},
-		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyResult{},
+		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyResult{}, SweepBatchResult{},
 	}}
 )
 

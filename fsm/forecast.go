@@ -1,7 +1,9 @@
 package fsm
 
 import (
-	"bytes"
+	"context"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -48,15 +50,19 @@ func leaseEnd(tx *bolt.Tx, it item) time.Time {
 	return hourTime(tx, expiryHour(lease))
 }
 
-// Reclaimable is an amount of blob data that garbage collection will remove by a certain time, unless clients use the
-// blobs before then.
+// Reclaimable is an amount of blob data that garbage collection will remove from a repository at a certain time, unless
+// clients use the blobs before then.
 type Reclaimable struct {
-	When  time.Time
+	Repo Repo
+	When time.Time
+	// Bytes is the size of the blobs that leave the registry, which frees their space.
 	Bytes int64
+	// Shared is the size in bytes of the blobs that remain in other repositories.
+	Shared int64
 }
 
-// Reclaimable forecasts how much blob data garbage collection will remove from a repository, grouped by day, earliest
-// first. The list is empty for a deleted repository. Reclaimable fails only if the state can't be read.
+// Reclaimable forecasts what garbage collection will remove from a repository, earliest first. The list is empty for a
+// deleted repository. Reclaimable fails only if the state can't be read.
 func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		repo := findRepo(tx, name)
@@ -64,124 +70,177 @@ func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
 			return nil, nil
 		}
 
-		bytesByDay, err := newForecast(tx, repo).bytesByDay()
+		return s.reclaimable(context.Background(), tx, []repoID{repo}, nil)
+	})
+}
+
+// ReclaimableBySweep forecasts what sweeps with the given Sweep.Repo will remove, earliest first. That includes deleted
+// repositories. If include isn't nil, only the repositories for which it returns true count; it must not query the
+// state. ReclaimableBySweep returns ErrNameUnknown if no repository has the name, and fails if ctx ends.
+func (s *State) ReclaimableBySweep(ctx context.Context, name Repo, include func(Repo) bool) ([]Reclaimable, error) {
+	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
+		named, err := Sweep{Repo: name}.selectRepos(tx)
+		if err != nil {
+			return nil, nameUnknown(name)
+		}
+
+		repos := slices.Sorted(maps.Keys(named))
+		if name == "" {
+			for _, k := range keysBelow[string](tx, bucketRepos, nil, math.MaxInt) {
+				repos = append(repos, trailingRepo(k))
+			}
+		}
+
+		return s.reclaimable(ctx, tx, repos, include)
+	})
+}
+
+// reclaimable combines the forecasts of repositories. A blob that several of them share is freed by the last one.
+func (s *State) reclaimable(
+	ctx context.Context, tx *bolt.Tx, repos []repoID, include func(Repo) bool,
+) ([]Reclaimable, error) {
+	sum := forecastSum{amounts: make(map[removalSlot]Reclaimable), shared: make(map[hash]sharedRemoval)}
+
+	for _, repo := range repos {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+
+		r := newRemovals(tx, repo)
+		name := r.repo(repo).Name
+		if include != nil && !include(name) {
+			continue
+		}
+
+		f, err := s.forecastOf(r)
+		if err != nil {
+			return nil, err
+		}
+		sum.addRepo(name, f)
+	}
+
+	return sum.list(tx)
+}
+
+// repoForecast lists the blobs that will leave one repository. It doesn't change once it is cached.
+type repoForecast struct {
+	basis forecastBasis
+	index uint64 // log index of the state from which the forecast was computed
+
+	exclusive []blobFingerprint // the blobs that no other repository has
+	bytes     map[uint32]int64  // their total size, by the cluster hour of their removal
+	// shared holds the removal hours of the other blobs. Each query checks again who else has them.
+	shared map[hash]uint32
+}
+
+// memory estimates the size of the forecast in bytes.
+func (f *repoForecast) memory() int {
+	return 400 + 8*cap(f.exclusive) + 32*len(f.bytes) + 96*len(f.shared)
+}
+
+// forecastOf returns the forecast of a repository, from the cache if possible.
+func (s *State) forecastOf(r *removals) (*repoForecast, error) {
+	basis := forecastBasis{file: r.tx.DB(), hour: r.hour, undo: r.undoOf(r.id)}
+	index := readNumber(r.tx, keyApplied)
+	if cached := s.forecasts.get(r.id, basis, index); cached != nil {
+		return cached, r.err
+	}
+
+	hourOf := r.hourOf
+	if r.repo(r.id).Deleted != 0 {
+		expiry := r.expiry(deletedRepoItem(r.id))
+		hourOf = func(item) uint32 { return expiry }
+	}
+
+	f := &repoForecast{basis: basis, index: index, bytes: make(map[uint32]int64), shared: make(map[hash]uint32)}
+	cursor := r.tx.Bucket(bucketLinks).Cursor()
+
+	for k, _ := cursor.Seek(r.id.key()); k != nil && leadingRepo(k).live() == r.id; k, _ = cursor.Next() {
+		h := hash(k[repoBytes:])
+		hour := max(hourOf(linkItem(leadingRepo(k), h)), r.hour)
+		if hour == neverRemoved {
+			continue
+		}
+
+		var blob blobRecord
+		r.getRecord(bucketBlobs, []byte(h), &blob)
+		if blob.Links > 1 {
+			f.shared[h] = hour
+			continue
+		}
+
+		f.exclusive = append(f.exclusive, h.fingerprint())
+		f.bytes[hour] += blob.Size
+	}
+	if r.err != nil {
+		return nil, r.err
+	}
+
+	s.forecasts.put(r.id, f)
+	return f, nil
+}
+
+// forecastSum adds up the forecasts of several repositories.
+type forecastSum struct {
+	amounts map[removalSlot]Reclaimable
+	shared  map[hash]sharedRemoval
+}
+
+type removalSlot struct {
+	repo Repo
+	hour uint32
+}
+
+// sharedRemoval says how many repositories will lose a blob, and which of them is the last.
+type sharedRemoval struct {
+	links uint64
+	last  removalSlot
+}
+
+func (s forecastSum) add(slot removalSlot, freed, shared int64) {
+	amount := s.amounts[slot]
+	amount.Bytes += freed
+	amount.Shared += shared
+	s.amounts[slot] = amount
+}
+
+func (s forecastSum) addRepo(name Repo, f *repoForecast) {
+	for hour, size := range f.bytes {
+		s.add(removalSlot{repo: name, hour: hour}, size, 0)
+	}
+
+	for h, hour := range f.shared {
+		removal := s.shared[h]
+		removal.links++
+		if hour >= removal.last.hour {
+			removal.last = removalSlot{repo: name, hour: hour}
+		}
+		s.shared[h] = removal
+	}
+}
+
+// list decides which shared blobs will be freed, and returns the amounts, earliest first.
+func (s forecastSum) list(tx *bolt.Tx) ([]Reclaimable, error) {
+	for h, removal := range s.shared {
+		blob, _, err := read[blobRecord](tx, bucketBlobs, []byte(h))
 		if err != nil {
 			return nil, err
 		}
 
-		var days []Reclaimable
-		for day, size := range bytesByDay {
-			days = append(days, Reclaimable{When: hourTime(tx, 24*day), Bytes: size})
-		}
-		slices.SortFunc(days, func(a, b Reclaimable) int { return a.When.Compare(b.When) })
-
-		return days, nil
-	})
-}
-
-// maxForecast limits how many manifests a forecast holds in memory. If more are going to expire, the forecast may be
-// too low.
-const maxForecast = 100_000
-
-// forecast predicts what garbage collection will remove from a repository and its trash.
-type forecast struct {
-	tx   *bolt.Tx
-	repo repoID
-	// expiring maps each manifest that is going to be removed to the cluster hour of its removal.
-	expiring map[hash]uint32
-}
-
-func newForecast(tx *bolt.Tx, repo repoID) forecast {
-	f := forecast{tx: tx, repo: repo, expiring: make(map[hash]uint32)}
-
-	// A manifest is only removed after the indexes that list it, so each level of nesting may take another round.
-	for range maxNested {
-		known := len(f.expiring)
-		f.addExpiringManifests(repo)
-		f.addExpiringManifests(repo.trash())
-
-		if len(f.expiring) == known {
-			break
+		if removal.links == blob.Links {
+			s.add(removal.last, blob.Size, 0)
+		} else {
+			s.add(removal.last, 0, blob.Size)
 		}
 	}
 
-	return f
-}
-
-// addExpiringManifests adds a manifest to f.expiring if it has a lease and is referenced by nothing except other
-// expiring manifests. location is the ID of the repository or of its trash.
-func (f forecast) addExpiringManifests(location repoID) {
-	keyPrefix := location.key(string(kindManifest))
-
-	cursor := f.tx.Bucket(bucketLeases).Cursor()
-	for k, lease := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, lease = cursor.Next() {
-		if len(f.expiring) >= maxForecast {
-			return
-		}
-
-		h := hash(k[len(keyPrefix):])
-		if _, known := f.expiring[h]; known || isPinned(f.tx, manifestItem(f.repo, h)) {
-			continue
-		}
-		if !location.isTrash() && hasTag(f.tx, location, h) {
-			continue
-		}
-
-		if hour, ok := f.earliestRemoval(h); ok {
-			f.expiring[h] = max(hour, expiryHour(lease))
-		}
-	}
-}
-
-// earliestRemoval returns the earliest cluster hour in which h can be removed, given when the manifests that reference
-// h will expire. It returns false if one of those manifests isn't known to expire.
-func (f forecast) earliestRemoval(h hash) (hour uint32, ok bool) {
-	for _, location := range []repoID{f.repo, f.repo.trash()} {
-		keyPrefix := location.key(string(h))
-
-		cursor := f.tx.Bucket(bucketNeeds).Cursor()
-		for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
-			parentRemoval, expires := f.expiring[hash(k[len(keyPrefix)+createdBytes:])]
-			if !expires {
-				return 0, false
-			}
-			hour = max(hour, parentRemoval+uploadLease)
-		}
+	var list []Reclaimable
+	for slot, amount := range s.amounts {
+		amount.Repo = slot.repo
+		amount.When = hourTime(tx, slot.hour)
+		list = append(list, amount)
 	}
 
-	return hour, true
-}
-
-// bytesByDay adds up the sizes of the blobs that will be removed. The keys are cluster hours divided by 24, rounded up.
-func (f forecast) bytesByDay() (map[uint32]int64, error) {
-	sizes := make(map[uint32]int64)
-
-	for _, location := range []repoID{f.repo, f.repo.trash()} {
-		keyPrefix := location.key()
-
-		cursor := f.tx.Bucket(bucketLinks).Cursor()
-		for k, lease := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, lease = cursor.Next() {
-			// A blob without a lease is referenced by a manifest, so it stays if no manifest expires.
-			if len(lease) == 0 && len(f.expiring) == 0 {
-				continue
-			}
-
-			h := hash(k[repoBytes:])
-			hour, ok := f.earliestRemoval(h)
-			if !ok {
-				continue
-			}
-			if len(lease) > 0 {
-				hour = max(hour, expiryHour(lease))
-			}
-
-			var blob blobRecord
-			if err := decode(f.tx.Bucket(bucketBlobs).Get([]byte(h)), &blob); err != nil {
-				return nil, err
-			}
-			sizes[(hour+23)/24] += blob.Size
-		}
-	}
-
-	return sizes, nil
+	slices.SortFunc(list, func(a, b Reclaimable) int { return a.When.Compare(b.When) })
+	return list, nil
 }

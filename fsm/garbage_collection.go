@@ -195,11 +195,12 @@ func isReferenced(tx *bolt.Tx, it item) bool {
 	return isNeeded(tx, it.repo, hash(it.name))
 }
 
-var sweepCommands = numbered{12: Sweep{}}
+var sweepCommands = numbered{12: Sweep{}, 51: SweepBatch{}}
 
 // Sweep runs one step of garbage collection: it removes about a thousand unreferenced items whose leases have expired.
 // Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
-// them expire. The command returns a SweepResult.
+// them expire. The command returns a SweepResult. It may read all leases, so SweepBatch replaces it once all nodes
+// support that command.
 //
 // The command is refused with:
 //   - ErrConditionFailed if Before is 0 and Hour is neither the current nor the next cluster hour
@@ -227,6 +228,11 @@ type SweepResult struct {
 }
 
 func (s Sweep) apply(c *change) (Result, error) {
+	return s.run(c, s.removeDueItems)
+}
+
+// run advances the cluster hour, calls remove unless a backup is running, and updates the statistics.
+func (s Sweep) run(c *change, remove func(*change) (SweepResult, error)) (Result, error) {
 	isForced := s.Before != 0
 	startsNextHour := s.Hour == c.hour+1
 	if !isForced && s.Hour != c.hour && !startsNextHour {
@@ -253,7 +259,7 @@ func (s Sweep) apply(c *change) (Result, error) {
 	var result SweepResult
 	if !backupRunning {
 		var err error
-		result, err = s.removeDueItems(c)
+		result, err = remove(c)
 		if err != nil {
 			return nil, err
 		}
@@ -348,25 +354,45 @@ func (s Sweep) spares(it item, lease []byte) bool {
 	return s.Revoked || (s.Trash && !it.repo.isTrash())
 }
 
+// selectRepos returns the repositories that the sweep's Repo option names, or ErrNameUnknown if there are none.
+func (s Sweep) selectRepos(tx *bolt.Tx) (map[repoID]bool, error) {
+	repos := reposNamed(tx, s.Repo)
+	if s.Repo != "" && len(repos) == 0 {
+		return nil, ErrNameUnknown
+	}
+
+	return repos, nil
+}
+
+// selects reports whether the sweep ends an item's lease. repos is the result of selectRepos.
+func (s Sweep) selects(it item, lease []byte, hour uint32, repos map[repoID]bool) bool {
+	inOtherRepo := s.Repo != "" && !repos[it.repo.live()]
+	return s.endsLease(lease, hour) && !inOtherRepo && !s.spares(it, lease)
+}
+
+// stopsAt reports whether the sweep selects neither this lease nor any that follows it in bucketDue.
+func (s Sweep) stopsAt(lease []byte, hour uint32) bool {
+	if s.Revoked {
+		return expiryHour(lease) != revokedHour
+	}
+
+	return s.Before == 0 && !s.endsLease(lease, hour)
+}
+
 // dueItems lists up to sweepSize items whose leases the sweep ends, and reports whether there are more.
 func (c *change) dueItems(s Sweep) (items []item, more bool, err error) {
-	selectedRepos := reposNamed(c.tx, s.Repo)
-	if s.Repo != "" && len(selectedRepos) == 0 {
-		return nil, false, ErrNameUnknown
+	repos, err := s.selectRepos(c.tx)
+	if err != nil {
+		return nil, false, err
 	}
 
 	cursor := c.tx.Bucket(bucketDue).Cursor()
 	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
-		lease := k[:leaseBytes]
-		isDue := s.endsLease(lease, c.hour)
-		if !isDue && s.Before == 0 {
-			// The keys are sorted by expiry, so none of the remaining leases has expired either.
+		it, lease := parseLeased(stageDue, k, nil)
+		if s.stopsAt(lease, c.hour) {
 			break
 		}
-
-		it := parseItem(k[leaseBytes:])
-		inOtherRepo := s.Repo != "" && !selectedRepos[it.repo.live()]
-		if !isDue || inOtherRepo || s.spares(it, lease) {
+		if !s.selects(it, lease, c.hour, repos) {
 			continue
 		}
 
@@ -452,7 +478,7 @@ func (c *change) getsNewLease(repo repoID, manifest manifestRecord, mode sweepMo
 	if c.isRestorable(repo) {
 		return true
 	}
-	if mode == sweepHourly && c.wasRestored(repo) {
+	if mode == sweepHourly && c.hour < c.sparedUntil(repo) {
 		return true
 	}
 

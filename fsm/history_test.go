@@ -135,12 +135,22 @@ func (h *history) maintenanceCommand(repo Repo, tag Tag) Command {
 		RestoreManifest{Repo: repo, Digest: m},
 		DeleteRepository{Repo: repo}, RestoreRepository{Repo: repo, As: other}, RenameRepository{Repo: repo, To: other},
 		Renew{Uses: []Use{{Repo: repo, Digest: m, Pull: true}, {Repo: repo, Digest: blobDigest(1), Blob: true}}},
-		Sweep{Before: h.next(), Repo: one(h, "", repo), Trash: h.rnd.IntN(2) == 0},
+		h.batchSometimes(Sweep{Before: h.next(), Repo: one(h, "", repo), Trash: h.rnd.IntN(2) == 0}),
 		PutPolicy{Policy: Policy{Pattern: one(h, "**", "a/**", "a"), Undo: one(h, uint32(0), 3),
 			Quota: one(h, int64(0), 5*EntrySize), Immutable: one(h, nil, []string{"v"})},
 			Unset: one(h, nil, []string{"undo", "quota", "immutable"})},
 		DeletePolicy{Pattern: "**"}, Hold{Hours: uint32(h.rnd.IntN(3)), Backup: "a"},
 	}...)
+}
+
+// batchSometimes turns every second sweep into a SweepBatch. It draws no random number, which would change the
+// histories of the recorded seeds.
+func (h *history) batchSometimes(sweep Sweep) Command {
+	if len(h.logs)%2 == 0 {
+		return sweep
+	}
+
+	return SweepBatch{Sweep: sweep, Size: 3}
 }
 
 // access generates a command about permissions. Generations are log indexes, so some guesses are right.

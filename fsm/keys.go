@@ -114,6 +114,7 @@ var (
 	keyLastEvent     = []byte("lastEvent")
 	keyHour          = []byte("hour")
 	keyCollection    = []byte("collection")
+	keyForcedSweep   = []byte("forcedSweep") // time of the last SweepBatch that a user asked for
 	keyHolds         = []byte("holds")
 )
 

@@ -177,11 +177,15 @@ func (c *change) isRestorable(repo repoID) bool {
 	return rec.Deleted != 0 && !rec.Purging
 }
 
-// wasRestored reports whether a repository was restored less than one undo period ago. Garbage collection spares its
-// manifests for that long, because clients couldn't renew their leases while the repository was deleted.
-func (c *change) wasRestored(repo repoID) bool {
+// sparedUntil returns the cluster hour one undo period after a repository was restored, or 0 if it never was. Garbage
+// collection spares its manifests until then, because clients couldn't renew their leases while it was deleted.
+func (c *change) sparedUntil(repo repoID) uint32 {
 	rec := c.peekRepo(repo)
-	return rec.Restored != 0 && c.hour < rec.Restored+c.undoOf(repo)
+	if rec.Restored == 0 {
+		return 0
+	}
+
+	return rec.Restored + c.undoOf(repo)
 }
 
 // RenameRepository renames a repository. A mirrored repository becomes an ordinary one.

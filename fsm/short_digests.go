@@ -85,7 +85,11 @@ func (s ShortDigest) completions(tx *bolt.Tx, repo repoID) []digest.Digest {
 
 // isTagged reports whether a manifest or a blob is reachable from a tag.
 func isTagged(tx *bolt.Tx, name Repo, d digest.Digest) bool {
-	return anyTagged(reasonsIn(tx, name, d))
+	repo := findRepo(tx, name)
+	h := hashOf(d)
+
+	isReachable := func(it item) bool { return exists(tx, it) && anyTagged(reasons(tx, name, it)) }
+	return isReachable(linkItem(repo, h)) || isReachable(manifestItem(repo, h))
 }
 
 // maxCompletions limits how many keys one lookup of a short digest reads.

@@ -501,7 +501,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// A client may nest manifests as deeply as it likes. Queries about them look at a part.
+// A client may nest manifests as deeply as it likes. Why shows a part of the chain.
 func TestDeepManifests(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
@@ -515,7 +515,7 @@ func TestDeepManifests(t *testing.T) {
 	if why, err := s.Why(blobDigest(0)); err != nil || len(why) != 1 || len(why[0].Path) != maxNested {
 		t.Errorf("%v, %v", why, err)
 	}
-	if days, err := s.Reclaimable("a"); err != nil || len(days) > 0 {
+	if days, err := s.Reclaimable("a"); err != nil || len(days) != 1 {
 		t.Errorf("%v, %v", days, err)
 	}
 }

@@ -65,16 +65,26 @@ func (c *change) renew(use Use) {
 // leaseAfterUse gives an item a lease when a tag or a manifest stops referencing it. Pulls don't renew the lease of a
 // referenced manifest, so the new lease lasts at least as long as the one that the last pull would have granted.
 func (c *change) leaseAfterUse(it item, hours uint32) {
-	lastPull := c.get(bucketPulls, it.repo.key(it.name))
-	if it.kind == kindManifest && lastPull != nil {
-		policy := c.policyOf(c.repo(it.repo).Name)
-		until := pullHour(lastPull) + max(policy.untagged(), pullLease)
-		if until > c.hour {
-			hours = max(hours, until-c.hour)
-		}
+	if until := c.pulledUntil(it); until > c.hour {
+		hours = max(hours, until-c.hour)
 	}
 
 	c.lease(it, hours)
+}
+
+// pulledUntil returns the cluster hour until which its last pull protects a manifest, or 0 if there was no pull.
+func (c *change) pulledUntil(it item) uint32 {
+	if it.kind != kindManifest {
+		return 0
+	}
+
+	lastPull := c.get(bucketPulls, it.repo.key(it.name))
+	if lastPull == nil {
+		return 0
+	}
+
+	policy := c.policyOf(c.repo(it.repo).Name)
+	return pullHour(lastPull) + max(policy.untagged(), pullLease)
 }
 
 // endsSoon reports whether an item is unreferenced and its lease expires before the given cluster hour.

@@ -20,7 +20,8 @@ type Reason struct {
 	Path []digest.Digest
 	// Tags holds up to three tags of the last manifest in Path.
 	Tags []Tag
-	// Until is when the lease of the last manifest in Path expires. It is only set if that manifest has no tags.
+	// Until is when garbage collection will remove the item or, if something else keeps the item, the last manifest in
+	// Path. It is zero if that manifest has tags, or stays because it is attached to an image.
 	Until time.Time
 	// Pinned is set instead of Until if an import has pinned that manifest.
 	Pinned bool
@@ -32,8 +33,9 @@ func (s *State) Why(d digest.Digest) ([]Reason, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
 		var found []Reason
 		err := tx.Bucket(bucketNames).ForEach(func(name, _ []byte) error {
-			found = append(found, reasonsIn(tx, Repo(name), d)...)
-			return nil
+			inRepo, err := reasonsIn(tx, Repo(name), d)
+			found = append(found, inRepo...)
+			return err
 		})
 
 		return found, err
@@ -44,22 +46,49 @@ func (s *State) Why(d digest.Digest) ([]Reason, error) {
 // read.
 func (s *State) WhyIn(name Repo, d digest.Digest) ([]Reason, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
-		return reasonsIn(tx, name, d), nil
+		return reasonsIn(tx, name, d)
 	})
 }
 
-func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) []Reason {
+func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) ([]Reason, error) {
 	repo := findRepo(tx, name)
 	h := hashOf(d)
 
 	var found []Reason
 	for _, it := range []item{linkItem(repo, h), manifestItem(repo, h)} {
-		if exists(tx, it) {
-			found = append(found, reasons(tx, name, it)...)
+		if !exists(tx, it) {
+			continue
+		}
+
+		r := newRemovals(tx, repo)
+		for _, reason := range reasons(tx, name, it) {
+			reason.Until = r.endOf(reason, it)
+			found = append(found, reason)
+		}
+		if r.err != nil {
+			return nil, r.err
 		}
 	}
 
-	return found
+	return found, nil
+}
+
+// endOf returns the Until of a reason why an item is kept.
+func (r *removals) endOf(reason Reason, it item) time.Time {
+	if len(reason.Tags) > 0 || reason.Pinned {
+		return time.Time{}
+	}
+
+	hour := r.hourOf(it)
+	if hour == neverRemoved && len(reason.Path) > 0 {
+		last := reason.Path[len(reason.Path)-1]
+		hour = r.hourOf(manifestItem(r.id, hashOf(last)))
+	}
+	if hour == neverRemoved {
+		return time.Time{}
+	}
+
+	return hourTime(r.tx, max(hour, r.hour))
 }
 
 // These constants limit the search for the reasons why one item is kept.
@@ -101,7 +130,7 @@ func reasons(tx *bolt.Tx, name Repo, start item) []Reason {
 		case isPinned(tx, current.item):
 			found = append(found, Reason{Repo: name, Path: current.path, Pinned: true})
 		case len(parents) == 0:
-			found = append(found, Reason{Repo: name, Path: current.path, Until: leaseEnd(tx, current.item)})
+			found = append(found, Reason{Repo: name, Path: current.path})
 		}
 
 		for _, parent := range parents {

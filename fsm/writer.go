@@ -9,6 +9,8 @@ type writer struct {
 	tx     *bolt.Tx
 	writes int // estimated number of pages that the transaction changes
 	err    error
+
+	touched forecastChanges
 }
 
 func (w *writer) get(bucket, k []byte) []byte { return valueOf(w.tx, bucket, k) }
@@ -22,12 +24,14 @@ func (w *writer) put(bucket, k, v []byte) {
 	}
 
 	w.writes += 1 + len(v)/pageSize
+	w.touched.noteWrite(bucket, k)
 	w.noteError(w.tx.Bucket(bucket).Put(k, v))
 }
 
 // putLarge stores a value that may be large. The key must not exist yet.
 func (w *writer) putLarge(bucket, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
+	w.touched.noteWrite(bucket, k)
 	w.noteError(putLarge(w.tx, bucket, k, v))
 }
 
@@ -64,5 +68,6 @@ func (w *writer) getRecord(bucket, k []byte, v any) bool {
 
 func (w *writer) del(bucket, k []byte) {
 	w.writes++
+	w.touched.noteWrite(bucket, k)
 	w.noteError(deleteValue(w.tx, bucket, k))
 }

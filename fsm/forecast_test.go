@@ -1,0 +1,203 @@
+package fsm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+)
+
+func openForSweeps(t *testing.T) *State {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	s.db.NoSync = true
+	configure(s)
+	return s
+}
+
+// sweepInBatches repeats a forced sweep until it removes nothing. Each batch reads at most readsPerRemoval keys.
+func sweepInBatches(t *testing.T, s *State, sweep Sweep) (freed int64, batches int) {
+	for removed := 1; removed > 0; {
+		removed = 0
+		sweep.Before = s.AppliedIndex() + 1
+		cmd := SweepBatch{Sweep: sweep, Size: 1}
+
+		for more := true; more; batches++ {
+			result, _ := do(t, s, cmd) // A repository's name is unknown once it is empty.
+			batch, _ := result.(SweepBatchResult)
+			freed += batch.Swept.Freed
+			removed += batch.Swept.Removed
+			cmd.From = batch.Next
+			more = batch.Swept.More
+		}
+	}
+
+	checkWhole(t, s)
+	return freed, batches
+}
+
+// forecastBytes returns how many bytes are going to be freed within the given number of hours.
+func forecastBytes(t *testing.T, s *State, repo Repo, hours time.Duration) (sum int64) {
+	amounts, _ := s.ReclaimableBySweep(t.Context(), repo, nil)
+	for _, amount := range amounts {
+		if time.Until(amount.When) <= hours*time.Hour {
+			sum += amount.Bytes
+		}
+	}
+
+	return sum
+}
+
+const allHours = 100_000
+
+// changeImages makes a random change that matters to garbage collection. The state may refuse it.
+func changeImages(t *testing.T, s *State, h *history) {
+	repo := one(h, Repo("a"), "a", "a", "b")
+	other := one(h, h.put...)
+	tags := one(h, nil, nil, []Tag{"t"}, []Tag{"u"}, []Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))})
+
+	n := h.rnd.IntN(20)
+	must(t, s, LinkBlob{Repo: repo, Digest: blobDigest(n), Size: 1 << n})
+
+	put := image(repo, []digest.Digest{blobDigest(n)}, one(h, "", other), tags...)
+	if h.rnd.IntN(4) == 0 {
+		put.Body = fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1}]}`, other)
+		put.Digest = digest.FromBytes(put.Body)
+		put.MediaType = TypeOCIIndex
+	}
+	if _, err := do(t, s, ImportManifest{Put: put, Keep: len(tags) == 0 && n%8 == 0}); err == nil {
+		h.put = append(h.put, put.Digest)
+	}
+
+	// Fill the cache, so that the next command has to invalidate it.
+	forecastBytes(t, s, "", allHours)
+
+	_, _ = do(t, s, one[Command](h,
+		DeleteTags{Repo: repo, Tags: []TagAt{{Tag: "t"}}}, DeleteManifest{Repo: repo, Digest: other},
+		RestoreManifest{Repo: repo, Digest: other, Tags: tags}, DeleteBlob{Repo: repo, Digest: blobDigest(n / 2)},
+		DeleteRepository{Repo: "b"}, RestoreRepository{Repo: "b", As: "b"}, Sweep{Hour: 1},
+		MountBlob{Repo: "c", Digest: blobDigest(n)}, Purge{Repo: repo, Digest: other},
+	))
+}
+
+func TestForecastEqualsWhatIsFreed(t *testing.T) {
+	for seed := range uint64(20) {
+		s := openForSweeps(t)
+		h := &history{rnd: rand.New(rand.NewPCG(seed, 1)), put: []digest.Digest{blobDigest(99)}}
+		for range 15 {
+			changeImages(t, s, h)
+		}
+
+		for _, repo := range []Repo{one(h, Repo("a"), "b", ""), ""} {
+			want := forecastBytes(t, s, repo, allHours)
+			if freed, _ := sweepInBatches(t, s, Sweep{Repo: repo}); freed != want {
+				t.Errorf("seed %d, repository %q: freed the blobs %b, but the forecast was %b", seed, repo, freed, want)
+			}
+		}
+		_ = s.Close()
+	}
+}
+
+func TestForecastDates(t *testing.T) {
+	s := openForSweeps(t)
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Undo: 24}})
+	subject := push(t, s, "a", []int{0}, "", "t")
+	push(t, s, "a", []int{1}, subject)
+	push(t, s, "a", []int{2}, "", attachedTag(hashOf(subject), ".sig"))
+	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "t"}}})
+
+	why, err := s.WhyIn("a", blobDigest(1))
+	if err != nil || time.Until(why[0].Until).Round(time.Hour) != 74*time.Hour {
+		t.Errorf("the attachment's layer is kept by %v, %v", why, err)
+	}
+
+	var want []int64
+	for hour := range time.Duration(75) {
+		want = append(want, forecastBytes(t, s, "a", hour))
+	}
+
+	for hour := range want {
+		must(t, s, SweepBatch{Sweep: Sweep{Hour: uint32(hour)}, Size: 100})
+		if stats, _ := s.GCStats(); stats.TotalFreed != want[hour] {
+			t.Errorf("hour %d: freed %d bytes, but the forecast was %d", hour, stats.TotalFreed, want[hour])
+		}
+	}
+}
+
+func TestForecastCache(t *testing.T) {
+	s := openForSweeps(t)
+	expect := func(want int64) *repoForecast {
+		t.Helper()
+		if got := forecastBytes(t, s, "a", allHours); got != want {
+			t.Errorf("the forecast is %d bytes, want %d", got, want)
+		}
+		return s.forecasts.forecasts[2]
+	}
+
+	push(t, s, "a", []int{0, 1}, "")
+	first := expect(3)
+
+	push(t, s, "b", []int{2}, "", "t")
+	push(t, s, "c", []int{2}, "", "t")
+	if expect(3) != first {
+		t.Error("pushes to other repositories made the forecast read the repository again")
+	}
+
+	push(t, s, "b", []int{1}, "", "t")
+	expect(1)
+
+	leader := openForSweeps(t)
+	for range 6 {
+		push(t, leader, "a", []int{3}, "")
+	}
+	_, data := snapshotOf(t, leader)
+	if err := install(s, data); err != nil {
+		t.Fatal(err)
+	}
+	expect(8)
+}
+
+func TestSweepBatchesFollowTheChange(t *testing.T) {
+	measure := func(images int) (small, large int) {
+		s := openForSweeps(t)
+		for i := range images {
+			push(t, s, "large", []int{10 + i}, "")
+		}
+		push(t, s, "small", []int{0}, "")
+		must(t, s, Purge{Repo: "large", Digest: push(t, s, "large", []int{1}, "")})
+
+		for _, sweep := range []Sweep{{Repo: "large", Revoked: true}, {Repo: "large", Trash: true}, {Repo: "small"}} {
+			_, batches := sweepInBatches(t, s, sweep)
+			small += batches
+		}
+
+		if _, batches := sweepInBatches(t, s, Sweep{Trash: true}); batches != 2*images/readsPerRemoval {
+			t.Errorf("skipping the leases of %d images took %d batches", images, batches)
+		}
+
+		must(t, s, DeleteRepository{Repo: "large"})
+		_, large = sweepInBatches(t, s, Sweep{Repo: "large", Trash: true})
+		if counts, _ := s.Counts(); counts.Blobs != 0 {
+			t.Errorf("%d blobs remain", counts.Blobs)
+		}
+		return small, large
+	}
+
+	small, large := measure(20)
+	if gotSmall, gotLarge := measure(80); gotSmall != small || gotLarge > 4*large {
+		t.Errorf("the batches grew from %d to %d, and from %d to %d", small, gotSmall, large, gotLarge)
+	}
+}
+
+func TestRoutineSweepYieldsToForcedSweep(t *testing.T) {
+	s := openForSweeps(t)
+	must(t, s, DeleteManifest{Repo: "a", Digest: push(t, s, "a", []int{3}, "")})
+	must(t, s, SweepBatch{Sweep: Sweep{Before: s.AppliedIndex() + 1, Trash: true}, Size: 1})
+	must(t, s, SweepBatch{Sweep: Sweep{Hour: 1}, Size: 100})
+
+	if freed, _ := sweepInBatches(t, s, Sweep{Revoked: true}); freed != 8 {
+		t.Errorf("the forced sweep freed %d bytes, want 8", freed)
+	}
+}
