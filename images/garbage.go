@@ -3,22 +3,17 @@ package images
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
-const (
-	// maxSweepRounds limits how many times a requested sweep is repeated. While clients are pushing, every round may
-	// find layers that have just arrived.
-	maxSweepRounds = 10
-	// maxPurgedLayers limits how many layers of a purged image are checked for other uses.
-	maxPurgedLayers = 20_000
-)
+// maxPurgedLayers limits how many layers of a purged image are checked for other uses.
+const maxPurgedLayers = 20_000
 
 // Collected describes what a garbage collection has removed from the state. Each node removes the files separately.
 type Collected struct {
@@ -30,13 +25,17 @@ type Collected struct {
 	SharedInRepo []digest.Digest
 	// Blocked is set if the purged image was mirrored, and won't be fetched from its upstream again.
 	Blocked bool
+	// Resume is set if a Step ended before the work was done.
+	Resume string
 }
 
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
 // all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
 // backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
 // image, unless it is pinned.
-func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool) (Collected, error) {
+func (r *Repositories) Collect(
+	ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool, step Step,
+) (Collected, error) {
 	usage, err := ReadUsage(r.state)
 	if err != nil {
 		return Collected{}, err
@@ -61,8 +60,16 @@ func (r *Repositories) Collect(ctx context.Context, caller Caller, repo fsm.Repo
 			"tag, or remove the list with `pier in-use rm`", image, list.Name)
 	}
 
+	// Nodes of version 0.1.0 would walk all their files after each step.
+	err = r.log.log.CheckLevel(ctx, fsm.SweepBatch{}.Level())
+	if errors.Is(err, model.ErrNeedsUpgrade) {
+		step.Until = time.Time{}
+	} else if err != nil {
+		return Collected{}, err
+	}
+
 	var collected Collected
-	err = r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, &collected)
+	err = r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &collected)
 	return collected, err
 }
 
@@ -83,7 +90,7 @@ func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, 
 	}
 
 	collected := Collected{Removed: 1, Blocked: blocked}
-	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Revoked: true}, &collected); err != nil {
+	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &collected); err != nil {
 		return collected, err
 	}
 
@@ -98,90 +105,47 @@ func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, 
 	return collected, nil
 }
 
-// sweepAll repeats a sweep until it removes nothing, because a layer becomes garbage only after the manifests that
-// reference it are gone. It adds the results to total.
-func (r *Repositories) sweepAll(ctx context.Context, caller Caller, sweep fsm.Sweep, total *Collected) error {
-	for range maxSweepRounds {
-		removedBefore := total.Removed
-
-		err := r.sweepRound(ctx, caller, sweep, total)
-		if errors.Is(err, fsm.ErrNameUnknown) && total.Removed > 0 {
-			return nil // The repository became empty, and was removed too.
-		}
-		if err != nil || total.Removed == removedBefore {
-			return err
-		}
-	}
-	return nil
-}
-
-// sweepRound removes what is garbage now, in as many batches as that takes, and adds the results to total.
-func (r *Repositories) sweepRound(ctx context.Context, caller Caller, sweep fsm.Sweep, total *Collected) error {
-	sweep.Before = r.state.AppliedIndex() + 1
-
-	for {
-		result, err := r.submit(ctx, caller, sweep)
-		if err != nil {
-			return err
-		}
-
-		batch := result.(fsm.SweepResult)
-		total.Removed += batch.Removed
-		total.Freed += batch.Freed
-		if !batch.More {
-			return nil
-		}
-	}
-}
-
 // ReclaimableDay says how many bytes garbage collection will free on one day, unless clients use the content first.
 type ReclaimableDay struct {
 	When  time.Time
 	Bytes int64
 	// Largest is the repository that frees the most bytes on that day.
 	Largest fsm.Repo
-
-	largestBytes int64
 }
 
 // Reclaimable returns the upcoming garbage collections in the repositories that the viewer may pull, including deleted
-// repositories, sorted by time. It fails if ctx ends.
-func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer) ([]ReclaimableDay, error) {
-	days := make(map[time.Time]ReclaimableDay)
-	add := func(repo fsm.Repo, when time.Time, bytes int64) {
-		date := when.UTC().Truncate(24 * time.Hour)
-		day, ok := days[date]
-		if !ok {
-			day.When = when
-		}
-
-		day.Bytes += bytes
-		if bytes > day.largestBytes {
-			day.Largest = repo
-			day.largestBytes = bytes
-		}
-		days[date] = day
-	}
-
-	err := viewer.EachRepository(ctx, "", "", func(repo fsm.Repo) (bool, error) {
-		upcoming, err := c.state.Reclaimable(repo)
-		for _, day := range upcoming {
-			add(repo, day.When, day.Bytes)
-		}
-		return true, err
-	})
+// repositories, sorted by time. Unless repo is empty, only the repositories with that name count. Reclaimable returns
+// fsm.ErrNameUnknown if there are none, and fails if ctx ends.
+func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo fsm.Repo) ([]ReclaimableDay, error) {
+	upcoming, err := c.state.ReclaimableBySweep(ctx, repo, viewer.MayPull)
 	if err != nil {
 		return nil, err
 	}
 
-	for deleted, err := range c.state.AllDeletedRepositories() {
-		if err != nil {
-			return nil, err
+	var days []ReclaimableDay
+	var date time.Time
+	bytesByRepo := make(map[fsm.Repo]int64)
+
+	for _, amount := range upcoming {
+		if amount.Bytes == 0 {
+			continue
 		}
-		if viewer.MayPull(deleted.Repo) {
-			add(deleted.Repo, deleted.Until, deleted.ImageSize)
+
+		if next := amount.When.Truncate(24 * time.Hour); !next.Equal(date) {
+			date = next
+			days = append(days, ReclaimableDay{})
+			clear(bytesByRepo)
+		}
+
+		day := &days[len(days)-1]
+		day.When = amount.When
+		day.Bytes += amount.Bytes
+
+		bytesByRepo[amount.Repo] += amount.Bytes
+		if bytesByRepo[amount.Repo] > bytesByRepo[day.Largest] {
+			day.Largest = amount.Repo
 		}
 	}
 
-	return slices.SortedFunc(maps.Values(days), func(a, b ReclaimableDay) int { return a.When.Compare(b.When) }), nil
+	return days, nil
 }

@@ -112,17 +112,17 @@ func TestCollectSparesImagesInUse(t *testing.T) {
 		replaced := r.push("latest")
 		current := r.push("latest")
 
-		days, err := r.all.Catalog.Reclaimable(ctx, r.viewer)
+		days, err := r.all.Catalog.Reclaimable(ctx, r.viewer, "")
 		r.Must(days, err)
 		r.expect(days[0].Largest, "app")
 
 		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
 		r.expect(skipped, "[secret:1 ?]")
-		_, err = r.repos.Collect(ctx, r.caller, "", false)
+		_, err = r.repos.Collect(ctx, r.caller, "", false, images.Step{})
 		r.expectRefusal(err, images.Conflict)
 
 		reportInUse(r, r.Nodes[0], "app:latest")
-		r.Must(r.repos.Collect(ctx, r.caller, "", false))
+		r.Must(r.repos.Collect(ctx, r.caller, "", false, images.Step{}))
 		r.expect(r.all.Inspector.Has("app", replaced), false)
 		r.expect(r.all.Inspector.Has("app", current), true)
 	})

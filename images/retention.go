@@ -9,8 +9,9 @@ import (
 	"pier/internal/model"
 )
 
-// retentionBatch is how many repositories or tags retention examines at a time.
-const retentionBatch = 1000
+// retentionBatch is how many repositories or tags retention examines at a time. Pushes have to wait while a batch
+// of tags is deleted.
+const retentionBatch = 250
 
 // RetentionResult says what one run of the retention policies has done.
 type RetentionResult struct {

@@ -121,17 +121,20 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 	}()
 
+	propose := func(cmd fsm.Command) (fsm.Result, error) { return c.log.Propose(ctx, cmd) }
+	var from []byte
+
 	for {
-		result, err := c.log.Propose(ctx, cmd)
+		batch, err := sweepBatch(propose, cmd, from)
 		if err != nil {
 			return err
 		}
 
-		batch := result.(fsm.SweepResult)
-		total.Removed += batch.Removed
-		total.Freed += batch.Freed
-		if !batch.More {
+		total.Removed += batch.Swept.Removed
+		total.Freed += batch.Swept.Freed
+		if !batch.Swept.More {
 			return nil
 		}
+		from = batch.Next
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"pier/api/access"
 	"pier/api/client"
@@ -14,6 +15,9 @@ import (
 	"pier/images"
 	"pier/internal/model"
 )
+
+// collectStep is how long one request of a stepwise garbage collection sweeps.
+const collectStep = 5 * time.Second
 
 // garbageCollection serves the calls that run garbage collection, report its statistics, and explain what it keeps.
 type garbageCollection struct {
@@ -39,14 +43,14 @@ func (c garbageCollection) routes() []route {
 }
 
 func (c garbageCollection) getCollection(
-	ctx context.Context, s *access.Session, _ client.None,
+	ctx context.Context, s *access.Session, in client.CollectionRequest,
 ) (client.Collection, error) {
 	past, err := c.state.GCStats()
 	if err != nil {
 		return client.Collection{}, err
 	}
 
-	upcoming, err := c.catalog.Reclaimable(ctx, s)
+	upcoming, err := c.catalog.Reclaimable(ctx, s, fsm.Repo(in.Repository))
 	if err != nil {
 		return client.Collection{}, err
 	}
@@ -66,15 +70,20 @@ func (c garbageCollection) getCollection(
 func (c garbageCollection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
-	// A garbage collection of the whole registry also looks for files that the state has never listed.
-	var since uint64
-	if in.Repository != "" || in.Trash {
-		since = c.state.AppliedIndex()
+	step := images.Step{Resume: in.Resume}
+	if in.Stepwise {
+		step.Until = time.Now().Add(collectStep)
 	}
 
-	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash)
+	since := c.state.AppliedIndex()
+	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash, step)
 	if err != nil {
 		return client.Collected{}, err
+	}
+
+	// A garbage collection of the whole registry ends by looking for files that the state has never listed.
+	if in.Repository == "" && !in.Trash && collected.Resume == "" {
+		since = 0
 	}
 	return c.finish(ctx, s, collected, since)
 }
@@ -107,6 +116,7 @@ func (c garbageCollection) finish(
 	}
 
 	response := client.Collected{
+		Resume:  result.Resume,
 		Removed: result.Removed,
 		Shared:  toStrings(result.SharedInRepo),
 		Blocked: result.Blocked,

@@ -111,7 +111,7 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "report:team/**")
 		wantLists("prod")
-		f.Must(node.Images.Repositories.Collect(t.Context(), images.Internal("a test"), "", false))
+		f.Must(node.Images.Repositories.Collect(t.Context(), images.Internal("a test"), "", false, images.Step{}))
 
 		f.Want(report("edge"), 200, "")
 		wantLists("edge", "prod")

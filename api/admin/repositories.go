@@ -56,7 +56,7 @@ func (rs Repositories) List(
 			return false, nil
 		}
 
-		repository, err := rs.describe(name, in.Reclaimable)
+		repository, err := rs.describe(s, name, in.Reclaimable)
 		if errors.Is(err, fsm.ErrNameUnknown) {
 			return true, nil // The repository was deleted in the meantime.
 		}
@@ -70,7 +70,7 @@ func (rs Repositories) List(
 	return page, err
 }
 
-func (rs Repositories) describe(name fsm.Repo, withReclaimable bool) (client.Repository, error) {
+func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimable bool) (client.Repository, error) {
 	info, err := rs.state.RepoInfo(name)
 	if err != nil {
 		return client.Repository{}, err
@@ -88,9 +88,14 @@ func (rs Repositories) describe(name fsm.Repo, withReclaimable bool) (client.Rep
 		return repository, nil
 	}
 
-	days, err := rs.state.Reclaimable(name)
-	for _, day := range days {
-		repository.Reclaimable += day.Bytes
+	amounts, err := rs.state.Reclaimable(name)
+	for _, amount := range amounts {
+		repository.Reclaimable += amount.Bytes
+
+		// Leaving shared blobs out would reveal that repositories which the caller can't see have them.
+		if amount.Shared > 0 && !s.MayPullAll() {
+			repository.Reclaimable += amount.Shared
+		}
 	}
 	return repository, err
 }

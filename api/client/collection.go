@@ -2,6 +2,12 @@ package client
 
 import "time"
 
+// CollectionRequest selects the repositories whose upcoming removals are listed.
+type CollectionRequest struct {
+	// Repository limits the upcoming removals to one repository. The statistics always cover the whole registry.
+	Repository string `json:"repository,omitempty"`
+}
+
 // Collection holds statistics about garbage collection, which removes unreferenced content after a grace period.
 type Collection struct {
 	// Since is when the latest hourly garbage collection began.
@@ -34,6 +40,10 @@ type CollectRequest struct {
 	Repository string `json:"repository,omitempty"`
 	// Trash limits garbage collection to content that is in the trash.
 	Trash bool `json:"trash,omitempty"`
+	// Stepwise makes the call return after a few seconds, with `resume` in the response if work remains.
+	Stepwise bool `json:"stepwise,omitempty"`
+	// Resume is the `resume` of the previous response. The other fields must be the same as in that request.
+	Resume string `json:"resume,omitempty"`
 }
 
 func (r CollectRequest) repo() string { return r.Repository }
@@ -72,6 +82,8 @@ type Collected struct {
 	Shared []string `json:"shared,omitempty"`
 	// Blocked is true if the purged image was mirrored. It is then not fetched from its upstream again.
 	Blocked bool `json:"blocked,omitempty"`
+	// Resume is set if a stepwise garbage collection hasn't finished. Each response counts only its own step.
+	Resume string `json:"resume,omitempty"`
 }
 
 // Reason is one reason why a blob or a manifest hasn't been garbage collected.
@@ -83,7 +95,8 @@ type Reason struct {
 	Path []string `json:"path,omitempty"`
 	// Tags lists up to three tags that point at the last manifest in the path.
 	Tags []string `json:"tags,omitempty"`
-	// Until is when the grace period of the last manifest in the path ends. It is omitted if that manifest is tagged.
+	// Until is when the content will be removed or, if something else keeps it, the last manifest in the path. It is
+	// omitted if that manifest is tagged, or stays because it is attached to an image.
 	Until time.Time `json:"until,omitzero"`
 	// Pinned is set instead of `until` if an import has pinned that manifest, which then stays until it is deleted.
 	Pinned bool `json:"pinned,omitempty"`
@@ -103,7 +116,7 @@ type WhyRequest struct {
 
 var (
 	// GetCollection reports how much garbage collection has removed, and how much it will remove next.
-	GetCollection = Call[None, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
+	GetCollection = Call[CollectionRequest, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
 
 	// Collect runs garbage collection immediately, ignoring grace periods. The removed content can't be restored.
 	Collect = Call[CollectRequest, Collected]{

@@ -17,6 +17,7 @@ type Repository struct {
 	Bytes int64 `json:"bytes"`
 	// Reclaimable is the size of the unreferenced content that garbage collection will remove, in bytes. It is 0 unless
 	// the request sets `reclaimable`.
+	// Blobs that other repositories also have are left out if the caller may pull from all repositories.
 	Reclaimable int64 `json:"reclaimable"`
 	// Pushed is the time of the last push, if there has been one.
 	Pushed time.Time `json:"pushed,omitzero"`

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,7 +21,7 @@ func newGC() *cobra.Command {
 		Use:   "gc [REPOSITORY]",
 		Short: "Show what garbage collection will free, or run it now",
 		Long: "Garbage collection runs automatically: every node removes deleted and replaced images once they can\n" +
-			"no longer be restored.\n\n" +
+			"no longer be restored. With REPOSITORY, the command shows what that repository alone will free.\n\n" +
 			"With --now, the nodes remove these images immediately, from REPOSITORY or else from all\n" +
 			"repositories. That requires the admin permission.",
 		Example: "  pier gc\n  pier gc --now team/app",
@@ -29,7 +31,11 @@ func newGC() *cobra.Command {
 				return o.collectGarbage(cmd, optionalArg(args), confirm)
 			}
 
-			_, err := callAndPrint(cmd, o, client.GetCollection, client.None{}, printGCStatus)
+			request := client.CollectionRequest{Repository: optionalArg(args)}
+			_, err := callAndPrint(cmd, o, client.GetCollection, request, printGCStatus)
+			if isUnknownField(err) {
+				return errors.New("this node can't forecast a single repository; upgrade it, or use `pier du`")
+			}
 			return err
 		},
 	}
@@ -50,8 +56,48 @@ func (o *controlOptions) collectGarbage(cmd *cobra.Command, repo string, confirm
 		return err
 	}
 
-	_, err := callAndPrint(cmd, o, client.Collect, client.CollectRequest{Repository: repo}, printGCResult)
-	return err
+	return o.collectInSteps(cmd, client.CollectRequest{Repository: repo})
+}
+
+// collectInSteps runs a garbage collection as a series of short requests, so that no proxy times out. It shows the
+// progress and prints the total.
+func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.CollectRequest) error {
+	bar := newProgress(cmd)
+	defer bar.clear()
+
+	var total client.Collected
+	request.Stepwise = true
+
+	for {
+		step, err := callAPI(cmd, o, client.Collect, request)
+		if isUnknownField(err) {
+			// Version 0.1.0 does all the work in one request.
+			whole := client.CollectRequest{Repository: request.Repository, Trash: request.Trash}
+			step, err = callAPI(cmd, o, client.Collect, whole)
+		}
+		if err != nil && request.Resume != "" {
+			return fmt.Errorf("stopped after freeing %s; run the command again to continue: %w", size(total.Freed), err)
+		}
+		if err != nil {
+			return err
+		}
+
+		total.Removed += step.Removed
+		total.Freed += step.Freed
+		total.Waiting = append(total.Waiting, step.Waiting...)
+		if step.Resume == "" {
+			break
+		}
+
+		request.Resume = step.Resume
+		bar.update(0, unknownTotal, fmt.Sprintf("removed %d items and freed %s", total.Removed, size(total.Freed)))
+	}
+
+	slices.Sort(total.Waiting)
+	total.Waiting = slices.Compact(total.Waiting)
+
+	bar.clear()
+	return o.print(cmd, total, func(w io.Writer) { printGCResult(w, total) })
 }
 
 func printGCStatus(w io.Writer, c client.Collection) {

@@ -19,6 +19,8 @@ const (
 	lineInterval = 10 * time.Second
 	// barWidth is the number of characters between the brackets of the progress bar.
 	barWidth = 20
+	// unknownTotal is the total of work whose size isn't known in advance. Only the text of its progress is shown.
+	unknownTotal = -1
 )
 
 // progress shows the progress of a long-running command, as a bar on a terminal and as separate lines elsewhere. A
@@ -72,14 +74,22 @@ func (p *progress) update(done, total int64, text string) {
 	percent := int(min(max(fraction, 0), 1) * 100)
 
 	var line strings.Builder
-	fmt.Fprintf(escapeStripper{&line}, "%3d %%  %s", percent, text)
+	if total != unknownTotal {
+		fmt.Fprintf(&line, "%3d %%  ", percent)
+	}
+	fmt.Fprint(escapeStripper{&line}, text)
+
 	if p.columns == 0 {
 		fmt.Fprintln(p.to, line.String())
 		return
 	}
 
+	bar := line.String()
+	if total != unknownTotal {
+		bar = fmt.Sprintf("[%-*s] %s", barWidth, strings.Repeat("=", percent*barWidth/100), bar)
+	}
+
 	// Cut the bar to the terminal's width, because a line that has wrapped can't be overwritten.
-	bar := fmt.Sprintf("[%-*s] %s", barWidth, strings.Repeat("=", percent*barWidth/100), line.String())
 	fmt.Fprintf(p.to, "\r%-*.*s", p.drawn, p.columns-1, bar)
 	p.drawn = max(p.drawn, min(len(bar), p.columns-1))
 }

@@ -229,6 +229,5 @@ func (o *controlOptions) emptyTrash(cmd *cobra.Command, repo string, confirm con
 		return err
 	}
 
-	_, err := callAndPrint(cmd, o, client.Collect, client.CollectRequest{Repository: repo, Trash: true}, printGCResult)
-	return err
+	return o.collectInSteps(cmd, client.CollectRequest{Repository: repo, Trash: true})
 }

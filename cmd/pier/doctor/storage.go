@@ -152,22 +152,14 @@ func (d *Doctor) checkDisk() client.Finding {
 
 // reclaimable estimates how many bytes garbage collection could free by removing deleted and replaced images.
 func (d *Doctor) reclaimable() (sum int64) {
-	for name, err := range d.State.AllRepositories("", "") {
-		if err != nil {
-			return 0
-		}
-
-		days, _ := d.State.Reclaimable(name)
-		for _, day := range days {
-			sum += day.Bytes
-		}
+	// The forecast is finished even if the caller gives up, so that the next check finds it in the cache.
+	amounts, err := d.State.ReclaimableBySweep(context.Background(), "", nil)
+	if err != nil {
+		return 0
 	}
 
-	for repo, err := range d.State.AllDeletedRepositories() {
-		if err != nil {
-			return sum
-		}
-		sum += repo.ImageSize
+	for _, amount := range amounts {
+		sum += amount.Bytes
 	}
 
 	return sum

@@ -1,0 +1,141 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+const (
+	// sweepBatchSize is roughly how many records one command removes. Pushes have to wait while it is applied.
+	sweepBatchSize = 250
+	// maxSweepRounds limits how many times a requested sweep is repeated. While clients are pushing, every round may
+	// find layers that have just arrived.
+	maxSweepRounds = 10
+)
+
+// sweepBatch proposes the batch of a sweep that starts at the position from. While a member runs version 0.1.0, it
+// falls back to the command that always starts at the beginning.
+func sweepBatch(
+	propose func(fsm.Command) (fsm.Result, error), sweep fsm.Sweep, from []byte,
+) (fsm.SweepBatchResult, error) {
+	result, err := propose(fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from})
+	if err == nil {
+		return result.(fsm.SweepBatchResult), nil
+	}
+	if !errors.Is(err, model.ErrNeedsUpgrade) {
+		return fsm.SweepBatchResult{}, err
+	}
+
+	result, err = propose(sweep)
+	if err != nil {
+		return fsm.SweepBatchResult{}, err
+	}
+
+	return fsm.SweepBatchResult{Swept: result.(fsm.SweepResult)}, nil
+}
+
+// Step limits a garbage collection to a part of its work. The zero value stands for all the work.
+type Step struct {
+	// Resume is the Collected.Resume of the previous step, which may have run on another node.
+	Resume string
+	// Until, unless it is zero, is when to stop. A step runs at least one batch.
+	Until time.Time
+}
+
+// sweepProgress says how far a requested sweep has come.
+type sweepProgress struct {
+	round   uint
+	before  uint64 // the Sweep.Before of this round, or 0 if the round hasn't begun
+	removed int    // the number of items that this round has removed
+	from    []byte
+}
+
+const sweepProgressFormat = "%d-%d-%d-%q"
+
+func (p sweepProgress) String() string {
+	return fmt.Sprintf(sweepProgressFormat, p.round, p.before, p.removed, p.from)
+}
+
+func parseSweepProgress(text string) (sweepProgress, error) {
+	var p sweepProgress
+	if text == "" {
+		return p, nil
+	}
+
+	if _, err := fmt.Sscanf(text, sweepProgressFormat, &p.round, &p.before, &p.removed, &p.from); err != nil {
+		return p, refuse(Invalid, "resume: not a value from an earlier response; omit it to start again")
+	}
+
+	return p, nil
+}
+
+// sweepAll repeats a sweep until it removes nothing, because a layer becomes garbage only after the manifests that
+// reference it are gone. It adds the results to total, and stops early if ctx or the step ends.
+func (r *Repositories) sweepAll(
+	ctx context.Context, caller Caller, sweep fsm.Sweep, step Step, total *Collected,
+) error {
+	progress, err := parseSweepProgress(step.Resume)
+	if err != nil {
+		return err
+	}
+
+	// The value comes from the client, and a round that included future leases might never end.
+	progress.before = min(progress.before, r.state.AppliedIndex()+1)
+
+	propose := func(cmd fsm.Command) (fsm.Result, error) { return r.submit(ctx, caller, cmd) }
+	repoExisted := step.Resume != "" || total.Removed > 0
+
+	for ctx.Err() == nil {
+		if progress.before == 0 {
+			progress.before = r.state.AppliedIndex() + 1
+		}
+		sweep.Before = progress.before
+
+		// The first round empties the trash, and revokes the leases of everything that has to follow.
+		if sweep.Trash && progress.round > 0 {
+			sweep.Revoked = true
+		}
+
+		batch, err := sweepBatch(propose, sweep, progress.from)
+		if errors.Is(err, fsm.ErrNameUnknown) && repoExisted {
+			return nil // The repository became empty, and was removed too.
+		}
+		if err != nil {
+			return err
+		}
+
+		repoExisted = true
+		total.Removed += batch.Swept.Removed
+		total.Freed += batch.Swept.Freed
+
+		if !progress.advance(batch) {
+			return nil
+		}
+		if !step.Until.IsZero() && time.Now().After(step.Until) {
+			total.Resume = progress.String()
+			return nil
+		}
+	}
+
+	return ctx.Err()
+}
+
+// advance moves past a batch, and reports whether another batch is needed.
+func (p *sweepProgress) advance(batch fsm.SweepBatchResult) bool {
+	p.removed += batch.Swept.Removed
+	p.from = batch.Next
+	if batch.Swept.More {
+		return true
+	}
+	if p.removed == 0 {
+		return false
+	}
+
+	*p = sweepProgress{round: p.round + 1}
+	return p.round < maxSweepRounds
+}
