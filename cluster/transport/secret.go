@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"pier/internal/disk"
 )
@@ -79,26 +78,8 @@ func SaveSecrets(path string, secrets Secrets) error {
 
 	return disk.WriteSharedFile(path, func(f *os.File) error {
 		_, err := f.Write(content.Bytes())
-		return errors.Join(err, copyMode(f, path))
+		return errors.Join(err, disk.CopyMode(f, path))
 	})
-}
-
-// copyMode gives f the permissions of the file at path and, if allowed, its owner and group. It does nothing if there
-// is no file at path.
-func copyMode(f *os.File, path string) error {
-	info, err := os.Stat(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-		_ = f.Chown(int(stat.Uid), int(stat.Gid)) // This may fail, because only root can change a file's owner.
-	}
-
-	return f.Chmod(info.Mode().Perm())
 }
 
 // derive derives a 32-byte key for the given purpose from a secret, using HKDF-SHA256. A fixed salt is safe, because

@@ -136,3 +136,21 @@ func ignoreNotExist(err error) error {
 	}
 	return err
 }
+
+// CopyMode gives f the permissions and, if possible, the owner of the file at path, which f is going to replace. It
+// does nothing if that file doesn't exist, and fails if the permissions can't be read or set.
+func CopyMode(f *os.File, path string) error {
+	info, err := os.Stat(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		_ = f.Chown(int(stat.Uid), int(stat.Gid)) // This may fail, because only root can change a file's owner.
+	}
+
+	return f.Chmod(info.Mode().Perm())
+}
