@@ -67,6 +67,8 @@ type applier struct {
 
 	// received describes the last snapshot that this node received from a leader.
 	received atomic.Pointer[raft.SnapshotMeta]
+
+	compaction compactionTracker
 }
 
 // uncommitted is an open write transaction, together with the log entries that were applied in it.
@@ -264,6 +266,7 @@ func (a *applier) commit() {
 
 	attempt, err := a.commitOnce()
 	if boltfile.IsFull(err) {
+		a.compaction.abandon(errNoSpaceForCopy)
 		a.waitsForSpace.Store(true)
 		defer a.waitsForSpace.Store(false)
 	}
@@ -283,6 +286,7 @@ func (a *applier) commit() {
 	}
 
 	a.noteRemovals(attempt.last, attempt.change.removedBlobs)
+	a.compaction.record(attempt)
 	a.advance(attempt.last, attempt.change.uploads)
 }
 
@@ -338,6 +342,8 @@ func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 func (a *applier) Close() error {
 	a.check.cancel()
 	<-a.check.done
+
+	a.compaction.suspend(ErrHalted)
 
 	a.writing.Lock()
 	defer a.writing.Unlock()

@@ -596,6 +596,9 @@ func (s *State) RepairManifest(name Repo, d digest.Digest, body []byte) error {
 	// bbolt allows only one write transaction at a time, so finish the open one first.
 	s.commit()
 
+	// A compaction replays only the log, so its copy would keep the damaged body.
+	defer s.compaction.abandon(errCopyOutdated)
+
 	s.swap.RLock()
 	defer s.swap.RUnlock()
 

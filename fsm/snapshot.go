@@ -272,6 +272,9 @@ func (a *applier) Restore(io.ReadCloser) error {
 		return err
 	}
 
+	a.compaction.suspend(errCopyOutdated)
+	defer a.compaction.resume()
+
 	if err := a.Commit(); err != nil {
 		return err
 	}
@@ -325,7 +328,7 @@ func (a *applier) discardSnapshot(path string, cause error) error {
 	return fmt.Errorf("install the snapshot: %w", errors.Join(cause, removeErr))
 }
 
-// removeLeftovers removes the temporary snapshot files that a crash has left next to the state file.
+// removeLeftovers removes the temporary files that a crash has left next to the state file.
 func removeLeftovers(statePath string) error {
 	dir := filepath.Dir(statePath)
 	stateName := filepath.Base(statePath)
@@ -335,28 +338,12 @@ func removeLeftovers(statePath string) error {
 		id, hasSentPrefix := strings.CutPrefix(entry.Name(), stateName+sentSuffix)
 		isOutgoing := hasSentPrefix && uuid.Validate(id) == nil
 		isIncoming := entry.Name() == stateName+nextSuffix
+		isCompacting := entry.Name() == stateName+compactingSuffix
 
-		if isIncoming || isOutgoing {
+		if isIncoming || isOutgoing || isCompacting {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, entry.Name())))
 		}
 	}
 
 	return err
-}
-
-// compactBytes limits the memory that Compact uses: it commits its copy each time it has written this many bytes.
-const compactBytes = 16 << 20
-
-// Compact copies the state to a new file at path. The copy omits the free pages, which may still contain removed
-// manifests. Compact doesn't sync the new file. It fails if the state can't be read or the file can't be written.
-func (s *State) Compact(path string) error {
-	target, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
-	if err != nil {
-		return err
-	}
-
-	err = boltfile.Guard(s.cfg.Path, func() error {
-		return bolt.Compact(target, s.db, compactBytes)
-	})
-	return errors.Join(err, target.Close())
 }

@@ -29,6 +29,8 @@ type Config struct {
 	// DeferCheckSize is the size in bytes from which a cleanly closed file is checked in the background, after
 	// StartCheck, instead of by Open. Damage is then reported to Fatal. If it is 0, Open always checks the file.
 	DeferCheckSize int64
+	// DiskStats measures the disk of a directory, so that a compaction doesn't fill it.
+	DiskStats func(dir string) (disk.Stats, error)
 }
 
 // State is one node's copy of the replicated state. Raft applies log entries to it from a single goroutine. Queries are
