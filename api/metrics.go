@@ -33,6 +33,8 @@ type NodeStats struct {
 	Zone      string
 	Capacity  int64 // the node's weight in the placement of blobs, in bytes
 
+	StateFile fsm.CompactionStats
+
 	RaftTerm    uint64
 	RaftApplied uint64 // the index of the last applied log entry
 	// RaftApplyTime is the total time that the node has spent applying commands.

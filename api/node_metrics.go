@@ -7,6 +7,7 @@ func nodeCollector(current func() NodeStats) collectorFunc {
 
 		collectNode(out, stats)
 		collectCluster(out, stats)
+		collectStateFile(out, stats)
 		collectUploads(out, stats)
 		collectBlobs(out, stats)
 		collectReplication(out, stats)
@@ -53,6 +54,15 @@ func collectCluster(out metricWriter, stats NodeStats) {
 		out.gauge("pier_backup_last_success_timestamp_seconds", float64(stats.LastBackup.Unix()),
 			"Time of the last complete backup; absent before the first.")
 	}
+}
+
+func collectStateFile(out metricWriter, stats NodeStats) {
+	file := stats.StateFile
+	out.gauge("pier_state_size_bytes", float64(file.Size), "Size of the state file, including its free pages.")
+	out.gauge("pier_state_free_bytes", float64(file.Free), "Bytes in the free pages of the state file.")
+	out.counter("pier_state_compactions_total", float64(file.Count), "Completed compactions of the state file.")
+	out.gauge("pier_state_compaction_pause_seconds", file.Pause.Seconds(),
+		"How long the last compaction of the state file held up changes.")
 }
 
 func collectUploads(out metricWriter, stats NodeStats) {

@@ -151,6 +151,8 @@ var calls = map[string]string{
 	"POST /acme/renew":            admins,
 	"GET /audit":                  admins,
 	"GET /doctor":                 monitors,
+	"GET /compaction":             monitors,
+	"POST /compaction/now":        admins,
 	"GET /scrub":                  monitors,
 	"POST /scrub/now":             admins,
 

@@ -123,6 +123,7 @@ var predicates = map[string]predicate{
 	"/cluster/secret/rotate":   {"begin", "began", "to replace the cluster's secret"},
 	"/cluster/secret/drop":     {"drop", "dropped", "the cluster's previous secrets"},
 	"/acme/renew":              {"renew", "renewed", "the certificates"},
+	"/compaction/now":          {"compact", "compacted", "the state file"},
 	"/scrub/now":               {"start", "started", "a check of all layers"},
 	"/backup/hold":             {"change", "changed", "the hold on images for a backup"},
 	"/backup/finish":           {"finish", "finished", "a backup"},

@@ -14,7 +14,7 @@ func newCluster() *cobra.Command {
 	return o.group("cluster", "Manage the nodes of the cluster",
 		"  pier cluster status\n  pier cluster remove node3 --data-dir /var/lib/pier",
 		newStatus(o), newInvite(o), newJoin(o), newRemove(o), newDrain(o), newUndrain(o), newSecret(o), newRecover(o),
-		newRejoin(o), newLeave(o), newOKToStop(o), newClusterSet(o), newTransfer(o))
+		newRejoin(o), newLeave(o), newOKToStop(o), newClusterSet(o), newTransfer(o), newCompact(o))
 }
 
 func newTransfer(o *controlOptions) *cobra.Command {

@@ -58,6 +58,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkDisk(),
 		d.checkDataDisk(),
 		d.checkStateVerified(),
+		d.checkCompaction(),
 		d.checkBlobs(),
 		d.checkAudit(),
 		d.checkGossip(ctx),

@@ -236,6 +236,7 @@ func (p *parts) run(ctx context.Context) error {
 	workers := append(p.disks.workers(),
 		p.blobs.Run,
 		p.audit.Run,
+		fsm.NewCompactor(p.state, p.opts.Logger).Run,
 		p.cluster.Run,
 		p.images.Run,
 		p.images.Reports.Run,
@@ -366,6 +367,7 @@ func (p *parts) apiStats() api.NodeStats {
 		RaftApplyTime: p.state.ApplyTime(),
 		StateInstalls: p.state.Installs(),
 		StateChecked:  p.state.Checked(),
+		StateFile:     p.state.CompactionStats(),
 
 		Stats:        blobs,
 		Capacity:     p.disks.capacity,

@@ -187,6 +187,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		MakeRoom: p.disks.data.space.MakeRoom,
 
 		DeferCheckSize: p.opts.DeferCheckSize,
+		DiskStats:      p.disks.data.space.Stat,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
