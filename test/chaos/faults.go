@@ -50,6 +50,7 @@ func faults() []fault {
 		{name: "power cut at one", weight: 4, do: powerCut(1)},
 		{name: "power cut at all", weight: 5, do: powerCut(allNodes)},
 		{name: "power cut during a collection", weight: 3, do: powerCutDuringGC},
+		{name: "power cut during a compaction", weight: 4, do: powerCutDuringCompaction},
 		{name: "drain and stop one", weight: 3, do: drainAndRestart},
 		{name: "rotten blobs", weight: 3, do: corruptBlobs},
 		{name: "full disk at one", weight: 2, do: fullDisks(1)},

@@ -47,6 +47,7 @@ func scenarios() map[string]scenario {
 		"broken-files":  standard("a node starts with files that are damaged, old or gone", brokenFiles),
 		"long-pause":    standard("nodes stand still for 11 seconds, as paused machines do", longPause),
 		"half-pushed":   standard("all nodes lose power between the layers and the manifest, and after it", halfPushed),
+		"compaction":    standard("all nodes lose power while they compact their state files", compaction),
 		"new-voter":     standard("a node comes back as a new one, and another one loses its disk", newVoter),
 		"full-disks": {
 			about: "clients push large manifests to disks that are full",

@@ -1,6 +1,10 @@
 package simulation
 
-import "time"
+import (
+	"time"
+
+	"pier/api/client"
+)
 
 // crashNode kills a node, which stays down.
 func crashNode(s *simulation) { s.crash(s.anyNode()) }
@@ -12,6 +16,14 @@ func cutPower(s *simulation) {
 	clients.Wait()
 
 	s.boot(s.nodes...)
+}
+
+// compactState compacts a node's state file while clients push. A node may refuse, for example if its disk is full.
+func compactState(s *simulation) {
+	x := s.anyNode()
+	clients := s.startClients()
+	_ = call(s, x, client.CompactState, client.None{})
+	clients.Wait()
 }
 
 // restartNode starts a node that is down, or else restarts a running one.

@@ -51,6 +51,7 @@ var operations = []operation{
 	// faults_test.go
 	{"crash", 3, crashNode},
 	{"power-cut", 1, cutPower},
+	{"compact", 2, compactState},
 	{"restart", 3, restartNode},
 	{"partition", 2, partitionNetwork},
 	{"cut-link", 2, cutLink},
