@@ -29,18 +29,6 @@ const (
 	maxReplayRounds = 64
 )
 
-// Compact copies the state to a new file at path. The copy omits the free pages, which may still contain removed
-// manifests. Compact doesn't sync the new file. It fails if the state can't be read or the file can't be written.
-func (s *State) Compact(path string) error {
-	target, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoGrowSync: true})
-	if err != nil {
-		return err
-	}
-
-	_, err = s.copyTo(target, func(tx *bolt.Tx, _ int64) error { return tx.Commit() })
-	return errors.Join(err, target.Close())
-}
-
 // copyTo copies the committed state with boltfile.Copy, and returns the index of the copy's last log entry.
 func (s *State) copyTo(target *bolt.DB, commit func(*bolt.Tx, int64) error) (index uint64, err error) {
 	err = s.tryView(func(tx *bolt.Tx) error {
