@@ -30,11 +30,27 @@ const (
 )
 
 // copyTo copies the committed state with boltfile.Copy, and returns the index of the copy's last log entry.
-func (s *State) copyTo(target *bolt.DB, commit func(*bolt.Tx, int64) error) (index uint64, err error) {
-	err = s.tryView(func(tx *bolt.Tx) error {
+// It stops the state if the file is damaged, because no later check could find the damage in the well-formed copy.
+func (s *State) copyTo(ctx context.Context, target *bolt.DB, commit func(*bolt.Tx, int64) error) (uint64, error) {
+	var index uint64
+	var damage error
+
+	err := s.tryView(func(tx *bolt.Tx) error {
+		err := boltfile.CheckTree(ctx, s.cfg.Path, tx)
+		if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
+			damage = err
+			return err
+		}
+		if err != nil {
+			return context.Cause(ctx)
+		}
+
 		index = readNumber(tx, keyApplied)
 		return boltfile.Copy(target, tx, s.budget.Piece(), commit)
 	})
+	if damage != nil {
+		s.stop(damage)
+	}
 
 	return index, err
 }
@@ -43,7 +59,8 @@ func (s *State) copyTo(target *bolt.DB, commit func(*bolt.Tx, int64) error) (ind
 // while the files are switched. It first waits for the check of the state file, and for any other compaction.
 //
 // CompactOnline fails, and leaves the state as it was, if ctx is done, the disk lacks space, a snapshot arrives, or the
-// state changes faster than the copy can follow. It returns ErrHalted if the state has stopped or is closed.
+// state changes faster than the copy can follow. It returns ErrHalted if the state has stopped or is closed. If a
+// page is damaged, it returns a *boltfile.DamagedError.
 func (s *State) CompactOnline(ctx context.Context) error {
 	if err := s.WaitChecked(ctx); err != nil {
 		return err
@@ -140,7 +157,7 @@ func (s *State) checkCompaction(ctx context.Context, size int64) error {
 
 // buildReplica copies the state to db, and returns an applier for the copy, which has nearly caught up with the state.
 func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*applier, error) {
-	index, err := s.copyTo(db, func(tx *bolt.Tx, size int64) error {
+	index, err := s.copyTo(ctx, db, func(tx *bolt.Tx, size int64) error {
 		if err := s.checkCompaction(ctx, size); err != nil {
 			return err
 		}

@@ -138,3 +138,22 @@ func TestDeferredCheckFindsDamage(t *testing.T) {
 		})
 	}
 }
+
+func TestCompactionDoesNotHideNewDamage(t *testing.T) {
+	f := newClosedFile(t, 100)
+	s := f.open()
+	f.must(s.check.finish())
+
+	file, err := os.OpenFile(f.path, os.O_WRONLY, 0)
+	f.must(err)
+
+	offset := bytes.Index(f.read(), []byte("filler-0003"))
+	_, err = file.WriteAt([]byte("filler-9999"), int64(offset))
+	f.must(errors.Join(err, file.Close()))
+
+	f.expectDamage("compact", s.CompactOnline(t.Context()))
+	f.must(s.Close())
+
+	_, err = Open(s.cfg)
+	f.expectDamage("start again", err)
+}

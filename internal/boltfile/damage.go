@@ -162,8 +162,23 @@ func checkFile(path string, options *bolt.Options, flush func(*os.File) error) e
 	})
 }
 
+// CheckTree checks the B+tree that a read transaction sees, while the database at path is in use. It returns a
+// *DamagedError if a page is corrupt, and the context's error if ctx ends first.
+func CheckTree(ctx context.Context, path string, tx *bolt.Tx) error {
+	return Guard(path, func() error {
+		w, err := newWalk(tx, mappedPages(tx))
+		if err != nil {
+			return err
+		}
+
+		w.path = path // The file may have been renamed since it was opened.
+		w.freelist = math.MaxUint64
+		return w.check(ctx)
+	})
+}
+
 // newWalk prepares a check of the B+tree and the freelist that a transaction sees. data is the whole mapped file.
-// No later transaction may have been committed yet, because commits overwrite the meta pages.
+// The freelist is only valid if no later transaction has been committed yet, because commits overwrite the meta pages.
 func newWalk(tx *bolt.Tx, data []byte) (*walk, error) {
 	path := tx.DB().Path()
 	if tx.Size() > int64(len(data)) {
@@ -201,6 +216,11 @@ func (w *walk) run(ctx context.Context) error {
 		readAhead(chunk)
 	}
 
+	return w.check(ctx)
+}
+
+// check is like run, but doesn't read ahead, which would load the free pages too.
+func (w *walk) check(ctx context.Context) error {
 	w.interrupted = ctx.Err
 	err := w.checkPages()
 	if err == nil || errors.Is(err, ctx.Err()) {

@@ -24,11 +24,16 @@ type sampler struct {
 }
 
 func newSampler(tx *bolt.Tx) *sampler {
+	return &sampler{data: mappedPages(tx), pageSize: uint64(tx.DB().Info().PageSize)}
+}
+
+// mappedPages returns the bytes of the file that a read transaction sees. They are valid until the transaction ends.
+func mappedPages(tx *bolt.Tx) []byte {
 	// bbolt v1.5.0 gives the address of its mapping as an integer. The mapping can't move while tx is open.
 	info := tx.DB().Info()
 	start := *(**byte)(unsafe.Pointer(&info.Data))
 
-	return &sampler{data: unsafe.Slice(start, tx.Size()), pageSize: uint64(info.PageSize)}
+	return unsafe.Slice(start, tx.Size())
 }
 
 func (s *sampler) database(tx *bolt.Tx) int64 {
