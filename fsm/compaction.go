@@ -95,9 +95,23 @@ func (s *State) compactAndSwitch(ctx context.Context) error {
 	}
 
 	path := s.cfg.Path + compactingSuffix
-	defer func() { _ = os.Remove(path) }()
+	file, err := disk.Create(path)
+	if err != nil {
+		return err
+	}
 
-	db, err := createLike(path, s.cfg.Path)
+	s.compaction.file.Store(file)
+	defer func() {
+		_ = os.Remove(path)
+		_ = file.Close()
+		s.compaction.file.Store(nil)
+	}()
+
+	if err := disk.CopyMode(file, s.cfg.Path); err != nil {
+		return err
+	}
+
+	db, err := openBolt(path, boltfile.Open)
 	if err != nil {
 		return err
 	}
@@ -113,21 +127,6 @@ func (s *State) compactAndSwitch(ctx context.Context) error {
 	// Closing a file waits for its queries, so it happens outside the write lock.
 	unused, err := s.switchTo(ctx, replica)
 	return errors.Join(err, unused.Close())
-}
-
-// createLike creates an empty database with the owner and the permissions of the file at original.
-func createLike(path, original string) (*bolt.DB, error) {
-	file, err := disk.Create(path)
-	if err != nil {
-		return nil, err
-	}
-
-	err = disk.CopyMode(file, original)
-	if err := errors.Join(err, file.Close()); err != nil {
-		return nil, err
-	}
-
-	return openBolt(path, boltfile.Open)
 }
 
 // checkCompaction returns an error unless the running compaction may go on to write size more bytes.

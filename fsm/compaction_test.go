@@ -167,3 +167,30 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 		}
 	}
 }
+
+func TestCompactionTakesNoSpaceFromPushes(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	configure(s)
+
+	// Without the copy, the disk has space for exactly one more byte.
+	const reserve = 1 << 30
+	space := disk.NewSpace("", disk.Reserve{Bytes: reserve}, nil)
+	space.Borrowed = s.CompactionSpace
+	space.Stat = func(string) (disk.Stats, error) {
+		stats := disk.Stats{Free: reserve + 1}
+		if info, err := os.Stat(s.cfg.Path + compactingSuffix); err == nil {
+			stats.Free -= info.Size()
+		}
+		return stats, nil
+	}
+
+	expectOneByte := func() {
+		if one, two := space.Check(1), space.Check(2); one != nil || two == nil {
+			t.Errorf("one byte: %v; two bytes: %v", one, two)
+		}
+	}
+
+	duringCopy(s, expectOneByte)
+	succeed(t, s.CompactOnline(t.Context()))
+	expectOneByte()
+}

@@ -3,7 +3,9 @@ package fsm
 import (
 	"context"
 	"errors"
+	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -47,8 +49,26 @@ func (s *State) CompactionStats() CompactionStats {
 	return stats
 }
 
+// CompactionSpace returns how many bytes of disk space the running compaction takes, or 0 if none is running.
+func (s *State) CompactionSpace() int64 {
+	file := s.compaction.file.Load()
+	if file == nil {
+		return 0
+	}
+
+	info, err := file.Stat()
+	if err != nil {
+		return 0 // The compaction has just ended.
+	}
+
+	return info.Size()
+}
+
 // compactionTracker connects the applier with the running compaction. It is safe for concurrent use.
 type compactionTracker struct {
+	// file is the running compaction's copy. It stays set after the rename, until the old file's space is free.
+	file atomic.Pointer[os.File]
+
 	mu    sync.Mutex
 	stats CompactionStats
 

@@ -40,6 +40,9 @@ type Reserve struct {
 type Space struct {
 	// MinReserve returns a lower bound for the reserve, in bytes. It may be nil.
 	MinReserve func() int64
+	// Borrowed returns how many bytes of the reserve a temporary file is using. The reserve shrinks by that amount, so
+	// that the file doesn't cause pushes to be refused. Borrowed may be nil.
+	Borrowed func() int64
 	// Reclaim deletes dispensable files for as long as lacks returns true. lacks(n) reports whether there is still too
 	// little space for the pending write plus n more bytes. Reclaim may be nil.
 	Reclaim func(lacks func(n int64) bool)
@@ -125,6 +128,9 @@ func (s *Space) measure() (Usage, error) {
 	}
 	if s.MinReserve != nil {
 		usage.Reserve = max(usage.Reserve, s.MinReserve())
+	}
+	if s.Borrowed != nil {
+		usage.Reserve = max(usage.Reserve-s.Borrowed(), 0)
 	}
 
 	if stats.FreeInodes < min(minFreeInodes, stats.Inodes/20) {

@@ -196,6 +196,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 	// Keep at least the size of the state file free. Even deleting images makes that file grow, and a node that has
 	// been down for a long time needs space to receive a snapshot alongside the file.
 	p.disks.data.space.MinReserve = p.state.Size
+	p.disks.data.space.Borrowed = p.state.CompactionSpace
 
 	nodes, err := p.state.Nodes()
 	if err != nil {
