@@ -25,13 +25,20 @@ const (
 	diskRecheckDelay = 5 * time.Second
 )
 
+// These are special values for the log index that Sync.CollectSince takes.
+const (
+	// AllFiles selects all garbage, including files that the state has never listed.
+	AllFiles = 0
+	// AllRemovals selects every blob that has ever left the state.
+	AllRemovals = 1
+)
+
 // collector is the garbage collector for this node's disk. It removes the files of blobs that no repository references.
 type collector struct {
 	*cluster
 	lock chan struct{} // holds a token while a garbage collection runs
 
-	// collected is the log index up to which the files of removed blobs were collected, or 0 before the first garbage
-	// collection. It is guarded by lock.
+	// collected is the log index up to which the files of all removed blobs were collected. It is guarded by lock.
 	collected uint64
 
 	mu     sync.Mutex
@@ -87,7 +94,7 @@ func (c *collector) run(ctx context.Context) {
 		}
 
 		lastCollection = time.Now()
-		freed, err := c.collect(ctx, 0)
+		freed, err := c.collect(ctx, AllFiles)
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("can't remove the files of deleted images now", "err", err)
 		}
@@ -151,21 +158,23 @@ func (c *collector) collect(ctx context.Context, since uint64) (int64, error) {
 	return freed, errors.Join(hideErr, discardErr, settleErr)
 }
 
-// hideGarbage hides the files of the blobs that have left the state since the last garbage collection, and returns the
-// log index that it has covered. It walks all files if since is 0, or if the state can't name those blobs.
+// hideGarbage hides at least the files of the blobs that have left the state after the log index since, and returns the
+// next value of c.collected. It walks all files if since is AllFiles, or if the state can't name those blobs.
 func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, error) {
-	removed, last, complete := c.index.Removals(min(since, c.collected))
+	removed, last, complete := c.index.Removals(c.collected)
+	covered := last
 
-	// The list never reaches back before this node's start. Older garbage is left to the periodic walk.
-	if c.collected == 0 {
-		_, _, complete = c.index.Removals(since)
+	// After a restart or a snapshot, the list has a gap. The gap remains until a caller needs the blobs in it.
+	if !complete {
+		removed, _, complete = c.index.Removals(since)
+		covered = c.collected
 	}
 
-	if since == 0 || !complete {
+	if since == AllFiles || !complete {
 		return last, c.store.Aside.Hide(ctx, c.isGarbage)
 	}
 
-	return last, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
+	return covered, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
 }
 
 // isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.
@@ -207,10 +216,10 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 // Collect runs garbage collection on this node now, and permanently deletes all removed files. It returns the total
 // size in bytes of the unreferenced blobs that it found. It fails with the error of Index.Current if this node can't
 // get the latest state, and also if a file can't be moved or deleted.
-func (s *Sync) Collect(ctx context.Context) (int64, error) { return s.CollectSince(ctx, 0) }
+func (s *Sync) Collect(ctx context.Context) (int64, error) { return s.CollectSince(ctx, AllFiles) }
 
 // CollectSince is like Collect, and fails in the same cases, but is only certain to find the blobs that have left the
-// state after the log index since. In return, it usually doesn't walk all files. If since is 0, it finds all garbage.
+// state after the log index since. In return, it usually doesn't walk all files. See also AllFiles and AllRemovals.
 func (s *Sync) CollectSince(ctx context.Context, since uint64) (int64, error) {
 	// Catch up first, so that the garbage collection includes the latest deletions.
 	if err := s.index.Current(ctx); err != nil {

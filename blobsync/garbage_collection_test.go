@@ -188,11 +188,24 @@ func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
 		g.removals = g.removals[1:]
 		g.removalsFrom = purged.Since
 
-		for _, b := range []model.Blob{purged, forgotten} {
-			freed, err := x.CollectSince(t.Context(), b.Since)
-			if err != nil || freed != b.Size || x.holds(b) {
-				t.Errorf("since index %d: freed %d bytes, %v; want %d", b.Since, freed, err, b.Size)
+		expectFreed := func(since uint64, want int64) {
+			t.Helper()
+			if freed, err := x.CollectSince(t.Context(), since); err != nil || freed != want {
+				t.Errorf("since index %d: freed %d bytes, %v; want %d", since, freed, err, want)
 			}
 		}
+		expectFreed(purged.Since, purged.Size)
+		expectFreed(AllRemovals, forgotten.Size)
+
+		// That walk has closed the gap, so the next request for all removals needs none.
+		unlisted := g.nodes[0].push(payload(30, "unlisted"))
+		x.arrives(unlisted)
+		if err := g.Drop(t.Context(), unlisted); err != nil {
+			t.Fatal(err)
+		}
+		g.removals = nil
+
+		expectFreed(AllRemovals, 0)
+		expectFreed(AllFiles, unlisted.Size)
 	})
 }

@@ -81,10 +81,14 @@ func (c garbageCollection) collect(
 		return client.Collected{}, err
 	}
 
-	// A garbage collection of the whole registry ends by looking for files that the state has never listed.
-	if in.Repository == "" && !in.Trash && collected.Resume == "" {
-		since = 0
+	// The last step also removes the files that an interrupted run has left behind.
+	if collected.Resume == "" {
+		since = blobsync.AllRemovals
+		if in.Repository == "" && !in.Trash {
+			since = blobsync.AllFiles
+		}
 	}
+
 	return c.finish(ctx, s, collected, since)
 }
 
@@ -105,8 +109,8 @@ func (c garbageCollection) purge(
 	return c.finish(ctx, s, collected, since)
 }
 
-// finish asks all nodes to remove the files of the collected blobs, and builds the response. since is a log
-// index from before the collection began, or 0 to make the nodes walk all their files.
+// finish asks all nodes to remove the files of the collected blobs, and builds the response. Each node passes since to
+// blobsync.Sync.CollectSince.
 func (c garbageCollection) finish(
 	ctx context.Context, s *access.Session, result images.Collected, since uint64,
 ) (client.Collected, error) {
