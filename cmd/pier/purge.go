@@ -92,9 +92,12 @@ func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeReq
 		total.Removed += result.Removed
 		total.Blocked = total.Blocked || result.Blocked
 		total.Freed += result.Freed
-		total.Waiting = result.Waiting
+		total.Waiting = append(total.Waiting, result.Waiting...)
 		total.Shared = append(total.Shared, result.Shared...)
 	}
+
+	slices.Sort(total.Waiting)
+	total.Waiting = slices.Compact(total.Waiting)
 
 	slices.Sort(total.Shared)
 	total.Shared = slices.Compact(total.Shared)
