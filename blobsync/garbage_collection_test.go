@@ -2,12 +2,14 @@ package blobsync
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"math"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -207,5 +209,55 @@ func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
 
 		expectFreed(AllRemovals, 0)
 		expectFreed(AllFiles, unlisted.Size)
+	})
+}
+
+func TestNoBlobIsRemovedBeforeTheStateIsChecked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		checked := make(chan struct{})
+		waitChecked := func(ctx context.Context) error {
+			select {
+			case <-checked:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0), WaitChecked: waitChecked}, 0)
+		for _, x := range g.nodes {
+			x.view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
+		}
+
+		x := g.nodes[0]
+		surplus := x.push(payload(10, "surplus"))
+		g.nodes[1].arrives(surplus)
+
+		deleted := model.Blob{Digest: digest.FromString("deleted")}
+		if err := x.store.AddVerified(deleted.Digest, []byte("deleted")); err != nil {
+			t.Fatal(err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		if _, err := x.Collect(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the garbage collection didn't wait for the check: %v", err)
+		}
+		if !x.holds(surplus) || !x.holds(deleted) {
+			t.Fatal("a blob was removed before the check")
+		}
+
+		close(checked)
+		if _, err := x.Collect(t.Context()); err != nil || x.holds(deleted) {
+			t.Errorf("the deleted blob remains after the check: %v", err)
+		}
+
+		wait.Until(t, time.Minute, "the surplus replica is released", func() error {
+			if x.holds(surplus) {
+				return errors.New("the node still holds it")
+			}
+			return nil
+		})
 	})
 }
