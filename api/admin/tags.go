@@ -39,8 +39,19 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		limit = platformsPageSize
 	}
 
+	if in.Tag != "" {
+		if err := pattern.CheckTag(in.Tag); err != nil {
+			return client.Tags{}, invalid(err)
+		}
+	}
+
 	repo := fsm.Repo(in.Repository)
-	tags, next, err := rs.readTags(repo, in.Tag, cursor, limit)
+	pager := tagPager{state: rs.state, repo: repo, glob: in.Tag}
+	if !s.MayPush(repo) {
+		pager.hides = func(tag fsm.Tag) bool { return s.HidesTag(repo, tag) }
+	}
+
+	tags, next, err := pager.page(ctx, cursor, limit)
 	if err != nil {
 		return client.Tags{}, err
 	}
@@ -51,23 +62,11 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 	page := client.Tags{Tags: make([]client.Tag, 0, len(tags)), Next: encodeCursor(next)}
 	for _, tag := range tags {
 		isFolded := in.Fold && rs.images.Inspector.HasSubjectOf(repo, tag.Tag)
-		if !isFolded && !s.HidesTag(repo, tag.Tag) {
+		if !isFolded {
 			page.Tags = append(page.Tags, rs.describeTag(ctx, in, tag, usage))
 		}
 	}
 	return page, nil
-}
-
-// readTags reads one page of the tags that match a tag pattern, or of all tags if the pattern is empty.
-func (rs Repositories) readTags(repo fsm.Repo, glob, cursor string, limit int) ([]fsm.TagInfo, string, error) {
-	if glob == "" {
-		return rs.state.TagsByTime(repo, cursor, limit)
-	}
-
-	if err := pattern.CheckTag(glob); err != nil {
-		return nil, "", invalid(err)
-	}
-	return rs.state.MatchingTags(repo, glob, cursor, limit)
 }
 
 // describeTag converts a tag, and adds the optional details that the request asks for.
