@@ -128,6 +128,18 @@ func sweepPosition(stage byte, k []byte) []byte { return append([]byte{stage}, k
 // duePosition returns the prefix of the positions of all leases that expire in a cluster hour.
 func duePosition(hour uint32) []byte { return binary.BigEndian.AppendUint32([]byte{stageDue}, hour) }
 
+// PublicPosition returns a form of a SweepBatchResult.Next that names no tag or digest outside the sweep's repository.
+// A batch that starts there may read the leases that one command has granted a second time.
+func (s Sweep) PublicPosition(position []byte) []byte {
+	const untilItem = 1 + leaseBytes
+
+	if s.Repo != "" && len(position) > untilItem && position[0] == stageDue {
+		return position[:untilItem]
+	}
+
+	return position
+}
+
 // ranges returns the prefixes of the positions that the sweep has to read, in ascending order.
 func (s Sweep) ranges(repos map[repoID]bool) [][]byte {
 	if s.Repo == "" || s.Revoked {

@@ -47,6 +47,8 @@ type Step struct {
 	Until time.Time
 }
 
+func (s Step) isOver() bool { return !s.Until.IsZero() && time.Now().After(s.Until) }
+
 // sweepProgress says how far a requested sweep has come.
 type sweepProgress struct {
 	round   uint
@@ -57,8 +59,9 @@ type sweepProgress struct {
 
 const sweepProgressFormat = "%d-%d-%d-%q"
 
-func (p sweepProgress) String() string {
-	return fmt.Sprintf(sweepProgressFormat, p.round, p.before, p.removed, p.from)
+// encode returns the progress as text for a client, which may have access only to the sweep's repository.
+func (p sweepProgress) encode(sweep fsm.Sweep) string {
+	return fmt.Sprintf(sweepProgressFormat, p.round, p.before, p.removed, sweep.PublicPosition(p.from))
 }
 
 func parseSweepProgress(text string) (sweepProgress, error) {
@@ -116,8 +119,11 @@ func (r *Repositories) sweepAll(
 		if !progress.advance(batch) {
 			return nil
 		}
-		if !step.Until.IsZero() && time.Now().After(step.Until) {
-			total.Resume = progress.String()
+
+		// A step that ended where it began would be repeated forever.
+		resume := progress.encode(sweep)
+		if step.isOver() && resume != step.Resume {
+			total.Resume = resume
 			return nil
 		}
 	}

@@ -1,0 +1,18 @@
+package fsm
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+)
+
+// All repositories share bucketDue, so a sweep of one repository can stop at an item of another.
+func TestPublicPositionNamesNoItem(t *testing.T) {
+	key := slices.Concat(make([]byte, leaseBytes), deletedTagItem(2, "secret").key())
+	position := sweepPosition(stageDue, key)
+
+	public := Sweep{Repo: "app"}.PublicPosition(position)
+	if bytes.Contains(public, []byte("secret")) || !bytes.HasPrefix(position, public) {
+		t.Errorf("the position %q became %q", position, public)
+	}
+}
