@@ -284,7 +284,10 @@ func (d directory) layout(ctx context.Context, name string, index []byte) error 
 		if err != nil {
 			return err
 		}
-		if len(entries) > 0 {
+
+		// Version 0.1.0 leaves the cache behind when it removes a layout.
+		hasOnlyCache := len(entries) == 1 && entries[0].Name() == layoutCache
+		if len(entries) > 0 && !hasOnlyCache {
 			return nil
 		}
 

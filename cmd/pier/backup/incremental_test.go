@@ -93,6 +93,10 @@ func TestLayoutReuse(t *testing.T) {
 		applyCommands(t, state, retagged)
 		backUp("a new tag", false, 0)
 		backUp("no change", true, 0)
+
+		must(t, removeFolder(t.Context(), dir, "images/a", "index.json", "oci-layout", "blobs", layoutMark))
+		backUp("a removal by version 0.1.0", false, 0)
+		backUp("the layout's return", true, 0)
 	}
 }
 
