@@ -107,8 +107,7 @@ func mayBeDueToExternal(err error) bool {
 		return false
 	}
 
-	isOldNode := strings.Contains(refusal.Message, `unknown field "external"`)
-	return isOldNode || refusal.Status == http.StatusRequestEntityTooLarge
+	return isUnknownField(err) || refusal.Status == http.StatusRequestEntityTooLarge
 }
 
 // warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.
