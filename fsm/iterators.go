@@ -38,14 +38,6 @@ func (s *State) RepositoryNamed(name string) iter.Seq2[Repo, error] {
 	})
 }
 
-// AllDeletedRepositories iterates over the repositories in the trash, sorted by name. It yields an error if the state
-// can't be read.
-func (s *State) AllDeletedRepositories() iter.Seq2[Deleted, error] {
-	return paginate("", func(after string) ([]Deleted, string, error) {
-		return s.DeletedRepositories(after, iteratorPage, func(Repo) bool { return true })
-	})
-}
-
 // AllTags iterates over the tags of a repository in byte order, starting after the given tag, or at the first tag if
 // after is empty. It yields ErrNameUnknown if the repository doesn't exist.
 func (s *State) AllTags(repo Repo, after string) iter.Seq2[Tag, error] {

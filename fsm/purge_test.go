@@ -98,7 +98,7 @@ func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
 		must(t, s, DeleteRepository{Repo: name})
 	}
 	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
-	left, _, _ := s.DeletedRepositories("", 10, func(Repo) bool { return true })
+	left, _, _ := s.DeletedRepositories("**", "", 10, func(Repo) bool { return true })
 	if counts, _ := s.Counts(); len(left) != 1 || left[0].Repo != "b" || counts.Blobs != 1 {
 		t.Errorf("%v and %d blobs are left", left, counts.Blobs)
 	}

@@ -285,7 +285,8 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 		if _, err := do(t, s, RestoreRepository{Repo: "b", As: "b"}); !errors.Is(err, ErrNameUnknown) {
 			t.Fatalf("what was left of a repository came back: %v", err)
 		}
-		if list, _, err := s.DeletedRepositories("", 10, func(Repo) bool { return true }); err != nil || len(list) > 0 {
+		all := func(Repo) bool { return true }
+		if list, _, err := s.DeletedRepositories("**", "", 10, all); err != nil || len(list) > 0 {
 			t.Fatalf("it is in the trash: %v, %v", list, err)
 		}
 	}

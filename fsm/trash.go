@@ -172,18 +172,11 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 	return deleted, nil
 }
 
-// DeletedRepositories lists up to limit deleted repositories that can be restored and for which include returns true,
-// sorted by name. To get the following page, pass next as after; next is empty on the last page. DeletedRepositories
-// fails only if the state can't be read.
+// DeletedRepositories lists up to limit deleted repositories that can be restored, that match a pattern, and for which
+// include returns true, sorted by name. It reads only the names that begin with the pattern's literal prefix. To get
+// the following page, pass next as after; next is empty on the last page. DeletedRepositories fails only if the state
+// can't be read.
 func (s *State) DeletedRepositories(
-	after string, limit int, include func(Repo) bool,
-) (repos []Deleted, next string, err error) {
-	return s.MatchingDeletedRepositories(pattern.All, after, limit, include)
-}
-
-// MatchingDeletedRepositories is like DeletedRepositories, but lists only the repositories that match a pattern, and
-// reads only those that begin with its literal prefix. It fails only if the state can't be read.
-func (s *State) MatchingDeletedRepositories(
 	selected pattern.Pattern, after string, limit int, include func(Repo) bool,
 ) (repos []Deleted, next string, err error) {
 	keyPrefix := []byte(selected.Prefix())

@@ -104,7 +104,7 @@ func (c *Catalog) Trash(
 		var next string
 		switch {
 		case repo == "" && filter.Tags == "" && filter.Digest == nil:
-			page, next, err = c.state.MatchingDeletedRepositories(selected, position, n, viewer.MayPush)
+			page, next, err = c.state.DeletedRepositories(selected, position, n, viewer.MayPush)
 		case repo == "" || !isVisible(repo):
 			return true, nil
 		case filter.Tags != "":
