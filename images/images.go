@@ -143,9 +143,9 @@ func (i *Images) Run(ctx context.Context) error {
 // ApplyRetention deletes the tags that retention policies don't keep. On the leader, Run does the same once an hour.
 // ApplyRetention returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository
 // are logged, and counted in the result.
-func (i *Images) ApplyRetention(ctx context.Context) (RetentionResult, error) {
+func (i *Images) ApplyRetention(ctx context.Context, step Step) (RetentionResult, error) {
 	var result RetentionResult
-	err := i.collector.applyRetention(ctx, &result)
+	err := i.collector.applyRetention(ctx, step, &result)
 	return result, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"pier/fsm"
 	"pier/internal/model"
@@ -19,11 +20,13 @@ type RetentionResult struct {
 	Deleted int
 	// Failed counts the repositories that the run couldn't finish. The node's log has the reasons.
 	Failed int
+	// Resume is the repository with which the next step begins, or empty if the run is complete.
+	Resume string
 }
 
 // applyRetention deletes the tags that retention policies don't keep. A failure in one repository is logged, and
-// doesn't stop the others. It adds what it has done to total.
-func (c *collector) applyRetention(ctx context.Context, total *RetentionResult) error {
+// doesn't stop the others. It adds what it has done to total, and stops early if ctx or the step ends.
+func (c *collector) applyRetention(ctx context.Context, step Step, total *RetentionResult) error {
 	policies, err := c.state.Policies()
 	if err != nil {
 		return err
@@ -34,18 +37,22 @@ func (c *collector) applyRetention(ctx context.Context, total *RetentionResult) 
 		return nil
 	}
 
-	after := ""
+	after := step.Resume
 	for ctx.Err() == nil {
 		repos, more, err := c.state.Repositories("", after, retentionBatch)
 		if err != nil {
 			return err
 		}
 
-		if err := c.applyRetentionToBatch(ctx, repos, total); err != nil {
+		if step.Resume != "" && after == step.Resume {
+			repos = slices.Insert(repos, 0, fsm.Repo(step.Resume))
+		}
+
+		if err := c.applyRetentionToBatch(ctx, repos, step, total); err != nil {
 			return err
 		}
 
-		if !more {
+		if !more || total.Resume != "" {
 			break
 		}
 		after = string(repos[len(repos)-1])
@@ -55,14 +62,24 @@ func (c *collector) applyRetention(ctx context.Context, total *RetentionResult) 
 
 // applyRetentionToBatch applies retention to several repositories. The images in use are read once per batch, so that a
 // long run notices new reports without reading them for every repository.
-func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo, total *RetentionResult) error {
+func (c *collector) applyRetentionToBatch(
+	ctx context.Context, repos []fsm.Repo, step Step, total *RetentionResult,
+) error {
 	usage, err := ReadUsage(c.state)
 	if err != nil {
 		return err
 	}
 
-	for _, repo := range repos {
-		err := c.applyRetentionTo(ctx, repo, usage, total)
+	for i, repo := range repos {
+		if i > 0 && step.isOverAt(time.Now()) {
+			total.Resume = string(repo)
+			return nil
+		}
+
+		err := c.applyRetentionTo(ctx, repo, usage, step, total)
+		if total.Resume != "" || ctx.Err() != nil {
+			return ctx.Err()
+		}
 		if errors.Is(err, model.ErrUnavailable) {
 			return err // The other repositories would fail too, each after a long wait.
 		}
@@ -75,7 +92,15 @@ func (c *collector) applyRetentionToBatch(ctx context.Context, repos []fsm.Repo,
 }
 
 // applyRetentionTo applies retention to one repository. It proposes at most one deletion for each page of tags.
-func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage Usage, total *RetentionResult) error {
+//
+// Whether a tag is kept depends on the newer tags, so a step that resumes a repository reads its kept tags again. Only
+// the time spent deleting counts toward the end of the step, because that reading could otherwise use up every step.
+func (c *collector) applyRetentionTo(
+	ctx context.Context, repo fsm.Repo, usage Usage, step Step, total *RetentionResult,
+) error {
+	start := time.Now()
+	deletedBefore := total.Deleted
+
 	_, rules, err := c.state.PoliciesOf(repo)
 	if err != nil {
 		return err
@@ -89,6 +114,7 @@ func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage U
 		return err
 	}
 
+	var deleting time.Duration
 	cursor := ""
 	for ctx.Err() == nil {
 		tags, next, err := c.state.TagsByTime(repo, cursor, retentionBatch)
@@ -96,8 +122,11 @@ func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage U
 			return err
 		}
 
+		expired := expiredTags(tags, retention)
+		deletionStart := time.Now()
+
 		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
-		err = c.deleteTags(ctx, repo, expiredTags(tags, retention), total)
+		err = c.deleteTags(ctx, repo, expired, total)
 		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
 			return err
 		}
@@ -106,6 +135,12 @@ func (c *collector) applyRetentionTo(ctx context.Context, repo fsm.Repo, usage U
 			return nil
 		}
 		cursor = next
+
+		deleting += time.Since(deletionStart)
+		if total.Deleted > deletedBefore && step.isOverAt(start.Add(deleting)) {
+			total.Resume = string(repo)
+			return nil
+		}
 	}
 	return ctx.Err()
 }

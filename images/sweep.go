@@ -71,7 +71,7 @@ func (c *collector) collect(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.applyRetention(ctx, new(RetentionResult)); err != nil {
+	if err := c.applyRetention(ctx, Step{}, new(RetentionResult)); err != nil {
 		c.logFailure(ctx, "can't apply the retention policies", err)
 	}
 	return nil

@@ -39,15 +39,15 @@ func sweepBatch(
 	return fsm.SweepBatchResult{Swept: result.(fsm.SweepResult)}, nil
 }
 
-// Step limits a garbage collection to a part of its work. The zero value stands for all the work.
+// Step limits a garbage collection or a retention run to a part of its work. The zero value stands for all the work.
 type Step struct {
-	// Resume is the Collected.Resume of the previous step, which may have run on another node.
+	// Resume comes from the result of the previous step, which may have run on another node.
 	Resume string
 	// Until, unless it is zero, is when to stop. A step runs at least one batch.
 	Until time.Time
 }
 
-func (s Step) isOver() bool { return !s.Until.IsZero() && time.Now().After(s.Until) }
+func (s Step) isOverAt(t time.Time) bool { return !s.Until.IsZero() && t.After(s.Until) }
 
 // sweepProgress says how far a requested sweep has come.
 type sweepProgress struct {
@@ -122,7 +122,7 @@ func (r *Repositories) sweepAll(
 
 		// A step that ended where it began would be repeated forever.
 		resume := progress.encode(sweep)
-		if step.isOver() && resume != step.Resume {
+		if step.isOverAt(time.Now()) && resume != step.Resume {
 			total.Resume = resume
 			return nil
 		}

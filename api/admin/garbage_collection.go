@@ -16,8 +16,18 @@ import (
 	"pier/internal/model"
 )
 
-// collectStep is how long one request of a stepwise garbage collection sweeps.
-const collectStep = 5 * time.Second
+// stepDuration is how long one request of a stepwise garbage collection or retention run works.
+const stepDuration = 5 * time.Second
+
+// newStep returns the part of a long job that a request asks for.
+func newStep(stepwise bool, resume string) images.Step {
+	step := images.Step{Resume: resume}
+	if stepwise {
+		step.Until = time.Now().Add(stepDuration)
+	}
+
+	return step
+}
 
 // garbageCollection serves the calls that run garbage collection, report its statistics, and explain what it keeps.
 type garbageCollection struct {
@@ -70,11 +80,7 @@ func (c garbageCollection) getCollection(
 func (c garbageCollection) collect(
 	ctx context.Context, s *access.Session, in client.CollectRequest,
 ) (client.Collected, error) {
-	step := images.Step{Resume: in.Resume}
-	if in.Stepwise {
-		step.Until = time.Now().Add(collectStep)
-	}
-
+	step := newStep(in.Stepwise, in.Resume)
 	since := c.state.AppliedIndex()
 	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash, step)
 	if err != nil {

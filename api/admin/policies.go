@@ -165,15 +165,17 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 }
 
 // runPolicies applies the retention policies without waiting for the hourly run.
-func (ps policies) runPolicies(ctx context.Context, s *access.Session, _ client.None) (client.PolicyRun, error) {
+func (ps policies) runPolicies(
+	ctx context.Context, s *access.Session, in client.PolicyRunRequest,
+) (client.PolicyRun, error) {
 	// This node may be a follower, and must not decide by outdated policies, pulls or in-use lists.
 	ps.pulls.Gather(ctx)
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.PolicyRun{}, err
 	}
 
-	result, err := ps.images.ApplyRetention(ctx)
-	return client.PolicyRun{Deleted: result.Deleted, Failed: result.Failed}, err
+	result, err := ps.images.ApplyRetention(ctx, newStep(in.Stepwise, in.Resume))
+	return client.PolicyRun{Deleted: result.Deleted, Failed: result.Failed, Resume: result.Resume}, err
 }
 
 // testPolicy is a dry run: it reports what a policy change would do, without storing the change.

@@ -211,12 +211,22 @@ type PolicyEffect struct {
 	Fallbacks []string `json:"fallbacks,omitempty"`
 }
 
+// PolicyRunRequest asks for a run of the retention policies, or for one step of a run.
+type PolicyRunRequest struct {
+	// Stepwise makes the call return after a few seconds, with `resume` in the response if work remains.
+	Stepwise bool `json:"stepwise,omitempty"`
+	// Resume is the `resume` of the previous response.
+	Resume string `json:"resume,omitempty"`
+}
+
 // PolicyRun is the result of applying the retention policies.
 type PolicyRun struct {
 	// Deleted is the number of tags that were moved to the trash.
 	Deleted int `json:"deleted"`
 	// Failed is the number of repositories that the run couldn't finish. The node's log has the reasons.
 	Failed int `json:"failed,omitempty"`
+	// Resume is set if a stepwise run has work left. Send it in the next request.
+	Resume string `json:"resume,omitempty"`
 }
 
 // FallbackWarning tells an administrator that clients can bypass a signature policy for the images of some upstreams.
@@ -241,7 +251,7 @@ var (
 
 	// RunPolicies applies all retention policies now, as the leader does every hour. Canceling the request stops the
 	// run, and the tags that were deleted until then stay in the trash.
-	RunPolicies = Call[None, PolicyRun]{Path: "/policy/run"}
+	RunPolicies = Call[PolicyRunRequest, PolicyRun]{Path: "/policy/run"}
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.

@@ -35,7 +35,12 @@ func (o *controlOptions) runPolicies(cmd *cobra.Command, confirm confirmFlags) e
 		return err
 	}
 
-	result, err := callAndPrint(cmd, o, client.RunPolicies, client.None{}, func(w io.Writer, result client.PolicyRun) {
+	result, err := o.runPoliciesInSteps(cmd)
+	if err != nil {
+		return err
+	}
+
+	err = o.print(cmd, result, func(w io.Writer) {
 		fmt.Fprintf(w, "moved %s to the trash\n", counted(result.Deleted, "tag"))
 	})
 	if err != nil {
@@ -46,4 +51,34 @@ func (o *controlOptions) runPolicies(cmd *cobra.Command, confirm confirmFlags) e
 		return fmt.Errorf("retention failed in %d of the repositories; the node's log says why", result.Failed)
 	}
 	return nil
+}
+
+// runPoliciesInSteps applies the retention policies in a series of short requests, so that no proxy times out. It shows
+// the progress and returns the total.
+func (o *controlOptions) runPoliciesInSteps(cmd *cobra.Command) (client.PolicyRun, error) {
+	bar := newProgress(cmd)
+	defer bar.clear()
+
+	var total client.PolicyRun
+	request := client.PolicyRunRequest{Stepwise: true}
+
+	for {
+		step, err := callAPI(cmd, o, client.RunPolicies, request)
+		if err != nil && total.Deleted > 0 {
+			return total, fmt.Errorf("stopped after moving at least %s to the trash; run the command again: %w",
+				counted(total.Deleted, "tag"), err)
+		}
+		if err != nil {
+			return total, err
+		}
+
+		total.Deleted += step.Deleted
+		total.Failed += step.Failed
+		if step.Resume == "" {
+			return total, nil
+		}
+
+		request.Resume = step.Resume
+		bar.update(0, unknownTotal, "moved "+counted(total.Deleted, "tag")+" to the trash so far")
+	}
 }

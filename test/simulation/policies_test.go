@@ -1,8 +1,6 @@
 package simulation
 
 import (
-	"context"
-
 	"pier/api/client"
 	"pier/test/kit/harness"
 )
@@ -39,14 +37,19 @@ func applyRetention(s *simulation) {
 	_ = s.pull(via, nameOf(older))
 }
 
-// runRetention starts the hourly job directly, because a simulated hour costs more CPU time than ten whole runs.
+// runRetention does what `pier policy run` does, because a simulated hour costs more CPU time than ten whole runs.
 func (s *simulation) runRetention(via *node) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
-	defer cancel()
+	request := client.PolicyRunRequest{Stepwise: true}
 
-	_, err := via.Images().ApplyRetention(ctx)
-	s.notef("%s applies the retention policies: %s", via, outcome(err))
-	return err
+	for {
+		step, err := query(via, client.RunPolicies, request)
+		s.notef("%s applies the retention policies: %s", via, outcome(err))
+		if err != nil || step.Resume == "" {
+			return err
+		}
+
+		request.Resume = step.Resume
+	}
 }
 
 // exceedQuota pushes an image that is larger than its repository's quota.

@@ -1,0 +1,71 @@
+package images_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/test/kit/apitest"
+)
+
+// pushTags gives one image many tags with a single command.
+func (r registry) pushTags(repo fsm.Repo, count int) {
+	r.Helper()
+
+	body := apitest.EmptyIndex()
+	push := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIIndex, Body: body}
+	for i := range count {
+		push.Tags = append(push.Tags, fsm.Tag(fmt.Sprintf("build-%04d", i)))
+	}
+
+	r.Propose(push)
+}
+
+func TestRetentionInSteps(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.pushTags("all-kept", 300)
+		r.pushTags("app", 300)
+		r.pushTags("web", 1)
+
+		time.Sleep(time.Second)
+		r.push("newest")
+		r.PushArtifact("web", apitest.Runnable("newest"))
+		r.Want(r.Admin(client.SetPolicy.Path, client.Policy{Pattern: "**", KeepLast: 1}), 200, "")
+
+		step := images.Step{Until: time.Now().Add(-time.Second)}
+		for _, want := range []images.RetentionResult{
+			{Resume: "app"},
+			{Deleted: 249, Resume: "app"},
+			{Deleted: 51, Resume: "web"},
+			{Deleted: 1},
+		} {
+			result, err := r.all.ApplyRetention(ctx, step)
+			r.Must(result, err)
+			r.expect(result, want)
+			step.Resume = result.Resume
+		}
+
+		r.Must(r.Nodes[0].State.ResolveTag("app", "newest"))
+	})
+}
+
+func TestForecastCountsAllPagesOfTags(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.pushTags("app", 1002)
+		time.Sleep(time.Second)
+		r.push("newest")
+
+		forecast, err := r.all.Forecast(ctx, r.viewer, fsm.Policy{Pattern: "app", KeepLast: 1}, true)
+		r.Must(forecast, err)
+		r.expect(forecast.Tags, 1003)
+		r.expect(forecast.Deletes, 1002)
+		r.expect(len(forecast.Decisions), 1001)
+		r.expect(forecast.Incomplete, false)
+	})
+}
