@@ -41,12 +41,9 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 		return usageError("search for %s without a version; the result shows the versions", name)
 	}
 
-	found := client.Found{Matches: []client.Match{}}
-	for page, err := range pages(cmd, o, client.Find, request, nextMatches) {
-		if err != nil {
-			return err
-		}
-		found.Add(page)
+	found, err := o.findInAllPages(cmd, request)
+	if err != nil {
+		return err
 	}
 
 	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
@@ -107,4 +104,20 @@ func printSearched(w io.Writer, found client.Found) {
 	printGap(searched.NotScanned-searched.NoReport, "with an SBOM, but not scanned")
 	printGap(searched.Unreadable, "with a report that can't be read")
 	printGap(searched.Cut, "with further matches; search for a longer text")
+}
+
+// findInAllPages runs a search to its end, and shows that it is working if that takes long.
+func (o *controlOptions) findInAllPages(cmd *cobra.Command, request client.FindRequest) (client.Found, error) {
+	stopProgress := newProgress(cmd).showElapsed("searching the images")
+	defer stopProgress()
+
+	found := client.Found{Matches: []client.Match{}}
+	for page, err := range pages(cmd, o, client.Find, request, nextMatches) {
+		if err != nil {
+			return client.Found{}, err
+		}
+		found.Add(page)
+	}
+
+	return found, nil
 }

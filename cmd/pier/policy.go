@@ -229,8 +229,14 @@ func (o *controlOptions) testPolicy(cmd *cobra.Command, pattern string, rules *p
 		return err
 	}
 
-	test := client.PolicyTest{Policy: request}
-	effect, err := callAndPrint(cmd, o, client.TestPolicy, test, func(w io.Writer, effect client.PolicyEffect) {
+	stopProgress := newProgress(cmd).showElapsed("examining the tags")
+	effect, err := callAPI(cmd, o, client.TestPolicy, client.PolicyTest{Policy: request})
+	stopProgress()
+	if err != nil {
+		return err
+	}
+
+	err = o.print(cmd, effect, func(w io.Writer) {
 		// When only signatures are at stake, the retention table is left out, because every row would say "keep".
 		onlySignatures := len(request.Signers) > 0 && effect.Deletes == 0 && effect.Checked > 0
 		if onlySignatures {

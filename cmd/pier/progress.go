@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"pier/cmd/pier/backup"
 )
 
 const (
@@ -20,7 +22,7 @@ const (
 	// barWidth is the number of characters between the brackets of the progress bar.
 	barWidth = 20
 	// unknownTotal is the total of work whose size isn't known in advance. Only the text of its progress is shown.
-	unknownTotal = -1
+	unknownTotal = backup.UnknownTotal
 )
 
 // progress shows the progress of a long-running command, as a bar on a terminal and as separate lines elsewhere. A
@@ -97,6 +99,31 @@ func (p *progress) update(done, total int64, text string) {
 // bytes reports progress that is measured in bytes.
 func (p *progress) bytes(done, total int64) {
 	p.update(done, total, size(done)+" of "+size(total))
+}
+
+// showElapsed shows text and the elapsed time, for work that reports no progress of its own. The caller must call stop
+// exactly once, before it prints anything else.
+func (p *progress) showElapsed(text string) (stop func()) {
+	start := time.Now()
+	stopped := make(chan struct{})
+
+	var showing sync.WaitGroup
+	showing.Go(func() {
+		for {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(time.Second):
+				p.update(0, unknownTotal, fmt.Sprintf("%s (%s)", text, time.Since(start).Round(time.Second)))
+			}
+		}
+	})
+
+	return func() {
+		close(stopped)
+		showing.Wait()
+		p.clear()
+	}
 }
 
 // clear removes the bar from the terminal. The next update draws it again.

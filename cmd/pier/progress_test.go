@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestProgress(t *testing.T) {
@@ -20,4 +22,19 @@ func TestProgress(t *testing.T) {
 			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
 		}
 	}
+}
+
+func TestProgressOfUnknownLength(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		p := &progress{to: &out, interval: lineInterval, shown: time.Now()}
+
+		stop := p.showElapsed("searching")
+		time.Sleep(25 * time.Second)
+		stop()
+
+		if want := "searching (10s)\nsearching (20s)\n"; out.String() != want {
+			t.Errorf("got %q, want %q", out.String(), want)
+		}
+	})
 }

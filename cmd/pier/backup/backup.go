@@ -43,12 +43,12 @@ const (
 // concurrently.
 type Progress func(done, total int64)
 
-// StepProgress is a callback that is told which step is running, and how much of it is done. Each step has its own
-// unit, and total is -1 if it is unknown. The callback may be called concurrently.
-type StepProgress func(done, total int64, step string)
+// UnknownTotal is the total of a step whose size isn't known in advance.
+const UnknownTotal = -1
 
-// unknownTotal is the total of a step whose size isn't known in advance.
-const unknownTotal = -1
+// StepProgress is a callback that is told which step is running, and how much of it is done. Each step has its own
+// unit, and total may be UnknownTotal. The callback may be called concurrently.
+type StepProgress func(done, total int64, step string)
 
 func (p StepProgress) report(done, total int64, step string) {
 	if p != nil {
@@ -175,7 +175,7 @@ func (r *run) scanTarget(ctx context.Context) error {
 		prefix := path.Base(folder) + ":"
 
 		err := r.to.scan(ctx, folder, func(name string, size int64) {
-			r.onStep.report(0, unknownTotal, "listing the target's files")
+			r.onStep.report(0, UnknownTotal, "listing the target's files")
 
 			encoded, isMarker := strings.CutSuffix(name, damagedSuffix)
 			d := digest.Digest(prefix + encoded)
@@ -297,7 +297,7 @@ type stepWriter struct {
 }
 
 func (w stepWriter) Write(p []byte) (int, error) {
-	w.onStep.report(0, unknownTotal, w.step)
+	w.onStep.report(0, UnknownTotal, w.step)
 	return len(p), nil
 }
 
