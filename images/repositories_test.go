@@ -97,7 +97,7 @@ func TestTrashIsListedInPages(t *testing.T) {
 		}
 		r.expect(names, "[old: app:1 app:2]")
 
-		newest, err := r.all.Catalog.DeletedTags("app", 1)
+		newest, _, err := r.all.Catalog.DeletedTags("app", 1)
 		r.Must(newest, err)
 		r.expect(newest[0].Tag, "2")
 

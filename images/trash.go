@@ -137,17 +137,20 @@ func (c *Catalog) Trash(
 	return items, nextCursor, err
 }
 
-// DeletedTags returns the n most recently deleted tags among the first 1,000 entries of a repository's trash. It fails
-// only if the state can't be read.
-func (c *Catalog) DeletedTags(repo fsm.Repo, n int) ([]fsm.Deleted, error) {
-	items, _, err := c.state.Trash(repo, "", maxScannedTrash)
+// DeletedTags returns the n most recently deleted tags of a repository. The trash is sorted by name, so they can only
+// be found by reading all its tags. If there are more than 1,000, DeletedTags reports tooMany instead. It fails only if
+// the state can't be read.
+func (c *Catalog) DeletedTags(repo fsm.Repo, n int) (tags []fsm.Deleted, tooMany bool, err error) {
+	tags, next, err := c.state.TrashedTags(repo, "*", "", maxScannedTrash)
 	if err != nil {
-		return nil, err
+		return nil, false, err
+	}
+	if next != "" {
+		return nil, true, nil
 	}
 
-	tags := slices.DeleteFunc(items, func(item fsm.Deleted) bool { return item.Tag == "" })
 	slices.SortStableFunc(tags, func(a, b fsm.Deleted) int { return b.Time.Compare(a.Time) })
-	return tags[:min(len(tags), n)], nil
+	return tags[:min(len(tags), n)], false, nil
 }
 
 // IsTaken reports whether the name of a deleted tag or repository is in use again, so that restoring it needs a new

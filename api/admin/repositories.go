@@ -223,11 +223,12 @@ func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
 	return filter, nil
 }
 
-// DeletedTags returns the n most recently deleted tags of a repository. The caller must have checked that the visitor
-// may push to that repository. DeletedTags fails only if the state can't be read.
-func (rs Repositories) DeletedTags(repo fsm.Repo, n int) ([]client.Deleted, error) {
-	tags, err := rs.images.Catalog.DeletedTags(repo, n)
-	return convertAll(tags, clientDeleted), err
+// DeletedTags returns the n most recently deleted tags of a repository, or reports that its trash has too many tags to
+// find them. The caller must have checked that the visitor may push to that repository. DeletedTags fails only if the
+// state can't be read.
+func (rs Repositories) DeletedTags(repo fsm.Repo, n int) (_ []client.Deleted, tooMany bool, _ error) {
+	tags, tooMany, err := rs.images.Catalog.DeletedTags(repo, n)
+	return convertAll(tags, clientDeleted), tooMany, err
 }
 
 func clientDeleted(item fsm.Deleted) client.Deleted {

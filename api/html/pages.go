@@ -161,7 +161,10 @@ type Tags struct {
 	// History is the history of the "latest" tag, or nil if the page doesn't show it.
 	History *History
 	// Trash lists recently deleted tags that the visitor may restore.
-	Trash  []client.Deleted
+	Trash []client.Deleted
+	// HasLargeTrash reports that Trash is empty because there are too many deleted tags to find the recent ones.
+	HasLargeTrash bool
+
 	Policy Policy
 	// Origin is nil unless the repository is mirrored from an upstream.
 	Origin *Origin

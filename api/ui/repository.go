@@ -12,7 +12,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
@@ -109,9 +108,11 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		return nil, err
 	}
 
-	page.Trash, err = p.trash(s, repo)
-	if err != nil {
-		return nil, err
+	if mayChange(s, repo) {
+		page.Trash, page.HasLargeTrash, err = p.admin.Repositories.DeletedTags(repo, historyRows)
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	tags, err := p.rows(r, s, &page)
@@ -270,12 +271,4 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 		view.Quotas = append(view.Quotas, quota)
 	}
 	return view, nil
-}
-
-// trash returns the most recently deleted tags of a repository, or nil if the visitor can't restore them.
-func (p repositoryPages) trash(s *access.Session, repo fsm.Repo) ([]client.Deleted, error) {
-	if !mayChange(s, repo) {
-		return nil, nil
-	}
-	return p.admin.Repositories.DeletedTags(repo, historyRows)
 }
