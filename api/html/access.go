@@ -79,6 +79,8 @@ type Open struct {
 type SubjectPage struct {
 	Subject
 	MayChange bool
+	// MayOwnList is true if removing the account ends an in-use list, or if the lists can't be read.
+	MayOwnList bool
 }
 
 // Secret is the page that displays a new password, robot secret or personal token. The value is shown only once.

@@ -16,6 +16,7 @@ import (
 	"pier/api/html"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 )
 
 // accessPages shows and changes users, robots, groups and their grants.
@@ -315,7 +316,7 @@ func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body,
 	name := r.PathValue("subject")
 	for _, subject := range subjects {
 		if subject.Name == name {
-			return html.SubjectPage{Subject: subject, MayChange: s.Stale == nil}, nil
+			return html.SubjectPage{Subject: subject, MayChange: s.Stale == nil, MayOwnList: p.mayOwnList(name)}, nil
 		}
 	}
 
@@ -327,4 +328,11 @@ func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body,
 	// A group without members or grants still has a page, where it can be given its first grant.
 	group := html.Subject{Name: name, Title: title, Kind: "group"}
 	return html.SubjectPage{Subject: group, MayChange: s.Stale == nil}, nil
+}
+
+// mayOwnList reports whether an account has an in-use list. If the lists can't be read, it assumes so instead of
+// failing, because an administrator must still be able to revoke access.
+func (p accessPages) mayOwnList(name string) bool {
+	lists, err := images.InUseLists(p.state)
+	return err != nil || slices.ContainsFunc(lists, func(list images.InUseList) bool { return list.Owner == name })
 }

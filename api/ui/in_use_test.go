@@ -2,8 +2,11 @@ package ui_test
 
 import (
 	"testing"
+	"time"
 
 	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -20,5 +23,29 @@ func TestInUsePage(t *testing.T) {
 		f.See(n, "/-/in-use", 200, root, "2 images are kept", `href="/team/app:1"`, "1 image is missing here", "team/old:1")
 		f.Want(submit(f, n, "/-/in-use/remove", root, "name=prod"), 303, "")
 		f.See(n, "/-/in-use", 200, root, "None yet.")
+	})
+}
+
+func TestRemovingAnAccountWarnsAboutItsList(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root", "admin:**")
+		f.User("alice")
+		f.User("bob")
+
+		_, _, err := n.Images.Repositories.ReportInUse(t.Context(), images.Internal("a test"), images.InUseReport{
+			Name:      "alice",
+			Owner:     "alice",
+			Time:      time.Now(),
+			Images:    []string{"team/app:1"},
+			Resolve:   func(repo fsm.Repo) fsm.Repo { return repo },
+			MayReport: func(fsm.Repo) bool { return true },
+		})
+		f.Must(nil, err)
+
+		root := logIn(f, n, "root")
+		f.See(n, "/-/access/alice", 200, root, "The in-use list of this account ends")
+		f.See(n, "/-/access/bob", 200, root, "!The in-use list of this account ends")
 	})
 }
