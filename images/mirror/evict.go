@@ -38,6 +38,8 @@ type evictor struct {
 	futile atomic.Bool   // The last eviction for this disk freed too little space.
 	// hasGarbage is set if some node has evicted layers whose files may still be on this disk.
 	hasGarbage atomic.Bool
+	// collectedIndex is the log index up to which removeGarbage has removed the files of deleted blobs, or 0.
+	collectedIndex atomic.Uint64
 
 	collected time.Time // when keepFree last removed the files of deleted blobs; guarded by lock
 }
@@ -67,7 +69,7 @@ func (e *evictor) run(ctx context.Context) {
 		}
 
 		if e.hasGarbage.Swap(false) {
-			_, _ = e.m.cfg.Blobs.Collect(ctx) // After a failure, the regular garbage collection removes the files.
+			_ = e.removeGarbage(ctx) // After a failure, the regular garbage collection removes the files.
 		}
 
 		attempt(budget{}, func() error { return e.keepFree(ctx, 0) })
@@ -203,10 +205,22 @@ func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, 
 // collect removes this node's files of deleted and evicted blobs, and measures the disk again.
 func (e *evictor) collect(ctx context.Context) (disk.Usage, error) {
 	e.collected = time.Now()
-	if _, err := e.m.cfg.Blobs.Collect(ctx); err != nil {
+	if err := e.removeGarbage(ctx); err != nil {
 		return disk.Usage{}, err
 	}
 	return e.m.cfg.Blobs.Usage()
+}
+
+// removeGarbage removes this node's files of the blobs that have left the state since its last successful call. The
+// first call walks all files, so that no layer is evicted while garbage from before the node's start takes up space.
+func (e *evictor) removeGarbage(ctx context.Context) error {
+	applied := e.m.cfg.State.AppliedIndex()
+	if _, err := e.m.cfg.Blobs.CollectSince(ctx, e.collectedIndex.Load()); err != nil {
+		return err
+	}
+
+	e.collectedIndex.Store(applied)
+	return nil
 }
 
 // keepLimit evicts layers until an upstream's mirrored repositories fit within its size limit.

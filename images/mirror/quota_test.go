@@ -3,11 +3,15 @@ package mirror_test
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
 	"pier/test/kit/bubble"
@@ -24,8 +28,18 @@ func TestFullQuotaEvictsCachedImages(t *testing.T) {
 			t.Error("the oldest image didn't make way for the newest")
 		}
 
+		// Only a walk of all files can find a file that the state has never listed.
+		time.Sleep(15 * time.Second)
+		stray := s.Nodes[0].BlobPath(digest.FromString("stray"))
+		s.Must(os.MkdirAll(filepath.Dir(stray), 0o700))
+		s.Must(os.WriteFile(stray, []byte("stray"), 0o600))
+
 		s.Must(s.Nodes[1].Push(harness.NewImage("team/app", "1", 400_000)))
 		time.Sleep(30 * time.Second)
+
+		if _, err := os.Stat(stray); err != nil {
+			t.Errorf("a later eviction has walked all files again: %v", err)
+		}
 
 		for _, img := range cached {
 			if slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool { return x.Holds(largest(img)) }) {

@@ -51,7 +51,7 @@ func TestDeletionDoesNotEndTheDelay(t *testing.T) {
 		"collected while the update waits": func(s *site) {
 			s.get("/v2/hub/app/manifests/1", http.StatusOK, "")
 			deleteTag(s)
-			_, err := s.Leader().Images().Repositories.Collect(s.T.Context(), admin(), "", false)
+			_, err := s.Leader().Images().Repositories.Collect(s.T.Context(), admin(), "", false, images.Step{})
 			s.Must(err)
 		},
 	} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/images"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -39,7 +40,7 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 			s.wantStale(old, "429")
 
 			// Not even an immediate garbage collection takes the last complete image.
-			_, err := s.Leader().Images().Repositories.Collect(t.Context(), admin(), "", false)
+			_, err := s.Leader().Images().Repositories.Collect(t.Context(), admin(), "", false, images.Step{})
 			s.Must(err)
 			s.pullPlatforms(old, oldPlatforms[:2]...)
 
