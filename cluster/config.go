@@ -120,6 +120,13 @@ type Stats struct {
 	LowOnSpace bool `json:",omitempty"`
 	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
+
+	// StateBytes is the size of the state file. Version 0.1.0 doesn't report it.
+	StateBytes int64 `json:",omitempty"`
+	// Compacting is true while the node compacts its state file.
+	Compacting bool `json:",omitempty"`
+	// CompactionFailed is true if the last attempt to compact the state file has failed.
+	CompactionFailed bool `json:",omitempty"`
 }
 
 // Config describes how a node takes part in a cluster. Fields left at their zero value use the documented default, if

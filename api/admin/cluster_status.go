@@ -70,6 +70,10 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		DiskFree:     n.DiskFree,
 		DiskFull:     n.Full,
 		DiskFault:    n.DiskFault,
+
+		StateBytes:       n.StateBytes,
+		Compacting:       n.Compacting,
+		CompactionFailed: n.CompactionFailed,
 	}
 }
 

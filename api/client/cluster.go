@@ -186,6 +186,12 @@ type NodeStatus struct {
 	// CacheBytes is the total size of the blobs that the node has cached for its clients, in bytes. They don't count as
 	// replicas.
 	CacheBytes int64 `json:"cache_bytes,omitempty"`
+	// StateBytes is the size of the node's state file in bytes, including its free pages. Version 0.1.0 omits it.
+	StateBytes int64 `json:"state_bytes,omitempty"`
+	// Compacting is true while the node compacts its state file.
+	Compacting bool `json:"compacting,omitempty"`
+	// CompactionFailed is true if the node's last attempt to compact its state file has failed.
+	CompactionFailed bool `json:"compaction_failed,omitempty"`
 	// WaitingFor explains what is holding up the node while it is being drained, is leaving or is being removed.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }

@@ -68,3 +68,19 @@ func TestReplicationOnTheClusterPage(t *testing.T) {
 		f.See(n, "/-/cluster", 200, root, "Replicas of each layer: 3.", "Replicas that a push waits for: 2.")
 	})
 }
+
+func TestStateFilesOnTheClusterPage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		n.Cluster = brokenCluster{nodes: &[]client.NodeStatus{
+			{Name: "alder", State: "alive", StateBytes: 731 << 20, Compacting: true},
+			{Name: "birch", State: "alive", CompactionFailed: true},
+			{Name: "cedar", State: "alive"},
+		}}
+		n.Renew()
+
+		f.See(n, "/-/cluster", 200, "",
+			">731", "alder is compacting", "birch failed to compact", "!cedar is compacting", "!cedar failed")
+	})
+}

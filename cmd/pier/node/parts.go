@@ -297,6 +297,8 @@ func (p *parts) close() {
 // clusterStats returns the storage statistics that `pier cluster status` shows for this node.
 func (p *parts) clusterStats() cluster.Stats {
 	blobs := p.blobs.Stats()
+	stateFile := p.state.CompactionStats()
+
 	stats := cluster.Stats{
 		Blobs:        blobs.Blobs,
 		BlobsMissing: blobs.Missing,
@@ -309,6 +311,10 @@ func (p *parts) clusterStats() cluster.Stats {
 		CacheBytes:   blobs.CacheBytes,
 		LowOnSpace:   p.blobs.LowOnSpace(),
 		Fetching:     p.blobs.IsFetching(),
+
+		StateBytes:       stateFile.Size,
+		Compacting:       stateFile.Total > 0,
+		CompactionFailed: stateFile.Err != nil,
 	}
 
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
