@@ -55,7 +55,7 @@ func narrowedPages[Page any](
 	return func(yield func(Page, error) bool) {
 		isFirst := true
 		for page, err := range pages(cmd, o, list, request, advance) {
-			if isFirst && isUnknownField(err) {
+			if isFirst && (isUnknownField(err) || isInvalidDigest(err)) {
 				pages(cmd, o, list, whole, advance)(yield)
 				return
 			}
@@ -69,6 +69,12 @@ func narrowedPages[Page any](
 			}
 		}
 	}
+}
+
+// isInvalidDigest reports whether a node refused a digest, for example because it is too short to be looked up.
+func isInvalidDigest(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Code == "DIGEST_INVALID"
 }
 
 // isUnknownField reports whether a node refused a request because of a field that its version doesn't have.

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/internal/pattern"
 )
 
@@ -30,10 +29,7 @@ func (o *controlOptions) trash(cmd *cobra.Command, wanted image, limit int) ([]c
 	selected := pattern.Pattern(cmp.Or(wanted.repo, pattern.All))
 	isUnwanted := func(d client.Deleted) bool { return !selected.Match(d.Repository) }
 
-	request := client.ListRequest{Tag: wanted.tag}
-	if _, err := fsm.ParseShortDigest(wanted.digest); err == nil {
-		request.Digest = wanted.digest
-	}
+	request := client.ListRequest{Tag: wanted.tag, Digest: wanted.digest}
 
 	list := func(text string) ([]client.Deleted, error) {
 		all := []client.Deleted{}
