@@ -2,6 +2,7 @@ package blobsync
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"testing"
 	"time"
@@ -31,10 +32,12 @@ func (x *testNode) census(legacy map[model.NodeID]model.Backlog) placement.Censu
 // withholdBlobs makes a node answer questions, but send no blob.
 func (x *testNode) withholdBlobs() {
 	x.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method == http.MethodGet {
+		isDownload := r.Method == http.MethodGet || r.URL.Path == "/blobs/batch"
+		if isDownload {
+			_, _ = io.Copy(io.Discard, r.Body) // The server notices a closed connection only after the body.
 			<-r.Context().Done()
 		}
-		return r.Method == http.MethodGet
+		return isDownload
 	})
 }
 

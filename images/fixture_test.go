@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -84,3 +85,6 @@ func (v viewer) EachRepository(_ context.Context, _, after string, visit func(fs
 	}
 	return nil
 }
+
+// advanceClock lets time pass in the registry's bubble.
+func (r registry) advanceClock(d time.Duration) { time.Sleep(d) }

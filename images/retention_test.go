@@ -8,7 +8,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
 	"pier/test/kit/apitest"
@@ -33,10 +32,10 @@ func TestRetentionInSteps(t *testing.T) {
 		r.pushTags("app", 300)
 		r.pushTags("web", 1)
 
-		time.Sleep(time.Second)
+		r.advanceClock(time.Second)
 		r.push("newest")
 		r.PushArtifact("web", apitest.Runnable("newest"))
-		r.Want(r.Admin(client.SetPolicy.Path, client.Policy{Pattern: "**", KeepLast: 1}), 200, "")
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
 
 		step := images.Step{Until: time.Now().Add(-time.Second)}
 		for _, want := range []images.RetentionResult{
@@ -58,7 +57,7 @@ func TestRetentionInSteps(t *testing.T) {
 func TestForecastCountsAllPagesOfTags(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.pushTags("app", 1002)
-		time.Sleep(time.Second)
+		r.advanceClock(time.Second)
 		r.push("newest")
 
 		forecast, err := r.all.Forecast(ctx, r.viewer, fsm.Policy{Pattern: "app", KeepLast: 1}, true)
