@@ -76,7 +76,8 @@ func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.Colle
 			step, err = callAPI(cmd, o, client.Collect, whole)
 		}
 		if err != nil && request.Resume != "" {
-			return fmt.Errorf("stopped after freeing %s; run the command again to continue: %w", size(total.Freed), err)
+			bar.clear()
+			o.warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue", size(total.Freed)))
 		}
 		if err != nil {
 			return err
@@ -90,7 +91,7 @@ func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.Colle
 		}
 
 		request.Resume = step.Resume
-		bar.update(0, unknownTotal, fmt.Sprintf("removed %d items and freed %s", total.Removed, size(total.Freed)))
+		bar.update(0, unknownTotal, "removed "+counted(total.Removed, "item")+" and freed "+size(total.Freed))
 	}
 
 	slices.Sort(total.Waiting)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -286,7 +287,7 @@ func ofTags(n, tags int, incomplete bool) string {
 		of = "of the first"
 	}
 
-	return fmt.Sprintf("%d %s %s", n, of, counted(tags, "tag"))
+	return fmt.Sprintf("%s %s %s", humanize.Comma(int64(n)), of, counted(tags, "tag"))
 }
 
 // warnInversions warns wherever a retention policy deletes a higher version but keeps a lower one.

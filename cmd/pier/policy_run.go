@@ -65,8 +65,8 @@ func (o *controlOptions) runPoliciesInSteps(cmd *cobra.Command) (client.PolicyRu
 	for {
 		step, err := callAPI(cmd, o, client.RunPolicies, request)
 		if err != nil && total.Deleted > 0 {
-			return total, fmt.Errorf("stopped after moving at least %s to the trash; run the command again: %w",
-				counted(total.Deleted, "tag"), err)
+			bar.clear()
+			o.warn("stopped after moving at least " + counted(total.Deleted, "tag") + " to the trash; run the command again")
 		}
 		if err != nil {
 			return total, err
