@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -165,9 +166,17 @@ func (t *trial) bytesRead(name string) step {
 	}
 }
 
-// evictState drops the state file from the page cache, so that the next start has to read every page that it needs.
+// evictState drops the state file and the Raft log from the page cache, so that the next start has to read every page
+// that it needs.
 func (t *trial) evictState(context.Context) error {
-	file, err := os.Open(t.statePath())
+	if err := evict(t.statePath()); err != nil {
+		return err
+	}
+	return evict(filepath.Join(t.node.DataDir, "raft.db"))
+}
+
+func evict(path string) error {
+	file, err := os.Open(path)
 	if err != nil {
 		return err
 	}
