@@ -212,10 +212,10 @@ func (c *Cluster) add(host Host, joinArgs []string) *Node {
 // StartAlone starts an additional node, which forms a cluster of its own until the test joins it to this one. It fails
 // if the node can't be started, or isn't ready before ctx ends.
 func (c *Cluster) StartAlone(ctx context.Context) (*Node, error) {
-n, err := c.Add()
-if err != nil {
-return nil, err
-}
+	n, err := c.Add()
+	if err != nil {
+		return nil, err
+	}
 
 	if err := n.Start(); err != nil {
 		return nil, err
