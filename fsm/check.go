@@ -83,7 +83,8 @@ func linkGroup(h hash) int { return int(h[len(h)-1]) }
 func (c *checker) weight(h hash) uint64 { return maphash.String(c.seed, string(h)) | 1 }
 
 // each calls fn for each entry of a bucket whose keys start with a repository ID. It passes the ID and the rest of the
-// key separately, and adds the bucket and the key to any error.
+// key separately, and adds the bucket and the key to any error. In a half-removed repository, it visits only the links,
+// which still count toward their blobs.
 func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) error) error {
 	return c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
 		c.visited++
@@ -91,6 +92,10 @@ func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) e
 			if err := c.report(); err != nil {
 				return err
 			}
+		}
+
+		if c.isHalfRemoved(leadingRepo(k)) && !bytes.Equal(bucket, bucketLinks) {
+			return nil
 		}
 
 		if err := fn(leadingRepo(k), string(k[repoBytes:]), v); err != nil {
@@ -101,6 +106,30 @@ func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) e
 }
 
 func (c *checker) keyCount(bucket []byte) int { return c.tx.Bucket(bucket).Stats().KeyN }
+
+// isHalfRemoved reports whether sweeps have begun to remove a deleted repository. They empty one bucket after the
+// other, so its remaining records don't agree with each other.
+func (c *checker) isHalfRemoved(repo repoID) bool {
+	rec := c.repos[repo.live()]
+	return rec != nil && rec.Purging
+}
+
+// checkedKeyCount counts the keys in one of the repoBuckets, except those of half-removed repositories.
+func (c *checker) checkedKeyCount(bucket []byte) int {
+	count := c.keyCount(bucket)
+	cursor := c.tx.Bucket(bucket).Cursor()
+
+	for repo := range c.repos {
+		if !c.isHalfRemoved(repo) {
+			continue
+		}
+		for k, _ := cursor.Seek(repo.key()); k != nil && leadingRepo(k).live() == repo; k, _ = cursor.Next() {
+			count--
+		}
+	}
+
+	return count
+}
 
 // largeValues checks that bucketLarge has a value for each placeholder, and no other values.
 func (c *checker) largeValues() error {
@@ -143,11 +172,14 @@ func (c *checker) names() error {
 			return err
 		}
 
-		rec.Manifests = 0
-		rec.Tags = 0
-		rec.Links = 0
-		rec.Trash = 0
-		rec.Bytes = 0
+		// The counts of a half-removed repository are only reset when the last of its records is gone.
+		if !rec.Purging {
+			rec.Manifests = 0
+			rec.Tags = 0
+			rec.Links = 0
+			rec.Trash = 0
+			rec.Bytes = 0
+		}
 		c.repos[repo] = &rec
 
 		listedByName := findRepo(c.tx, rec.Name) == repo
@@ -213,11 +245,11 @@ func (c *checker) manifests() error {
 		return err
 	}
 
-	bySubject := c.keyCount(bucketReferrers)
-	byType := c.keyCount(bucketKinds)
-	bodies := c.keyCount(bucketBodies)
-	manifests := c.keyCount(bucketManifests)
-	indexedReferences := c.keyCount(bucketNeeds)
+	bySubject := c.checkedKeyCount(bucketReferrers)
+	byType := c.checkedKeyCount(bucketKinds)
+	bodies := c.checkedKeyCount(bucketBodies)
+	manifests := c.checkedKeyCount(bucketManifests)
+	indexedReferences := c.checkedKeyCount(bucketNeeds)
 
 	if bySubject != referrers || byType != referrers || bodies != manifests || indexedReferences != references {
 		return fmt.Errorf("the state's indexes don't match its manifests: %d referrers and %d referrers by type, "+
@@ -300,9 +332,9 @@ func (c *checker) tags() error {
 		return err
 	}
 
-	allTags := c.keyCount(bucketTags)
-	byManifest := c.keyCount(bucketTagged)
-	byTime := c.keyCount(bucketMoves)
+	allTags := c.checkedKeyCount(bucketTags)
+	byManifest := c.checkedKeyCount(bucketTagged)
+	byTime := c.checkedKeyCount(bucketMoves)
 
 	if byManifest != allTags || byTime != liveTags {
 		return fmt.Errorf("the state's indexes don't match its tags: %d tags, %d by manifest; %d by time, expected %d",
@@ -353,6 +385,9 @@ func (c *checker) blobLinks() error {
 		}
 
 		c.linkBalance[linkGroup(hash(k))] += c.weight(hash(k))
+		if c.isHalfRemoved(repo) {
+			return nil
+		}
 
 		rec := c.repo(repo)
 		rec.Bytes += blob.Size
@@ -487,6 +522,9 @@ func (c *checker) leaks() error {
 }
 
 func (c *checker) needsLease(it item) bool {
+	if c.isHalfRemoved(it.repo) {
+		return false // The repository's own lease covers the item.
+	}
 	if it.repo.isTrash() {
 		// The blobLinks step has already checked the blobs in the trash.
 		return it.kind != kindLink

@@ -319,3 +319,28 @@ func TestFromMillis(t *testing.T) {
 		t.Error("FromMillis returns another time")
 	}
 }
+
+// An interrupted `pier trash empty` leaves a repository half removed, which `pier fsck` must not report as damage.
+func TestCheckBetweenTheBatchesThatRemoveRepositories(t *testing.T) {
+	for seed := range uint64(4) {
+		s := open(t, filepath.Join(t.TempDir(), "state"))
+		configure(s)
+
+		h := newHistory(seed, 80)
+		id := h.seq["n1"]
+		for _, repo := range []Repo{"a", "b", "a/b"} {
+			h.add(id, DeleteRepository{Repo: repo, Force: true})
+		}
+		s.ApplyBatch(h.logs)
+
+		for range 40 {
+			h.add(id, SweepBatch{Sweep: Sweep{Before: h.next(), Trash: true}, Size: 1})
+			s.Apply(h.logs[len(h.logs)-1])
+
+			if err := s.Check(); err != nil {
+				t.Errorf("seed %d: %v", seed, err)
+				break
+			}
+		}
+	}
+}
