@@ -170,7 +170,7 @@ SEEDS ?= 1-200
 COUNT ?= 1
 .PHONY: simulate
 simulate: ## run random operations and faults against a model; SEEDS=1-200, COUNT=1, ONLY=operation,...
-	SEEDS=$(SEEDS) go test -exec 'env $(SIMULATE)' -count=$(COUNT) -timeout 0 -run '^TestSimulation$$' ./test/simulation
+	SEEDS=$(SEEDS) go test -vet=off -exec 'env $(SIMULATE)' -count=$(COUNT) -timeout 0 -run '^TestSimulation$$' ./test/simulation
 
 .PHONY: planted-bugs
 planted-bugs: ## check that the simulation finds each bug in test/simulation/bugs_test.go; BUG=name selects one

@@ -39,7 +39,7 @@ func buildSuite(ctx context.Context, workDir string) (suite, error) {
 		return s, fmt.Errorf("create the suite's directory: %w", err)
 	}
 
-	env := []string{"GOBIN=" + dir, "GOFLAGS="}
+	env := []string{"GOBIN=" + dir, "GOFLAGS=-trimpath"}
 	return s, command(ctx, env, "go", "install", suiteModule+"@"+suiteVersion)
 }
 
