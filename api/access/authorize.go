@@ -191,7 +191,11 @@ func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 // The error is ErrLogin if logging in or using a token with more scopes could help, and an *apierr.Error with status
 // 403 if the caller lacks the permission.
 func (s *Session) Also(need Need, repo fsm.Repo) error {
-	extra := Permission{Need: need, Repo: repo}
+	return s.require(Permission{Need: need, Repo: repo})
+}
+
+// require checks an additional permission, and adds it to those that the session's changes depend on.
+func (s *Session) require(extra Permission) error {
 	switch {
 	case s.IsOperator():
 		return nil

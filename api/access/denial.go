@@ -63,6 +63,11 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 		return apierr.New(403, apierr.Denied, "this operation needs the backup or admin permission on **")
 	case Admin, AdminUnlessOpen:
 		return errNotAdmin
+	case Manage:
+		if p.owned == "" {
+			return errNotManager
+		}
+		return apierr.New(403, apierr.Denied, "this operation needs the owner permission on %s", p.owned.Pattern())
 	case PullAll:
 		return errNotPullAll
 	}

@@ -3,6 +3,7 @@ package access
 import (
 	"pier/api/auth"
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 // Need is what an endpoint requires of its caller. The zero value is invalid, so every endpoint must declare its need.
@@ -42,11 +43,14 @@ const (
 	// Report requires the report permission on any pattern; the handler must check each repository. While access control
 	// is off, anyone is allowed.
 	Report
+	// Manage requires the admin permission on **, or the owner permission on any namespace. The handler must call
+	// Session.ActIn before it makes a change. While access control is off, only the operator is allowed.
+	Manage
 )
 
 // isAdministrative reports whether the need is denied to all network clients while access control is off.
 func (n Need) isAdministrative() bool {
-	return n == Admin || n == Monitor || n == Backup || n == Account
+	return n == Admin || n == Monitor || n == Backup || n == Account || n == Manage
 }
 
 // Permission describes the access that a particular request requires.
@@ -62,6 +66,8 @@ type Permission struct {
 
 	// mounts requires the pull permission on MountFrom, or on all repositories if MountFrom is empty.
 	mounts bool
+	// owned is the namespace that a Manage applies to. If it is empty, any namespace will do.
+	owned pattern.Namespace
 	// also is an additional permission that the caller must have. See Session.Also.
 	also *Permission
 }
@@ -105,6 +111,11 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 		return mayReport(perms, caller)
 	case AdminUnlessOpen:
 		return !perms.On() || perms.IsAdmin(caller)
+	case Manage:
+		if p.owned == "" {
+			return perms.OwnsAny(caller)
+		}
+		return perms.Owns(caller, p.owned)
 	case Admin:
 		return perms.IsAdmin(caller)
 	case Purge:
@@ -152,7 +163,7 @@ func (p Permission) scope() string {
 	switch p.Need {
 	case Account:
 		return auth.AccountScope().String()
-	case Admin, AdminUnlessOpen, Status, Monitor, Backup:
+	case Admin, AdminUnlessOpen, Status, Monitor, Backup, Manage:
 		return auth.ClusterScope().String()
 	case Catalog, Report:
 		return auth.CatalogScope().String()

@@ -280,6 +280,7 @@ var needs = map[client.Right]access.Need{
 	client.MayReadStatus:   access.Status,
 	client.MayMonitor:      access.Monitor,
 	client.MayReport:       access.Report,
+	client.MayManage:       access.Manage,
 	client.MayBackUp:       access.Backup,
 }
 

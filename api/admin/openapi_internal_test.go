@@ -54,6 +54,7 @@ var rightTexts = map[client.Right]string{
 	client.AdminUnlessOpen: "Needs the `admin` permission on `**`, unless access control is off.",
 	client.MayReadStatus:   "Needs the `monitor` or `backup` permission on `**`, unless access control is off.",
 	client.MayMonitor:      "Needs the `monitor` permission on `**`.",
+	client.MayManage:       "Needs the `admin` permission on `**`, or the `owner` permission on the namespace.",
 	client.MayBackUp:       "Needs the `backup` permission on `**`.",
 	client.Public:          "Needs no authentication.",
 	client.MayReport:       "Needs the `report` permission, unless access control is off.",

@@ -3,6 +3,8 @@ package auth
 import (
 	"slices"
 	"strings"
+
+	"pier/internal/pattern"
 )
 
 // Permissions is a snapshot of users, robots and grants. It is immutable and safe for concurrent use. The zero value
@@ -14,7 +16,9 @@ type Permissions struct {
 	// bound maps the permanent ID of each external user who has logged in to that user's account name.
 	bound map[externalUser]string
 	// grants holds the grants of each subject.
-	grants    map[string]*patterns
+	grants map[string]*patterns
+	// owned holds the namespaces on which each subject has the Owner permission.
+	owned     map[string][]pattern.Namespace
 	providers map[string]Provider
 	// passwords is true if at least one identity provider checks passwords.
 	passwords bool
@@ -31,6 +35,7 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 		principals: make(map[string]Principal, len(principals)),
 		bound:      make(map[externalUser]string),
 		grants:     make(map[string]*patterns),
+		owned:      make(map[string][]pattern.Namespace),
 		providers:  make(map[string]Provider, len(providers)),
 	}
 
@@ -55,6 +60,13 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 			p.grants[grant.Subject] = tree
 		}
 		tree.add(grant)
+
+		if grant.Right != Owner {
+			continue
+		}
+		if namespace, ok := pattern.Pattern(grant.Pattern).Namespace(); ok {
+			p.owned[grant.Subject] = append(p.owned[grant.Subject], namespace)
+		}
 	}
 
 	return p
@@ -235,5 +247,12 @@ func (p *Permissions) Prefixes(caller Caller, want Right) []string {
 
 // includes reports whether having the permission r implies having want.
 func (r Right) includes(want Right) bool {
-	return r == want || r == Admin || (r == Push && want == Pull)
+	switch r {
+	case want, Owner:
+		return true
+	case Admin:
+		return want != Owner
+	default:
+		return r == Push && want == Pull
+	}
 }

@@ -9,11 +9,12 @@ import (
 )
 
 // Right is a permission that a grant confers on the repositories that match its pattern.
-type Right uint8
+type Right uint16
 
-// These are the permissions. Push implies Pull, and Admin implies all the others. Admin on the pattern ** also allows
+// These are the permissions. Push implies Pull, and Admin implies all but Owner. Admin on the pattern ** also allows
 // administering the cluster. Backup and Monitor apply to the whole cluster, and can only be granted on **. Report
-// allows reporting images as in use, which protects them from retention policies and garbage collection.
+// allows reporting images as in use, which protects them from retention policies and garbage collection. Owner is
+// granted on PREFIX/**. It implies Admin, and allows managing the robots, grants and rules of that namespace.
 const (
 	Pull Right = 1 << iota
 	Push
@@ -22,21 +23,21 @@ const (
 	Backup
 	Monitor
 	Report
+	Owner
 )
 
 // rightNames lists the permissions as they are spelled in commands and in the API, in the order of the constants.
-var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report"}
+var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report", "owner"}
 
 // repositoryRights lists the permissions that a token's repository scope can name, in the order of the constants.
 var repositoryRights = []string{"pull", "push", "delete", "admin"}
 
-// ParseRight parses the name of a permission: pull, push, delete, admin, backup, monitor or report. It returns an error
-// for any other name.
+// ParseRight parses the name of a permission, such as "pull". The error for an unknown name lists the valid ones.
 func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
 	}
-	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, backup, monitor or report", s)
+	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, owner, backup, monitor or report", s)
 }
 
 // String returns the permission's name, or "none" if r isn't exactly one known permission.
@@ -88,12 +89,16 @@ func (g Grant) Validate() error {
 		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
 	case g.Subject == Anonymous && g.Right == Report:
 		errs = append(errs, errors.New("anonymous can't have report, because each in-use list needs an owner"))
-	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Backup):
+	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Owner || g.Right == Backup):
 		errs = append(errs, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
 	}
 
 	if g.Right.IsClusterWide() && g.Pattern != Everything {
 		errs = append(errs, fmt.Errorf("%s is a permission on the whole cluster; grant it on **", g.Right))
+	}
+
+	if _, isNamespace := pattern.Pattern(g.Pattern).Namespace(); g.Right == Owner && !isNamespace {
+		errs = append(errs, errors.New("owner is a permission on a namespace; grant it on PREFIX/**, such as team/**"))
 	}
 
 	errs = append(errs, checkSubject(g.Subject), checkPattern(g.Pattern))

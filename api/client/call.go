@@ -43,6 +43,10 @@ const (
 	// MayReport requires the report permission on at least one pattern. An access token must include the scope
 	// registry:catalog:*. While access control is off, anyone can make the call.
 	MayReport
+	// MayManage requires the admin permission on **, or the owner permission on a namespace. An owner sees and changes
+	// only what belongs to that namespace. While access control is off, the call can be made only through the control
+	// socket.
+	MayManage
 	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
 	// names. If the request names no repository, they require the admin permission on **.
 	MayPull

@@ -71,6 +71,9 @@ type Object struct {
 	Reference  string
 	Digest     string
 	Target     string
+
+	// Namespace is the namespace to which a changed robot, grant or rule belongs. Its owners may see the change.
+	Namespace string
 }
 
 // New starts tracking a request. Pass both results to the handlers in place of w and r.
