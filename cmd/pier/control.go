@@ -21,6 +21,7 @@ import (
 // controlOptions holds the flags and credentials that are common to all commands that talk to a node.
 type controlOptions struct {
 	output
+	confirmation
 	// dataDir is the data directory of a local node. The command connects to the Unix socket in that directory.
 	dataDir string
 	// server is the URL of a node to reach over the network. If it is empty, the command uses dataDir.
