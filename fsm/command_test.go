@@ -52,6 +52,8 @@ func goldens() []Command {
 		PutToken{User: "a", Update: true, Token: PersonalToken{
 			ID: "i", Name: "n", Hash: []byte("h"), Expires: 1e12, ReadOnly: true, Groups: []string{"g"},
 		}},
+		SetOwnerLimits{Body: []byte("{}"), Expected: 3}, PutDelegatedGrant{Grant: firstGrant("a")},
+		AddNamespaceRobot{Namespace: "n", Robot: Principal{Name: "a", Robot: true}, Grants: []Grant{firstGrant("a")}},
 		DeleteToken{User: "a", Name: "n"},
 		SetSetting{Key: "k", Value: "v"},
 		RecordFlags{ID: "n1", Flags: model.ReplicationOptions{Replicas: model.Given(3)}, Upgraded: true},

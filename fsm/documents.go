@@ -16,7 +16,7 @@ type Document struct {
 	Generation uint64
 }
 
-// These are the kinds of documents. The first four are part of the access rules that State.Access returns.
+// These are the kinds of documents. Those in the first group are part of the access rules that State.Access returns.
 const (
 	// KindProvider configures an external identity provider.
 	KindProvider = "provider"
@@ -26,6 +26,12 @@ const (
 	KindProject = "project"
 	// KindRemoved records when a user or robot was removed. The document is named after the account.
 	KindRemoved = "removed"
+	// KindRobotNamespace holds the namespace to which a robot belongs. The document is named after the robot.
+	KindRobotNamespace = "robot-namespace"
+	// KindDelegated marks a grant that an owner made. The body is the grant's key, and the name is a hash of the body.
+	KindDelegated = "delegated"
+	// KindLimits holds what the owners of namespaces may do. Change it with SetOwnerLimits.
+	KindLimits = "limits"
 
 	// KindACME holds the ACME client's account, certificates and challenges.
 	KindACME = "acme"

@@ -18,7 +18,7 @@ type numbered []any
 
 var (
 	commandTypes = []numbered{
-		blobCommands, documentCommands, sweepCommands,
+		blobCommands, documentCommands, namespaceCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 		tokenCommands, mirrorCommands, replicationCommands,

@@ -65,6 +65,13 @@ type Access struct {
 	Trusts     []Document
 	Projects   []Document
 	Removed    []Document
+
+	// RobotNamespaces maps the name of each robot that belongs to a namespace to that namespace.
+	RobotNamespaces map[string]string
+	// OwnerLimits is the body that SetOwnerLimits has stored, if any.
+	OwnerLimits []byte
+	// delegated holds the keys of the grants that owners made.
+	delegated map[string]bool
 }
 
 // HasRules reports whether any user, robot, grant, identity provider or trust rule exists.
@@ -223,12 +230,11 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 	}
 
 	c.del(bucketPrincipals, []byte(cmd.Name))
-
-	tombstone := Document{Kind: KindRemoved, Name: cmd.Name, Body: number(c.now), Generation: c.index}
-	c.putRecord(bucketDocuments, key(tombstone.Kind, tombstone.Name), &tombstone)
+	c.recordRemoval(cmd.Name)
 
 	for _, rest := range keysBelow[string](c.tx, bucketGrants, prefix(cmd.Name), math.MaxInt) {
 		c.del(bucketGrants, key(cmd.Name, rest))
+		c.forgetDelegation(key(cmd.Name, rest))
 	}
 	c.bumpAccessVersion()
 
@@ -237,7 +243,10 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 
 func grantKey(g Grant) []byte { return key(g.Subject, g.Right, g.Pattern) }
 
-func (c *change) putGrant(g Grant) { c.putRecord(bucketGrants, grantKey(g), &g) }
+func (c *change) putGrant(g Grant) {
+	c.putRecord(bucketGrants, grantKey(g), &g)
+	c.forgetDelegation(grantKey(g))
+}
 
 func checkGrant(g Grant) error {
 	for _, part := range []string{g.Subject, g.Right, g.Pattern} {
@@ -284,6 +293,7 @@ func (cmd DeleteGrant) apply(c *change) (Result, error) {
 	}
 
 	c.del(bucketGrants, k)
+	c.forgetDelegation(k)
 	c.bumpAccessVersion()
 
 	return Done{}, nil
@@ -302,13 +312,14 @@ func (s *State) Access() (Access, error) {
 			Mode:    string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess))),
 		}
 
-		var errs [6]error
+		var errs [7]error
 		access.Principals, errs[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
 		access.Grants, errs[1] = recordsOf[Grant](tx, bucketGrants, nil)
 		access.Providers, errs[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
 		access.Trusts, errs[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
 		access.Projects, errs[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
 		access.Removed, errs[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
+		errs[6] = access.readNamespaces(tx)
 
 		return access, errors.Join(errs[:]...)
 	})

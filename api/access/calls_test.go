@@ -21,14 +21,15 @@ import (
 // Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.
 const (
 	admins     = "root "
+	managers   = admins + "owner other-owner "
 	monitors   = admins + "monitor "
 	backups    = admins + "backup "
-	users      = admins + "chief deleter pusher member person puller nothing neighbour "
-	repoAdmins = admins + "chief "
+	users      = managers + "chief deleter pusher member person puller nothing neighbour "
+	repoAdmins = admins + "chief owner "
 	deleters   = repoAdmins + "deleter personal-token "
 	pushers    = repoAdmins + "pusher member robot job person personal-token "
 	pullers    = pushers + "deleter puller read-only-token "
-	anyToken   = pullers + "nothing neighbour monitor backup anonymous-token "
+	anyToken   = pullers + "nothing neighbour other-owner monitor backup anonymous-token "
 	everybody  = anyToken + "nobody disabled expired forged "
 )
 
@@ -80,7 +81,7 @@ var calls = map[string]string{
 	"GET /verify":         pullers,
 
 	"GET /in-use":         admins,
-	"POST /in-use/set":    repoAdmins + "neighbour personal-token",
+	"POST /in-use/set":    repoAdmins + "neighbour other-owner personal-token",
 	"POST /in-use/remove": admins,
 
 	"GET /upstreams":         admins,
@@ -124,6 +125,8 @@ var calls = map[string]string{
 	"POST /access/remove":          admins,
 	"POST /access/robot/add":       admins,
 	"POST /access/robot/rotate":    admins,
+	"GET /access/limits":           managers,
+	"POST /access/limits/set":      admins,
 	"GET /access/inventory":        admins,
 	"GET /access/providers":        admins,
 	"POST /access/provider/add":    admins,
@@ -218,7 +221,7 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 	for name, grants := range map[string][]string{
 		"chief": {"admin:team/**"}, "deleter": {"pull:team/**", "delete:team/**"}, "pusher": {"push:team/**"},
 		"puller": {"pull:team/**"}, "member": nil, "nothing": nil, "neighbour": {"admin:other/**"},
-		"disabled": {"admin:**"},
+		"disabled": {"admin:**"}, "owner": {"owner:team/**"}, "other-owner": {"owner:other/**"},
 	} {
 		f.User(name, grants...)
 		if name == "member" {

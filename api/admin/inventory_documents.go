@@ -38,6 +38,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindProvider: {"provider", fromJSON(summarizeProvider)},
 	fsm.KindTrust:    {"trust-rule", fromJSON(summarizeTrustRule)},
 	fsm.KindProject:  {"trust-binding", summarizeProject},
+	fsm.KindLimits:   {"limits", fromJSON(summarizeOwnerLimits)},
 	fsm.KindACME:     {"acme", summarizeACME},
 	fsm.KindSigner:   {"signer", summarizeSigner},
 	fsm.KindUpstream: {"upstream", fromJSON(summarizeUpstream)},
@@ -51,6 +52,9 @@ var documentClasses = map[string]documentClass{
 	fsm.KindSync:     {}, // This is a progress report.
 	fsm.KindDelivery: {}, // This is a progress report.
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
+
+	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.
+	fsm.KindDelegated:      {}, // addAccess shows the marker with the grant.
 }
 
 // addDocuments lists the stored documents. It reads them itself, because an intruder may have written documents that
@@ -166,6 +170,11 @@ func summarizeTrustRule(rule client.TrustRule) documentSummary {
 		shown["key-set"] = digest.FromString(rule.Keys).Encoded()
 	}
 
+	return documentSummary{details: shown}
+}
+
+func summarizeOwnerLimits(limits images.OwnerLimits) documentSummary {
+	shown := details{"public": strconv.FormatBool(limits.Public), "hosts": sortedList(limits.Hosts)}
 	return documentSummary{details: shown}
 }
 

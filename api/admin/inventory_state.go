@@ -55,7 +55,11 @@ func (b *inventoryBuilder) addAccess() error {
 
 	members := map[string][]string{}
 	for _, grant := range rules.Grants {
-		b.add("grant", grant.Subject, 0, details{"permission": grant.Right, "pattern": grant.Pattern})
+		shown := details{"permission": grant.Right, "pattern": grant.Pattern}
+		if rules.IsDelegated(grant) {
+			shown["by"] = "owner"
+		}
+		b.add("grant", grant.Subject, 0, shown)
 
 		// A group without members here can still get members from an identity provider.
 		if group, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); isGroup {
@@ -64,7 +68,7 @@ func (b *inventoryBuilder) addAccess() error {
 	}
 
 	for _, account := range rules.Principals {
-		b.addAccount(account)
+		b.addAccount(account, rules.RobotNamespaces[account.Name])
 
 		for _, group := range account.Groups {
 			members[group] = append(members[group], account.Name)
@@ -77,7 +81,7 @@ func (b *inventoryBuilder) addAccess() error {
 	return nil
 }
 
-func (b *inventoryBuilder) addAccount(account fsm.Principal) {
+func (b *inventoryBuilder) addAccount(account fsm.Principal, namespace string) {
 	kind := string(auth.KindUser)
 	if account.Robot {
 		kind = string(auth.KindRobot)
@@ -95,6 +99,7 @@ func (b *inventoryBuilder) addAccount(account fsm.Principal) {
 		"expires":      formatExpiry(account.Expires),
 		"provider":     account.Provider,
 		"external-id":  account.ExternalID,
+		"namespace":    namespace,
 	})
 
 	for _, secret := range account.Secrets {

@@ -162,7 +162,7 @@ func (p *Permissions) FilterScopes(caller Caller, requested []Scope) []Scope {
 		case scope.Type == "registry" && scope.Name == "catalog":
 			// Anyone may read the catalog, because it lists only repositories that the caller may pull.
 			allowed = append(allowed, CatalogScope())
-		case scope.Type == "cluster" && (p.HasOnCluster(caller, Backup) || p.HasOnCluster(caller, Monitor)):
+		case scope.Type == "cluster" && p.needsClusterScope(caller):
 			allowed = append(allowed, ClusterScope())
 		case scope.Type == "account" && caller.OwnsAccount():
 			allowed = append(allowed, AccountScope())
@@ -170,6 +170,12 @@ func (p *Permissions) FilterScopes(caller Caller, requested []Scope) []Scope {
 	}
 
 	return allowed
+}
+
+// needsClusterScope reports whether the caller may make any call that requires the ClusterScope. The scope itself
+// confers no permission.
+func (p *Permissions) needsClusterScope(caller Caller) bool {
+	return p.HasOnCluster(caller, Backup) || p.HasOnCluster(caller, Monitor) || p.OwnsAny(caller)
 }
 
 // filterScope narrows a repository scope to the actions that the caller may perform.

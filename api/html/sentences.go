@@ -89,6 +89,7 @@ var predicates = map[string]predicate{
 	"/access/revoke":                {"revoke", "revoked", "the right `2` on `3` from `1`|a right"},
 	"/access/enable":                {"turn", "turned", "access control on"},
 	"/access/disable":               {"turn", "turned", "access control off"},
+	"/access/limits/set":            {"change", "changed", "the limits for owners"},
 	"/access/user/add":              {"add", "added", "the user `1`|a user"},
 	"/access/robot/add":             {"add", "added", "the robot `1`|a robot"},
 	"/access/robot/rotate":          {"replace", "replaced", "the secret of the robot `1`|a robot's secret"},

@@ -15,7 +15,7 @@ func newAccess() *cobra.Command {
 	return o.group("access", "Manage permissions",
 		"  pier access grant alice push 'team/**'\n  pier access ls",
 		newGrant(o), newExplain(o), newDisableAccess(o), newRevoke(o), newListGrants(o), newEnableAccess(o),
-		newInventory(o))
+		newInventory(o), newOwnerLimits(o))
 }
 
 func newRevoke(o *controlOptions) *cobra.Command {

@@ -1,0 +1,77 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+)
+
+// ownerLimits shows and changes what the owners of namespaces may do.
+type ownerLimits struct{ accessGuard }
+
+func (o ownerLimits) routes() []route {
+	return []route{
+		callRoute(client.GetOwnerLimits, latest(get(o.show))),
+		callRoute(client.SetOwnerLimits, latest(o.set)),
+	}
+}
+
+func (o ownerLimits) show(context.Context) (client.OwnerLimits, error) {
+	limits, err := images.ReadOwnerLimits(o.state)
+	return describeOwnerLimits(limits), err
+}
+
+func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
+	return client.OwnerLimits{Public: limits.Public, Hosts: toStrings(limits.Hosts)}
+}
+
+func (o ownerLimits) set(
+	ctx context.Context, s *access.Session, in client.OwnerLimitsChange,
+) (client.OwnerLimits, error) {
+	document, _, err := o.state.Document(fsm.KindLimits, fsm.OwnerLimitsName)
+	if err != nil {
+		return client.OwnerLimits{}, err
+	}
+
+	// Limits that can't be decoded allow nothing, and this call is the way to replace them.
+	limits, _ := images.DecodeOwnerLimits(document.Body)
+	if err := changeOwnerLimits(&limits, in); err != nil {
+		return client.OwnerLimits{}, invalid(err)
+	}
+
+	body, err := json.Marshal(limits)
+	if err != nil {
+		return client.OwnerLimits{}, err
+	}
+	if _, err := s.Propose(ctx, fsm.SetOwnerLimits{Body: body, Expected: document.Generation}); err != nil {
+		return client.OwnerLimits{}, err
+	}
+
+	return describeOwnerLimits(limits), nil
+}
+
+func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) error {
+	if in.Public != nil {
+		limits.Public = *in.Public
+	}
+
+	for _, host := range in.RemoveHosts {
+		i := slices.Index(limits.Hosts, strings.ToLower(host))
+		if i < 0 {
+			return fmt.Errorf("%.80q is not among the allowed hosts; `pier access limits` lists them", host)
+		}
+		limits.Hosts = slices.Delete(limits.Hosts, i, i+1)
+	}
+
+	limits.Hosts = append(limits.Hosts, convertAll(in.AllowHosts, strings.ToLower)...)
+	slices.Sort(limits.Hosts)
+	limits.Hosts = slices.Compact(limits.Hosts)
+	return limits.Hosts.Validate()
+}

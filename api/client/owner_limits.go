@@ -1,0 +1,48 @@
+package client
+
+import (
+	"strconv"
+	"strings"
+)
+
+// OwnerLimits says what the owners of namespaces may do.
+type OwnerLimits struct {
+	// Public is true if owners may grant the `pull` permission to `anonymous`.
+	Public bool `json:"public"`
+	// Hosts lists the hosts that the webhooks and trust rules of namespaces may name. Each entry is `HOST` or
+	// `*.DOMAIN`, and allows every port unless it ends in `:PORT`.
+	Hosts []string `json:"hosts"`
+}
+
+// OwnerLimitsChange changes what the owners of namespaces may do. Whatever it omits stays as it is.
+type OwnerLimitsChange struct {
+	// Public says whether owners may grant the `pull` permission to `anonymous`.
+	Public *bool `json:"public,omitempty"`
+	// AllowHosts lists entries to add to the allowed hosts.
+	AllowHosts []string `json:"allow_hosts,omitempty"`
+	// RemoveHosts lists entries to remove from the allowed hosts.
+	RemoveHosts []string `json:"remove_hosts,omitempty"`
+}
+
+func (c OwnerLimitsChange) target() string {
+	var words []string
+	if c.Public != nil {
+		words = append(words, "public="+strconv.FormatBool(*c.Public))
+	}
+	for _, host := range c.AllowHosts {
+		words = append(words, "allow-host="+host)
+	}
+	for _, host := range c.RemoveHosts {
+		words = append(words, "remove-host="+host)
+	}
+	return strings.Join(words, " ")
+}
+
+var (
+	// GetOwnerLimits returns what the owners of namespaces may do.
+	GetOwnerLimits = Call[None, OwnerLimits]{Path: "/access/limits", Right: MayManage, Read: true}
+
+	// SetOwnerLimits changes what the owners of namespaces may do, and returns the new limits. Existing grants, trust
+	// rules and webhooks have no effect for as long as they exceed the limits.
+	SetOwnerLimits = Call[OwnerLimitsChange, OwnerLimits]{Path: "/access/limits/set", Target: OwnerLimitsChange.target}
+)
