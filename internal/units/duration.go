@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -19,16 +18,20 @@ const (
 // ErrDuration means that a string is not a valid duration. The caller adds the name of the setting.
 var ErrDuration = errors.New("want a duration such as 30s, 12h or 90d")
 
-// ParseDuration accepts what time.ParseDuration accepts, and also a whole number of days such as 90d. It returns
-// ErrDuration for any other text.
+// daysPerUnit has the units that time.ParseDuration lacks. There is none for months, because m means minutes.
+var daysPerUnit = map[string]int{"d": 1, "w": 7, "y": 365}
+
+// ParseDuration accepts what time.ParseDuration accepts, and also a whole number of days, weeks or years, such as 90d,
+// 4w or 1y. It returns ErrDuration for any other text.
 func ParseDuration(text string) (time.Duration, error) {
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		days, err := strconv.Atoi(number)
-		if err != nil || days < 0 || days > maxDays {
+	unitStart := max(len(text)-1, 0)
+	if days, ok := daysPerUnit[text[unitStart:]]; ok {
+		count, err := strconv.Atoi(text[:unitStart])
+		if err != nil || count < 0 || count > maxDays/days {
 			return 0, ErrDuration
 		}
 
-		return time.Duration(days) * Day, nil
+		return time.Duration(count*days) * Day, nil
 	}
 
 	duration, err := time.ParseDuration(text)

@@ -35,7 +35,13 @@ func TestDurations(t *testing.T) {
 		}
 	}
 
-	for _, text := range []string{"", "5", "0", "0d", "-1h", "-1d", "1.5d", "999999d"} {
+	for text, want := range map[string]time.Duration{"4w": 28 * Day, "1y": 365 * Day, "100y": maxDays * Day} {
+		if got, err := ParseDuration(text); err != nil || got != want {
+			t.Errorf("ParseDuration(%q) = %v, %v", text, got, err)
+		}
+	}
+
+	for _, text := range []string{"", "w", "-1w", "101y", "5", "0", "0d", "-1h", "-1d", "1.5d", "999999d"} {
 		if _, err := ParsePositiveDuration(text); !errors.Is(err, ErrDuration) {
 			t.Errorf("ParsePositiveDuration(%q) returns %v", text, err)
 		}
