@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"net"
 	"net/url"
 	"strings"
@@ -95,7 +94,7 @@ func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, e
 	}
 
 	host, path, hasPath := strings.Cut(address, "/")
-	mayBeHost := isURL || strings.ContainsAny(host, ".:") || host == "localhost"
+	mayBeHost := isURL || looksLikeHost(host)
 	if !hasPath || !mayBeHost {
 		return name, nil
 	}
@@ -113,7 +112,7 @@ func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, e
 		return name, nil
 	}
 
-	return "", fmt.Errorf("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
+	return "", usageError("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
 }
 
 // isOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
@@ -133,6 +132,11 @@ func (o *controlOptions) isOwnHost(cmd *cobra.Command, host string) (bool, error
 	}
 
 	return callAPI(cmd, o, client.IsOwnHost, client.HostRequest{Host: host})
+}
+
+// looksLikeHost tells a host from other names by the same rule as Docker.
+func looksLikeHost(text string) bool {
+	return strings.ContainsAny(text, ".:") || text == "localhost"
 }
 
 // hostName returns an address without its port.

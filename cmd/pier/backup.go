@@ -137,7 +137,6 @@ func describeContents(repositories, tags uint64) string {
 func newBackupList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls TARGET",
-		Aliases: []string{"list"},
 		Short:   "List the backups in a directory or an S3 bucket",
 		Example: "  pier backup ls /backup",
 		Args:    cobra.ExactArgs(1),

@@ -10,10 +10,20 @@ import (
 )
 
 func newInvite(o *controlOptions) *cobra.Command {
+	add := newCreateInvite(o, "add")
+	add.Example = "  pier cluster invite add --ttl 10m"
+
+	cmd := newCreateInvite(o, "invite")
+	cmd.AddCommand(add, newListInvites(o), newRevokeInvite(o))
+
+	return cmd
+}
+
+func newCreateInvite(o *controlOptions, name string) *cobra.Command {
 	var request client.InviteRequest
 
 	cmd := &cobra.Command{
-		Use:   "invite",
+		Use:   name,
 		Short: "Print a token that lets one new node join",
 		Long: "The invite is revoked if the account that created it is removed or changed, or loses the admin\n" +
 			"permission.",
@@ -27,7 +37,6 @@ func newInvite(o *controlOptions) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&request.TTL, "ttl", "", "lifetime of the token, such as 10m or 7d (default 1h)")
-	cmd.AddCommand(newListInvites(o), newRevokeInvite(o))
 
 	return cmd
 }

@@ -39,7 +39,7 @@ func (o *controlOptions) addFlags(cmd *cobra.Command) {
 	o.output.addFlags(cmd)
 	addDataDir(cmd, &o.dataDir, "data directory of the node to talk to")
 	cmd.PersistentFlags().StringVar(&o.server, "server", os.Getenv("PIER_SERVER"),
-		"URL of a node to talk to over the network, instead of --data-dir (PIER_SERVER; default: the last login)")
+		"host or URL of a node to talk to, instead of --data-dir (PIER_SERVER; default: the last login)")
 
 	cmd.PersistentPreRunE = o.prepare
 	o.addCompletion(cmd)
@@ -86,21 +86,23 @@ func (o *controlOptions) chooseNode(cmd *cobra.Command) error {
 		return nil
 	}
 
-	if err := o.checkServer(); err != nil {
-		return err
-	}
-
-	return o.loadLogins()
+	return o.prepareServer(cmd)
 }
 
-// checkServer rejects a malformed server URL, and a URL that would expose PIER_TOKEN on the network.
-func (o *controlOptions) checkServer() error {
+// prepareServer loads the saved credentials and completes the server's URL. It rejects a malformed URL, and one that
+// would expose PIER_TOKEN on the network.
+func (o *controlOptions) prepareServer(cmd *cobra.Command) error {
 	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
-		return usageError("--server or PIER_SERVER: want a URL without a path or credentials, such as " +
+		return usageError("HOST, --server or PIER_SERVER: want a URL without a path or credentials, such as " +
 			"https://registry.lan:5000")
 	}
 
-	if o.token != "" && !isPrivate(o.server) && !isLoopback(o.server) {
+	if err := o.loadLogins(); err != nil {
+		return err
+	}
+
+	o.server = o.serverURL(cmd)
+	if o.token != "" && !isPrivate(o.server) {
 		return usageError("PIER_TOKEN would be sent unencrypted to %s: use an https:// URL, "+
 			"or unset it and run `pier login --insecure-http`", o.server)
 	}
@@ -142,7 +144,7 @@ func resolveDataDir(cmd *cobra.Command, dir string) string {
 // requireServer returns a usage error if no server is selected. Commands that manage saved credentials need a server.
 func (o *controlOptions) requireServer() error {
 	if o.server == "" {
-		return usageError("add --server with the URL of a node, such as --server https://registry.lan:5000")
+		return usageError("no registry is selected; log in to one, as in `pier login registry.lan:5000`")
 	}
 	return nil
 }

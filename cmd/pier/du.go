@@ -29,7 +29,7 @@ func newDu() *cobra.Command {
 }
 
 func (o *controlOptions) showDiskUsage(cmd *cobra.Command, args []string) error {
-	repos, err := o.repositories(cmd, optionalArg(args), true)
+	repos, err := o.browseRepositories(cmd, optionalArg(args), true)
 	if err != nil {
 		return err
 	}

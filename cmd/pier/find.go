@@ -41,7 +41,13 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 		return usageError("search for %s without a version; the result shows the versions", name)
 	}
 
-	found, err := o.findInAllPages(cmd, request)
+	search := func(text string) (client.Found, error) {
+		narrowed := request
+		narrowed.Pattern = text
+		return o.findInAllPages(cmd, narrowed)
+	}
+
+	found, err := browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })
 	if err != nil {
 		return err
 	}

@@ -118,6 +118,33 @@ func listMatching[T any](text string, list func(string) ([]T, error), repository
 	return slices.DeleteFunc(items, func(item T) bool { return !selected.Match(repository(item)) }), nil
 }
 
+// browse calls list with the pattern that the user gave to a read-only command. It treats a prefix like a directory:
+// "team/" means team/**, and so does "team" if that name itself yields nothing. Commands that change something must not
+// use browse, because they would affect more than the user has named.
+func browse[T any](text string, list func(string) (T, error), isEmpty func(T) bool) (T, error) {
+	if strings.HasSuffix(text, "/") {
+		text += pattern.All
+	}
+
+	result, err := list(text)
+	isPlainName := text != "" && pattern.Pattern(text).IsLiteral()
+	if err != nil || !isPlainName || !isEmpty(result) {
+		return result, err
+	}
+
+	return list(text + "/" + pattern.All)
+}
+
+func hasNoEntries[T any](list []T) bool { return len(list) == 0 }
+
+// browseRepositories is like repositories, but also accepts a prefix; see browse.
+func (o *controlOptions) browseRepositories(
+	cmd *cobra.Command, text string, reclaimable bool,
+) ([]client.Repository, error) {
+	list := func(text string) ([]client.Repository, error) { return o.repositories(cmd, text, reclaimable) }
+	return browse(text, list, hasNoEntries)
+}
+
 // repositories returns the repositories that match a pattern, or all repositories if the pattern is empty.
 func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimable bool) ([]client.Repository, error) {
 	list := func(text string) ([]client.Repository, error) {

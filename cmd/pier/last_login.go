@@ -37,7 +37,7 @@ func lastServer() string {
 
 	// The file doesn't exist before the first login, which leaves the URL empty.
 	data, _ := os.ReadFile(path)
-	server := string(data)
+	server := savedURL(string(data))
 
 	saved, err := readLogins()
 	if err != nil {

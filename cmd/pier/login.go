@@ -48,7 +48,15 @@ func readLogins() (logins, error) {
 		return nil, unreadable(err)
 	}
 
-	return saved, nil
+	byURL := logins{}
+	for server, login := range saved {
+		address := savedURL(server)
+		if _, hasOwnEntry := saved[address]; address == server || !hasOwnEntry {
+			byURL[address] = login
+		}
+	}
+
+	return byURL, nil
 }
 
 func (l logins) save() error {
@@ -89,27 +97,39 @@ func newLogin() *cobra.Command {
 	l := &loginFlags{}
 
 	cmd := &cobra.Command{
-		Use:   "login [--oidc [PROVIDER]]",
+		Use:   "login [HOST] [--oidc [PROVIDER]]",
 		Short: "Log in to a node over the network",
 		Long: "The command saves your credentials. Other commands then talk to this server, unless you pass\n" +
 			"--server or --data-dir, set PIER_SERVER or PIER_DATA_DIR, or have a node in ./data.\n\n" +
+			"HOST is a name with an optional port, or a URL. Pier uses HTTPS, and sends a password without TLS\n" +
+			"only to this machine or with --insecure-http.\n\n" +
 			"A script doesn't need to log in: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
 			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
 			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
 			"any port. If it allows only one port, set that port with --port.",
-		Example: "  pier login --server https://registry.lan:5000\n" +
-			"  pier login --server https://registry.lan:5000 --oidc\n" +
-			"  pier login --server https://registry.lan:5000 --user alice --ca registry-ca.crt --password-stdin < " +
-			"password.txt",
-		Args: cobra.MaximumNArgs(1),
+		Example: "  pier login registry.lan:5000 -u alice\n" +
+			"  pier login registry.lan:5000 --oidc\n" +
+			"  pier login registry.lan:5000 -u alice --ca registry-ca.crt --password-stdin < password.txt",
+		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return l.run(cmd, o, optionalArg(args))
+			_, provider := l.splitArguments(cmd, args)
+			return l.run(cmd, o, provider)
 		},
 	}
+
 	o.addFlags(cmd)
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		// An unset shell variable must not send the password to the server of the last login.
+		if len(args) > 0 && args[0] == "" && !l.browser {
+			return usageError("HOST is empty; check that your shell variables are set")
+		}
+
+		host, _ := l.splitArguments(cmd, args)
+		return o.prepareForHost(cmd, host)
+	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&l.user, "user", "", "name of the user or robot (default: prompt for it)")
+	flags.StringVarP(&l.user, "user", "u", "", "name of the user or robot (default: prompt for it)")
 	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
 	flags.BoolVar(&l.insecure, "insecure-http", false, "allow sending the password without TLS")
 	flags.BoolVar(&l.browser, "oidc", false, "log in with a browser at an OpenID provider")
@@ -122,6 +142,21 @@ func newLogin() *cobra.Command {
 	return cmd
 }
 
+// splitArguments returns the host and the OpenID provider in the arguments. Either may be missing.
+func (l *loginFlags) splitArguments(cmd *cobra.Command, args []string) (host, provider string) {
+	if len(args) == 2 {
+		return args[0], args[1]
+	}
+
+	arg := optionalArg(args)
+	isProvider := cmd.Flags().Changed("server") || (l.browser && !looksLikeHost(arg))
+	if isProvider {
+		return "", arg
+	}
+
+	return arg, ""
+}
+
 // check returns a usage error if the flags conflict, or if credentials would cross the network unencrypted.
 func (l *loginFlags) check(o *controlOptions, provider string) error {
 	hasCert := l.cert.Cert != ""
@@ -129,7 +164,7 @@ func (l *loginFlags) check(o *controlOptions, provider string) error {
 
 	switch {
 	case provider != "" && !l.browser:
-		return usageError("add --oidc to log in through the provider %s, or add --user to log in as a user", provider)
+		return usageError("the server is already named; add --oidc if %s is a provider, or -u if it is a user", provider)
 	case hasCert != hasKey:
 		return usageError("use --client-cert and --client-key together")
 	case hasCert && (l.user != "" || l.browser):
@@ -279,13 +314,17 @@ func newLogout() *cobra.Command {
 	o := &controlOptions{}
 
 	cmd := &cobra.Command{
-		Use:     "logout",
+		Use:     "logout [HOST]",
 		Short:   "Delete the saved credentials for a server",
-		Example: "  pier logout --server https://registry.lan:5000",
-		Args:    cobra.NoArgs,
+		Example: "  pier logout registry.lan:5000",
+		Args:    cobra.MaximumNArgs(1),
 		RunE:    o.logOut,
 	}
+
 	o.addFlags(cmd)
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		return o.prepareForHost(cmd, optionalArg(args))
+	}
 
 	return cmd
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,10 +14,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"pier/api/client"
-	"pier/cmd/pier/config"
 	"pier/internal/disk"
 	"pier/internal/limits"
 )
@@ -194,93 +191,23 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 
 const seeHelp = " (see --help)"
 
-// synonyms maps command names that users know from similar tools to the pier commands to suggest instead.
-var synonyms = map[string]string{
-	"delete": "rm", "remove": "rm", "rmi": "rm", "prune": "gc", "df": "du",
-	"ls": "repo ls", "list": "repo ls", "catalog": "repo ls", "images": "tag ls", "tags": "tag ls",
-	"restore": "trash restore", "undo": "tag rollback", "rollback": "tag rollback", "history": "tag history",
-	"status": "cluster status", "node": "cluster", "nodes": "cluster status", "logs": "audit",
-}
-
-// flagError turns an error in the flags into a usage error. For an unknown flag, it suggests the most similar one.
-func flagError(cmd *cobra.Command, err error) error {
-	hint := ""
-
-	// A single letter is too short for a useful suggestion.
-	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && len(unknown.GetSpecifiedName()) > 1 {
-		var known []string
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
-		hint = config.DidYouMean("--"+unknown.GetSpecifiedName(), known)
-	}
-
-	return usageError("%w%s%s", err, hint, seeHelp)
-}
-
 // group makes cmd the parent of the given commands, and returns cmd. When run without a subcommand, cmd prints its
 // help.
 func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	cmd.AddCommand(commands...)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-	cmd.Args = rejectUnknownCommand
 
 	return cmd
-}
-
-// rejectUnknownCommand validates the arguments of a parent command. Any argument that reaches the parent is an unknown
-// subcommand, so the error suggests a similar one.
-func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-
-	var known []string
-	for _, sub := range cmd.Commands() {
-		known = append(known, sub.Name())
-	}
-
-	hint := config.DidYouMean(args[0], known)
-	if other := synonyms[args[0]]; other != "" && !cmd.HasParent() {
-		hint = "; did you mean " + other + "?"
-	}
-
-	return usageError("unknown command %q for %q%s%s", args[0], cmd.CommandPath(), hint, seeHelp)
-}
-
-// finalize applies Pier's conventions to a command and all its subcommands: the help begins with the short description,
-// invalid arguments result in a usage error, and --tag and --tags are interchangeable.
-func finalize(cmd *cobra.Command) {
-	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
-	if cmd.Args != nil {
-		cmd.Args = withUsageErrors(cmd.Args)
-	}
-	aliasTagFlag(cmd.Flags())
-
-	for _, sub := range cmd.Commands() {
-		finalize(sub)
-	}
-}
-
-// aliasTagFlag lets a command that defines --tag or --tags accept the other spelling too. The help shows only the
-// spelling that the command defines.
-func aliasTagFlag(flags *pflag.FlagSet) {
-	defined := cmp.Or(flags.Lookup("tag"), flags.Lookup("tags"))
-	if defined == nil {
-		return
-	}
-
-	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		if name == "tag" || name == "tags" {
-			name = defined.Name
-		}
-		return pflag.NormalizedName(name)
-	})
 }
 
 // withUsageErrors wraps an argument validator, and replaces cobra's errors with ones that show the correct usage.
 func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		err := check(cmd, args)
-		if _, ok := errors.AsType[*exitError](err); ok || err == nil {
+		if err == nil {
+			return checkFlagRules(cmd)
+		}
+		if _, ok := errors.AsType[*exitError](err); ok {
 			return err
 		}
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"reflect"
 	"sync"
 	"text/tabwriter"
 	"time"
@@ -44,6 +45,11 @@ func (o *output) show(cmd *cobra.Command, v any, line string, args ...any) error
 // the text that printText writes.
 func (o *output) print(cmd *cobra.Command, v any, printText func(w io.Writer)) error {
 	if o.format == "json" {
+		// An empty list is [] rather than null, so that scripts can iterate over it.
+		if value := reflect.ValueOf(v); value.Kind() == reflect.Slice && value.IsNil() {
+			v = []any{}
+		}
+
 		enc := json.NewEncoder(cmd.OutOrStdout())
 		enc.SetIndent("", "  ")
 		return enc.Encode(v)

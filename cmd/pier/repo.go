@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -82,22 +81,9 @@ func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string
 		return usageError("--sort %s: want name, size, tags, pushed or pulled", order)
 	}
 
-	if strings.HasSuffix(text, "/") {
-		text += pattern.All
-	}
-
-	repos, err := o.repositories(cmd, text, false)
+	repos, err := o.browseRepositories(cmd, text, false)
 	if err != nil {
 		return err
-	}
-
-	// A plain name that isn't a repository is treated like a directory, so "team" lists team/**.
-	isPlainName := text != "" && pattern.Pattern(text).IsLiteral()
-	if len(repos) == 0 && isPlainName {
-		repos, err = o.repositories(cmd, text+"/"+pattern.All, false)
-		if err != nil {
-			return err
-		}
 	}
 
 	slices.SortStableFunc(repos, compare)

@@ -44,6 +44,10 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) addRobot(cmd *cobra.Command, request client.RobotRequest, grants []string) error {
+	if request.TTL == "never" {
+		request.TTL = ""
+	}
+
 	for _, grant := range grants {
 		permission, pattern, ok := strings.Cut(grant, ":")
 		if !ok {

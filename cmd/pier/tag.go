@@ -14,11 +14,12 @@ import (
 func newTag() *cobra.Command {
 	o := &controlOptions{}
 	return o.group("tag", "Show tags and their history, and roll them back",
-		"  pier tag ls team/app\n  pier tag rollback team/app:latest", newTagList(o), newHistory(o), newRollback(o))
+		"  pier tag ls team/app\n  pier tag rollback team/app:latest", newTagList(o), newHistory(o), newRollback(o),
+		asVerb(newRm(), "tag", "rm"))
 }
 
 func newTagList(o *controlOptions) *cobra.Command {
-	var limit int
+	var limit limitFlag
 	var all bool
 
 	cmd := &cobra.Command{
@@ -26,34 +27,29 @@ func newTagList(o *controlOptions) *cobra.Command {
 		Short: "List tags, the most recently pushed first",
 		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
 			"The ATTACHED column shows them next to the image that they belong to.",
-		Example: "  pier tag ls team/app\n  pier tag ls team/app --limit 1000 -o json",
+		Example: "  pier tag ls team/app\n  pier tag ls team/app -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.listTags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, limit)
+			return o.listTags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, o.limit(limit))
 		},
 	}
-	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of tags to list")
+	limit.add(cmd, 50, "tags")
 	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
 
 	return cmd
 }
 
 func (o *controlOptions) listTags(cmd *cobra.Command, request client.ListRequest, limit int) error {
-	if limit < 1 {
-		return usageError("--limit: want at least 1")
-	}
-
 	tags, more, err := o.tags(cmd, request, limit)
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, tags, func(w io.Writer) {
-		printTags(w, tags)
-		if more {
-			fmt.Fprintln(w, "There are more tags; add --limit")
-		}
-	})
+	if more {
+		defer o.warnOfLimit("older tags", limit)
+	}
+
+	return o.print(cmd, tags, func(w io.Writer) { printTags(w, tags) })
 }
 
 func printTags(w io.Writer, tags []client.Tag) {

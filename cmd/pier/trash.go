@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -18,9 +17,6 @@ func newTrash() *cobra.Command {
 	return o.group("trash", "List and restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
 		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
 }
-
-// noLimit asks for all entries of a list.
-const noLimit = math.MaxInt
 
 // trash returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty. It
 // stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag or
@@ -54,7 +50,7 @@ func (o *controlOptions) trash(cmd *cobra.Command, wanted image, limit int) ([]c
 }
 
 func newTrashList(o *controlOptions) *cobra.Command {
-	var limit int
+	var limit limitFlag
 
 	cmd := &cobra.Command{
 		Use:     "ls [PATTERN]",
@@ -62,31 +58,24 @@ func newTrashList(o *controlOptions) *cobra.Command {
 		Example: "  pier trash ls\n  pier trash ls 'team/**' --limit 1000",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.listTrash(cmd, optionalArg(args), limit)
+			return o.listTrash(cmd, optionalArg(args), o.limit(limit))
 		},
 	}
-	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of entries to list; without this flag, -o json lists all")
+	limit.add(cmd, 100, "entries")
 
 	return cmd
 }
 
 func (o *controlOptions) listTrash(cmd *cobra.Command, repos string, limit int) error {
-	if limit < 1 {
-		return usageError("--limit: want at least 1")
-	}
-	if o.format == "json" && !cmd.Flags().Changed("limit") {
-		limit = noLimit
-	}
+	list := func(text string) ([]client.Deleted, error) { return o.trash(cmd, image{repo: text}, limit) }
 
-	trash, err := o.trash(cmd, image{repo: repos}, limit)
+	trash, err := browse(repos, list, hasNoEntries)
 	if err != nil {
 		return err
 	}
 
 	if len(trash) > limit {
-		// The warning follows the list, where it doesn't scroll out of sight.
-		defer o.warn(fmt.Sprintf("the entries from %s on are not listed; name a repository, or raise --limit above %d",
-			deletedImage(trash[limit]), limit))
+		defer o.warnOfLimit(fmt.Sprintf("the entries from %s on", deletedImage(trash[limit])), limit)
 		trash = trash[:limit]
 	}
 

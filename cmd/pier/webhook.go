@@ -167,7 +167,8 @@ func (o *controlOptions) addWebhook(cmd *cobra.Command, args []string, flags *we
 			return
 		}
 
-		fmt.Fprintf(w, "added %s; give this secret to the receiver, it isn't shown again: %s\n", request.Name, added.Secret)
+		fmt.Fprintf(cmd.ErrOrStderr(), "added %s; give this secret to the receiver, it isn't shown again:\n", request.Name)
+		fmt.Fprintln(w, added.Secret)
 	})
 	return err
 }

@@ -280,10 +280,14 @@ func flagText(value yaml.Node, list bool) (string, error) {
 // mean X?", where X is the most similar known name, or "" if no known name is similar enough.
 func DidYouMean(name string, known []string) string {
 	best := ""
-	bestDistance := 1 + len(name)/3
+	bestDistance := max(1, len(strings.TrimLeft(name, "-"))/3)
 
 	for _, candidate := range known {
 		distance := editDistance(name, candidate)
+		if isTransposition(name, candidate) {
+			distance = 1
+		}
+
 		winsTie := distance == bestDistance && (best == "" || candidate < best)
 		if distance < bestDistance || winsTie {
 			best = candidate
@@ -296,6 +300,19 @@ func DidYouMean(name string, known []string) string {
 	}
 
 	return "; did you mean " + best + "?"
+}
+
+// isTransposition reports whether swapping two adjacent bytes turns a into b, which is a single typing mistake.
+func isTransposition(a, b string) bool {
+	for i := 1; i < len(a); i++ {
+		swapped := []byte(a)
+		swapped[i-1], swapped[i] = a[i], a[i-1]
+		if string(swapped) == b {
+			return true
+		}
+	}
+
+	return false
 }
 
 // editDistance returns the Levenshtein distance between a and b: the number of bytes that must be inserted, deleted or

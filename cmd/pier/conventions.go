@@ -1,0 +1,173 @@
+package main
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pier/api/client"
+)
+
+// verbAliases maps each standard verb to the other spellings that every noun accepts for it.
+var verbAliases = map[string][]string{
+	"ls":   {"list"},
+	"show": {"get", "describe", "inspect"},
+	"add":  {"create"},
+	"set":  {"update", "edit"},
+	"rm":   {"remove", "delete"},
+	"mv":   {"rename", "move"},
+}
+
+// standardVerbs lists the commands that do the work of standard verbs under another name.
+var standardVerbs = map[string][]string{
+	"pier access grant":          {"add"},
+	"pier access revoke":         {"rm"},
+	"pier cluster remove":        {"rm"},
+	"pier cluster status":        {"ls", "show"},
+	"pier cluster secret status": {"show"},
+	"pier in-use set":            {"add"},
+	"pier policy set":            {"add"},
+}
+
+// flagSpellings lists the pairs of flag names that mean the same.
+var flagSpellings = [][2]string{{"tag", "tags"}, {"user", "username"}, {"repository", "repo"}, {"expires", "ttl"}}
+
+// inputCheckers lists the commands for which a value that the node rejects is an ordinary failure, because the value
+// comes from a file, or because the purpose of the command is to test it.
+var inputCheckers = []string{
+	"pier apply", "pier import", "pier restore", "pier user import", "pier robot trust test", "pier upstream test",
+}
+
+// invalidValueCodes lists the error codes with which a node rejects a value in a request.
+var invalidValueCodes = []string{"INVALID", "NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID", "TOKEN_INVALID"}
+
+// finalize applies the conventions in docs/conventions.md to a command and all its subcommands, so that a new command
+// follows them without any code of its own.
+func finalize(cmd *cobra.Command) {
+	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
+	aliasFlags(cmd.Flags())
+
+	if takesOnlyCommands(cmd) {
+		cmd.Args = rejectUnknownCommand
+	}
+	if cmd.Args != nil {
+		cmd.Args = withUsageErrors(cmd.Args)
+	}
+	if cmd.RunE != nil && !slices.Contains(inputCheckers, cmd.CommandPath()) {
+		cmd.RunE = withInvalidValues(cmd.RunE)
+	}
+
+	if cmd.HasParent() {
+		addVerbs(cmd)
+	}
+
+	for _, sub := range cmd.Commands() {
+		finalize(sub)
+	}
+}
+
+// takesOnlyCommands reports whether any argument of cmd must be the name of a subcommand.
+func takesOnlyCommands(cmd *cobra.Command) bool {
+	return cmd.HasSubCommands() && placeholder(cmd, 0) == ""
+}
+
+// subcommand returns the subcommand with the given name or alias, or nil if there is none.
+func subcommand(parent *cobra.Command, name string) *cobra.Command {
+	for _, sub := range parent.Commands() {
+		if sub.Name() == name || sub.HasAlias(name) {
+			return sub
+		}
+	}
+
+	return nil
+}
+
+// addVerbs makes a noun accept the standard verbs and their aliases.
+func addVerbs(noun *cobra.Command) {
+	for _, sub := range noun.Commands() {
+		addAliases(sub, standardVerbs[sub.CommandPath()]...)
+	}
+
+	addShow(noun)
+
+	for _, sub := range noun.Commands() {
+		for _, verb := range append([]string{sub.Name()}, sub.Aliases...) {
+			addAliases(sub, verbAliases[verb]...)
+		}
+	}
+}
+
+// addAliases gives a command those of the names that its parent doesn't accept yet.
+func addAliases(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		if subcommand(cmd.Parent(), name) == nil {
+			cmd.Aliases = append(cmd.Aliases, name)
+		}
+	}
+}
+
+// asVerb turns a new instance of a top-level command into the verb of a noun, such as `pier rm` into `pier tag rm`.
+func asVerb(cmd *cobra.Command, noun, verb string) *cobra.Command {
+	original := "pier " + cmd.Name()
+
+	cmd.Long = "This command is the same as `" + original + "`.\n\n" + cmd.Long
+	cmd.Example = strings.ReplaceAll(cmd.Example, original, "pier "+noun+" "+verb)
+	cmd.Use = verb + strings.TrimPrefix(cmd.Use, cmd.Name())
+
+	return cmd
+}
+
+// aliasFlags lets a command that defines one flag of a pair in flagSpellings accept the other spelling too. The help
+// shows only the spelling that the command defines.
+func aliasFlags(flags *pflag.FlagSet) {
+	aliases := map[string]string{}
+	for _, pair := range flagSpellings {
+		for i, name := range pair {
+			if other := pair[1-i]; flags.Lookup(name) != nil && flags.Lookup(other) == nil {
+				aliases[other] = name
+			}
+		}
+	}
+
+	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if defined, ok := aliases[name]; ok {
+			name = defined
+		}
+		return pflag.NormalizedName(name)
+	})
+}
+
+// checkFlagRules returns a usage error for missing and conflicting flags. Cobra would check them later, but its errors
+// can't be told from those of the command.
+func checkFlagRules(cmd *cobra.Command) error {
+	if err := errors.Join(cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups()); err != nil {
+		return usageError("%w%s", err, seeHelp)
+	}
+	return nil
+}
+
+// withInvalidValues wraps a command, so that an invalid value is a usage error even if only the node detects it.
+func withInvalidValues(runCommand runFunc) runFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		err := runCommand(cmd, args)
+		if isInvalidValue(err) {
+			return usageError("%w", err)
+		}
+		return err
+	}
+}
+
+// isInvalidValue reports whether a node has rejected a value. A field that an older node doesn't know isn't the user's
+// mistake, and neither is status 400 from a proxy.
+func isInvalidValue(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	if !ok || refusal.Status != http.StatusBadRequest {
+		return false
+	}
+
+	return slices.Contains(invalidValueCodes, refusal.Code) && !isUnknownField(err)
+}

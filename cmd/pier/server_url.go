@@ -1,0 +1,96 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// schemeProbeTimeout limits each request that finds out whether a host uses TLS.
+const schemeProbeTimeout = 5 * time.Second
+
+// serverURL returns the URL of the selected server, which the user may have named without a scheme. A saved login
+// settles the scheme, so that nobody on the network can downgrade a connection that has used HTTPS before.
+func (o *controlOptions) serverURL(cmd *cobra.Command) string {
+	if strings.Contains(o.server, "://") {
+		return o.server
+	}
+
+	secure := "https://" + o.server
+	if _, ok := o.logins[secure]; ok {
+		return secure
+	}
+
+	// A new login looks again, because the registry may have turned on TLS since the last one.
+	plain := "http://" + o.server
+	if _, ok := o.logins[plain]; ok && cmd.CommandPath() != "pier login" {
+		return plain
+	}
+
+	if responds(cmd.Context(), secure) {
+		return secure
+	}
+	if isLoopback(o.server) {
+		return plain
+	}
+	if !responds(cmd.Context(), plain) {
+		return secure
+	}
+
+	// In version 0.1.0, a bare host meant HTTP. Falling back exposes no credentials: none are saved for this URL, and
+	// both PIER_TOKEN and `pier login` refuse an unencrypted connection.
+	if o.warn != nil {
+		o.warn(o.server + " doesn't respond to HTTPS; write " + plain + " if you expect it to have no TLS")
+	}
+
+	return plain
+}
+
+// responds reports whether a server speaks the protocol of its URL, even if its certificate isn't trusted. The request
+// carries no credentials.
+func responds(ctx context.Context, server string) bool {
+	ctx, cancel := context.WithTimeout(ctx, schemeProbeTimeout)
+	defer cancel()
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodHead, server+"/healthz", nil)
+	if err != nil {
+		return false
+	}
+	request.Close = true
+
+	response, err := http.DefaultTransport.RoundTrip(request)
+	if err != nil {
+		_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+		return isUntrusted
+	}
+
+	_ = response.Body.Close()
+	return true
+}
+
+// savedURL returns the URL of a server in the saved credentials. Version 0.1.0 also saved bare hosts, which meant HTTP.
+func savedURL(server string) string {
+	if server == "" || strings.Contains(server, "://") {
+		return server
+	}
+	return "http://" + server
+}
+
+// prepareForHost is like prepare, for a command that can name its server in an argument. host may be empty.
+func (o *controlOptions) prepareForHost(cmd *cobra.Command, host string) error {
+	if host == "" {
+		return o.prepare(cmd, nil)
+	}
+
+	if cmd.Flags().Changed("server") || cmd.Flags().Changed("data-dir") {
+		return usageError("wrong arguments: use only one of HOST, --server and --data-dir")
+	}
+
+	o.server = host
+	return o.prepare(cmd, nil)
+}
