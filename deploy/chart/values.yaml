@@ -13,7 +13,8 @@ existingSecret: ""
 # 1, or at least 3. Run `pier cluster leave` in the last pod before you lower it.
 replicas: 3
 
-# This becomes pier.yaml, so it takes all of Pier's settings.
+# This becomes pier.yaml, so it takes all of Pier's settings. Behind a proxy, or if service.port isn't 5000, the chart
+# derives public-url from hostname. Set public-url yourself if clients use another port, as with a NodePort.
 settings:
   tls: auto
   admin-user: root

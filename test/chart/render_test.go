@@ -137,6 +137,47 @@ func TestNetworkPolicyOpensOnlyPublicPorts(t *testing.T) {
 	}
 }
 
+func TestNodesKnowThePublicURL(t *testing.T) {
+	const proxy = "settings.tls=,settings.trusted-proxies={10.0.0.0/8},"
+
+	for values, want := range map[string]any{
+		"service.port=5000": nil,
+		"service.port=443":  "https://r.lan",
+		"service.port=8443": "https://r.lan:8443",
+
+		proxy + "ingress.enabled=true":              "https://r.lan",
+		proxy + "httpRoute.enabled=true":            "https://r.lan",
+		proxy + "settings.public-url=https://p.lan": "https://p.lan",
+	} {
+		rendered := decode(t, render(t, chart, threeNodes, "--set=hostname=r.lan,"+values))
+
+		var settings map[string]any
+		must(t, yaml.Unmarshal([]byte(rendered.settings.Data["pier.yaml"]), &settings))
+		if got := settings["public-url"]; got != want {
+			t.Errorf("%s: public-url is %v, want %v", values, got, want)
+		}
+	}
+}
+
+func TestChartAsDependency(t *testing.T) {
+	const parentChart = "{apiVersion: v2, name: site, version: 1.0.0, " +
+		"dependencies: [{name: pier, version: '*', condition: pier.enabled}]}"
+	const parentValues = "pier: {image: {repository: pier}, hostname: r.lan, existingSecret: pier}"
+
+	parent := t.TempDir()
+	values := filepath.Join(parent, "values.yaml")
+	must(t, os.CopyFS(filepath.Join(parent, "charts", "pier"), os.DirFS(chart)))
+	must(t, os.WriteFile(filepath.Join(parent, "Chart.yaml"), []byte(parentChart), 0o644))
+	must(t, os.WriteFile(values, []byte(parentValues), 0o644))
+
+	for enabled, want := range map[string]bool{"true": true, "false": false} {
+		rendered := render(t, parent, values, "--set=pier.enabled="+enabled)
+		if got := strings.Contains(rendered, "kind: StatefulSet"); got != want {
+			t.Errorf("with pier.enabled=%s, the parent chart renders:\n%s", enabled, rendered)
+		}
+	}
+}
+
 func TestScalingRestartsNoPod(t *testing.T) {
 	three, five := decode(t, render(t, chart, threeNodes)), decode(t, render(t, chart, threeNodes, "--set=replicas=5"))
 	if !reflect.DeepEqual(three.nodes.Spec.Template, five.nodes.Spec.Template) {

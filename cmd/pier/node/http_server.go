@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"pier/api"
+	"pier/cmd/pier/config"
 )
 
 // redirectTimeout limits the duration of each request to the --http-listen port, which sends only short responses.
@@ -72,18 +73,36 @@ func (s *httpServer) close() {
 
 func (s *httpServer) address() string { return s.lis.Addr().String() }
 
-// uiURL returns the URL at which a browser can open the web UI. Unless --public-url or --hostnames is set, the URL is
-// derived from the listen address and may work only on this machine.
-func (n *Node) uiURL() string {
-	settings := n.cfg.Access
+// publicURL returns the URL by which clients know a registry whose node listens at listenURL. It returns "" if the
+// settings don't determine that URL. A host name isn't enough behind a proxy, which has its own scheme and port.
+func publicURL(settings config.Access, listenURL string) string {
 	if settings.PublicURL != "" {
-		return settings.PublicURL
+		return strings.TrimSuffix(settings.PublicURL, "/")
+	}
+	if len(settings.Hostnames) == 0 || len(settings.TrustedProxies) > 0 {
+		return ""
+	}
+
+	scheme, address, _ := strings.Cut(listenURL, "://")
+	_, port, _ := net.SplitHostPort(address) // The address of a listener is always well formed.
+	origin := scheme + "://" + net.JoinHostPort(settings.Hostnames[0], port)
+
+	// Image names omit the default port.
+	if scheme == "https" {
+		return strings.TrimSuffix(origin, ":443")
+	}
+	return strings.TrimSuffix(origin, ":80")
+}
+
+// uiURL returns the URL at which a browser can open the web UI. If the public URL is unknown, the result is derived
+// from the listen address and may work only on this machine.
+func (n *Node) uiURL() string {
+	if public := publicURL(n.cfg.Access, n.URL()); public != "" {
+		return public
 	}
 
 	host, port, _ := net.SplitHostPort(n.Address()) // The address of a listener is always well formed.
-	if len(settings.Hostnames) > 0 {
-		host = settings.Hostnames[0]
-	} else if net.ParseIP(host).IsUnspecified() {
+	if net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
 

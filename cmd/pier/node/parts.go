@@ -106,6 +106,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			Audit:          p.audit,
 			Exposure:       n.Exposure,
 			URL:            n.uiURL(),
+			PublicURL:      publicURL(settings, n.URL()),
 			Webhooks:       p.hooks,
 		},
 		Access:      p.accessConfig(),
@@ -123,9 +124,6 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		HistoryFile:   filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
 	}
 
-	if settings.PublicURL != "" || len(settings.Hostnames) > 0 {
-		cfg.Options.PublicURL = n.uiURL()
-	}
 	if p.cfg.AccessLog {
 		cfg.AccessLog = p.opts.Logger
 	}

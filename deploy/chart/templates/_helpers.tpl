@@ -29,6 +29,17 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* The URL at which clients reach the registry. A proxy is expected to serve HTTPS on the default port. */}}
+{{- define "pier.publicURL" -}}
+{{- if index .Values.settings "public-url" -}}
+{{ index .Values.settings "public-url" | trimSuffix "/" }}
+{{- else if or (index .Values.settings "trusted-proxies") (eq (int .Values.service.port) 443) -}}
+https://{{ .Values.hostname }}
+{{- else -}}
+https://{{ .Values.hostname }}:{{ .Values.service.port }}
+{{- end }}
+{{- end }}
+
 {{/* pier.yaml. The cluster's own CA also signs the Service's names. */}}
 {{- define "pier.settings" -}}
 {{- range list "name" "data-dir" "listen" "cluster-listen" "cluster-advertise" "join" "bootstrap-expect" "metrics-listen" "initial-secret-file" }}
@@ -41,6 +52,11 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- $_ := set $settings "hostnames" (concat $names ($settings.hostnames | default list)) }}
 {{- if index $settings "admin-user" }}{{ $_ := set $settings "admin-password-file" "/secret/admin-password" }}{{ end }}
+{{- /* A node can't see the port of a proxy or of the Service, but needs it to name images in events. */}}
+{{- $hasOtherPort := and $settings.tls (ne (int .Values.service.port) 5000) }}
+{{- if and (or (index $settings "trusted-proxies") $hasOtherPort) (not (hasKey $settings "public-url")) }}
+{{- $_ := set $settings "public-url" (include "pier.publicURL" .) }}
+{{- end }}
 {{- toYaml $settings }}
 {{- end }}
 
@@ -81,10 +97,8 @@ spec:
                 - name: PIER_SERVER
                   {{- if eq (toString $root.Values.settings.tls) "auto" }}
                   value: https://{{ $root.Release.Name }}:{{ $root.Values.service.port }}
-                  {{- else if index $root.Values.settings "trusted-proxies" }}
-                  value: https://{{ $root.Values.hostname }}
                   {{- else }}
-                  value: https://{{ $root.Values.hostname }}:{{ $root.Values.service.port }}
+                  value: {{ include "pier.publicURL" $root }}
                   {{- end }}
                 - {name: SSL_CERT_DIR, value: /ca}
               volumeMounts: [{name: temporary, mountPath: /data}, {name: ca, mountPath: /ca}]
