@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 
 	"pier/api/access"
@@ -19,7 +20,7 @@ type providers struct{ accessGuard }
 func (p providers) routes() []route {
 	return []route{
 		callRoute(client.ListProviders, listProviders),
-		callRoute(client.AddProvider, enforced(p.accessGuard, addProvider)),
+		callRoute(client.AddProvider, enforced(p.accessGuard, p.addProvider)),
 		callRoute(client.RemoveProvider, p.removeProvider),
 		callRoute(client.TestProvider, do(p.access.TryLogin)),
 		callRoute(client.StartLogin, do(p.access.StartLogin)),
@@ -73,7 +74,48 @@ func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]cli
 	return list, nil
 }
 
-func addProvider(ctx context.Context, s *access.Session, in client.ProviderRequest) (client.None, error) {
+// withStoredSecret returns the provider in a request, with the secret of the provider that it replaces.
+func (p providers) withStoredSecret(
+	ctx context.Context, s *access.Session, in client.ProviderRequest,
+) (client.Provider, error) {
+	hasSecret := !reflect.DeepEqual(in.Provider, in.Provider.Shown())
+	if hasSecret || !in.Replace {
+		return client.Provider{}, invalid(errors.New("--keep-secret needs --replace, and no new secret"))
+	}
+
+	if err := s.Wait(ctx, images.Latest); err != nil {
+		return client.Provider{}, err
+	}
+
+	document, found, err := p.state.Document(fsm.KindProvider, in.Provider.Name)
+	if err != nil {
+		return client.Provider{}, err
+	}
+	if !found {
+		return client.Provider{}, fsm.ErrDocumentUnknown
+	}
+
+	var old client.Provider
+	if err := json.Unmarshal(document.Body, &old); err != nil {
+		return client.Provider{}, err
+	}
+
+	kept, err := identity.KeepSecret(old, in.Provider)
+	if err != nil {
+		return client.Provider{}, invalid(err)
+	}
+	return kept, nil
+}
+
+func (p providers) addProvider(ctx context.Context, s *access.Session, in client.ProviderRequest) (client.None, error) {
+	if in.KeepSecret {
+		kept, err := p.withStoredSecret(ctx, s, in)
+		if err != nil {
+			return client.None{}, err
+		}
+		in.Provider = kept
+	}
+
 	if err := identity.Check(in.Provider); err != nil {
 		return client.None{}, invalid(err)
 	}

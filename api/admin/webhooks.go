@@ -86,10 +86,11 @@ func replace[T any](field, value *T) {
 
 // changed returns a copy of w with the settings from a request applied. Settings that are still empty get their
 // defaults.
-func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.Webhook {
-	replace(&w.URL, in.URL)
-	replace(&w.Secret, in.Secret)
-	replace(&w.Headers, in.Headers)
+func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) (webhook.Webhook, error) {
+	if err := w.SetReceiver(in.URL, in.Secret, in.Headers); err != nil {
+		return webhook.Webhook{}, err
+	}
+
 	replace(&w.Format, in.Format)
 	replace(&w.CA, in.CA)
 	replace(&w.Registry, in.Registry)
@@ -97,7 +98,7 @@ func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) webhook.
 	replace(&w.Tags, in.Tags)
 	replace(&w.Types, in.Types)
 
-	return w.WithDefaults(ws.registry)
+	return w.WithDefaults(ws.registry), nil
 }
 
 // checkFilter returns an error if a request sets a repository filter that would never match.
@@ -114,9 +115,12 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 		return client.WebhookAdded{}, err
 	}
 
-	hook := ws.changed(webhook.NewWebhook(in.Name), in)
+	hook, err := ws.changed(webhook.NewWebhook(in.Name), in)
+	if err != nil {
+		return client.WebhookAdded{}, err
+	}
 
-	err := ws.all.Put(ctx, s.Who(), hook)
+	err = ws.all.Put(ctx, s.Who(), hook)
 	if errors.Is(err, fsm.ErrDocumentExists) {
 		return client.WebhookAdded{}, Conflict("%s is already a webhook; change it with `pier webhook set`", in.Name)
 	}
@@ -139,7 +143,12 @@ func (ws webhooks) set(ctx context.Context, s *access.Session, in client.Webhook
 	if err != nil {
 		return client.None{}, err
 	}
-	return client.None{}, ws.all.Put(ctx, s.Who(), ws.changed(hook, in))
+
+	hook, err = ws.changed(hook, in)
+	if err != nil {
+		return client.None{}, err
+	}
+	return client.None{}, ws.all.Put(ctx, s.Who(), hook)
 }
 
 // test sends a sample event to a webhook, and reports how the receiver responded.

@@ -123,6 +123,9 @@ type ProviderRequest struct {
 	Provider Provider `json:"provider"`
 	// Replace allows overwriting a provider with the same name. Doing so revokes the sessions of that provider's users.
 	Replace bool `json:"replace,omitempty"`
+	// KeepSecret keeps the bind password or client secret of the provider that is replaced. It is refused if the
+	// secret would go to another server, be used for another account, or be protected by other TLS settings.
+	KeepSecret bool `json:"keep_secret,omitempty"`
 }
 
 func (r ProviderRequest) target() string { return r.Provider.Name + " " + r.Provider.Kind() }

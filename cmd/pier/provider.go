@@ -72,6 +72,7 @@ type providerFlags struct {
 	caFile     string
 	groups     []string
 	replace    bool
+	keepSecret bool
 }
 
 func (p *providerFlags) add(cmd *cobra.Command, allGroups *bool, prefix *string) {
@@ -82,6 +83,7 @@ func (p *providerFlags) add(cmd *cobra.Command, allGroups *bool, prefix *string)
 	flags.BoolVar(allGroups, "all-groups", false, "map all of the provider's groups to groups of the same name in Pier")
 	flags.StringVar(prefix, "group-prefix", "", "with --all-groups, prefix for the group names in Pier")
 	flags.BoolVar(&p.replace, "replace", false, "replace an existing provider and log out its users")
+	flags.BoolVar(&p.keepSecret, "keep-secret", false, "with --replace, keep the stored bind password or client secret")
 }
 
 // read loads the provider's secret and CA certificate from their files, and parses the --map flags. The keys of groups
@@ -115,7 +117,7 @@ func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[
 // save adds the provider to the cluster, and prints a hint about the next step. The hint is a format string in which
 // %[1]s stands for the provider's name.
 func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider client.Provider, hint string) error {
-	r := client.ProviderRequest{Provider: provider, Replace: p.replace}
+	r := client.ProviderRequest{Provider: provider, Replace: p.replace, KeepSecret: p.keepSecret}
 	if err := client.AddProvider.Run(cmd.Context(), o.client(), r); err != nil {
 		return err
 	}

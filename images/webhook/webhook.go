@@ -30,6 +30,9 @@ type Webhook struct {
 	Registry string `json:"registry"`
 	fsm.EventFilter
 
+	// SecretMoved is true if Secret was set for another receiver. It may still sign requests, but must not be sent.
+	SecretMoved bool `json:"secretMoved,omitempty"`
+
 	// From is the sequence number of the event after which delivery starts. Epoch is a random value that changes
 	// whenever From is set, which invalidates any Position that was saved earlier.
 	From  uint64 `json:"from"`
@@ -68,6 +71,38 @@ func (w Webhook) Host() string {
 		return u.Host
 	}
 	return ""
+}
+
+// destination identifies the server that gets the webhook's requests.
+func (w Webhook) destination() string {
+	scheme, _, _ := strings.Cut(w.URL, ":")
+	return strings.ToLower(scheme + "://" + w.Host())
+}
+
+// SetReceiver changes the URL, the secret and the headers. A nil argument keeps the current value. Nobody may learn a
+// stored credential by pointing the webhook at another server, so SetReceiver returns a *model.SettingError if kept
+// headers would go there, and Check fails for as long as a kept secret would.
+func (w *Webhook) SetReceiver(target, secret *string, headers *map[string]string) error {
+	old := *w
+	if target != nil {
+		w.URL = *target
+	}
+	moves := old.URL != "" && w.destination() != old.destination()
+
+	if headers != nil {
+		w.Headers = *headers
+	} else if moves && len(w.Headers) > 0 {
+		return model.InvalidSetting("", "a new host needs the headers again; use `pier webhook set --header-file`")
+	}
+
+	if secret != nil {
+		w.Secret = *secret
+		w.SecretMoved = false
+	} else if moves {
+		w.SecretMoved = true
+	}
+
+	return nil
 }
 
 // network returns the most internal class of addresses that the receiver may have. Private addresses are always
@@ -134,6 +169,8 @@ func (w Webhook) Check() error {
 		return model.InvalidSetting("format", "%.40q is unknown; want one of %s", w.Format, strings.Join(Formats, ", "))
 	case w.Format == FormatHarbor && !slices.Equal(w.Types, []string{fsm.EventPushed}):
 		return model.InvalidSetting("types", "the harbor format sends only pushes; leave out the event types")
+	case w.Format == FormatHarbor && w.SecretMoved:
+		return model.InvalidSetting("", "the harbor format sends the secret itself, so a new host needs the secret again")
 	case w.Registry != "" && !isOrigin(w.Registry):
 		return model.InvalidSetting("registry", "want the host that image names begin with, such as registry.lan:5000")
 	}

@@ -325,13 +325,13 @@ func (p *planner) trust() changes {
 }
 
 // providers plans the changes to identity providers.
-func (p *planner) providers() changes {
+func (p *planner) providers(ctx context.Context) changes {
 	return section[provider]{
 		kind: "provider",
 		want: p.file.Providers,
 		have: p.current.Providers,
 		name: func(entry provider) string { return entry.Name },
-		put:  p.putProvider,
+		put:  func(c *Change, old *provider, entry provider) error { return p.putProvider(ctx, c, old, entry) },
 		remove: func(c *Change, entry provider) error {
 			if p.caller.mayUse(entry) {
 				return errLockout
@@ -344,7 +344,7 @@ func (p *planner) providers() changes {
 }
 
 // putProvider plans the creation of an identity provider, or its replacement if old isn't nil.
-func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
+func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, entry provider) error {
 	compare(c, old, entry)
 	c.needsAccessControl = true
 
@@ -357,7 +357,6 @@ func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
 		}
 	case len(c.Details) > 0:
 		c.stage = stageSwitch
-		queue(p, c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
 	default:
 		c.stage = stageWiden
 	}
@@ -368,6 +367,14 @@ func (p *planner) putProvider(c *Change, old *provider, entry provider) error {
 
 	if old != nil {
 		c.Details = append(c.Details, "its users must log in again")
+
+		if p.canKeepSecret(ctx, *old, entry) && p.keepsSecret(c, entry.SecretFile) {
+			return p.replaceKeepingSecret(c, *old, entry)
+		}
+	}
+
+	if c.stage == stageSwitch {
+		queue(p, c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
 	}
 
 	// Shown returns a copy, which keeps the secret out of the caller's File.

@@ -113,7 +113,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	robots := p.robots()
 	grants := p.grants()
 	trust := p.trust()
-	providers := p.providers()
+	providers := p.providers(ctx)
 
 	// The forecasts of the policies depend on which in-use lists remain.
 	if err := p.noteEndingLists(ctx, robots.removed, providers.removed); err != nil {

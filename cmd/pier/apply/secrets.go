@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -40,6 +41,20 @@ func (s secret) read(dir string) (string, error) {
 	}
 
 	return string(data), err
+}
+
+// keepsSecret reports whether a change leaves a secret as the cluster has it, because its file doesn't exist. That
+// lets users edit an export without its secret files. The caller must check that the secret's server is the same.
+func (p *planner) keepsSecret(c *Change, file secret) bool {
+	if c.Action != actionChange || p.SendSecrets {
+		return false
+	}
+	if _, err := file.read(p.Dir); !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+
+	p.Warn(fmt.Sprintf("%s doesn't exist, so %s %s keeps the stored value", file, c.Kind, c.Name))
+	return true
 }
 
 // line returns the first line of the file, without its line ending.

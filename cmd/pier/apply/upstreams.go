@@ -151,7 +151,8 @@ func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 	}
 
 	call := client.AddUpstream
-	if old, exists := p.stored.Named(u.Name); exists {
+	old, exists := p.stored.Named(u.Name)
+	if exists {
 		// If the file gives no scheme, keep the scheme that the cluster has detected.
 		if _, host, _ := strings.Cut(old.URL, "://"); host == u.URL {
 			u.URL = old.URL
@@ -165,9 +166,12 @@ func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 		return nil
 	}
 
-	u.Password, err = entry.PasswordFile.registryPassword(p.Dir)
-	if err != nil {
-		return err
+	hasSameLogin := u.URL == old.URL && u.User == old.User
+	if !hasSameLogin || !p.keepsSecret(c, entry.PasswordFile) {
+		u.Password, err = entry.PasswordFile.registryPassword(p.Dir)
+		if err != nil {
+			return err
+		}
 	}
 
 	// The request names every setting, so that any setting that the file omits is reset to its default.

@@ -100,7 +100,7 @@ func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	entry.Registry = w.Registry
 	entry.Types = w.Types
 
-	// A missing secret file is an error only if the webhook turns out to need a change.
+	// The files are only compared here. readWebhookSecrets decides whether a missing file is an error.
 	var urlErr, headersErr error
 	w.URL, urlErr = entry.URLFile.line(p.Dir)
 	if urlErr != nil && !errors.Is(urlErr, fs.ErrNotExist) {
@@ -130,23 +130,48 @@ func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	if !p.needsSecrets(c, entry.URLFile) {
 		return nil
 	}
-	if urlErr != nil {
-		return urlErr
-	}
-	if headersErr != nil {
-		return headersErr
-	}
-
 	return p.queueWebhook(c, entry, w)
 }
 
-// queueWebhook reads the entry's signing secret into the webhook w, and validates w. It then adds to c the API calls
-// that store the webhook.
+// readWebhookSecrets reads the entry's secret files into the request, and into w so that they can be validated. If a
+// file doesn't exist, an existing webhook keeps that value, unless the webhook moves to another host.
+func (p *planner) readWebhookSecrets(c *Change, entry hook, w *webhook.Webhook, request *client.WebhookRequest) error {
+	current, exists := p.current.hooks[entry.Name]
+	var err error
+
+	if p.keepsSecret(c, entry.URLFile) {
+		w.URL = "https://" + current.Host
+	} else {
+		w.URL, err = entry.URLFile.line(p.Dir)
+		if err != nil {
+			return err
+		}
+		request.URL = &w.URL
+	}
+	moves := exists && w.Host() != current.Host
+
+	if moves || len(current.Headers) == 0 || !p.keepsSecret(c, entry.HeaderFile) {
+		w.Headers, err = entry.HeaderFile.headers(p.Dir)
+		if err != nil {
+			return err
+		}
+		request.Headers = &w.Headers
+	}
+
+	if entry.SecretFile == "" || (!moves && p.keepsSecret(c, entry.SecretFile)) {
+		w.SecretMoved = moves
+		return nil
+	}
+
+	w.Secret, err = entry.SecretFile.line(p.Dir)
+	request.Secret = &w.Secret
+	return err
+}
+
+// queueWebhook validates the webhook w, and adds to c the API calls that store it.
 func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	request := client.WebhookRequest{
 		Name:         entry.Name,
-		URL:          &w.URL,
-		Headers:      &w.Headers,
 		Format:       &entry.Format,
 		CA:           &entry.CA,
 		Registry:     &entry.Registry,
@@ -155,13 +180,8 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 		Types:        &entry.Types,
 	}
 
-	if entry.SecretFile != "" {
-		key, err := entry.SecretFile.line(p.Dir)
-		if err != nil {
-			return err
-		}
-		w.Secret = key
-		request.Secret = &key
+	if err := p.readWebhookSecrets(c, entry, &w, &request); err != nil {
+		return err
 	}
 
 	if err := w.Check(); err != nil {

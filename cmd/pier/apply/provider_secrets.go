@@ -1,0 +1,55 @@
+package apply
+
+import (
+	"context"
+	"errors"
+
+	"pier/api/client"
+	"pier/api/identity"
+)
+
+// canKeepSecret reports whether the cluster would accept a change of a provider that doesn't repeat its secret.
+func (p *planner) canKeepSecret(ctx context.Context, old, entry provider) bool {
+	if _, err := identity.KeepSecret(old.Provider, entry.Provider); err != nil {
+		return false
+	}
+
+	// Version 0.1.0 can't keep the secret. A cluster has settings of its own once all its nodes have been upgraded.
+	status, err := readStatus(ctx, p.client)
+	return err == nil && status.Settings != nil
+}
+
+// replaceKeepingSecret plans the replacement of a provider whose secret stays in the cluster.
+func (p *planner) replaceKeepingSecret(c *Change, old, entry provider) error {
+	request := func(settings client.Provider) client.ProviderRequest {
+		return client.ProviderRequest{Provider: settings, Replace: true, KeepSecret: true}
+	}
+
+	if c.stage == stageSwitch {
+		queue(p, c.addInterim(), client.AddProvider, request(admittingNobody(old.Provider)))
+	}
+	queue(p, c, client.AddProvider, request(entry.Shown()))
+
+	// A bind DN is valid only together with a password.
+	checked := entry.Shown()
+	if checked.LDAP != nil && checked.LDAP.BindDN != "" {
+		checked.LDAP.BindPassword = placeholder
+	}
+	return errors.Join(identity.Check(checked), checkStorable(c, checked))
+}
+
+// admittingNobody returns a copy of a provider that finds no user's name. Unlike suspendProvider, it leaves the servers
+// as they are, so that the provider can keep its secret.
+func admittingNobody(settings client.Provider) client.Provider {
+	suspended := settings.Shown()
+
+	if suspended.LDAP != nil {
+		suspended.LDAP.NameAttribute = placeholder
+		suspended.LDAP.Filter = "(" + placeholder + "={user})"
+	}
+	if suspended.OIDC != nil {
+		suspended.OIDC.NameClaim = placeholder
+	}
+
+	return suspended
+}
