@@ -63,6 +63,8 @@ func goldens() []Command {
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
 			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},
 		DeletePrincipal{Name: "a"}, PutGrant{Grant: firstGrant("a")}, DeleteGrant{Grant: firstGrant("a")},
+		AddDocument{Document: Document{Kind: "k", Name: "n", Body: []byte("b")}, Newest: 3},
+		PauseWebhook{Name: "n", Expected: 3, Paused: true},
 		PutDocument{Document: Document{Kind: "k", Name: "n", Body: []byte("b"), Generation: 3}, Expected: 3,
 			Overwrite: true}, DeleteDocument{Kind: "k", Name: "n", Expected: 3},
 		Guarded{Access: 7, By: "alice", Command: DeleteRepository{Repo: "a"}},

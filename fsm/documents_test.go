@@ -6,6 +6,25 @@ import (
 	"testing"
 )
 
+func TestDocumentConditions(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	first := must(t, s, AddDocument{Document: Document{Kind: KindWebhook, Name: "a"}}).(DocumentResult).Generation
+	second := Document{Kind: KindWebhook, Name: "b"}
+
+	for _, cmd := range []Command{
+		AddDocument{Document: second},
+		PauseWebhook{Name: "a", Expected: first + 1, Paused: true},
+		PauseWebhook{Name: "b", Paused: true},
+	} {
+		if _, err := do(t, s, cmd); !errors.Is(err, ErrDocumentChanged) {
+			t.Errorf("%+v: got %v, want %v", cmd, err, ErrDocumentChanged)
+		}
+	}
+
+	must(t, s, AddDocument{Document: second, Newest: first})
+	must(t, s, PauseWebhook{Name: "a", Expected: first, Paused: true})
+}
+
 // A change of a document needs its current generation, or Overwrite. Changes of providers and trust rules change the
 // version of Access.
 func TestDocuments(t *testing.T) {

@@ -60,6 +60,18 @@ type Event struct {
 	ArtifactType string
 }
 
+// Restrict returns the event without the repository names for which isVisible is false, and reports whether any name
+// is left. A rename across that boundary keeps only one of its two names.
+func (e Event) Restrict(isVisible func(Repo) bool) (Event, bool) {
+	if e.To != "" && !isVisible(e.To) {
+		e.To = ""
+	}
+	if !isVisible(e.Repo) {
+		e.Repo = ""
+	}
+	return e, e.Repo != "" || e.To != ""
+}
+
 // eventRecord is the stored form of an Event. The sequence number is its key.
 type eventRecord struct {
 	Type                      int

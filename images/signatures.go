@@ -87,6 +87,11 @@ func (s *Signatures) Verify(ctx context.Context, repo fsm.Repo, d digest.Digest)
 		return Verdict{}, err
 	}
 
+	// A namespace's signer vouches for nothing outside that namespace, and must not be revealed there.
+	signers = slices.DeleteFunc(signers, func(signer fsm.Document) bool {
+		return !signerNamespace(signer).Contains(string(repo))
+	})
+
 	c := s.newCheck(Internal("a check of signatures"), repo, nil)
 	return c.verify(ctx, d, signers, false)
 }

@@ -26,6 +26,16 @@ func SplitSignerName(fullName string) (namespace pattern.Namespace, name string)
 	return pattern.Namespace(fullName[:slash]), fullName[slash+1:]
 }
 
+// Namespace returns the namespace to which the signer belongs. It is empty for a signer of the administrators.
+func (s Signer) Namespace() pattern.Namespace {
+	namespace, _ := SplitSignerName(s.Name)
+	return namespace
+}
+
+func signerNamespace(document fsm.Document) pattern.Namespace {
+	return Signer{Name: document.Name}.Namespace()
+}
+
 // Resolve converts the signer names in a request for a policy to the full names that the policy stores. namespace is
 // the namespace to which the policy belongs, and is empty for a policy of the administrators.
 //

@@ -8,10 +8,11 @@ import (
 
 	"pier/fsm"
 	"pier/images/signature"
+	"pier/internal/pattern"
 )
 
 const (
-	// MaxSigners limits how many signers a cluster can have.
+	// MaxSigners limits how many signers the administrators can have. See MaxPerTeam for namespaces.
 	MaxSigners    = 100
 	maxSignerKeys = 10
 )
@@ -21,6 +22,7 @@ var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
 // Signer is a named set of public keys. A signature by any of the keys counts, so that keys can be rotated.
 type Signer struct {
+	// Name includes the namespace, if the signer belongs to one. See FullSignerName.
 	Name string
 	// Keys holds the public keys in PEM format, and Fingerprints holds the SHA-256 of each key.
 	Keys         []string
@@ -34,7 +36,11 @@ type Signer struct {
 // ParseSigner validates the name and the keys of a signer. Each element of pemKeys may hold several keys. The error is
 // a *RequestError, and never quotes the keys, in case the user has supplied a private key by mistake.
 func ParseSigner(name string, pemKeys []string) (Signer, error) {
-	if !plainName.MatchString(name) {
+	namespace, shortName := SplitSignerName(name)
+	if parsed, _ := pattern.ParseNamespace(string(namespace)); parsed != namespace {
+		return Signer{}, refuse(Invalid, "a signer name with a slash must have the form NAMESPACE/NAME")
+	}
+	if !plainName.MatchString(shortName) {
 		return Signer{}, refuse(Invalid, "a signer name must consist of up to 64 lower-case letters, digits and . _ -")
 	}
 
@@ -109,8 +115,8 @@ type SavedSigner struct {
 }
 
 // Add stores a new signer, which must come from ParseSigner. It returns a *RequestError if the name is taken, or if
-// there are too many signers.
-func (s *Signers) Add(ctx context.Context, caller Caller, signer Signer) (SavedSigner, error) {
+// there are too many signers. A namespace's signer counts toward the limit of team; see GuardedLog.AddForTeam.
+func (s *Signers) Add(ctx context.Context, caller Caller, team pattern.Namespace, signer Signer) (SavedSigner, error) {
 	all, err := s.List()
 	if err != nil {
 		return SavedSigner{}, err
@@ -119,7 +125,16 @@ func (s *Signers) Add(ctx context.Context, caller Caller, signer Signer) (SavedS
 	if _, exists := findSigner(all, signer.Name); exists {
 		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier signer set` replaces its keys", signer.Name)
 	}
-	if len(all) >= MaxSigners {
+
+	if signer.Namespace() != "" {
+		if err := s.log.AddForTeam(ctx, caller, s.state, team, signer.document(), signerNamespace); err != nil {
+			return SavedSigner{}, err
+		}
+		return SavedSigner{Signer: signer, SharesKeyWith: signer.sharingKey(all)}, nil
+	}
+
+	belongsToTeam := func(other Signer) bool { return other.Namespace() != "" }
+	if len(slices.DeleteFunc(slices.Clone(all), belongsToTeam)) >= MaxSigners {
 		return SavedSigner{}, refuse(Conflict, "there are %d signers already; remove one first", MaxSigners)
 	}
 	return s.save(ctx, caller, signer, all)
@@ -149,19 +164,30 @@ func (s *Signers) save(ctx context.Context, caller Caller, signer Signer, all []
 	}
 	signer.Policies = policiesRequiring(signer.Name, policies)
 
-	document := fsm.Document{Kind: fsm.KindSigner, Name: signer.Name, Body: []byte(strings.Join(signer.Keys, ""))}
-	if _, err := s.log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: signer.generation}); err != nil {
+	cmd := fsm.PutDocument{Document: signer.document(), Expected: signer.generation}
+	if _, err := s.log.Propose(ctx, caller, cmd); err != nil {
 		return SavedSigner{}, err
 	}
+	return SavedSigner{Signer: signer, SharesKeyWith: signer.sharingKey(all)}, nil
+}
 
-	saved := SavedSigner{Signer: signer}
-	isShared := func(key string) bool { return slices.Contains(signer.Keys, key) }
+func (s Signer) document() fsm.Document {
+	return fsm.Document{Kind: fsm.KindSigner, Name: s.Name, Body: []byte(strings.Join(s.Keys, ""))}
+}
+
+// sharingKey returns the names of the other signers that have one of the keys of s. It leaves out the signers of other
+// namespaces, which no policy can require together with s.
+func (s Signer) sharingKey(all []Signer) []string {
+	isShared := func(key string) bool { return slices.Contains(s.Keys, key) }
+
+	var names []string
 	for _, other := range all {
-		if other.Name != signer.Name && slices.ContainsFunc(other.Keys, isShared) {
-			saved.SharesKeyWith = append(saved.SharesKeyWith, other.Name)
+		isRelated := other.Namespace() == "" || s.Namespace().Includes(other.Namespace())
+		if isRelated && other.Name != s.Name && slices.ContainsFunc(other.Keys, isShared) {
+			names = append(names, other.Name)
 		}
 	}
-	return saved, nil
+	return names
 }
 
 // Remove deletes a signer. It returns a *RequestError if the signer doesn't exist, or if a policy requires it.

@@ -28,12 +28,12 @@ func TestSignerRules(t *testing.T) {
 		r.expectRefusal(err, images.NotFound)
 		r.expectRefusal(signers.CheckPolicy(policy), images.Invalid)
 
-		r.Must(signers.Add(ctx, r.caller, signer))
-		_, err = signers.Add(ctx, r.caller, signer)
+		r.Must(signers.Add(ctx, r.caller, "", signer))
+		_, err = signers.Add(ctx, r.caller, "", signer)
 		r.expectRefusal(err, images.Conflict)
 
 		signer.Name = "twin"
-		twin, err := signers.Add(ctx, r.caller, signer)
+		twin, err := signers.Add(ctx, r.caller, "", signer)
 		r.Must(twin, err)
 		r.expect(twin.SharesKeyWith, "[release]")
 

@@ -63,7 +63,7 @@ func (p Permission) denial(perms *auth.Permissions, caller auth.Caller) error {
 		return apierr.New(403, apierr.Denied, "this operation needs the backup or admin permission on **")
 	case Admin, AdminUnlessOpen:
 		return errNotAdmin
-	case Manage:
+	case Manage, ManageUnlessOpen:
 		if p.owned == "" {
 			return errNotManager
 		}

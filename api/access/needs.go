@@ -22,6 +22,8 @@ const (
 	PullAll
 	// AdminUnlessOpen requires the admin permission on **. While access control is off, anyone is allowed.
 	AdminUnlessOpen
+	// ManageUnlessOpen is like Manage, but only for reading. While access control is off, anyone is allowed.
+	ManageUnlessOpen
 	// Status requires the monitor or backup permission on **. While access control is off, anyone is allowed.
 	Status
 	// Monitor requires the monitor permission on **. While access control is off, only the operator is allowed.
@@ -111,6 +113,8 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 		return mayReport(perms, caller)
 	case AdminUnlessOpen:
 		return !perms.On() || perms.IsAdmin(caller)
+	case ManageUnlessOpen:
+		return !perms.On() || perms.OwnsAny(caller)
 	case Manage:
 		if p.owned == "" {
 			return perms.OwnsAny(caller)
@@ -163,7 +167,7 @@ func (p Permission) scope() string {
 	switch p.Need {
 	case Account:
 		return auth.AccountScope().String()
-	case Admin, AdminUnlessOpen, Status, Monitor, Backup, Manage:
+	case Admin, AdminUnlessOpen, Status, Monitor, Backup, Manage, ManageUnlessOpen:
 		return auth.ClusterScope().String()
 	case Catalog, Report:
 		return auth.CatalogScope().String()

@@ -268,6 +268,8 @@ func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out
 
 // needs maps the permission that a call declares to the one that package access checks.
 var needs = map[client.Right]access.Need{
+	client.MayManageUnlessOpen: access.ManageUnlessOpen,
+
 	client.Admin:           access.Admin,
 	client.AdminUnlessOpen: access.AdminUnlessOpen,
 	client.Public:          access.Admin,

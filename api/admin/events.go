@@ -192,12 +192,9 @@ func (r *eventReader) cursor() string {
 // Seeing the digest of a replaced or deleted image requires the push permission, because a client that knows the digest
 // can still pull the image. The same rule applies to a tag's history.
 func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
-	if e.To != "" && !r.caller.MayPull(e.To) {
-		e.To = ""
-	}
-	if !r.caller.MayPull(e.Repo) {
-		e.Repo = ""
-		return e, e.To != "" // A rename is still shown if the caller may see the new name.
+	e, visible = e.Restrict(r.caller.MayPull)
+	if e.Repo == "" {
+		return e, visible // A rename is still shown if the caller may see the new name.
 	}
 
 	if r.caller.MayPush(e.Repo) {

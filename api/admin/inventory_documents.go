@@ -229,6 +229,7 @@ func summarizeWebhook(hook webhook.Webhook) documentSummary {
 	return documentSummary{
 		details: details{
 			"host":         hook.Host(),
+			"namespace":    string(hook.Namespace),
 			"ca":           certificateFingerprints(hook.CA),
 			"headers":      sortedList(slices.Collect(maps.Keys(hook.Headers))),
 			"format":       hook.Format,

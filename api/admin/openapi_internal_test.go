@@ -64,6 +64,9 @@ var rightTexts = map[client.Right]string{
 	client.MayPush:         "Needs the `push` permission on the repository.",
 	client.MayDelete:       "Needs the `delete` permission on the repository.",
 	client.MayAdmin:        "Needs the `admin` permission on the repository, or on `**` if the request names none.",
+
+	client.MayManageUnlessOpen: "Needs the `admin` permission on `**`, or the `owner` permission on a namespace, " +
+		"unless access control is off.",
 }
 
 // generator builds the OpenAPI document.

@@ -1,7 +1,10 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -20,40 +23,83 @@ type signers struct {
 
 func (ss signers) routes() []route {
 	return []route{
-		callRoute(client.ListSigners, latest(get(ss.list))),
-		callRoute(client.AddSigner, latest(saveSigner(ss.images.Signers.Add))),
-		callRoute(client.SetSigner, latest(saveSigner(ss.images.Signers.Replace))),
+		callRoute(client.ListSigners, latest(ss.list)),
+		callRoute(client.AddSigner, latest(ss.put(true))),
+		callRoute(client.SetSigner, latest(ss.put(false))),
 		callRoute(client.RemoveSigner, latest(ss.remove)),
 		callRoute(client.Verify, latest(ss.verify)),
 	}
 }
 
-func (ss signers) list(context.Context) ([]client.Signer, error) {
+// list returns the signers that the caller manages. Owners also get the administrators' signers, because their policies
+// may require those.
+func (ss signers) list(_ context.Context, s *access.Session, _ client.None) ([]client.Signer, error) {
 	all, err := ss.images.Signers.List()
-	return convertAll(all, clientSigner), err
+	if err != nil {
+		return nil, err
+	}
+
+	isOnlyOwner := !s.IsAdmin() && len(s.Namespaces()) > 0
+	isHidden := func(policy string) bool { return isOnlyOwner && !s.Manages(policy) }
+
+	visible := []client.Signer{}
+	for _, signer := range all {
+		if isOnlyOwner && signer.Namespace() != "" && !s.Owns(signer.Namespace()) {
+			continue
+		}
+
+		signer.Policies = slices.DeleteFunc(signer.Policies, isHidden)
+		visible = append(visible, clientSigner(signer))
+	}
+	return visible, nil
 }
 
 func clientSigner(signer images.Signer) client.Signer {
 	return client.Signer{
 		Name:         signer.Name,
+		Namespace:    string(signer.Namespace()),
 		Keys:         toStrings(signer.Keys),
 		Fingerprints: signer.Fingerprints,
 		Policies:     signer.Policies,
 	}
 }
 
-// saveSigner returns a handler that validates a signer, and passes it to save.
-func saveSigner(
-	save func(context.Context, images.Caller, images.Signer) (images.SavedSigner, error),
-) handler[client.Signer, client.Signer] {
+// actOnSigner returns the full name of the signer that a request means, and requires that the caller manages it. The
+// name alone determines the namespace, so a concurrent change can't give the signer another owner.
+func actOnSigner(s *access.Session, requested, name string) (string, error) {
+	named, _ := images.SplitSignerName(name)
+
+	namespace, err := s.ChooseNamespace(cmp.Or(requested, string(named)))
+	if err != nil {
+		return "", err
+	}
+	if strings.Contains(name, "/") && (named == "" || named != namespace) {
+		return "", invalid(errors.New("the signer's name doesn't match its namespace; give the name without a slash"))
+	}
+
+	return images.FullSignerName(namespace, name), nil
+}
+
+// put returns a handler that adds a signer if isNew is true, and replaces the keys of an existing signer otherwise.
+func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 	return func(ctx context.Context, s *access.Session, in client.Signer) (client.Signer, error) {
-		signer, err := images.ParseSigner(in.Name, in.Keys)
+		name, err := actOnSigner(s, in.Namespace, in.Name)
+		if err != nil {
+			return client.Signer{}, err
+		}
+
+		signer, err := images.ParseSigner(name, in.Keys)
 		if err != nil {
 			return client.Signer{}, err
 		}
 		s.Request.Object.Target += " " + strings.Join(signer.Fingerprints, ",")
 
-		saved, err := save(ctx, s.Who(), signer)
+		var saved images.SavedSigner
+		if isNew {
+			saved, err = ss.images.Signers.Add(ctx, s.Who(), s.Team(signer.Namespace()), signer)
+		} else {
+			saved, err = ss.images.Signers.Replace(ctx, s.Who(), signer)
+		}
 		if err != nil {
 			return client.Signer{}, err
 		}
@@ -66,7 +112,11 @@ func saveSigner(
 }
 
 func (ss signers) remove(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
-	return client.None{}, ss.images.Signers.Remove(ctx, s.Who(), in.Name)
+	name, err := actOnSigner(s, "", in.Name)
+	if err != nil {
+		return client.None{}, err
+	}
+	return client.None{}, ss.images.Signers.Remove(ctx, s.Who(), name)
 }
 
 func (ss signers) verify(ctx context.Context, s *access.Session, in client.ImageRequest) (client.Verification, error) {

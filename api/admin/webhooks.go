@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/images/webhook"
+	"pier/internal/pattern"
 )
 
 // webhooks serves the calls that manage and test webhooks, which send the registry's events to other services.
@@ -26,7 +28,7 @@ type webhooks struct {
 
 func (ws webhooks) routes() []route {
 	return []route{
-		callRoute(client.ListWebhooks, latest(get(ws.list))),
+		callRoute(client.ListWebhooks, latest(ws.list)),
 		callRoute(client.GetWebhookDefaults, get(ws.defaults)),
 		callRoute(client.AddWebhook, ws.add),
 		callRoute(client.SetWebhook, ws.set),
@@ -38,11 +40,25 @@ func (ws webhooks) routes() []route {
 	}
 }
 
-func (ws webhooks) list(context.Context) ([]client.Webhook, error) {
+// actOn returns a webhook that the caller manages. To an owner, any other webhook looks as if it didn't exist.
+func (ws webhooks) actOn(ctx context.Context, s *access.Session, name string) (webhook.Webhook, error) {
+	hook, err := ws.all.Get(ctx, s.Who(), name)
+	if err != nil {
+		return webhook.Webhook{}, err
+	}
+	if !s.Owns(hook.Namespace) {
+		return webhook.Webhook{}, webhook.ErrUnknown
+	}
+
+	return hook, s.ActIn(hook.Namespace)
+}
+
+func (ws webhooks) list(_ context.Context, s *access.Session, _ client.None) ([]client.Webhook, error) {
 	all, err := ws.all.Status()
 	if err != nil {
 		return nil, err
 	}
+	all = slices.DeleteFunc(all, func(w webhook.Status) bool { return !s.Owns(w.Namespace) })
 
 	waiting, err := ws.all.Waiting(all)
 	if err != nil {
@@ -53,6 +69,7 @@ func (ws webhooks) list(context.Context) ([]client.Webhook, error) {
 	for i, w := range all {
 		list[i] = client.Webhook{
 			Name:         w.Name,
+			Namespace:    string(w.Namespace),
 			Host:         w.Host(),
 			Format:       w.Format,
 			Registry:     w.Registry,
@@ -101,26 +118,34 @@ func (ws webhooks) changed(w webhook.Webhook, in client.WebhookRequest) (webhook
 	return w.WithDefaults(ws.registry), nil
 }
 
-// checkFilter returns an error if a request sets a repository filter that would never match.
-func (ws webhooks) checkFilter(in client.WebhookRequest) error {
+// checkFilter returns an error if a request sets a repository filter that reaches outside the webhook's namespace, or
+// that would never match.
+func (ws webhooks) checkFilter(namespace pattern.Namespace, in client.WebhookRequest) error {
 	if in.Repositories == nil {
 		return nil
+	}
+	if err := access.CheckWithin(namespace, *in.Repositories...); err != nil {
+		return err
 	}
 	return ws.mirror.Upstreams().CheckPatterns(*in.Repositories...)
 }
 
 // add creates a webhook. If the request doesn't specify a signing secret, the response contains the generated one.
 func (ws webhooks) add(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.WebhookAdded, error) {
-	if err := ws.checkFilter(in); err != nil {
-		return client.WebhookAdded{}, err
-	}
-
 	hook, err := ws.changed(webhook.NewWebhook(in.Name), in)
 	if err != nil {
 		return client.WebhookAdded{}, err
 	}
 
-	err = ws.all.Put(ctx, s.Who(), hook)
+	hook.Namespace, err = s.ChooseNamespace(in.Namespace, hook.Repositories...)
+	if err != nil {
+		return client.WebhookAdded{}, err
+	}
+	if err := ws.checkFilter(hook.Namespace, in); err != nil {
+		return client.WebhookAdded{}, err
+	}
+
+	err = ws.all.Add(ctx, s.Who(), s.Team(hook.Namespace), hook)
 	if errors.Is(err, fsm.ErrDocumentExists) {
 		return client.WebhookAdded{}, Conflict("%s is already a webhook; change it with `pier webhook set`", in.Name)
 	}
@@ -135,12 +160,15 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 }
 
 func (ws webhooks) set(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.None, error) {
-	if err := ws.checkFilter(in); err != nil {
+	hook, err := ws.actOn(ctx, s, in.Name)
+	if err != nil {
 		return client.None{}, err
 	}
 
-	hook, err := ws.all.Get(ctx, s.Who(), in.Name)
-	if err != nil {
+	if requested, _ := pattern.ParseNamespace(in.Namespace); in.Namespace != "" && requested != hook.Namespace {
+		return client.None{}, webhook.ErrNamespaceFixed
+	}
+	if err := ws.checkFilter(hook.Namespace, in); err != nil {
 		return client.None{}, err
 	}
 
@@ -148,19 +176,19 @@ func (ws webhooks) set(ctx context.Context, s *access.Session, in client.Webhook
 	if err != nil {
 		return client.None{}, err
 	}
-	return client.None{}, ws.all.Put(ctx, s.Who(), hook)
+	return client.None{}, ws.all.Update(ctx, s.Who(), hook)
 }
 
 // test sends a sample event to a webhook, and reports how the receiver responded.
 func (ws webhooks) test(
 	ctx context.Context, s *access.Session, in client.WebhookTestRequest,
 ) (client.WebhookTest, error) {
-	hook, err := ws.all.Get(ctx, s.Who(), in.Name)
+	hook, err := ws.actOn(ctx, s, in.Name)
 	if err != nil {
 		return client.WebhookTest{}, err
 	}
 
-	event, err := ws.sampleEvent(s.Who().Name, in)
+	event, err := ws.sampleEvent(s.Who().Name, hook.Namespace, in)
 	if err != nil {
 		return client.WebhookTest{}, err
 	}
@@ -175,14 +203,20 @@ func (ws webhooks) test(
 }
 
 // sampleEvent returns a push event for the image in a test request, or for a made-up image if the request has none.
-func (ws webhooks) sampleEvent(user string, in client.WebhookTestRequest) (fsm.Event, error) {
+func (ws webhooks) sampleEvent(
+	user string, namespace pattern.Namespace, in client.WebhookTestRequest,
+) (fsm.Event, error) {
 	event := fsm.Event{Type: fsm.EventPushed, Time: time.Now(), By: user}
 	if in.Repository == "" {
-		event.Repo = "pier/test"
+		event.Repo = fsm.Repo(path.Join(string(namespace), "pier/test"))
 		event.Tag = "test"
 		event.Digest = digest.FromString("test")
 		event.MediaType = fsm.TypeOCIManifest
 		return event, nil
+	}
+
+	if err := access.CheckWithin(namespace, in.Repository); err != nil {
+		return fsm.Event{}, err
 	}
 
 	event.Repo = fsm.Repo(in.Repository)
@@ -211,15 +245,20 @@ func (ws webhooks) replay(ctx context.Context, s *access.Session, in client.Repl
 		return client.Webhook{}, invalid(errors.New("specify where the replay starts, with either --since or --after"))
 	}
 
+	hook, err := ws.actOn(ctx, s, in.Name)
+	if err != nil {
+		return client.Webhook{}, err
+	}
+
 	after, err := eventsAfter(ctx, ws.state, in.After, in.Since)
 	if err != nil {
 		return client.Webhook{}, err
 	}
-	if err := ws.all.Replay(ctx, s.Who(), in.Name, after); err != nil {
+	if err := ws.all.Replay(ctx, s.Who(), hook, after); err != nil {
 		return client.Webhook{}, err
 	}
 
-	all, err := ws.list(ctx)
+	all, err := ws.list(ctx, s, client.None{})
 	if err != nil {
 		return client.Webhook{}, err
 	}
@@ -233,12 +272,20 @@ func (ws webhooks) replay(ctx context.Context, s *access.Session, in client.Repl
 
 func (ws webhooks) pause(pause bool) handler[client.WebhookName, client.None] {
 	return func(ctx context.Context, s *access.Session, in client.WebhookName) (client.None, error) {
-		return client.None{}, ws.all.Pause(ctx, s.Who(), in.Name, pause)
+		hook, err := ws.actOn(ctx, s, in.Name)
+		if err != nil {
+			return client.None{}, err
+		}
+		return client.None{}, ws.all.Pause(ctx, s.Who(), hook, pause)
 	}
 }
 
 func (ws webhooks) remove(ctx context.Context, s *access.Session, in client.WebhookName) (client.None, error) {
-	return client.None{}, ws.all.Remove(ctx, s.Who(), in.Name)
+	hook, err := ws.actOn(ctx, s, in.Name)
+	if err != nil {
+		return client.None{}, err
+	}
+	return client.None{}, ws.all.Remove(ctx, s.Who(), hook)
 }
 
 func (ws webhooks) defaults(context.Context) (client.WebhookDefaults, error) {

@@ -30,6 +30,20 @@ func (p *Permissions) Owns(caller Caller, namespace pattern.Namespace) bool {
 	return p.IsAdmin(caller) || slices.ContainsFunc(p.Namespaces(caller), includes)
 }
 
+// Team returns the outermost namespace that has an owner and includes the given one, or else the given namespace.
+// Limits apply to the team as a whole, because its owners can make up any number of nested namespaces.
+func (p *Permissions) Team(namespace pattern.Namespace) pattern.Namespace {
+	team := namespace
+	for _, namespaces := range p.owned {
+		for _, owned := range namespaces {
+			if owned.Includes(team) {
+				team = owned
+			}
+		}
+	}
+	return team
+}
+
 // OwnsAny reports whether the caller is an administrator, or owns at least one namespace.
 func (p *Permissions) OwnsAny(caller Caller) bool {
 	return p.IsAdmin(caller) || len(p.Namespaces(caller)) > 0

@@ -47,6 +47,8 @@ const (
 	// only what belongs to that namespace. While access control is off, the call can be made only through the control
 	// socket.
 	MayManage
+	// MayManageUnlessOpen is like MayManage, but anyone can make the call while access control is off.
+	MayManageUnlessOpen
 	// MayPull, MayPush, MayDelete and MayAdmin require the corresponding permission on the repository that the request
 	// names. If the request names no repository, they require the admin permission on **.
 	MayPull

@@ -3,8 +3,11 @@ package client
 // Signer is a named set of public keys for verifying image signatures. A signature made with any one of the keys is
 // accepted, which allows keys to be rotated.
 type Signer struct {
-	// Name is the name by which policies refer to the signer.
+	// Name is the name by which policies refer to the signer. The full name of a namespace's signer is
+	// `NAMESPACE/NAME`. Responses always have the full name, and requests may have either.
 	Name string `json:"name"`
+	// Namespace is the namespace whose owners manage the signer. In an owner's request, it defaults to their namespace.
+	Namespace string `json:"namespace,omitempty"`
 	// Keys lists 1 to 10 ECDSA P-256 public keys in PEM format.
 	Keys []string `json:"keys"`
 	// Fingerprints lists the SHA-256 fingerprint of each key. It appears only in responses.
@@ -52,17 +55,18 @@ type UnsignedTag struct {
 }
 
 var (
-	// ListSigners returns all signers, sorted by name.
-	ListSigners = Call[None, []Signer]{Path: "/signers", Right: AdminUnlessOpen, Read: true}
+	// ListSigners returns the signers, sorted by name. Owners get their own signers and those of the administrators.
+	ListSigners = Call[None, []Signer]{Path: "/signers", Right: MayManageUnlessOpen, Read: true}
 
 	// AddSigner registers a named set of public keys. Policies can then require images to be signed with one of them.
-	AddSigner = Call[Signer, Signer]{Path: "/signer/add", Target: Signer.target}
+	AddSigner = Call[Signer, Signer]{Path: "/signer/add", Right: MayManage, Target: Signer.target}
 
 	// SetSigner replaces all keys of a signer.
-	SetSigner = Call[Signer, Signer]{Path: "/signer/set", Target: Signer.target}
+	SetSigner = Call[Signer, Signer]{Path: "/signer/set", Right: MayManage, Target: Signer.target}
 
-	// RemoveSigner removes a signer. It fails if a policy still requires the signer.
-	RemoveSigner = Call[NameRequest, None]{Path: "/signer/remove", Target: NameRequest.target}
+	// RemoveSigner removes a signer. It fails if a policy still requires the signer. An owner of several
+	// namespaces must give the full name.
+	RemoveSigner = Call[NameRequest, None]{Path: "/signer/remove", Right: MayManage, Target: NameRequest.target}
 
 	// Verify checks an image's signatures against the keys of all signers.
 	Verify = Call[ImageRequest, Verification]{Path: "/verify", Right: MayPull, Repo: ImageRequest.repo, Read: true}

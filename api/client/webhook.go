@@ -10,6 +10,9 @@ import (
 type WebhookRequest struct {
 	// Name identifies the webhook.
 	Name string `json:"name"`
+	// Namespace is the namespace whose owners manage the webhook, and to whose events it is limited. In an owner's
+	// request, it defaults to their namespace. It can't be changed later.
+	Namespace string `json:"namespace,omitempty"`
 	// URL is where events are sent. It may contain a secret, so responses show only its host.
 	URL *string `json:"url,omitempty"`
 	// Secret lets the receiver authenticate deliveries. If it is omitted for a new webhook, a random secret is
@@ -72,6 +75,8 @@ func webhookTarget(name string) string {
 type Webhook struct {
 	// Name identifies the webhook.
 	Name string `json:"name"`
+	// Namespace is the namespace to which the webhook belongs. It is omitted for a webhook of the administrators.
+	Namespace string `json:"namespace,omitempty"`
 	// Host is the host part of the receiver's URL.
 	Host string `json:"host"`
 	// Format is the payload format: `cloudevents`, `harbor` or `slack`.
@@ -163,33 +168,39 @@ type ReplayRequest struct {
 func (r ReplayRequest) target() string { return webhookTarget(r.Name) + " " + r.Since + r.After }
 
 var (
-	// ListWebhooks returns all webhooks, sorted by name.
-	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Read: true}
+	// ListWebhooks returns the webhooks that the caller manages, sorted by name.
+	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Right: MayManage, Read: true}
 
 	// GetWebhookDefaults returns the default webhook settings that depend on the node's configuration.
-	GetWebhookDefaults = Call[None, WebhookDefaults]{Path: "/webhook/defaults", Read: true}
+	GetWebhookDefaults = Call[None, WebhookDefaults]{Path: "/webhook/defaults", Right: MayManage, Read: true}
 
 	// AddWebhook adds a webhook, which receives the events that occur from now on.
-	AddWebhook = Call[WebhookRequest, WebhookAdded]{Path: "/webhook/add", Target: WebhookRequest.target}
+	AddWebhook = Call[WebhookRequest, WebhookAdded]{
+		Path: "/webhook/add", Right: MayManage, Target: WebhookRequest.target,
+	}
 
 	// SetWebhook changes a webhook's settings. The webhook keeps its position in the event log, and retries a pending
 	// delivery immediately.
-	SetWebhook = Call[WebhookRequest, None]{Path: "/webhook/set", Target: WebhookRequest.target}
+	SetWebhook = Call[WebhookRequest, None]{Path: "/webhook/set", Right: MayManage, Target: WebhookRequest.target}
 
 	// TestWebhook sends a test event from the node that receives the call.
-	TestWebhook = Call[WebhookTestRequest, WebhookTest]{Path: "/webhook/test", Target: WebhookTestRequest.target}
+	TestWebhook = Call[WebhookTestRequest, WebhookTest]{
+		Path: "/webhook/test", Right: MayManage, Target: WebhookTestRequest.target,
+	}
 
 	// ReplayWebhook queues past events for delivery again, and returns the webhook's status.
-	ReplayWebhook = Call[ReplayRequest, Webhook]{Path: "/webhook/replay", Target: ReplayRequest.target}
+	ReplayWebhook = Call[ReplayRequest, Webhook]{
+		Path: "/webhook/replay", Right: MayManage, Target: ReplayRequest.target,
+	}
 
 	// PauseWebhook suspends a webhook's deliveries. Events are queued until the webhook is resumed.
-	PauseWebhook = Call[WebhookName, None]{Path: "/webhook/pause", Target: WebhookName.target}
+	PauseWebhook = Call[WebhookName, None]{Path: "/webhook/pause", Right: MayManage, Target: WebhookName.target}
 
 	// ResumeWebhook resumes the deliveries of a paused webhook.
-	ResumeWebhook = Call[WebhookName, None]{Path: "/webhook/resume", Target: WebhookName.target}
+	ResumeWebhook = Call[WebhookName, None]{Path: "/webhook/resume", Right: MayManage, Target: WebhookName.target}
 
 	// RemoveWebhook removes a webhook.
-	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Target: WebhookName.target}
+	RemoveWebhook = Call[WebhookName, None]{Path: "/webhook/remove", Right: MayManage, Target: WebhookName.target}
 )
 
 // WebhookDefaults holds the values that a node uses for settings that a webhook request omits.

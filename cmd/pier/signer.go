@@ -12,6 +12,8 @@ import (
 	"pier/api/client"
 )
 
+const signerNamespaceHelp = "namespace whose owners manage the signer (default for an owner: their own)"
+
 func newSigner() *cobra.Command {
 	o := &controlOptions{}
 
@@ -49,15 +51,24 @@ func newSignerList(o *controlOptions) *cobra.Command {
 }
 
 func newSignerRemove(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	var namespace string
+
+	cmd := &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a signer that no policy uses",
 		Example: "  pier signer rm release",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
-			return client.NameRequest{Name: args[0]}, "removed the signer " + args[0]
+			name := args[0]
+			if prefix := strings.TrimSuffix(namespace, "/**") + "/"; namespace != "" {
+				name = prefix + strings.TrimPrefix(name, prefix)
+			}
+			return client.NameRequest{Name: name}, "removed the signer " + name
 		}),
 	}
+	cmd.Flags().StringVar(&namespace, "namespace", "", signerNamespaceHelp)
+
+	return cmd
 }
 
 // newSignerPut gives cmd the flags and behavior that `pier signer add` and `pier signer set` share. verb describes the
@@ -66,6 +77,7 @@ func newSignerPut(
 	o *controlOptions, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
 	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); repeatable, up to 10 keys")
+	namespace := cmd.Flags().String("namespace", "", signerNamespaceHelp)
 
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -74,7 +86,7 @@ func newSignerPut(
 			return err
 		}
 
-		request := client.Signer{Name: args[0], Keys: keys}
+		request := client.Signer{Name: args[0], Namespace: *namespace, Keys: keys}
 		_, err = callAndPrint(cmd, o, call, request, func(w io.Writer, signer client.Signer) {
 			fmt.Fprintf(w, "%s the signer %s with %s\n", verb, signer.Name, counted(len(signer.Keys), "key"))
 		})

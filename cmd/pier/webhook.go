@@ -43,6 +43,7 @@ func newWebhookAction(
 // webhookFlags holds the flags of `pier webhook add` and `pier webhook set`.
 type webhookFlags struct {
 	eventFilterFlags
+	namespace  string
 	format     string
 	registry   string
 	urlFile    string
@@ -103,6 +104,7 @@ func (w *webhookFlags) request(cmd *cobra.Command, args []string) (client.Webhoo
 
 	return client.WebhookRequest{
 		Name:         args[0],
+		Namespace:    w.namespace,
 		URL:          url,
 		Secret:       ifChanged(cmd, "secret-file", secret),
 		Headers:      ifChanged(cmd, "header-file", headers),
@@ -148,6 +150,8 @@ func newWebhookAdd(o *controlOptions) *cobra.Command {
 		},
 	}
 	flags.add(cmd)
+	cmd.Flags().StringVar(&flags.namespace, "namespace", "",
+		"namespace whose owners manage the webhook, and whose events it gets (default for an owner: their own)")
 
 	return cmd
 }

@@ -7,6 +7,7 @@
 // Invariants:
 //   - A position advances past a stored event that the webhook selects only after the receiver has accepted it, or has
 //     rejected it three times. Delivery is therefore at least once, and first deliveries are in order.
+//   - A namespace's webhook gets no repository name from outside the namespace, and reaches only allowed hosts.
 //   - A push never waits for a receiver.
 //   - Errors and log lines never contain a webhook's secret, its headers or the path of its URL.
 package webhook

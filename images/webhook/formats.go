@@ -52,7 +52,7 @@ func nameOf(e fsm.Event) string {
 	case e.Digest != "":
 		return string(e.Repo) + "@" + string(e.Digest)
 	}
-	return string(e.Repo)
+	return string(cmp.Or(e.Repo, e.To))
 }
 
 // cloudEvent returns the payload for FormatCloudEvents. source is the URL of this registry.
@@ -129,6 +129,15 @@ func harborEvent(host string, e fsm.Event) any {
 func sentence(host string, e fsm.Event) string {
 	by := cmp.Or(e.By, "anonymous")
 	name := host + "/" + nameOf(e)
+
+	// Webhook.selects removes a name that lies outside the webhook's namespace.
+	isMove := e.Type == fsm.EventRepoRenamed || e.Type == fsm.EventRepoRestored
+	if isMove && e.To == "" {
+		return fmt.Sprintf("%s moved %s out of the namespace", by, name)
+	}
+	if isMove && e.Repo == "" {
+		return fmt.Sprintf("%s moved a repository to %s", by, name)
+	}
 
 	switch e.Type {
 	case fsm.EventPushed:

@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 
 	"pier/fsm"
@@ -66,6 +67,30 @@ func readPositions(state *fsm.State) (positions, uint64, error) {
 
 	err = json.Unmarshal(document.Body, &saved)
 	return saved, document.Generation, err
+}
+
+// document encodes the positions. Receivers choose the texts of failures, so if the document would be too large, the
+// longest texts are shortened. Otherwise some receivers could keep the progress of all webhooks from being saved.
+func (all positions) document() fsm.Document {
+	document := fsm.Document{Kind: fsm.KindDelivery, Name: positionsName}
+
+	for limit := 4 * maxExcerpt; limit > 0; limit /= 2 {
+		shorten := func(text string) string { return strings.ToValidUTF8(text[:min(len(text), limit)], "") }
+
+		shortened := make(positions, len(all))
+		for name, position := range all {
+			position.Failure = shorten(position.Failure)
+			position.Rejection = shorten(position.Rejection)
+			shortened[name] = position
+		}
+
+		document.Body, _ = json.Marshal(shortened) // Encoding these strings, numbers and times can't fail.
+		if document.Check() == nil {
+			break
+		}
+	}
+
+	return document
 }
 
 // of returns the position of a webhook. A webhook that is new, or was just replayed, gets its starting position.

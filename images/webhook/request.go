@@ -55,6 +55,7 @@ type receiver struct {
 	Webhook
 	http  *http.Client
 	agent string
+	state *fsm.State
 }
 
 // newReceiver returns a client that follows no redirects, and never connects to cloud metadata addresses.
@@ -64,11 +65,15 @@ func newReceiver(hook Webhook, cfg Config) *receiver {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 
-	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version}
+	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version, state: cfg.State}
 }
 
 // send makes one attempt to deliver an event.
 func (r *receiver) send(ctx context.Context, id string, event fsm.Event) Result {
+	if err := r.checkHost(r.state); err != nil {
+		return Result{Failure: err.Error()}
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 

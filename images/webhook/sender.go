@@ -3,7 +3,6 @@ package webhook
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"strconv"
@@ -155,6 +154,11 @@ func (s *Sender) reconcile(ctx context.Context, hooks []Webhook) {
 		}
 	}
 	s.current = current
+
+	maps.DeleteFunc(s.attempts, func(attempt Attempt, _ int64) bool {
+		_, exists := current[attempt.Webhook]
+		return !exists
+	})
 }
 
 // startDelivery starts the goroutine that sends a webhook's events, beginning at the given position.
@@ -183,10 +187,7 @@ func (s *Sender) save(ctx context.Context) {
 	}
 	s.savedAt = time.Now()
 
-	body, _ := json.Marshal(current) // Encoding these strings, numbers and times can't fail.
-	document := fsm.Document{Kind: fsm.KindDelivery, Name: positionsName, Body: body}
-
-	result, err := s.cfg.Log.Propose(ctx, fsm.PutDocument{Document: document, Expected: s.generation})
+	result, err := s.cfg.Log.Propose(ctx, fsm.PutDocument{Document: current.document(), Expected: s.generation})
 	if fsm.IsDocumentConflict(err) {
 		s.stopAll() // Another node has saved positions. Stopping makes Run load them with takeOver.
 		return
@@ -231,9 +232,9 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position)
 		position.skipLost(stored)
 
 		for _, event := range events {
-			if r.Matches(event) {
+			if visible, isSelected := r.selects(event); isSelected {
 				id := idPrefix + strconv.FormatUint(event.Sequence, 10)
-				if !s.deliver(ctx, r, id, event, &position) {
+				if !s.deliver(ctx, r, id, visible, &position) {
 					return
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"pier/internal/cafile"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 // Webhook holds the settings of an HTTP endpoint that receives events. It is stored as JSON in the replicated state.
@@ -30,6 +31,8 @@ type Webhook struct {
 	Registry string `json:"registry"`
 	fsm.EventFilter
 
+	// Namespace is the namespace whose owners manage the webhook, or empty if it belongs to the administrators.
+	Namespace pattern.Namespace `json:"namespace,omitempty"`
 	// SecretMoved is true if Secret was set for another receiver. It may still sign requests, but must not be sent.
 	SecretMoved bool `json:"secretMoved,omitempty"`
 
@@ -179,7 +182,7 @@ func (w Webhook) Check() error {
 		return &model.SettingError{Err: err}
 	}
 
-	return nil
+	return w.checkNamespace()
 }
 
 // checkReceiver checks the settings that say where requests go, and how they are authenticated.

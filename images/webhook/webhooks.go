@@ -13,9 +13,10 @@ import (
 	"pier/images"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
-// MaxWebhooks limits how many webhooks a cluster can have.
+// MaxWebhooks limits how many webhooks the administrators can have. See images.MaxPerTeam for namespaces.
 const MaxWebhooks = 100
 
 // ErrNoRegistry means that a webhook names no registry, and that the node has no default.
@@ -94,85 +95,108 @@ func (ws *Webhooks) Get(ctx context.Context, caller images.Caller, name string) 
 	return Webhook{}, ErrUnknown
 }
 
-// Put adds a webhook if its Generation is 0, and otherwise updates it. A new webhook receives only future events, and
-// an updated webhook keeps its position.
-//
-// Put returns a *model.SettingError for invalid settings, fsm.ErrDocumentExists if the name of a new webhook is taken,
-// and fsm.ErrDocumentChanged if the webhook was changed since it was read.
-func (ws *Webhooks) Put(ctx context.Context, caller images.Caller, hook Webhook) error {
+func (w Webhook) document() fsm.Document {
+	body, _ := json.Marshal(w) // Encoding strings and numbers can't fail.
+	return fsm.Document{Kind: fsm.KindWebhook, Name: w.Name, Body: body}
+}
+
+// check returns an error unless the cluster accepts the webhook's settings.
+func (ws *Webhooks) check(ctx context.Context, hook Webhook) error {
 	if err := hook.Check(); err != nil {
+		return err
+	}
+	if err := hook.checkHost(ws.cfg.State); err != nil {
 		return err
 	}
 	if hook.Registry == "" {
 		return ErrNoRegistry
 	}
-	if err := ws.cfg.Guarded.CheckPatterns(ctx, hook.Repositories); err != nil {
-		return err
-	}
-
-	if hook.Generation == 0 {
-		existing, err := ws.latest(ctx, caller)
-		if err != nil {
-			return err
-		}
-		if len(existing) >= MaxWebhooks {
-			return model.InvalidSetting("", "a cluster can have at most %d webhooks; remove one first", MaxWebhooks)
-		}
-
-		_, events, err := ws.cfg.State.Events(0, 0)
-		if err != nil {
-			return err
-		}
-		hook.startAfter(events.Last)
-	}
-
-	body, _ := json.Marshal(hook) // Encoding strings and numbers can't fail.
-	document := fsm.Document{Kind: fsm.KindWebhook, Name: hook.Name, Body: body}
-
-	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: hook.Generation})
-	return err
+	return ws.cfg.Guarded.CheckPatterns(ctx, hook.Repositories)
 }
 
-// Replay rewinds a webhook, so that the events after the given sequence number are sent again. It never moves the
-// webhook forward past undelivered events. It returns ErrUnknown if the webhook doesn't exist.
-func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, name string, after uint64) error {
-	hook, err := ws.Get(ctx, caller, name)
+// Add stores a new webhook, which receives only future events. A namespace's webhook counts toward the limit of team;
+// see images.GuardedLog.AddForTeam. Add returns a *model.SettingError for invalid settings, and fsm.ErrDocumentExists
+// if the name is taken.
+func (ws *Webhooks) Add(ctx context.Context, caller images.Caller, team pattern.Namespace, hook Webhook) error {
+	existing, err := ws.latest(ctx, caller)
 	if err != nil {
 		return err
 	}
 
+	_, events, err := ws.cfg.State.Events(0, 0)
+	if err != nil {
+		return err
+	}
+	hook.startAfter(events.Last)
+
+	if err := ws.check(ctx, hook); err != nil {
+		return err
+	}
+
+	if hook.Namespace != "" {
+		return ws.cfg.Guarded.AddForTeam(ctx, caller, ws.cfg.State, team, hook.document(), namespaceOf)
+	}
+
+	belongsToTeam := func(other Webhook) bool { return other.Namespace != "" }
+	if len(slices.DeleteFunc(existing, belongsToTeam)) >= MaxWebhooks {
+		return model.InvalidSetting("", "a cluster can have at most %d webhooks; remove one first", MaxWebhooks)
+	}
+
+	_, err = ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: hook.document()})
+	return err
+}
+
+// Update stores the changed settings of a webhook that Get has returned. The webhook keeps its position. Update returns
+// a *model.SettingError for invalid settings, and fsm.ErrDocumentChanged if the webhook was changed since it was read.
+func (ws *Webhooks) Update(ctx context.Context, caller images.Caller, hook Webhook) error {
+	if err := ws.check(ctx, hook); err != nil {
+		return err
+	}
+
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.PutDocument{Document: hook.document(), Expected: hook.Generation})
+	return err
+}
+
+// Replay rewinds a webhook, so that the events after the given sequence number are sent again. It never moves the
+// webhook forward past undelivered events. The errors are those of Update.
+func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, hook Webhook, after uint64) error {
 	saved, _, err := readPositions(ws.cfg.State)
 	if err != nil {
 		return err
 	}
 
 	hook.startAfter(min(after, saved.of(hook).After))
-	return ws.Put(ctx, caller, hook)
+	return ws.Update(ctx, caller, hook)
 }
 
 // Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
-// Pause returns ErrUnknown if the webhook doesn't exist.
-func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, name string, pause bool) error {
-	hook, err := ws.Get(ctx, caller, name)
-	if err != nil {
-		return err
-	}
+// Pause returns fsm.ErrDocumentChanged if a namespace's webhook was changed since it was read.
+func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, hook Webhook, pause bool) error {
 	if hook.Paused == pause {
 		return nil
 	}
 
-	var cmd fsm.Command = fsm.DeleteDocument{Kind: fsm.KindPaused, Name: name}
-	if pause {
-		cmd = fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindPaused, Name: name}, Overwrite: true}
+	// The administrators' webhooks use commands that version 0.1.0 knows, so that they can be paused during an upgrade.
+	var cmd fsm.Command
+	switch {
+	case hook.Namespace != "":
+		cmd = fsm.PauseWebhook{Name: hook.Name, Expected: hook.Generation, Paused: pause}
+	case pause:
+		cmd = fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindPaused, Name: hook.Name}, Overwrite: true}
+	default:
+		cmd = fsm.DeleteDocument{Kind: fsm.KindPaused, Name: hook.Name}
 	}
 
-	_, err = ws.cfg.Guarded.Propose(ctx, caller, cmd)
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, cmd)
 	return err
 }
 
-// Remove deletes a webhook. It returns ErrUnknown if the webhook doesn't exist.
-func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, name string) error {
-	_, err := ws.cfg.Guarded.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: name})
+// Remove deletes a webhook. It returns ErrUnknown or fsm.ErrDocumentChanged if the webhook was removed or changed since
+// it was read.
+func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, hook Webhook) error {
+	cmd := fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: hook.Name, Expected: hook.Generation}
+
+	_, err := ws.cfg.Guarded.Propose(ctx, caller, cmd)
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		return ErrUnknown
 	}
@@ -248,7 +272,10 @@ func (ws *Webhooks) Waiting(statuses []Status) ([]int, error) {
 
 		for _, event := range events {
 			for i := range statuses {
-				if event.Sequence > statuses[i].After && statuses[i].Matches(event) {
+				if event.Sequence <= statuses[i].After {
+					continue
+				}
+				if _, isSelected := statuses[i].selects(event); isSelected {
 					counts[i]++
 				}
 			}

@@ -149,6 +149,8 @@ type section[T any] struct {
 	want, have []T
 	// limit is the maximum number of entries in a cluster, or 0 if there is no such limit.
 	limit int
+	// isExempt reports whether an entry doesn't count toward limit, because it belongs to a namespace. It may be nil.
+	isExempt func(T) bool
 	// name returns the key by which an entry in the file is matched with an entry in the cluster.
 	name func(T) string
 	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
@@ -212,18 +214,25 @@ func (s section[T]) plan(p *planner) changes {
 
 // checkPlan rejects the changes that are valid in themselves, but that the cluster would refuse in its present state.
 func (s section[T]) checkPlan(p *planner, planned changes) {
-	count := len(s.have)
+	exempt := map[string]bool{}
+	for _, entry := range slices.Concat(s.have, s.want) {
+		exempt[s.name(entry)] = s.isExempt != nil && s.isExempt(entry)
+	}
+
+	count := len(slices.DeleteFunc(slices.Clone(s.have), func(entry T) bool { return exempt[s.name(entry)] }))
 	for _, change := range planned.removed {
-		if change.stage == stageNarrow {
+		if change.stage == stageNarrow && !exempt[change.Name] {
 			count--
 		}
 	}
 
 	for _, change := range planned.put {
-		if change.Action == actionAdd {
-			count++
+		if change.Action != actionAdd || exempt[change.Name] {
+			continue
 		}
-		if change.Action == actionAdd && s.limit > 0 && count > s.limit {
+
+		count++
+		if s.limit > 0 && count > s.limit {
 			p.reject(change, fmt.Errorf("a cluster can have at most %d such entries; remove some first", s.limit))
 		}
 	}

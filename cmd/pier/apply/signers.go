@@ -8,24 +8,29 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
+	"strings"
 
 	"pier/api/client"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
-func signerName(s client.Signer) string { return s.Name }
+func signerName(s client.Signer) string {
+	return images.FullSignerName(pattern.Namespace(s.Namespace), s.Name)
+}
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
 func (p *planner) signers() changes {
 	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{
-		kind:  "signer",
-		want:  p.file.Signers,
-		have:  p.current.Signers,
-		limit: images.MaxSigners,
-		name:  signerName,
-		put:   p.putSigner,
+		kind:     "signer",
+		want:     p.file.Signers,
+		have:     p.current.Signers,
+		limit:    images.MaxSigners,
+		name:     signerName,
+		isExempt: func(s client.Signer) bool { return strings.Contains(signerName(s), "/") },
+		put:      p.putSigner,
 		remove: func(c *Change, s client.Signer) error {
 			for _, pattern := range s.Policies {
 				if slices.Contains(policies[pattern].Signers, s.Name) {
@@ -42,10 +47,16 @@ func (p *planner) signers() changes {
 
 // putSigner plans the creation of a signer, or the replacement of its keys if old isn't nil.
 func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) error {
-	signer, err := images.ParseSigner(s.Name, s.Keys)
+	signer, err := images.ParseSigner(signerName(s), s.Keys)
 	if err != nil {
 		return err
 	}
+	if s.Namespace != "" && s.Namespace != string(signer.Namespace()) {
+		return fmt.Errorf("the name doesn't match the namespace %.80q; give the name without a slash", s.Namespace)
+	}
+
+	s.Name = signer.Name
+	s.Namespace = string(signer.Namespace())
 	s.Keys = signer.Keys
 
 	// A new signer allows nothing by itself.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 
 	"pier/api/client"
@@ -16,6 +17,7 @@ import (
 // hook is an entry in the webhooks section of a file.
 type hook struct {
 	Name         string   `json:"name"`
+	Namespace    string   `json:"namespace"`
 	URLFile      secret   `json:"url_file"`
 	SecretFile   secret   `json:"secret_file"`
 	HeaderFile   secret   `json:"header_file"`
@@ -32,6 +34,7 @@ type hook struct {
 // entry names no registry, the webhook keeps currentRegistry.
 func (h hook) stored(currentRegistry string) webhook.Webhook {
 	w := webhook.NewWebhook(h.Name)
+	w.Namespace = pattern.Namespace(h.Namespace)
 	w.Format = h.Format
 	w.Registry = h.Registry
 	w.CA = h.CA
@@ -49,11 +52,12 @@ func (p *planner) webhooks(ctx context.Context) changes {
 	p.needsRegistry = len(p.file.Webhooks) > 0 && p.lacksDefaultRegistry(ctx)
 
 	return section[hook]{
-		kind:  "webhook",
-		want:  p.file.Webhooks,
-		have:  p.current.Webhooks,
-		name:  func(h hook) string { return h.Name },
-		limit: webhook.MaxWebhooks,
+		kind:     "webhook",
+		want:     p.file.Webhooks,
+		have:     p.current.Webhooks,
+		name:     func(h hook) string { return h.Name },
+		limit:    webhook.MaxWebhooks,
+		isExempt: func(h hook) bool { return h.Namespace != "" },
 		put: func(c *Change, old *hook, entry hook) error {
 			if err := p.checkHookPatterns(ctx, entry); err != nil {
 				return err
@@ -90,6 +94,9 @@ func (p *planner) checkHookPatterns(ctx context.Context, entry hook) error {
 func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	if entry.URLFile == "" {
 		return errors.New("add url_file, the path of a file that contains the URL")
+	}
+	if old != nil && old.Namespace != entry.Namespace {
+		return webhook.ErrNamespaceFixed
 	}
 
 	current := p.current.hooks[entry.Name]
@@ -172,6 +179,7 @@ func (p *planner) readWebhookSecrets(c *Change, entry hook, w *webhook.Webhook, 
 func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	request := client.WebhookRequest{
 		Name:         entry.Name,
+		Namespace:    entry.Namespace,
 		Format:       &entry.Format,
 		CA:           &entry.CA,
 		Registry:     &entry.Registry,
@@ -208,7 +216,7 @@ func (p *planner) queueWebhookCalls(c *Change, request client.WebhookRequest, pa
 		}
 
 		silent := request
-		silent.Repositories = &[]string{placeholder}
+		silent.Repositories = &[]string{path.Join(request.Namespace, placeholder)}
 		queue(p, c, client.AddWebhook, silent)
 	}
 
