@@ -113,24 +113,16 @@ func printExplanation(w io.Writer, explanation client.Explanation) {
 }
 
 func newDisableAccess(o *controlOptions) *cobra.Command {
-	var yes bool
-
 	cmd := &cobra.Command{
 		Use:     "disable",
 		Short:   "Turn access control off: every client can pull, push and delete",
 		Example: "  pier access disable --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !yes {
-				return usageError("without access control, every client that reaches a node could pull, push and delete; " +
-					"add --yes to confirm")
-			}
-
 			_, err := callAndPrint(cmd, o, client.DisableAccess, client.None{}, printLine("access control is off"))
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that every client may pull, push and delete")
 
-	return cmd
+	return o.asksAbout(accessDisabling, cmd)
 }

@@ -21,6 +21,7 @@ const applyHelp = "The file can have the sections replication, robots, grants, t
 	"--send-secrets.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
+	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +
 	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
 
 // applyOptions holds the flags of `pier apply`.
@@ -29,7 +30,6 @@ type applyOptions struct {
 	plan   apply.Options
 	file   string
 	export bool
-	dryRun bool
 }
 
 func newApply() *cobra.Command {
@@ -47,13 +47,12 @@ func newApply() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply; - for standard input")
 	flags.BoolVar(&o.export, "export", false, "print the cluster's current configuration as YAML")
-	flags.BoolVar(&o.dryRun, "dry-run", false, "show the changes without making them")
 	flags.BoolVar(&o.plan.Prune, "prune", false,
 		"remove entries that aren't in the file (only for the sections that it has)")
 	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secrets, even for entries that haven't changed")
 	o.addFlags(cmd)
 
-	return cmd
+	return o.asksFirst(cmd)
 }
 
 func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
@@ -113,6 +112,13 @@ func (o *applyOptions) apply(cmd *cobra.Command) error {
 		return fmt.Errorf("%w\nnothing was changed", err)
 	}
 
+	// A dry run lists all changes, and not only the destructive ones.
+	if !o.dryRun {
+		if proceed, err := o.confirm(cmd, destructiveChanges(changes)); !proceed {
+			return err
+		}
+	}
+
 	// The JSON output lists the completed changes even if a later change has failed.
 	done, err := o.makeChanges(cmd, changes)
 	printErr := o.print(cmd, done, func(w io.Writer) {
@@ -126,6 +132,25 @@ func (o *applyOptions) apply(cmd *cobra.Command) error {
 
 	isInSync := !o.dryRun || len(changes) == 0
 	return exitUnless(isInSync, exitDiffers, printErr)
+}
+
+// destructiveChanges describes the changes that need confirmation.
+func destructiveChanges(changes []apply.Change) effect {
+	var details []string
+	for _, change := range changes {
+		if change.IsDestructive() && !change.Interim {
+			details = append(details, change.String())
+		}
+	}
+	if len(details) == 0 {
+		return effect{}
+	}
+
+	return effect{
+		details:  details,
+		summary:  counted(len(details), "change") + " would remove entries, or delete or block images",
+		question: "Apply the file?",
+	}
 }
 
 // makeChanges makes the changes in order, stops at the first failure, and returns the changes that succeeded. Unless

@@ -29,7 +29,7 @@ func newJoin(o *controlOptions) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&discard, "discard", false, "delete this node's existing images and users in order to join")
 
-	return cmd
+	return o.asksAbout(o.joining, cmd)
 }
 
 func (o *controlOptions) joinCluster(cmd *cobra.Command, arg string, discard bool) error {

@@ -23,5 +23,5 @@ func newLeave(o *controlOptions) *cobra.Command {
 	cmd.Flags().BoolVar(&request.Force, "force", false,
 		"leave even if pushes will fail, or layers that no other node can store will be lost")
 
-	return cmd
+	return o.asksAbout(leaving, cmd)
 }

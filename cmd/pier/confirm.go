@@ -6,10 +6,18 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"pier/api/client"
 )
 
 // maxPromptDetails is the number of details that precede a question. A dry run prints all of them.
 const maxPromptDetails = 20
+
+// These are the usual questions about an irreversible change.
+const (
+	askToRemove   = "Remove it? This can't be undone."
+	askToContinue = "Continue? This can't be undone."
+)
 
 // confirmation holds the flags of a command that deletes or blocks existing images, or that can't be undone.
 type confirmation struct {
@@ -26,6 +34,8 @@ type effect struct {
 	// question follows the summary, such as "Delete them?". It is empty if the change is harmless, and the command then
 	// proceeds without asking.
 	question string
+	// onlyAtTerminal lets a script proceed without --yes.
+	onlyAtTerminal bool
 	// preview is what a dry run prints with -o json. If it is nil, the dry run prints the summary and the details.
 	preview any
 }
@@ -36,6 +46,64 @@ func (o *controlOptions) asksFirst(cmd *cobra.Command) *cobra.Command {
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the effect without changing anything")
 
 	return cmd
+}
+
+// describeFunc looks up the effect that a command would have with the given arguments.
+type describeFunc func(cmd *cobra.Command, args []string) (effect, error)
+
+// asksAbout is like asksFirst, but also has the effect confirmed before cmd runs.
+func (o *controlOptions) asksAbout(describe describeFunc, cmd *cobra.Command) *cobra.Command {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		lookUp := func() (effect, error) { return describe(cmd, args) }
+		if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+			return err
+		}
+
+		return run(cmd, args)
+	}
+
+	return o.asksFirst(cmd)
+}
+
+// lookUpAndConfirm is like confirm, for an effect that takes requests to find out. With --yes, it makes none.
+func (o *controlOptions) lookUpAndConfirm(cmd *cobra.Command, lookUp func() (effect, error)) (proceed bool, err error) {
+	if o.confirmed() {
+		return true, nil
+	}
+
+	e, err := lookUp()
+	if err != nil {
+		return false, err
+	}
+
+	return o.confirm(cmd, e)
+}
+
+// findListed returns the named entry of a list in the admin API. noun says what the list contains.
+func findListed[In, T any](
+	cmd *cobra.Command, o *controlOptions, list client.Call[In, []T], noun, name string, nameOf func(T) string,
+) (T, error) {
+	var everything In
+	var none T
+
+	entries, err := callAPI(cmd, o, list, everything)
+	if err != nil {
+		return none, err
+	}
+
+	for _, entry := range entries {
+		if nameOf(entry) == name {
+			return entry, nil
+		}
+	}
+
+	return none, notListed(cmd, noun, name)
+}
+
+// notListed returns the error for an unknown name, which refers to the ls command next to cmd.
+func notListed(cmd *cobra.Command, noun, name string) error {
+	return fmt.Errorf("no such %s: %s; `%s ls` lists them", noun, name, cmd.Parent().CommandPath())
 }
 
 // confirmed reports whether confirm will proceed without showing the effect, so that a command needn't look it up.
@@ -51,9 +119,12 @@ func (o *controlOptions) confirm(cmd *cobra.Command, e effect) (proceed bool, er
 		return true, nil
 	}
 
-	fmt.Fprintln(cmd.ErrOrStderr(), e.text(maxPromptDetails))
-
 	in, ok := terminal(cmd)
+	if !ok && e.onlyAtTerminal {
+		return true, nil
+	}
+
+	fmt.Fprintln(cmd.ErrOrStderr(), e.text(maxPromptDetails))
 	if !ok {
 		return false, usageError("%s Add --yes to confirm", e.question)
 	}

@@ -14,7 +14,6 @@ import (
 
 func newGC() *cobra.Command {
 	o := &controlOptions{}
-	var confirm confirmFlags
 	var now bool
 
 	cmd := &cobra.Command{
@@ -28,7 +27,7 @@ func newGC() *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if now {
-				return o.collectGarbage(cmd, optionalArg(args), confirm)
+				return o.collectGarbage(cmd, args)
 			}
 
 			request := client.CollectionRequest{Repository: optionalArg(args)}
@@ -41,22 +40,20 @@ func newGC() *cobra.Command {
 	}
 
 	o.addFlags(cmd)
-	confirm.add(cmd)
+	o.asksFirst(cmd)
 	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove untagged, unpinned images immediately")
 
 	return cmd
 }
 
-// collectGarbage runs garbage collection immediately in one repository, or in all repositories if repo is empty.
-func (o *controlOptions) collectGarbage(cmd *cobra.Command, repo string, confirm confirmFlags) error {
-	question := "This empties the trash and removes untagged images, even if clients pull them by digest. " +
-		"Images that an import has pinned stay. " +
-		"It can't be undone, and pushes in progress may have to upload layers again. Continue?"
-	if err := confirm.ask(cmd, question); err != nil {
+// collectGarbage runs garbage collection immediately in one repository, or in all repositories if args is empty.
+func (o *controlOptions) collectGarbage(cmd *cobra.Command, args []string) error {
+	lookUp := func() (effect, error) { return o.collection(cmd, args) }
+	if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
 		return err
 	}
 
-	return o.collectInSteps(cmd, client.CollectRequest{Repository: repo})
+	return o.collectInSteps(cmd, client.CollectRequest{Repository: optionalArg(args)})
 }
 
 // collectInSteps runs a garbage collection as a series of short requests, so that no proxy times out. It shows the

@@ -28,7 +28,7 @@ func newInUse() *cobra.Command {
 }
 
 func newInUseRemove(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.inUseRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an in-use list, so that retention policies can delete its images",
 		Example: "  pier in-use rm staging",
@@ -36,7 +36,7 @@ func newInUseRemove(o *controlOptions) *cobra.Command {
 		RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
 		}),
-	}
+	})
 }
 
 func newInUseSet(o *controlOptions) *cobra.Command {

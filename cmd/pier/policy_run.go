@@ -7,11 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 func newPolicyRun(o *controlOptions) *cobra.Command {
-	var confirm confirmFlags
-
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Apply the retention policies now, instead of within an hour",
@@ -20,21 +19,38 @@ func newPolicyRun(o *controlOptions) *cobra.Command {
 		Example: "  pier policy run",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.runPolicies(cmd, confirm)
+			return o.runPolicies(cmd)
 		},
 	}
-	confirm.add(cmd)
 
-	return cmd
+	return o.asksAbout(o.retentionRun, cmd)
 }
 
-func (o *controlOptions) runPolicies(cmd *cobra.Command, confirm confirmFlags) error {
-	question := "This deletes the tags that the retention policies don't keep; `pier policy test '**'` lists them. " +
-		"Continue?"
-	if err := confirm.ask(cmd, question); err != nil {
-		return err
+// retentionRun describes `pier policy run`.
+func (o *controlOptions) retentionRun(cmd *cobra.Command, _ []string) (effect, error) {
+	forecast, err := callAPI(cmd, o, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: pattern.All}})
+	if err != nil {
+		return effect{}, err
 	}
 
+	run := effect{summary: fmt.Sprintf("%d of %s would be deleted", forecast.Deletes, counted(forecast.Tags, "tag"))}
+	for _, result := range forecast.Results {
+		if !result.Keep {
+			run.details = append(run.details, result.Repository+":"+result.Tag)
+		}
+	}
+
+	if forecast.Incomplete {
+		run.summary += "; not all tags were evaluated, so there may be more"
+	}
+	if forecast.Deletes > 0 || forecast.Incomplete {
+		run.question = "Move them to the trash?"
+	}
+
+	return run, nil
+}
+
+func (o *controlOptions) runPolicies(cmd *cobra.Command) error {
 	result, err := o.runPoliciesInSteps(cmd)
 	if err != nil {
 		return err

@@ -110,35 +110,6 @@ func ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	return strings.TrimSpace(string(line)), nil
 }
 
-// confirmFlags holds the --yes flag of commands that ask for confirmation before a destructive change.
-type confirmFlags struct{ yes bool }
-
-func (c *confirmFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "don't ask for confirmation")
-}
-
-// ask returns nil if --yes is set or the user answers the question with yes. Without a terminal, --yes is required.
-func (c *confirmFlags) ask(cmd *cobra.Command, question string) error {
-	if c.yes {
-		return nil
-	}
-
-	in, ok := terminal(cmd)
-	if !ok {
-		return usageError("%s Add --yes to confirm", question)
-	}
-
-	answer, err := ask(cmd, in, question+" [y/N] ")
-	if err != nil {
-		return err
-	}
-	if !strings.HasPrefix(strings.ToLower(answer), "y") {
-		return errors.New("canceled; nothing was changed")
-	}
-
-	return nil
-}
-
 // readRegistryPassword is like readSecret, but returns all lines; see apply.ReadRegistryPassword. On a terminal, the
 // password still ends with its first line.
 func readRegistryPassword(cmd *cobra.Command, file string) (string, error) {

@@ -55,7 +55,7 @@ func printProviders(w io.Writer, providers []client.Provider) {
 }
 
 func newRemoveProvider(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.providerRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an identity provider and log out its users",
 		Example: "  pier provider rm corp",
@@ -63,7 +63,7 @@ func newRemoveProvider(o *controlOptions) *cobra.Command {
 		RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
 		}),
-	}
+	})
 }
 
 // providerFlags holds the flags that LDAP and OpenID providers have in common.

@@ -13,7 +13,7 @@ import (
 )
 
 // purge implements `pier rm --purge`, which removes images permanently instead of moving them to the trash.
-func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm confirmFlags, dryRun bool) error {
+func (o *controlOptions) purge(cmd *cobra.Command, args []string) error {
 	requests, err := o.purgeRequests(cmd, args)
 	if err != nil {
 		return err
@@ -25,12 +25,13 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string, confirm confir
 	}
 
 	summary := counted(len(requests), "image")
-	if dryRun {
-		return o.show(cmd, requests, "%s\n%s would be removed for good", names, summary)
+	planned := effect{
+		details:  names,
+		summary:  summary + " would be removed for good",
+		question: askToContinue,
+		preview:  requests,
 	}
-
-	question := fmt.Sprintf("%s\nRemove %s for good? This can't be undone.", names, summary)
-	if err := confirm.ask(cmd, question); err != nil {
+	if proceed, err := o.confirm(cmd, planned); !proceed {
 		return err
 	}
 
@@ -156,25 +157,31 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 
 // describeWithTags returns one line for each image to purge. Each line also lists the tags that will be removed with
 // the image.
-func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.PurgeRequest) (string, error) {
+func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.PurgeRequest) ([]string, error) {
 	var lines []string
 
 	for _, request := range requests {
 		why := client.WhyRequest{Repository: request.Repository, Digest: request.Digest}
 		reasons, err := callAPI(cmd, o, client.Why, why)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 
-		line := image{repo: request.Repository, digest: request.Digest}.String()
-		for _, reason := range reasons {
-			isTaggedDirectly := len(reason.Path) == 0 && len(reason.Tags) > 0
-			if reason.Repository == request.Repository && isTaggedDirectly {
-				line += ", tagged " + strings.Join(reason.Tags, ", ")
-			}
-		}
-		lines = append(lines, line)
+		lines = append(lines, withTags(image{repo: request.Repository, digest: request.Digest}, reasons))
 	}
 
-	return strings.Join(lines, "\n"), nil
+	return lines, nil
+}
+
+// withTags returns the name of an image, followed by the tags among the reasons for keeping it.
+func withTags(img image, reasons []client.Reason) string {
+	line := img.String()
+	for _, reason := range reasons {
+		isTaggedDirectly := len(reason.Path) == 0 && len(reason.Tags) > 0
+		if reason.Repository == img.repo && isTaggedDirectly {
+			line += ", tagged " + strings.Join(reason.Tags, ", ")
+		}
+	}
+
+	return line
 }

@@ -10,9 +10,6 @@ import (
 )
 
 func newRecover(o *controlOptions) *cobra.Command {
-	var confirm confirmFlags
-	var dryRun bool
-
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Rebuild the cluster from one node after a permanent loss of quorum",
@@ -28,18 +25,16 @@ func newRecover(o *controlOptions) *cobra.Command {
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.recoverCluster(cmd, confirm, dryRun)
+			return o.recoverCluster(cmd)
 		},
 	}
-	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false,
-		"show this node's last Raft term and log entry without changing anything")
+	o.asksFirst(cmd)
 
 	return cmd
 }
 
 // recoverCluster turns the stopped node in the data directory into a new single-node cluster.
-func (o *controlOptions) recoverCluster(cmd *cobra.Command, confirm confirmFlags, dryRun bool) error {
+func (o *controlOptions) recoverCluster(cmd *cobra.Command) error {
 	survivor, err := repair.Examine(o.dataDir)
 	if err != nil {
 		return err
@@ -51,12 +46,12 @@ func (o *controlOptions) recoverCluster(cmd *cobra.Command, confirm confirmFlags
 		position += " (it is a cache node, so most layers must come from other nodes or a backup)"
 	}
 
-	if dryRun {
-		return o.show(cmd, survivor, "this node has all changes up to %s", position)
+	planned := effect{
+		summary:  "this node has all changes up to " + position,
+		question: "Changes after that are lost. Continue?",
+		preview:  survivor,
 	}
-
-	question := fmt.Sprintf("This node has all changes up to %s. Changes after that are lost. Continue?", position)
-	if err := confirm.ask(cmd, question); err != nil {
+	if proceed, err := o.confirm(cmd, planned); !proceed {
 		return err
 	}
 
@@ -80,8 +75,6 @@ func printRecovered(w io.Writer, s repair.Survivor) {
 }
 
 func newRejoin(o *controlOptions) *cobra.Command {
-	var confirm confirmFlags
-
 	cmd := &cobra.Command{
 		Use:   "rejoin",
 		Short: "Reset a stopped node so that it joins the cluster again, keeping its layers",
@@ -91,21 +84,14 @@ func newRejoin(o *controlOptions) *cobra.Command {
 		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.rejoinCluster(cmd, confirm)
+			return o.rejoinCluster(cmd)
 		},
 	}
-	confirm.add(cmd)
 
-	return cmd
+	return o.asksAbout(rejoining, cmd)
 }
 
-func (o *controlOptions) rejoinCluster(cmd *cobra.Command, confirm confirmFlags) error {
-	question := "This node will discard its tags, users and permissions, and get those of the cluster that it joins. " +
-		"Continue?"
-	if err := confirm.ask(cmd, question); err != nil {
-		return err
-	}
-
+func (o *controlOptions) rejoinCluster(cmd *cobra.Command) error {
 	if err := repair.Rejoin(o.dataDir); err != nil {
 		return err
 	}

@@ -96,23 +96,21 @@ func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string
 }
 
 func newRepoRemove(o *controlOptions) *cobra.Command {
-	var confirm confirmFlags
-
 	cmd := &cobra.Command{
 		Use:     "rm REPOSITORY",
 		Short:   "Delete a repository with all its images",
 		Example: "  pier repo rm team/old",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.deleteRepository(cmd, args[0], confirm)
+			return o.deleteRepository(cmd, args[0])
 		},
 	}
-	confirm.add(cmd)
+	o.asksFirst(cmd)
 
 	return cmd
 }
 
-func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string, confirm confirmFlags) error {
+func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string) error {
 	if !pattern.Pattern(name).IsLiteral() {
 		return usageError("%q is a pattern; name the one repository that you want to delete", name)
 	}
@@ -131,9 +129,12 @@ func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string, confi
 		return err
 	}
 
-	question := fmt.Sprintf("Delete %s with %s and %s? This can be undone for %s.",
-		repo.Name, counted(int(repo.Tags), "tag"), size(repo.Bytes), undo)
-	if err := confirm.ask(cmd, question); err != nil {
+	planned := effect{
+		summary: fmt.Sprintf("%s would be deleted with %s and %s, and can be restored for %s",
+			repo.Name, counted(int(repo.Tags), "tag"), size(repo.Bytes), undo),
+		question: "Delete the repository?",
+	}
+	if proceed, err := o.confirm(cmd, planned); !proceed {
 		return err
 	}
 

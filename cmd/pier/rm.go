@@ -13,12 +13,11 @@ import (
 
 func newRm() *cobra.Command {
 	o := &controlOptions{}
-	var confirm confirmFlags
-	var dryRun, purge bool
+	var purge bool
 
 	cmd := &cobra.Command{
 		Use:   "rm IMAGE...",
-		Short: "Delete images",
+		Short: "Delete tags or images",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the first form, both parts can be patterns with *.\n" +
 			"Deleting a tag leaves the image's other tags in place. Deleting by digest deletes the image with all\n" +
 			"its tags.\n\n" +
@@ -31,22 +30,21 @@ func newRm() *cobra.Command {
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if purge {
-				return o.purge(cmd, args, confirm, dryRun)
+				return o.purge(cmd, args)
 			}
-			return o.deleteImages(cmd, args, confirm, dryRun)
+			return o.deleteImages(cmd, args)
 		},
 	}
 
 	o.addFlags(cmd)
-	confirm.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "list the matching images without deleting them")
+	o.asksFirst(cmd)
 	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their layers immediately and permanently")
 
 	return cmd
 }
 
 // deleteImages moves the images that the arguments select to the trash, after asking for confirmation.
-func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string, confirm confirmFlags, dryRun bool) error {
+func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string) error {
 	found := newDeletion(cmd, o)
 
 	var requests []client.DeleteRequest
@@ -72,33 +70,27 @@ func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string, confirm
 		return err
 	}
 
-	// Sizes come from the tag listings, so the total is unknown if any image was selected by its digest.
-	summary := counted(len(found.names), "image")
-	anyByDigest := slices.ContainsFunc(requests, func(r client.DeleteRequest) bool { return r.Digest != "" })
-	if !anyByDigest {
-		summary += " of up to " + size(found.totalBytes())
+	summary := found.summary()
+	planned := effect{
+		details:  found.names,
+		summary:  fmt.Sprintf("%s would be deleted, and can be restored for %s", summary, undo),
+		question: "Delete " + summary + "?",
+		preview:  requests,
 	}
-
-	if dryRun {
-		return o.show(cmd, requests, "%s\n%s would be deleted, and can be restored for %s",
-			strings.Join(found.names, "\n"), summary, undo)
-	}
-
-	question := fmt.Sprintf("Delete %s? This can be undone for %s.", summary, undo)
-	if err := confirm.ask(cmd, question); err != nil {
+	if proceed, err := o.confirm(cmd, planned); !proceed {
 		return err
 	}
 
-	if err := o.deleteAll(cmd, requests, len(found.names)); err != nil {
+	if err := o.deleteAll(cmd, requests, found); err != nil {
 		return err
 	}
 
 	return o.show(cmd, requests, "deleted %s; undo with `pier trash restore` within %s", summary, undo)
 }
 
-// deleteAll sends the requests, which cover total images, and shows the progress. If it fails or is interrupted, it
+// deleteAll sends the requests, which cover what was found, and shows the progress. If it fails or is interrupted, it
 // says how far it got.
-func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteRequest, total int) error {
+func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteRequest, found *deletion) error {
 	bar := newProgress(cmd)
 	defer bar.clear()
 
@@ -110,13 +102,13 @@ func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteR
 			bar.clear()
 			if done > 0 {
 				o.warn(fmt.Sprintf("stopped after deleting at least %d of %s; `pier trash ls` lists them",
-					done, counted(total, "image")))
+					done, found.summary()))
 			}
 			return fmt.Errorf("%s: %w", request.Repository, err)
 		}
 
 		done += max(len(request.Tags), 1)
-		bar.update(int64(done), int64(total), fmt.Sprintf("deleted %d of %s", done, counted(total, "image")))
+		bar.update(int64(done), int64(len(found.names)), fmt.Sprintf("deleted %d of %s", done, found.summary()))
 	}
 
 	return nil
@@ -129,21 +121,25 @@ type deletion struct {
 	bar *progress
 	// names lists the tags and digests that were found so far.
 	names []string
-	// sizes maps the digest of each image that was found by tag to its size in bytes.
-	sizes map[string]int64
+	// images is the number of names that are digests.
+	images int
 }
 
 func newDeletion(cmd *cobra.Command, o *controlOptions) *deletion {
-	return &deletion{o: o, cmd: cmd, bar: newProgress(cmd), sizes: make(map[string]int64)}
+	return &deletion{o: o, cmd: cmd, bar: newProgress(cmd)}
 }
 
-func (d *deletion) totalBytes() int64 {
-	var total int64
-	for _, bytes := range d.sizes {
-		total += bytes
+// summary counts what was found. It tells tags from images, because deleting a tag leaves its image in place.
+func (d *deletion) summary() string {
+	var parts []string
+	if tags := len(d.names) - d.images; tags > 0 {
+		parts = append(parts, counted(tags, "tag"))
+	}
+	if d.images > 0 {
+		parts = append(parts, counted(d.images, "image"))
 	}
 
-	return total
+	return strings.Join(parts, " and ")
 }
 
 // deleteBatch is the maximum number of tags that one request deletes. All their names must fit into one line of the
@@ -171,8 +167,12 @@ func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
 	}
 
 	img.digest = digest
-	d.warnIfInUse(img, d.usesOf(img))
-	d.names = append(d.names, img.String())
+
+	// The reasons only add to the description, so a failed request must not prevent the deletion.
+	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: img.repo, Digest: digest})
+	d.warnIfInUse(img, usesIn(reasons))
+	d.names = append(d.names, withTags(img, reasons))
+	d.images++
 
 	return []client.DeleteRequest{{Repository: img.repo, Digest: digest}}, nil
 }
@@ -194,7 +194,7 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 	var requests []client.DeleteRequest
 	for i, repo := range repos {
 		tags, err := d.matchingTags(repo.Name, img, func(found int) {
-			d.bar.update(int64(i), int64(len(repos)), "found "+counted(len(d.names)+found, "image"))
+			d.bar.update(int64(i), int64(len(repos)), "found "+counted(len(d.names)+found, "tag"))
 		})
 		if err != nil {
 			return nil, err
@@ -203,7 +203,6 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 		var matching []client.TagAt
 		for _, tag := range tags {
 			matching = append(matching, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
-			d.sizes[tag.Digest] = tag.Bytes
 			d.names = append(d.names, repo.Name+":"+tag.Name)
 			d.warnIfInUse(image{repo: repo.Name, tag: tag.Name}, tag.InUse)
 		}
@@ -247,10 +246,8 @@ func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 	}
 }
 
-// usesOf looks up an image by digest, and returns the in-use lists that contain it. The result is only used for a
-// warning, so usesOf returns nil if the request fails.
-func (d *deletion) usesOf(i image) []client.InUse {
-	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: i.repo, Digest: i.digest})
+// usesIn returns the in-use lists among the reasons for keeping an image.
+func usesIn(reasons []client.Reason) []client.InUse {
 	for _, r := range reasons {
 		if len(r.InUse) > 0 {
 			return r.InUse

@@ -84,7 +84,7 @@ func newRotateRobot(o *controlOptions) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&grace, "grace", "", "how long the old secrets stay valid, such as 24h (default none)")
 
-	return cmd
+	return o.asksAbout(o.robotRotation, cmd)
 }
 
 func newExtendRobot(o *controlOptions) *cobra.Command {

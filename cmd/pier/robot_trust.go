@@ -56,7 +56,7 @@ func printTrustRules(w io.Writer, rules []client.TrustRule) {
 }
 
 func newRemoveTrust(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.trustRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a trust rule and log out the jobs that used it",
 		Example: "  pier robot trust rm ci",
@@ -64,7 +64,7 @@ func newRemoveTrust(o *controlOptions) *cobra.Command {
 		RunE: runAction(o, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the trust rule " + args[0]
 		}),
-	}
+	})
 }
 
 func newAddTrust(o *controlOptions) *cobra.Command {

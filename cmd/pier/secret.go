@@ -43,7 +43,7 @@ func newSecretStatus(o *controlOptions) *cobra.Command {
 }
 
 func newDropSecret(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(secretDropping, &cobra.Command{
 		Use:   "drop",
 		Short: "End the grace period of the old secret",
 		Long: "The old secret becomes invalid a few minutes after every node has switched to the new one, when the\n" +
@@ -52,7 +52,7 @@ func newDropSecret(o *controlOptions) *cobra.Command {
 		Example: "  pier cluster secret drop",
 		Args:    cobra.NoArgs,
 		RunE:    runQuery(o, client.DropSecret, printSecretDropped),
-	}
+	})
 }
 
 func printSecretDropped(w io.Writer, s client.SecretStatus) {
@@ -88,7 +88,7 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 	cmd.Flags().StringVar(&grace, "grace", "30d",
 		"how long the old secret stays valid, such as 12h or 7d; 0 means a few minutes")
 
-	return cmd
+	return o.asksAbout(secretRotation, cmd)
 }
 
 func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateSecretRequest) error {

@@ -31,13 +31,13 @@ func newSignerAdd(o *controlOptions) *cobra.Command {
 }
 
 func newSignerSet(o *controlOptions) *cobra.Command {
-	return newSignerPut(o, client.SetSigner, "changed", &cobra.Command{
+	return newSignerPut(o, client.SetSigner, "changed", o.asksFirst(&cobra.Command{
 		Use:   "set NAME",
 		Short: "Replace all keys of a signer",
 		Long: "A signature made with any of the signer's keys is accepted. To rotate a key, keep the old one in the\n" +
 			"list until all images are signed with the new one.",
 		Example: "  pier signer set release --key old.pub --key new.pub",
-	})
+	}))
 }
 
 func newSignerList(o *controlOptions) *cobra.Command {
@@ -59,16 +59,23 @@ func newSignerRemove(o *controlOptions) *cobra.Command {
 		Example: "  pier signer rm release",
 		Args:    cobra.ExactArgs(1),
 		RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
-			name := args[0]
-			if prefix := strings.TrimSuffix(namespace, "/**") + "/"; namespace != "" {
-				name = prefix + strings.TrimPrefix(name, prefix)
-			}
+			name := signerIn(namespace, args[0])
 			return client.NameRequest{Name: name}, "removed the signer " + name
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", signerNamespaceHelp)
 
-	return cmd
+	return o.asksAbout(o.signerRemoval, cmd)
+}
+
+// signerIn returns the full name of a signer in a namespace, which may be empty.
+func signerIn(namespace, name string) string {
+	if namespace == "" {
+		return name
+	}
+
+	prefix := strings.TrimSuffix(namespace, "/**") + "/"
+	return prefix + strings.TrimPrefix(name, prefix)
 }
 
 // newSignerPut gives cmd the flags and behavior that `pier signer add` and `pier signer set` share. verb describes the
@@ -84,6 +91,13 @@ func newSignerPut(
 		keys, err := readPublicKeys(*files)
 		if err != nil {
 			return err
+		}
+
+		if call.Path == client.SetSigner.Path {
+			lookUp := func() (effect, error) { return o.keyReplacement(cmd, args[0], keys) }
+			if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+				return err
+			}
 		}
 
 		request := client.Signer{Name: args[0], Namespace: *namespace, Keys: keys}

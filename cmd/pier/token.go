@@ -140,7 +140,7 @@ func (o *controlOptions) tokens(cmd *cobra.Command, all bool) ([]client.Personal
 }
 
 func newRevokeToken(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.tokenRevocation, &cobra.Command{
 		Use:     "rm [USER/]NAME",
 		Aliases: []string{"revoke"},
 		Short:   "Revoke a personal token, with immediate effect on all nodes",
@@ -148,7 +148,7 @@ func newRevokeToken(o *controlOptions) *cobra.Command {
 		Example: "  pier token rm laptop\n  pier token rm alice/laptop",
 		Args:    cobra.ExactArgs(1),
 		RunE:    o.revokeToken,
-	}
+	})
 }
 
 func (o *controlOptions) revokeToken(cmd *cobra.Command, args []string) error {

@@ -188,8 +188,6 @@ func (o *controlOptions) undeleteImage(cmd *cobra.Command, entry client.Deleted)
 }
 
 func newTrashEmpty(o *controlOptions) *cobra.Command {
-	var confirm confirmFlags
-
 	cmd := &cobra.Command{
 		Use:   "empty [REPOSITORY]",
 		Short: "Empty the trash, so that deleted images can't be restored",
@@ -200,19 +198,9 @@ func newTrashEmpty(o *controlOptions) *cobra.Command {
 		Example: "  pier trash empty team/app",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.emptyTrash(cmd, optionalArg(args), confirm)
+			return o.collectInSteps(cmd, client.CollectRequest{Repository: optionalArg(args), Trash: true})
 		},
 	}
-	confirm.add(cmd)
 
-	return cmd
-}
-
-func (o *controlOptions) emptyTrash(cmd *cobra.Command, repo string, confirm confirmFlags) error {
-	question := "Deleted images can't be restored or pulled by digest after this. Continue?"
-	if err := confirm.ask(cmd, question); err != nil {
-		return err
-	}
-
-	return o.collectInSteps(cmd, client.CollectRequest{Repository: repo, Trash: true})
+	return o.asksAbout(o.trashEmptying, cmd)
 }

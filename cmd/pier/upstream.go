@@ -24,7 +24,6 @@ func newUpstream() *cobra.Command {
 // the request method looks them up by the names in client.UpstreamSettingNames.
 type upstreamFlags struct {
 	passwordFile string
-	dryRun       bool
 }
 
 func (u *upstreamFlags) add(cmd *cobra.Command) {
@@ -50,8 +49,6 @@ func (u *upstreamFlags) add(cmd *cobra.Command) {
 	flags.StringSlice("tags", nil, "with --ahead, sync only these tags, such as 'v*'")
 	flags.StringSlice("platform", nil, "with --ahead, sync only these platforms, such as linux/amd64")
 	flags.String("every", "", "with --ahead, the interval between sync runs (default 1h)")
-	flags.BoolVar(&u.dryRun, "dry-run", false,
-		"test the settings and show how much --ahead would sync, without changing anything")
 
 	// --user names an account at the upstream, so it must not be completed with the accounts of this registry.
 	completeFlag(cmd, "user")
@@ -124,6 +121,8 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 		},
 	}
 	flags.add(cmd)
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false,
+		"test the settings and show how much --ahead would sync, without changing anything")
 
 	return cmd
 }
@@ -134,7 +133,7 @@ func (o *controlOptions) addUpstream(cmd *cobra.Command, name string, flags *ups
 		return err
 	}
 
-	if flags.dryRun {
+	if o.dryRun {
 		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request, New: true})
 	}
 
@@ -217,7 +216,7 @@ func newUpstreamSet(o *controlOptions) *cobra.Command {
 	}
 	flags.add(cmd)
 
-	return cmd
+	return o.asksFirst(cmd)
 }
 
 func (o *controlOptions) setUpstream(cmd *cobra.Command, name string, flags *upstreamFlags) error {
@@ -229,8 +228,13 @@ func (o *controlOptions) setUpstream(cmd *cobra.Command, name string, flags *ups
 		return usageError("name a setting to change%s", seeHelp)
 	}
 
-	if flags.dryRun {
+	if o.dryRun {
 		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request})
+	}
+
+	lookUp := func() (effect, error) { return o.upstreamChange(cmd, request) }
+	if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+		return err
 	}
 
 	change, err := callAndPrint(cmd, o, client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {

@@ -108,7 +108,7 @@ func showSyncProgress(bar *progress, run *client.Pass) {
 }
 
 func newUpstreamRemove(o *controlOptions) *cobra.Command {
-	var force, dryRun bool
+	var force bool
 
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
@@ -121,29 +121,27 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.syncAndRemove(cmd, args[0], force, dryRun)
+			return o.syncAndRemove(cmd, args[0], force)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the upstream even if some of its images can't be copied")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show how much remains to be synced without changing anything")
 
-	return cmd
+	return o.asksFirst(cmd)
 }
 
 // syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced once more before it is
 // removed.
-func (o *controlOptions) syncAndRemove(cmd *cobra.Command, name string, force, dryRun bool) error {
+func (o *controlOptions) syncAndRemove(cmd *cobra.Command, name string, force bool) error {
 	upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
 	if err != nil {
 		return err
 	}
 
-	if dryRun {
-		if upstream.CopiesAhead() {
-			return o.planSync(cmd, upstream.Name)
-		}
-		return o.show(cmd, upstream, "would remove %s, and keep %s\nnothing was changed (--dry-run)",
-			upstream.Name, counted(upstream.Tags, "tag"))
+	if o.dryRun && upstream.CopiesAhead() {
+		return o.planSync(cmd, upstream.Name)
+	}
+	if proceed, err := o.confirm(cmd, upstreamRemoval(upstream)); !proceed {
+		return err
 	}
 
 	if upstream.CopiesAhead() {

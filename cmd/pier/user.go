@@ -96,7 +96,7 @@ func newChangePassword(o *controlOptions) *cobra.Command {
 	}
 	password.add(cmd)
 
-	return cmd
+	return o.asksAbout(o.credentialReset, cmd)
 }
 
 // resetPassword sets a user's password without asking for the current one. It requires the admin permission.
@@ -125,7 +125,7 @@ func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra
 }
 
 func newUnbind(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.credentialReset, &cobra.Command{
 		Use:   "unbind NAME",
 		Short: "Unlink a user from their account at the identity provider",
 		Long: "A user's first login binds the user to the permanent ID of their account at the provider. Unbind the\n" +
@@ -136,7 +136,7 @@ func newUnbind(o *controlOptions) *cobra.Command {
 		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
-	}
+	})
 }
 
 func newSetGroups(o *controlOptions) *cobra.Command {
@@ -169,7 +169,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 
 // newRemovePrincipal returns the rm command for one kind of account, which is "user" or "robot".
 func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.accountRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a " + kind + ", its grants and its in-use list",
 		Example: "  pier " + kind + " rm old-" + kind,
@@ -177,7 +177,7 @@ func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return o.removePrincipal(cmd, kind, args[0])
 		},
-	}
+	})
 }
 
 func (o *controlOptions) removePrincipal(cmd *cobra.Command, kind, name string) error {

@@ -21,7 +21,7 @@ func newWebhook() *cobra.Command {
 		newWebhookAction(o, client.PauseWebhook, "pause", "paused", "Pause a webhook, and hold its events "+
 			"until it is resumed"),
 		newWebhookAction(o, client.ResumeWebhook, "resume", "resumed", "Resume a paused webhook"),
-		newWebhookAction(o, client.RemoveWebhook, "rm", "removed", "Remove a webhook"))
+		o.asksAbout(o.webhookRemoval, newWebhookAction(o, client.RemoveWebhook, "rm", "removed", "Remove a webhook")))
 }
 
 // newWebhookAction returns a subcommand that takes only a webhook's name. outcome is the word to print on success, such

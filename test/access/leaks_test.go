@@ -226,7 +226,7 @@ func (l *leakTest) usersAndRobots() {
 	alice := l.keep("alice's first password", "alice: %2f \\ first?")
 	do(alice, nil, "user", "add", "alice", "--password-stdin", "-o", "json")
 	alice = l.keep("alice's password", "alice: %2f \\ second?")
-	do(alice, nil, "user", "password", "alice", "--password-stdin", "-o", "json")
+	do(alice, nil, "user", "password", "alice", "--yes", "--password-stdin", "-o", "json")
 	hash, err := bcrypt.GenerateFromPassword([]byte(l.keep("carol's password", "carol has one too")), bcrypt.MinCost)
 	l.must(err)
 	list := filepath.Join(l.dir, "htpasswd")

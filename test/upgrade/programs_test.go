@@ -103,6 +103,17 @@ func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Hos
 // password is the password of all users, also in the backups of testdata.
 const password = "correct horse battery"
 
+// confirming runs a command, and adds --yes only if the program asks for it, because earlier versions refuse that flag.
+func confirming(t *testing.T, n *process.Node, input, command string) (string, error) {
+	t.Helper()
+
+	out, err := n.PierWithInput(t.Context(), input, strings.Fields(command)...)
+	if err != nil && strings.Contains(err.Error(), "Add --yes") {
+		return n.PierWithInput(t.Context(), input, strings.Fields(command+" --yes")...)
+	}
+	return out, err
+}
+
 // configure adds users, a grant, a policy, a webhook and a robot. It returns the robot's secret.
 func configure(t *testing.T, n *process.Node, webhookURL string) (secret string) {
 	t.Helper()
@@ -119,7 +130,7 @@ func configure(t *testing.T, n *process.Node, webhookURL string) (secret string)
 			if err != nil && strings.Contains(err.Error(), "already") && !strings.HasPrefix(line, "robot") {
 				return nil // an attempt that timed out had its effect
 			} else if err != nil && strings.Contains(err.Error(), "already") {
-				secret, err = n.Pier(t.Context(), "robot", "rotate", "ci")
+				secret, err = confirming(t, n, "", "robot rotate ci")
 			}
 			return err
 		})

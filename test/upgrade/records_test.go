@@ -122,7 +122,7 @@ func change(t *testing.T, n *process.Node, input, command string) {
 
 	repeated := false
 	wait.Until(t, patience, command, func() error {
-		_, err := n.PierWithInput(t.Context(), input, strings.Fields(command)...)
+		_, err := confirming(t, n, input, command)
 		if err == nil {
 			return nil
 		}

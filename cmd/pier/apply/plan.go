@@ -58,6 +58,10 @@ type Change struct {
 	interim *Change
 	// needsAccessControl is set if the cluster refuses the change while access control is off.
 	needsAccessControl bool
+	// affectsImages is set if the change deletes or blocks existing images.
+	affectsImages bool
+	// dropsKeys is set if the change takes keys away from a signer.
+	dropsKeys bool
 }
 
 // String describes the change in one line, such as "~ policy team/**: keep_last 10 → 20".
@@ -121,6 +125,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	}
 
 	signers := p.signers()
+	p.forecastDroppedKeys(ctx, signers.put)
 	policies := p.policies(ctx)
 	upstreams := p.upstreams(ctx)
 	hooks := p.webhooks(ctx)

@@ -74,6 +74,13 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 		return err
 	}
 
+	before, after := t.sources(policy.Pattern, hasSigners)
+	if len(missing(after.Signers, before.Signers)) > 0 {
+		if err := p.forecastBlocks(ctx, c, request); err != nil {
+			return err
+		}
+	}
+
 	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, policy)) > 0)
 	if c.stage == stageSwitch {
 		if err := checkLists(interim); err != nil {
@@ -171,9 +178,9 @@ func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy)
 	}
 
 	if effect.Incomplete {
-		c.Details = append(c.Details, fmt.Sprintf("deletes %d of the first %d tags", effect.Deletes, effect.Tags))
+		c.noteLoss("deletes %d of the first %d tags", effect.Deletes, effect.Tags)
 	} else if effect.Deletes > 0 {
-		c.Details = append(c.Details, fmt.Sprintf("deletes %d of %d tags", effect.Deletes, effect.Tags))
+		c.noteLoss("deletes %d of %d tags", effect.Deletes, effect.Tags)
 	}
 
 	return nil

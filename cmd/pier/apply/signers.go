@@ -68,7 +68,8 @@ func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) erro
 	compare(c, old, s)
 	queue(p, c, client.SetSigner, s)
 
-	c.stage = stageOf(len(missing(old.Keys, s.Keys)) > 0, len(missing(s.Keys, old.Keys)) > 0)
+	c.dropsKeys = len(missing(old.Keys, s.Keys)) > 0
+	c.stage = stageOf(c.dropsKeys, len(missing(s.Keys, old.Keys)) > 0)
 	if c.stage != stageSwitch {
 		return nil
 	}

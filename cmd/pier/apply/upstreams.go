@@ -67,6 +67,8 @@ func (p *planner) upstreams(ctx context.Context) []Change {
 		remove: up.remove,
 	}.plan(p)
 
+	up.forecastExclusions(ctx, planned.put)
+
 	ordered := up.order(planned)
 	up.checkAtNode(ctx, ordered)
 	return ordered

@@ -369,8 +369,8 @@ func TestMoveIn(t *testing.T) {
 		pier(t, node, 1, "upstream", "sync", old.address)
 		stop()
 		check(t, pushes.Wait())
-		want(t, pier(t, node, 1, "upstream", "rm", old.address), brokenImage)
-		want(t, pier(t, node, 0, "upstream", "rm", old.address, "--force"), brokenImage)
+		want(t, pier(t, node, 1, "upstream", "rm", old.address, "--yes"), brokenImage)
+		want(t, pier(t, node, 0, "upstream", "rm", old.address, "--force", "--yes"), brokenImage)
 		wantMovedIn(t, node, here, dir, old.digests())
 	})
 }

@@ -1,4 +1,4 @@
 node
 user root
 #> after pier robot trust add
-pier robot rm app-ci # the recipes are alternatives
+pier robot rm app-ci --yes # the recipes are alternatives
