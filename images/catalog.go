@@ -105,7 +105,12 @@ type Move struct {
 
 // History returns the last n moves of a tag, newest first. It returns fsm.ErrManifestUnknown if the tag has no history.
 func (c *Catalog) History(repo fsm.Repo, tag fsm.Tag, n int) ([]Move, error) {
-	stored, err := c.state.History(repo, tag, n)
+	return c.HistoryPage(repo, tag, 0, n)
+}
+
+// HistoryPage is like History, but leaves out the newest skip entries.
+func (c *Catalog) HistoryPage(repo fsm.Repo, tag fsm.Tag, skip, n int) ([]Move, error) {
+	stored, err := c.state.History(repo, tag, skip+n)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +118,7 @@ func (c *Catalog) History(repo fsm.Repo, tag fsm.Tag, n int) ([]Move, error) {
 		return nil, fsm.ErrManifestUnknown
 	}
 
+	stored = stored[min(skip, len(stored)):]
 	moves := make([]Move, len(stored))
 	for i, move := range stored {
 		moves[i].Move = move

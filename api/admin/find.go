@@ -38,6 +38,7 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 	if err != nil {
 		return client.Found{}, invalid(err)
 	}
+	search.Complete = in.Complete
 
 	// Finish the repository in which the previous page ended.
 	name, position, _ := strings.Cut(in.After, ":")

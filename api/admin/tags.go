@@ -2,6 +2,8 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"math"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -97,7 +99,11 @@ func (rs Repositories) describeTag(
 }
 
 func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
-	moves, err := rs.images.Catalog.History(fsm.Repo(in.Repository), fsm.Tag(in.Tag), fsm.MaxHistory)
+	if in.Skip < 0 || in.Skip > math.MaxInt-client.HistoryPageSize {
+		return nil, invalid(errors.New("skip: want the number of entries that you have already read"))
+	}
+
+	moves, err := rs.images.Catalog.HistoryPage(fsm.Repo(in.Repository), fsm.Tag(in.Tag), in.Skip, client.HistoryPageSize)
 	return convertAll(moves, clientMove), err
 }
 

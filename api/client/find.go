@@ -13,6 +13,8 @@ type FindRequest struct {
 	// InUse searches only the images on in-use lists, including untagged ones. If the caller may not push, untagged
 	// images are counted as `unreadable` instead.
 	InUse bool `json:"in_use,string,omitempty"`
+	// Complete lists up to 10,000 matches for each image, instead of 100.
+	Complete bool `json:"complete,string,omitempty"`
 }
 
 // Found is one page of search results.
@@ -35,7 +37,7 @@ type Searched struct {
 	NoReport int `json:"noReport"`
 	// Unreadable is the number of images whose scan report or SBOM is malformed, too large or currently unavailable.
 	Unreadable int `json:"unreadable"`
-	// Cut is the number of images whose results were truncated to the first 100 matches.
+	// Cut is the number of images whose results were truncated to the first 100 matches, or 10,000 with `complete`.
 	Cut int `json:"cut"`
 }
 

@@ -101,7 +101,13 @@ type TagRequest struct {
 	Repository string `json:"repository"`
 	// Tag is the name of the tag.
 	Tag string `json:"tag"`
+	// Skip is the number of newest history entries to leave out. A response has at most 10,000 entries, so use it to
+	// continue after a response of that length.
+	Skip int `json:"skip,string,omitempty"`
 }
+
+// HistoryPageSize is the maximum number of entries in a response of TagHistory.
+const HistoryPageSize = 10_000
 
 func (r TagRequest) repo() string { return r.Repository }
 

@@ -44,7 +44,15 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 	search := func(text string) (client.Found, error) {
 		narrowed := request
 		narrowed.Pattern = text
-		return o.findInAllPages(cmd, narrowed)
+		narrowed.Complete = o.format == "json"
+
+		found, err := o.findInAllPages(cmd, narrowed)
+		if narrowed.Complete && isUnknownField(err) {
+			narrowed.Complete = false // The node runs version 0.1.0.
+			return o.findInAllPages(cmd, narrowed)
+		}
+
+		return found, err
 	}
 
 	found, err := browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })
@@ -54,6 +62,10 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 
 	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
 		return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
+	}
+
+	if o.format == "json" && found.Searched.Cut > 0 {
+		o.warn("some matches in " + counted(found.Searched.Cut, "image") + " are not listed; search for a longer text")
 	}
 
 	return o.print(cmd, found, func(w io.Writer) {

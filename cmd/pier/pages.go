@@ -93,6 +93,11 @@ func nextTags(request *client.ListRequest, page client.Tags) bool {
 	return page.Next != ""
 }
 
+func nextMoves(request *client.TagRequest, page []client.Move) bool {
+	request.Skip += len(page)
+	return len(page) == client.HistoryPageSize
+}
+
 func nextTrash(request *client.ListRequest, page client.Trash) bool {
 	request.After = page.Next
 	return page.Next != ""

@@ -94,9 +94,33 @@ func (o *controlOptions) showHistory(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	var moves []client.Move
 	request := client.TagRequest{Repository: img.repo, Tag: img.tag}
-	_, err = callAndPrint(cmd, o, client.TagHistory, request, printHistory)
-	return err
+	for page, err := range pages(cmd, o, client.TagHistory, request, nextMoves) {
+		if isUnknownField(err) {
+			o.warn("older entries are not listed, because the node runs an older version; upgrade it to see them")
+			break
+		}
+		if err != nil {
+			return err
+		}
+
+		moves = appendOlderMoves(moves, page)
+	}
+
+	return o.print(cmd, moves, func(w io.Writer) { printHistory(w, moves) })
+}
+
+// appendOlderMoves appends a page to a history. The page repeats entries if the tag was pushed since the last request.
+func appendOlderMoves(moves, page []client.Move) []client.Move {
+	if len(moves) == 0 {
+		return page
+	}
+
+	last := moves[len(moves)-1]
+	isLast := func(move client.Move) bool { return move.Digest == last.Digest && move.Time.Equal(last.Time) }
+
+	return append(moves, page[slices.IndexFunc(page, isLast)+1:]...)
 }
 
 func printHistory(w io.Writer, moves []client.Move) {

@@ -19,6 +19,9 @@ const (
 	maxImageTags    = 10  // how many tags are listed for one image
 	maxPageMatches  = 500 // a page ends after the image that brings it to this many matches
 
+	// maxCompleteMatches replaces maxImageMatches in a complete search. It only keeps a page small enough for clients.
+	maxCompleteMatches = 10_000
+
 	// searchTime is the time after which a page of results is ended early. It is also the timeout for each image.
 	searchTime = 4 * time.Second
 )
@@ -63,6 +66,9 @@ type Coverage struct {
 // Search collects one page of results from the newest scan reports and SBOMs of images. Call Repository for each
 // repository until the page is full, and then read the fields. A Search is not safe for concurrent use.
 type Search struct {
+	// Complete asks for all matches of each image, rather than as many as a person would read.
+	Complete bool
+
 	Matches  []Match
 	Coverage Coverage
 	// Next is where the following page starts, as REPOSITORY:POSITION. It is empty unless the page is full.
@@ -181,11 +187,16 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
 	s.Coverage.add(summaries)
 
+	limit := maxImageMatches
+	if s.Complete {
+		limit = maxCompleteMatches
+	}
+
 	var matches []Match
 	for _, summary := range summaries {
-		matches = append(matches, summary.search(s.text, image)...)
-		if len(matches) > maxImageMatches {
-			matches = matches[:maxImageMatches]
+		matches = append(matches, summary.search(s.text, image, limit)...)
+		if len(matches) > limit {
+			matches = matches[:limit]
 			s.Coverage.Cut++
 			break
 		}
@@ -194,7 +205,7 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 }
 
 // search returns the matches in the SBOM and the scan of one platform. It stops as soon as there are too many to list.
-func (s *Summary) search(text string, image Match) []Match {
+func (s *Summary) search(text string, image Match, limit int) []Match {
 	var matches []Match
 	seen := make(map[Finding]bool) // The scan and the SBOM usually list the same packages.
 
@@ -217,7 +228,7 @@ func (s *Summary) search(text string, image Match) []Match {
 
 			match.Finding = finding
 			matches = append(matches, match)
-			if len(matches) > maxImageMatches {
+			if len(matches) > limit {
 				return matches
 			}
 		}

@@ -97,6 +97,11 @@ func TestFindInPages(t *testing.T) {
 		if len(found.Matches) != 1200 || pages != 3 || found.Searched != (client.Searched{Images: 12, Cut: 12}) {
 			t.Errorf("%d matches on %d pages, %+v", len(found.Matches), pages, found.Searched)
 		}
+
+		found, _ = findAll(f, "text=package&complete=true")
+		if len(found.Matches) != 1212 || found.Searched.Cut != 0 {
+			t.Errorf("a complete search has %d matches, %+v", len(found.Matches), found.Searched)
+		}
 	})
 }
 
