@@ -29,6 +29,7 @@ func newACMERenew(o *controlOptions) *cobra.Command {
 			"Renewals may count against the ACME server's rate limits. The old certificates are not revoked.\n\n" +
 			"The nodes finish the renewal even if you interrupt this command; `pier doctor` shows errors.",
 		Example: "  pier acme renew\n  pier acme renew registry.example.org",
+		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			_, err := callAndPrint(cmd, o, client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)
 			return err

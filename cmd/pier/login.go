@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -88,6 +90,8 @@ type loginFlags struct {
 	insecure bool
 	browser  bool
 	port     int
+	// argsBeforeOIDC is the number of arguments that precede --oidc on the command line.
+	argsBeforeOIDC int
 	// cert holds the paths of the client certificate and its key, if the user logs in with a certificate.
 	cert client.Login
 }
@@ -132,7 +136,11 @@ func newLogin() *cobra.Command {
 	flags.StringVarP(&l.user, "user", "u", "", "name of the user or robot (default: prompt for it)")
 	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
 	flags.BoolVar(&l.insecure, "insecure-http", false, "allow sending the password without TLS")
-	flags.BoolVar(&l.browser, "oidc", false, "log in with a browser at an OpenID provider")
+	flags.BoolFunc("oidc", "log in with a browser at an OpenID provider", func(text string) (err error) {
+		l.argsBeforeOIDC = flags.NArg()
+		l.browser, err = strconv.ParseBool(text)
+		return err
+	})
 	flags.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default any)")
 	flags.StringVar(&l.cert.Cert, "client-cert", "",
 		"file with a client certificate (PEM) to log in with; each later command reads it again")
@@ -148,9 +156,11 @@ func (l *loginFlags) splitArguments(cmd *cobra.Command, args []string) (host, pr
 		return args[0], args[1]
 	}
 
+	// The name of a provider may contain dots, but no colon.
 	arg := optionalArg(args)
-	isProvider := cmd.Flags().Changed("server") || (l.browser && !looksLikeHost(arg))
-	if isProvider {
+	followsOIDC := l.argsBeforeOIDC == 0 && !strings.Contains(arg, ":")
+	isProvider := l.browser && (followsOIDC || !looksLikeHost(arg))
+	if isProvider || cmd.Flags().Changed("server") {
 		return "", arg
 	}
 

@@ -1,0 +1,235 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pier/api/client"
+)
+
+// commandsBelow returns all direct and indirect subcommands of a command.
+func commandsBelow(parent *cobra.Command) []*cobra.Command {
+	var all []*cobra.Command
+	for _, cmd := range parent.Commands() {
+		all = append(all, cmd)
+		all = append(all, commandsBelow(cmd)...)
+	}
+
+	return all
+}
+
+// runWords runs a command line, without the leading "pier", in this process.
+func runWords(t *testing.T, line string) (code int, stdout, stderr string) {
+	t.Helper()
+
+	var out, errOut strings.Builder
+	code = run(t.Context(), strings.Fields(line), &out, &errOut)
+	return code, out.String(), errOut.String()
+}
+
+// useStubNode makes commands talk to a handler, and hides the user's saved logins.
+func useStubNode(t *testing.T, handler http.HandlerFunc) *httptest.Server {
+	t.Helper()
+
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("PIER_SERVER", server.URL)
+
+	return server
+}
+
+func TestCommandsFollowTheConventions(t *testing.T) {
+	for _, cmd := range commandsBelow(newRoot()) {
+		t.Run(cmd.CommandPath(), func(t *testing.T) {
+			if cmd.Short == "" || !cmd.HasExample() || cmd.Args == nil || cmd.RunE == nil {
+				t.Error("a command needs Short, Example, Args and RunE")
+			}
+
+			isVerb := standardVerb(cmd.Name()) != ""
+			if isVerb && cmd.Flag("output") == nil {
+				t.Error("-o json is missing")
+			}
+
+			checkVerbConventions(t, cmd)
+			cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) { checkFlagConventions(t, cmd, flag) })
+
+			path := strings.TrimPrefix(cmd.CommandPath(), "pier ")
+			code, _, stderr := runWords(t, path+" nonsense --nonsense")
+			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
+			if code != exitUsage || blamesVerb != takesOnlyCommands(cmd) {
+				t.Errorf("an invalid command line exits with %d: %s", code, stderr)
+			}
+		})
+	}
+}
+
+func checkVerbConventions(t *testing.T, noun *cobra.Command) {
+	t.Helper()
+
+	for verb, aliases := range verbAliases {
+		for _, alias := range aliases {
+			if subcommand(noun, alias) != subcommand(noun, verb) {
+				t.Errorf("%s and %s differ; use the standard verb, or add the command to standardVerbs", verb, alias)
+			}
+		}
+	}
+
+	for verb, companion := range map[string]string{"add": "rm", "rm": "ls", "ls": "show"} {
+		if subcommand(noun, verb) != nil && subcommand(noun, companion) == nil {
+			t.Errorf("a noun with %s also needs %s", verb, companion)
+		}
+	}
+
+	for _, sub := range noun.Commands() {
+		for _, name := range append([]string{sub.Name()}, sub.Aliases...) {
+			if subcommand(noun, name) != sub {
+				t.Errorf("%s names two commands", name)
+			}
+		}
+	}
+}
+
+func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
+	t.Helper()
+
+	shorthands := map[string][]string{
+		"f": {"file", "follow"}, "o": {"output"}, "u": {"user"}, "v": {"verbose"}, "y": {"yes"},
+	}
+	_, isListLimit := flag.Value.(*limitFlag)
+
+	switch {
+	case flag.Shorthand != "" && !slices.Contains(shorthands[flag.Shorthand], flag.Name):
+		t.Errorf("-%s is not the usual shorthand for --%s", flag.Shorthand, flag.Name)
+	case flag.Name == "yes" && (flag.Shorthand != "y" || cmd.Flag("dry-run") == nil):
+		t.Error("--yes needs -y and --dry-run; use asksFirst")
+	case flag.Name == "limit" && flag.Value.Type() == "int" && !isListLimit:
+		t.Error("--limit must be a limitFlag")
+	case flag.Name == "password":
+		t.Error("a password must come from a file or from standard input")
+	case flag.Value.Type() == "duration":
+		if err := flag.Value.Set("4w"); err != nil {
+			t.Errorf("--%s must be a units.DurationFlag: %v", flag.Name, err)
+		}
+	}
+}
+
+func TestConventionTablesNameCommands(t *testing.T) {
+	paths := slices.Clone(inputCheckers)
+	for path := range standardVerbs {
+		paths = append(paths, path)
+	}
+	for path := range entryKeys {
+		paths = append(paths, path)
+	}
+
+	root := newRoot()
+	for _, path := range paths {
+		cmd, _, err := root.Find(strings.Fields(path)[1:])
+		if err != nil || cmd.CommandPath() != path {
+			t.Errorf("there is no command %q", path)
+		}
+	}
+}
+
+func TestSuggestions(t *testing.T) {
+	for line, want := range map[string]string{
+		"cache":                          "did you mean upstream?",
+		"mirrors add --url x":            "did you mean upstream?",
+		"users":                          "did you mean user?",
+		"uesr":                           "did you mean user?",
+		"list robots":                    "did you mean robot list?",
+		"trash delete":                   "did you mean trash empty?",
+		"repo set":                       "use one of ls, mv, rm",
+		"policy define ci --keep-last 3": `unknown command "define"`,
+		"du --repo team":                 "unknown flag: --repo (see --help)",
+		"du --json":                      "did you mean --output?",
+		"rm --dry":                       "did you mean --dry-run?",
+		"login -p secret":                "did you mean --password-stdin?",
+		"events --since 1h --after 3":    "[after since] were all set",
+	} {
+		if code, _, stderr := runWords(t, line); code != exitUsage || !strings.Contains(stderr, want) {
+			t.Errorf("pier %s exits with %d and prints %q, want %q", line, code, stderr, want)
+		}
+	}
+}
+
+func TestOnlyTablesHaveADefaultLimit(t *testing.T) {
+	useStubNode(t, func(w http.ResponseWriter, r *http.Request) {
+		after := r.URL.Query().Get("after")
+
+		var page client.Tags
+		if after == "" {
+			page.Next = "more"
+		}
+		for i := range 30 {
+			page.Tags = append(page.Tags, client.Tag{Name: fmt.Sprint("build-", after, i), Digest: fmt.Sprint(after, i)})
+		}
+
+		_ = json.NewEncoder(w).Encode(page)
+	})
+
+	for options, want := range map[string]int{"": 50, "--limit 0": 60, "-o json": 60, "-o json --limit 50": 50} {
+		code, stdout, stderr := runWords(t, "tag ls team/app "+options)
+
+		got := strings.Count(stdout, "build-")
+		warns := strings.Contains(stderr, "not listed")
+		if code != 0 || got != want || warns != (want < 60) {
+			t.Errorf("%q: exit code %d and %d tags, want %d tags: %s", options, code, got, want, stderr)
+		}
+	}
+}
+
+func TestHistoryContinuesAfterAFullPage(t *testing.T) {
+	useStubNode(t, func(w http.ResponseWriter, r *http.Request) {
+		// The second page repeats an entry, as it does after a concurrent push.
+		page := []client.Move{{Digest: "boundary"}, {Digest: "oldest"}}
+		if r.URL.Query().Get("skip") != fmt.Sprint(client.HistoryPageSize) {
+			page = append(make([]client.Move, client.HistoryPageSize-1), page[0])
+		}
+
+		_ = json.NewEncoder(w).Encode(page)
+	})
+
+	code, stdout, stderr := runWords(t, "tag history team/app:latest -o json")
+	if code != 0 || strings.Count(stdout, "boundary") != 1 || strings.Count(stdout, "oldest") != 1 {
+		t.Errorf("the history lacks or repeats an entry; exit code %d: %s", code, stderr)
+	}
+}
+
+func TestSchemeOfABareHost(t *testing.T) {
+	plain := useStubNode(t, http.NotFound).Listener.Addr().String()
+
+	tlsServer := httptest.NewTLSServer(http.NotFoundHandler())
+	defer tlsServer.Close()
+	secure := tlsServer.Listener.Addr().String()
+
+	for _, test := range []struct{ name, host, saved, want string }{
+		{"TLS is preferred", secure, "other.lan", "https"},
+		{"loopback falls back", plain, "other.lan", "http"},
+		{"a saved login prevents the fallback", plain, "https://" + plain, "https"},
+		{"a login from version 0.1.0", "registry.lan:5000", "registry.lan:5000", "http"},
+	} {
+		saved := logins{test.saved: {}}
+		if err := saved.save(); err != nil {
+			t.Fatal(err)
+		}
+
+		cmd := &cobra.Command{}
+		cmd.SetContext(t.Context())
+
+		o := &controlOptions{server: test.host}
+		if err := o.prepareServer(cmd); err != nil || o.server != test.want+"://"+test.host {
+			t.Errorf("%s: got %s, %v", test.name, o.server, err)
+		}
+	}
+}
