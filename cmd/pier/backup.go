@@ -24,7 +24,10 @@ type backupOptions struct {
 	inClear bool
 }
 
-const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n\n" +
+const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n" +
+	"Write ./NAME for a directory whose name looks like a subcommand or like HOST:PATH.\n\n" +
+	"The cluster secret isn't in a backup. Save the file cluster.secret separately, so that the CA\n" +
+	"and all logins survive a restore.\n\n" +
 	"A backup is a snapshot of all images, users, permissions and policies, taken while the\n" +
 	"cluster keeps running. Backups are incremental: only layers that aren't in the target yet are\n" +
 	"copied. If a backup is interrupted, run the command again to resume it.\n\n" +
@@ -109,14 +112,48 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 
-	err = o.show(cmd, point, "backed up %s; %s, %s",
-		describeContents(point.Repositories, point.Tags), counted(point.NewFiles, "new file"), size(point.NewBytes))
+	err = o.show(cmd, point, "backed up %s; %s, %s written to %s",
+		describeContents(point.Repositories, point.Tags), counted(point.NewFiles, "new file"), size(point.NewBytes),
+		describeTarget(args[0]))
 	return exitUnless(isComplete, exitFailure, err)
+}
+
+// isDirectoryTarget reports whether a TARGET argument names a directory, as opposed to a URL or a stream.
+func isDirectoryTarget(name string) bool {
+	return name != "-" && !strings.Contains(name, "://")
+}
+
+func describeTarget(name string) string {
+	switch {
+	case name == "-":
+		return "standard output"
+	case isDirectoryTarget(name):
+		return absolutePath(name)
+	default:
+		return name
+	}
+}
+
+// openBackups opens a target for reading. A directory that exists is accepted whatever its name.
+func openBackups(name string, keys backup.Options) (*backup.Target, error) {
+	if isDirectoryTarget(name) && isMissing(name) {
+		if err := checkDestination(name); err != nil {
+			return nil, err
+		}
+	}
+
+	return backup.Open(name, keys)
 }
 
 // openTarget opens the destination of a backup. The name - selects a tar archive on standard output, in which case the
 // command's own output is redirected to standard error.
 func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.Target, error) {
+	if isDirectoryTarget(name) {
+		if err := checkDestination(name); err != nil {
+			return nil, err
+		}
+	}
+
 	if name != "-" {
 		return backup.Open(name, keys)
 	}
@@ -145,7 +182,7 @@ func newBackupList(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) listBackups(cmd *cobra.Command, args []string) error {
-	target, err := backup.Open(args[0], backup.Options{})
+	target, err := openBackups(args[0], backup.Options{})
 	if err != nil {
 		return err
 	}
@@ -199,7 +236,7 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) verifyBackups(cmd *cobra.Command, name string, keys backup.Options) error {
-	target, err := backup.Open(name, keys)
+	target, err := openBackups(name, keys)
 	if err != nil {
 		return err
 	}

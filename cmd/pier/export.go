@@ -66,6 +66,8 @@ func (o *controlOptions) exportBundle(cmd *cobra.Command, file string, export tr
 		printOmissions(w, bundle.Omissions)
 		if export.DryRun {
 			fmt.Fprintln(w, "nothing was written (--dry-run)")
+		} else {
+			fmt.Fprintln(w, "wrote", absolutePath(file))
 		}
 	})
 	return exitUnless(bundle.Failed == 0, exitFailure, err)
@@ -86,7 +88,7 @@ func checkExportArgs(file string, patterns []string) error {
 		return usageError("a bundle isn't compressed, because its layers already are; use a file name that ends in .tar")
 	}
 
-	return nil
+	return checkDestination(file)
 }
 
 func describeBundle(r transfer.Exported) string {

@@ -69,7 +69,7 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	from, err := backup.Open(args[0], o.keys)
+	from, err := openBackups(args[0], o.keys)
 	if err != nil {
 		return err
 	}
