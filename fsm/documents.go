@@ -49,7 +49,8 @@ const (
 	KindInUse = "in-use"
 	// KindWebhook configures a URL to which events are delivered.
 	KindWebhook = "webhook"
-	// KindPaused marks a webhook as paused. The document is named after the webhook, and has no body.
+	// KindPaused marks a webhook as paused. The document is named after the webhook. Its body is empty, or
+	// PausedByRestore.
 	KindPaused = "paused"
 	// KindDelivery records which events have been delivered to each webhook.
 	KindDelivery = "delivery"

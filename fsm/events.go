@@ -274,13 +274,26 @@ func (f EventFilter) Matches(e Event) bool {
 	return len(f.Tags) == 0 || !hasImageTag || matchesTag(f.Tags, e.Tag)
 }
 
+// PausedByRestore is the body of the KindPaused document of a webhook that was active until a backup was restored.
+const PausedByRestore = "restore"
+
 // PauseWebhooks pauses all webhooks as part of restoring a backup. It bypasses the log, so call it only while Raft
 // isn't running. It fails if the state file can't be written.
 func (s *State) PauseWebhooks() error {
 	return s.db.Update(func(tx *bolt.Tx) error {
 		w := &writer{tx: tx}
 		for _, name := range keysBelow[string](tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
-			marker := Document{Kind: KindPaused, Name: name, Generation: readNumber(tx, keyApplied)}
+			isPaused := tx.Bucket(bucketDocuments).Get(key(KindPaused, name)) != nil
+			if isPaused {
+				continue
+			}
+
+			marker := Document{
+				Kind:       KindPaused,
+				Name:       name,
+				Body:       []byte(PausedByRestore),
+				Generation: readNumber(tx, keyApplied),
+			}
 			w.putRecord(bucketDocuments, key(marker.Kind, marker.Name), &marker)
 		}
 

@@ -21,6 +21,11 @@ func webhookFinding(w webhook.Status) client.Finding {
 	isFailing := !w.Paused && w.Failure != ""
 
 	switch {
+	case w.PausedByRestore:
+		return client.Warning(check,
+			client.Textf("the webhook %s was paused when the cluster was restored", w.Name),
+			client.Textf("start it with `pier webhook resume %s`, or keep it paused with `pier webhook pause %s`",
+				w.Name, w.Name))
 	case w.Paused && w.Lag > webhookGracePeriod:
 		return client.Warning(check,
 			client.Textf("the webhook %s is paused, and has undelivered events", w.Name),

@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -10,6 +12,7 @@ import (
 
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/repair"
 	"pier/internal/pattern"
 )
@@ -158,9 +161,49 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, poi
 		contents = "a backup with a damaged summary"
 	}
 
-	err = o.show(cmd, point, "restored %s as of %s; start a node with %s",
-		contents, localTime(point.Time), o.serveFlags(target))
+	result := restoredCluster{Point: point, NextSteps: o.nextSteps(target)}
+	err = o.print(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "restored %s as of %s into %s\n", contents, localTime(point.Time), absolutePath(o.dataDir))
+		fmt.Fprintln(w, "What is left to do:")
+		for _, step := range result.NextSteps {
+			fmt.Fprintln(w, "  -", step)
+		}
+	})
 	return exitUnless(len(lost) == 0, exitFailure, err)
+}
+
+// restoredCluster is the result of restoring a whole registry.
+type restoredCluster struct {
+	backup.Point
+	NextSteps []string `json:"next_steps"`
+}
+
+// nextSteps lists what the user has to do before the restored cluster can replace the old one.
+func (o *restoreOptions) nextSteps(target string) []string {
+	var steps []string
+
+	secretFile := config.FromEnvironment(os.Environ()).ClusterSecretFile
+	if secretFile == "" {
+		secretFile = filepath.Join(o.dataDir, datadir.SecretFile)
+	}
+	if isMissing(secretFile) {
+		steps = append(steps, "copy the old cluster secret to "+secretFile+"; without it, everyone must log in again, "+
+			"and with --tls auto, each client must run `pier ca install` again")
+	}
+
+	steps = append(steps,
+		"start a node with "+o.serveFlags(target),
+		"add the other nodes with empty data directories, and run `pier doctor`")
+
+	paused, err := repair.PausedWebhooks(o.dataDir)
+	if err != nil {
+		o.warn("all webhooks are paused, but their names can't be read; see `pier webhook ls`: " + err.Error())
+	}
+	for _, name := range paused {
+		steps = append(steps, "unless this is a rehearsal, resume the paused webhook with `pier webhook resume "+name+"`")
+	}
+
+	return steps
 }
 
 // serveFlags returns the flags with which the user must start the restored node.

@@ -42,6 +42,8 @@ type Webhook struct {
 	Epoch string `json:"epoch"`
 
 	Paused bool `json:"-"`
+	// PausedByRestore reports that a restore has paused the webhook, and that nobody has paused or resumed it since.
+	PausedByRestore bool `json:"-"`
 	// Generation is the log index of the last change, or 0 for a new webhook.
 	Generation uint64 `json:"-"`
 }

@@ -391,11 +391,22 @@ func TestRestorePausesWebhooks(t *testing.T) {
 			_, err := target.Restore(t.Context(), point, state, blob, quiet)
 			return err
 		}))
+		if paused, err := repair.PausedWebhooks(x.Dir); err != nil || strings.Join(paused, " ") != "ci" {
+			t.Errorf("the restore has paused %q, %v", paused, err)
+		}
 		r.answers(status(http.StatusOK))
 		x.Start()
 		c.WaitReady()
 		if time.Sleep(time.Minute); r.subjects() != "" || !r.state().Paused {
 			t.Errorf("after the restore: %q, %+v", r.subjects(), r.state())
+		}
+		for _, wantWarning := range []bool{true, false} {
+			findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
+			c.Must(err)
+			if strings.Contains(fmt.Sprint(findings), "paused when the cluster was restored") != wantWarning {
+				t.Errorf("want a warning about the restore: %t, got %v", wantWarning, findings)
+			}
+			c.Must(client.PauseWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
 		}
 		_, err = client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{After: before.Next})
 		if !strings.Contains(fmt.Sprint(err), "before a restore") {

@@ -62,7 +62,9 @@ func list(state *fsm.State) ([]Webhook, error) {
 	var hooks []Webhook
 	for _, document := range documents {
 		hook := Webhook{Generation: document.Generation}
-		hook.Paused = slices.ContainsFunc(paused, func(p fsm.Document) bool { return p.Name == document.Name })
+		marker := slices.IndexFunc(paused, func(p fsm.Document) bool { return p.Name == document.Name })
+		hook.Paused = marker >= 0
+		hook.PausedByRestore = hook.Paused && string(paused[marker].Body) == fsm.PausedByRestore
 
 		if err := json.Unmarshal(document.Body, &hook); err != nil {
 			errs = append(errs, err)

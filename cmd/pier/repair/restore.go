@@ -70,3 +70,23 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 	syscall.Sync()
 	return disk.Rename(tempPath, statePath)
 }
+
+// PausedWebhooks returns the names of the webhooks that Restore has paused in a stopped node's data directory. It
+// returns the same errors as Examine.
+func PausedWebhooks(dir string) ([]string, error) {
+	var names []string
+	_, err := withState(dir, func(_ string, state *fsm.State) error {
+		markers, err := state.Documents(fsm.KindPaused)
+		if err != nil {
+			return err
+		}
+
+		for _, marker := range markers {
+			if string(marker.Body) == fsm.PausedByRestore {
+				names = append(names, marker.Name)
+			}
+		}
+		return nil
+	})
+	return names, err
+}
