@@ -12,15 +12,18 @@ import (
 // Exposure returns a description of the problem and a remedy, or two empty strings if there is nothing to report.
 func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	access, err := state.Access()
-	requiresLogin := access.Mode != "" && access.RequiresAuthentication(cfg.StartsClosed())
+	if err != nil || access.Mode == "" {
+		return "", "" // A node refuses all clients while it doesn't know the access rules.
+	}
 
+	requiresLogin := access.RequiresAuthentication(cfg.StartsClosed())
 	if requiresLogin && access.Mode == fsm.AccessNew && cfg.Access.AdminUser == "" {
 		return "the registry is new and has no user, so this node refuses clients",
 			"run `pier user add NAME`, or restart it with --open to let everyone push and delete. If it had data " +
 				"before, check that the disk of its data directory is mounted"
 	}
 
-	if err != nil || !cfg.IsReachable() {
+	if !cfg.IsReachable() {
 		return "", ""
 	}
 
@@ -49,6 +52,10 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 
 func (d *Doctor) checkExposure() client.Finding {
 	const check = "exposure"
+
+	if access, err := d.State.Access(); err != nil || access.Mode == "" {
+		return client.Fine(check, "the registry is closed until this node has the cluster's access rules")
+	}
 
 	problem, remedy := Exposure(d.Config, d.State)
 	if problem == "" {
