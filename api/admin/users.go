@@ -287,8 +287,8 @@ func errExternalPassword(provider, user string) error {
 	return fmt.Errorf("the provider %s checks the password of %s; change it there", provider, user)
 }
 
-// extend makes a robot expire after ttl, counted from now, or not at all if ttl is "never". The robot keeps its
-// secrets.
+// extend makes a robot expire after ttl, counted from now, or not at all if ttl is "never". ttl may also be the
+// time of the expiry. The robot keeps its secrets.
 func (u users) extend(p *fsm.Principal, ttl string) error {
 	if !p.Robot {
 		return errors.New("only robots expire; use `pier user disable` for a user")
@@ -296,6 +296,11 @@ func (u users) extend(p *fsm.Principal, ttl string) error {
 
 	if ttl == "never" {
 		p.Expires = 0
+		return nil
+	}
+
+	if end, err := time.Parse(time.RFC3339, ttl); err == nil && end.Unix() > 0 {
+		p.Expires = end.UnixMilli()
 		return nil
 	}
 

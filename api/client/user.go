@@ -51,7 +51,8 @@ type PrincipalChange struct {
 	Groups *[]string `json:"groups,omitempty"`
 	// Disabled blocks the account from logging in if true, and unblocks it if false.
 	Disabled *bool `json:"disabled,omitempty"`
-	// TTL is a robot's new lifetime, counted from now. It is a duration such as `90d`, or `never`.
+	// TTL is a robot's new lifetime, counted from now. It is a duration such as `90d`, or `never`. It may also be the
+	// time of the expiry, such as `2027-03-01T12:00:00Z`.
 	TTL *string `json:"ttl,omitempty"`
 	// Unbind detaches the user from their account at the identity provider. The user is then linked to the next account
 	// that logs in under this name.

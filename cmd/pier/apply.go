@@ -15,9 +15,9 @@ import (
 // exitDiffers is the exit code of a dry run that has found changes.
 const exitDiffers = 3
 
-const applyHelp = "The file can have the sections replication, robots, grants, trust, providers, policies,\n" +
-	"upstreams, signers and webhooks. It contains no secrets, only the paths of files that hold\n" +
-	"them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
+const applyHelp = "The file can have the sections replication, robots, groups, grants, trust, providers,\n" +
+	"policies, upstreams, signers and webhooks. It contains no secrets, only the paths of files that\n" +
+	"hold them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
 	"--send-secrets.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +

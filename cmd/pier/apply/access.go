@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,11 +15,15 @@ import (
 
 const kindRobot = string(auth.KindRobot)
 
+var errOwnAdmin = errors.New("this change could remove your own admin permission; run the command on a node")
+
 // robot is an entry in the robots section of a file.
 type robot struct {
 	Name     string   `json:"name"`
 	Groups   []string `json:"groups"`
 	Disabled bool     `json:"disabled"`
+	// Expires is a time, a date or "never". If a file omits it, the robot keeps its expiry.
+	Expires string `json:"expires"`
 }
 
 func (r robot) name() string { return r.Name }
@@ -148,10 +153,14 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return errors.New("a user has this name already; choose another name for the robot")
 	}
 
+	if err := r.resolveExpiry(old); err != nil {
+		return err
+	}
+
 	if p.isCallersRobot(r.Name) {
-		getsDisabled := r.Disabled && !old.Disabled
+		getsDisabled := r.isLockedOut() && !old.isLockedOut()
 		if getsDisabled || !p.keepsAdmin(r) {
-			return errors.New("this change could remove your own admin permission; run the command on a node")
+			return errOwnAdmin
 		}
 	}
 
@@ -178,8 +187,8 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 
 	c.needsAccessControl = true
 	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
-	if r.Disabled || len(r.Groups) > 0 {
-		queue(p, c, client.ChangePrincipal, r.request())
+	if r.Disabled || len(r.Groups) > 0 || r.Expires != "" {
+		queue(p, c, client.ChangePrincipal, r.request(robot{}))
 	}
 
 	return nil
@@ -187,7 +196,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 
 func (p *planner) updateRobot(c *Change, old, r robot) {
 	compare(c, &old, r)
-	queue(p, c, client.ChangePrincipal, r.request())
+	queue(p, c, client.ChangePrincipal, r.request(old))
 
 	if p.isCallersRobot(r.Name) {
 		c.stage = stageCaller
@@ -195,17 +204,29 @@ func (p *planner) updateRobot(c *Change, old, r robot) {
 	}
 
 	interim := robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
+	interim.Expires = earlierExpiry(old.Expires, r.Expires)
 	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, r)) > 0)
 	if c.stage == stageSwitch {
-		queue(p, c.addInterim(), client.ChangePrincipal, interim.request())
+		queue(p, c.addInterim(), client.ChangePrincipal, interim.request(old))
 	}
 }
 
-// request returns the request that gives an existing robot the settings of r.
-func (r robot) request() client.PrincipalChange {
+// request returns the request that gives the robot old the settings of r.
+func (r robot) request(old robot) client.PrincipalChange {
+	change := client.PrincipalChange{Name: r.Name}
+	if r.Expires != old.Expires {
+		change.TTL = new(cmp.Or(r.Expires, never))
+	}
+
+	// A request that changes only the expiry keeps the robot's tokens valid.
+	if r.Disabled == old.Disabled && slices.Equal(r.Groups, old.Groups) {
+		return change
+	}
+
 	// The list must not be nil, because null in a request means "don't change".
-	groups := append([]string{}, r.Groups...)
-	return client.PrincipalChange{Name: r.Name, Groups: &groups, Disabled: &r.Disabled}
+	change.Groups = new(append([]string{}, r.Groups...))
+	change.Disabled = &r.Disabled
+	return change
 }
 
 func grantName(g client.Grant) string { return g.Subject + " " + g.Right + " " + g.Pattern }

@@ -68,7 +68,7 @@ func read(ctx context.Context, c *client.Client) (cluster, error) {
 	}
 
 	current := cluster{
-		File:   File{Robots: robotEntries(access), Grants: access.Grants},
+		File:   File{Robots: robotEntries(access), Groups: groupEntries(access), Grants: access.Grants},
 		access: access,
 		hooks:  map[string]client.Webhook{},
 	}
@@ -114,7 +114,12 @@ func robotEntries(access client.Access) []robot {
 
 		// An empty list of groups becomes nil, so that an exported file omits the key.
 		groups := append([]string(nil), principal.Groups...)
-		robots = append(robots, robot{Name: principal.Name, Groups: groups, Disabled: principal.Disabled})
+		robots = append(robots, robot{
+			Name:     principal.Name,
+			Groups:   groups,
+			Disabled: principal.Disabled,
+			Expires:  formatExpiry(principal.Expires),
+		})
 	}
 
 	return robots

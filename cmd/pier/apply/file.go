@@ -27,6 +27,7 @@ const maxFileSize = 2 << 20
 type File struct {
 	Replication *client.Replication `json:"replication"`
 	Robots      []robot             `json:"robots"`
+	Groups      []group             `json:"groups"`
 	Grants      []client.Grant      `json:"grants"`
 	Trust       []client.TrustRule  `json:"trust"`
 	Providers   []provider          `json:"providers"`
@@ -194,6 +195,11 @@ func decodeMapping(n *yaml.Node, v reflect.Value) error {
 		if err := decode(keyNode, reflect.ValueOf(&key).Elem(), "a key"); err != nil {
 			return err
 		}
+
+		// Field names may have hyphens, as flags do. The keys of a map are data, and stay as they are.
+		if v.Kind() == reflect.Struct {
+			key = strings.ReplaceAll(key, "-", "_")
+		}
 		if seen[key] {
 			return fmt.Errorf("line %d: the key %.40q appears twice", keyNode.Line, key)
 		}
@@ -278,10 +284,19 @@ func encode(v reflect.Value) *yaml.Node {
 
 	default:
 		n.Kind = yaml.ScalarNode
-		n.Value = fmt.Sprint(v)
+		n.Value = formatValue(v)
 	}
 
 	return n
+}
+
+// formatValue returns the text for a value. As in decodeScalar, an int64 is a size.
+func formatValue(v reflect.Value) string {
+	if v.Kind() == reflect.Int64 {
+		return units.FormatExactSize(v.Int())
+	}
+
+	return fmt.Sprint(v)
 }
 
 // members iterates over the fields of a struct, or over the entries of a map in the order of their keys.
@@ -364,6 +379,6 @@ func flatten(v reflect.Value, path string, out map[string]string) {
 	case isList && !strings.Contains(fmt.Sprint(v), "\n"):
 		out[path] = fmt.Sprintf("%q", v)
 	default:
-		out[path] = fmt.Sprint(v)
+		out[path] = formatValue(v)
 	}
 }

@@ -115,6 +115,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	p.checkPatterns()
 
 	robots := p.robots()
+	memberships := p.groups()
 	grants := p.grants()
 	trust := p.trust()
 	providers := p.providers(ctx)
@@ -143,7 +144,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		grants.removed, trust.removed, trust.put, robots.removed,
 		providers.removed, hooks.removed, signers.removed,
 		// An entry is added before the entries that refer to it.
-		robots.put, signers.put, policies, upstreams, hooks.put, providers.put, grants.put,
+		robots.put, memberships, signers.put, policies, upstreams, hooks.put, providers.put, grants.put,
 	)), nil
 }
 

@@ -46,6 +46,17 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
+func TestKeysMayHaveUnderscores(t *testing.T) {
+	if cfg, err := load(t, "data_dir: /a\n", nil); err != nil || cfg.DataDir != "/a" {
+		t.Errorf("got %q, %v", cfg.DataDir, err)
+	}
+
+	_, err := load(t, "data_dir: /a\ndata-dir: /b\n", nil)
+	if err == nil || !strings.Contains(err.Error(), "already set") {
+		t.Errorf("both spellings in one file: %v", err)
+	}
+}
+
 // Values of the file that a variable or a flag changes are reported.
 func TestOverrides(t *testing.T) {
 	cfg, err := load(t, "name: file\ndata-dir: /large\nreplicas: 3\n",
@@ -142,7 +153,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		"Use a setting as a flag of `pier serve` (`--data-dir /data`), as a variable (`PIER_DATA_DIR=/data`), or in\n" +
 		"the YAML file of `--config` or `PIER_CONFIG` (`data-dir: /data`). Flags override variables, and variables\n" +
 		"override the file. The log names each value of the file that is overridden. Separate the entries of lists by\n" +
-		"commas. [pier.yaml](../deploy/pier.yaml) is an example.\n\n" +
+		"commas. [pier.yaml](../deploy/pier.yaml) is an example. Keys may have underscores too (`data_dir`).\n\n" +
 		"Other commands talk to the node of `--data-dir`, `PIER_DATA_DIR` or `PIER_CONFIG`. Without these, they use the\n" +
 		"node in `./data`, else the server of the last `pier login`, else the node of `/etc/pier/pier.yaml`.\n")
 	defaults := Default()

@@ -228,15 +228,22 @@ func (l *loader) applyFile(path string) {
 	for _, key := range slices.SortedFunc(maps.Keys(values), byLine) {
 		source := fmt.Sprintf("%s:%d: %s", path, values[key].Line, key)
 
-		setting, ok := settings[key]
+		// Underscores are accepted too, because the files of `pier apply` use them.
+		name := strings.ReplaceAll(key, "_", "-")
+		setting, ok := settings[name]
 		if !ok {
-			l.report(source, unknownSetting(key, slices.Collect(maps.Keys(settings))))
+			l.report(source, unknownSetting(name, slices.Collect(maps.Keys(settings))))
+			continue
+		}
+
+		if earlier := l.source[name]; earlier != "" {
+			l.report(source, fmt.Errorf("already set at %s; remove one of the two", earlier))
 			continue
 		}
 
 		text, err := flagText(values[key], setting.Type() == "strings")
 		if err != nil {
-			l.invalid[key] = true
+			l.invalid[name] = true
 			l.report(source, err)
 			continue
 		}

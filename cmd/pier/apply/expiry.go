@@ -1,0 +1,55 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+	"time"
+)
+
+// never is the expiry with which a file or a request removes a robot's time limit.
+const never = "never"
+
+// formatExpiry returns an expiry in UTC and in whole seconds, so that the texts sort like the times. It returns "" for
+// a robot that never expires.
+func formatExpiry(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+
+	return t.UTC().Format(time.RFC3339)
+}
+
+// resolveExpiry converts the expiry of a file's entry to the form of formatExpiry. old is nil for a new robot.
+// Durations are refused, because each run would then extend the robot's lifetime.
+func (r *robot) resolveExpiry(old *robot) error {
+	switch r.Expires {
+	case "":
+		if old != nil {
+			r.Expires = old.Expires
+		}
+		return nil
+	case never:
+		r.Expires = ""
+		return nil
+	}
+
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
+		if t, err := time.Parse(layout, r.Expires); err == nil && t.Unix() > 0 {
+			r.Expires = formatExpiry(t)
+			return nil
+		}
+	}
+
+	return errors.New("expires: want a date such as 2027-03-01, a time such as 2027-03-01T12:00:00Z, or never")
+}
+
+// earlierExpiry returns the earlier of two results of formatExpiry.
+func earlierExpiry(a, b string) string {
+	return min(cmp.Or(a, b), cmp.Or(b, a))
+}
+
+// isLockedOut reports whether the robot is disabled or has expired.
+func (r robot) isLockedOut() bool {
+	hasExpired := r.Expires != "" && r.Expires <= formatExpiry(time.Now())
+	return r.Disabled || hasExpired
+}
