@@ -170,23 +170,31 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 }
 
 func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
-	tags := []string{counted(r.Added, "tag") + " added"}
+	outcome := func(subject, participle string) string {
+		if o.copy.DryRun {
+			return subject + " would be " + participle
+		}
+		return subject + " " + participle
+	}
+
+	tags := []string{outcome(counted(r.Added, "tag"), "added")}
 	if r.Moved > 0 {
-		tags = append(tags, humanize.Comma(int64(r.Moved))+" moved")
+		tags = append(tags, outcome(humanize.Comma(int64(r.Moved)), "moved"))
 	}
 	if r.Unchanged > 0 {
 		tags = append(tags, humanize.Comma(int64(r.Unchanged))+" unchanged")
 	}
 	if r.Referrers > 0 {
-		tags = append(tags, counted(r.Referrers, "referrer")+" added")
+		tags = append(tags, outcome(counted(r.Referrers, "referrer"), "added"))
 	}
 
-	fmt.Fprintf(w, "%s: %s; %s copied\n", counted(r.Repositories, "repository"), strings.Join(tags, ", "), size(r.Bytes))
+	fmt.Fprintf(w, "%s: %s; %s\n",
+		counted(r.Repositories, "repository"), strings.Join(tags, ", "), outcome(size(r.Bytes), "copied"))
 	printOmissions(w, r.Omissions)
 
 	if r.Untagged > 0 {
-		fmt.Fprintf(w, "%s kept for deployments that pin a digest; -o json lists the digests\n",
-			counted(r.Untagged, "untagged image"))
+		fmt.Fprintf(w, "%s for deployments that pin a digest; -o json lists the digests\n",
+			outcome(counted(r.Untagged, "untagged image"), "kept"))
 	}
 
 	if o.copy.DryRun {

@@ -19,6 +19,7 @@ import (
 // setupOptions holds the flags of `pier setup` and `pier ca install`.
 type setupOptions struct {
 	dryRun      bool
+	verbose     bool
 	undo        bool
 	noFallback  bool
 	fingerprint string
@@ -74,6 +75,7 @@ func (o *setupOptions) checkArgs(cmd *cobra.Command, args []string) error {
 
 func (o *setupOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the files instead of writing them")
+	cmd.Flags().BoolVar(&o.verbose, "verbose", false, "list all files, and the steps for clients that aren't installed")
 	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
 	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
 	_ = cmd.Flags().MarkHidden("root")
@@ -124,6 +126,8 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	files.verbose = o.verbose || o.dryRun
+
 	if o.undo {
 		return files.undo()
 	}
@@ -139,7 +143,12 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 
 	allEndpoints := slices.Concat(nodes, atPort(nodes, o.mirrorPort))
 	if len(o.mirrors) == 0 {
-		return o.installCAs(cmd, files, allEndpoints)
+		if err := o.installCAs(cmd, files, allEndpoints); err != nil {
+			return err
+		}
+
+		files.printSummary()
+		return nil
 	}
 
 	plan, err := planMirrors(files, mirrorConfig{
@@ -282,11 +291,14 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 		}
 	}
 
-	fmt.Fprintf(cmd.OutOrStdout(), `
-Docker, Podman, Skopeo, nerdctl and pier are ready.
-%s
-docker build, crane, oras, regctl, helm and curl need SSL_CERT_FILE=%s
-`, containerdHint, filepath.Join(o.root, installedPath(nodes[0].address)))
+	if !o.dryRun {
+		fmt.Fprintln(files.out, "Docker, Podman, Skopeo, nerdctl and pier now trust the registry.")
+	}
+	if files.wantsHintFor("containerd") {
+		fmt.Fprintln(files.out, containerdHint)
+	}
+	fmt.Fprintf(files.out, "docker build, crane, oras, regctl, helm and curl need SSL_CERT_FILE=%s\n",
+		filepath.Join(o.root, installedPath(nodes[0].address)))
 	return nil
 }
 

@@ -34,6 +34,11 @@ type clientFiles struct {
 	out    io.Writer
 	// written maps the path of each file that pier wrote to the checksum of its contents.
 	written map[string]string
+
+	// verbose makes the output name every file, and include the advice for clients that aren't installed.
+	verbose bool
+	// changed and unchanged count the files that this run has written, and those that were already up to date.
+	changed, unchanged int
 }
 
 // openClientFiles loads the record of the files that earlier runs have written below root.
@@ -120,14 +125,21 @@ func (c *clientFiles) write(f clientFile) error {
 
 	path := filepath.Join(c.root, f.path)
 	if old, _ := c.read(f.path); bytes.Equal(old, f.content) {
-		fmt.Fprintf(c.out, "%s is up to date (%s)\n", path, f.program)
+		c.unchanged++
+		if c.verbose {
+			fmt.Fprintf(c.out, "%s is up to date (%s)\n", path, f.program)
+		}
 		return nil
 	}
 
 	if err := writePublic(path, f.content); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "wrote %s (%s)\n", path, f.program)
+
+	c.changed++
+	if c.verbose {
+		fmt.Fprintf(c.out, "wrote %s (%s)\n", path, f.program)
+	}
 
 	c.written[f.path] = checksum(f.content)
 	return c.save()

@@ -153,20 +153,28 @@ func (m mirrorConfig) list(item func(endpoint) string) string {
 
 // printHints prints the steps that the user must do by hand. pier doesn't edit files such as daemon.json, because they
 // also contain unrelated settings.
-func (m mirrorConfig) printHints(out io.Writer, mirrorPort uint16) {
-	fmt.Fprintln(out, "\nPodman needs no more than its file. Restart k3s or CRI-O.")
+func (m mirrorConfig) printHints(machine *clientFiles, mirrorPort uint16) {
+	out := machine.out
+	if machine.wantsHintFor("k3s") {
+		fmt.Fprintln(out, "Restart k3s.")
+	}
+	if machine.wantsHintFor("crio") {
+		fmt.Fprintln(out, "Restart CRI-O.")
+	}
 
 	// If any node has a CA certificate, installCAs has already printed the hint for containerd.
 	hasCA := slices.ContainsFunc(m.nodes, func(n endpoint) bool { return n.ca != nil })
-	if !hasCA {
+	if !hasCA && machine.wantsHintFor("containerd") {
 		fmt.Fprintln(out, containerdHint)
 	}
 
-	if slices.Contains(m.registries, "docker.io") {
+	if slices.Contains(m.registries, "docker.io") && machine.wantsHintFor("docker", "dockerd") {
 		m.printDockerHint(out, mirrorPort)
 	}
 
-	m.printBuildKitHint(out)
+	if machine.wantsHintFor("buildkitd", "buildctl") {
+		m.printBuildKitHint(out)
+	}
 
 	if m.noFallback {
 		fmt.Fprint(out, noFallbackHint)

@@ -145,7 +145,6 @@ func (p *mirrorPlan) addRegistriesConf() error {
 // hand. If the configuration is incomplete, install returns an error after it has done all that.
 func (p *mirrorPlan) install(mirrorPort uint16) error {
 	out := p.machine.out
-	fmt.Fprintln(out)
 
 	for _, f := range p.safe {
 		if err := p.machine.write(f); err != nil {
@@ -161,7 +160,9 @@ func (p *mirrorPlan) install(mirrorPort uint16) error {
 		return err
 	}
 
-	p.printHints(out, mirrorPort)
+	p.printHints(p.machine, mirrorPort)
+	p.machine.printSummary()
+
 	for _, f := range p.manual {
 		fmt.Fprintf(out, "\n# %s: add this to %s\n%s\n", f.program, f.path, bytes.TrimPrefix(f.content, []byte(fileHeader)))
 	}
