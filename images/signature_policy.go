@@ -79,6 +79,19 @@ func (s *Signatures) admit(
 	return nil, unsigned
 }
 
+// MissingForPull returns the signers whose missing signatures make a policy block the pull of image.Digest, or nil if
+// the image isn't blocked. image.Tag is empty for a pull by digest. MissingForPull uses only the local state, and fails
+// if content that might allow the pull can't be read now.
+func (s *Signatures) MissingForPull(ctx context.Context, image Reference) ([]string, error) {
+	c := s.newCheck(Internal("a check of signatures"), image.Repo, nil)
+
+	unsigned, err := c.evaluatePull(ctx, image, image.Digest)
+	if err != nil || unsigned == nil {
+		return nil, err
+	}
+	return unsigned.Missing, nil
+}
+
 // evaluatePull checks a pull against the local state, and returns an *UnsignedError if the policy forbids it. If an
 // error is returned as well, the result is uncertain, because content that might allow the pull couldn't be read.
 func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest) (*UnsignedError, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -12,7 +13,7 @@ import (
 )
 
 const (
-	// maxScannedTags limits how many tags one call of NewestTags reads.
+	// maxScannedTags limits how many tags one call of NewestTags or CountAttachmentTags reads.
 	maxScannedTags = 1000
 	// maxSortedTags limits how many tags SortedTags holds in memory.
 	maxSortedTags = 100_000
@@ -20,14 +21,55 @@ const (
 
 // Tag returns a tag together with its last move. It reports false if the tag doesn't exist or can't be read.
 func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
-	moves, err := c.state.History(repo, tag, 1)
-	if err != nil || len(moves) == 0 || moves[0].Digest == "" {
+	found, _, err := c.state.MatchingTags(repo, string(tag), "", 1)
+	if err != nil || len(found) == 0 || found[0].Tag != tag {
 		return fsm.TagInfo{}, false
 	}
-	return fsm.TagInfo{Tag: tag, Move: moves[0]}, true
+	return found[0], true
 }
 
-// HasNewerTag reports whether another tag was pointed at the same image later than this one.
+// LastPush returns the push time of a repository's newest tag, so that an imported repository shows its real age. If
+// there is no such tag, LastPush returns when the last manifest arrived.
+func (c *Catalog) LastPush(repo fsm.RepoInfo) time.Time {
+	// Lists call this method for every repository, and reading one tag is usually enough.
+	newest, _, err := c.state.TagsByTime(repo.Name, "", 1)
+	if len(newest) > 0 && inspect.IsAttachmentTag(newest[0].Tag) {
+		newest, _, err = c.NewestTags(repo.Name, "", 1)
+	}
+
+	if err != nil || len(newest) == 0 {
+		return repo.Pushed
+	}
+	return newest[0].Pushed
+}
+
+// CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't
+// be read, or if there are more than 1,000.
+func (c *Catalog) CountAttachmentTags(repo fsm.Repo) (count uint64, ok bool) {
+	scanned := 0
+	for _, prefix := range []string{"sha256-", "sha512-"} {
+		for tag, err := range c.state.AllTags(repo, prefix) {
+			if err != nil {
+				return 0, false
+			}
+			if !strings.HasPrefix(string(tag), prefix) {
+				break
+			}
+
+			scanned++
+			if scanned > maxScannedTags {
+				return 0, false
+			}
+			if inspect.IsAttachmentTag(tag) {
+				count++
+			}
+		}
+	}
+
+	return count, true
+}
+
+// HasNewerTag reports whether another tag of the same image was pushed later than this one.
 func (c *Catalog) HasNewerTag(repo fsm.Repo, tag fsm.TagInfo) bool {
 	names, err := c.state.TagsOf(repo, tag.Digest, maxNames)
 	if err != nil || len(names) < 2 {
@@ -36,7 +78,7 @@ func (c *Catalog) HasNewerTag(repo fsm.Repo, tag fsm.TagInfo) bool {
 
 	return slices.ContainsFunc(names, func(name fsm.Tag) bool {
 		other, ok := c.Tag(repo, name)
-		return ok && other.Time.After(tag.Time)
+		return ok && other.Pushed.After(tag.Pushed)
 	})
 }
 
@@ -85,7 +127,7 @@ func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) (
 		}
 	}
 
-	slices.SortStableFunc(found, func(a, b fsm.TagInfo) int { return b.Time.Compare(a.Time) })
+	slices.SortStableFunc(found, func(a, b fsm.TagInfo) int { return b.Pushed.Compare(a.Pushed) })
 	return found, nil
 }
 

@@ -81,7 +81,7 @@ func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimabl
 		Tags:      info.Tags,
 		Manifests: info.Manifests,
 		Bytes:     info.Bytes,
-		Pushed:    info.Pushed,
+		Pushed:    rs.images.Catalog.LastPush(info),
 		Pulled:    info.Pulled,
 	}
 	if !withReclaimable {

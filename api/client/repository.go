@@ -19,7 +19,8 @@ type Repository struct {
 	// the request sets `reclaimable`.
 	// Blobs that other repositories also have are left out if the caller may pull from all repositories.
 	Reclaimable int64 `json:"reclaimable"`
-	// Pushed is the time of the last push, if there has been one.
+	// Pushed is when the newest tag was pushed; imported tags keep their original time. In a repository without tags,
+	// it is the time of the last push, if there has been one.
 	Pushed time.Time `json:"pushed,omitzero"`
 	// Pulled is the time of the last pull, if there has been one.
 	Pulled time.Time `json:"pulled,omitzero"`

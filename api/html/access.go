@@ -25,7 +25,9 @@ type Subject struct {
 	Bound bool
 	// Groups lists the groups that a user belongs to.
 	Groups []string
-	Tokens []client.PersonalToken
+	// HasGroupGrants reports whether any of those groups has a grant.
+	HasGroupGrants bool
+	Tokens         []client.PersonalToken
 
 	// State is the status of a robot: "active", "expiring" or "expired".
 	State string
@@ -33,6 +35,8 @@ type Subject struct {
 	Expires time.Time
 	// Secret reports whether a robot has a secret.
 	Secret bool
+	// HasTrustRules reports whether a trust rule lets CI jobs log in as the robot.
+	HasTrustRules bool
 
 	// Members lists the users in a group.
 	Members []string

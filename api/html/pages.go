@@ -75,9 +75,10 @@ type Tag struct {
 	Signed   Signed
 	Bytes    int64
 
-	// Moved is when the tag was last changed, and By is the user who changed it.
-	Moved time.Time
-	By    string
+	// Pushed is when the tag was last pushed, which may have been to the registry that it was imported from. By is the
+	// user who last changed the tag.
+	Pushed time.Time
+	By     string
 
 	// Reports is nil if the page doesn't show reports for this image.
 	Reports *Reports
@@ -143,8 +144,12 @@ type History struct {
 type Tags struct {
 	Name        string
 	Description string
-	// Count is the total number of tags in the repository.
-	Count  uint64
+	// Count is the number of tags that the list can show, and AttachmentTags is the number of those that it leaves out,
+	// such as sha256-….sig.
+	Count, AttachmentTags uint64
+	// CountIncludesAttachments reports that there are too many attachment tags to count them separately.
+	CountIncludesAttachments bool
+
 	Bytes  int64
 	Pulled time.Time
 

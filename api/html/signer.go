@@ -10,6 +10,8 @@ type Signed struct {
 	UnknownKey bool
 	// Unread reports that a signature couldn't be read in time.
 	Unread bool
+	// Missing names the signers whose missing signatures make a policy block the image.
+	Missing []string
 }
 
 // Signers is the page that lists all signers.

@@ -280,8 +280,21 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 		}
 	}
 
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	for _, rule := range snapshot.Rules {
+		if robot := byName[rule.Robot]; robot != nil {
+			robot.HasTrustRules = true
+		}
+	}
+
+	hasGrants := func(group string) bool { return len(byName[auth.GroupSubject(group)].Grants) > 0 }
+
 	subjects := make([]html.Subject, 0, len(byName))
 	for _, subject := range byName {
+		subject.HasGroupGrants = slices.ContainsFunc(subject.Groups, hasGrants)
 		subjects = append(subjects, *subject)
 	}
 	slices.SortFunc(subjects, func(a, b html.Subject) int { return cmp.Compare(a.Name, b.Name) })

@@ -45,7 +45,7 @@ func TestPageOfAccess(t *testing.T) {
 		if a := submit(f, other, "/-/login", "", "name=bob", "password="+password); a.StatusCode != http.StatusSeeOther {
 			t.Errorf("the new user can't log in: %d", a.StatusCode)
 		}
-		f.See(n, "/-/access/bob", 200, root, "No grants of its own", `href="/-/access/group:dev"`)
+		f.See(n, "/-/access/bob", 200, root, "No grants.", `href="/-/access/group:dev"`)
 		f.See(n, "/-/access/group:ops", 200, root, `href="/-/access/bob"`)
 		f.Seen(submit(f, n, "/-/access/user", root, rootPassword, "name=bob"), 409)
 		f.See(n, "/-/access/nobody", 404, root, "No such user", "!such image")

@@ -184,7 +184,7 @@ func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
 			Name:       string(ref.Tag),
 			Kind:       p.images.kind(ref.Repo, tag.Digest),
 			Bytes:      tag.ImageSize,
-			Moved:      tag.Time,
+			Pushed:     tag.Pushed,
 			By:         tag.By,
 		})
 	}

@@ -94,22 +94,29 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 			Digest:     info.Digest.String(),
 			Aliases:    slices.DeleteFunc(im.catalog.Names(ref.repo, info.Digest), isRequestedTag),
 			Bytes:      info.ImageSize,
-			Moved:      info.Created,
+			Pushed:     info.Created,
 			By:         info.By,
 		},
 		Reference: "@" + info.Digest.String(),
 		MayPurge:  s.Stale == nil && s.MayAdmin(ref.repo),
 	}
 	if ref.digest != "" {
+		// An imported image is as old as its oldest tag.
+		for _, name := range page.Aliases {
+			if tag, ok := im.catalog.Tag(ref.repo, fsm.Tag(name)); ok && tag.Pushed.Before(page.Pushed) {
+				page.Pushed = tag.Pushed
+			}
+		}
 		return page
 	}
 
+	page.Name = string(ref.tag)
 	page.Reference = ":" + string(ref.tag)
 	page.MayDelete = s.Stale == nil && s.MayDelete(ref.repo)
 	page.History = im.history(s, ref.repo, ref.tag)
-	if page.History != nil {
-		page.Moved = page.History.Moves[0].Time
-		page.By = page.History.Moves[0].By
+	if tag, ok := im.catalog.Tag(ref.repo, ref.tag); ok {
+		page.Pushed = tag.Pushed
+		page.By = tag.By
 	}
 	return page
 }
@@ -145,7 +152,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
-	page.Signed = im.signed(ctx, repo, info.Digest)
+	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: fsm.Tag(page.Name), Digest: info.Digest})
 	if page.Kind == html.KindImage {
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, repo, info.Digest, page.Platform)

@@ -89,13 +89,18 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	query := r.URL.Query()
 	page := html.Tags{
 		Name:      string(repo),
-		Count:     info.Tags,
 		Bytes:     info.Bytes,
 		Pulled:    info.Pulled,
 		Filter:    query.Get("filter"),
 		HasBelow:  hasBelow(r.Context(), s, repo),
 		MayDelete: s.Stale == nil && s.MayDelete(repo),
 	}
+
+	attachmentTags, isCounted := p.catalog.CountAttachmentTags(repo)
+	page.AttachmentTags = min(attachmentTags, info.Tags) // Tags may have been pushed since info was read.
+	page.Count = info.Tags - page.AttachmentTags
+	page.CountIncludesAttachments = !isCounted
+
 	if upstream, home := p.admin.Repositories.Origin(repo); upstream != "" {
 		page.Origin = &html.Origin{Upstream: upstream, Home: home}
 	}

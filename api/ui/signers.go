@@ -6,13 +6,11 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/html"
-	"pier/fsm"
+	"pier/images"
 )
 
 // signerPages lists and edits signers.
@@ -35,7 +33,13 @@ func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error)
 }
 
 // signed verifies the signatures of an image. If they can't be read, the result says so, and the page is still shown.
-func (im imageViews) signed(ctx context.Context, repo fsm.Repo, d digest.Digest) html.Signed {
-	v, err := im.signatures.Verify(ctx, repo, d)
-	return html.Signed{Signers: v.Signers, UnknownKey: v.UnknownKey, Unread: err != nil}
+func (im imageViews) signed(ctx context.Context, image images.Reference) html.Signed {
+	v, err := im.signatures.Verify(ctx, image.Repo, image.Digest)
+	signed := html.Signed{Signers: v.Signers, UnknownKey: v.UnknownKey, Unread: err != nil}
+
+	signed.Missing, err = im.signatures.MissingForPull(ctx, image)
+	if err != nil {
+		signed.Unread = true
+	}
+	return signed
 }

@@ -9,6 +9,7 @@ import (
 	"pier/api/access"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/inspect"
 )
 
@@ -24,10 +25,10 @@ func (im imageViews) tag(ctx context.Context, repo fsm.Repo, tag fsm.TagInfo) ht
 		Kind:       html.KindImage,
 		Digest:     tag.Digest.String(),
 		Bytes:      tag.ImageSize,
-		Moved:      tag.Time,
+		Pushed:     tag.Pushed,
 		By:         tag.By,
 		Platforms:  im.inspector.PlatformNames(ctx, repo, tag.Digest),
-		Signed:     im.signed(ctx, repo, tag.Digest),
+		Signed:     im.signed(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}),
 	}
 	if len(row.Platforms) == 0 {
 		row.Kind = im.kind(repo, tag.Digest)

@@ -132,10 +132,10 @@ func repositories() (out []html.Repository) {
 		{"web/images", "3.0.7", "ci-web", html.KindImage, 1, 44, 2200, 80 * day},
 	} {
 		newest := html.Tag{
-			Repository: r.name, Name: r.tag, Kind: r.kind, Platforms: all[:r.platforms], Moved: ago(r.pushed), By: r.by,
+			Repository: r.name, Name: r.tag, Kind: r.kind, Platforms: all[:r.platforms], Pushed: ago(r.pushed), By: r.by,
 		}
 		out = append(out,
-			html.Repository{Name: r.name, Tags: r.tags, Bytes: r.bytes * mega, Pushed: newest.Moved, Newest: &newest})
+			html.Repository{Name: r.name, Tags: r.tags, Bytes: r.bytes * mega, Pushed: newest.Pushed, Newest: &newest})
 	}
 	return out
 }
@@ -163,7 +163,7 @@ func tags() (out []html.Tag) {
 		names := strings.Fields(t.names)
 		tag := html.Tag{
 			Repository: "platform/api", Name: names[0], Kind: html.KindImage, Aliases: names[1:], Digest: digestOf(names[0]),
-			Platforms: all[:t.platforms], Bytes: int64(t.bytes * mega), Moved: ago(t.moved), By: t.by,
+			Platforms: all[:t.platforms], Bytes: int64(t.bytes * mega), Pushed: ago(t.moved), By: t.by,
 		}
 		if t.signed {
 			tag.Attached = []string{"Signature", "SBOM"}

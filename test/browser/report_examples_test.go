@@ -50,7 +50,7 @@ func reportExamples() []example {
 	scanned.Reports = &html.Reports{Scan: scan, SBOM: scan, Provenance: built, Invalid: digestOf("6")}
 	artifact := func(kind html.Kind, reference, subject, file string, documents ...html.Document) html.Image {
 		return html.Image{
-			Tag:       html.Tag{Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Moved: ago(day), By: "ci"},
+			Tag:       html.Tag{Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Pushed: ago(day), By: "ci"},
 			Reference: reference, Subject: subject, Artifact: &html.Artifact{
 				Documents: documents, Files: []html.File{{Name: file, Type: "application/json", Address: "/", Bytes: mega}},
 				Annotations: []html.Fact{{Name: "org.opencontainers.image.created", Value: "2026-01-02T03:04:05Z"}},

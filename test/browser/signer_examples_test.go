@@ -25,7 +25,7 @@ func signerExamples() []example {
 	}
 	for i := range tags {
 		t := &tags[i]
-		t.Repository, t.Kind, t.Digest, t.Bytes, t.Moved = "prod/api", html.KindImage, digestOf(t.Name), 48<<20, ago(0)
+		t.Repository, t.Kind, t.Digest, t.Bytes, t.Pushed = "prod/api", html.KindImage, digestOf(t.Name), 48<<20, ago(0)
 	}
 	return []example{
 		{"signers", html.Signers{
