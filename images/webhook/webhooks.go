@@ -174,7 +174,7 @@ func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, hook Webho
 // Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
 // Pause returns fsm.ErrDocumentChanged if a namespace's webhook was changed since it was read.
 func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, hook Webhook, pause bool) error {
-	if hook.Paused == pause {
+	if hook.Paused == pause && !hook.PausedByRestore {
 		return nil
 	}
 
