@@ -25,7 +25,8 @@ func TestImportedTagsShowTheirAge(t *testing.T) {
 		}
 
 		f.User("root", "admin:**")
-		list := apitest.Decode[client.Repositories](f, f.Admin(client.ListRepositories.Path, client.ListRequest{}))
+		response := f.Do("GET", "/api/v1"+client.ListRepositories.Path, nil, f.As("root"))
+		list := apitest.Decode[client.Repositories](f, response)
 		if len(list.Repositories) != 1 || !list.Repositories[0].Pushed.Equal(pushed) {
 			t.Errorf("got %+v, want a last push at %s", list, pushed)
 		}
