@@ -7,5 +7,6 @@ import (
 )
 
 func TestReleasedFormats(t *testing.T) {
+	golden.JSON[OwnerLimits](t, "document-limits")
 	golden.JSON[InUseList](t, "document-in-use")
 }

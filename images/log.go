@@ -182,10 +182,17 @@ func (g *GuardedLog) current(ctx context.Context) error {
 // changing for ten seconds. For a relayed request, it returns that error without retrying. It refuses commands that add
 // content to a repository, because those must pass Gate.Enter.
 func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+	return g.ProposeIf(ctx, caller, cmd, func() error { return nil })
+}
+
+// ProposeIf is like Propose, but calls check before each attempt, and gives up if check returns an error.
+func (g *GuardedLog) ProposeIf(
+	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
+) (fsm.Result, error) {
 	if addsContent(cmd) {
 		return nil, fmt.Errorf("the command %T must be proposed with Gate.Enter", cmd)
 	}
-	return g.proposeChecked(ctx, caller, cmd, func() error { return nil })
+	return g.proposeChecked(ctx, caller, cmd, check)
 }
 
 // proposeChecked implements Propose, and calls check before each attempt.

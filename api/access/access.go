@@ -12,6 +12,7 @@ import (
 	"pier/api/identity"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
 // Config configures a Control. Only Keys is required.
@@ -49,6 +50,9 @@ type Snapshot struct {
 	Permissions *auth.Permissions
 	Providers   []identity.Provider
 	Rules       []identity.Rule
+	OwnerLimits images.OwnerLimits
+	// Stored holds the records from which the snapshot was built.
+	Stored fsm.Access
 	// NoUser is true if the registry requires authentication, but its first user hasn't been added yet.
 	NoUser bool
 
@@ -128,8 +132,14 @@ func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
 	closed := c.IsClosed(stored)
 	noUser := stored.Mode == fsm.AccessNew && closed
 
-	return &Snapshot{
-		Permissions: newPermissions(stored, closed, providers, rules),
+	limits, err := images.DecodeOwnerLimits(stored.OwnerLimits)
+	if err != nil {
+		c.logger.Error("this node applies the default limits for owners", "err", err)
+	}
+
+	snap := &Snapshot{
+		Stored:      stored,
+		OwnerLimits: limits,
 		Providers:   providers,
 		Rules:       rules,
 		NoUser:      noUser,
@@ -137,6 +147,12 @@ func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
 		version:     stored.Version,
 		removed:     stored.RemovedAt(),
 	}
+	for i := range snap.Rules {
+		snap.confineRule(&snap.Rules[i])
+	}
+
+	snap.Permissions = snap.newPermissions(closed)
+	return snap
 }
 
 // decodeAll decodes stored providers or trust rules. It logs and skips any that this version of Pier can't read.
@@ -159,16 +175,22 @@ func decodeAll[T any](
 }
 
 // newPermissions converts the stored access records to the form in which package auth makes its decisions.
-func newPermissions(
-	stored fsm.Access, closed bool, providers []identity.Provider, rules []identity.Rule,
-) *auth.Permissions {
+func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
+	stored := snap.Stored
+
 	principals := make([]auth.Principal, 0, len(stored.Principals))
 	for _, principal := range stored.Principals {
-		principals = append(principals, convertPrincipal(principal))
+		converted := convertPrincipal(principal)
+		converted.Namespace = pattern.Namespace(stored.RobotNamespaces[principal.Name])
+		principals = append(principals, converted)
 	}
 
 	grants := make([]auth.Grant, 0, len(stored.Grants))
 	for _, grant := range stored.Grants {
+		if snap.IsSuspended(grant) {
+			continue
+		}
+
 		right, err := auth.ParseRight(grant.Right)
 		if err != nil {
 			continue // Ignore permissions that were introduced by a later version of Pier.
@@ -176,15 +198,17 @@ func newPermissions(
 		grants = append(grants, auth.Grant{Subject: grant.Subject, Right: right, Pattern: grant.Pattern})
 	}
 
-	known := make([]auth.Provider, 0, len(providers)+len(rules))
-	for _, p := range providers {
+	known := make([]auth.Provider, 0, len(snap.Providers)+len(snap.Rules))
+	for _, p := range snap.Providers {
 		known = append(known, auth.Provider{Name: p.Name, Generation: p.Generation, Passwords: p.LDAP != nil})
 	}
-	for _, rule := range rules {
-		known = append(known, auth.Rule(rule.Name, rule.Robot, rule.Generation))
+	for _, rule := range snap.Rules {
+		if rule.Suspended == nil {
+			known = append(known, auth.Rule(rule.Name, rule.Robot, rule.Generation))
+		}
 	}
 
-	return auth.NewPermissions(closed, principals, grants, known...)
+	return auth.NewPermissions(closed, principals, grants, known...).WithDelegatedGroups(delegatedGroups(stored))
 }
 
 func convertPrincipal(stored fsm.Principal) auth.Principal {

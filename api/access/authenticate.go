@@ -221,6 +221,12 @@ func (a *authenticator) byCertificate(info *request.Info, r *http.Request, snap 
 		return auth.Caller{}, a.loginError(err)
 	}
 
+	// Owners choose the names of their robots, and must not capture a certificate that was issued to someone else.
+	if snap.Stored.RobotNamespaces[name] != "" {
+		return auth.Caller{}, unauthorized(
+			"the client certificate names %s, but the robot of a namespace needs a secret or an ID token", name)
+	}
+
 	// The certificate of a removed account must not give access to a new account with the same name.
 	leaf := r.TLS.PeerCertificates[0]
 	removedAt := snap.removed[name]

@@ -25,7 +25,7 @@ const (
 	monitors   = admins + "monitor "
 	backups    = admins + "backup "
 	users      = managers + "chief deleter pusher member person puller nothing neighbour "
-	repoAdmins = admins + "chief owner "
+	repoAdmins = admins + "chief owner team-robot "
 	deleters   = repoAdmins + "deleter personal-token "
 	pushers    = repoAdmins + "pusher member robot job person personal-token "
 	pullers    = pushers + "deleter puller read-only-token "
@@ -114,17 +114,17 @@ var calls = map[string]string{
 	"POST /account/token/revoke": users,
 
 	"POST /access/token/revoke":    admins,
-	"GET /access":                  admins,
+	"GET /access":                  managers,
 	"GET /access/explain":          admins,
-	"POST /access/grant":           admins,
-	"POST /access/revoke":          admins,
+	"POST /access/grant":           managers,
+	"POST /access/revoke":          managers,
 	"POST /access/disable":         admins,
 	"POST /access/enable":          admins,
 	"POST /access/user/add":        admins,
-	"POST /access/change":          admins,
-	"POST /access/remove":          admins,
-	"POST /access/robot/add":       admins,
-	"POST /access/robot/rotate":    admins,
+	"POST /access/change":          managers,
+	"POST /access/remove":          managers,
+	"POST /access/robot/add":       managers,
+	"POST /access/robot/rotate":    managers,
 	"GET /access/limits":           managers,
 	"POST /access/limits/set":      admins,
 	"GET /access/inventory":        admins,
@@ -132,10 +132,10 @@ var calls = map[string]string{
 	"POST /access/provider/add":    admins,
 	"POST /access/provider/remove": admins,
 	"POST /access/provider/test":   admins,
-	"GET /access/trust":            admins,
-	"POST /access/trust/add":       admins,
-	"POST /access/trust/remove":    admins,
-	"POST /access/trust/test":      admins,
+	"GET /access/trust":            managers,
+	"POST /access/trust/add":       managers,
+	"POST /access/trust/remove":    managers,
+	"POST /access/trust/test":      managers,
 
 	"GET /cluster/status":         monitors + backups,
 	"GET /cluster/ok-to-stop":     monitors + backups,
@@ -229,6 +229,11 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 		}
 		out[name] = both(f.As(name))
 	}
+	confined := apitest.Decode[client.RobotSecret](f, f.Admin("/access/robot/add", client.RobotRequest{
+		Name: "team-robot", Namespace: "team", Grants: []client.Grant{{Right: "admin", Pattern: "team/**"}},
+	}))
+	f.Grant(confined.Name, "admin:**", "owner:other/**") // The API refuses these grants, and they have no effect.
+	out[confined.Name] = both(apitest.BasicOf(confined.Name, confined.Secret))
 	change(f, "disabled", func(p *fsm.Principal) { p.Disabled = true })
 	trust(f, client.TrustRule{Name: "job", Robot: "robot", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
 	out["job"] = both(apitest.BasicOf("robot", issuer.Token(time.Now(), nil)))

@@ -16,8 +16,10 @@ type RuleResult struct {
 }
 
 // CheckRules checks an ID token against every trust rule that names the token's issuer, and returns one result per
-// rule. If robot isn't empty, only that robot's rules are checked. The issuer is contacted only if some rule applies.
-func (a *authenticator) CheckRules(ctx context.Context, snap *Snapshot, robot, token string) []RuleResult {
+// rule. Only the rules for which applies is true are checked. The issuer is contacted only if some rule applies.
+func (a *authenticator) CheckRules(
+	ctx context.Context, snap *Snapshot, token string, applies func(identity.Rule) bool,
+) []RuleResult {
 	issuer, ok := identity.IssuerOf(token)
 	if !ok {
 		return nil
@@ -28,8 +30,13 @@ func (a *authenticator) CheckRules(ctx context.Context, snap *Snapshot, robot, t
 
 	var results []RuleResult
 	for _, rule := range snap.Rules {
-		forOtherRobot := robot != "" && rule.Robot != robot
-		if rule.Issuer != issuer || forOtherRobot {
+		if rule.Issuer != issuer || !applies(rule) {
+			continue
+		}
+
+		if rule.Suspended != nil {
+			rejection := &identity.RejectedError{Reason: rule.Suspended.Error()}
+			results = append(results, RuleResult{Rule: rule, Err: rejection})
 			continue
 		}
 
@@ -54,7 +61,11 @@ func (a *authenticator) CheckRules(ctx context.Context, snap *Snapshot, robot, t
 func (a *authenticator) byJob(
 	ctx context.Context, snap *Snapshot, robot, token string,
 ) (caller auth.Caller, known bool, err error) {
-	results := a.CheckRules(ctx, snap, robot, token)
+	// A namespace's rule applies only to jobs that name its robot. Otherwise an owner could write a rule that matches
+	// other people's tokens, and so capture their logins or make them ambiguous.
+	results := a.CheckRules(ctx, snap, token, func(rule identity.Rule) bool {
+		return rule.Robot == robot || (robot == "" && rule.Namespace == "")
+	})
 	if len(results) == 0 {
 		return auth.Caller{}, false, nil
 	}

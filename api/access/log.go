@@ -43,6 +43,31 @@ func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 	return s.control.log.Propose(ctx, s.Who(), cmd)
 }
 
+// ProposeIf is like Propose, but first calls check, and returns its error. If the access rules change before the
+// command is applied, check runs again, so its verdict holds for the state that the command changes. Only the
+// operator's commands are applied regardless of such a change.
+func (s *Session) ProposeIf(ctx context.Context, cmd fsm.Command, check func(*Snapshot) error) (fsm.Result, error) {
+	if s.control == nil {
+		return nil, errNoSession
+	}
+
+	return s.control.log.ProposeIf(ctx, s.Who(), cmd, func() error {
+		snap, err := s.currentSnapshot()
+		if err != nil {
+			return err
+		}
+		return check(snap)
+	})
+}
+
+// currentSnapshot returns the permissions that last authorized the session, or this node's for the operator.
+func (s *Session) currentSnapshot() (*Snapshot, error) {
+	if s.snapshot != nil {
+		return s.snapshot, nil
+	}
+	return s.control.Snapshot()
+}
+
 // Who returns the session's caller in the form that the functions of package images expect.
 func (s *Session) Who() images.Caller {
 	caller := images.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed}

@@ -174,6 +174,7 @@ func (d Doctor) findings(
 		slices.Concat(peers...),
 		local,
 		d.checkExpiry(),
+		d.checkNamespaces(),
 		d.checkBackup(),
 		quorum,
 		[]client.Finding{checkVersions(nodes)},

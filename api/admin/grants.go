@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,17 +32,31 @@ func (gs grants) routes() []route {
 	}
 }
 
-func (gs grants) listAccess(context.Context, *access.Session, client.None) (client.Access, error) {
-	stored, err := gs.state.Access()
+func (gs grants) listAccess(_ context.Context, s *access.Session, _ client.None) (client.Access, error) {
+	snapshot, err := gs.access.Snapshot()
 	if err != nil {
 		return client.Access{}, err
 	}
 
-	return client.Access{
-		On:         gs.access.IsClosed(stored),
-		Principals: convertAll(stored.Principals, gs.describePrincipal),
-		Grants:     convertAll(stored.Grants, func(g fsm.Grant) client.Grant { return client.Grant(g) }),
-	}, nil
+	stored := snapshot.Stored
+	list := client.Access{On: snapshot.Permissions.On(), Principals: []client.Principal{}, Grants: []client.Grant{}}
+
+	for _, principal := range stored.Principals {
+		if namespace := namespaceOfAccount(stored, principal.Name); s.Owns(namespace) {
+			described := gs.describePrincipal(principal)
+			described.Namespace = string(namespace)
+			list.Principals = append(list.Principals, described)
+		}
+	}
+
+	for _, grant := range stored.Grants {
+		if s.Manages(grant.Pattern) {
+			list.Grants = append(list.Grants, client.Grant(grant))
+		}
+	}
+
+	warnOfSuspended(s, suspendedGrants(snapshot, s.Manages))
+	return list, nil
 }
 
 // describePrincipal converts a user or robot to its API representation, which omits all password and secret hashes.
@@ -94,14 +109,47 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 		return client.None{}, invalid(err)
 	}
 
-	_, err = s.Propose(ctx, fsm.PutGrant{Grant: g})
+	err = putGrant(ctx, s, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
 		err = errNoPrincipal(gs.state, g.Subject)
 	}
 	return client.None{}, err
 }
 
+// putGrant stores a valid grant. An owner's grant must lie within their namespace and the limits for owners.
+func putGrant(ctx context.Context, s *access.Session, grant fsm.Grant) error {
+	namespace, err := s.ChooseNamespace("", grant.Pattern)
+	if err != nil {
+		return err
+	}
+
+	if namespace == "" {
+		_, err = s.ProposeIf(ctx, fsm.PutGrant{Grant: grant}, func(snapshot *access.Snapshot) error {
+			return checkRobotReach(s, snapshot.Stored, grant)
+		})
+		return err
+	}
+
+	_, err = s.ProposeIf(ctx, fsm.PutDelegatedGrant{Grant: grant}, func(snapshot *access.Snapshot) error {
+		if err := snapshot.CheckOwnersGrant(grant); err != nil {
+			return err
+		}
+		if slices.Contains(snapshot.Stored.Grants, grant) {
+			return nil
+		}
+		if err := checkGrantCount(snapshot.Stored, namespace, 1); err != nil {
+			return err
+		}
+		return checkRobotReach(s, snapshot.Stored, grant)
+	})
+	return err
+}
+
 func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
+	if _, err := s.ChooseNamespace("", in.Pattern); err != nil {
+		return client.None{}, err
+	}
+
 	_, err := s.Propose(ctx, fsm.DeleteGrant{Grant: fsm.Grant(in)})
 	return client.None{}, err
 }

@@ -158,13 +158,14 @@ func formatGroupMap(groups map[string]string) string {
 
 func summarizeTrustRule(rule client.TrustRule) documentSummary {
 	shown := details{
-		"robot":    rule.Robot,
-		"issuer":   rule.Issuer,
-		"ca":       certificateFingerprints(rule.CA),
-		"insecure": strconv.FormatBool(rule.Insecure),
-		"audience": rule.Audience,
-		"claims":   sortedList(rule.Claims),
-		"any-job":  strconv.FormatBool(rule.AnyJob),
+		"robot":     rule.Robot,
+		"namespace": rule.Namespace,
+		"issuer":    rule.Issuer,
+		"ca":        certificateFingerprints(rule.CA),
+		"insecure":  strconv.FormatBool(rule.Insecure),
+		"audience":  rule.Audience,
+		"claims":    sortedList(rule.Claims),
+		"any-job":   strconv.FormatBool(rule.AnyJob),
 	}
 	if rule.Keys != "" {
 		shown["key-set"] = digest.FromString(rule.Keys).Encoded()

@@ -54,6 +54,10 @@ func (o ownerLimits) set(
 		return client.OwnerLimits{}, err
 	}
 
+	// The limits are stored, so a failure to list their consequences doesn't fail the call.
+	if snapshot, err := s.Snapshot(ctx, images.LatestOrStale); err == nil {
+		warnOfSuspended(s, slices.Concat(suspendedGrants(snapshot, s.Manages), suspendedRules(snapshot, s.Manages)))
+	}
 	return describeOwnerLimits(limits), nil
 }
 

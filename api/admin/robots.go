@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"pier/api/access"
@@ -46,10 +48,47 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		response.Secret = plaintext
 	}
 
-	if _, err := s.Propose(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants}); err != nil {
+	if err := r.create(ctx, s, in.Namespace, robot, grants); err != nil {
 		return client.RobotSecret{}, err
 	}
 	return response, nil
+}
+
+// create stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
+func (r robots) create(
+	ctx context.Context, s *access.Session, requested string, robot fsm.Principal, grants []fsm.Grant,
+) error {
+	patterns := convertAll(grants, func(grant fsm.Grant) string { return grant.Pattern })
+	namespace, err := s.ChooseNamespace(requested, patterns...)
+	if err != nil {
+		return err
+	}
+
+	if namespace == "" {
+		_, err = s.Propose(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants})
+		return err
+	}
+
+	if err := checkRobotName(ctx, s, r.state, namespace, robot.Name); err != nil {
+		return err
+	}
+
+	cmd := fsm.AddNamespaceRobot{Namespace: string(namespace), Robot: robot, Grants: grants}
+	_, err = s.ProposeIf(ctx, cmd, func(snapshot *access.Snapshot) error {
+		stored := snapshot.Stored
+
+		// A removed user may come back through their identity provider.
+		if _, wasRemoved := stored.RemovedAt()[robot.Name]; wasRemoved && !s.IsAdmin() {
+			return errNameUnavailable(robot.Name)
+		}
+
+		existing := slices.Collect(maps.Values(stored.RobotNamespaces))
+		if err := checkCount(stored, namespace, existing, 1, maxNamespaceRobots, "robots"); err != nil {
+			return err
+		}
+		return checkGrantCount(stored, namespace, len(grants))
+	})
+	return err
 }
 
 // parseRobotGrants returns the grants that were requested for a new robot. The error describes every invalid grant.
@@ -85,7 +124,7 @@ func (r robots) rotateRobot(
 	now := r.now()
 
 	var expires time.Time
-	err = editPrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
+	err = managePrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
 			return errors.New("this account is a user, not a robot; change its password with `pier user password`")
 		}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"pier/api/identity"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
@@ -22,7 +24,7 @@ func (t trustRules) routes() []route {
 	return []route{
 		callRoute(client.ListTrustRules, listTrustRules),
 		callRoute(client.AddTrustRule, enforced(t.accessGuard, addTrustRule)),
-		callRoute(client.RemoveTrustRule, removeDocument(fsm.KindTrust)),
+		callRoute(client.RemoveTrustRule, latest(removeTrustRule)),
 		callRoute(client.TestTrustRules, t.testTrustRules),
 	}
 }
@@ -32,7 +34,16 @@ func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]cl
 	if err != nil {
 		return nil, err
 	}
-	return convertAll(snapshot.Rules, func(rule identity.Rule) client.TrustRule { return rule.TrustRule }), nil
+
+	rules := []client.TrustRule{}
+	for _, rule := range snapshot.Rules {
+		if s.Owns(pattern.Namespace(rule.Namespace)) {
+			rules = append(rules, rule.TrustRule)
+		}
+	}
+
+	warnOfSuspended(s, suspendedRules(snapshot, s.Manages))
+	return rules, nil
 }
 
 func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest) (client.None, error) {
@@ -47,24 +58,104 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 		return client.None{}, err
 	}
 
-	principal, found := snapshot.Permissions.Find(rule.Robot)
-	if !found || principal.Kind != auth.KindRobot {
-		return client.None{}, apierr.New(400, apierr.Invalid,
+	namespace := namespaceOfAccount(snapshot.Stored, rule.Robot)
+	if rule.Namespace != "" {
+		namespace, err = s.ChooseNamespace(rule.Namespace)
+		if err != nil {
+			return client.None{}, err
+		}
+	}
+	rule.Namespace = string(namespace)
+
+	body, err := json.Marshal(rule)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	cmd := fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindTrust, Name: rule.Name, Body: body}, Overwrite: in.Replace}
+	_, err = s.ProposeIf(ctx, cmd, func(current *access.Snapshot) error { return checkTrustRule(s, current, rule) })
+	return client.None{}, err
+}
+
+// checkTrustRule returns an error unless the caller may store a valid rule. It declares the rule's namespace with
+// Session.ActIn.
+func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.TrustRule) error {
+	robot, _ := snapshot.Permissions.Find(rule.Robot)
+	if robot.Kind != auth.KindRobot || !s.Owns(robot.Namespace) {
+		return apierr.New(400, apierr.Invalid,
 			"there is no robot %s; add it with `pier robot add %s --no-secret`", rule.Robot, rule.Robot)
 	}
-
-	count := len(snapshot.Rules)
-	exists := slices.ContainsFunc(snapshot.Rules, func(r identity.Rule) bool { return r.Name == rule.Name })
-	if count >= identity.MaxRules && !exists {
-		return client.None{}, invalid(fmt.Errorf("there are already %d trust rules; remove one first", count))
+	if string(robot.Namespace) != rule.Namespace {
+		return invalid(fmt.Errorf("the robot %s doesn't belong to the namespace %q; omit the namespace",
+			rule.Robot, rule.Namespace))
 	}
 
-	return client.None{}, putDocument(ctx, s, fsm.KindTrust, rule.Name, rule, in.Replace)
+	if err := s.ActIn(robot.Namespace); err != nil {
+		return err
+	}
+	if err := robot.Namespace.CheckName(rule.Name); err != nil {
+		return invalid(err)
+	}
+
+	exists := slices.ContainsFunc(snapshot.Stored.Trusts, func(d fsm.Document) bool { return d.Name == rule.Name })
+	if exists && !s.Owns(namespaceOfRule(snapshot, rule.Name)) {
+		return errNameUnavailable(rule.Name)
+	}
+
+	if rule.Namespace != "" {
+		if err := snapshot.OwnerLimits.CheckURL(rule.Issuer); err != nil {
+			return apierr.New(403, apierr.Denied, "%v", err)
+		}
+	}
+	return checkRuleCount(snapshot, rule)
+}
+
+// checkRuleCount limits the number of trust rules, separately for the administrators and for each namespace.
+func checkRuleCount(snapshot *access.Snapshot, rule client.TrustRule) error {
+	var namespaces []string
+	for _, other := range snapshot.Rules {
+		if other.Name != rule.Name {
+			namespaces = append(namespaces, other.Namespace)
+		}
+	}
+
+	if rule.Namespace != "" {
+		namespace := pattern.Namespace(rule.Namespace)
+		return checkCount(snapshot.Stored, namespace, namespaces, 1, maxNamespaceRules, "trust rules")
+	}
+
+	global := slices.DeleteFunc(namespaces, func(namespace string) bool { return namespace != "" })
+	if len(global) >= identity.MaxRules {
+		return invalid(fmt.Errorf("there are already %d trust rules; remove one first", len(global)))
+	}
+	return nil
+}
+
+// namespaceOfRule returns the namespace of a trust rule. It is empty if the rule is unknown or can't be decoded.
+func namespaceOfRule(snapshot *access.Snapshot, name string) pattern.Namespace {
+	for _, rule := range snapshot.Rules {
+		if rule.Name == name {
+			return pattern.Namespace(rule.Namespace)
+		}
+	}
+	return ""
+}
+
+func removeTrustRule(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
+	cmd := fsm.DeleteDocument{Kind: fsm.KindTrust, Name: in.Name}
+	_, err := s.ProposeIf(ctx, cmd, func(snapshot *access.Snapshot) error {
+		namespace := namespaceOfRule(snapshot, in.Name)
+		if !s.Owns(namespace) {
+			return fsm.ErrDocumentUnknown
+		}
+		return s.ActIn(namespace)
+	})
+	return client.None{}, err
 }
 
 // testTrustRules checks an ID token against each trust rule for its issuer, and reports the reason for each rejection.
 func (t trustRules) testTrustRules(
-	ctx context.Context, _ *access.Session, in client.TrustTest,
+	ctx context.Context, s *access.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {
 	snapshot, err := t.access.Snapshot()
 	if err != nil {
@@ -76,8 +167,10 @@ func (t trustRules) testTrustRules(
 		return nil, invalid(errors.New("this is not an ID token: it names no issuer"))
 	}
 
+	isVisible := func(rule identity.Rule) bool { return s.Owns(pattern.Namespace(rule.Namespace)) }
+
 	var results []client.TrustResult
-	for _, checked := range t.access.CheckRules(ctx, snapshot, "", in.Token) {
+	for _, checked := range t.access.CheckRules(ctx, snapshot, in.Token, isVisible) {
 		result := client.TrustResult{Rule: checked.Rule.Name, Robot: checked.Rule.Robot, Admits: checked.Err == nil}
 		if checked.Err != nil {
 			result.Reason = checked.Err.Error()

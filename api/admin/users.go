@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -179,6 +180,33 @@ func editPrincipal(
 		return err
 	}
 
+	return replacePrincipal(ctx, s, state, stored, name, change)
+}
+
+// managePrincipal is like editPrincipal, but the caller must be an administrator, or own the robot's namespace.
+func managePrincipal(
+	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
+) error {
+	if err := s.Wait(ctx, images.Latest); err != nil {
+		return err
+	}
+
+	stored, err := state.Access()
+	if err != nil {
+		return err
+	}
+
+	if err := actOnAccount(s, stored, name); err != nil {
+		return err
+	}
+	return replacePrincipal(ctx, s, state, stored, name, change)
+}
+
+// replacePrincipal changes an account, unless it has been changed or replaced since stored was read.
+func replacePrincipal(
+	ctx context.Context, s *access.Session, state *fsm.State, stored fsm.Access, name string,
+	change func(*fsm.Principal) error,
+) error {
 	principal, found := findPrincipal(stored, name)
 	if !found {
 		return errNoPrincipal(state, name)
@@ -190,7 +218,13 @@ func editPrincipal(
 		return invalid(err)
 	}
 
-	_, err = s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: generation})
+	if namespace := namespaceOfAccount(stored, name); namespace != "" && len(principal.Groups) > 0 {
+		return apierr.New(403, apierr.Denied,
+			"the robot %s belongs to the namespace %s, and can't join groups; grant it permissions directly",
+			name, namespace)
+	}
+
+	_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: generation})
 	return err
 }
 
@@ -220,7 +254,7 @@ func errNoPrincipal(state *fsm.State, name string) error {
 func (u users) changePrincipal(
 	ctx context.Context, s *access.Session, in client.PrincipalChange,
 ) (client.None, error) {
-	err := editPrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+	err := managePrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
 		return u.applyChange(p, in, s.Caller())
 	})
 	return client.None{}, err
@@ -318,6 +352,11 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 		return client.None{}, err
 	}
 
+	mayRemove := func(current *access.Snapshot) error { return actOnAccount(s, current.Stored, in.Name) }
+	if err := mayRemove(snapshot); err != nil {
+		return client.None{}, err
+	}
+
 	if p, found := snapshot.Permissions.Find(in.Name); found {
 		if in.Kind != "" && in.Kind != string(p.Kind) {
 			return client.None{}, Conflict("%s is a %s; use `pier %s rm %s`", p.Name, p.Kind, p.Kind, p.Name)
@@ -330,17 +369,18 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 
 	// Delete a robot's trust rules too, or they would apply to a future robot with the same name.
 	for _, rule := range snapshot.Rules {
-		if rule.Robot != in.Name {
+		if rule.Robot != in.Name || !s.Owns(pattern.Namespace(rule.Namespace)) {
 			continue
 		}
 
-		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindTrust, Name: rule.Name})
+		removal := fsm.DeleteDocument{Kind: fsm.KindTrust, Name: rule.Name, Expected: rule.Generation}
+		_, err := s.Propose(ctx, removal)
 		if err != nil && !errors.Is(err, fsm.ErrDocumentUnknown) {
 			return client.None{}, err
 		}
 	}
 
-	_, err = s.Propose(ctx, fsm.DeletePrincipal{Name: in.Name})
+	_, err = s.ProposeIf(ctx, fsm.DeletePrincipal{Name: in.Name}, mayRemove)
 	return client.None{}, err
 }
 

@@ -2,6 +2,8 @@ package auth
 
 import (
 	"time"
+
+	"pier/internal/pattern"
 )
 
 // Kind is the type of a caller: a user, a robot, an anonymous client, or the operator on the node's local Unix socket.
@@ -19,6 +21,8 @@ const (
 type Principal struct {
 	Name string
 	Kind Kind
+	// Namespace is the namespace to which a robot is confined. It is empty for all other accounts.
+	Namespace pattern.Namespace
 	// Password is the bcrypt hash of a user's password. It is empty for users who log in through an identity provider
 	// or with a certificate.
 	Password []byte

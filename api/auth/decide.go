@@ -20,6 +20,8 @@ type Permissions struct {
 	// owned holds the namespaces on which each subject has the Owner permission.
 	owned     map[string][]pattern.Namespace
 	providers map[string]Provider
+	// delegatedGroups is set by WithDelegatedGroups.
+	delegatedGroups map[string][]pattern.Namespace
 	// passwords is true if at least one identity provider checks passwords.
 	passwords bool
 }
@@ -47,6 +49,10 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 	}
 
 	for _, principal := range principals {
+		if principal.Namespace != "" {
+			principal.Groups = nil // A group's grants could reach outside the robot's namespace.
+		}
+
 		p.principals[principal.Name] = principal
 		if principal.ExternalID != "" {
 			p.bound[externalUser{principal.Provider, principal.ExternalID}] = principal.Name
@@ -54,6 +60,10 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 	}
 
 	for _, grant := range grants {
+		if !p.principals[grant.Subject].Namespace.Contains(grant.Pattern) {
+			continue
+		}
+
 		tree, ok := p.grants[grant.Subject]
 		if !ok {
 			tree = &patterns{}
@@ -115,6 +125,10 @@ func (p *Permissions) Decide(caller Caller, want Right, repo string) (Grant, boo
 // find returns a grant that gives the caller a permission on a repository. Unlike Decide, it ignores the restrictions
 // of the caller's token, and the rule that Delete requires Pull.
 func (p *Permissions) find(caller Caller, want Right, repo string) (Grant, bool) {
+	if !p.reaches(caller, want, repo) {
+		return Grant{}, false
+	}
+
 	if caller.Kind != KindAnonymous {
 		if grant, ok := p.granted(caller.Name, want, repo); ok {
 			return grant, true
@@ -205,7 +219,7 @@ func (c Caller) Subjects() []string {
 
 // everywhere reports whether the caller has been granted a permission on the pattern **.
 func (p *Permissions) everywhere(caller Caller, want Right) bool {
-	if !caller.permits(want) {
+	if !caller.permits(want) || !p.reaches(caller, want, Everything) {
 		return false
 	}
 

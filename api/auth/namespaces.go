@@ -48,3 +48,39 @@ func (p *Permissions) Team(namespace pattern.Namespace) pattern.Namespace {
 func (p *Permissions) OwnsAny(caller Caller) bool {
 	return p.IsAdmin(caller) || len(p.Namespaces(caller)) > 0
 }
+
+// reaches reports whether any grant could give the caller a permission on a repository or pattern. Outside its
+// namespace, a namespace's robot can only pull. Even that takes a grant to "authenticated" or "anonymous", because
+// NewPermissions has dropped the robot's groups, and its own grants that reach outside.
+func (p *Permissions) reaches(caller Caller, want Right, nameOrPattern string) bool {
+	return want == Pull || caller.Kind != KindRobot || p.principals[caller.Name].Namespace.Contains(nameOrPattern)
+}
+
+// WithDelegatedGroups returns a copy of p that knows which groups have grants only from owners. groups maps each such
+// group to the top-level namespaces of its grants.
+func (p *Permissions) WithDelegatedGroups(groups map[string][]pattern.Namespace) *Permissions {
+	result := *p
+	result.delegatedGroups = make(map[string][]pattern.Namespace, len(groups))
+	for group, namespaces := range groups {
+		result.delegatedGroups[group] = slices.Compact(slices.Sorted(slices.Values(namespaces)))
+	}
+	return &result
+}
+
+// prioritize sorts a user's groups so that one owner's grants can't crowd the others out of a token. The groups with a
+// grant from an administrator come first, and then the namespaces take turns.
+func (p *Permissions) prioritize(groups []string) {
+	turns := map[pattern.Namespace]int{}
+	rank := map[string]int{}
+
+	for _, group := range groups {
+		for _, namespace := range p.delegatedGroups[group] {
+			turns[namespace]++
+			if rank[group] == 0 || turns[namespace] < rank[group] {
+				rank[group] = turns[namespace]
+			}
+		}
+	}
+
+	slices.SortStableFunc(groups, func(a, b string) int { return rank[a] - rank[b] })
+}

@@ -27,9 +27,11 @@ const (
 )
 
 // Granted filters groups down to the ones that have at least one grant. An access token doesn't need to list any other
-// groups.
+// groups. The groups that a full token should keep come first.
 func (p *Permissions) Granted(groups []string) []string {
-	return slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return !p.hasGrants(group) })
+	granted := slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return !p.hasGrants(group) })
+	p.prioritize(granted)
+	return granted
 }
 
 // SortByGrants returns a sorted copy of groups in which the groups that have grants come first. If the list has to be

@@ -18,6 +18,8 @@ type Principal struct {
 	Name string `json:"name"`
 	// Kind is `user` or `robot`.
 	Kind string `json:"kind"`
+	// Namespace is the namespace to which a robot belongs, if any.
+	Namespace string `json:"namespace,omitempty"`
 	// Provider names the identity provider that authenticates the user. It is empty for local users and robots.
 	Provider string `json:"provider,omitempty"`
 	// Groups lists the groups that the account has been assigned to in Pier.
@@ -54,13 +56,13 @@ type Secret struct {
 }
 
 // RightNames lists the permissions that a grant can give.
-var RightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report"}
+var RightNames = []string{"pull", "push", "delete", "admin", "owner", "backup", "monitor", "report"}
 
 // Grant gives a subject one permission on the repositories that match a pattern.
 type Grant struct {
 	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
 	Subject string `json:"subject"`
-	// Right is the permission: `pull`, `push`, `delete`, `admin`, `backup`, `monitor` or `report`.
+	// Right is the permission: `pull`, `push`, `delete`, `admin`, `owner`, `backup`, `monitor` or `report`.
 	Right string `json:"right"`
 	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`
@@ -97,14 +99,14 @@ type CA struct {
 }
 
 var (
-	// ListAccess returns the users, robots and grants.
-	ListAccess = Call[None, Access]{Path: "/access", Read: true}
+	// ListAccess returns the users, robots and grants. An owner gets only the robots and grants of their namespaces.
+	ListAccess = Call[None, Access]{Path: "/access", Right: MayManage, Read: true}
 
 	// AddGrant gives a subject a permission on the repositories that match a pattern.
-	AddGrant = Call[Grant, None]{Path: "/access/grant", Target: Grant.target}
+	AddGrant = Call[Grant, None]{Path: "/access/grant", Right: MayManage, Target: Grant.target}
 
 	// RevokeGrant removes a grant.
-	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Target: Grant.target}
+	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Right: MayManage, Target: Grant.target}
 
 	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it.
 	ExplainAccess = Call[ExplainRequest, Explanation]{Path: "/access/explain", Read: true}

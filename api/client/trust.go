@@ -11,6 +11,9 @@ type TrustRule struct {
 	Name string `json:"name"`
 	// Robot is the name of the robot that matching jobs log in as.
 	Robot string `json:"robot"`
+	// Namespace is the namespace of the robot, to which the rule belongs too. A request may omit it. Such a rule applies
+	// only to jobs that send the robot's name as their user name.
+	Namespace string `json:"namespace,omitempty"`
 	// Issuer must equal the token's `iss` claim exactly.
 	Issuer string `json:"issuer"`
 	// CA holds PEM certificates to trust instead of the system's CAs when connecting to the issuer.
@@ -63,15 +66,17 @@ type TrustResult struct {
 
 var (
 	// ListTrustRules returns the trust rules, which let CI jobs log in as robots.
-	ListTrustRules = Call[None, []TrustRule]{Path: "/access/trust", Read: true}
+	ListTrustRules = Call[None, []TrustRule]{Path: "/access/trust", Right: MayManage, Read: true}
 
 	// AddTrustRule adds or replaces a trust rule.
-	AddTrustRule = Call[TrustRequest, None]{Path: "/access/trust/add", Target: TrustRequest.target}
+	AddTrustRule = Call[TrustRequest, None]{Path: "/access/trust/add", Right: MayManage, Target: TrustRequest.target}
 
 	// RemoveTrustRule removes a trust rule, and revokes the sessions that it allowed.
-	RemoveTrustRule = Call[NameRequest, None]{Path: "/access/trust/remove", Target: NameRequest.target}
+	RemoveTrustRule = Call[NameRequest, None]{
+		Path: "/access/trust/remove", Right: MayManage, Target: NameRequest.target,
+	}
 
 	// TestTrustRules checks an ID token against each trust rule that names the token's issuer. The check runs on the
 	// node that receives the call.
-	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test"}
+	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test", Right: MayManage}
 )

@@ -95,6 +95,9 @@ func (r RemovalRequest) target() string { return r.Name }
 type RobotRequest struct {
 	// Name is the user name with which the robot logs in.
 	Name string `json:"name"`
+	// Namespace confines the robot to a namespace, whose owners can then manage it. By default, an owner's robot
+	// belongs to the owner's namespace, and an administrator's robot belongs to none.
+	Namespace string `json:"namespace,omitempty"`
 	// TTL is the robot's lifetime, such as `90d`. If it is omitted, the robot never expires.
 	TTL string `json:"ttl,omitempty"`
 	// Grants lists the robot's initial permissions. The `subject` of each grant is ignored.
@@ -107,6 +110,9 @@ func (r RobotRequest) target() string {
 	summary := r.Name
 	for _, g := range r.Grants {
 		summary += " " + g.Right + ":" + g.Pattern
+	}
+	if r.Namespace != "" {
+		summary += " namespace=" + r.Namespace
 	}
 	return summary
 }
@@ -137,14 +143,22 @@ var (
 
 	// ChangePrincipal changes a user or a robot. This revokes the account's access and refresh tokens, unless only
 	// `ttl` changes.
-	ChangePrincipal = Call[PrincipalChange, None]{Path: "/access/change", Target: PrincipalChange.target}
+	ChangePrincipal = Call[PrincipalChange, None]{
+		Path: "/access/change", Right: MayManage, Target: PrincipalChange.target,
+	}
 
 	// RemovePrincipal removes a user or a robot, along with its grants, its trust rules and its in-use list.
-	RemovePrincipal = Call[RemovalRequest, None]{Path: "/access/remove", Target: RemovalRequest.target}
+	RemovePrincipal = Call[RemovalRequest, None]{
+		Path: "/access/remove", Right: MayManage, Target: RemovalRequest.target,
+	}
 
 	// AddRobot adds a robot and returns its secret.
-	AddRobot = Call[RobotRequest, RobotSecret]{Path: "/access/robot/add", Target: RobotRequest.target}
+	AddRobot = Call[RobotRequest, RobotSecret]{
+		Path: "/access/robot/add", Right: MayManage, Target: RobotRequest.target,
+	}
 
 	// RotateRobot generates a new secret for a robot, and returns it.
-	RotateRobot = Call[RotateRequest, RobotSecret]{Path: "/access/robot/rotate", Target: RotateRequest.target}
+	RotateRobot = Call[RotateRequest, RobotSecret]{
+		Path: "/access/robot/rotate", Right: MayManage, Target: RotateRequest.target,
+	}
 )

@@ -20,6 +20,9 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"golang.org/x/oauth2"
 	"golang.org/x/sync/singleflight"
+
+	"pier/internal/egress"
+	"pier/internal/pattern"
 )
 
 const (
@@ -104,6 +107,12 @@ type limitedTransport struct {
 func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !t.issuer.mayReach(r.URL.String()) {
 		return nil, fmt.Errorf("the issuer uses the address %s, which has no TLS", r.URL.Host)
+	}
+
+	// The discovery document can point to any host for the keys.
+	allowed := egress.Hosts(strings.Fields(t.issuer.hosts))
+	if t.issuer.namespace != "" && !allowed.Allows(r.URL.String()) {
+		return nil, fmt.Errorf("the issuer uses the host %s, which `pier access limits` doesn't allow", r.URL.Host)
 	}
 
 	resp, err := t.next.RoundTrip(r)
@@ -437,6 +446,11 @@ type Issuer struct {
 	Keys string
 	// Insecure allows plain HTTP, which lets anyone between the issuer and the node forge tokens.
 	Insecure bool
+
+	// namespace is the top-level namespace of the trust rule that names the issuer, if any. The node then contacts only
+	// the egress.Hosts in hosts, which are separated by spaces so that an Issuer can be a map key.
+	namespace pattern.Namespace
+	hosts     string
 }
 
 // Validate checks the settings without contacting the issuer. The error lists every problem that it finds.
@@ -525,13 +539,14 @@ type Issuers struct {
 	Dial DialFunc
 	now  func() time.Time
 
-	mu    sync.Mutex
-	known map[Issuer]*issuerCache
+	mu sync.Mutex
+	// known has separate caches for each namespace, so that owners can't evict the keys that others depend on.
+	known map[pattern.Namespace]map[Issuer]*issuerCache
 }
 
 // NewIssuers returns a token verifier with an empty key cache. It uses now to decide when tokens and keys expire.
 func NewIssuers(now func() time.Time) *Issuers {
-	return &Issuers{now: now, known: make(map[Issuer]*issuerCache)}
+	return &Issuers{now: now, known: make(map[pattern.Namespace]map[Issuer]*issuerCache)}
 }
 
 // cacheFor returns the key cache of a configured issuer, creating it on first use.
@@ -539,17 +554,19 @@ func (s *Issuers) cacheFor(issuer Issuer) *issuerCache {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if cache, ok := s.known[issuer]; ok {
+	known := s.known[issuer.namespace]
+	if cache, ok := known[issuer]; ok {
 		return cache
 	}
 
-	if len(s.known) >= maxCachedIssuers {
+	if known == nil || len(known) >= maxCachedIssuers {
 		// The keys of issuers that are still in use are fetched again when their next token arrives.
-		clear(s.known)
+		known = make(map[Issuer]*issuerCache)
+		s.known[issuer.namespace] = known
 	}
 
 	cache := &issuerCache{issuer: issuer, now: s.now, client: issuer.client(s.Dial)}
-	s.known[issuer] = cache
+	known[issuer] = cache
 	return cache
 }
 

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"pier/api/client"
+	"pier/internal/egress"
+	"pier/internal/pattern"
 )
 
 const (
@@ -22,7 +24,7 @@ const (
 	maxAudience = 512
 )
 
-// MaxRules limits the number of trust rules, since an ID token may have to be checked against all of them.
+// MaxRules limits the administrators' trust rules, since an ID token may have to be checked against all of them.
 const MaxRules = 256
 
 // Rule is a parsed trust rule. A trust rule lets CI jobs log in as a robot account if their ID tokens match it.
@@ -33,7 +35,11 @@ type Rule struct {
 	// Project is the permanent ID of the CI project whose job first logged in through the rule. From then on, the rule
 	// accepts only that project. Project has the form CLAIM=ID (see ProjectOf), and is empty until a job has logged in.
 	Project string
-	claims  []claim
+	// Hosts lists the hosts from which a namespace's rule may fetch the issuer's keys.
+	Hosts egress.Hosts
+	// Suspended says why the rule accepts no tokens. It is nil for a rule that is in effect.
+	Suspended error
+	claims    []claim
 }
 
 // claim is a condition in a trust rule: the token's claim with this name must match the pattern.
@@ -88,7 +94,14 @@ func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
 
 // TokenIssuer returns the issuer whose ID tokens the rule accepts.
 func (r Rule) TokenIssuer() Issuer {
-	return Issuer{URL: r.Issuer, CA: r.CA, Keys: r.Keys, Insecure: r.Insecure}
+	return Issuer{
+		URL:       r.Issuer,
+		CA:        r.CA,
+		Keys:      r.Keys,
+		Insecure:  r.Insecure,
+		namespace: pattern.TopLevel(r.Namespace),
+		hosts:     strings.Join(r.Hosts, " "),
+	}
 }
 
 // parseClaim parses a condition of the form NAME=PATTERN. NAME refers to a top-level claim, and may contain any
@@ -115,10 +128,10 @@ func parseClaim(s string) (claim, error) {
 
 // toRegexp converts a claim pattern to a regular expression, which Go matches in linear time. A "*" at the end of the
 // pattern matches any text. Anywhere else, it matches text that contains neither "/" nor ":".
-func toRegexp(pattern string) string {
-	pattern, endsWithStar := strings.CutSuffix(pattern, "*")
+func toRegexp(text string) string {
+	text, endsWithStar := strings.CutSuffix(text, "*")
 
-	literals := strings.Split(pattern, "*")
+	literals := strings.Split(text, "*")
 	for i, literal := range literals {
 		literals[i] = regexp.QuoteMeta(literal)
 	}

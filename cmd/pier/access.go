@@ -69,7 +69,9 @@ func newGrant(o *controlOptions) *cobra.Command {
 		Long: "SUBJECT is a user, a robot, group:NAME, authenticated (everyone who is logged in), or anonymous\n" +
 			"(every client).\n\n" +
 			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier in-use set`), or\n" +
-			"admin (which includes all permissions).\n" +
+			"admin (which includes all of these).\n" +
+			"owner can be granted on a namespace, such as team/**. It includes admin, and allows managing the\n" +
+			"namespace's grants, robots, trust rules, policies, webhooks and signers.\n" +
 			"Two more permissions can be granted only on the pattern **: backup allows `pier backup`, and monitor\n" +
 			"allows `pier cluster status`, `pier doctor` and /metrics.\n\n" +
 			"PATTERN selects repositories: * matches within one path segment, and ** matches any number of\n" +

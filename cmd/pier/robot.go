@@ -37,6 +37,8 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 
 	cmd.Flags().BoolVar(&request.NoSecret, "no-secret", false,
 		"don't create a secret; the robot logs in with ID tokens instead (see pier robot trust)")
+	cmd.Flags().StringVar(&request.Namespace, "namespace", "",
+		"namespace to confine the robot to (default yours if you are an owner, and none for administrators)")
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "PERMISSION:PATTERN to grant, as in pier access grant; repeatable")
 	cmd.Flags().StringVar(&request.TTL, "expires", "", "lifetime of the robot, such as 12h or 90d (default unlimited)")
 

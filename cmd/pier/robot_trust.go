@@ -90,6 +90,7 @@ func newAddTrust(o *controlOptions) *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVar(&request.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
+	flags.StringVar(&request.Rule.Namespace, "namespace", "", "namespace of the robot and the rule (default the robot's)")
 	flags.StringVar(&request.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the iss claim of its tokens")
 	flags.StringVar(&caFile, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
 	flags.StringVar(&keysFile, "keys", "",

@@ -232,10 +232,19 @@ func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 		lastColumn = "EXPIRES"
 	}
 
+	hasNamespaces := slices.ContainsFunc(principals, func(p client.Principal) bool { return p.Namespace != "" })
+	if hasNamespaces {
+		lastColumn += "\tNAMESPACE"
+	}
+
 	fmt.Fprintln(w, "NAME\tSTATE\tGROUPS\t"+lastColumn)
 	for _, p := range principals {
 		groups := cmp.Or(strings.Join(p.Groups, ","), "-")
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, p.State, groups, expiryOrProvider(p))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s", p.Name, p.State, groups, expiryOrProvider(p))
+		if hasNamespaces {
+			fmt.Fprintf(w, "\t%s", cmp.Or(p.Namespace, "-"))
+		}
+		fmt.Fprintln(w)
 	}
 }
 

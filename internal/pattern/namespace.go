@@ -42,6 +42,12 @@ func (p Pattern) Namespace() (Namespace, bool) {
 	return namespace, err == nil
 }
 
+// TopLevel returns the outermost namespace that can contain a namespace, or a pattern that lies within one.
+func TopLevel(text string) Namespace {
+	first, _, _ := strings.Cut(text, "/")
+	return Namespace(first)
+}
+
 // Pattern returns the pattern that matches exactly the repositories in the namespace.
 func (n Namespace) Pattern() Pattern {
 	if n == "" {

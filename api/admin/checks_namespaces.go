@@ -1,0 +1,86 @@
+package admin
+
+import (
+	"maps"
+	"slices"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/pattern"
+)
+
+// checkNamespaces warns about suspended grants and trust rules, and about robots that no owner looks after.
+func (d Doctor) checkNamespaces() []client.Finding {
+	snapshot, err := d.access.Snapshot()
+	if err != nil {
+		return nil
+	}
+
+	all := func(string) bool { return true }
+	return slices.Concat(suspendedGrants(snapshot, all), suspendedRules(snapshot, all), checkOwners(snapshot.Stored))
+}
+
+// suspendedGrants describes the grants that the limits for owners disable. isVisible selects them by their patterns.
+func suspendedGrants(snapshot *access.Snapshot, isVisible func(string) bool) []client.Finding {
+	var findings []client.Finding
+	for _, grant := range snapshot.Stored.Grants {
+		if snapshot.IsSuspended(grant) && isVisible(grant.Pattern) {
+			findings = append(findings, client.Warning("namespaces",
+				client.Textf("the grant to anonymous on %s has no effect, because owners may not make images public",
+					grant.Pattern),
+				client.Textf("revoke the grant, or have an administrator grant it again")))
+		}
+	}
+	return findings
+}
+
+// suspendedRules describes the trust rules that accept no jobs. isVisible selects them by their namespaces' patterns.
+func suspendedRules(snapshot *access.Snapshot, isVisible func(string) bool) []client.Finding {
+	var findings []client.Finding
+	for _, rule := range snapshot.Rules {
+		repositories := pattern.Namespace(rule.Namespace).Pattern()
+		if rule.Suspended != nil && isVisible(string(repositories)) {
+			findings = append(findings, client.Warning("namespaces",
+				client.Textf("the trust rule %s accepts no jobs: %v", rule.Name, rule.Suspended),
+				client.Textf("if the rule is no longer needed, remove it with `pier robot trust rm`")))
+		}
+	}
+	return findings
+}
+
+// warnOfSuspended adds the findings about suspended objects to a response. Warnings are headers, so it sends only a few.
+func warnOfSuspended(s *access.Session, findings []client.Finding) {
+	const maxWarnings = 10
+
+	for i, finding := range findings {
+		if i == maxWarnings {
+			s.Request.Warn("more grants or trust rules have no effect; `pier doctor` lists them all")
+			return
+		}
+		s.Request.Warn(finding.Message)
+	}
+}
+
+// checkOwners warns about namespaces that have robots, but no owner other than such robots.
+func checkOwners(stored fsm.Access) []client.Finding {
+	unowned := map[pattern.Namespace]bool{}
+	for _, namespace := range stored.RobotNamespaces {
+		unowned[pattern.Namespace(namespace)] = true
+	}
+
+	for _, grant := range stored.Grants {
+		if owned, ok := ownedBy(grant); ok && namespaceOfAccount(stored, grant.Subject) == "" {
+			maps.DeleteFunc(unowned, func(namespace pattern.Namespace, _ bool) bool { return owned.Includes(namespace) })
+		}
+	}
+
+	var findings []client.Finding
+	for _, namespace := range slices.Sorted(maps.Keys(unowned)) {
+		findings = append(findings, client.Warning("namespaces",
+			client.Textf("the namespace %s has robots, but no owner", namespace),
+			client.Textf("name an owner with `pier access grant SUBJECT owner '%s'`, or remove the robots",
+				namespace.Pattern())))
+	}
+	return findings
+}

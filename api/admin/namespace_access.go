@@ -1,0 +1,138 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/auth"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/pattern"
+)
+
+// Every node keeps all access rules in memory, so these limits bound what the owners of one namespace can add.
+const (
+	maxNamespaceRobots = 100
+	maxNamespaceGrants = 500
+	maxNamespaceRules  = 50
+)
+
+// ownedBy returns the namespace that a grant makes its subject an owner of, or false if it grants another permission.
+func ownedBy(grant fsm.Grant) (pattern.Namespace, bool) {
+	if grant.Right != auth.Owner.String() {
+		return "", false
+	}
+	return pattern.Pattern(grant.Pattern).Namespace()
+}
+
+// countedIn returns the namespace against whose limits the objects of a namespace count: the outermost one around it
+// that an administrator has given to an owner, or else the top-level one. Owners therefore gain nothing by nesting.
+func countedIn(stored fsm.Access, namespace pattern.Namespace) pattern.Namespace {
+	var enclosing []pattern.Namespace
+	for _, grant := range stored.Grants {
+		owned, ok := ownedBy(grant)
+		if ok && owned.Includes(namespace) && !stored.IsDelegated(grant) {
+			enclosing = append(enclosing, owned)
+		}
+	}
+
+	if len(enclosing) == 0 {
+		return pattern.TopLevel(string(namespace))
+	}
+	return slices.Min(enclosing)
+}
+
+// checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
+// or pattern of each object that counts.
+func checkCount(stored fsm.Access, namespace pattern.Namespace, existing []string, added, limit int, what string) error {
+	outer := countedIn(stored, namespace)
+
+	count := added
+	for _, place := range existing {
+		if outer.Includes(pattern.Namespace(place)) {
+			count++
+		}
+	}
+
+	if added > 0 && count > limit {
+		return Conflict("the namespace %s can have at most %d %s; remove some first", outer, limit, what)
+	}
+	return nil
+}
+
+// checkGrantCount is checkCount for grants. The grants that administrators made don't count.
+func checkGrantCount(stored fsm.Access, namespace pattern.Namespace, added int) error {
+	var patterns []string
+	for _, grant := range stored.Grants {
+		if stored.IsDelegated(grant) {
+			patterns = append(patterns, grant.Pattern)
+		}
+	}
+	return checkCount(stored, namespace, patterns, added, maxNamespaceGrants, "grants")
+}
+
+// namespaceOfAccount returns the namespace of a robot. It is empty for users, administrators' robots and unknown names.
+func namespaceOfAccount(stored fsm.Access, name string) pattern.Namespace {
+	return pattern.Namespace(stored.RobotNamespaces[name])
+}
+
+// actOnAccount declares that a request changes a user or robot. To an owner, every account other than the robots of
+// their namespaces looks like one that doesn't exist.
+func actOnAccount(s *access.Session, stored fsm.Access, name string) error {
+	namespace := namespaceOfAccount(stored, name)
+	if !s.Owns(namespace) {
+		return fsm.ErrPrincipalUnknown
+	}
+	return s.ActIn(namespace)
+}
+
+// checkRobotReach refuses a grant that would give a namespace's robot a permission outside the namespace.
+func checkRobotReach(s *access.Session, stored fsm.Access, grant fsm.Grant) error {
+	home := namespaceOfAccount(stored, grant.Subject)
+	switch {
+	case home.Contains(grant.Pattern):
+		return nil
+	case !s.Owns(home):
+		return fsm.ErrPrincipalUnknown
+	}
+
+	return apierr.New(403, apierr.Denied,
+		"the robot %s belongs to the namespace %s, and can't have permissions outside %s; use another robot",
+		grant.Subject, home, home.Pattern())
+}
+
+// checkRobotName refuses names that a new robot of a namespace could take away from someone else.
+func checkRobotName(
+	ctx context.Context, s *access.Session, state *fsm.State, namespace pattern.Namespace, name string,
+) error {
+	if err := namespace.CheckName(name); err != nil {
+		return invalid(err)
+	}
+
+	// OpenID providers can't be searched, so the usual forms of their users' names are reserved.
+	if strings.ContainsAny(strings.TrimPrefix(name, namespace.NamePrefix()), ".@") {
+		return invalid(fmt.Errorf("name %q: . and @ are reserved for users; use letters, digits, - and _", name))
+	}
+
+	isAccount, accountErr := s.IsAccountName(ctx, name)
+	lists, listsErr := images.InUseLists(state)
+	if err := errors.Join(accountErr, listsErr); err != nil {
+		return err
+	}
+
+	isList := slices.ContainsFunc(lists, func(list images.InUseList) bool { return list.Name == name })
+	if isAccount || isList {
+		return errNameUnavailable(name)
+	}
+	return nil
+}
+
+// errNameUnavailable doesn't say what has the name, because that may lie outside the caller's namespace.
+func errNameUnavailable(name string) error {
+	return Conflict("the name %s is already taken or reserved; choose another one", name)
+}
