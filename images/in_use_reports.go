@@ -11,10 +11,13 @@ import (
 
 	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/pattern"
 )
 
 const (
 	maxInUseLists = 200
+	// maxNamespaceLists is how many more lists the robots of each top-level namespace can have.
+	maxNamespaceLists = 20
 	// maxReportAge is how long a list of images in use counts as up to date.
 	maxReportAge = 24 * time.Hour
 )
@@ -72,9 +75,8 @@ func (r *Repositories) ReportInUse(
 	var old InUseList
 	if i := slices.IndexFunc(all, func(list InUseList) bool { return list.Name == reported.Name }); i >= 0 {
 		old = all[i]
-	} else if len(all) >= maxInUseLists {
-		return InUseList{}, nil, refuse(Conflict,
-			"there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
+	} else if err := r.checkListCount(all, reported.Owner); err != nil {
+		return InUseList{}, nil, err
 	}
 
 	if old.AdminOnly && !reported.ByAdmin {
@@ -92,6 +94,32 @@ func (r *Repositories) ReportInUse(
 		return InUseList{}, nil, err
 	}
 	return list, skipped, r.storeList(ctx, caller, list)
+}
+
+// checkListCount returns a *RequestError if an account can't add a list. The lists of a namespace's robots are counted
+// separately, so that an owner can't use up everyone's lists by adding robots.
+func (r *Repositories) checkListCount(all []InUseList, account string) error {
+	rules, err := r.state.Access()
+	if err != nil {
+		return err
+	}
+
+	namespace := pattern.TopLevel(rules.RobotNamespaces[account])
+	count := 0
+	for _, list := range all {
+		if pattern.TopLevel(rules.RobotNamespaces[list.Owner]) == namespace {
+			count++
+		}
+	}
+
+	switch {
+	case namespace != "" && count >= maxNamespaceLists:
+		return refuse(Conflict, "the robots of %s have %d lists already; remove a robot that no longer reports",
+			namespace, count)
+	case count >= maxInUseLists:
+		return refuse(Conflict, "there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
+	}
+	return nil
 }
 
 // deleteOrphanedLists frees the space of the lists of removed accounts, which have no effect any more.

@@ -49,7 +49,7 @@ func suspendedRules(snapshot *access.Snapshot, isVisible func(string) bool) []cl
 	return findings
 }
 
-// warnOfSuspended adds the findings about suspended objects to a response. Warnings are headers, so it sends only a few.
+// warnOfSuspended adds findings about suspended objects to a response. Warnings are headers, so it sends only a few.
 func warnOfSuspended(s *access.Session, findings []client.Finding) {
 	const maxWarnings = 10
 

@@ -40,6 +40,9 @@ func (gs grants) listAccess(_ context.Context, s *access.Session, _ client.None)
 
 	stored := snapshot.Stored
 	list := client.Access{On: snapshot.Permissions.On(), Principals: []client.Principal{}, Grants: []client.Grant{}}
+	if !s.IsAdmin() {
+		list.Namespaces = toStrings(s.Namespaces())
+	}
 
 	for _, principal := range stored.Principals {
 		if namespace := namespaceOfAccount(stored, principal.Name); s.Owns(namespace) {

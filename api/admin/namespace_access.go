@@ -49,7 +49,9 @@ func countedIn(stored fsm.Access, namespace pattern.Namespace) pattern.Namespace
 
 // checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
 // or pattern of each object that counts.
-func checkCount(stored fsm.Access, namespace pattern.Namespace, existing []string, added, limit int, what string) error {
+func checkCount(
+	stored fsm.Access, namespace pattern.Namespace, existing []string, added, limit int, what string,
+) error {
 	outer := countedIn(stored, namespace)
 
 	count := added

@@ -10,6 +10,8 @@ type Access struct {
 	Principals []Principal `json:"principals"`
 	// Grants lists the grants of all subjects.
 	Grants []Grant `json:"grants"`
+	// Namespaces is set if the caller is an owner. The lists then hold only the robots and grants of these namespaces.
+	Namespaces []string `json:"namespaces,omitempty"`
 }
 
 // Principal describes a user or a robot account. It never includes a password or a secret.

@@ -130,6 +130,9 @@ func (o *controlOptions) tokens(cmd *cobra.Command, all bool) ([]client.Personal
 	if err != nil {
 		return nil, err
 	}
+	if len(access.Namespaces) > 0 {
+		return nil, errUsersHidden
+	}
 
 	tokens := []client.PersonalToken{}
 	for _, principal := range access.Principals {

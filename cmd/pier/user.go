@@ -210,10 +210,20 @@ func newListPrincipals(o *controlOptions, kind string) *cobra.Command {
 	}
 }
 
+// errUsersHidden keeps an owner from mistaking the list of a namespace's accounts for a registry without users.
+var errUsersHidden error = &client.Error{
+	Status:  403,
+	Code:    "DENIED",
+	Message: "listing users needs the admin permission on **; `pier access ls` shows who has access to your namespace",
+}
+
 func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
 	access, err := client.ListAccess.Do(cmd.Context(), o.client(), client.None{})
 	if err != nil {
 		return err
+	}
+	if kind == "user" && len(access.Namespaces) > 0 {
+		return errUsersHidden
 	}
 
 	found := []client.Principal{}

@@ -1,0 +1,79 @@
+package auth
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"pier/internal/pattern"
+)
+
+func TestWhoOwnsANamespace(t *testing.T) {
+	perms := NewPermissions(true, nil, []Grant{{"olga", Owner, "team/**"}, {"chief", Admin, "team/**"}})
+
+	for _, c := range []struct {
+		caller    Caller
+		namespace pattern.Namespace
+		want      bool
+	}{
+		{Caller{Name: "olga"}, "team", true},
+		{Caller{Name: "olga"}, "team/web", true},
+		{Caller{Name: "olga"}, "teams", false},
+		{Caller{Name: "olga"}, "", false},
+		{Caller{Name: "olga", Scope: &TokenScope{Cluster: true}}, "team", true},
+		{Caller{Name: "olga", Scope: &TokenScope{}}, "team", false},
+		{Caller{Name: "olga", PersonalToken: "id"}, "team", false},
+		{Caller{Name: "chief"}, "team", false},
+	} {
+		c.caller.Kind = KindUser
+		if got := perms.Owns(c.caller, c.namespace); got != c.want {
+			t.Errorf("Owns(%+v, %q) = %t", c.caller, c.namespace, got)
+		}
+	}
+}
+
+func TestNoGrantWidensANamespacesRobot(t *testing.T) {
+	accounts := []Principal{{Name: "team-ci", Kind: KindRobot, Namespace: "team", Groups: []string{"ops"}}}
+	perms := NewPermissions(true, accounts, []Grant{
+		{"team-ci", Push, "team/**"}, {"team-ci", Admin, "**"}, {"team-ci", Owner, "other/**"},
+		{"group:ops", Admin, "**"}, {Authenticated, Push, "base/**"}, {Authenticated, Monitor, "**"},
+		{Anonymous, Delete, "base/**"},
+	})
+	robot, _ := perms.Active("team-ci", time.Now())
+
+	for repo, allowed := range map[string]Right{"team/app": Pull | Push, "base/go": Pull, "other/app": 0, "team": 0} {
+		for right := Pull; right <= Owner; right <<= 1 {
+			if perms.HasOnCluster(robot, right) {
+				t.Errorf("the robot has %s on the cluster", right)
+			}
+
+			_, got := perms.Decide(robot, right, repo)
+			if !right.IsClusterWide() && got != (allowed&right != 0) {
+				t.Errorf("%s on %s: %t", right, repo, got)
+			}
+		}
+	}
+
+	if perms.OwnsAny(robot) {
+		t.Error("the robot owns another namespace")
+	}
+}
+
+func TestOwnersGroupsDontDisplaceOthers(t *testing.T) {
+	groups := []string{"y", "z"}
+	grants := []Grant{{"group:y", Pull, "other/**"}, {"group:z", Admin, "**"}}
+	delegated := map[string][]pattern.Namespace{"y": {"other"}}
+	for i := range 2 * maxTokenGroups {
+		group := fmt.Sprint("a", i)
+		groups = append(groups, group)
+		grants = append(grants, Grant{GroupSubject(group), Pull, "team/**"})
+		delegated[group] = []pattern.Namespace{"team"}
+	}
+
+	perms := NewPermissions(true, nil, grants).WithDelegatedGroups(delegated)
+	kept := boundGroups(perms.SortByGrants(groups))
+	if kept[0] != "z" || !slices.Contains(kept, "y") {
+		t.Errorf("the token has the groups %v", kept)
+	}
+}

@@ -1,0 +1,31 @@
+package fsm
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+func TestOwnerGrantsNeedLevelTwo(t *testing.T) {
+	for right, want := range map[string]int{"admin": 1, "owner": 2} {
+		grant := Grant{Subject: "a", Right: right, Pattern: "team/**"}
+		for _, cmd := range []Command{PutGrant{Grant: grant}, PutPrincipal{Grants: []Grant{grant}}} {
+			if got := LevelOf(Guarded{Command: cmd}); got != want {
+				t.Errorf("%+v has level %d", cmd, got)
+			}
+		}
+	}
+}
+
+func TestRemovedNamespaceRobotLeavesNothing(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	must(t, s, AddNamespaceRobot{
+		Namespace: "team",
+		Robot:     Principal{Name: "team-ci", Robot: true},
+		Grants:    []Grant{{Subject: "team-ci", Right: "push", Pattern: "team/**"}},
+	})
+	must(t, s, DeletePrincipal{Name: "team-ci"})
+
+	if documents, err := s.AllDocuments(); err != nil || len(documents) > 0 {
+		t.Errorf("the state still has %+v, %v", documents, err)
+	}
+}
