@@ -134,18 +134,27 @@ func (a *authenticator) byCode(
 func (a *authenticator) redeem(
 	ctx context.Context, snap *Snapshot, provider identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
-	token, err := a.issuers.Redeem(ctx, provider.Issuer(), provider.OIDC.ClientID, provider.OIDC.ClientSecret, code)
+	tokens, err := a.issuers.Redeem(ctx, provider.Issuer(), provider.OIDC.ClientID, provider.OIDC.ClientSecret, code)
 	if err != nil {
 		return auth.Caller{}, err
 	}
 
-	claims, err := a.issuers.Verify(ctx, provider.Issuer(), token)
+	claims, err := a.issuers.Verify(ctx, provider.Issuer(), tokens.ID)
 	if err != nil {
 		return auth.Caller{}, err
 	}
 
 	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
 		return auth.Caller{}, &identity.RejectedError{Reason: "the token's nonce belongs to another login"}
+	}
+
+	// A provider that never lets Pier read UserInfo has nothing to add. Any other failure ends the login, because the
+	// user and the user's personal tokens would otherwise lose their groups.
+	claims, err = a.issuers.AddUserInfo(ctx, provider, claims, tokens.Access)
+	if errors.Is(err, identity.ErrUserInfoRefused) {
+		a.bindings.control.logger.Warn("using only the claims of the ID token", "provider", provider.Name, "err", err)
+	} else if err != nil {
+		return auth.Caller{}, err
 	}
 
 	return a.userFromClaims(ctx, snap, provider, claims)

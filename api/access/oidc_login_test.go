@@ -209,10 +209,6 @@ func TestIDTokensOfPeople(t *testing.T) {
 			"an azp that is a number":      {"azp": 7},
 			"no name":                      {"preferred_username": nil},
 			"a list of names":              {"preferred_username": []string{"root"}},
-			"a bad name":                   {"preferred_username": "a:b"},
-			"a long name":                  {"preferred_username": strings.Repeat("a", 65)},
-			"anonymous":                    {"preferred_username": "Anonymous"},
-			"plain in lower case alone":    {"preferred_username": "\u212aim"}, // the Kelvin sign
 			"a local user's":               {"preferred_username": "root", "sub": "2"},
 			"a local user's, in capitals":  {"preferred_username": "ROOT", "sub": "2"},
 			"expired":                      {"exp": time.Now().Add(-time.Minute).Unix()},

@@ -49,6 +49,7 @@ const (
 type discoveryDocument struct {
 	Authorization string                    `json:"authorization_endpoint"`
 	Token         string                    `json:"token_endpoint"`
+	UserInfo      string                    `json:"userinfo_endpoint"`
 	Keys          string                    `json:"jwks_uri"`
 	Algorithms    []jose.SignatureAlgorithm `json:"id_token_signing_alg_values_supported"`
 	AuthMethods   []string                  `json:"token_endpoint_auth_methods_supported"`
@@ -387,13 +388,16 @@ func (s *Issuers) Endpoint(ctx context.Context, issuer Issuer) (oauth2.Endpoint,
 // Code is an OAuth authorization code, together with the redirect URL and PKCE verifier that are needed to redeem it.
 type Code struct{ Code, Redirect, Verifier string }
 
-// Redeem exchanges an authorization code for an ID token, which the caller must still verify. The client secret may be
+// Tokens holds the ID token of a login, and the access token with which Pier may request the user's UserInfo.
+type Tokens struct{ ID, Access string }
+
+// Redeem exchanges an authorization code for tokens. The caller must verify the ID token. The client secret may be
 // empty. Redeem returns a *RejectedError if the issuer refuses the code or sends no ID token, and an *UnreachableError
 // if the issuer fails in any other way.
-func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret string, code Code) (string, error) {
+func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret string, code Code) (Tokens, error) {
 	endpoint, err := s.Endpoint(ctx, issuer)
 	if err != nil {
-		return "", err
+		return Tokens{}, err
 	}
 	if secret == "" {
 		endpoint.AuthStyle = oauth2.AuthStyleInParams
@@ -406,15 +410,15 @@ func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret st
 	cfg := oauth2.Config{ClientID: clientID, ClientSecret: secret, RedirectURL: code.Redirect, Endpoint: endpoint}
 	token, err := cfg.Exchange(ctx, code.Code, oauth2.VerifierOption(code.Verifier))
 	if err != nil {
-		return "", classifyExchangeError(issuer, err)
+		return Tokens{}, classifyExchangeError(issuer, err)
 	}
 
 	idToken, _ := token.Extra("id_token").(string)
 	if idToken == "" {
-		return "", rejected("the issuer's response has no ID token; check the provider's scopes")
+		return Tokens{}, rejected("the issuer's response has no ID token; check the provider's scopes")
 	}
 
-	return idToken, nil
+	return Tokens{ID: idToken, Access: token.AccessToken}, nil
 }
 
 // classifyExchangeError converts the error from a failed code exchange. The result is a *RejectedError if the

@@ -3,14 +3,14 @@ package identity
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"pier/api/auth"
 )
 
 const (
-	defaultNameClaim = "preferred_username"
-	emailClaim       = "email"
+	defaultNameClaim   = "preferred_username"
+	emailClaim         = "email"
+	emailVerifiedClaim = "email_verified"
 )
 
 // Issuer returns the issuer that signs the provider's ID tokens. p must be an OpenID provider.
@@ -39,25 +39,23 @@ func (p Provider) Scopes() []string {
 	return scopes
 }
 
+func (p Provider) nameClaim() string { return cmp.Or(p.OIDC.NameClaim, defaultNameClaim) }
+
 // Person converts the verified claims of an ID token from this provider into a user. It returns a *RejectedError if the
-// token was issued to another OAuth client, or if it lacks a subject or a usable user name.
+// token was issued to another OAuth client, or if it lacks a subject or a user name.
 func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	if !claims.issuedTo(p.OIDC.ClientID) {
 		return auth.Caller{}, rejected("the token was issued for another application")
 	}
 
-	claim := cmp.Or(p.OIDC.NameClaim, defaultNameClaim)
+	claim := p.nameClaim()
 	name := claims.Text(claim)
 	if name == "" {
 		return auth.Caller{}, rejected(
 			"the token has no claim %s to use as the user name; check the provider's scopes", claim)
 	}
 
-	// Validate the name before lowercasing it, because strings.ToLower maps some non-ASCII letters to ASCII ones.
-	if err := auth.CheckName(name); err != nil {
-		return auth.Caller{}, rejected("the claim %s is not a valid user name: %v", claim, err)
-	}
-	if claim == emailClaim && !claims.isTrue("email_verified") {
+	if claim == emailClaim && !claims.isTrue(emailVerifiedClaim) {
 		return auth.Caller{}, rejected("the provider has not verified the e-mail address")
 	}
 
@@ -66,13 +64,14 @@ func (p Provider) Person(claims Claims) (auth.Caller, error) {
 		return auth.Caller{}, rejected("the token has no claim sub with the user's ID")
 	}
 
+	id := externalID(claims.Issuer + " " + subject)
 	return auth.Caller{
 		Kind:               auth.KindUser,
-		Name:               strings.ToLower(name),
+		Name:               accountName(name, id),
 		Groups:             p.groups(claims),
 		Provider:           p.Name,
 		ProviderGeneration: p.Generation,
-		ExternalID:         externalID(claims.Issuer + " " + subject),
+		ExternalID:         id,
 	}, nil
 }
 

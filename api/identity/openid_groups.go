@@ -9,12 +9,12 @@ import (
 
 const defaultGroupsClaim = "groups"
 
+func (p Provider) groupsClaim() string { return cmp.Or(p.OIDC.GroupsClaim, defaultGroupsClaim) }
+
 // groups translates the groups in an ID token to Pier's group names. The result is sorted and has no duplicates.
 func (p Provider) groups(claims Claims) []string {
-	claim := cmp.Or(p.OIDC.GroupsClaim, defaultGroupsClaim)
-
 	var groups []string
-	for _, external := range claims.texts(claim) {
+	for _, external := range claims.texts(p.groupsClaim()) {
 		if mapped, ok := p.OIDC.Map[external]; ok {
 			groups = append(groups, mapped)
 			continue
