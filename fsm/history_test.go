@@ -161,7 +161,7 @@ func (h *history) access() Command {
 	kind := one(h, KindACME, KindProvider, KindTrust)
 	return one(h, []Command{
 		PutPrincipal{Principal: Principal{Name: name, Robot: h.rnd.IntN(2) == 0, Groups: []string{"g"}}, Expected: was},
-		DeletePrincipal{Name: name},
+		DeletePrincipal{Name: name}, ChangeGroup{Group: "g", Members: []string{name}, Remove: true},
 		PutGrant{Grant: grant}, PutGrant{Grant: grant}, DeleteGrant{Grant: grant},
 		PutDocument{Document: Document{Kind: kind, Name: name, Body: []byte(name)}, Expected: was,
 			Overwrite: h.rnd.IntN(2) == 0},
@@ -229,7 +229,7 @@ func hostile() []Command {
 		PutManifest{Repo: "a", Digest: digest.FromString("{}"), MediaType: "x/y", Body: []byte("{}"),
 			Tags: []Tag{"", "\x00"}},
 		PutPrincipal{}, PutPrincipal{Principal: Principal{Name: long}}, DeletePrincipal{}, DeletePrincipal{Name: long},
-		PutGrant{}, DeleteGrant{},
+		PutGrant{}, DeleteGrant{}, ChangeGroup{}, ChangeGroup{Group: "g", Members: []string{"", long}},
 		PutGrant{Grant: Grant{Subject: SubjectAnonymous, Right: "pull", Pattern: long}},
 		DeleteGrant{Grant: Grant{Pattern: long}},
 		PutDocument{}, PutDocument{Document: Document{Kind: "k", Name: long}},

@@ -16,6 +16,8 @@ const (
 	Login Need = iota + 1
 	// Catalog has the same requirement as Login. The handler must list only repositories that the caller may pull.
 	Catalog
+	// Self requires a user or robot, and lets it read its own permissions. While access control is off, anyone is allowed.
+	Self
 	// Pull requires the pull permission on the repository.
 	Pull
 	// PullAll requires the pull or monitor permission on **.
@@ -99,6 +101,8 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 	switch p.Need {
 	case Login, Catalog:
 		return true
+	case Self:
+		return mayReadSelf(perms, caller)
 	case PullAll:
 		return perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnAll(caller, auth.Pull)
 	case Status:
@@ -116,10 +120,7 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 	case ManageUnlessOpen:
 		return !perms.On() || perms.OwnsAny(caller)
 	case Manage:
-		if p.owned == "" {
-			return perms.OwnsAny(caller)
-		}
-		return perms.Owns(caller, p.owned)
+		return p.allowsManaging(perms, caller)
 	case Admin:
 		return perms.IsAdmin(caller)
 	case Purge:
@@ -144,9 +145,24 @@ func mayReport(perms *auth.Permissions, caller auth.Caller) bool {
 	return inScope && perms.HasOnAny(caller, auth.Report)
 }
 
+// mayReadSelf reports whether the caller may read its own permissions. A token that was issued only for repositories
+// isn't enough.
+func mayReadSelf(perms *auth.Permissions, caller auth.Caller) bool {
+	inScope := caller.Scope == nil || caller.Scope.Catalog || caller.Scope.Cluster
+	return !perms.On() || (caller.IsLoggedIn() && inScope)
+}
+
 // mayReadStatus reports whether the caller may see the status of the cluster.
 func mayReadStatus(perms *auth.Permissions, caller auth.Caller) bool {
 	return !perms.On() || perms.HasOnCluster(caller, auth.Monitor) || perms.HasOnCluster(caller, auth.Backup)
+}
+
+// allowsManaging reports whether the caller owns the namespace of p, or any namespace if p names none.
+func (p Permission) allowsManaging(perms *auth.Permissions, caller auth.Caller) bool {
+	if p.owned == "" {
+		return perms.OwnsAny(caller)
+	}
+	return perms.Owns(caller, p.owned)
 }
 
 // allowsMount reports whether the caller may read the source of a blob mount. It returns true if p involves no mount.
@@ -169,6 +185,8 @@ func (p Permission) scope() string {
 		return auth.AccountScope().String()
 	case Admin, AdminUnlessOpen, Status, Monitor, Backup, Manage, ManageUnlessOpen:
 		return auth.ClusterScope().String()
+	case Self:
+		return auth.CatalogScope().String() + " " + auth.ClusterScope().String()
 	case Catalog, Report:
 		return auth.CatalogScope().String()
 	case Pull, Push, Delete, Purge:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"pier/api/access"
@@ -66,16 +65,9 @@ func (a accounts) getAccount(ctx context.Context, s *access.Session, _ client.No
 		Name:         caller.Name,
 		Provider:     caller.Provider,
 		Groups:       append([]string{}, caller.Groups...),
-		Grants:       []client.Grant{},
+		Grants:       grantsTo(caller, stored),
 		Tokens:       []client.PersonalToken{},
 		MaxTokenDays: int(snapshot.Permissions.LongestToken(caller) / day),
-	}
-
-	subjects := caller.Subjects()
-	for _, grant := range stored.Grants {
-		if slices.Contains(subjects, grant.Subject) {
-			account.Grants = append(account.Grants, client.Grant(grant))
-		}
 	}
 
 	if user, found := findPrincipal(stored, caller.Name); found {

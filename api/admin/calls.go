@@ -274,6 +274,7 @@ var needs = map[client.Right]access.Need{
 	client.AdminUnlessOpen: access.AdminUnlessOpen,
 	client.Public:          access.Admin,
 	client.LoggedIn:        access.Catalog,
+	client.AnyLogin:        access.Self,
 	client.MayPull:         access.Pull,
 	client.MayPush:         access.Push,
 	client.MayDelete:       access.Delete,

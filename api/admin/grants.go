@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
-	"time"
 
 	"pier/api/access"
 	"pier/api/auth"
@@ -15,7 +13,7 @@ import (
 	"pier/images/mirror"
 )
 
-// grants lists, changes and explains permissions, and turns access control on and off.
+// grants lists and changes permissions, and turns access control on and off.
 type grants struct {
 	accessGuard
 	mirror *mirror.Mirror
@@ -26,7 +24,6 @@ func (gs grants) routes() []route {
 		callRoute(client.ListAccess, latest(gs.listAccess)),
 		callRoute(client.AddGrant, enforced(gs.accessGuard, gs.addGrant)),
 		callRoute(client.RevokeGrant, revokeGrant),
-		callRoute(client.ExplainAccess, latest(gs.explainAccess)),
 		callRoute(client.DisableAccess, disableAccess),
 		callRoute(client.EnableAccess, gs.enableAccess),
 	}
@@ -155,93 +152,6 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 
 	_, err := s.Propose(ctx, fsm.DeleteGrant{Grant: fsm.Grant(in)})
 	return client.None{}, err
-}
-
-// explainAccess reports whether a subject has a permission on a repository, and why.
-func (gs grants) explainAccess(
-	ctx context.Context, _ *access.Session, in client.ExplainRequest,
-) (client.Explanation, error) {
-	right, err := auth.ParseRight(in.Right)
-	if err != nil {
-		return client.Explanation{}, invalid(err)
-	}
-
-	if right.IsClusterWide() {
-		in.Repository = "any" // The result is the same for every repository.
-	}
-	repo, err := fsm.ParseRepo(in.Repository)
-	if err != nil {
-		return client.Explanation{}, err
-	}
-	repo, _ = gs.mirror.Upstreams().Resolve("", repo)
-
-	snapshot, err := gs.access.Snapshot()
-	if err != nil {
-		return client.Explanation{}, err
-	}
-
-	caller, isActive, err := gs.callerFor(ctx, snapshot, in.Subject)
-	if err != nil {
-		return client.Explanation{}, err
-	}
-	if !isActive {
-		return client.Explanation{Reason: whyInactive(snapshot.Permissions, in.Subject, gs.access.Now())}, nil
-	}
-	return explainDecision(snapshot.Permissions, caller, right, string(repo)), nil
-}
-
-// callerFor returns a caller that stands for the subject of a grant. isActive is false if the subject names a user or
-// robot that can't log in.
-func (gs grants) callerFor(
-	ctx context.Context, snapshot *access.Snapshot, subject string,
-) (caller auth.Caller, isActive bool, err error) {
-	group, isGroup := strings.CutPrefix(subject, fsm.SubjectGroup)
-	switch {
-	case isGroup:
-		return auth.Caller{Kind: auth.KindUser, Groups: []string{group}}, true, nil
-	case subject == auth.Authenticated:
-		return auth.Caller{Kind: auth.KindUser}, true, nil
-	case subject == auth.Anonymous:
-		return auth.AnonymousCaller(), true, nil
-	}
-	return gs.access.Lookup(ctx, snapshot, subject)
-}
-
-// explainDecision names the grant that gives a caller a permission on a repository, or the reason for denying it.
-func explainDecision(perms *auth.Permissions, caller auth.Caller, right auth.Right, repo string) client.Explanation {
-	grant, allowed := perms.Decide(caller, right, repo)
-	if allowed && right.IsClusterWide() {
-		allowed = perms.HasOnCluster(caller, right)
-	}
-
-	switch {
-	case !allowed && right == auth.Delete && perms.LacksPull(caller, right, repo):
-		return client.Explanation{Reason: "deleting also needs the pull permission"}
-	case !allowed:
-		return client.Explanation{Reason: "no grant allows it"}
-	case grant == auth.Grant{}:
-		return client.Explanation{Allowed: true, Reason: "access control is off"}
-	}
-
-	return client.Explanation{
-		Allowed: true,
-		Grant:   &client.Grant{Subject: grant.Subject, Right: grant.Right.String(), Pattern: grant.Pattern},
-		Reason:  grant.String(),
-	}
-}
-
-// whyInactive explains why the named user or robot can't log in.
-func whyInactive(perms *auth.Permissions, name string, now time.Time) string {
-	p, known := perms.Find(name)
-	switch {
-	case !known:
-		return "there is no such user or robot"
-	case p.Disabled:
-		return "the user or robot is disabled"
-	case !p.Expires.IsZero() && !now.Before(p.Expires):
-		return "the robot has expired"
-	}
-	return "the user's provider was removed"
 }
 
 func disableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {

@@ -43,6 +43,20 @@ func expandDigest(catalog *images.Catalog, s *access.Session, repo fsm.Repo, tex
 	return catalog.CompleteDigest(s, repo, short)
 }
 
+// resolveImage returns the digest of the manifest that a request names.
+func resolveImage(catalog *images.Catalog, s *access.Session, in client.ImageRequest) (digest.Digest, error) {
+	repo := fsm.Repo(in.Repository)
+	if in.Digest == "" {
+		return catalog.Lookup(images.Reference{Repo: repo, Tag: fsm.Tag(in.Tag)})
+	}
+
+	d, err := expandDigest(catalog, s, repo, in.Digest)
+	if err != nil {
+		return "", err
+	}
+	return catalog.Lookup(images.Reference{Repo: repo, Digest: d})
+}
+
 func parseShortDigest(text string) (fsm.ShortDigest, error) {
 	short, err := fsm.ParseShortDigest(text)
 	if err != nil {

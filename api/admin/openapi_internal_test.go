@@ -59,6 +59,7 @@ var rightTexts = map[client.Right]string{
 	client.Public:          "Needs no authentication.",
 	client.MayReport:       "Needs the `report` permission, unless access control is off.",
 	client.LoggedIn:        "Needs authentication if access control is on.",
+	client.AnyLogin:        "Needs a user or a robot if access control is on.",
 	client.OwnAccount:      "Needs a user who has logged in with a password or through an identity provider.",
 	client.MayPull:         "Needs the `pull` permission on the repository.",
 	client.MayPush:         "Needs the `push` permission on the repository.",

@@ -120,7 +120,7 @@ func (ss signers) remove(ctx context.Context, s *access.Session, in client.NameR
 }
 
 func (ss signers) verify(ctx context.Context, s *access.Session, in client.ImageRequest) (client.Verification, error) {
-	d, err := ss.resolve(s, in)
+	d, err := resolveImage(ss.images.Catalog, s, in)
 	if err != nil {
 		return client.Verification{}, err
 	}
@@ -133,21 +133,6 @@ func (ss signers) verify(ctx context.Context, s *access.Session, in client.Image
 
 	verdict, err := ss.images.Signatures.Verify(ctx, repo, d)
 	return clientVerification(d, verdict, rule), err
-}
-
-// resolve returns the digest of the manifest that a request names.
-func (ss signers) resolve(s *access.Session, in client.ImageRequest) (digest.Digest, error) {
-	catalog := ss.images.Catalog
-	repo := fsm.Repo(in.Repository)
-	if in.Digest == "" {
-		return catalog.Lookup(images.Reference{Repo: repo, Tag: fsm.Tag(in.Tag)})
-	}
-
-	d, err := expandDigest(catalog, s, repo, in.Digest)
-	if err != nil {
-		return "", err
-	}
-	return catalog.Lookup(images.Reference{Repo: repo, Digest: d})
 }
 
 func clientVerification(d digest.Digest, verdict images.Verdict, rule fsm.SignerRule) client.Verification {

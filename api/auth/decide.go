@@ -113,7 +113,7 @@ func (p *Permissions) Decide(caller Caller, want Right, repo string) (Grant, boo
 		return Grant{}, false
 	}
 
-	if want == Delete && !grant.Right.includes(Pull) {
+	if want == Delete && !grant.Right.Includes(Pull) {
 		if _, mayPull := p.find(caller, Pull, repo); !mayPull {
 			return Grant{}, false
 		}
@@ -259,8 +259,8 @@ func (p *Permissions) Prefixes(caller Caller, want Right) []string {
 	return kept
 }
 
-// includes reports whether having the permission r implies having want.
-func (r Right) includes(want Right) bool {
+// Includes reports whether having the permission r implies having want.
+func (r Right) Includes(want Right) bool {
 	switch r {
 	case want, Owner:
 		return true

@@ -133,7 +133,7 @@ func (p *patterns) match(repo string, want Right) (Grant, bool) {
 
 	for _, node := range current {
 		for _, grant := range node.grants {
-			if grant.Right.includes(want) {
+			if grant.Right.Includes(want) {
 				return grant, true
 			}
 		}
@@ -144,7 +144,7 @@ func (p *patterns) match(repo string, want Right) (Grant, bool) {
 
 // hasGrant reports whether a grant whose pattern ends at this node confers the wanted permission.
 func (p *patterns) hasGrant(want Right) bool {
-	return slices.ContainsFunc(p.grants, func(g Grant) bool { return g.Right.includes(want) })
+	return slices.ContainsFunc(p.grants, func(g Grant) bool { return g.Right.Includes(want) })
 }
 
 // hasGrantBelow is like hasGrant, but searches the whole subtree. p may be nil.

@@ -90,6 +90,10 @@ type Explanation struct {
 	Grant *Grant `json:"grant,omitempty"`
 	// Reason explains the result in human-readable form.
 	Reason string `json:"reason"`
+	// NearMiss is a grant that would give the permission if its pattern, group or permission were `suggestion`.
+	NearMiss *Grant `json:"near_miss,omitempty"`
+	// Suggestion corrects `near_miss` or, if that is omitted, the name of an unknown subject.
+	Suggestion string `json:"suggestion,omitempty"`
 }
 
 // CA is the certificate authority that issues the TLS certificates which the nodes present to clients.
@@ -110,8 +114,9 @@ var (
 	// RevokeGrant removes a grant.
 	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Right: MayManage, Target: Grant.target}
 
-	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it.
-	ExplainAccess = Call[ExplainRequest, Explanation]{Path: "/access/explain", Read: true}
+	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it. Everyone
+	// may ask about themselves, owners about the repositories in their namespaces, and administrators about anything.
+	ExplainAccess = Call[ExplainRequest, Explanation]{Path: "/access/explain", Right: AnyLogin, Read: true}
 
 	// DisableAccess turns access control off.
 	DisableAccess = Call[None, None]{Path: "/access/disable"}

@@ -38,6 +38,9 @@ const (
 	// LoggedIn requires authentication if access control is on. An access token must include the scope
 	// registry:catalog:*. The response covers only repositories that the caller may pull from.
 	LoggedIn
+	// AnyLogin requires a user or robot if access control is on. An access token must include the scope
+	// registry:catalog:* or cluster:pier:admin.
+	AnyLogin
 	// OwnAccount requires a user who has logged in with a password or through an identity provider.
 	OwnAccount
 	// MayReport requires the report permission on at least one pattern. An access token must include the scope

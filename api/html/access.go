@@ -85,6 +85,8 @@ type SubjectPage struct {
 	MayChange bool
 	// MayOwnList is true if removing the account ends an in-use list, or if the lists can't be read.
 	MayOwnList bool
+	// Warnings lists the names in the subject's grants that match nothing.
+	Warnings []client.GrantWarning
 }
 
 // Secret is the page that displays a new password, robot secret or personal token. The value is shown only once.

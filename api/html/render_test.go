@@ -19,6 +19,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 		"Users", "Robots", "Groups", "Public", "Providers", "no grant allows it", "deleting also needs the pull permission",
 		"there is no such user or robot", "the user or robot is disabled", "the robot has expired",
 		"the user's provider was removed",
+		"no grant allows it, or no such account can log in", "a grant from outside your namespace allows it",
 		"just now", "%d min ago", "%d h ago", "%d days ago", "%d weeks ago", "%d months ago", "%d years ago",
 		"%d days", "%d hours",
 		"critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",

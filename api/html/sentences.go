@@ -91,6 +91,8 @@ var predicates = map[string]predicate{
 	"/access/disable":               {"turn", "turned", "access control off"},
 	"/access/limits/set":            {"change", "changed", "the limits for owners"},
 	"/access/user/add":              {"add", "added", "the user `1`|a user"},
+	"/access/group/add":             {"add", "added", "`2` to the group `1`|members to a group"},
+	"/access/group/remove":          {"remove", "removed", "`2` from the group `1`|members from a group"},
 	"/access/robot/add":             {"add", "added", "the robot `1`|a robot"},
 	"/access/robot/rotate":          {"replace", "replaced", "the secret of the robot `1`|a robot's secret"},
 	"/access/change":                {"change", "changed", "the account `1`|an account"},

@@ -32,6 +32,8 @@ func (p accessPages) route() {
 	p.mux.Handle("POST /-/access/remove", submit(p.UI, client.RemovePrincipal, parseRemoval))
 	p.mux.Handle("POST /-/access/grant", submit(p.UI, client.AddGrant, parseGrant))
 	p.mux.Handle("POST /-/access/revoke", submit(p.UI, client.RevokeGrant, parseGrant))
+	p.mux.Handle("POST /-/access/group/add", submit(p.UI, client.AddMembers, parseMembers))
+	p.mux.Handle("POST /-/access/group/remove", submit(p.UI, client.RemoveMembers, parseMembers))
 	p.mux.Handle("POST /-/access/token/revoke", submit(p.UI, client.RevokeUserToken, parseToken))
 }
 
@@ -327,9 +329,18 @@ func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body,
 	}
 
 	name := r.PathValue("subject")
+
+	// A failed check must not keep an administrator from revoking access.
+	warnings, _ := admin.CallFromPage(p.admin, s.Request, r, client.CheckGrants, client.SubjectRequest{Subject: name})
+
 	for _, subject := range subjects {
 		if subject.Name == name {
-			return html.SubjectPage{Subject: subject, MayChange: s.Stale == nil, MayOwnList: p.mayOwnList(name)}, nil
+			return html.SubjectPage{
+				Subject:    subject,
+				MayChange:  s.Stale == nil,
+				MayOwnList: p.mayOwnList(name),
+				Warnings:   warnings,
+			}, nil
 		}
 	}
 

@@ -92,9 +92,11 @@ func toGrant(args []string) client.Grant {
 
 func newExplain(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:     "explain SUBJECT PERMISSION REPOSITORY",
-		Short:   "Show whether someone has a permission, and which grant gives it",
-		Long:    "The exit code is 0 if the subject has the permission, and 1 if not.",
+		Use:   "explain SUBJECT PERMISSION REPOSITORY",
+		Short: "Show whether someone has a permission, and which grant gives it",
+		Long: "You can always check your own permissions. Owners can check anyone's within their namespaces, and\n" +
+			"administrators everywhere.\n\n" +
+			"The exit code is 0 if the subject has the permission, and 1 if not.",
 		Example: "  pier access explain alice push team/app",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -112,6 +114,13 @@ func printExplanation(w io.Writer, explanation client.Explanation) {
 	}
 
 	fmt.Fprintf(w, "%s: %s\n", verdict, explanation.Reason)
+
+	if grant := explanation.NearMiss; grant != nil {
+		fmt.Fprintf(w, "the grant \"%s %s %s\" comes close, but would need %s\n",
+			grant.Subject, grant.Right, grant.Pattern, explanation.Suggestion)
+	} else if explanation.Suggestion != "" {
+		fmt.Fprintf(w, "did you mean %s?\n", explanation.Suggestion)
+	}
 }
 
 func newDisableAccess(o *controlOptions) *cobra.Command {

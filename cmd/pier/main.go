@@ -165,13 +165,13 @@ func newRoot() *cobra.Command {
 
 	addGroup(root, "Run Pier:", newDev(), newServe(), newVersion())
 	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
-		newInUse())
+		newInUse(), newInspect())
 	addGroup(root, "Check images:", newSigner(), newVerify(), newFind())
 	addGroup(root, "Cache, mirror and migrate images:", newUpstream(), newImport(), newExport())
 	addGroup(root, "Notify other systems:", newWebhook(), newEvents())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
 		newFsck(), newBackup(), newRestoreBackup(), newApply())
-	addGroup(root, "Manage access:", newUser(), newRobot(), newAccess(), newProvider())
+	addGroup(root, "Manage access:", newUser(), newGroup(), newRobot(), newAccess(), newProvider(), newWhoAmI())
 	addGroup(root, "Set up clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
 
 	group(root)

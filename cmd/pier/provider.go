@@ -184,7 +184,8 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 }
 
 const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their name in Pier is a claim of the ID\n" +
-	"token, converted to lower case. Register Pier with the provider as a native application, with\n" +
+	"token or of UserInfo, converted to lower case. A name that Pier doesn't allow is simplified, and\n" +
+	"gets a unique suffix. Register Pier with the provider as a native application, with\n" +
 	"the redirect URL http://127.0.0.1/callback on any port. For the web UI, also add\n" +
 	"https://REGISTRY/-/login/callback.\n\n" +
 	"A provider's user who has the same name as a local user is refused, until you link the two with\n" +

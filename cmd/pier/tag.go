@@ -13,8 +13,9 @@ import (
 
 func newTag() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("tag", "Show tags and their history, and roll them back",
-		"  pier tag ls team/app\n  pier tag rollback team/app:latest", newTagList(o), newHistory(o), newRollback(o),
+	return o.group("tag", "List, add and roll back tags",
+		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
+		newTagList(o), newAddTag(o), newHistory(o), newRollback(o),
 		asVerb(newRm(), "tag", "rm"))
 }
 

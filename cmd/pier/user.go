@@ -146,7 +146,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 		Use:   "groups NAME [GROUP…]",
 		Short: "Replace a user's groups",
 		Long: "The user is removed from all groups that you don't list, and is logged out of the web UI and the\n" +
-			"command line.",
+			"command line. To change a single membership, use `pier group add` or `pier group rm`.",
 		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		Args: func(_ *cobra.Command, args []string) error {
 			hasGroups := len(args) > 1
@@ -155,12 +155,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
-			// The slice must not be nil, because JSON null would leave the groups unchanged.
-			groups := append([]string{}, args[1:]...)
-			outcome := fmt.Sprintf("%s is in %s", args[0], counted(len(groups), "group"))
-			return client.PrincipalChange{Name: args[0], Groups: &groups}, outcome
-		}),
+		RunE: o.replaceGroups,
 	}
 	cmd.Flags().BoolVar(&none, "none", false, "remove the user from all groups")
 

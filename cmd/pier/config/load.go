@@ -15,6 +15,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"pier/internal/spelling"
 )
 
 // FileFlag is the name of the flag that gives the path of the configuration file.
@@ -286,22 +288,7 @@ func flagText(value yaml.Node, list bool) (string, error) {
 // DidYouMean suggests a correction for a misspelled name, as a suffix for an error message. The result is "; did you
 // mean X?", where X is the most similar known name, or "" if no known name is similar enough.
 func DidYouMean(name string, known []string) string {
-	best := ""
-	bestDistance := max(1, len(strings.TrimLeft(name, "-"))/3)
-
-	for _, candidate := range known {
-		distance := editDistance(name, candidate)
-		if isTransposition(name, candidate) {
-			distance = 1
-		}
-
-		winsTie := distance == bestDistance && (best == "" || candidate < best)
-		if distance < bestDistance || winsTie {
-			best = candidate
-			bestDistance = distance
-		}
-	}
-
+	best := spelling.Closest(name, known, 1+len(name)/3)
 	if best == "" {
 		return ""
 	}
@@ -320,31 +307,4 @@ func isTransposition(a, b string) bool {
 	}
 
 	return false
-}
-
-// editDistance returns the Levenshtein distance between a and b: the number of bytes that must be inserted, deleted or
-// replaced to turn one into the other. It uses the Wagner-Fischer algorithm, and keeps only one row of the matrix.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-
-		for j := range len(b) {
-			replace := diagonal
-			if a[i] != b[j] {
-				replace++
-			}
-
-			above := row[j+1]
-			row[j+1] = min(replace, row[j]+1, above+1)
-			diagonal = above
-		}
-	}
-
-	return row[len(b)]
 }

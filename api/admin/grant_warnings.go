@@ -1,0 +1,139 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/pattern"
+	"pier/internal/spelling"
+)
+
+// These limits bound the search for similar patterns in a large registry. Beyond them, warnings have no suggestion.
+const (
+	maxSuggestions          = 10
+	maxComparedRepositories = 10_000
+)
+
+// grantChecker finds the groups and patterns in grants that match nothing. Such grants are valid, because permissions
+// are often granted before a team's first push.
+type grantChecker struct{ accessGuard }
+
+func (c grantChecker) routes() []route {
+	return []route{callRoute(client.CheckGrants, latest(c.checkStored))}
+}
+
+func (c grantChecker) checkStored(
+	ctx context.Context, s *access.Session, in client.SubjectRequest,
+) ([]client.GrantWarning, error) {
+	stored, err := c.state.Access()
+	if err != nil {
+		return nil, err
+	}
+
+	isForOther := func(grant client.Grant) bool { return grant.Subject != in.Subject }
+	return c.check(ctx, s, slices.DeleteFunc(managedGrants(s, stored), isForOther))
+}
+
+// warn adds the warnings about one subject's new grants to the response. The grants are already stored, so a failed
+// check doesn't fail the request.
+func (c grantChecker) warn(ctx context.Context, s *access.Session, added ...client.Grant) {
+	warnings, _ := c.check(ctx, s, added)
+	for _, warning := range warnings {
+		s.Request.Warn(warning.String())
+	}
+}
+
+// check returns the warnings about grants that all have the same subject.
+func (c grantChecker) check(
+	ctx context.Context, s *access.Session, checked []client.Grant,
+) ([]client.GrantWarning, error) {
+	warnings := []client.GrantWarning{}
+	if len(checked) == 0 {
+		return warnings, nil
+	}
+
+	if name, isGroup := strings.CutPrefix(checked[0].Subject, fsm.SubjectGroup); isGroup {
+		all, err := groups(c).list(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if warning, isSuspect := checkGroup(s, all, name); isSuspect {
+			warnings = append(warnings, warning)
+		}
+	}
+
+	patterns := convertAll(checked, func(grant client.Grant) string { return grant.Pattern })
+	slices.Sort(patterns)
+
+	for _, text := range slices.Compact(patterns) {
+		matches, err := managedRepositories(ctx, s, text, 1)
+		if err != nil {
+			return nil, err
+		}
+		if len(matches) > 0 || text == pattern.All {
+			continue
+		}
+
+		warning := client.GrantWarning{Pattern: text}
+		if len(warnings) < maxSuggestions {
+			warning.Suggestion = suggestPattern(ctx, s, text)
+		}
+		warnings = append(warnings, warning)
+	}
+
+	return warnings, nil
+}
+
+// checkGroup reports whether the named group seems to be empty. Pier can't list the members that an identity provider
+// assigns, so it doubts such a group only if the name resembles that of a group with known members.
+func checkGroup(s *access.Session, all []client.Group, name string) (warning client.GrantWarning, isSuspect bool) {
+	i := slices.IndexFunc(all, func(group client.Group) bool { return group.Name == name })
+	if i < 0 || len(all[i].Members) > 0 {
+		return client.GrantWarning{}, false
+	}
+	isExternal := len(all[i].Providers) > 0
+
+	isManaged := func(grant client.Grant) bool { return s.Manages(grant.Pattern) }
+	known := slices.Clone(s.Caller().Groups)
+	for _, group := range all {
+		isVisible := s.IsAdmin() || slices.ContainsFunc(group.Grants, isManaged)
+		isLikelier := len(group.Members) > 0 || (!isExternal && len(group.Providers) > 0)
+		if isVisible && isLikelier {
+			known = append(known, group.Name)
+		}
+	}
+
+	similar := spelling.Correct(name, known...)
+	if similar == name || (isExternal && similar == "") {
+		return client.GrantWarning{}, false
+	}
+	return client.GrantWarning{Group: name, Suggestion: similar}, true
+}
+
+// suggestPattern returns a similar pattern that matches a repository, or "" if it finds none.
+func suggestPattern(ctx context.Context, s *access.Session, text string) string {
+	for _, other := range otherWildcards(text) {
+		if matches, _ := managedRepositories(ctx, s, other, 1); len(matches) > 0 {
+			return other
+		}
+	}
+
+	repos, _ := managedRepositories(ctx, s, pattern.All, maxComparedRepositories)
+	return respell(text, repos...)
+}
+
+// managedRepositories returns up to limit repositories that match a pattern, and that the caller administers or owns.
+func managedRepositories(ctx context.Context, s *access.Session, text string, limit int) ([]string, error) {
+	var names []string
+	err := s.EachRepository(ctx, text, "", func(repo fsm.Repo) (bool, error) {
+		if s.Manages(string(repo)) {
+			names = append(names, string(repo))
+		}
+		return len(names) < limit, nil
+	})
+	return names, err
+}

@@ -1,0 +1,158 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/auth"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/spelling"
+)
+
+// groups lists groups and changes their members.
+type groups struct{ accessGuard }
+
+func (g groups) routes() []route {
+	return []route{
+		callRoute(client.ListGroups, latest(get(g.list))),
+		callRoute(client.AddMembers, g.addMembers),
+		callRoute(client.RemoveMembers, g.removeMembers),
+	}
+}
+
+// list returns all groups, sorted by name. Groups have no records, so it collects them from whatever names them.
+func (g groups) list(context.Context) ([]client.Group, error) {
+	stored, err := g.state.Access()
+	if err != nil {
+		return nil, err
+	}
+
+	snapshot, err := g.access.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+
+	members := make(map[string][]string)
+	for _, account := range stored.Principals {
+		for _, name := range account.Groups {
+			members[name] = append(members[name], account.Name)
+		}
+	}
+	names := slices.Collect(maps.Keys(members))
+
+	granted := make(map[string][]client.Grant)
+	for _, grant := range stored.Grants {
+		if name, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); isGroup {
+			granted[name] = append(granted[name], client.Grant(grant))
+			names = append(names, name)
+		}
+	}
+
+	for _, provider := range snapshot.Providers {
+		names = append(names, provider.MappedGroups()...)
+	}
+	slices.Sort(names)
+
+	return convertAll(slices.Compact(names), func(name string) client.Group {
+		return client.Group{
+			Name:      name,
+			Members:   toStrings(slices.Compact(members[name])),
+			Providers: providersOfGroup(snapshot, name),
+			Grants:    append([]client.Grant{}, granted[name]...),
+		}
+	}), nil
+}
+
+// providersOfGroup returns the names of the identity providers that can put users in a group.
+func providersOfGroup(snapshot *access.Snapshot, group string) []string {
+	names := []string{}
+	for _, provider := range snapshot.Providers {
+		if provider.MayAssign(group) {
+			names = append(names, provider.Name)
+		}
+	}
+	return names
+}
+
+// findAccounts validates a request, and returns the accounts that it names.
+func (g groups) findAccounts(
+	ctx context.Context, s *access.Session, in client.MembersRequest,
+) ([]auth.Principal, error) {
+	if err := auth.CheckName(in.Group); err != nil {
+		return nil, invalid(err)
+	}
+	if len(in.Members) == 0 {
+		return nil, invalid(errors.New("name at least one member"))
+	}
+
+	snapshot, err := s.Snapshot(ctx, images.Latest)
+	if err != nil {
+		return nil, err
+	}
+
+	var accounts []auth.Principal
+	for _, name := range in.Members {
+		account, found := snapshot.Permissions.Find(name)
+		if !found {
+			return nil, g.errUnknownAccount(s, name)
+		}
+		accounts = append(accounts, account)
+	}
+
+	return accounts, nil
+}
+
+func (g groups) addMembers(ctx context.Context, s *access.Session, in client.MembersRequest) (client.None, error) {
+	if _, err := g.findAccounts(ctx, s, in); err != nil {
+		return client.None{}, err
+	}
+
+	existing, err := g.list(ctx)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	if _, err := s.Propose(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members}); err != nil {
+		return client.None{}, err
+	}
+
+	names := convertAll(existing, func(group client.Group) string { return group.Name })
+	if similar := spelling.Correct(in.Group, names...); similar != "" && similar != in.Group {
+		s.Request.Warn("the group " + in.Group + " is new; did you mean " + similar + "?")
+	}
+
+	return client.None{}, nil
+}
+
+// removeMembers refuses accounts that aren't members, so that a misspelled group doesn't look like revoked access.
+func (g groups) removeMembers(ctx context.Context, s *access.Session, in client.MembersRequest) (client.None, error) {
+	accounts, err := g.findAccounts(ctx, s, in)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	snapshot, err := g.access.Snapshot()
+	if err != nil {
+		return client.None{}, err
+	}
+	providers := providersOfGroup(snapshot, in.Group)
+
+	for _, account := range accounts {
+		if slices.Contains(providers, account.Provider) {
+			s.Request.Warn("if " + account.Provider + " puts " + account.Name + " in this group, remove the user there")
+		}
+		if !slices.Contains(account.Groups, in.Group) {
+			return client.None{}, Conflict("%s hasn't been added to the group %s; `pier group ls` lists the members",
+				account.Name, in.Group)
+		}
+	}
+
+	_, err = s.Propose(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members, Remove: true})
+	return client.None{}, err
+}

@@ -1,0 +1,133 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/inspect"
+)
+
+// inspectImage describes an image. Like the image's web page, it also describes an image that lacks a required
+// signature.
+func (rs Repositories) inspectImage(
+	ctx context.Context, s *access.Session, in client.InspectRequest,
+) (client.Image, error) {
+	repo := fsm.Repo(in.Repository)
+	if _, err := rs.images.Gate.Leave(ctx, s.Who(), images.Content{Repo: repo}); err != nil {
+		return client.Image{}, err
+	}
+
+	name := client.ImageRequest{Repository: in.Repository, Tag: in.Tag, Digest: in.Digest}
+	d, err := resolveImage(rs.images.Catalog, s, name)
+	if err != nil {
+		return client.Image{}, err
+	}
+
+	info, err := rs.state.StatManifest(repo, d)
+	if err != nil {
+		return client.Image{}, err
+	}
+
+	tags, err := rs.state.TagsOf(repo, d, pageSize+1)
+	if err != nil {
+		return client.Image{}, err
+	}
+
+	image := client.Image{
+		Repository: in.Repository,
+		Digest:     d.String(),
+		MediaType:  info.MediaType,
+		Bytes:      info.ImageSize,
+		Stored:     info.Created,
+		By:         info.By,
+	}
+
+	if len(tags) > pageSize {
+		tags = tags[:pageSize]
+		image.Omitted = append(image.Omitted, fmt.Sprintf("only %d tags are shown; `pier tag ls` lists all", pageSize))
+	}
+	image.Tags = toStrings(slices.DeleteFunc(tags, func(tag fsm.Tag) bool { return s.HidesTag(repo, tag) }))
+
+	rs.addContents(ctx, &image, info, in.Platform)
+	if in.Platform != "" && in.Platform != image.Platform {
+		return client.Image{}, apierr.New(404, apierr.ManifestUnknown, "the image has no platform %.80q here; it has %s",
+			in.Platform, cmp.Or(strings.Join(image.Platforms, ", "), "none"))
+	}
+
+	return image, nil
+}
+
+// addContents adds an image's attachments, and the details of one of its platforms.
+func (rs Repositories) addContents(ctx context.Context, image *client.Image, info fsm.ManifestInfo, platform string) {
+	repo := fsm.Repo(image.Repository)
+	inspector := rs.images.Inspector
+
+	manifest := inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)
+	image.Kind = string(manifest.Kind())
+	image.Annotations = manifest.Annotations
+
+	attachments, more := inspector.Attachments(repo, info.Digest)
+	attachments = append(attachments, inspector.Attestations(repo, manifest, inspect.MaxListed)...)
+	image.Attachments = convertAll(attachments, func(a inspect.Attachment) client.ImageAttachment {
+		return client.ImageAttachment{Kind: a.Kind, Type: a.Type, Digest: a.Digest.String()}
+	})
+	if more {
+		image.Omitted = append(image.Omitted, "the image may have more attachments; the referrers API lists all")
+	}
+
+	selected := inspector.Select(repo, manifest, platform)
+	image.Platform = selected.Platform.Name
+	image.Platforms = inspect.PresentNames(selected.Platforms, math.MaxInt)
+
+	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
+	defer cancel()
+
+	var config inspect.Config
+	if selected.Manifest.Config.Digest == "" {
+		image.Omitted = append(image.Omitted, "no layers are shown: no platform is stored, or its manifest is too large")
+	} else if selected.Manifest.Kind() == inspect.KindImage {
+		config = inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig)
+		if config.OS == "" {
+			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
+		}
+	}
+
+	addConfiguration(image, selected.Manifest, config)
+}
+
+// addConfiguration adds the layers and the configuration of one platform. The configuration may be empty.
+func addConfiguration(image *client.Image, manifest inspect.Manifest, config inspect.Config) {
+	if image.Platform == "" && config.IsKnown() {
+		image.Platform = config.Platform.String()
+		image.Platforms = []string{image.Platform}
+	}
+	image.Created = manifest.CreatedAt(config)
+
+	steps := manifest.Steps(config, max(len(manifest.Layers), pageSize))
+	steps = slices.DeleteFunc(steps, func(step inspect.Step) bool { return step.Layer.Digest == "" })
+	image.Layers = convertAll(steps, func(step inspect.Step) client.ImageLayer {
+		return client.ImageLayer{Digest: step.Layer.Digest.String(), Bytes: step.Layer.Size, Description: step.Instruction}
+	})
+
+	runtime := config.Runtime
+	image.Config = client.ImageConfig{
+		Entrypoint: runtime.Entrypoint,
+		Cmd:        runtime.Cmd,
+		User:       runtime.User,
+		WorkingDir: runtime.WorkingDir,
+		Env:        runtime.Env,
+		Ports:      slices.Sorted(maps.Keys(runtime.ExposedPorts)),
+		Volumes:    slices.Sorted(maps.Keys(runtime.Volumes)),
+		Labels:     runtime.Labels,
+	}
+}

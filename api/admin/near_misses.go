@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/auth"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/pattern"
+	"pier/internal/spelling"
+)
+
+// errUnknownAccount returns the error for an unknown user or robot. For an administrator, it suggests a similar name.
+func (g accessGuard) errUnknownAccount(s *access.Session, name string) error {
+	stored, err := g.state.Access()
+	if err != nil {
+		return err
+	}
+
+	if similar := similarSubject(s, stored, name); similar != "" {
+		return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; did you mean %s?", name, similar)
+	}
+	if len(stored.Providers) > 0 {
+		return errNoPrincipal(g.state, name)
+	}
+	return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; check the spelling, or add the account", name)
+}
+
+// similarSubject returns the account or group that the name of an unknown account was probably meant to be, or "". To
+// an owner, it suggests only subjects that have a grant in the owner's namespaces.
+func similarSubject(s *access.Session, stored fsm.Access, name string) string {
+	if auth.CheckName(name) != nil {
+		return ""
+	}
+
+	subjects := []string{auth.Anonymous, auth.Authenticated}
+	for _, grant := range managedGrants(s, stored) {
+		subjects = append(subjects, grant.Subject)
+	}
+
+	if s.IsAdmin() {
+		for _, account := range stored.Principals {
+			subjects = append(subjects, account.Name)
+			subjects = append(subjects, convertAll(account.Groups, auth.GroupSubject)...)
+		}
+	}
+
+	if group := auth.GroupSubject(name); slices.Contains(subjects, group) {
+		return group
+	}
+	return spelling.Correct(name, subjects...)
+}
+
+// managedGrants returns all grants for an administrator, and those within an owner's namespaces for an owner.
+func managedGrants(s *access.Session, stored fsm.Access) []client.Grant {
+	var managed []client.Grant
+	for _, grant := range stored.Grants {
+		if s.Manages(grant.Pattern) {
+			managed = append(managed, client.Grant(grant))
+		}
+	}
+	return managed
+}
+
+// otherWildcards returns the patterns that people confuse with the given one: team, team/* and team/**.
+func otherWildcards(text string) []string {
+	base := strings.TrimSuffix(strings.TrimSuffix(text, "/**"), "/*")
+	return slices.DeleteFunc([]string{base + "/**", base}, func(other string) bool { return other == text })
+}
+
+// respell corrects a typing error before a pattern's first wildcard, so that the pattern matches one of the
+// repositories. It returns "" if no small correction achieves that.
+func respell(text string, repos ...string) string {
+	segments := strings.Split(text, "/")
+	depth := slices.IndexFunc(segments, func(segment string) bool { return strings.Contains(segment, "*") })
+	if depth < 0 {
+		depth = len(segments)
+	}
+
+	literal := strings.Join(segments[:depth], "/")
+	wildcards := strings.TrimPrefix(text, literal)
+
+	var candidates []string
+	for _, repo := range repos {
+		parts := strings.Split(repo, "/")
+		candidate := strings.Join(parts[:min(depth, len(parts))], "/")
+		if pattern.Pattern(candidate + wildcards).Match(repo) {
+			candidates = append(candidates, candidate)
+		}
+	}
+
+	corrected := spelling.Correct(literal, slices.Compact(candidates)...)
+	if corrected == "" {
+		return ""
+	}
+	return corrected + wildcards
+}
+
+// nearMiss returns the grant that comes closest to giving a caller a permission, and what that grant would have to say
+// instead: another pattern, group or permission. It returns nil unless a grant is wrong in only one of these.
+func nearMiss(
+	candidates []client.Grant, caller auth.Caller, want auth.Right, repo string,
+) (closest *client.Grant, suggestion string) {
+	subjects := caller.Subjects()
+
+	for _, grant := range candidates {
+		right, _ := auth.ParseRight(grant.Right)
+		suffices := right.Includes(want)
+		applies := slices.Contains(subjects, grant.Subject)
+		matches := pattern.Pattern(grant.Pattern).Match(repo)
+
+		switch {
+		case suffices && applies && !matches:
+			if corrected := correctPattern(grant.Pattern, repo); corrected != "" {
+				return &grant, corrected
+			}
+		case suffices && !applies && matches:
+			group, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup)
+			if corrected := spelling.Correct(group, caller.Groups...); isGroup && corrected != "" {
+				return &grant, auth.GroupSubject(corrected)
+			}
+		case !suffices && applies && matches:
+			// A weaker permission is usually intended, so keep looking for a misspelled grant.
+			closest = &grant
+			suggestion = want.String()
+		}
+	}
+
+	return closest, suggestion
+}
+
+// correctPattern returns a pattern that resembles the given one and matches a repository, or "" if there is none.
+func correctPattern(text, repo string) string {
+	for _, other := range otherWildcards(text) {
+		if pattern.Pattern(other).Match(repo) {
+			return other
+		}
+	}
+	return respell(text, repo)
+}

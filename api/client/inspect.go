@@ -1,0 +1,103 @@
+package client
+
+import "time"
+
+// InspectRequest names the image to describe.
+type InspectRequest struct {
+	// Repository is the name of the image's repository.
+	Repository string `json:"repository"`
+	// Tag is one of the image's tags. It is ignored if `digest` is set.
+	Tag string `json:"tag,omitempty"`
+	// Digest is the image's full digest, or at least its first 12 hexadecimal digits.
+	Digest string `json:"digest,omitempty"`
+	// Platform selects a platform such as `linux/arm64`. The default is the first platform that is stored completely.
+	Platform string `json:"platform,omitempty"`
+}
+
+func (r InspectRequest) repo() string { return r.Repository }
+
+// Image describes an image or another artifact. For an index, the layers and the configuration are those of `platform`.
+type Image struct {
+	// Repository is the name of the image's repository.
+	Repository string `json:"repository"`
+	// Digest is the digest of the manifest or the index.
+	Digest string `json:"digest"`
+	// MediaType is the media type of the manifest or the index.
+	MediaType string `json:"media_type"`
+	// Kind is `image`, `chart` or `file`.
+	Kind string `json:"kind"`
+	// Tags lists the tags that point at the image.
+	Tags []string `json:"tags"`
+	// Bytes is the size of the image with all its platforms.
+	Bytes int64 `json:"bytes"`
+	// Stored is when the image arrived in this repository.
+	Stored time.Time `json:"stored,omitzero"`
+	// By is the account that first pushed the image. It is empty for anonymous clients.
+	By string `json:"by,omitempty"`
+	// Created is when the image was built, if the image says so.
+	Created time.Time `json:"created,omitzero"`
+	// Platforms lists the platforms that the repository has.
+	Platforms []string `json:"platforms,omitempty"`
+	// Platform is the selected platform.
+	Platform string `json:"platform,omitempty"`
+	// Config says how a container runtime starts the image.
+	Config ImageConfig `json:"config"`
+	// Annotations holds the annotations of the manifest or the index.
+	Annotations map[string]string `json:"annotations,omitempty"`
+	// Layers lists the layers or files in order.
+	Layers []ImageLayer `json:"layers"`
+	// Attachments lists the image's signatures, attestations, SBOMs and reports.
+	Attachments []ImageAttachment `json:"attachments"`
+	// Omitted says what is missing from this description, and why.
+	Omitted []string `json:"omitted,omitempty"`
+}
+
+// ImageConfig holds the runtime configuration of a container image.
+type ImageConfig struct {
+	// Entrypoint is the program to start, with its fixed arguments.
+	Entrypoint []string `json:"entrypoint,omitempty"`
+	// Cmd is the default command, or the default arguments of the entrypoint.
+	Cmd []string `json:"cmd,omitempty"`
+	// User is the user that the process runs as.
+	User string `json:"user,omitempty"`
+	// WorkingDir is the working directory of the process.
+	WorkingDir string `json:"working_dir,omitempty"`
+	// Env lists the environment variables in the form `NAME=VALUE`.
+	Env []string `json:"env,omitempty"`
+	// Ports lists the exposed ports.
+	Ports []string `json:"ports,omitempty"`
+	// Volumes lists the paths of the volumes.
+	Volumes []string `json:"volumes,omitempty"`
+	// Labels holds the image's labels.
+	Labels map[string]string `json:"labels,omitempty"`
+}
+
+// ImageLayer describes a layer of an image, or a file of an artifact.
+type ImageLayer struct {
+	// Digest is the digest of the layer.
+	Digest string `json:"digest"`
+	// Bytes is the stored size of the layer.
+	Bytes int64 `json:"bytes"`
+	// Description is the instruction that built the layer, or else its file name or media type.
+	Description string `json:"description"`
+}
+
+// ImageAttachment describes an artifact that is attached to an image.
+type ImageAttachment struct {
+	// Kind is `Signature`, `Attestation`, `SBOM`, `Report` or `Other`.
+	Kind string `json:"kind"`
+	// Type is the name of a well-known format such as `SPDX`, or else the artifact type.
+	Type string `json:"type"`
+	// Digest is the digest of the attachment's manifest.
+	Digest string `json:"digest"`
+}
+
+var (
+	// InspectImage describes a stored image. It doesn't count as a pull, and fetches nothing from an upstream.
+	InspectImage = Call[InspectRequest, Image]{
+		Path:  "/images/inspect",
+		Right: MayPull,
+		Repo:  InspectRequest.repo,
+		Read:  true,
+	}
+)

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+)
+
+func newInspect() *cobra.Command {
+	o := &controlOptions{}
+	var platform string
+
+	cmd := &cobra.Command{
+		Use:   "inspect IMAGE",
+		Short: "Show an image's digest, tags, platforms, configuration, layers and attachments",
+		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. Inspecting an image doesn't count as a pull, and fetches\n" +
+			"nothing from an upstream. Use `pier verify` to check the image's signatures.",
+		Example: "  pier inspect team/app:1.2\n  pier inspect team/app:1.2 --platform linux/arm64 -o json",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			described, err := o.describeImage(cmd, parseImage(args[0]), platform)
+			if err != nil {
+				return err
+			}
+
+			for _, omission := range described.Omitted {
+				o.warn(omission)
+			}
+			return o.print(cmd, described, func(w io.Writer) { printImage(w, described) })
+		},
+	}
+	cmd.Flags().StringVar(&platform, "platform", "", "platform to show, such as linux/arm64 (default: the first one)")
+	o.addFlags(cmd)
+
+	return cmd
+}
+
+func (o *controlOptions) describeImage(cmd *cobra.Command, img image, platform string) (client.Image, error) {
+	if img.tag == "" && img.digest == "" {
+		return client.Image{}, usageError("%s: name a tag or a digest, such as %s:1.2", img, img)
+	}
+
+	request := client.InspectRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest, Platform: platform}
+	return callAPI(cmd, o, client.InspectImage, request)
+}
+
+func printImage(w io.Writer, img client.Image) {
+	printProperty(w, "Repository", img.Repository)
+	printProperty(w, "Digest", img.Digest)
+	printProperty(w, "Tags", namesOrNone(img.Tags))
+	printProperty(w, "Type", img.Kind+" ("+img.MediaType+")")
+	printProperty(w, "Size", size(img.Bytes))
+	printProperty(w, "Stored", localTime(img.Stored)+" by "+userName(img.By))
+	printProperty(w, "Annotations", sortedPairs(img.Annotations)...)
+
+	var attached []string
+	for _, attachment := range img.Attachments {
+		attached = append(attached, shortDigest(attachment.Digest)+" "+attachment.Kind+" "+attachment.Type)
+	}
+	printProperty(w, "Attached", attached...)
+
+	if len(img.Platforms) > 1 {
+		printProperty(w, "Platforms", strings.Join(img.Platforms, ", "))
+	}
+	printProperty(w, "Platform", img.Platform)
+	if !img.Created.IsZero() {
+		printProperty(w, "Built", localTime(img.Created))
+	}
+
+	config := img.Config
+	printProperty(w, "Command", strings.Join(slices.Concat(config.Entrypoint, config.Cmd), " "))
+	printProperty(w, "User", config.User)
+	printProperty(w, "Directory", config.WorkingDir)
+	printProperty(w, "Ports", strings.Join(config.Ports, ", "))
+	printProperty(w, "Volumes", config.Volumes...)
+	printProperty(w, "Environment", config.Env...)
+	printProperty(w, "Labels", sortedPairs(config.Labels)...)
+
+	if len(img.Layers) > 0 {
+		fmt.Fprintln(w, "\nLAYER\tSIZE\tCONTENT")
+	}
+	for _, layer := range img.Layers {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", shortDigest(layer.Digest), size(layer.Bytes), singleLine(layer.Description))
+	}
+}
+
+// printProperty prints a label and its values, one value per line. It prints nothing if all values are empty.
+func printProperty(w io.Writer, label string, values ...string) {
+	label += ":"
+	for _, value := range values {
+		if value != "" {
+			fmt.Fprintf(w, "%s\t%s\n", label, singleLine(value))
+			label = ""
+		}
+	}
+}
+
+// singleLine collapses white space, so that text from an image can't pose as another row or column of the output.
+func singleLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+// sortedPairs returns the entries of a map in the form NAME=VALUE, sorted by name.
+func sortedPairs(values map[string]string) []string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		pairs = append(pairs, name+"="+values[name])
+	}
+	return pairs
+}

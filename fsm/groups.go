@@ -1,0 +1,49 @@
+package fsm
+
+import "slices"
+
+var groupCommands = numbered{97: ChangeGroup{}}
+
+// ChangeGroup adds accounts to a group or removes them from it, and leaves their other groups alone. Each account whose
+// groups change gets a new Generation. If one of the accounts doesn't exist, the command is refused with
+// ErrPrincipalUnknown, and changes none of them.
+type ChangeGroup struct {
+	Group   string
+	Members []string
+	Remove  bool
+}
+
+// Level returns 2, because version 0.1.0 doesn't know this command.
+func (ChangeGroup) Level() int { return 2 }
+
+func (cmd ChangeGroup) apply(c *change) (Result, error) {
+	if err := checkID(cmd.Group); err != nil {
+		return nil, err
+	}
+
+	accounts := make([]Principal, len(cmd.Members))
+	for i, name := range cmd.Members {
+		if !c.getRecord(bucketPrincipals, []byte(name), &accounts[i]) {
+			return nil, ErrPrincipalUnknown
+		}
+	}
+
+	for _, account := range accounts {
+		isMember := slices.Contains(account.Groups, cmd.Group)
+		switch {
+		case cmd.Remove && isMember:
+			account.Groups = slices.DeleteFunc(account.Groups, func(group string) bool { return group == cmd.Group })
+		case !cmd.Remove && !isMember:
+			account.Groups = append(account.Groups, cmd.Group)
+		default:
+			continue
+		}
+
+		account.Generation = c.index
+		account.Former = 0
+		c.putRecord(bucketPrincipals, []byte(account.Name), &account)
+	}
+	c.bumpAccessVersion()
+
+	return Done{}, nil
+}
