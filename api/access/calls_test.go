@@ -29,7 +29,8 @@ const (
 	deleters   = repoAdmins + "deleter personal-token "
 	pushers    = repoAdmins + "pusher member robot job person personal-token "
 	pullers    = pushers + "deleter puller read-only-token "
-	anyToken   = pullers + "nothing neighbour other-owner monitor backup anonymous-token "
+	accounts   = pullers + "nothing neighbour other-owner monitor backup "
+	anyToken   = accounts + "anonymous-token "
 	everybody  = anyToken + "nobody disabled expired forged "
 )
 
@@ -54,6 +55,7 @@ var calls = map[string]string{
 	"GET /why":                 anyToken,
 	"GET /host":                anyToken,
 	"GET /digest":              pullers,
+	"GET /images/inspect":      pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,
 	"POST /images/delete":      deleters,
@@ -115,7 +117,12 @@ var calls = map[string]string{
 
 	"POST /access/token/revoke":    admins,
 	"GET /access":                  managers,
-	"GET /access/explain":          admins,
+	"GET /access/explain":          accounts,
+	"GET /access/whoami":           accounts,
+	"GET /access/check":            managers,
+	"GET /access/groups":           admins,
+	"POST /access/group/add":       admins,
+	"POST /access/group/remove":    admins,
 	"POST /access/grant":           managers,
 	"POST /access/revoke":          managers,
 	"POST /access/disable":         admins,

@@ -65,7 +65,7 @@ func (a accounts) getAccount(ctx context.Context, s *access.Session, _ client.No
 		Name:         caller.Name,
 		Provider:     caller.Provider,
 		Groups:       append([]string{}, caller.Groups...),
-		Grants:       grantsTo(caller, stored),
+		Grants:       grantsTo(caller, snapshot),
 		Tokens:       []client.PersonalToken{},
 		MaxTokenDays: int(snapshot.Permissions.LongestToken(caller) / day),
 	}

@@ -37,11 +37,6 @@ func (e explainer) whoAmI(_ context.Context, s *access.Session, _ client.None) (
 		return client.Identity{}, err
 	}
 
-	stored, err := e.state.Access()
-	if err != nil {
-		return client.Identity{}, err
-	}
-
 	caller := s.Caller().Unlimited()
 	identity := client.Identity{
 		Name:       cmp.Or(caller.Name, auth.Anonymous),
@@ -51,10 +46,11 @@ func (e explainer) whoAmI(_ context.Context, s *access.Session, _ client.None) (
 		Admin:      snapshot.Permissions.IsAdmin(caller),
 		Groups:     toStrings(caller.Groups),
 		Namespaces: toStrings(snapshot.Permissions.Namespaces(caller)),
-		Grants:     grantsTo(caller, stored),
+		Grants:     grantsTo(caller, snapshot),
 	}
 
 	account, _ := snapshot.Permissions.Find(caller.Name)
+	identity.Namespace = string(account.Namespace)
 	for _, token := range account.Tokens {
 		if token.ID == caller.PersonalToken {
 			identity.Token = token.Name
@@ -65,15 +61,15 @@ func (e explainer) whoAmI(_ context.Context, s *access.Session, _ client.None) (
 }
 
 // grantsTo returns the grants that apply to a user or robot. The result is never nil.
-func grantsTo(caller auth.Caller, stored fsm.Access) []client.Grant {
+func grantsTo(caller auth.Caller, snapshot *access.Snapshot) []client.Grant {
 	applying := []client.Grant{}
 	if !caller.IsLoggedIn() {
 		return applying
 	}
 
 	subjects := caller.Subjects()
-	for _, grant := range stored.Grants {
-		if slices.Contains(subjects, grant.Subject) {
+	for _, grant := range snapshot.Stored.Grants {
+		if slices.Contains(subjects, grant.Subject) && !snapshot.IsSuspended(grant) {
 			applying = append(applying, client.Grant(grant))
 		}
 	}
@@ -87,7 +83,6 @@ type accessQuestion struct {
 	repo    string
 
 	snapshot *access.Snapshot
-	stored   fsm.Access
 }
 
 // explainAccess reports whether a subject has a permission on a repository, and why.
@@ -136,8 +131,7 @@ func (e explainer) parseQuestion(in client.ExplainRequest) (accessQuestion, erro
 		return accessQuestion{}, err
 	}
 
-	stored, err := e.state.Access()
-	return accessQuestion{subject: in.Subject, right: right, repo: string(repo), snapshot: snapshot, stored: stored}, err
+	return accessQuestion{subject: in.Subject, right: right, repo: string(repo), snapshot: snapshot}, nil
 }
 
 // explainToSelf answers for the credentials of the request, and mentions only the caller's own grants.
@@ -153,7 +147,7 @@ func (q accessQuestion) explainToSelf(caller auth.Caller) client.Explanation {
 		return client.Explanation{Reason: "your account has this permission, but this personal token doesn't"}
 	}
 
-	explanation.NearMiss, explanation.Suggestion = nearMiss(grantsTo(caller, q.stored), caller, q.right, q.repo)
+	explanation.NearMiss, explanation.Suggestion = nearMiss(grantsTo(caller, q.snapshot), caller, q.right, q.repo)
 	return explanation
 }
 
@@ -169,14 +163,15 @@ func (e explainer) explainToAdmin(
 	if !isActive {
 		explanation := client.Explanation{Reason: whyInactive(perms, q.subject, e.access.Now())}
 		if _, exists := perms.Find(q.subject); !exists {
-			explanation.Suggestion = similarSubject(s, q.stored, q.subject)
+			explanation.Suggestion = similarSubject(s, q.snapshot.Stored, q.subject)
 		}
 		return explanation, nil
 	}
 
 	explanation := explainDecision(perms, subject, q.right, q.repo)
 	if !explanation.Allowed {
-		explanation.NearMiss, explanation.Suggestion = nearMiss(managedGrants(s, q.stored), subject, q.right, q.repo)
+		all := managedGrants(s, q.snapshot.Stored)
+		explanation.NearMiss, explanation.Suggestion = nearMiss(all, subject, q.right, q.repo)
 	}
 	return explanation, nil
 }
@@ -207,7 +202,7 @@ func (e explainer) explainToOwner(
 		return explanation, nil
 	}
 
-	visible := managedGrants(s, q.stored)
+	visible := managedGrants(s, q.snapshot.Stored)
 	granted := convertAll(visible, func(grant client.Grant) string { return grant.Subject })
 	isHidden := func(group string) bool { return !slices.Contains(granted, auth.GroupSubject(group)) }
 	subject.Groups = slices.DeleteFunc(slices.Clone(subject.Groups), isHidden)
@@ -240,7 +235,10 @@ func explainDecision(perms *auth.Permissions, caller auth.Caller, right auth.Rig
 		allowed = perms.HasOnCluster(caller, right)
 	}
 
+	account, _ := perms.Find(caller.Name)
 	switch {
+	case !allowed && right != auth.Pull && !account.Namespace.Contains(repo):
+		return client.Explanation{Reason: "outside its namespace, the robot can only pull"}
 	case !allowed && right == auth.Delete && perms.LacksPull(caller, right, repo):
 		return client.Explanation{Reason: "deleting also needs the pull permission"}
 	case !allowed:

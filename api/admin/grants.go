@@ -111,9 +111,14 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 
 	err = putGrant(ctx, s, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
-		err = errNoPrincipal(gs.state, g.Subject)
+		return client.None{}, gs.errUnknownAccount(s, g.Subject)
 	}
-	return client.None{}, err
+	if err != nil {
+		return client.None{}, err
+	}
+
+	grantChecker{gs.accessGuard}.warn(ctx, s, g)
+	return client.None{}, nil
 }
 
 // putGrant stores a valid grant. An owner's grant must lie within their namespace and the limits for owners.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -28,18 +29,13 @@ func (g groups) routes() []route {
 
 // list returns all groups, sorted by name. Groups have no records, so it collects them from whatever names them.
 func (g groups) list(context.Context) ([]client.Group, error) {
-	stored, err := g.state.Access()
-	if err != nil {
-		return nil, err
-	}
-
 	snapshot, err := g.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 
 	members := make(map[string][]string)
-	for _, account := range stored.Principals {
+	for _, account := range snapshot.Stored.Principals {
 		for _, name := range account.Groups {
 			members[name] = append(members[name], account.Name)
 		}
@@ -47,7 +43,7 @@ func (g groups) list(context.Context) ([]client.Group, error) {
 	names := slices.Collect(maps.Keys(members))
 
 	granted := make(map[string][]client.Grant)
-	for _, grant := range stored.Grants {
+	for _, grant := range snapshot.Stored.Grants {
 		if name, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); isGroup {
 			granted[name] = append(granted[name], client.Grant(grant))
 			names = append(names, name)
@@ -118,7 +114,8 @@ func (g groups) addMembers(ctx context.Context, s *access.Session, in client.Mem
 		return client.None{}, err
 	}
 
-	if _, err := s.Propose(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members}); err != nil {
+	mayJoin := func(snapshot *access.Snapshot) error { return checkMayJoinGroups(snapshot.Stored, in.Members...) }
+	if _, err := s.ProposeIf(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members}, mayJoin); err != nil {
 		return client.None{}, err
 	}
 
@@ -128,6 +125,18 @@ func (g groups) addMembers(ctx context.Context, s *access.Session, in client.Mem
 	}
 
 	return client.None{}, nil
+}
+
+// checkMayJoinGroups refuses the robots of namespaces, because a group's grants could reach outside the namespace.
+func checkMayJoinGroups(stored fsm.Access, names ...string) error {
+	for _, name := range names {
+		if namespace := namespaceOfAccount(stored, name); namespace != "" {
+			return apierr.New(403, apierr.Denied,
+				"the robot %s belongs to the namespace %s, and can't join groups; grant it permissions directly",
+				name, namespace)
+		}
+	}
+	return nil
 }
 
 // removeMembers refuses accounts that aren't members, so that a misspelled group doesn't look like revoked access.

@@ -13,7 +13,7 @@ import (
 	"pier/internal/spelling"
 )
 
-// errUnknownAccount returns the error for an unknown user or robot. For an administrator, it suggests a similar name.
+// errUnknownAccount returns the error for an unknown user or robot. It suggests a similar name if it can.
 func (g accessGuard) errUnknownAccount(s *access.Session, name string) error {
 	stored, err := g.state.Access()
 	if err != nil {
@@ -23,7 +23,7 @@ func (g accessGuard) errUnknownAccount(s *access.Session, name string) error {
 	if similar := similarSubject(s, stored, name); similar != "" {
 		return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; did you mean %s?", name, similar)
 	}
-	if len(stored.Providers) > 0 {
+	if s.IsAdmin() && len(stored.Providers) > 0 {
 		return errNoPrincipal(g.state, name)
 	}
 	return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; check the spelling, or add the account", name)

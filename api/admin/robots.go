@@ -51,6 +51,8 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 	if err := r.create(ctx, s, in.Namespace, robot, grants); err != nil {
 		return client.RobotSecret{}, err
 	}
+
+	grantChecker{r.accessGuard}.warn(ctx, s, grants...)
 	return response, nil
 }
 

@@ -218,10 +218,10 @@ func replacePrincipal(
 		return invalid(err)
 	}
 
-	if namespace := namespaceOfAccount(stored, name); namespace != "" && len(principal.Groups) > 0 {
-		return apierr.New(403, apierr.Denied,
-			"the robot %s belongs to the namespace %s, and can't join groups; grant it permissions directly",
-			name, namespace)
+	if len(principal.Groups) > 0 {
+		if err := checkMayJoinGroups(stored, name); err != nil {
+			return err
+		}
 	}
 
 	_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: generation})

@@ -6,6 +6,8 @@ type Identity struct {
 	Name string `json:"name"`
 	// Kind is `user`, `robot`, `operator` (on a node's control socket), or `anonymous` (while access control is off).
 	Kind string `json:"kind"`
+	// Namespace is the namespace to which a robot belongs, if any. Elsewhere, its grants allow it only to pull.
+	Namespace string `json:"namespace,omitempty"`
 	// Provider names the identity provider or the trust rule that has authenticated the caller, if any.
 	Provider string `json:"provider,omitempty"`
 	// Token is the name of the personal token in use, if any. Such a token can only pull, push, delete and report.

@@ -20,6 +20,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 		"there is no such user or robot", "the user or robot is disabled", "the robot has expired",
 		"the user's provider was removed",
 		"no grant allows it, or no such account can log in", "a grant from outside your namespace allows it",
+		"outside its namespace, the robot can only pull",
 		"just now", "%d min ago", "%d h ago", "%d days ago", "%d weeks ago", "%d months ago", "%d years ago",
 		"%d days", "%d hours",
 		"critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",

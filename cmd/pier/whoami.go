@@ -41,6 +41,9 @@ func printIdentity(w io.Writer, identity client.Identity) {
 	}
 	printProperty(w, "Account", identity.Name+" ("+role+")")
 	printProperty(w, "Provider", identity.Provider)
+	if identity.Namespace != "" {
+		printProperty(w, "Namespace", identity.Namespace+"; elsewhere, its permissions allow only pulls")
+	}
 
 	if identity.ReadOnly {
 		printProperty(w, "Token", identity.Token+", which can only pull")
