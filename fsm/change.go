@@ -38,6 +38,8 @@ type change struct {
 	urgent bool
 	// hasWebhookEvent is true if the transaction added an event while a webhook was configured.
 	hasWebhookEvent bool
+	// undeleting is true while a command undoes a deletion.
+	undeleting bool
 
 	// repos caches repository records, so that each is written only once, at the end of the transaction.
 	repos map[repoID]*openRepo

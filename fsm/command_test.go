@@ -25,6 +25,8 @@ func goldens() []Command {
 			If: Condition{Digest: d}},
 		DeleteManifest{Repo: "team/app", Digest: d}, DeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
 		RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}, Replace: true, Pushed: 1e12, Body: []byte("{}")},
+		UndeleteManifest{Restore: RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}}},
+		UndeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
 		DeleteRepository{Repo: "a"},
 		RestoreRepository{Repo: "a", As: "b"}, RenameRepository{Repo: "a", To: "b"},
 		Renew{Uses: []Use{{Repo: "a", Digest: d, Blob: true}, {Repo: "a", Digest: d, Pull: true}}},

@@ -58,7 +58,12 @@ type Event struct {
 	// Subject is the image that an attachment belongs to.
 	Subject      digest.Digest
 	ArtifactType string
+	// Restored is true if a tag or an attachment wasn't pushed, but came back from the trash.
+	Restored bool
 }
+
+// restoredFlag is the bit of eventRecord.Type that stores Event.Restored, because a record can't get new fields.
+const restoredFlag = 1 << 8
 
 // Restrict returns the event without the repository names for which isVisible is false, and reports whether any name
 // is left. A rename across that boundary keeps only one of its two names.
@@ -87,7 +92,8 @@ type eventRecord struct {
 func (e eventRecord) public(sequence uint64) Event {
 	return Event{
 		Sequence:     sequence,
-		Type:         EventTypes[e.Type],
+		Type:         EventTypes[e.Type&^restoredFlag],
+		Restored:     e.Type&restoredFlag != 0,
 		Time:         FromMillis(e.Time),
 		By:           e.By,
 		Repo:         e.Repo,
@@ -108,6 +114,10 @@ const maxEventText = 255
 // addEvent stores an event with the current time and user. If that exceeds MaxEvents, the oldest event is removed.
 func (c *change) addEvent(eventType string, event eventRecord) {
 	event.Type = slices.Index(EventTypes, eventType)
+	if c.undeleting {
+		event.Type |= restoredFlag
+	}
+
 	event.Time = c.now
 	event.By = c.by
 	event.MediaType = event.MediaType[:min(len(event.MediaType), maxEventText)]
@@ -176,7 +186,7 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 			if err := decode(v, &event); err != nil {
 				return err
 			}
-			if event.Type < 0 || event.Type >= len(EventTypes) {
+			if event.Type < 0 || event.Type&^restoredFlag >= len(EventTypes) {
 				return fmt.Errorf("an event has the unknown type %d", event.Type)
 			}
 

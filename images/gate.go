@@ -53,7 +53,7 @@ func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 func addsContent(cmd fsm.Command) bool {
 	switch cmd.(type) {
 	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
-		fsm.RestoreManifest, fsm.RestoreRepository, fsm.RenameRepository:
+		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
 		return true
 	}
 	return false
@@ -89,6 +89,8 @@ func manifestSize(cmd fsm.Command) int64 {
 		return int64(len(c.Put.Body))
 	case fsm.CopyManifest:
 		return int64(len(c.Put.Body))
+	case fsm.UndeleteManifest:
+		return int64(len(c.Restore.Body))
 	case fsm.RestoreManifest:
 		return int64(len(c.Body))
 	}
@@ -137,6 +139,12 @@ func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) e
 
 	case fsm.RestoreManifest:
 		return g.checkRestoredImage(ctx, caller, c)
+
+	case fsm.UndeleteManifest:
+		return g.checkRestoredImage(ctx, caller, c.Restore)
+
+	case fsm.UndeleteTags:
+		return g.checkRestoredTags(ctx, caller, c)
 
 	case fsm.RestoreRepository:
 		return g.checkRestoredRepository(ctx, caller, c)

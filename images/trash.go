@@ -70,8 +70,7 @@ func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, resto
 	}
 
 	restore.Body = body
-	_, err = r.submit(ctx, caller, restore)
-	return err
+	return r.submitRestore(ctx, caller, restore)
 }
 
 // TrashFilter selects entries of the trash. If Tags or Digest is set, deleted repositories are left out.

@@ -58,6 +58,7 @@ var calls = map[string]string{
 	"GET /images/inspect":      pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,
+	"POST /tags/restore":       pushers,
 	"POST /images/delete":      deleters,
 	"POST /repository/delete":  deleters,
 	"POST /repository/rename":  deleters,

@@ -179,6 +179,7 @@ func clientEvent(id string, e fsm.Event) client.Event {
 		Size:         e.Size,
 		Subject:      string(e.Subject),
 		ArtifactType: e.ArtifactType,
+		Restored:     e.Restored,
 	}
 }
 

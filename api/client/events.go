@@ -41,6 +41,8 @@ type Event struct {
 	Subject string `json:"subject,omitempty"`
 	// ArtifactType is the OCI artifact type of the manifest.
 	ArtifactType string `json:"artifact_type,omitempty"`
+	// Restored is true if the tag or attachment wasn't pushed, but came back from the trash.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // EventTypes lists the possible values of Event.Type.

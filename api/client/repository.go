@@ -164,7 +164,40 @@ type DeleteRequest struct {
 	Digest string `json:"digest,omitempty"`
 }
 
-// TagAt identifies a tag to delete.
+// MaxRestoredTags is the number of tags that one call can restore. Their names must fit into a line of the audit log.
+const MaxRestoredTags = 200
+
+// RestoreTagsRequest selects deleted tags to restore.
+type RestoreTagsRequest struct {
+	// Repository is the name of the repository that the tags were deleted from.
+	Repository string `json:"repository"`
+	// Tags lists 1 to 200 tags, each with the digest that `/trash` shows for it.
+	Tags []TagAt `json:"tags"`
+}
+
+func (r RestoreTagsRequest) repo() string { return r.Repository }
+
+func (r RestoreTagsRequest) target() string {
+	return DeleteRequest{Repository: r.Repository, Tags: r.Tags}.target()
+}
+
+// RestoredTags is the result of restoring tags.
+type RestoredTags struct {
+	// Restored is the number of tags that are back.
+	Restored int `json:"restored"`
+	// Failed lists the tags that couldn't be restored.
+	Failed []FailedTag `json:"failed,omitempty"`
+}
+
+// FailedTag is a tag that couldn't be restored.
+type FailedTag struct {
+	// Tag is the name of the tag.
+	Tag string `json:"tag"`
+	// Reason explains the failure in human-readable form.
+	Reason string `json:"reason"`
+}
+
+// TagAt identifies a tag to delete or restore.
 type TagAt struct {
 	// Tag is the name of the tag.
 	Tag string `json:"tag"`
@@ -259,6 +292,15 @@ var (
 		Right:  MayDelete,
 		Repo:   DeleteRequest.repo,
 		Target: DeleteRequest.target,
+	}
+
+	// RestoreTags takes tags out of the trash, along with their images. If none of them can be restored, the call fails
+	// with the error of the first.
+	RestoreTags = Call[RestoreTagsRequest, RestoredTags]{
+		Path:   "/tags/restore",
+		Right:  MayPush,
+		Repo:   RestoreTagsRequest.repo,
+		Target: RestoreTagsRequest.target,
 	}
 
 	// DeleteRepository moves a repository to the trash.

@@ -27,6 +27,10 @@ func Say(text string, values ...string) Notice {
 const (
 	RolledBack        = "Rolled back: %s points at %s again."
 	Restored          = "Restored %s."
+	RestoredTags      = "Tags restored in %s: %s."
+	TagsAreTaken      = "These tags are in use again, so each needs a new name: %s."
+	NotRestored       = "These tags couldn't be restored: %s."
+	MoreToRestore     = "More tags match. Repeat this step, or run pier trash restore for all of them."
 	DeletedOne        = "Deleted %s. You can restore it from the trash."
 	DeletedTags       = "Deleted %s of %s tags. You can restore them from the trash."
 	Renamed           = "Renamed %s to %s."
@@ -54,6 +58,7 @@ const (
 
 // noticeTexts lists the sentences that TakeNotice accepts from a cookie.
 var noticeTexts = []string{
+	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore,
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
 	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,

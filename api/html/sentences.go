@@ -47,6 +47,7 @@ var predicates = map[string]predicate{
 
 	"/tag/set":              {"point", "pointed", "`tags` at `digest`|a tag of `repository` at an image"},
 	"/tag/set untagged":     {"restore", "restored", "`image`"},
+	"/tags/restore":         {"restore", "restored", "`image`|images in `repository`"},
 	"/images/delete":        {"delete", "deleted", "`image`|images in `repository`"},
 	"/images/purge":         {"purge", "purged", "`image`|an image of `repository`"},
 	"/repository/delete":    {"delete", "deleted", "the repository `repository`"},

@@ -28,6 +28,8 @@ type UpstreamForm struct {
 	Values map[string]string
 	// Failure is the error message if the previous submission was rejected.
 	Failure string
+	// Blocks lists mirrored repositories that the submitted allow list would block, which the visitor must confirm.
+	Blocks []string
 }
 
 // Field returns the text field for the named setting, filled in with its current value.

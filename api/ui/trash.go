@@ -8,7 +8,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/api/admin"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
@@ -23,6 +22,8 @@ func (p trashPage) route() {
 	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
 	p.mux.Handle("POST /-/repository/restore",
 		submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
+	p.mux.Handle("POST /-/tag/restore", submitWithNotice(p.UI, client.RestoreTags, parseDeletedTag, tagRestoredNotice))
+	p.mux.Handle("POST /-/trash/restore", p.form(p.restoreAll))
 	p.mux.Handle("POST /-/trash/empty", submitWithNotice(p.UI, client.Collect, parseEmptying, emptiedNotice))
 }
 
@@ -33,18 +34,24 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 	}
 
 	query := r.URL.Query()
-	req := client.ListRequest{Pattern: query.Get("pattern"), After: query.Get("after")}
-	trash, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrash, req)
+	req := client.ListRequest{Pattern: query.Get("pattern"), Tag: query.Get("tags"), After: query.Get("after")}
+	trash, err := p.deletedSince(s.Request, r, req, query.Get("since"))
 	if err != nil {
 		return nil, err
 	}
 
-	page := html.Trash{Pattern: req.Pattern, MayEmpty: mayEmptyTrash(s, req.Pattern)}
+	page := html.Trash{Pattern: req.Pattern, Tags: req.Tag, Since: query.Get("since")}
+
+	// Emptying the trash would remove more than a narrowed page shows.
+	isNarrowed := page.Tags != "" || page.Since != ""
+	page.MayEmpty = !isNarrowed && mayEmptyTrash(s, req.Pattern)
+
 	for _, deleted := range trash.Deleted {
 		page.Items = append(page.Items, p.item(s, deleted))
 	}
 	if trash.Next != "" {
-		page.Next = "/-/trash?" + url.Values{"pattern": {req.Pattern}, "after": {trash.Next}}.Encode()
+		query.Set("after", trash.Next)
+		page.Next = "/-/trash?" + query.Encode()
 	}
 	return page, nil
 }

@@ -109,7 +109,15 @@ func (p upstreamPages) save(
 ) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := parseUpstream(r.PostForm)
-		saved, err := admin.CallFromPage(p.admin, request.Of(w), r, call, req)
+		blocks, err := p.unconfirmedBlocks(w, r, call, req)
+		if len(blocks) > 0 {
+			return p.write(w, r, http.StatusOK, nil, html.UpstreamForm{Name: req.Name, Values: req.Settings, Blocks: blocks})
+		}
+
+		var saved client.UpstreamChange
+		if err == nil {
+			saved, err = admin.CallFromPage(p.admin, request.Of(w), r, call, req)
+		}
 		if err != nil {
 			refusal := apierr.From(err)
 			if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
@@ -135,6 +143,21 @@ func (p upstreamPages) save(
 		html.SetNotice(w, notice)
 		return nil
 	}
+}
+
+// unconfirmedBlocks returns the mirrored repositories that a change would block, unless the visitor has confirmed
+// exactly this allow list.
+func (p upstreamPages) unconfirmedBlocks(
+	w http.ResponseWriter, r *http.Request, call client.Call[client.UpstreamRequest, client.UpstreamChange],
+	req client.UpstreamRequest,
+) ([]string, error) {
+	if call.Path == client.AddUpstream.Path || r.PostForm.Get("confirmed") == req.Settings["allow"] {
+		return nil, nil
+	}
+
+	return req.NewlyExcluded(func(plan client.PlanRequest) (client.UpstreamChange, error) {
+		return admin.CallFromPage(p.admin, request.Of(w), r, client.PlanUpstream, plan)
+	})
 }
 
 func parseUpstream(form url.Values) client.UpstreamRequest {

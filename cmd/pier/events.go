@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"time"
 
@@ -61,8 +62,8 @@ func newEvents() *cobra.Command {
 			"--exec runs a shell command for each event, one at a time. The command receives the event as JSON on\n" +
 			"standard input, and in the environment variables PIER_EVENT_ID, PIER_EVENT_TYPE,\n" +
 			"PIER_EVENT_REPOSITORY, PIER_EVENT_TAG, PIER_EVENT_DIGEST, PIER_EVENT_PREVIOUS, PIER_EVENT_SUBJECT,\n" +
-			"PIER_EVENT_TO and PIER_EVENT_BY. A failed command is retried until it exits with 0, and only then is\n" +
-			"the cursor saved.",
+			"PIER_EVENT_TO, PIER_EVENT_BY and PIER_EVENT_RESTORED. A failed command is retried until it exits\n" +
+			"with 0, and only then is the cursor saved.",
 		Example: "  pier events --since 2h --repository 'team/**'\n" +
 			"  pier events --follow --repository team/app --cursor deploy.cursor --exec ./deploy.sh",
 		Args: cobra.NoArgs,
@@ -249,6 +250,7 @@ func (o *eventsOptions) execute(cmd *cobra.Command, event client.Event, input []
 		"PIER_EVENT_SUBJECT="+event.Subject,
 		"PIER_EVENT_TO="+event.To,
 		"PIER_EVENT_BY="+event.By,
+		"PIER_EVENT_RESTORED="+strconv.FormatBool(event.Restored),
 	)
 
 	return wait.Backoff(cmd.Context(), time.Second, 5*time.Minute, func() bool {
@@ -288,6 +290,10 @@ func eventLine(e client.Event) string {
 		details = append(details, shortDigest(e.Previous))
 	case e.To != "" && e.To != e.Repository:
 		details = append(details, "to "+e.To)
+	}
+
+	if e.Restored {
+		verb = "restored"
 	}
 
 	return fmt.Sprintf("%d  %s  %-9s  %-8s  %s", e.Sequence, e.Time.Local().Format(time.DateTime),

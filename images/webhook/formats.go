@@ -69,6 +69,7 @@ func cloudEvent(source, id string, e fsm.Event) any {
 		Subject      digest.Digest `json:"subject,omitempty"`
 		ArtifactType string        `json:"artifact_type,omitempty"`
 		By           string        `json:"by,omitempty"`
+		Restored     bool          `json:"restored,omitempty"`
 	}
 
 	type envelope struct {
@@ -99,6 +100,7 @@ func cloudEvent(source, id string, e fsm.Event) any {
 			Size:         e.Size,
 			Subject:      e.Subject,
 			ArtifactType: e.ArtifactType,
+			Restored:     e.Restored,
 			By:           e.By,
 		},
 	}
@@ -114,7 +116,7 @@ func harborEvent(host string, e fsm.Event) any {
 		name = string(e.Repo)
 	}
 
-	return object{
+	payload := object{
 		"type":     "PUSH_ARTIFACT",
 		"occur_at": e.Time.Unix(),
 		"operator": e.By,
@@ -123,6 +125,11 @@ func harborEvent(host string, e fsm.Event) any {
 			"repository": object{"name": name, "namespace": namespace, "repo_full_name": e.Repo},
 		},
 	}
+	if e.Restored {
+		payload["restored"] = true
+	}
+
+	return payload
 }
 
 // sentence describes an event in one line of English, for chat messages.
@@ -137,6 +144,10 @@ func sentence(host string, e fsm.Event) string {
 	}
 	if isMove && e.Repo == "" {
 		return fmt.Sprintf("%s moved a repository to %s", by, name)
+	}
+
+	if e.Restored {
+		return fmt.Sprintf("%s restored %s (%.19s)", by, name, e.Digest)
 	}
 
 	switch e.Type {

@@ -41,7 +41,8 @@ func TestAccount(t *testing.T) {
 			t.Error("the new token can't pull")
 		}
 		b.follow("Done")
-		b.follow("Revoke laptop")
+		b.press("Revoke laptop")
+		b.follow("Revoke")
 		if pulls(token) {
 			t.Error("the revoked token can pull")
 		}

@@ -1,0 +1,412 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/internal/pattern"
+	"pier/internal/units"
+)
+
+func newTrashRestore(o *controlOptions) *cobra.Command {
+	var as, since string
+
+	cmd := &cobra.Command{
+		Use:   "restore [IMAGE...]",
+		Short: "Restore deleted tags, images or repositories",
+		Long: "The command takes the same arguments as `pier rm` and `pier repo rm`, including patterns. A digest\n" +
+			"restores the image with the tags that were deleted along with it.\n\n" +
+			"--since restores only what was deleted recently. A repository name then also selects the deleted\n" +
+			"tags in that repository, and without arguments, all repositories are selected.\n\n" +
+			"If a name is in use again, restore that tag or repository alone, and choose another name with --as.\n" +
+			"If something can't be restored, the command names it, restores the rest, and exits with code 1.",
+		Example: "  pier trash restore team/app:1.2 'ci/*:pr-*'\n  pier trash restore --since 1h --dry-run\n" +
+			"  pier trash restore team/old --as team/older",
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r := &restoration{o: o, cmd: cmd, newName: as}
+			if err := r.parse(args, since); err != nil {
+				return err
+			}
+			return r.run()
+		},
+	}
+	cmd.Flags().StringVar(&as, "as", "", "restore under this tag or repository name")
+	cmd.Flags().StringVar(&since, "since", "", "restore only what was deleted within this period, such as 2h or 3d")
+
+	// The command never asks, but accepts the flags of the deletion that it undoes.
+	return o.asksFirst(cmd)
+}
+
+// restoration is one run of `pier trash restore`.
+type restoration struct {
+	o       *controlOptions
+	cmd     *cobra.Command
+	newName string
+	// args holds the arguments, and matched those that have selected something.
+	args    []image
+	matched map[image]bool
+	// since is the earliest time of deletion to undo. It is zero without --since.
+	since  time.Time
+	result restoreResult
+}
+
+// restoreResult is the output of `pier trash restore`.
+type restoreResult struct {
+	client.RuleChange
+	Restored []string         `json:"restored"`
+	Failed   []restoreFailure `json:"failed,omitempty"`
+}
+
+type restoreFailure struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+func (r *restoration) parse(args []string, since string) error {
+	if r.cmd.Flags().Changed("since") {
+		period, err := units.ParsePositiveDuration(since)
+		if err != nil {
+			return usageError("--since: %v", err)
+		}
+		r.since = time.Now().Add(-period)
+	}
+
+	if len(args) == 0 {
+		if r.since.IsZero() {
+			return usageError("missing arguments: name what to restore, or add --since%s", seeHelp)
+		}
+		args = []string{pattern.All}
+	}
+
+	for _, arg := range args {
+		img := parseImage(arg)
+		if img.tag != "" {
+			if err := pattern.CheckTag(img.tag); err != nil {
+				return usageError("%v", err)
+			}
+		}
+		r.args = append(r.args, img)
+	}
+
+	r.matched = make(map[image]bool)
+	r.result.Restored = []string{}
+	return nil
+}
+
+func (r *restoration) run() error {
+	entries, err := r.find()
+	if err != nil {
+		return err
+	}
+	if len(entries) == 0 {
+		return r.failures()
+	}
+	if r.newName != "" && len(entries) > 1 {
+		return usageError("--as names one tag or repository, but the arguments select %d", len(entries))
+	}
+
+	planned := effect{
+		details: deletedNames(entries),
+		summary: counted(len(entries), "item") + " would be restored, except where a name is in use again",
+		preview: entries,
+	}
+	if proceed, err := r.o.confirm(r.cmd, planned); !proceed {
+		return errors.Join(err, r.failures())
+	}
+
+	// The output says how far the command got, even if it was interrupted.
+	restoreErr := r.restore(entries)
+	failures := r.failures()
+	printErr := r.o.print(r.cmd, r.result, r.printResult)
+
+	return errors.Join(failures, restoreErr, printErr)
+}
+
+func (r *restoration) printResult(w io.Writer) {
+	if len(r.result.Restored) > 0 {
+		lines := strings.Join(r.result.Restored, " is back\n") + " is back"
+		printRenamed(lines)(w, r.result.RuleChange)
+	}
+}
+
+// failures adds the arguments that selected nothing to the result, and returns an error that lists all its failures.
+func (r *restoration) failures() error {
+	reason := "not in the trash"
+	if !r.since.IsZero() {
+		reason += ", or deleted before " + localTime(r.since)
+	}
+
+	for _, img := range r.args {
+		if !r.matched[img] {
+			r.fail(img, reason+"; `pier trash ls` lists what can be restored")
+		}
+	}
+
+	var errs []error
+	for _, failure := range r.result.Failed {
+		errs = append(errs, fmt.Errorf("can't restore %s: %s", failure.Name, failure.Reason))
+	}
+
+	return errors.Join(errs...)
+}
+
+func (r *restoration) fail(img image, reason string) {
+	r.result.Failed = append(r.result.Failed, restoreFailure{Name: img.String(), Reason: reason})
+}
+
+// find returns the entries of the trash that the arguments select. Of several deleted repositories with the same name,
+// it returns one.
+func (r *restoration) find() ([]client.Deleted, error) {
+	var entries []client.Deleted
+	seen := make(map[image]bool)
+
+	for _, img := range r.args {
+		selected, err := r.selectedBy(img)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, entry := range selected {
+			if entry.Time.IsZero() && !r.since.IsZero() {
+				r.o.warn("--since skips untagged images, because the time of their deletion isn't recorded")
+			}
+			if entry.Time.Before(r.since) {
+				continue
+			}
+
+			r.matched[img] = true
+			if name := deletedImage(entry); !seen[name] {
+				seen[name] = true
+				entries = append(entries, entry)
+			}
+		}
+	}
+
+	return entries, nil
+}
+
+func isWholeRepository(entry client.Deleted) bool { return entry.Digest == "" }
+
+// selectedBy returns the entries that one argument names, whenever they were deleted.
+func (r *restoration) selectedBy(img image) ([]client.Deleted, error) {
+	switch {
+	case img.tag != "":
+		return r.deletedTags(img)
+	case img.digest != "":
+		return r.deletedWithImage(img)
+	case !r.since.IsZero():
+		return r.o.trash(r.cmd, img, noLimit)
+	}
+
+	limit := noLimit
+	if pattern.Pattern(img.repo).IsLiteral() {
+		limit = 1 // Deleted repositories are listed first.
+	}
+
+	trash, err := r.o.trash(r.cmd, img, limit)
+	return slices.DeleteFunc(trash, func(d client.Deleted) bool { return !isWholeRepository(d) }), err
+}
+
+func (r *restoration) deletedTags(img image) ([]client.Deleted, error) {
+	isUnwanted := func(d client.Deleted) bool { return d.Tag == "" || !img.selects(d.Tag, d.Digest) }
+
+	trash, err := r.o.trash(r.cmd, image{repo: img.repo, tag: img.tag}, noLimit)
+	return slices.DeleteFunc(trash, isUnwanted), err
+}
+
+// sameDeletion is how far apart the recorded times of tags can be that were deleted together.
+const sameDeletion = 100 * time.Millisecond
+
+// deletedWithImage returns the entries that undo a deletion by digest: the tags that the image lost last, or the image
+// itself if it had none.
+func (r *restoration) deletedWithImage(img image) ([]client.Deleted, error) {
+	trash, err := r.o.trash(r.cmd, img, noLimit)
+	if err != nil {
+		return nil, err
+	}
+
+	trash = slices.DeleteFunc(trash, func(d client.Deleted) bool { return !hasDigest(d.Digest, img.digest) })
+	if len(trash) == 0 {
+		return nil, nil
+	}
+
+	first := trash[0]
+	isOtherImage := func(d client.Deleted) bool { return d.Digest != first.Digest || d.Repository != first.Repository }
+	if slices.ContainsFunc(trash, isOtherImage) {
+		return nil, usageError("%s matches several deleted images; name one repository and a longer digest", img)
+	}
+	if first.Tag == "" || r.newName != "" {
+		return trash[:1], nil
+	}
+
+	tags, err := r.deletedTags(image{repo: first.Repository, tag: "*", digest: first.Digest})
+	if err != nil || len(tags) == 0 {
+		return nil, err
+	}
+
+	last := slices.MaxFunc(tags, func(a, b client.Deleted) int { return a.Time.Compare(b.Time) })
+	return slices.DeleteFunc(tags, func(d client.Deleted) bool { return last.Time.Sub(d.Time) > sameDeletion }), nil
+}
+
+// restore restores the repositories among the entries, and then the images and tags.
+func (r *restoration) restore(entries []client.Deleted) error {
+	for _, entry := range entries {
+		if !isWholeRepository(entry) {
+			continue
+		}
+		if err := r.restoreRepository(entry); err != nil {
+			return err
+		}
+	}
+
+	// The trash inside a repository is listed only once the repository is back.
+	if len(r.result.Restored) > 0 && r.newName == "" {
+		found, err := r.find()
+		if err != nil {
+			return err
+		}
+		entries = found
+	}
+
+	byRepository := make(map[string][]client.Deleted)
+	for _, entry := range slices.DeleteFunc(entries, isWholeRepository) {
+		byRepository[entry.Repository] = append(byRepository[entry.Repository], entry)
+	}
+
+	for _, repo := range slices.Sorted(maps.Keys(byRepository)) {
+		if err := r.restoreIn(repo, byRepository[repo]); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *restoration) restoreRepository(entry client.Deleted) error {
+	request := client.RepositoryRequest{Repository: entry.Repository, To: r.newName}
+	change, err := callAPI(r.cmd, r.o, client.RestoreRepository, request)
+
+	r.result.Began = append(r.result.Began, change.Began...)
+	r.result.Ended = append(r.result.Ended, change.Ended...)
+	return r.record(image{repo: cmp.Or(r.newName, entry.Repository)}, err)
+}
+
+// restoreIn restores images and tags of one repository, and shows the progress.
+func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
+	// Signatures come first, because a policy may require them for the other tags.
+	var single, attachments, others []client.Deleted
+	for _, entry := range entries {
+		switch {
+		case entry.Tag == "" || r.newName != "":
+			single = append(single, entry)
+		case strings.HasPrefix(entry.Tag, "sha256-"):
+			attachments = append(attachments, entry)
+		default:
+			others = append(others, entry)
+		}
+	}
+
+	before := len(r.result.Restored)
+	if err := r.restoreEach(single); err != nil {
+		return err
+	}
+
+	bar := newProgress(r.cmd)
+	defer bar.clear()
+
+	tags := slices.Concat(attachments, others)
+	for batch := range slices.Chunk(tags, client.MaxRestoredTags) {
+		if err := r.restoreBatch(repo, batch); err != nil {
+			return err
+		}
+
+		done := len(r.result.Restored) - before
+		bar.update(int64(done), int64(len(entries)), fmt.Sprintf("restored %d of %d in %s", done, len(entries), repo))
+	}
+
+	bar.clear()
+	hasTags := len(tags) > 0 || r.newName != ""
+	if hasTags && len(r.result.Restored) > before {
+		r.o.warnOfRetention(r.cmd, repo)
+	}
+
+	return nil
+}
+
+func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
+	request := client.RestoreTagsRequest{Repository: repo}
+	for _, entry := range batch {
+		request.Tags = append(request.Tags, client.TagAt{Tag: entry.Tag, Digest: entry.Digest})
+	}
+
+	response, err := callAPI(r.cmd, r.o, client.RestoreTags, request)
+	if isPermanent(err) {
+		// Either the node runs version 0.1.0, which lacks the call, or it has refused every tag and named one reason.
+		return r.restoreEach(batch)
+	}
+	if err != nil {
+		return err
+	}
+
+	reasons := make(map[string]string)
+	for _, failure := range response.Failed {
+		reasons[failure.Tag] = failure.Reason
+	}
+
+	for _, entry := range batch {
+		if reason, failed := reasons[entry.Tag]; failed {
+			r.fail(deletedImage(entry), reason)
+		} else {
+			r.result.Restored = append(r.result.Restored, deletedImage(entry).String())
+		}
+	}
+
+	return nil
+}
+
+// restoreEach restores images and tags with one request for each.
+func (r *restoration) restoreEach(entries []client.Deleted) error {
+	for _, entry := range entries {
+		request := client.SetTagsRequest{Repository: entry.Repository, Digest: entry.Digest, Pushed: entry.Pushed}
+
+		entry.Tag = cmp.Or(r.newName, entry.Tag)
+		if entry.Tag != "" {
+			request.Tags = []string{entry.Tag}
+		}
+
+		_, restoreErr := callAPI(r.cmd, r.o, client.SetTags, request)
+		if err := r.record(deletedImage(entry), restoreErr); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// record adds the outcome of one request to the result. It returns err if the failure isn't specific to the entry.
+func (r *restoration) record(name image, err error) error {
+	if err == nil {
+		r.result.Restored = append(r.result.Restored, name.String())
+		return nil
+	}
+
+	refusal, ok := errors.AsType[*client.Error](err)
+	isLoggedOut := ok && refusal.Status == http.StatusUnauthorized
+	if !isPermanent(err) || isLoggedOut || isInvalidValue(err) {
+		return err
+	}
+
+	r.fail(name, err.Error())
+	return nil
+}
