@@ -13,10 +13,10 @@ import (
 
 func newTag() *cobra.Command {
 	o := &controlOptions{}
-	return o.group("tag", "List, add and roll back tags",
+	return o.group("tag", "List, add, delete and roll back tags",
 		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
 		newTagList(o), newAddTag(o), newHistory(o), newRollback(o),
-		asVerb(newInspect(), "tag", "show"), asVerb(newRm(), "tag", "rm"))
+		asVerb(newInspect(), "tag", "show"), asVerb(newInspect(), "tag", "show"), asVerb(newRm(), "tag", "rm"))
 }
 
 func newTagList(o *controlOptions) *cobra.Command {
