@@ -16,7 +16,7 @@ func newTag() *cobra.Command {
 	return o.group("tag", "List, add, delete and roll back tags",
 		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
 		newTagList(o), newAddTag(o), newHistory(o), newRollback(o),
-		asVerb(newInspect(), "tag", "show"), asVerb(newInspect(), "tag", "show"), asVerb(newRm(), "tag", "rm"))
+		asVerb(newInspect(), "tag", "show"), asVerb(newRm(), "tag", "rm"))
 }
 
 func newTagList(o *controlOptions) *cobra.Command {
