@@ -3,7 +3,6 @@ package ui_test
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"pier/fsm"
 	"pier/test/kit/apitest"
@@ -14,13 +13,11 @@ func TestRestoreAllTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		for _, tag := range []string{"v1", "pr-old", "pr-1", "pr-taken"} {
+		for _, tag := range []string{"v1", "pr-1", "pr-taken"} {
 			f.PushImage(n, "team/app", tag, "")
 		}
 		whole, _ := f.PushImage(n, "team/app", "pr-2", `,"annotations":{"a":"b"}`)
 
-		f.Propose(fsm.DeleteTags{Repo: "team/app", Tags: []fsm.TagAt{{Tag: "pr-old"}}})
-		time.Sleep(2 * time.Minute)
 		f.Propose(fsm.DeleteTags{Repo: "team/app", Tags: []fsm.TagAt{{Tag: "v1"}, {Tag: "pr-1"}, {Tag: "pr-taken"}}})
 		f.Propose(fsm.DeleteManifest{Repo: "team/app", Digest: whole})
 		f.PushImage(n, "team/app", "pr-taken", `,"annotations":{"c":"d"}`)
@@ -28,10 +25,14 @@ func TestRestoreAllTags(t *testing.T) {
 		f.User("root", "admin:**")
 		f.User("bob", "pull:team/**")
 		root, bob := logIn(f, n, "root"), logIn(f, n, "bob")
-		f.See(n, "/-/trash?tags=pr-*&since=1m", 200, root, "Restore all", "<b>:pr-1</b>", "!pr-old", "!<b>:v1</b>")
+		f.See(n, "/-/trash?tags=pr-*", 200, root, "Restore all", "<b>:pr-1</b>", "!<b>:v1</b>")
 		f.See(n, "/-/trash?since=soon", 400, root)
 
-		form := []string{"repository=team/app", "tags=pr-*", "since=1m", "to=/-/trash"}
+		form := []string{"repository=team/app", "tags=pr-*", "to=/-/trash"}
+
+		// The fixture dates all changes in 1970, so none of them is recent.
+		follow(f, submit(f, n, "/-/trash/restore", root, append(form, "since=1h")...), root, "team/app: 0.")
+
 		follow(f, submit(f, n, "/-/trash/restore", bob, form...), bob, "team/app: 0.", "!pr-taken")
 		follow(f, submit(f, n, "/-/trash/restore", root, form...), root, "team/app: 2.", "new name: pr-taken.")
 		f.Seen(submit(f, n, "/-/tag/restore", root, "repository=team/app", "tag=new", "digest="+whole.String()), 409)

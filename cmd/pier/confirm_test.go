@@ -1,0 +1,124 @@
+package main
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// These tables map a noun to its verbs. Every command must be in exactly one of them, except for ls and show.
+var (
+	// askingCommands can delete or block existing images, or can't be undone.
+	askingCommands = map[string]string{
+		"pier":                "rm gc apply",
+		"pier access":         "disable",
+		"pier cluster":        "join leave recover rejoin remove",
+		"pier cluster secret": "drop rotate",
+		"pier in-use":         "rm",
+		"pier policy":         "rm run set unset",
+		"pier provider":       "rm",
+		"pier repo":           "rm",
+		"pier robot":          "rm rotate",
+		"pier robot trust":    "rm",
+		"pier signer":         "rm set",
+		"pier tag":            "rm",
+		"pier token":          "rm",
+		"pier trash":          "empty",
+		"pier upstream":       "rm set",
+		"pier user":           "password rm unbind",
+		"pier webhook":        "rm",
+	}
+
+	// harmlessCommands only read, only add, or make a change that another command takes back.
+	harmlessCommands = map[string]string{
+		"pier": "audit dev doctor du events export find fsck health import inspect kubelet-credentials login logout " +
+			"restore scrub serve setup verify version whoami why",
+		"pier access":         "enable explain grant inventory limits revoke",
+		"pier acme":           "renew",
+		"pier backup":         "verify",
+		"pier ca":             "install",
+		"pier cluster":        "compact drain ok-to-stop set status transfer undrain",
+		"pier cluster invite": "add rm",
+		"pier cluster secret": "status",
+		"pier group":          "add rm",
+		"pier policy":         "explain test",
+		"pier provider":       "test",
+		"pier provider add":   "ldap oidc",
+		"pier repo":           "mv",
+		"pier robot":          "add extend",
+		"pier robot trust":    "add test",
+		"pier signer":         "add",
+		"pier tag":            "add history rollback",
+		"pier token":          "add",
+		"pier trash":          "restore",
+		"pier upstream":       "accept add sync test unblock",
+		"pier user":           "add disable enable groups import",
+		"pier webhook":        "add pause replay resume set test",
+	}
+
+	// scheduledCommands are made to run unattended, and each run supersedes the data of earlier ones.
+	scheduledCommands = map[string]string{
+		"pier":        "backup",
+		"pier in-use": "set",
+	}
+)
+
+func isListedIn(table map[string]string, cmd *cobra.Command) bool {
+	return slices.Contains(strings.Fields(table[cmd.Parent().CommandPath()]), cmd.Name())
+}
+
+func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
+	for _, cmd := range commandsBelow(newRoot()) {
+		onlyLists := cmd.Name() == "ls" || cmd.Name() == "show"
+		if !cmd.HasParent() || cmd.Hidden || takesOnlyCommands(cmd) || onlyLists {
+			continue
+		}
+
+		asks := isListedIn(askingCommands, cmd)
+		neverAsks := isListedIn(harmlessCommands, cmd) || isListedIn(scheduledCommands, cmd)
+		if asks == neverAsks {
+			t.Errorf("add `%s` to exactly one table in this file", cmd.CommandPath())
+		}
+
+		hasFlags := cmd.Flag("yes") != nil && cmd.Flag("dry-run") != nil
+		if asks && !hasFlags {
+			t.Errorf("`%s` lacks --yes or --dry-run; use asksAbout or asksFirst", cmd.CommandPath())
+		}
+	}
+}
+
+func TestConfirmationWithoutATerminal(t *testing.T) {
+	loss := effect{details: slices.Repeat([]string{"a:1"}, maxPromptDetails+3), summary: "gone", question: "Sure?"}
+
+	for name, test := range map[string]struct {
+		flags    confirmation
+		effect   effect
+		proceeds bool
+		code     int
+		printed  string
+	}{
+		"unconfirmed":   {effect: loss, code: exitUsage, printed: "and 3 more, which --dry-run lists\ngone\n"},
+		"confirmed":     {flags: confirmation{yes: true}, effect: loss, proceeds: true},
+		"dry run":       {flags: confirmation{yes: true, dryRun: true}, effect: loss, printed: "a:1\ngone\n"},
+		"harmless":      {effect: effect{summary: "fine"}, proceeds: true},
+		"harmless, dry": {flags: confirmation{dryRun: true}, effect: effect{summary: "fine"}, printed: "fine\n"},
+		"for scripts":   {effect: effect{question: "Sure?", onlyAtTerminal: true}, proceeds: true},
+	} {
+		var out bytes.Buffer
+		cmd := &cobra.Command{}
+		cmd.SetIn(strings.NewReader("y\n"))
+		cmd.SetOut(&out)
+		cmd.SetErr(&out)
+
+		o := &controlOptions{confirmation: test.flags}
+		proceeds, err := o.confirm(cmd, test.effect)
+		code, _ := exitStatus(t.Context(), err)
+
+		if proceeds != test.proceeds || code != test.code || !strings.HasSuffix(out.String(), test.printed) {
+			t.Errorf("%s: got %t and the exit code %d after %q", name, proceeds, code, out.String())
+		}
+	}
+}
