@@ -49,7 +49,7 @@ func TestUsageHoldsNoRepositories(t *testing.T) {
 	undone := errors.New("undone")
 	err := s.db.Update(func(tx *bolt.Tx) error {
 		c := newChange(tx)
-		if used := c.recountUsage("**"); used != 20*(1+EntrySize) || len(c.repos) > 0 {
+		if used := c.recountUsage(Policy{Pattern: "**"}); used != 20*(1+EntrySize) || len(c.repos) > 0 {
 			t.Errorf("20 repositories have %d bytes, and %d of them are held", used, len(c.repos))
 		}
 		return undone

@@ -557,14 +557,14 @@ func (c *checker) records() error {
 // matches.
 func (c *checker) policies() error {
 	return c.tx.Bucket(bucketPolicies).ForEach(func(pattern, v []byte) error {
-		var policy PolicyUse
-		if err := decode(v, &policy); err != nil {
+		policy, err := decodePolicy(v)
+		if err != nil {
 			return err
 		}
 
 		var used, mirrored int64
 		for _, rec := range c.repos {
-			if !slices.Contains(PatternsOf(rec.Name), string(pattern)) {
+			if !slices.Contains(PatternsOf(rec.Name), policy.Pattern) {
 				continue
 			}
 
@@ -574,7 +574,7 @@ func (c *checker) policies() error {
 			}
 		}
 
-		if recorded := mirroredUsage(c.tx, policy.Pattern); recorded != mirrored {
+		if recorded := mirroredUsage(c.tx, policy.Key()); recorded != mirrored {
 			return fmt.Errorf("the policy %s records %d mirrored bytes, expected %d", pattern, recorded, mirrored)
 		}
 		if used != policy.Used {

@@ -61,6 +61,10 @@ func goldens() []Command {
 		RecordFlags{ID: "n1", Flags: model.ReplicationOptions{Replicas: model.Given(3)}, Upgraded: true},
 		SetReplication{Settings: model.Replication{Replicas: 3, WriteQuorum: 2}},
 		SeparateMirrorQuotas{},
+		EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/b/**"}}, Remove: true, Namespace: "a/b", CountWithin: "a",
+			Retention: []RetentionEdit{{Unset: []string{"keep-last"}, Rule: RetentionRule{
+				Tags: []string{"pr-*"}, KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: []string{"pr-1"},
+			}}}},
 		PutPrincipal{Expected: 3, Principal: Principal{Name: "a", Robot: true, Password: []byte("h"),
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
 			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},

@@ -61,7 +61,7 @@ var (
 	bucketLeases = []byte("leases")
 	// bucketDue indexes all leases in the order in which they expire. Its keys are (lease, item).
 	bucketDue = []byte("due")
-	// bucketPolicies maps a repository pattern to a PolicyUse.
+	// bucketPolicies maps the Key of a policy to a PolicyUse, which a policyExtension may follow.
 	bucketPolicies = []byte("policies")
 
 	// bucketNodes maps a node ID to a model.Node.

@@ -15,12 +15,12 @@ import (
 var keyMirrorQuotas = []byte("mirrorQuotas")
 
 // mirroredUsagePrefix is the prefix of a policy's counters in bucketMeta. The rest of each key is an upstream's name.
-func mirroredUsagePrefix(pattern string) []byte {
-	return prefix("mirrored", pattern)
+func mirroredUsagePrefix(policyKey string) []byte {
+	return prefix("mirrored", policyKey)
 }
 
-func mirroredUsageKey(pattern, upstream string) []byte {
-	return append(mirroredUsagePrefix(pattern), upstream...)
+func mirroredUsageKey(policyKey, upstream string) []byte {
+	return append(mirroredUsagePrefix(policyKey), upstream...)
 }
 
 // SeparateMirrorQuotas stops mirrored repositories from counting against the quotas for pushes. It is a command because
@@ -36,8 +36,11 @@ func (SeparateMirrorQuotas) apply(c *change) (Result, error) {
 	}
 
 	c.put(bucketMeta, keyMirrorQuotas, number(1))
-	for _, pattern := range keysBelow[string](c.tx, bucketPolicies, nil, math.MaxInt) {
-		c.recountUsage(pattern)
+
+	policies, err := allPolicies(c.tx)
+	c.noteError(err)
+	for _, policy := range policies {
+		c.recountUsage(policy.Policy)
 	}
 
 	return Done{}, nil
@@ -54,12 +57,12 @@ func (s *State) HasSeparateMirrorQuotas() (bool, error) {
 }
 
 // addMirroredUsage adds delta bytes to a policy's counter for an upstream. It does nothing if upstream is empty.
-func (q quotas) addMirroredUsage(pattern, upstream string, delta int64) {
+func (q quotas) addMirroredUsage(policyKey, upstream string, delta int64) {
 	if upstream == "" || !hasSeparateMirrorQuotas(q.tx) {
 		return
 	}
 
-	k := mirroredUsageKey(pattern, upstream)
+	k := mirroredUsageKey(policyKey, upstream)
 	total := int64(readNumber(q.tx, k)) + delta
 	if total == 0 {
 		q.del(bucketMeta, k)
@@ -69,20 +72,20 @@ func (q quotas) addMirroredUsage(pattern, upstream string, delta int64) {
 }
 
 // deletePolicy removes a policy together with its counters.
-func (c *change) deletePolicy(pattern string) {
-	c.del(bucketPolicies, []byte(pattern))
-	for _, upstream := range keysBelow[string](c.tx, bucketMeta, mirroredUsagePrefix(pattern), math.MaxInt) {
-		c.del(bucketMeta, mirroredUsageKey(pattern, upstream))
+func (c *change) deletePolicy(policyKey string) {
+	c.del(bucketPolicies, []byte(policyKey))
+	for _, upstream := range keysBelow[string](c.tx, bucketMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
+		c.del(bucketMeta, mirroredUsageKey(policyKey, upstream))
 	}
 }
 
 // mirroredUsage returns how many bytes of a policy's usage don't count against pushes. The repositories of a removed
 // upstream are ordinary ones, so they do count.
-func mirroredUsage(tx *bolt.Tx, pattern string) int64 {
+func mirroredUsage(tx *bolt.Tx, policyKey string) int64 {
 	var total int64
-	for _, upstream := range keysBelow[string](tx, bucketMeta, mirroredUsagePrefix(pattern), math.MaxInt) {
+	for _, upstream := range keysBelow[string](tx, bucketMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
 		if hasUpstream(tx, upstream) {
-			total += int64(readNumber(tx, mirroredUsageKey(pattern, upstream)))
+			total += int64(readNumber(tx, mirroredUsageKey(policyKey, upstream)))
 		}
 	}
 	return total
@@ -94,8 +97,8 @@ func hasUpstream(tx *bolt.Tx, name string) bool {
 
 // MirroredUsage returns how many bytes of a policy's usage belong to mirrored repositories, and so don't count against
 // pushes. It returns 0 before SeparateMirrorQuotas, and fails only if the state can't be read.
-func (s *State) MirroredUsage(pattern string) (int64, error) {
-	return query(s, func(tx *bolt.Tx) (int64, error) { return mirroredUsage(tx, pattern), nil })
+func (s *State) MirroredUsage(policyKey string) (int64, error) {
+	return query(s, func(tx *bolt.Tx) (int64, error) { return mirroredUsage(tx, policyKey), nil })
 }
 
 // fitsMirrored reports whether the policy's quota has space for size more bytes of mirrored content.
@@ -105,5 +108,5 @@ func (p PolicyUse) fitsMirrored(size int64) bool {
 
 // fitsPush reports whether the policy's quota has space for size more bytes of pushed content.
 func (p PolicyUse) fitsPush(tx *bolt.Tx, size int64) bool {
-	return p.fitsMirrored(size) || p.Used-mirroredUsage(tx, p.Pattern)+size <= p.Quota
+	return p.fitsMirrored(size) || p.Used-mirroredUsage(tx, p.Key())+size <= p.Quota
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -13,8 +14,8 @@ import (
 // Policy holds the rules for the repositories that match a pattern. A rule whose field has the zero value isn't set,
 // and is inherited from policies with less specific patterns.
 //
-// The four Keep fields are the retention rules, which are inherited as a group. If any of them is set, a tag is deleted
-// unless at least one rule keeps it.
+// The four Keep fields form a retention rule for all tags, and Retention holds rules for some tags. These rules are
+// inherited as a group. A tag is deleted if at least one rule selects it, and no rule keeps it.
 type Policy struct {
 	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
@@ -47,6 +48,14 @@ type Policy struct {
 
 	// Generation is the log index of the policy's last change.
 	Generation uint64
+
+	// The remaining fields are newer than the encoding of this struct, so PutPolicy and its result don't carry them.
+	// EditPolicy changes them, and policyExtension stores them.
+
+	// Namespace is the namespace whose owners manage the policy. It is empty for a policy of the administrators.
+	Namespace pattern.Namespace `msgpack:"-"`
+	// Retention holds the scoped retention rules, sorted by their tag patterns.
+	Retention []RetentionRule `msgpack:"-"`
 }
 
 // PolicyUse is a policy together with the number of bytes that count against its quota.
@@ -66,13 +75,25 @@ func (p Policy) Check() error {
 		}
 	}
 
-	for _, list := range [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags} {
+	if !p.Namespace.Contains(p.Pattern) {
+		return ErrPolicyInvalid
+	}
+
+	lists := [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags}
+	for _, rule := range p.Retention {
+		if len(rule.Tags) == 0 || rule.KeepLast < 0 || rule.KeepVersions < 0 {
+			return ErrPolicyInvalid
+		}
+		lists = append(lists, rule.Tags, rule.KeepTags)
+	}
+
+	for _, list := range lists {
 		if len(list) > maxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
 
 		for _, entry := range list {
-			if pattern.CheckTag(entry) != nil || len(entry) > maxID {
+			if pattern.CheckTagSyntax(entry) != nil || len(entry) > maxID {
 				return ErrPolicyInvalid
 			}
 		}
@@ -83,6 +104,23 @@ func (p Policy) Check() error {
 	}
 
 	return nil
+}
+
+// TagPatterns returns the tag patterns of all the policy's rules.
+func (p Policy) TagPatterns() []string {
+	patterns := slices.Concat(p.Immutable, p.KeepTags, p.SignedTags)
+	for _, rule := range p.Retention {
+		patterns = append(patterns, rule.Tags...)
+		patterns = append(patterns, rule.KeepTags...)
+	}
+	return patterns
+}
+
+// Sets reports whether the policy has the rule with the given name, such as keep-last. It ignores scoped rules.
+func (p Policy) Sets(name string) bool {
+	without := p
+	without.unset(name)
+	return !reflect.DeepEqual(p, without)
 }
 
 // isEmpty reports whether the policy sets no rules at all.
@@ -176,26 +214,6 @@ func (p Policy) matches(name Repo) bool {
 	return string(name) == p.Pattern
 }
 
-// policiesOf returns the policies that match a repository, most specific first. It fails if a record is damaged.
-func policiesOf(tx *bolt.Tx, name Repo) ([]PolicyUse, error) {
-	if !hasPrefix(tx, bucketPolicies, nil) {
-		return nil, nil
-	}
-
-	var policies []PolicyUse
-	for _, candidate := range PatternsOf(name) {
-		policy, found, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
-		if err != nil {
-			return nil, err
-		}
-		if found {
-			policies = append(policies, policy)
-		}
-	}
-
-	return policies, nil
-}
-
 // policiesOf returns the matching policies while a command is applied. A damaged record stops the node, which would
 // otherwise ignore that policy and diverge from the other nodes.
 func (w *writer) policiesOf(name Repo) []PolicyUse {
@@ -209,49 +227,6 @@ func (w *writer) policiesOf(name Repo) []PolicyUse {
 func policyOf(tx *bolt.Tx, name Repo) (Policy, error) {
 	policies, err := policiesOf(tx, name)
 	return merge(policies), err
-}
-
-// merge combines policies, which must be sorted most specific first, into the effective rules. It also modifies the
-// slice by clearing each rule that a more specific policy overrides, so that the slice shows where each effective rule
-// comes from.
-func merge(policies []PolicyUse) Policy {
-	var effective Policy
-	for i := range policies {
-		policy := &policies[i].Policy
-		policy.clearOverridden(effective)
-		effective = effective.with(*policy)
-	}
-
-	// Quotas can't be merged, because each covers a different set of repositories.
-	effective.Quota = 0
-	return effective
-}
-
-// clearOverridden clears the rules of p that a more specific policy has already set.
-func (p *Policy) clearOverridden(specific Policy) {
-	if specific.Undo != 0 {
-		p.Undo = 0
-	}
-	if len(specific.Immutable) > 0 {
-		p.Immutable = nil
-	}
-
-	if specific.HasRetention() {
-		p.KeepLast = 0
-		p.KeepVersions = 0
-		p.KeepUsed = 0
-		p.KeepTags = nil
-	}
-
-	if specific.SparseIndexes {
-		p.SparseIndexes = false
-	}
-	if len(specific.Signers) > 0 {
-		p.Signers = nil
-	}
-	if len(specific.SignedTags) > 0 {
-		p.SignedTags = nil
-	}
 }
 
 // policyOf returns the effective rules for a repository, and caches them for the current command. A command may need
@@ -281,7 +256,7 @@ func matchesTag(patterns []string, t Tag) bool {
 	return pattern.MatchTag(string(t), patterns...)
 }
 
-var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}}
+var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}, 80: EditPolicy{}}
 
 // PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules
 // named in Unset, then applies the rules that Policy sets, and leaves all other rules unchanged. If no rules remain,
@@ -295,55 +270,19 @@ type PutPolicy struct {
 // its Pattern without any rules.
 type PolicyResult struct{ Was, Now Policy }
 
-// result computes the policy that the command would produce, without storing it.
-func (cmd PutPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
-	if err := cmd.Policy.Check(); err != nil {
-		return PolicyResult{}, err
-	}
-
-	stored, _, readErr := read[PolicyUse](tx, bucketPolicies, []byte(cmd.Policy.Pattern))
-	stored.Pattern = cmd.Policy.Pattern
-
-	updated := stored.Policy
+// update returns a copy of the policy with the command's changes.
+func (cmd PutPolicy) update(policy Policy) (Policy, error) {
 	for _, rule := range cmd.Unset {
-		if !updated.unset(rule) {
-			return PolicyResult{}, ErrPolicyInvalid
+		if !policy.unset(rule) {
+			return Policy{}, ErrPolicyInvalid
 		}
 	}
 
-	return PolicyResult{Was: stored.Policy, Now: updated.with(cmd.Policy)}, readErr
+	return policy.with(cmd.Policy), nil
 }
 
 func (cmd PutPolicy) apply(c *change) (Result, error) {
-	k := []byte(cmd.Policy.Pattern)
-	var rec PolicyUse
-	found := c.getRecord(bucketPolicies, k, &rec)
-
-	result, err := cmd.result(c.tx)
-	if err != nil {
-		return nil, err
-	}
-
-	if result.Now.isEmpty() {
-		c.deletePolicy(cmd.Policy.Pattern)
-		return result, nil
-	}
-
-	if !found {
-		rec.Used = c.recountUsage(cmd.Policy.Pattern)
-	}
-	rec.Policy = result.Now
-	rec.Generation = c.index
-	c.putRecord(bucketPolicies, k, &rec)
-	c.quotas.hasPolicies = true
-
-	return result, nil
-}
-
-// TryPolicy is a dry run of a PutPolicy: it returns the command's result without changing the state. It returns
-// ErrPolicyInvalid if a pattern or a rule is invalid.
-func (s *State) TryPolicy(cmd PutPolicy) (PolicyResult, error) {
-	return query(s, cmd.result)
+	return c.editPolicy(EditPolicy{Put: cmd})
 }
 
 // DeletePolicy removes a policy, and returns a PolicyResult. The command is refused with ErrPolicyUnknown if no policy
@@ -353,20 +292,18 @@ type DeletePolicy struct {
 }
 
 func (cmd DeletePolicy) apply(c *change) (Result, error) {
-	var rec PolicyUse
-	if !c.getRecord(bucketPolicies, []byte(cmd.Pattern), &rec) {
-		return nil, ErrPolicyUnknown
-	}
-
-	c.deletePolicy(cmd.Pattern)
-	return PolicyResult{Was: rec.Policy, Now: Policy{Pattern: cmd.Pattern}}, nil
+	return c.editPolicy(EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: cmd.Pattern}}, Remove: true})
 }
 
-// Policies returns all policies, sorted by pattern. It fails only if the state can't be read.
+// Policies returns all policies, sorted by pattern and namespace. It fails only if the state can't be read.
 func (s *State) Policies() ([]PolicyUse, error) {
-	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
-		return recordsOf[PolicyUse](tx, bucketPolicies, nil)
-	})
+	return query(s, allPolicies)
+}
+
+// MatchingPolicies returns the policies that match a repository, or all repositories of a policy pattern, most specific
+// first. Unlike PoliciesOf, it includes overridden rules. It fails only if the state can't be read.
+func (s *State) MatchingPolicies(name string) ([]PolicyUse, error) {
+	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, Repo(name)) })
 }
 
 // PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
@@ -376,7 +313,7 @@ func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error
 }
 
 // PoliciesWith previews a policy change: it returns what PoliciesOf would return if draft replaced the stored policy
-// with the same pattern. The name can be a repository or a policy pattern. PoliciesWith fails only if the state can't
+// with the same key. The name can be a repository or a policy pattern. PoliciesWith fails only if the state can't
 // be read.
 func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, rules Policy, err error) {
 	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
@@ -391,23 +328,20 @@ func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, ru
 }
 
 func policiesWith(tx *bolt.Tx, draft Policy, name string) ([]PolicyUse, error) {
-	// If the name is itself a pattern such as team/**, PatternsOf lists it twice.
-	candidates := slices.Compact(PatternsOf(Repo(name)))
-
-	var matching []PolicyUse
-	for _, candidate := range candidates {
-		rec, _, err := read[PolicyUse](tx, bucketPolicies, []byte(candidate))
-		if err != nil {
-			return nil, err
-		}
-
-		if candidate == draft.Pattern {
-			rec.Policy = draft
-		}
-		if !rec.isEmpty() {
-			matching = append(matching, rec)
-		}
+	matching, err := policiesOf(tx, Repo(name))
+	if err != nil || draft.Pattern == "" || !draft.matches(Repo(name)) {
+		return matching, err
 	}
 
-	return matching, nil
+	patterns := PatternsOf(Repo(name))
+	i, isStored := slices.BinarySearchFunc(matching, draft, func(stored PolicyUse, draft Policy) int {
+		bySpecificity := slices.Index(patterns, stored.Pattern) - slices.Index(patterns, draft.Pattern)
+		return cmp.Or(bySpecificity, cmp.Compare(stored.Namespace, draft.Namespace))
+	})
+	if !isStored {
+		matching = slices.Insert(matching, i, PolicyUse{})
+	}
+	matching[i].Policy = draft
+
+	return slices.DeleteFunc(matching, PolicyUse.isEmpty), nil
 }

@@ -118,8 +118,8 @@ func (q quotas) addUsage(repo repoRecord, delta int64) {
 
 	for _, policy := range q.policiesOf(repo.Name) {
 		policy.Used += delta
-		q.putRecord(bucketPolicies, []byte(policy.Pattern), &policy)
-		q.addMirroredUsage(policy.Pattern, repo.Upstream, delta)
+		q.putPolicy(policy)
+		q.addMirroredUsage(policy.Key(), repo.Upstream, delta)
 	}
 }
 
@@ -141,8 +141,8 @@ func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
 
 // recountUsage returns the quota usage of all repositories that match a policy pattern, including deleted repositories.
 // It also creates the policy's counters of mirrored usage, which must not exist yet.
-func (c *change) recountUsage(pattern string) int64 {
-	namePrefix, isWildcard := strings.CutSuffix(pattern, "**")
+func (c *change) recountUsage(policy Policy) int64 {
+	namePrefix, isWildcard := strings.CutSuffix(policy.Pattern, "**")
 	keyPrefix := []byte(namePrefix)
 
 	var total int64
@@ -150,7 +150,7 @@ func (c *change) recountUsage(pattern string) int64 {
 		cursor := c.tx.Bucket(bucket).Cursor()
 		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 			name, _, isDeleted := strings.Cut(string(k), separator)
-			if !isWildcard && name != pattern {
+			if !isWildcard && name != policy.Pattern {
 				continue
 			}
 
@@ -162,7 +162,7 @@ func (c *change) recountUsage(pattern string) int64 {
 
 			rec := c.peekRepo(trailingRepo(string(endsWithID)))
 			total += rec.used()
-			c.quotas.addMirroredUsage(pattern, rec.Upstream, rec.used())
+			c.quotas.addMirroredUsage(policy.Key(), rec.Upstream, rec.used())
 		}
 	}
 

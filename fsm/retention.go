@@ -5,13 +5,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/opencontainers/go-digest"
 )
 
 // ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
 // user, because user names don't contain spaces.
 const ByPolicy = "a policy"
+
+const reasonUnselected = "no rule selects it"
 
 // Retention decides which tags of one repository a retention policy keeps. Create one with State.Retention, and then
 // call Keeps for each tag. It isn't safe for concurrent use.
@@ -21,12 +22,7 @@ type Retention struct {
 	UsedIn func(TagInfo) string
 
 	policy Policy
-	// newest holds the images that the KeepLast rule has kept so far.
-	newest map[digest.Digest]bool
-	// lowest is the lowest version that the KeepVersions rule keeps.
-	lowest Version
-	// highest holds the images that the KeepVersions rule keeps, with all their tags.
-	highest map[digest.Digest]bool
+	rules  []*ruleEvaluator
 
 	// kept maps each image to the highest of its version tags that Keeps has kept.
 	kept map[digest.Digest]versionedTag
@@ -45,16 +41,13 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 	return other.Tag == "" || t.version.Compare(other.version) > 0
 }
 
-// HasRetention reports whether the policy has a retention rule, and may therefore delete tags.
-func (p Policy) HasRetention() bool {
-	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed > 0 || len(p.KeepTags) > 0
-}
-
 // Retention prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
 // state can't be read.
 func (s *State) Retention(name Repo, policy Policy) (*Retention, error) {
+	keepsVersions := func(rule RetentionRule) bool { return rule.KeepVersions > 0 }
+
 	var tags []TagAt
-	if policy.KeepVersions > 0 {
+	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
 		err := s.EachTag(name, func(tag TagAt) {
 			if _, isVersion := ParseVersion(tag.Tag); isVersion {
 				tags = append(tags, tag)
@@ -68,43 +61,13 @@ func (s *State) Retention(name Repo, policy Policy) (*Retention, error) {
 	return newRetention(policy, tags), nil
 }
 
-// newRetention works out which versions the KeepVersions rule keeps, given all tags of a repository. Only releases
-// count towards the limit, so a pre-release never causes a release to be deleted. A release counts once even if it has
-// several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+// newRetention prepares each of the policy's rules, given the version tags of a repository.
 func newRetention(policy Policy, tags []TagAt) *Retention {
-	r := &Retention{
-		policy:  policy,
-		newest:  make(map[digest.Digest]bool),
-		lowest:  Version{bare: true, prerelease: true}, // This value is lower than any real version.
-		highest: make(map[digest.Digest]bool),
-		kept:    make(map[digest.Digest]versionedTag),
-	}
+	r := &Retention{policy: policy, kept: make(map[digest.Digest]versionedTag)}
 
-	var lastRelease versionedTag
-	releases := 0
-	counted := make(map[digest.Digest]bool)
-
-	for _, tag := range sortByVersion(tags) {
-		if tag.version.Compare(r.lowest) < 0 {
-			break
-		}
-		r.highest[tag.Digest] = true
-
-		if tag.version.prerelease || counted[tag.Digest] {
-			continue
-		}
-		counted[tag.Digest] = true
-
-		isVariantOfLast := releases > 0 && !lastRelease.isAbove(tag)
-		if isVariantOfLast {
-			continue
-		}
-
-		lastRelease = tag
-		releases++
-		if releases == policy.KeepVersions {
-			r.lowest = tag.version
-		}
+	versions := sortByVersion(tags)
+	for _, rule := range policy.RetentionRules() {
+		r.rules = append(r.rules, newRuleEvaluator(rule, versions))
 	}
 
 	return r
@@ -126,10 +89,7 @@ func sortByVersion(tags []TagAt) []versionedTag {
 // Keeps reports whether the policy keeps a tag, and gives a reason that can be shown to users. It counts the images
 // that it sees, so it must be called for every tag of the repository, newest first.
 func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
-	version, isVersion := ParseVersion(info.Tag)
-	isHighVersion := r.highest[info.Digest] || (isVersion && version.Compare(r.lowest) >= 0)
-
-	keep, reason = r.decide(info, isHighVersion)
+	keep, reason = r.decide(info)
 	if !keep && r.UsedIn != nil {
 		if place := r.UsedIn(info); place != "" {
 			keep = true
@@ -137,7 +97,8 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 		}
 	}
 
-	if isVersion {
+	// It is no inversion if a rule for 2.* deletes some of its tags, and leaves 1.0 alone.
+	if version, isVersion := ParseVersion(info.Tag); isVersion && reason != reasonUnselected {
 		tag := versionedTag{TagAt: TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
 		switch {
 		case keep && tag.isAbove(r.kept[tag.Digest]):
@@ -174,8 +135,8 @@ func (r *Retention) Inversion() (deleted, kept Tag, found bool) {
 	return r.deleted.Tag, closest.Tag, closest.Tag != ""
 }
 
-// decide applies the policy's rules to a tag. isHighVersion says whether the KeepVersions rule covers the tag.
-func (r *Retention) decide(info TagInfo, isHighVersion bool) (keep bool, reason string) {
+// decide applies the policy's rules to a tag.
+func (r *Retention) decide(info TagInfo) (keep bool, reason string) {
 	policy := r.policy
 	if !policy.HasRetention() {
 		return true, "no policy deletes tags here"
@@ -189,41 +150,39 @@ func (r *Retention) decide(info TagInfo, isHighVersion bool) (keep bool, reason 
 		return true, "immutable"
 	}
 
-	for _, pattern := range policy.KeepTags {
-		if matchesTag([]string{pattern}, info.Tag) {
-			return true, "matches " + pattern
+	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
+	var toKeep, toDelete []string
+	for _, rule := range r.rules {
+		if !matchesTag(rule.Tags, info.Tag) {
+			continue
+		}
+
+		if keeps, why := rule.decide(info); keeps {
+			toKeep = append(toKeep, why+rule.scope)
+		} else {
+			toDelete = append(toDelete, why+rule.scope)
 		}
 	}
 
-	if len(r.newest) < policy.KeepLast {
-		r.newest[info.Digest] = true
+	switch {
+	case len(toKeep) > 0:
+		return true, toKeep[0]
+	case len(toDelete) == 0:
+		return true, reasonUnselected
 	}
-	if r.newest[info.Digest] {
-		return true, among(policy.KeepLast, "newest image")
-	}
-
-	if policy.KeepVersions > 0 && isHighVersion {
-		return true, among(policy.KeepVersions, "highest version")
-	}
-
-	unusedFor := english.Plural(int(info.Unused/24), "day", "")
-	if info.Unused < policy.KeepUsed {
-		return true, "used " + unusedFor + " ago"
-	}
-
-	return false, deletionReason(policy, unusedFor)
+	return false, strings.Join(toDelete, "; ")
 }
 
-// deletionReason explains to users why none of a policy's retention rules keeps a tag.
-func deletionReason(policy Policy, unusedFor string) string {
+// deletionReason explains to users why a retention rule doesn't keep a tag.
+func deletionReason(rule RetentionRule, unusedFor string) string {
 	var unmet []string
-	if policy.KeepLast > 0 {
-		unmet = append(unmet, "not "+among(policy.KeepLast, "newest image"))
+	if rule.KeepLast > 0 {
+		unmet = append(unmet, "not "+among(rule.KeepLast, "newest image"))
 	}
-	if policy.KeepVersions > 0 {
-		unmet = append(unmet, "not "+among(policy.KeepVersions, "highest version"))
+	if rule.KeepVersions > 0 {
+		unmet = append(unmet, "not "+among(rule.KeepVersions, "highest version"))
 	}
-	if policy.KeepUsed > 0 {
+	if rule.KeepUsed > 0 {
 		unmet = append(unmet, "not used for "+unusedFor)
 	}
 

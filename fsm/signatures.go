@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"slices"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -10,7 +11,7 @@ import (
 
 // SignerRule describes the signatures that policies require in a repository. If Signers is empty, none are required.
 type SignerRule struct {
-	Pattern    string // repository pattern of the policy that names the signers
+	Pattern    string // repository patterns of the policies that name the signers, joined by "and"
 	Signers    []string
 	SignedTags []string // patterns of the tags that may only point at signed images
 }
@@ -18,16 +19,17 @@ type SignerRule struct {
 // SignerRuleOf extracts the signature requirements from the list of policies that State.PoliciesOf returns.
 func SignerRuleOf(applied []PolicyUse) SignerRule {
 	var rule SignerRule
+	var patterns []string
+
 	for _, policy := range applied {
 		if len(policy.Signers) > 0 {
-			rule.Pattern = policy.Pattern
-			rule.Signers = policy.Signers
+			patterns = append(patterns, policy.Pattern)
 		}
-		if len(policy.SignedTags) > 0 {
-			rule.SignedTags = policy.SignedTags
-		}
+		rule.Signers = union(rule.Signers, policy.Signers)
+		rule.SignedTags = union(rule.SignedTags, policy.SignedTags)
 	}
 
+	rule.Pattern = strings.Join(slices.Compact(patterns), " and ")
 	return rule
 }
 

@@ -22,6 +22,9 @@ var (
 	versionTag       = regexp.MustCompile(`^([vV]?)(\d+(?:\.\d+)*)(.*)$`)
 	prereleaseSuffix = regexp.MustCompile(
 		`(?i)(^|[-_.])((alpha|beta|rc|pre|preview|dev|snapshot|nightly|canary)([-_.\d]|$)|[abm]\d{1,2}$)`)
+	// releaseSuffix matches the empty suffix, and those that name only a base image or a platform.
+	releaseSuffix = regexp.MustCompile(`^(-(alpine|slim|debian|ubuntu|ubi|distroless|buster|bullseye|bookworm|trixie|` +
+		`focal|jammy|noble|linux|windows|amd64|arm64)(\d+(\.\d+)*)?)*$`)
 	digitsOrText = regexp.MustCompile(`\d+|\D+`)
 )
 
@@ -56,6 +59,9 @@ func ParseVersion(tag Tag) (Version, bool) {
 	v.prerelease = prereleaseSuffix.MatchString(v.suffix)
 	return v, true
 }
+
+// isKnownRelease reports whether the version is certainly a release, such as 3.4 or 3.4-alpine.
+func (v Version) isKnownRelease() bool { return releaseSuffix.MatchString(v.suffix) }
 
 // Compare returns -1, 0 or 1 if v is lower than, equal to or higher than w. A pre-release is lower than its release,
 // and a variant such as 3.4-alpine equals 3.4. A plain number such as 20261201 is lower than any version with a dot or

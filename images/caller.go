@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 // Caller identifies the client on whose behalf an operation runs. Package api/access creates a Caller for each
@@ -38,6 +39,9 @@ type Permissions interface {
 	MayPush(repo fsm.Repo) bool
 	// MayAdmin reports whether the caller has the admin permission on a repository.
 	MayAdmin(repo fsm.Repo) bool
+	// MayLoosen reports whether the caller may move a repository away from the rules of a namespace's policies, or from
+	// those of the administrators if the namespace is empty.
+	MayLoosen(rulesOf pattern.Namespace, repo fsm.Repo) bool
 }
 
 // Request is a client request that holds limited resources, such as memory or a connection.
@@ -59,3 +63,5 @@ func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
 func (allPermissions) Recheck() error           { return nil }
 func (allPermissions) MayPush(fsm.Repo) bool    { return true }
 func (allPermissions) MayAdmin(fsm.Repo) bool   { return true }
+
+func (allPermissions) MayLoosen(pattern.Namespace, fsm.Repo) bool { return true }

@@ -20,6 +20,10 @@ type Forecast struct {
 	// from being pulled.
 	Checked int
 	Blocks  int
+	// DeletedAnyway and BlockedAnyway are the parts of Deletes and Blocks that the stored policies cause as well. They
+	// are counted only for a detailed forecast.
+	DeletedAnyway int
+	BlockedAnyway int
 	// Incomplete reports that some tags were not examined, because the context ended.
 	Incomplete bool
 
@@ -103,6 +107,11 @@ func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
 	}
 	signerRule := fsm.SignerRuleOf(policies)
 
+	stored, err := f.storedRules(repo)
+	if err != nil {
+		return err
+	}
+
 	for tag, err := range f.state.AllTagsByTime(repo) {
 		if err != nil {
 			return err
@@ -112,8 +121,8 @@ func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
 			break
 		}
 
-		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule)
-		f.addDecision(repo, tag, retention)
+		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule, stored.signers)
+		f.addDecision(repo, tag, retention, stored.retention)
 	}
 
 	deleted, kept, found := retention.Inversion()
@@ -123,8 +132,35 @@ func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
 	return nil
 }
 
-func (f *forecaster) addDecision(repo fsm.Repo, tag fsm.TagInfo, retention *fsm.Retention) {
+// baseline holds the rules with which a forecast compares the new policy.
+type baseline struct {
+	retention *fsm.Retention
+	signers   fsm.SignerRule
+}
+
+// storedRules returns the rules that apply to a repository now. They are empty unless the forecast is detailed.
+func (f *forecaster) storedRules(repo fsm.Repo) (baseline, error) {
+	if !f.detailed {
+		return baseline{}, nil
+	}
+
+	policies, rules, err := f.state.PoliciesOf(repo)
+	if err != nil {
+		return baseline{}, err
+	}
+
+	retention, err := f.usage.Retention(f.state, repo, rules)
+	return baseline{retention: retention, signers: fsm.SignerRuleOf(policies)}, err
+}
+
+func (f *forecaster) addDecision(repo fsm.Repo, tag fsm.TagInfo, retention, stored *fsm.Retention) {
 	keep, reason := retention.Keeps(tag)
+
+	if stored != nil {
+		if isKeptNow, _ := stored.Keeps(tag); !isKeptNow && !keep {
+			f.DeletedAnyway++
+		}
+	}
 
 	f.Tags++
 	withSameOutcome := f.Tags - f.Deletes
@@ -138,7 +174,7 @@ func (f *forecaster) addDecision(repo fsm.Repo, tag fsm.TagInfo, retention *fsm.
 	}
 }
 
-func (f *forecaster) addSignatures(ctx context.Context, image Reference, rule fsm.SignerRule) {
+func (f *forecaster) addSignatures(ctx context.Context, image Reference, rule, stored fsm.SignerRule) {
 	if len(rule.Signers) == 0 || inspect.IsAttachmentTag(image.Tag) {
 		return
 	}
@@ -151,6 +187,10 @@ func (f *forecaster) addSignatures(ctx context.Context, image Reference, rule fs
 	}
 
 	f.Blocks++
+	if len(verdict.Missing(stored)) > 0 {
+		f.BlockedAnyway++
+	}
+
 	if len(f.Unsigned) < maxForecastExamples {
 		f.Unsigned = append(f.Unsigned, UnsignedTag{Image: image, Verdict: verdict, Rule: rule})
 	}

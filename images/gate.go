@@ -62,9 +62,9 @@ func addsContent(cmd fsm.Command) bool {
 // Enter proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose refuses such
 // commands, so no caller can skip a rule.
 //
-// Enter itself checks read-only mirrored repositories, signed tags, purged images and free space. The state machine
-// checks immutable tags and quotas. It also rejects the command if permissions or upstreams have changed in the
-// meantime, and Enter then repeats its checks.
+// Enter itself checks read-only mirrored repositories, signed tags, purged images, free space, and renames that would
+// loosen a policy. The state machine checks immutable tags and quotas. It also rejects the command if permissions or
+// upstreams have changed in the meantime, and Enter then repeats its checks.
 //
 // Enter returns an *UnsignedError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the errors of
 // Mirrors, GuardedLog and the command.
@@ -179,6 +179,9 @@ func (g *Gate) checkRestoredRepository(ctx context.Context, caller Caller, cmd f
 	}
 
 	if cmd.As != cmd.Repo {
+		if err := g.checkKeepsSafeguards(caller, cmd.Repo, cmd.As); err != nil {
+			return err
+		}
 		if err := g.mirrors().CheckRestoreElsewhere(caller, cmd.Repo); err != nil {
 			return err
 		}
@@ -198,6 +201,9 @@ func (g *Gate) checkRename(ctx context.Context, caller Caller, cmd fsm.RenameRep
 		return err
 	}
 	if err := g.mirrors().CheckPull(cmd.Repo); err != nil {
+		return err
+	}
+	if err := g.checkKeepsSafeguards(caller, cmd.Repo, cmd.To); err != nil {
 		return err
 	}
 	if err := g.mirrors().CheckRename(caller, cmd.Repo); err != nil {

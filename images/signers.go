@@ -225,36 +225,6 @@ func (s *Signers) Unknown(names []string) ([]string, error) {
 	return unknown, nil
 }
 
-// CheckPolicy returns a *RequestError if a policy change names an unknown signer, or requires signed tags although no
-// signer applies to its repositories.
-func (s *Signers) CheckPolicy(change fsm.PutPolicy) error {
-	unknown, err := s.Unknown(change.Policy.Signers)
-	if err != nil {
-		return err
-	}
-	if len(unknown) > 0 {
-		return unknownSigner(Invalid, unknown[0])
-	}
-
-	if len(change.Policy.SignedTags) == 0 {
-		return nil
-	}
-
-	tried, err := s.state.TryPolicy(change)
-	if err != nil {
-		return err
-	}
-
-	_, rules, err := s.state.PoliciesWith(tried.Now, tried.Now.Pattern)
-	if err != nil {
-		return err
-	}
-	if len(rules.Signers) == 0 {
-		return refuse(Invalid, "signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
-	}
-	return nil
-}
-
 func findSigner(all []Signer, name string) (Signer, bool) {
 	for _, signer := range all {
 		if signer.Name == name {

@@ -26,7 +26,8 @@ func TestSignerRules(t *testing.T) {
 
 		_, err = signers.Replace(ctx, r.caller, signer)
 		r.expectRefusal(err, images.NotFound)
-		r.expectRefusal(signers.CheckPolicy(policy), images.Invalid)
+		_, err = r.all.PlanPolicy(ctx, fsm.EditPolicy{Put: policy})
+		r.expectRefusal(err, images.Invalid)
 
 		r.Must(signers.Add(ctx, r.caller, "", signer))
 		_, err = signers.Add(ctx, r.caller, "", signer)

@@ -70,11 +70,11 @@ var calls = map[string]string{
 	"POST /collection/now": repoAdmins,
 	"POST /images/purge":   repoAdmins,
 
-	"GET /policies":       admins,
+	"GET /policies":       managers,
 	"GET /policy/explain": pullers,
-	"POST /policy/set":    admins,
-	"POST /policy/remove": admins,
-	"POST /policy/test":   admins,
+	"POST /policy/set":    managers,
+	"POST /policy/remove": managers,
+	"POST /policy/test":   managers,
 	"POST /policy/run":    admins,
 
 	"GET /signers":        managers,

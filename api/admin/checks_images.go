@@ -20,7 +20,7 @@ func (ss signers) check(control *access.Control) []client.Finding {
 			continue
 		}
 
-		check := "signers " + policy.Pattern
+		check := "signers " + policy.Key()
 		unknown, _ := ss.images.Signers.Unknown(policy.Signers)
 
 		switch {

@@ -1,10 +1,13 @@
 package admin
 
 import (
+	"slices"
+
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/images/webhook"
+	"pier/internal/pattern"
 )
 
 // rulePatterns finds the stored rules that mirror.Upstreams.CheckPatterns would refuse. Such rules were added before
@@ -49,6 +52,40 @@ func (r rulePatterns) check() []client.Finding {
 		for _, pattern := range hook.Repositories {
 			inspect(client.Textf("the filter of the webhook %s", hook.Name), hook.Name, pattern)
 		}
+	}
+
+	return findings
+}
+
+// checkTags warns about each stored tag pattern that can't match a tag. Version 0.1.0 accepted such patterns.
+func (r rulePatterns) checkTags() []client.Finding {
+	var findings []client.Finding
+	inspect := func(rule client.Text, id string, patterns []string) {
+		for _, text := range slices.Compact(slices.Sorted(slices.Values(patterns))) {
+			if pattern.CheckTag(text) == nil {
+				continue
+			}
+
+			check := "pattern " + text + " " + id
+			findings = append(findings, client.Warning(check,
+				client.Textf("%s has the tag pattern %s, which can't match any tag", rule, text),
+				"replace the pattern with a glob such as v* or v[0-9]*"))
+		}
+	}
+
+	// If the state can't be read, other checks report it.
+	policies, _ := r.state.Policies()
+	for _, policy := range policies {
+		inspect(client.Textf("the policy of %s", policy.Pattern), "policy "+policy.Key(), policy.TagPatterns())
+	}
+
+	hooks, _ := r.webhooks.Status()
+	for _, hook := range hooks {
+		inspect(client.Textf("the filter of the webhook %s", hook.Name), "webhook "+hook.Name, hook.Tags)
+	}
+
+	for _, upstream := range r.mirror.Upstreams() {
+		inspect(client.Textf("the scheduled sync of %s", upstream.Name), "upstream "+upstream.Name, upstream.Tags)
 	}
 
 	return findings

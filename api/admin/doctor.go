@@ -184,6 +184,7 @@ func (d Doctor) findings(
 		syncRuns,
 		d.upstreams.checkExcluded(),
 		d.upstreams.rules.check(),
+		d.upstreams.rules.checkTags(),
 		d.signers.check(d.access),
 		d.inUse.check(),
 		d.webhooks.check(),

@@ -127,9 +127,9 @@ func (b *inventoryBuilder) addPolicies() error {
 	for _, policy := range policies {
 		rules := details{}
 		for _, rule := range client.RulesOf(clientPolicy(policy)) {
-			rules[rule.Name] = sortedList(rule.Values)
+			rules[rule.Key()] = sortedList(rule.Values)
 		}
-		b.add("policy", policy.Pattern, policy.Generation, rules)
+		b.add("policy", policy.Key(), policy.Generation, rules)
 	}
 
 	return nil

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,19 +33,82 @@ func (ps policies) routes() []route {
 	}
 }
 
-// policyCommand converts a request to change a policy into a command for the state machine.
-func policyCommand(in client.Policy, upstreams mirror.Upstreams) (fsm.PutPolicy, error) {
-	for _, name := range in.Unset {
-		if !slices.Contains(client.RuleNames, name) {
-			known := strings.Join(client.RuleNames, ", ")
-			return fsm.PutPolicy{}, invalid(fmt.Errorf("unknown rule %.40q; the rules are %s", name, known))
-		}
+// plan authorizes and validates a request to change or remove a policy. The caller must have waited for a fresh state.
+func (ps policies) plan(
+	ctx context.Context, s *access.Session, in client.Policy, remove bool,
+) (images.PolicyPlan, error) {
+	namespace, err := s.ChooseNamespace(in.Namespace, in.Pattern)
+	if err != nil {
+		return images.PolicyPlan{}, err
+	}
+
+	if remove {
+		in = client.Policy{Pattern: in.Pattern}
 	}
 
 	// Rules can always be removed, even from a policy that never applies.
 	if len(client.RulesOf(in)) > 0 {
-		if err := upstreams.CheckPatterns(in.Pattern); err != nil {
-			return fsm.PutPolicy{}, err
+		if err := ps.mirror.Upstreams().CheckPatterns(in.Pattern); err != nil {
+			return images.PolicyPlan{}, err
+		}
+	}
+
+	edit := fsm.EditPolicy{Namespace: namespace, Remove: remove}
+	edit.Put, err = policyCommand(in, client.RuleNames)
+	if err != nil {
+		return images.PolicyPlan{}, err
+	}
+
+	edit.Retention, err = retentionEdits(in.Retention)
+	if err != nil {
+		return images.PolicyPlan{}, err
+	}
+
+	if namespace != "" {
+		snapshot, err := ps.access.Snapshot()
+		if err != nil {
+			return images.PolicyPlan{}, err
+		}
+		edit.CountWithin = countedIn(snapshot.Stored, namespace)
+	}
+
+	return ps.images.PlanPolicy(ctx, edit)
+}
+
+func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
+	var edits []fsm.RetentionEdit
+	for _, rule := range rules {
+		put, err := policyCommand(rule.Unscoped(), client.KeepNames)
+		if err != nil {
+			return nil, err
+		}
+
+		changesNothing := !put.Policy.HasRetention() && len(rule.Unset) == 0
+		if len(rule.Tags) == 0 || changesNothing {
+			return nil, invalid(errors.New("a retention rule needs tags, and a positive value such as keep-last"))
+		}
+
+		edits = append(edits, fsm.RetentionEdit{
+			Rule: fsm.RetentionRule{
+				Tags:         rule.Tags,
+				KeepLast:     rule.KeepLast,
+				KeepVersions: rule.KeepVersions,
+				KeepUsed:     put.Policy.KeepUsed,
+				KeepTags:     rule.KeepTags,
+			},
+			Unset: rule.Unset,
+		})
+	}
+	return edits, nil
+}
+
+// policyCommand converts a request, apart from its namespace and its scoped retention rules, into a command for the
+// state machine. ruleNames lists the rules that the request may unset.
+func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) {
+	for _, name := range in.Unset {
+		if !slices.Contains(ruleNames, name) {
+			known := strings.Join(ruleNames, ", ")
+			return fsm.PutPolicy{}, invalid(fmt.Errorf("unknown rule %.40q; the rules are %s", name, known))
 		}
 	}
 
@@ -69,13 +133,36 @@ func policyCommand(in client.Policy, upstreams mirror.Upstreams) (fsm.PutPolicy,
 	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
 }
 
-func clientPolicies(list []fsm.PolicyUse) []client.Policy {
-	return convertAll(list, clientPolicy)
+// clientPolicies converts policies for a caller who has asked about a repository or a pattern.
+func clientPolicies(s *access.Session, askedAbout string, list []fsm.PolicyUse) []client.Policy {
+	converted := convertAll(list, clientPolicy)
+	for i, policy := range converted {
+		if !s.MaySeeUsage(policy.Pattern, askedAbout) {
+			converted[i].Used = 0
+			converted[i].UsageHidden = true
+		}
+	}
+	return converted
+}
+
+func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
+	var converted []client.RetentionRule
+	for _, rule := range rules {
+		converted = append(converted, client.RetentionRule{
+			Tags:         rule.Tags,
+			KeepLast:     rule.KeepLast,
+			KeepVersions: rule.KeepVersions,
+			KeepUsed:     client.FormatHours(rule.KeepUsed),
+			KeepTags:     rule.KeepTags,
+		})
+	}
+	return converted
 }
 
 func clientPolicy(p fsm.PolicyUse) client.Policy {
 	return client.Policy{
 		Pattern:       p.Pattern,
+		Namespace:     string(p.Namespace),
 		Undo:          client.FormatHours(p.Undo),
 		Immutable:     p.Immutable,
 		Quota:         p.Quota,
@@ -83,6 +170,7 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 		KeepVersions:  p.KeepVersions,
 		KeepUsed:      client.FormatHours(p.KeepUsed),
 		KeepTags:      p.KeepTags,
+		Retention:     clientRetention(p.Retention),
 		SparseIndexes: p.SparseIndexes,
 		Signers:       p.Signers,
 		SignedTags:    p.SignedTags,
@@ -90,19 +178,25 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 	}
 }
 
-func (ps policies) listPolicies(context.Context, *access.Session, client.None) ([]client.Policy, error) {
+func (ps policies) listPolicies(_ context.Context, s *access.Session, _ client.None) ([]client.Policy, error) {
 	all, err := ps.state.Policies()
 	if err != nil {
 		return nil, err
 	}
-	return ps.withUsage(all)
+
+	isHidden := func(policy fsm.PolicyUse) bool { return !s.MaySeePolicy(policy.Pattern) }
+	return ps.withUsage(s, "", slices.DeleteFunc(all, isHidden))
 }
 
-// withUsage converts policies, and adds how much of their usage is mirrored.
-func (ps policies) withUsage(list []fsm.PolicyUse) ([]client.Policy, error) {
-	converted := clientPolicies(list)
-	for i, policy := range converted {
-		mirrored, err := ps.state.MirroredUsage(policy.Pattern)
+// withUsage is like clientPolicies, but adds how much of each policy's usage is mirrored.
+func (ps policies) withUsage(s *access.Session, askedAbout string, list []fsm.PolicyUse) ([]client.Policy, error) {
+	converted := clientPolicies(s, askedAbout, list)
+	for i, policy := range list {
+		if converted[i].UsageHidden {
+			continue
+		}
+
+		mirrored, err := ps.state.MirroredUsage(policy.Key())
 		if err != nil {
 			return nil, err
 		}
@@ -122,7 +216,7 @@ func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client
 	if err != nil {
 		return nil, err
 	}
-	return ps.withUsage(all)
+	return ps.withUsage(s, in.Repository, all)
 }
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
@@ -134,34 +228,34 @@ func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.P
 }
 
 func (ps policies) putPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	cmd, err := policyCommand(in, ps.mirror.Upstreams())
-	if err != nil {
-		return client.PolicyEffect{}, err
-	}
-	if err := ps.images.Signers.CheckPolicy(cmd); err != nil {
-		return client.PolicyEffect{}, err
-	}
-
-	result, err := s.Propose(ctx, cmd)
-	if err != nil {
-		return client.PolicyEffect{}, err
-	}
-	return ps.effect(ctx, s, result.(fsm.PolicyResult), false)
+	return ps.change(ctx, s, in, false)
 }
 
 func (ps policies) removePolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	result, err := s.Propose(ctx, fsm.DeletePolicy{Pattern: in.Pattern})
+	return ps.change(ctx, s, in, true)
+}
+
+func (ps policies) change(
+	ctx context.Context, s *access.Session, in client.Policy, remove bool,
+) (client.PolicyEffect, error) {
+	if err := s.Wait(ctx, images.Latest); err != nil {
+		return client.PolicyEffect{}, err
+	}
+
+	plan, err := ps.plan(ctx, s, in, remove)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	change := result.(fsm.PolicyResult)
 
-	// Record the removed rules in the audit log. The policy is already gone, so it is too late to reject the call if
-	// the description gets truncated.
-	removed := clientPolicy(fsm.PolicyUse{Policy: change.Was})
-	_ = setAuditTarget(s, removed.Describe())
+	// Record the removed rules in the audit log. A policy must be removable even if its description gets truncated.
+	if remove {
+		_ = setAuditTarget(s, clientPolicy(fsm.PolicyUse{Policy: plan.Was}).Describe())
+	}
 
-	return ps.effect(ctx, s, change, false)
+	if _, err := s.Propose(ctx, plan.Command); err != nil {
+		return client.PolicyEffect{}, err
+	}
+	return ps.effect(ctx, s, plan.PolicyResult, false)
 }
 
 // runPolicies applies the retention policies without waiting for the hourly run.
@@ -182,9 +276,11 @@ func (ps policies) runPolicies(
 func (ps policies) testPolicy(
 	ctx context.Context, s *access.Session, in client.PolicyTest,
 ) (client.PolicyEffect, error) {
-	cmd, err := policyCommand(in.Policy, ps.mirror.Upstreams())
-	if err != nil {
-		return client.PolicyEffect{}, err
+	// In-use lists belong to the administrators, and an owner must not be able to probe their names.
+	if len(in.WithoutLists) > 0 {
+		if err := s.ActIn(""); err != nil {
+			return client.PolicyEffect{}, err
+		}
 	}
 
 	ps.pulls.Gather(ctx)
@@ -192,15 +288,12 @@ func (ps policies) testPolicy(
 		return client.PolicyEffect{}, err
 	}
 
-	change, err := ps.state.TryPolicy(cmd)
+	plan, err := ps.plan(ctx, s, in.Policy, in.Remove)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
-	if err := ps.images.Signers.CheckPolicy(cmd); err != nil {
-		return client.PolicyEffect{}, err
-	}
 
-	return ps.effect(ctx, s, change, true, in.WithoutLists...)
+	return ps.effect(ctx, s, plan.PolicyResult, true, in.WithoutLists...)
 }
 
 // effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
@@ -230,17 +323,23 @@ func (ps policies) effect(
 	}
 
 	return client.PolicyEffect{
-		RuleChange: client.CompareRules(clientPolicies(before), clientPolicies(after)),
-		Tags:       forecast.Tags,
-		Deletes:    forecast.Deletes,
-		Checked:    forecast.Checked,
-		Blocks:     forecast.Blocks,
-		Incomplete: forecast.Incomplete || err != nil,
-		Results:    convertAll(forecast.Decisions, clientDecision),
-		Unsigned:   convertAll(forecast.Unsigned, clientUnsignedTag),
-		Inversions: convertAll(forecast.Inversions, clientInversion),
-		Fallbacks:  fallbacks,
+		RuleChange:    compareRules(s, change.Now.Pattern, before, after),
+		Tags:          forecast.Tags,
+		Deletes:       forecast.Deletes,
+		DeletedAnyway: forecast.DeletedAnyway,
+		Checked:       forecast.Checked,
+		Blocks:        forecast.Blocks,
+		BlockedAnyway: forecast.BlockedAnyway,
+		Incomplete:    forecast.Incomplete || err != nil,
+		Results:       convertAll(forecast.Decisions, clientDecision),
+		Unsigned:      convertAll(forecast.Unsigned, clientUnsignedTag),
+		Inversions:    convertAll(forecast.Inversions, clientInversion),
+		Fallbacks:     fallbacks,
 	}, nil
+}
+
+func compareRules(s *access.Session, askedAbout string, before, after []fsm.PolicyUse) client.RuleChange {
+	return client.CompareRules(convertAll(before, clientPolicy), clientPolicies(s, askedAbout, after))
 }
 
 func clientDecision(decision images.Decision) client.PolicyResult {
@@ -271,7 +370,7 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 }
 
 // rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name.
-func (rs Repositories) rulesAfterRename(in client.RepositoryRequest) (client.RuleChange, error) {
+func (rs Repositories) rulesAfterRename(s *access.Session, in client.RepositoryRequest) (client.RuleChange, error) {
 	before, _, err := rs.state.PoliciesOf(fsm.Repo(in.Repository))
 	if err != nil {
 		return client.RuleChange{}, err
@@ -281,5 +380,5 @@ func (rs Repositories) rulesAfterRename(in client.RepositoryRequest) (client.Rul
 	if err != nil {
 		return client.RuleChange{}, err
 	}
-	return client.CompareRules(clientPolicies(before), clientPolicies(after)), nil
+	return compareRules(s, in.To, before, after), nil
 }

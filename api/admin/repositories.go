@@ -130,7 +130,7 @@ func (rs Repositories) renameRepository(
 	}
 
 	warnIfStranded(s, stranded)
-	return rs.rulesAfterRename(in)
+	return rs.rulesAfterRename(s, in)
 }
 
 func (rs Repositories) restoreRepository(
@@ -149,7 +149,7 @@ func (rs Repositories) restoreRepository(
 	}
 
 	warnIfStranded(s, stranded)
-	return rs.rulesAfterRename(in)
+	return rs.rulesAfterRename(s, in)
 }
 
 // warnIfStranded warns the caller about formerly mirrored images whose missing layers can no longer be fetched.

@@ -90,6 +90,8 @@ var responses = []struct {
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},
 	{fsm.ErrPolicyInvalid, 400, Invalid, 0,
 		"not a valid policy; the pattern must be NAME, PREFIX/** or **, and tag patterns look like v*"},
+	{fsm.ErrPolicyLimit, 400, Invalid, 0,
+		"a policy can have 20 retention rules, and a namespace 100 policies of 8 KiB each; remove or combine some"},
 	{fsm.ErrPolicyUnknown, 404, NameUnknown, 0, "no such policy; `pier policy ls` lists the policies"},
 
 	{fsm.ErrPrincipalUnknown, 404, NameUnknown, 0,

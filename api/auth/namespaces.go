@@ -44,6 +44,22 @@ func (p *Permissions) Team(namespace pattern.Namespace) pattern.Namespace {
 	return team
 }
 
+// HasOwner reports whether a repository or pattern lies in a namespace on which anyone has the Owner permission. It
+// returns false while access control is off.
+func (p *Permissions) HasOwner(nameOrPattern string) bool {
+	if p.open {
+		return false
+	}
+
+	contains := func(namespace pattern.Namespace) bool { return namespace.Contains(nameOrPattern) }
+	for _, namespaces := range p.owned {
+		if slices.ContainsFunc(namespaces, contains) {
+			return true
+		}
+	}
+	return false
+}
+
 // OwnsAny reports whether the caller is an administrator, or owns at least one namespace.
 func (p *Permissions) OwnsAny(caller Caller) bool {
 	return p.IsAdmin(caller) || len(p.Namespaces(caller)) > 0

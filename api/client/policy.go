@@ -12,11 +12,15 @@ import (
 
 // Policy sets rules for the repositories that match a pattern. A rule that is zero or empty is not set. If several
 // policies match a repository, all their quotas apply. For any other rule that several of them set, the policy with the
-// longest pattern wins. The four `keep_` rules control retention: once any of them is set, a tag is deleted unless a
-// `keep_` rule protects it, or it is immutable or in use.
+// longest pattern wins. The policies of a namespace can tighten those of the administrators, but never loosen them.
+// The four `keep_` fields form a retention rule for all tags, and `retention` holds rules for some tags. A tag that a
+// rule selects is deleted unless any rule keeps it, or it is immutable or in use.
 type Policy struct {
 	// Pattern is a repository name, `PREFIX/**` or `**`. Policies accept no other wildcards.
 	Pattern string `json:"pattern"`
+	// Namespace is the namespace whose owners manage the policy. It is empty for a policy of the administrators. In an
+	// owner's request, it defaults to the owner's namespace.
+	Namespace string `json:"namespace,omitempty"`
 	// Undo is how long deleted and replaced images can be restored, such as `14d`. It is rounded down to whole hours,
 	// and must be at least `1h`.
 	Undo string `json:"undo,omitempty"`
@@ -33,6 +37,8 @@ type Policy struct {
 	KeepUsed string `json:"keep_used,omitempty"`
 	// KeepTags keeps tags that match any of these tag patterns.
 	KeepTags []string `json:"keep_tags,omitempty"`
+	// Retention lists the retention rules that are limited to some tags. A request changes only the rules that it lists.
+	Retention []RetentionRule `json:"retention,omitempty"`
 	// SparseIndexes allows pushing a multi-platform index even if the repository lacks some of its platforms.
 	SparseIndexes bool `json:"sparse_indexes,omitempty"`
 	// Signers names the signers that must all have signed an image. Until they have, only callers that may push can
@@ -46,6 +52,8 @@ type Policy struct {
 	Used int64 `json:"used,omitempty"`
 	// Mirrored is the part of `used` that comes from upstreams, and that doesn't count against pushes.
 	Mirrored int64 `json:"mirrored,omitempty"`
+	// UsageHidden is true if `used` and `mirrored` are left out, because they include other teams' repositories.
+	UsageHidden bool `json:"usage_hidden,omitempty"`
 }
 
 // RequiresSignatures reports whether the policy sets one of the signature rules.
@@ -54,6 +62,8 @@ func (p Policy) RequiresSignatures() bool { return len(p.Signers) > 0 || len(p.S
 // PolicyTest asks what a change of a policy would do.
 type PolicyTest struct {
 	Policy
+	// Remove previews `/policy/remove` instead of `/policy/set`.
+	Remove bool `json:"remove,omitempty"`
 	// WithoutLists names in-use lists to disregard, as if they had been removed.
 	WithoutLists []string `json:"without_lists,omitempty"`
 }
@@ -72,22 +82,47 @@ type Rule struct {
 	Values []string `json:"values"`
 	// Pattern is the repository pattern of the policy that sets the rule.
 	Pattern string `json:"pattern"`
+	// Namespace is the namespace that the policy belongs to, if any.
+	Namespace string `json:"namespace,omitempty"`
+	// Tags lists the tag patterns to which a retention rule is limited, if any.
+	Tags []string `json:"tags,omitempty"`
 }
 
-// Value returns the rule's values, separated by spaces.
-func (r Rule) Value() string { return strings.Join(r.Values, " ") }
+// Value returns the rule's values, separated by spaces, and the tags to which it is limited, as in "3 for pr-*".
+func (r Rule) Value() string { return strings.Join(r.Values, " ") + forTags(r.Tags) }
+
+// Key identifies the rule within its policy, as in "quota" or "keep-last for pr-*".
+func (r Rule) Key() string { return r.Name + forTags(r.Tags) }
+
+// Source names the policy that sets the rule, in the same way as Policy.Label.
+func (r Rule) Source() string { return Policy{Pattern: r.Pattern, Namespace: r.Namespace}.Label() }
+
+func forTags(tags []string) string {
+	if len(tags) == 0 {
+		return ""
+	}
+	return " for " + strings.Join(tags, " ")
+}
+
+// Label returns the policy's pattern, followed by its namespace if it has one, as in "team/** in namespace team".
+func (p Policy) Label() string {
+	if p.Namespace == "" {
+		return p.Pattern
+	}
+	return p.Pattern + " in namespace " + p.Namespace
+}
 
 // String returns the rule's name followed by its values, such as "keep-last 3".
 func (r Rule) String() string { return r.Name + " " + r.Value() }
 
 // RulesOf returns the rules that the given policies set, formatted for display. Each policy's rules are in the order
-// of RuleNames.
+// of RuleNames, followed by its scoped retention rules.
 func RulesOf(policies ...Policy) []Rule {
 	rules := []Rule{}
 	for _, p := range policies {
 		add := func(name string, set bool, values ...string) {
 			if set {
-				rules = append(rules, Rule{Name: name, Values: values, Pattern: p.Pattern})
+				rules = append(rules, Rule{Name: name, Values: values, Pattern: p.Pattern, Namespace: p.Namespace})
 			}
 		}
 
@@ -101,6 +136,15 @@ func RulesOf(policies ...Policy) []Rule {
 		add("sparse-indexes", p.SparseIndexes, "allowed")
 		add("signers", len(p.Signers) > 0, p.Signers...)
 		add("signed-tags", len(p.SignedTags) > 0, p.SignedTags...)
+
+		for _, scoped := range p.Retention {
+			for _, rule := range RulesOf(scoped.Unscoped()) {
+				rule.Pattern = p.Pattern
+				rule.Namespace = p.Namespace
+				rule.Tags = scoped.Tags
+				rules = append(rules, rule)
+			}
+		}
 	}
 	return rules
 }
@@ -113,6 +157,11 @@ func (p Policy) Describe() string {
 	}
 	for _, name := range p.Unset {
 		parts = append(parts, "no "+name)
+	}
+	for _, scoped := range p.Retention {
+		if len(scoped.Unset) > 0 {
+			parts = append(parts, "no "+strings.Join(scoped.Unset, " or ")+forTags(scoped.Tags))
+		}
 	}
 
 	if len(parts) == 0 {
@@ -146,13 +195,13 @@ func CompareRules(before, after []Policy) RuleChange {
 func subtractRules(policies, others []Policy) []Rule {
 	otherValues := make(map[string][]string)
 	for _, rule := range RulesOf(others...) {
-		otherValues[rule.Name] = append(otherValues[rule.Name], rule.Values...)
+		otherValues[rule.Key()] = append(otherValues[rule.Key()], rule.Values...)
 	}
 
 	var remaining []Rule
 	for _, rule := range RulesOf(policies...) {
 		rule.Values = slices.DeleteFunc(slices.Clone(rule.Values), func(value string) bool {
-			return slices.Contains(otherValues[rule.Name], value)
+			return slices.Contains(otherValues[rule.Key()], value)
 		})
 		if len(rule.Values) > 0 {
 			remaining = append(remaining, rule)
@@ -194,6 +243,8 @@ type PolicyEffect struct {
 	Tags int `json:"tags"`
 	// Deletes is the number of evaluated tags that retention will delete.
 	Deletes int `json:"deletes"`
+	// DeletedAnyway is the part of `deletes` that the current policies delete too. Only `/policy/test` fills it in.
+	DeletedAnyway int `json:"deleted_anyway,omitempty"`
 	// Incomplete is true if not all tags could be evaluated, so the counts may be too low.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Results lists the first 1,000 tags to be kept and the first 1,000 to be deleted. Only `/policy/test` fills it in.
@@ -204,6 +255,8 @@ type PolicyEffect struct {
 	Checked int `json:"checked,omitempty"`
 	// Blocks is the number of tags whose image lacks a required signature.
 	Blocks int `json:"blocks,omitempty"`
+	// BlockedAnyway is the part of `blocks` that the current policies block too. Only `/policy/test` fills it in.
+	BlockedAnyway int `json:"blocked_anyway,omitempty"`
 	// Unsigned lists the first 1,000 tags whose image lacks a required signature.
 	Unsigned []UnsignedTag `json:"unsigned,omitempty"`
 	// Fallbacks names the upstreams for whose images the policy requires signatures. Clients that use Pier as a mirror
@@ -236,18 +289,18 @@ func FallbackWarning(upstreams ...string) string {
 }
 
 var (
-	// ListPolicies lists all policies.
-	ListPolicies = Call[None, []Policy]{Path: "/policies", Right: AdminUnlessOpen, Read: true}
+	// ListPolicies lists all policies. An owner gets those that apply within the owner's namespaces.
+	ListPolicies = Call[None, []Policy]{Path: "/policies", Right: MayManageUnlessOpen, Read: true}
 
 	// SetPolicy atomically creates or updates the policy for a pattern. Rules that the request doesn't mention keep
 	// their values.
-	SetPolicy = Call[Policy, PolicyEffect]{Path: "/policy/set", Target: Policy.Describe}
+	SetPolicy = Call[Policy, PolicyEffect]{Path: "/policy/set", Right: MayManage, Target: Policy.Describe}
 
-	// RemovePolicy removes the policy for a pattern. Only `pattern` needs to be set in the request.
-	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Target: Policy.Describe}
+	// RemovePolicy removes the policy for a pattern. It uses only `pattern` and `namespace` of the request.
+	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Right: MayManage, Target: Policy.Describe}
 
-	// TestPolicy previews the effect of `/policy/set` without changing anything.
-	TestPolicy = Call[PolicyTest, PolicyEffect]{Path: "/policy/test", Target: PolicyTest.Describe}
+	// TestPolicy previews the effect of `/policy/set` or `/policy/remove` without changing anything.
+	TestPolicy = Call[PolicyTest, PolicyEffect]{Path: "/policy/test", Right: MayManage, Target: PolicyTest.Describe}
 
 	// RunPolicies applies all retention policies now, as the leader does every hour. Canceling the request stops the
 	// run, and the tags that were deleted until then stay in the trash.

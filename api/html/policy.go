@@ -18,6 +18,9 @@ type Policy struct {
 	KeepVersions int
 	KeepUsed     time.Duration
 	KeepTags     []string
+	// Scoped holds the retention rules for some tags. KeepsOthers is set if no rule selects all tags.
+	Scoped      []RetentionRule
+	KeepsOthers bool
 
 	Quotas        []Quota
 	SparseIndexes bool
@@ -27,18 +30,30 @@ type Policy struct {
 	SignedTags []string
 }
 
+// RetentionRule says which of the tags that match Tags are kept.
+type RetentionRule struct {
+	Tags         []string
+	KeepLast     int
+	KeepVersions int
+	KeepUsed     time.Duration
+	KeepTags     []string
+}
+
 // Quota limits the combined size of the repositories that match a pattern. Used and Limit are in bytes.
 type Quota struct {
 	Pattern     string
 	Used, Limit int64
 	// Mirrored is the size in bytes of the content from upstreams, which Used doesn't include.
 	Mirrored int64
+	// UsageHidden is set if the visitor may see only the limit.
+	UsageHidden bool
 }
 
 // PolicyRow is a row on the Policies page, with the rules that are set for one repository pattern.
 type PolicyRow struct {
-	Pattern string
-	Rules   []client.Rule
+	Pattern   string
+	Namespace string
+	Rules     []client.Rule
 }
 
 // Policies is the page that lists all policies.

@@ -39,7 +39,8 @@ func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error)
 
 	page := html.Policies{MayChange: s.Stale == nil && s.IsAdmin()}
 	for _, policy := range policies {
-		page.Rows = append(page.Rows, html.PolicyRow{Pattern: policy.Pattern, Rules: client.RulesOf(policy)})
+		row := html.PolicyRow{Pattern: policy.Pattern, Namespace: policy.Namespace, Rules: client.RulesOf(policy)}
+		page.Rows = append(page.Rows, row)
 	}
 	return page, nil
 }
@@ -55,7 +56,8 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 	query := r.URL.Query()
 	page := html.PolicyForm{Pattern: strings.TrimSpace(query.Get("pattern")), Values: map[string]string{}}
 	for _, rule := range client.RulesOf(policies...) {
-		if rule.Pattern == page.Pattern {
+		hasField := rule.Namespace == "" && len(rule.Tags) == 0
+		if hasField && rule.Pattern == page.Pattern {
 			page.Values[rule.Name] = rule.Value()
 		}
 	}

@@ -108,7 +108,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		page.History = p.images.history(s, repo, "latest")
 	}
 
-	page.Policy, err = p.policy(repo)
+	page.Policy, err = p.policy(s, repo)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (p repositoryPages) describeTags(repo fsm.Repo, names []fsm.Tag) []fsm.TagI
 }
 
 // policy returns the combined rules of the policies that match a repository.
-func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
+func (p repositoryPages) policy(s *access.Session, repo fsm.Repo) (html.Policy, error) {
 	policies, rules, err := p.state.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err
@@ -262,12 +262,30 @@ func (p repositoryPages) policy(repo fsm.Repo) (html.Policy, error) {
 		SignedTags:    rules.SignedTags,
 	}
 
+	selectsAll := func(rule fsm.RetentionRule) bool { return slices.Contains(rule.Tags, "*") }
+	view.KeepsOthers = !slices.ContainsFunc(rules.RetentionRules(), selectsAll)
+
+	for _, rule := range rules.Retention {
+		view.Scoped = append(view.Scoped, html.RetentionRule{
+			Tags:         rule.Tags,
+			KeepLast:     rule.KeepLast,
+			KeepVersions: rule.KeepVersions,
+			KeepUsed:     time.Duration(rule.KeepUsed) * time.Hour,
+			KeepTags:     rule.KeepTags,
+		})
+	}
+
 	for _, policy := range policies {
 		if policy.Quota == 0 {
 			continue
 		}
 
-		mirrored, err := p.state.MirroredUsage(policy.Pattern)
+		if !s.MaySeeUsage(policy.Pattern, string(repo)) {
+			view.Quotas = append(view.Quotas, html.Quota{Pattern: policy.Pattern, Limit: policy.Quota, UsageHidden: true})
+			continue
+		}
+
+		mirrored, err := p.state.MirroredUsage(policy.Key())
 		if err != nil {
 			return view, err
 		}

@@ -33,24 +33,37 @@ func newPolicyList(o *controlOptions) *cobra.Command {
 }
 
 func newPolicyRemove(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	var scope policyScope
+
+	cmd := &cobra.Command{
 		Use:     "rm PATTERN",
-		Short:   "Remove a policy",
-		Example: "  pier policy rm 'ci/**'",
+		Short:   "Remove a policy, or one of its retention rules",
+		Example: "  pier policy rm 'ci/**'\n  pier policy rm 'team/**' --tags 'pr-*'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.changePolicy(cmd, client.RemovePolicy, client.Policy{Pattern: args[0]}, "removed")
+			if cmd.Flags().Changed("tags") {
+				return o.unsetRules(cmd, args[0], scope, client.KeepNames)
+			}
+
+			policy := client.Policy{Pattern: args[0], Namespace: scope.namespace}
+			return o.changePolicy(cmd, client.PolicyTest{Policy: policy, Remove: true}, "removed")
 		},
 	}
+	scope.add(cmd)
+
+	return o.asksFirst(cmd)
 }
 
 // policyFlags holds the flags of `pier policy set` and `pier policy test`. Each flag sets one rule of the policy.
 type policyFlags struct {
 	client.Policy
 	quota string
+	scope policyScope
 }
 
 func (p *policyFlags) add(cmd *cobra.Command) {
+	p.scope.add(cmd)
+
 	flags := cmd.Flags()
 	flags.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
 	flags.StringSliceVar(&p.Immutable, "immutable", nil,
@@ -102,18 +115,22 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 			name, pattern, name)
 	}
 
-	return p.Policy, nil
+	return p.scope.narrow(cmd, p.Policy)
 }
 
 const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n\n" +
 	"If several policies match a repository, each rule comes from the longest pattern that sets\n" +
-	"it. All --keep flags together count as one rule. Quotas are the exception: every matching\n" +
+	"it. All retention rules together count as one. Quotas are the exception: every matching\n" +
 	"quota applies.\n\n" +
-	"The --keep flags define a retention policy. Every hour, Pier deletes the tags that none of\n" +
-	"these flags keeps. Deleted tags go to the trash, from which you can restore them.\n\n" +
+	"The --keep flags define a retention rule for all tags, or with --tags for some tags. A policy\n" +
+	"can have one rule for each value of --tags. Every hour, Pier deletes the tags that a rule\n" +
+	"selects and no rule keeps. Deleted tags go to the trash, from which you can restore them.\n\n" +
+	"The policies that an owner sets belong to the namespace. They can tighten the administrators'\n" +
+	"quota, immutable, signers, signed-tags and undo rules, but never loosen them.\n\n" +
 	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
-	"than the lowest release that is kept.\n\n" +
+	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +
+	"displaces a release.\n\n" +
 	"--signers takes names from `pier signer ls`. Callers with the push permission can still pull\n" +
 	"unsigned images, because they must read an image to sign it."
 
@@ -123,8 +140,10 @@ func newPolicySet(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set PATTERN",
 		Short: "Create a policy, or change some of its rules",
-		Long:  policyHelp,
+		Long: "If the change would delete or block existing images, the command lists them and asks first.\n\n" +
+			policyHelp,
 		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --undo 1d\n" +
+			"  pier policy set 'team/**' --tags 'pr-*' --keep-last 20\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -133,7 +152,7 @@ func newPolicySet(o *controlOptions) *cobra.Command {
 	}
 	rules.add(cmd)
 
-	return cmd
+	return o.asksFirst(cmd)
 }
 
 func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *policyFlags) error {
@@ -146,23 +165,33 @@ func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *po
 		return usageError("give at least one rule, such as --keep-last 10; `pier policy rm` removes a policy")
 	}
 
-	return o.changePolicy(cmd, client.SetPolicy, request, "set")
+	return o.changePolicy(cmd, client.PolicyTest{Policy: request}, "set")
 }
 
 func newPolicyUnset(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	var scope policyScope
+
+	cmd := &cobra.Command{
 		Use:     "unset PATTERN RULE...",
 		Short:   "Remove rules from a policy",
 		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
 		Example: "  pier policy unset 'ci/**' quota keep-used",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.unsetRules(cmd, args[0], args[1:])
+			return o.unsetRules(cmd, args[0], scope, args[1:])
 		},
 	}
+	scope.add(cmd)
+
+	return o.asksFirst(cmd)
 }
 
-func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, rules []string) error {
+func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, scope policyScope, rules []string) error {
+	request, err := scope.narrow(cmd, client.Policy{Pattern: pattern, Unset: rules})
+	if err != nil {
+		return err
+	}
+
 	policies, err := callAPI(cmd, o, client.ListPolicies, client.None{})
 	if err != nil {
 		return err
@@ -173,21 +202,7 @@ func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, rules []
 		return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", pattern)
 	}
 
-	return o.changePolicy(cmd, client.SetPolicy, client.Policy{Pattern: pattern, Unset: rules}, "changed")
-}
-
-// changePolicy makes a call that changes a policy, and prints the rules that apply afterwards and their effect. verb
-// describes the change in the past tense, such as "removed".
-func (o *controlOptions) changePolicy(
-	cmd *cobra.Command, call client.Call[client.Policy, client.PolicyEffect], request client.Policy, verb string,
-) error {
-	effect, err := callAndPrint(cmd, o, call, request, func(w io.Writer, effect client.PolicyEffect) {
-		fmt.Fprintf(w, "%s the policy of %s\n", verb, request.Pattern)
-		printPolicyEffect(w, request.Pattern, effect)
-	})
-
-	warnInversions(cmd, effect.Inversions)
-	return err
+	return o.changePolicy(cmd, client.PolicyTest{Policy: request}, "changed")
 }
 
 func printPolicyEffect(w io.Writer, pattern string, effect client.PolicyEffect) {
@@ -230,14 +245,17 @@ func (o *controlOptions) testPolicy(cmd *cobra.Command, pattern string, rules *p
 		return err
 	}
 
-	stopProgress := newProgress(cmd).showElapsed("examining the tags")
-	effect, err := callAPI(cmd, o, client.TestPolicy, client.PolicyTest{Policy: request})
-	stopProgress()
+	effect, err := o.previewPolicy(cmd, client.PolicyTest{Policy: request})
 	if err != nil {
 		return err
 	}
 
-	err = o.print(cmd, effect, func(w io.Writer) {
+	return o.printPreview(cmd, request, effect)
+}
+
+// printPreview prints what a request would do to each tag.
+func (o *controlOptions) printPreview(cmd *cobra.Command, request client.Policy, effect client.PolicyEffect) error {
+	err := o.print(cmd, effect, func(w io.Writer) {
 		// When only signatures are at stake, the retention table is left out, because every row would say "keep".
 		onlySignatures := len(request.Signers) > 0 && effect.Deletes == 0 && effect.Checked > 0
 		if onlySignatures {
@@ -315,7 +333,7 @@ func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
 // printEnded prints the rules that no longer apply after a change.
 func printEnded(w io.Writer, ended []client.Rule) {
 	for _, r := range ended {
-		fmt.Fprintf(w, "no longer applies: %s (from %s)\n", r, r.Pattern)
+		fmt.Fprintf(w, "no longer applies: %s (from %s)\n", r, r.Source())
 	}
 }
 
@@ -335,7 +353,7 @@ func newPolicyExplain(o *controlOptions) *cobra.Command {
 // ruleValue formats the value of a policy's rule. For a quota, it also shows how much of the quota is used.
 func ruleValue(p client.Policy, r client.Rule) string {
 	switch {
-	case r.Name != "quota":
+	case r.Name != "quota" || p.UsageHidden:
 		return r.Value()
 	case p.Mirrored > 0:
 		return fmt.Sprintf("%s (%s pushed, %s mirrored)", r.Value(), size(p.Used-p.Mirrored), size(p.Mirrored))
@@ -350,7 +368,7 @@ func printPolicies(w io.Writer, policies []client.Policy) {
 		for _, r := range client.RulesOf(p) {
 			parts = append(parts, r.Name+" "+ruleValue(p, r))
 		}
-		fmt.Fprintf(w, "%s\t%s\n", p.Pattern, strings.Join(parts, ", "))
+		fmt.Fprintf(w, "%s\t%s\n", p.Label(), strings.Join(parts, ", "))
 	}
 }
 
@@ -359,7 +377,7 @@ func printRules(w io.Writer, applied []client.Policy) {
 	fmt.Fprintln(w, "RULE\tVALUE\tFROM")
 	for _, p := range applied {
 		for _, r := range client.RulesOf(p) {
-			fmt.Fprintf(w, "%s\t%s\t%s\n", r.Name, ruleValue(p, r), p.Pattern)
+			fmt.Fprintf(w, "%s\t%s\t%s\n", r.Name, ruleValue(p, r), p.Label())
 		}
 	}
 

@@ -27,10 +27,10 @@ type quotas struct {
 
 	mu       sync.Mutex
 	reserved map[addition]int   // the number of requests that hold each reservation
-	refused  map[string]refusal // the last refused reservation, by policy pattern
+	refused  map[string]refusal // the last refused reservation, by policy key
 
 	evicting chan struct{}        // a lock that is held during an eviction
-	futile   map[string]time.Time // when an eviction last failed, by policy pattern; guarded by evicting
+	futile   map[string]time.Time // when an eviction last failed, by policy key; guarded by evicting
 }
 
 // addition is a blob or a manifest that is about to be stored in a mirrored repository.
@@ -92,7 +92,7 @@ func (q *quotas) reserve(ctx context.Context, a addition) (release func(), err e
 		}
 
 		// A futile eviction queries the upstream about every image, so don't repeat it for each request.
-		name := lacking.policy.Pattern
+		name := lacking.policy.Key()
 		if lacking.bytes > lacking.policy.Used || time.Since(q.futile[name]) < evictInterval {
 			q.noteRefusal(lacking.policy)
 			return nil, fsm.ErrQuota
@@ -107,7 +107,7 @@ func (q *quotas) reserve(ctx context.Context, a addition) (release func(), err e
 func (q *quotas) noteRefusal(policy fsm.PolicyUse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.refused[policy.Pattern] = refusal{time: time.Now(), quota: policy.Quota}
+	q.refused[policy.Key()] = refusal{time: time.Now(), quota: policy.Quota}
 }
 
 // FullQuotas returns the patterns of the policies whose present quotas have made this node refuse mirrored content
@@ -120,7 +120,7 @@ func (m *Mirror) FullQuotas(period time.Duration) []string {
 
 	var patterns []string
 	for _, policy := range policies {
-		last := m.quotas.refused[policy.Pattern]
+		last := m.quotas.refused[policy.Key()]
 		if last.quota == policy.Quota && time.Since(last.time) < period {
 			patterns = append(patterns, policy.Pattern)
 		}
@@ -251,7 +251,7 @@ func (q *quotas) exceeded(isSeparate bool) []shortfall {
 
 		excess := policy.Used - policy.Quota
 		if isSeparate {
-			mirrored, _ := q.m.cfg.State.MirroredUsage(policy.Pattern)
+			mirrored, _ := q.m.cfg.State.MirroredUsage(policy.Key())
 			excess = min(excess, mirrored)
 		} else {
 			excess += policy.Quota / quotaHeadroom

@@ -9,8 +9,9 @@ import (
 // The replicated state validates and matches the tag patterns of policies with the functions in this file. Their
 // results must never change, or nodes of different versions would apply the same command differently.
 
-// CheckTag returns an error unless text is a tag pattern, such as v* or 1.[0-9]. The syntax is that of path.Match.
-func CheckTag(text string) error {
+// CheckTagSyntax returns an error unless text is a well-formed tag pattern, such as v* or 1.[0-9]. The syntax is that
+// of path.Match. Use CheckTag for input from users.
+func CheckTagSyntax(text string) error {
 	if _, err := path.Match(text, ""); err != nil || text == "" {
 		return fmt.Errorf("%.80q is not a valid tag pattern; use a pattern such as v*", text)
 	}

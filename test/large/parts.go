@@ -136,7 +136,8 @@ func measureExport(ctx context.Context, t *trial) error {
 
 // setRetention sets a policy that keeps a quarter of the filled images, and all images that were pushed later.
 func (t *trial) setRetention(ctx context.Context) error {
-	return pier(t.node, "policy", "set", "**", "--keep-tags", "git-c*,git-d*,git-e*,git-f*,latest,new-*")(ctx)
+	const kept = "git-c*,git-d*,git-e*,git-f*,latest,new-*"
+	return pier(t.node, "policy", "set", "**", "--keep-tags", kept, "--yes")(ctx)
 }
 
 // retentionCommand returns a row's name and the command that applies the policy of setRetention. A build that can't run

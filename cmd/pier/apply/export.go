@@ -2,6 +2,7 @@ package apply
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -82,6 +83,9 @@ func read(ctx context.Context, c *client.Client) (cluster, error) {
 	if err != nil {
 		return cluster{}, err
 	}
+
+	// The policies of namespaces belong to their owners, so they are neither exported nor pruned.
+	current.Policies = slices.DeleteFunc(current.Policies, func(p client.Policy) bool { return p.Namespace != "" })
 
 	current.Signers, err = list(ctx, c, client.ListSigners, unchanged)
 	if err != nil {

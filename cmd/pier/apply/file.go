@@ -39,7 +39,9 @@ type File struct {
 
 // hiddenKeys lists the fields of the admin API's types that aren't allowed in a file's entries. These fields either
 // hold secrets, or make sense only in a request or a response.
-var hiddenKeys = []string{"bind_password", "client_secret", "unset", "used", "mirrored", "fingerprints", "policies"}
+var hiddenKeys = []string{
+	"bind_password", "client_secret", "unset", "used", "mirrored", "usage_hidden", "fingerprints", "policies",
+}
 
 // fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.
 func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {

@@ -40,6 +40,11 @@ func (p *planner) policies(ctx context.Context) []Change {
 			policy.Undo = client.FormatHours(undo)
 			policy.KeepUsed = client.FormatHours(keepUsed)
 
+			policy.Retention, err = normalizeRetention(policy.Retention)
+			if err != nil {
+				return err
+			}
+
 			compare(c, old, policy)
 			if old != nil && len(c.Details) == 0 {
 				return nil
@@ -110,6 +115,7 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 func policyRequest(from, to client.Policy) client.Policy {
 	request := to
 	request.Unset = missing(ruleNames(from), ruleNames(to))
+	request.Retention = retentionRequest(from.Retention, to.Retention)
 
 	// The cluster would check unchanged signature rules again, and refuse them while access control is off.
 	if slices.Equal(from.Signers, to.Signers) {
@@ -122,11 +128,13 @@ func policyRequest(from, to client.Policy) client.Policy {
 	return request
 }
 
-// ruleNames returns the names of the rules that a policy sets.
+// ruleNames returns the names of the rules that a policy sets, apart from its scoped retention rules.
 func ruleNames(policy client.Policy) []string {
 	var names []string
 	for _, rule := range client.RulesOf(policy) {
-		names = append(names, rule.Name)
+		if len(rule.Tags) == 0 {
+			names = append(names, rule.Name)
+		}
 	}
 
 	return names
@@ -134,6 +142,9 @@ func ruleNames(policy client.Policy) []string {
 
 // checkPolicy validates a policy against the signers and the policies that will exist once the file is applied.
 func checkPolicy(policy client.Policy, signers map[string]client.Signer, policies policySet) error {
+	if policy.Namespace != "" {
+		return errors.New("the file holds the administrators' policies; remove the namespace field")
+	}
 	if len(client.RulesOf(policy)) == 0 {
 		return errors.New("the policy is empty; add a rule, such as keep_last: 10")
 	}

@@ -19,7 +19,9 @@ func hasSigners(p client.Policy) bool    { return len(p.Signers) > 0 }
 func hasSignedTags(p client.Policy) bool { return len(p.SignedTags) > 0 }
 func hasUndo(p client.Policy) bool       { return p.Undo != "" }
 
-func hasRetention(p client.Policy) bool {
+func hasRetention(p client.Policy) bool { return hasRuleForAllTags(p) || len(p.Retention) > 0 }
+
+func hasRuleForAllTags(p client.Policy) bool {
 	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed != "" || len(p.KeepTags) > 0
 }
 
@@ -92,12 +94,24 @@ func (t policyTransition) interimRetention(pattern string) (client.Policy, error
 		return client.Policy{}, nil
 	}
 
+	var err error
+	after.Retention, err = normalizeRetention(after.Retention)
+	if err != nil {
+		return client.Policy{}, err
+	}
+
+	// Rules for different tags can't be combined field by field, so the interim policy keeps every tag.
+	if !selectSameTags(before, after) {
+		return client.Policy{KeepTags: []string{"*"}, Retention: after.Retention}, nil
+	}
+
 	_, keepUsed, err := longerPeriods(before, after)
 	return client.Policy{
 		KeepLast:     max(before.KeepLast, after.KeepLast),
 		KeepVersions: max(before.KeepVersions, after.KeepVersions),
 		KeepUsed:     keepUsed,
 		KeepTags:     union(before.KeepTags, after.KeepTags),
+		Retention:    after.Retention,
 	}, err
 }
 

@@ -32,7 +32,7 @@ func TestNoFallback(t *testing.T) {
 	must(on("node1", "pier", "access", "grant", "anonymous", "pull", prefix+"/**"))
 	must(on("node1", "pier", "upstream", "add", "http://"+hubAddress, "--timeout", "30s"))
 	must(on("node1", "pier", "signer", "add", "release", "--key", "/run/release.pub"))
-	must(on("node1", "pier", "policy", "set", prefix+"/library/unsigned", "--signers", "release"))
+	must(on("node1", "pier", "policy", "set", prefix+"/library/unsigned", "--signers", "release", "--yes"))
 
 	wait.Until(t, time.Minute, "containerd answers", func() error {
 		_, err := attempt("/", nil, "", "ctr", "version")

@@ -30,8 +30,8 @@ func TestSignatures(t *testing.T) {
 		must(ci.run("cosign", "generate-key-pair", "--output-key-prefix", signer))
 		must(on("node1", "pier", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
 	}
-	must(on("node1", "pier", "policy", "set", "prod/**", "--signers", "release"))
-	must(on("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked"))
+	must(on("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
+	must(on("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
 	must(ci.enter(passwordOf("root"), "crane", "auth", "login", node[0], "-u", "root", "--password-stdin"))
 	cluster := newKit(t).trusting()
 	cluster.env = append(cluster.env, "REGISTRY_AUTH_FILE="+filepath.Join(cluster.home, ".docker", "config.json"))

@@ -1,0 +1,69 @@
+package client
+
+import (
+	"slices"
+	"strings"
+)
+
+// RetentionRule is a retention rule that is limited to some tags. It sees and counts only those tags. In a request, it
+// updates the policy's rule with the same set of `tags`. A rule that is left without a `keep_` field is removed.
+type RetentionRule struct {
+	// Tags lists the tag patterns that select the rule's tags, such as `pr-*`.
+	Tags []string `json:"tags"`
+	// KeepLast is the number of newest images whose selected tags are kept in each repository.
+	KeepLast int `json:"keep_last,omitempty"`
+	// KeepVersions is the number of highest release versions whose selected tags are kept in each repository.
+	KeepVersions int `json:"keep_versions,omitempty"`
+	// KeepUsed keeps the selected tags that were used within this duration, such as `30d`.
+	KeepUsed string `json:"keep_used,omitempty"`
+	// KeepTags keeps the selected tags that match any of these tag patterns.
+	KeepTags []string `json:"keep_tags,omitempty"`
+	// Unset names the fields to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
+	Unset []string `json:"unset,omitempty"`
+}
+
+// KeepNames lists those of the RuleNames that make up a retention rule.
+var KeepNames = []string{"keep-last", "keep-versions", "keep-used", "keep-tags"}
+
+// RemoveRetentionRule returns the entry of a request's Retention that removes the rule for some tags.
+func RemoveRetentionRule(tags []string) RetentionRule {
+	return RetentionRule{Tags: tags, Unset: KeepNames}
+}
+
+// Scope returns the rule's tag patterns in a canonical form, which identifies the rule within its policy.
+func (r RetentionRule) Scope() string {
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(r.Tags))), " ")
+}
+
+// String returns the rule on one line, such as "pr-* (keep-last 3)".
+func (r RetentionRule) String() string { return r.Scope() + r.Unscoped().Describe() }
+
+// Unscoped returns a policy that applies the rule to all tags.
+func (r RetentionRule) Unscoped() Policy {
+	return Policy{
+		KeepLast:     r.KeepLast,
+		KeepVersions: r.KeepVersions,
+		KeepUsed:     r.KeepUsed,
+		KeepTags:     r.KeepTags,
+		Unset:        r.Unset,
+	}
+}
+
+// ScopedTo is the inverse of RetentionRule.Unscoped: it limits the policy's Keep fields and Unset to some tags.
+func (p Policy) ScopedTo(tags []string) RetentionRule {
+	return RetentionRule{
+		Tags:         tags,
+		KeepLast:     p.KeepLast,
+		KeepVersions: p.KeepVersions,
+		KeepUsed:     p.KeepUsed,
+		KeepTags:     p.KeepTags,
+		Unset:        p.Unset,
+	}
+}
+
+// NeedsConfirmation reports whether a change that TestPolicy has previewed deletes or blocks tags that the current
+// policies don't. If the preview is incomplete, any change of the rules might do so.
+func (e PolicyEffect) NeedsConfirmation() bool {
+	isUncertain := e.Incomplete && len(e.Began)+len(e.Ended) > 0
+	return isUncertain || e.Deletes > e.DeletedAnyway || e.Blocks > e.BlockedAnyway
+}

@@ -1,0 +1,190 @@
+package fsm
+
+import (
+	"slices"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/pattern"
+)
+
+// Every push reads and rewrites the policies that match its repository, so what owners can store is limited.
+const (
+	maxRetentionRules       = 20
+	maxNamespacePolicies    = 100
+	maxNamespacePolicyBytes = 8 << 10
+)
+
+// EditPolicy is the general form of PutPolicy and DeletePolicy, which also handles the policies of namespaces and
+// scoped retention rules. Propose the result of its Command method.
+//
+// The command is refused with:
+//   - ErrPolicyInvalid if a pattern or a rule is invalid, or if the pattern lies outside the namespace
+//   - ErrPolicyUnknown if the policy or the retention rule to remove doesn't exist
+//   - ErrPolicyLimit if the policy would be too large, or if the namespace has too many policies
+type EditPolicy struct {
+	// Put holds the pattern, and the changes to all rules except the scoped retention rules.
+	Put       PutPolicy
+	Retention []RetentionEdit
+	// Remove removes the policy with all its rules.
+	Remove bool
+
+	// Namespace is empty for a policy of the administrators.
+	Namespace pattern.Namespace
+	// CountWithin is the namespace whose limit a new policy counts against: Namespace, or one that encloses it. Without
+	// it, an owner could evade the limit by making up nested namespaces. If it is empty, no limit applies.
+	CountWithin pattern.Namespace
+}
+
+// RetentionEdit creates or updates the retention rule for the set of patterns in Rule.Tags, in the way that PutPolicy
+// updates a policy. A rule that is left without a Keep field is removed.
+type RetentionEdit struct {
+	Rule  RetentionRule
+	Unset []string // names of the fields to clear, such as keep-last
+}
+
+// Level returns 2, because version 0.1.0 doesn't know the command.
+func (EditPolicy) Level() int { return 2 }
+
+// Command returns the oldest command that has the same effect, so that the changes that version 0.1.0 supports remain
+// possible during an upgrade.
+func (cmd EditPolicy) Command() Command {
+	switch {
+	case cmd.Namespace != "" || len(cmd.Retention) > 0:
+		return cmd
+	case cmd.Remove:
+		return DeletePolicy{Pattern: cmd.Put.Policy.Pattern}
+	}
+	return cmd.Put
+}
+
+// Requested returns the policy that consists of just the rules that the command sets.
+func (cmd EditPolicy) Requested() Policy {
+	policy := cmd.Put.Policy
+	policy.Namespace = cmd.Namespace
+	policy.Retention = nil
+
+	for _, edit := range cmd.Retention {
+		policy.Retention = append(policy.Retention, edit.Rule)
+	}
+	return policy
+}
+
+func (cmd EditPolicy) apply(c *change) (Result, error) {
+	if _, err := c.editPolicy(cmd); err != nil {
+		return nil, err
+	}
+	return Done{}, nil
+}
+
+func (c *change) editPolicy(cmd EditPolicy) (Result, error) {
+	rec, err := readPolicy(c.tx, cmd.Requested())
+	c.noteError(err)
+
+	result, err := cmd.result(c.tx)
+	if err != nil {
+		return nil, err
+	}
+
+	if result.Now.isEmpty() {
+		c.deletePolicy(rec.Key())
+		return result, nil
+	}
+
+	if result.Was.isEmpty() {
+		rec.Used = c.recountUsage(rec.Policy)
+	}
+	rec.Policy = result.Now
+	rec.Generation = c.index
+	c.putPolicy(rec)
+	c.quotas.hasPolicies = true
+
+	return result, nil
+}
+
+// TryPolicy is a dry run of an EditPolicy. It returns the policy before and after the change, or the command's error.
+func (s *State) TryPolicy(cmd EditPolicy) (PolicyResult, error) {
+	return query(s, cmd.result)
+}
+
+// result computes the policy that the command would produce, without storing it.
+func (cmd EditPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
+	stored, err := readPolicy(tx, cmd.Requested())
+	if err != nil {
+		return PolicyResult{}, err
+	}
+
+	if cmd.Remove {
+		if stored.isEmpty() {
+			return PolicyResult{}, ErrPolicyUnknown
+		}
+		return PolicyResult{Was: stored.Policy, Now: stored.withoutRules()}, nil
+	}
+
+	if err := cmd.Requested().Check(); err != nil {
+		return PolicyResult{}, err
+	}
+
+	updated, err := cmd.Put.update(stored.Policy)
+	if err != nil {
+		return PolicyResult{}, err
+	}
+
+	for _, edit := range cmd.Retention {
+		updated.Retention, err = edit.update(updated.Retention)
+		if err != nil {
+			return PolicyResult{}, err
+		}
+	}
+
+	result := PolicyResult{Was: stored.Policy, Now: updated}
+	return result, cmd.checkLimits(tx, result)
+}
+
+func (cmd EditPolicy) checkLimits(tx *bolt.Tx, change PolicyResult) error {
+	if len(change.Now.Retention) > maxRetentionRules {
+		return ErrPolicyLimit
+	}
+	if cmd.CountWithin == "" || change.Now.isEmpty() {
+		return nil
+	}
+
+	data, err := encodePolicy(PolicyUse{Policy: change.Now})
+	if err != nil {
+		return err
+	}
+
+	isOneTooMany := change.Was.isEmpty() && countPolicies(tx, cmd.CountWithin) >= maxNamespacePolicies
+	if isOneTooMany || len(data) > maxNamespacePolicyBytes {
+		return ErrPolicyLimit
+	}
+	return nil
+}
+
+// update returns a copy of the rules with the edit applied. The rules stay sorted by their tag patterns.
+func (e RetentionEdit) update(rules []RetentionRule) ([]RetentionRule, error) {
+	tags := slices.Compact(slices.Sorted(slices.Values(e.Rule.Tags)))
+	compareTags := func(rule RetentionRule, tags []string) int { return slices.Compare(rule.Tags, tags) }
+	i, exists := slices.BinarySearchFunc(rules, tags, compareTags)
+
+	rules = slices.Clone(rules)
+	var old RetentionRule
+	if exists {
+		old = rules[i]
+		rules = slices.Delete(rules, i, i+1)
+	}
+
+	updated, err := PutPolicy{Policy: e.Rule.asPolicy(), Unset: e.Unset}.update(old.asPolicy())
+	switch {
+	case err != nil:
+		return nil, err
+	case !updated.HasRetention() && !exists:
+		return nil, ErrPolicyUnknown
+	case !updated.HasRetention():
+		return rules, nil
+	}
+
+	rule := updated.ruleForAllTags()
+	rule.Tags = tags
+	return slices.Insert(rules, i, rule), nil
+}

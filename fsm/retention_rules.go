@@ -1,0 +1,179 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/opencontainers/go-digest"
+)
+
+// RetentionRule says which of the tags that match Tags are kept. The Keep fields mean the same as in Policy, but they
+// see and count only those tags.
+type RetentionRule struct {
+	Tags []string
+
+	KeepLast     int
+	KeepVersions int
+	KeepUsed     uint32
+	KeepTags     []string
+}
+
+var allTags = []string{"*"}
+
+func (r RetentionRule) isSet() bool {
+	return r.KeepLast > 0 || r.KeepVersions > 0 || r.KeepUsed > 0 || len(r.KeepTags) > 0
+}
+
+// asPolicy returns a policy that has only the rule's Keep fields.
+func (r RetentionRule) asPolicy() Policy {
+	var policy Policy
+	policy.setRuleForAllTags(r)
+	return policy
+}
+
+// ruleForAllTags returns the policy's own Keep fields as a rule.
+func (p Policy) ruleForAllTags() RetentionRule {
+	return RetentionRule{
+		Tags:         allTags,
+		KeepLast:     p.KeepLast,
+		KeepVersions: p.KeepVersions,
+		KeepUsed:     p.KeepUsed,
+		KeepTags:     p.KeepTags,
+	}
+}
+
+func (p *Policy) setRuleForAllTags(rule RetentionRule) {
+	p.KeepLast = rule.KeepLast
+	p.KeepVersions = rule.KeepVersions
+	p.KeepUsed = rule.KeepUsed
+	p.KeepTags = rule.KeepTags
+}
+
+// HasRetention reports whether the policy has a retention rule, and may therefore delete tags.
+func (p Policy) HasRetention() bool {
+	return p.ruleForAllTags().isSet() || len(p.Retention) > 0
+}
+
+// RetentionRules returns all retention rules of the policy. Its own Keep fields, if any, come first as a rule for *.
+func (p Policy) RetentionRules() []RetentionRule {
+	if rule := p.ruleForAllTags(); rule.isSet() {
+		return append([]RetentionRule{rule}, p.Retention...)
+	}
+	return p.Retention
+}
+
+// ruleEvaluator applies one retention rule to the tags of one repository.
+type ruleEvaluator struct {
+	RetentionRule
+
+	// scope is added to each reason, to tell users which rule it comes from.
+	scope string
+	// newest holds the images that KeepLast has kept so far.
+	newest map[digest.Digest]bool
+	// lowest is the lowest version that KeepVersions keeps.
+	lowest Version
+	// highest holds the images that KeepVersions keeps, with all their tags.
+	highest map[digest.Digest]bool
+}
+
+// newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
+func newRuleEvaluator(rule RetentionRule, versions []versionedTag) *ruleEvaluator {
+	e := &ruleEvaluator{
+		RetentionRule: rule,
+		newest:        make(map[digest.Digest]bool),
+		lowest:        Version{bare: true, prerelease: true}, // This value is lower than any real version.
+		highest:       make(map[digest.Digest]bool),
+	}
+
+	if !slices.Equal(rule.Tags, allTags) {
+		e.scope = " (rule for " + strings.Join(rule.Tags, " ") + ")"
+	}
+
+	if rule.KeepVersions > 0 {
+		isUnselected := func(tag versionedTag) bool { return !matchesTag(rule.Tags, tag.Tag) }
+		e.findHighest(slices.DeleteFunc(slices.Clone(versions), isUnselected))
+	}
+	return e
+}
+
+// findHighest works out which versions KeepVersions keeps. A tag with an unknown suffix may be a release, such as
+// 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with and without such
+// tags, and the count that keeps more wins.
+func (e *ruleEvaluator) findHighest(versions []versionedTag) {
+	mayBeRelease := func(v Version) bool { return !v.prerelease }
+	if lowest, count := countReleases(versions, e.KeepVersions, mayBeRelease); count == e.KeepVersions {
+		e.lowest = lowest
+	}
+
+	lowest, count := countReleases(versions, e.KeepVersions, Version.isKnownRelease)
+	if count > 0 && lowest.Compare(e.lowest) < 0 {
+		e.lowest = lowest
+	}
+
+	for _, tag := range versions {
+		if tag.version.Compare(e.lowest) >= 0 {
+			e.highest[tag.Digest] = true
+		}
+	}
+}
+
+// countReleases counts up to limit releases from the highest down, and returns the last one. A release counts once even
+// if it has several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+func countReleases(versions []versionedTag, limit int, isRelease func(Version) bool) (last Version, count int) {
+	counted := make(map[digest.Digest]bool)
+
+	for _, tag := range versions {
+		if count == limit {
+			break
+		}
+		if counted[tag.Digest] || !isRelease(tag.version) {
+			continue
+		}
+		counted[tag.Digest] = true
+
+		if count == 0 || tag.version.Compare(last) < 0 {
+			last = tag.version
+			count++
+		}
+	}
+
+	return last, count
+}
+
+// decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
+func (e *ruleEvaluator) decide(info TagInfo) (keep bool, reason string) {
+	for _, pattern := range e.KeepTags {
+		if matchesTag([]string{pattern}, info.Tag) {
+			return true, "matches " + pattern
+		}
+	}
+
+	if len(e.newest) < e.KeepLast {
+		e.newest[info.Digest] = true
+	}
+	if e.newest[info.Digest] {
+		return true, among(e.KeepLast, "newest image")
+	}
+
+	if e.KeepVersions > 0 && e.isHighVersion(info) {
+		return true, among(e.KeepVersions, "highest version")
+	}
+
+	unusedFor := english.Plural(int(info.Unused/24), "day", "")
+	if info.Unused < e.KeepUsed {
+		return true, "used " + unusedFor + " ago"
+	}
+
+	return false, deletionReason(e.RetentionRule, unusedFor)
+}
+
+func (e *ruleEvaluator) isHighVersion(info TagInfo) bool {
+	if e.highest[info.Digest] {
+		return true
+	}
+
+	// The tag may have been pushed after the versions were read.
+	version, isVersion := ParseVersion(info.Tag)
+	return isVersion && version.Compare(e.lowest) >= 0
+}

@@ -1,0 +1,253 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"pier/fsm"
+	"pier/internal/pattern"
+	"pier/internal/units"
+)
+
+// PolicyPlan is a change of a policy that has been validated, but not yet made.
+type PolicyPlan struct {
+	fsm.PolicyResult
+	// Command makes the change.
+	Command fsm.Command
+}
+
+// PlanPolicy validates a change of a policy against the local state, and resolves the names of its signers. It returns
+// a *RequestError if a rule could never take effect, and the errors of fsm.EditPolicy and Log.CheckLevel.
+//
+// A concurrent change can get past these checks. That is harmless, because the state applies the stricter rule anyway.
+func (i *Images) PlanPolicy(ctx context.Context, edit fsm.EditPolicy) (PolicyPlan, error) {
+	state := i.Catalog.state
+	requested := edit.Requested()
+
+	if err := checkPolicyPattern(requested.Pattern); err != nil {
+		return PolicyPlan{}, err
+	}
+
+	if err := i.Signers.log.log.CheckLevel(ctx, fsm.LevelOf(edit.Command())); err != nil {
+		return PolicyPlan{}, err
+	}
+
+	matching, err := state.MatchingPolicies(requested.Pattern)
+	if err != nil {
+		return PolicyPlan{}, err
+	}
+	if err := checkTagPatterns(requested, matching); err != nil {
+		return PolicyPlan{}, err
+	}
+
+	edit.Put.Policy.Signers, err = i.Signers.Resolve(edit.Namespace, requested.Signers)
+	if err != nil {
+		return PolicyPlan{}, err
+	}
+
+	change, err := state.TryPolicy(edit)
+	if errors.Is(err, fsm.ErrPolicyUnknown) {
+		return PolicyPlan{}, explainUnknownPolicy(edit, matching)
+	}
+	if err != nil {
+		return PolicyPlan{}, err
+	}
+
+	if err := checkUnset(edit, change.Was, matching); err != nil {
+		return PolicyPlan{}, err
+	}
+	if err := checkTightens(requested, matching); err != nil {
+		return PolicyPlan{}, err
+	}
+
+	_, rules, err := state.PoliciesWith(change.Now, requested.Pattern)
+	if err != nil {
+		return PolicyPlan{}, err
+	}
+	if len(requested.SignedTags) > 0 && len(rules.Signers) == 0 {
+		return PolicyPlan{}, refuse(Invalid,
+			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
+	}
+
+	return PolicyPlan{PolicyResult: change, Command: edit.Command()}, nil
+}
+
+// checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.
+func checkPolicyPattern(text string) error {
+	if (fsm.Policy{Pattern: text}).Check() == nil {
+		return nil
+	}
+
+	if repo, tags, hasTags := strings.Cut(text, ":"); hasTags && pattern.CheckTag(tags) == nil {
+		return refuse(Invalid, "the pattern of a policy selects repositories; to limit a retention rule to some tags, "+
+			"write '%.255s' --tags '%.255s'", repo, tags)
+	}
+
+	parsed, err := pattern.Parse(text)
+	if err != nil || parsed.IsLiteral() {
+		return fsm.ErrPolicyInvalid
+	}
+
+	parent := text[:strings.LastIndexByte(parsed.Prefix(), '/')+1]
+	return refuse(Invalid, "a policy can't have the pattern %s: it must be NAME, PREFIX/** or **, so that one of two "+
+		"overlapping policies is always more specific; write '%s**', which matches at any depth", text, parent)
+}
+
+// checkTagPatterns refuses tag patterns that can't match. It tolerates those that version 0.1.0 has stored for the same
+// repositories, because `pier apply` repeats the old patterns while it replaces them.
+func checkTagPatterns(requested fsm.Policy, matching []fsm.PolicyUse) error {
+	for _, text := range requested.TagPatterns() {
+		hasPattern := func(stored fsm.PolicyUse) bool {
+			return stored.Namespace == requested.Namespace && slices.Contains(stored.TagPatterns(), text)
+		}
+
+		if err := pattern.CheckTag(text); err != nil && !slices.ContainsFunc(matching, hasPattern) {
+			return refuse(Invalid, "%v", err)
+		}
+	}
+	return nil
+}
+
+// explainUnknownPolicy returns the error for removing a policy or a retention rule that doesn't exist.
+func explainUnknownPolicy(edit fsm.EditPolicy, matching []fsm.PolicyUse) error {
+	requested := edit.Requested()
+	if slices.ContainsFunc(matching, func(p fsm.PolicyUse) bool { return p.Key() == requested.Key() }) {
+		return refuse(NotFound, "the policy of %s has no retention rule for exactly these tags; "+
+			"`pier policy ls` lists its rules", requested.Pattern)
+	}
+
+	if len(matching) > 0 && matching[0].Pattern == requested.Pattern {
+		return otherLayerError("the policy", matching[0].Policy, edit.Namespace)
+	}
+	return fsm.ErrPolicyUnknown
+}
+
+// checkUnset refuses to unset a rule that belongs to another layer, because the rule would still apply afterwards.
+func checkUnset(edit fsm.EditPolicy, own fsm.Policy, matching []fsm.PolicyUse) error {
+	for _, rule := range edit.Put.Unset {
+		if own.Sets(rule) {
+			continue
+		}
+
+		for _, other := range matching {
+			if other.Namespace != edit.Namespace && other.Sets(rule) {
+				return otherLayerError("the "+rule+" rule", other.Policy, edit.Namespace)
+			}
+		}
+	}
+	return nil
+}
+
+// otherLayerError refuses to remove a part of a policy that doesn't belong to the request's namespace.
+func otherLayerError(part string, policy fsm.Policy, requested pattern.Namespace) error {
+	if requested.Includes(policy.Namespace) {
+		return refuse(NotFound, "%s of %s belongs to a namespace; add --namespace %s", part, policy.Pattern, policy.Namespace)
+	}
+	return refuse(Forbidden, "%s of %s belongs to %s; ask them to change it",
+		part, policy.Pattern, managersOf(policy.Namespace))
+}
+
+func managersOf(namespace pattern.Namespace) string {
+	if namespace == "" {
+		return "the administrators"
+	}
+	return "the owners of " + string(namespace)
+}
+
+// checkTightens refuses an undo period or a quota that is looser than what is imposed on the policy's namespace. Lists
+// of tags and signers need no check, because they add to the lists of the other layers.
+func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
+	if requested.Namespace == "" {
+		return nil
+	}
+
+	encloses := func(layer pattern.Namespace) bool { return layer.Contains(string(requested.Namespace)) }
+	imposed := fsm.Safeguards(matching, encloses)
+
+	if requested.Undo != 0 && requested.Undo < imposed.Undo {
+		return refuse(Forbidden, "an owner can't loosen the undo period of %s; choose at least %s, or ask an administrator",
+			requested.Pattern, units.FormatDuration(time.Duration(imposed.Undo)*time.Hour))
+	}
+	if imposed.Quota != 0 && requested.Quota > imposed.Quota {
+		return refuse(Forbidden, "an owner can't loosen the quota of %s; choose at most %s, or ask an administrator",
+			requested.Pattern, units.FormatSize(imposed.Quota))
+	}
+	return nil
+}
+
+// checkKeepsSafeguards refuses a new name under which a repository would escape a rule that the caller may not loosen.
+func (g *Gate) checkKeepsSafeguards(caller Caller, oldName, newName fsm.Repo) error {
+	before, err := g.state.MatchingPolicies(string(oldName))
+	if err != nil {
+		return err
+	}
+
+	after, err := g.state.MatchingPolicies(string(newName))
+	if err != nil {
+		return err
+	}
+
+	layers := []pattern.Namespace{""}
+	for _, policy := range before {
+		layers = append(layers, policy.Namespace)
+	}
+	slices.Sort(layers)
+
+	for _, layer := range slices.Compact(layers) {
+		if caller.Permissions.MayLoosen(layer, oldName) {
+			continue
+		}
+
+		// A rule of an inner layer is no substitute, because its owner could remove it after the rename.
+		binds := func(other pattern.Namespace) bool { return other.Includes(layer) }
+		if rule := loosenedRule(before, after, binds); rule != "" {
+			return refuse(Forbidden, "the name %s would loosen the %s rule that %s have set for %s; "+
+				"choose a name with the same rules, or ask them to rename it", newName, rule, managersOf(layer), oldName)
+		}
+	}
+	return nil
+}
+
+// loosenedRule compares the policies of two names in some layers. It returns the name of a rule that is looser for the
+// second name, or "" if there is none.
+func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) bool) string {
+	old := fsm.Safeguards(before, inLayer)
+	now := fsm.Safeguards(after, inLayer)
+
+	// Leaving a quota is fine only for another one that is no larger, and that didn't apply before.
+	entered := fsm.Safeguards(policiesOnlyIn(after, before), inLayer).Quota
+	left := fsm.Safeguards(policiesOnlyIn(before, after), inLayer).Quota
+
+	switch {
+	case !coversAll(now.Immutable, old.Immutable):
+		return "immutable"
+	case !coversAll(now.Signers, old.Signers):
+		return "signers"
+	case !coversAll(now.SignedTags, old.SignedTags):
+		return "signed-tags"
+	case now.Undo < old.Undo:
+		return "undo"
+	case left != 0 && (entered == 0 || entered > left):
+		return "quota"
+	}
+	return ""
+}
+
+func policiesOnlyIn(policies, others []fsm.PolicyUse) []fsm.PolicyUse {
+	return slices.DeleteFunc(slices.Clone(policies), func(policy fsm.PolicyUse) bool {
+		return slices.ContainsFunc(others, func(other fsm.PolicyUse) bool { return other.Key() == policy.Key() })
+	})
+}
+
+// coversAll reports whether each of the required names or tag patterns is covered by an entry of the list.
+func coversAll(list, required []string) bool {
+	for _, narrow := range required {
+		if !slices.ContainsFunc(list, func(broad string) bool { return pattern.CoversTags(broad, narrow) }) {
+			return false
+		}
+	}
+	return true
+}

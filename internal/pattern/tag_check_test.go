@@ -1,0 +1,27 @@
+package pattern
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
+	for _, text := range strings.Fields(`* ? v* *-rc *.* v[0-9]* [^a]* 1\.2 [\]a] _x`) {
+		if err := CheckTag(text); err != nil {
+			t.Error(err)
+		}
+	}
+
+	for text, advice := range map[string]string{
+		"^v.*$": "regular expression", `v\d+`: "regular expression", ".*": "regular expression",
+		"{v,r}*": "separate pattern", "!pr-*": "negated", "app:v*": "leave out the repository",
+		"-rc*": "doesn't begin", "v[#%]": "letters", strings.Repeat("?", 129): "128",
+	} {
+		if err := CheckTag(text); err == nil || !strings.Contains(err.Error(), advice) {
+			t.Errorf("%s: got %v, want advice with %q", text, err, advice)
+		}
+		if err := CheckTagSyntax(text); err != nil {
+			t.Errorf("the replicated state must still accept %s: %v", text, err)
+		}
+	}
+}
