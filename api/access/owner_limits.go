@@ -16,14 +16,8 @@ import (
 
 // CheckOwnersGrant returns an *apierr.Error with status 403 if the limits for owners forbid a grant.
 func (snap *Snapshot) CheckOwnersGrant(grant fsm.Grant) error {
-	switch {
-	case grant.Subject != auth.Anonymous:
-		return nil
-	case grant.Right != auth.Pull.String():
-		return apierr.New(403, apierr.Denied, "only administrators may grant %s to anonymous", grant.Right)
-	case !snap.OwnerLimits.Public:
-		return apierr.New(403, apierr.Denied,
-			"owners may not make images public; an administrator can allow it with `pier access limits --public`")
+	if err := auth.CheckOwnersGrant(grant.Subject, grant.Right, snap.OwnerLimits.Public); err != nil {
+		return apierr.New(403, apierr.Denied, "%v", err)
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func grantsTo(caller auth.Caller, snapshot *access.Snapshot) []client.Grant {
 	subjects := caller.Subjects()
 	for _, grant := range snapshot.Stored.Grants {
 		if slices.Contains(subjects, grant.Subject) && !snapshot.IsSuspended(grant) {
-			applying = append(applying, client.Grant(grant))
+			applying = append(applying, describeGrant(grant))
 		}
 	}
 	return applying

@@ -41,7 +41,7 @@ func (c grantChecker) checkStored(
 // warn adds the warnings about one subject's new grants to the response. The grants are already stored, so a failed
 // check doesn't fail the request.
 func (c grantChecker) warn(ctx context.Context, s *access.Session, added ...fsm.Grant) {
-	warnings, _ := c.check(ctx, s, convertAll(added, func(g fsm.Grant) client.Grant { return client.Grant(g) }))
+	warnings, _ := c.check(ctx, s, convertAll(added, describeGrant))
 	for _, warning := range warnings {
 		s.Request.Warn(warning.String())
 	}

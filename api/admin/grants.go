@@ -50,8 +50,13 @@ func (gs grants) listAccess(_ context.Context, s *access.Session, _ client.None)
 	}
 
 	for _, grant := range stored.Grants {
-		if s.Manages(grant.Pattern) {
-			list.Grants = append(list.Grants, client.Grant(grant))
+		if !s.Manages(grant.Pattern) {
+			continue
+		}
+
+		list.Grants = append(list.Grants, describeGrant(grant))
+		if stored.IsDelegated(grant) {
+			list.Delegated = append(list.Delegated, describeGrant(grant))
 		}
 	}
 
@@ -89,6 +94,14 @@ func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
 	return principal
 }
 
+func describeGrant(g fsm.Grant) client.Grant {
+	return client.Grant{Subject: g.Subject, Right: g.Right, Pattern: g.Pattern}
+}
+
+func storedGrant(g client.Grant) fsm.Grant {
+	return fsm.Grant{Subject: g.Subject, Right: g.Right, Pattern: g.Pattern}
+}
+
 // parseGrant validates a grant, and converts it to its stored form.
 func parseGrant(g client.Grant, upstreams mirror.Upstreams) (fsm.Grant, error) {
 	right, err := auth.ParseRight(g.Right)
@@ -100,7 +113,7 @@ func parseGrant(g client.Grant, upstreams mirror.Upstreams) (fsm.Grant, error) {
 	if err := grant.Validate(); err != nil {
 		return fsm.Grant{}, err
 	}
-	return fsm.Grant(g), upstreams.CheckPatterns(g.Pattern)
+	return storedGrant(g), upstreams.CheckPatterns(g.Pattern)
 }
 
 func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
@@ -109,7 +122,7 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 		return client.None{}, invalid(err)
 	}
 
-	err = putGrant(ctx, s, g)
+	err = putGrant(ctx, s, in.Namespace, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
 		return client.None{}, gs.errUnknownAccount(s, g.Subject)
 	}
@@ -122,8 +135,8 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 }
 
 // putGrant stores a valid grant. An owner's grant must lie within their namespace and the limits for owners.
-func putGrant(ctx context.Context, s *access.Session, grant fsm.Grant) error {
-	namespace, err := s.ChooseNamespace("", grant.Pattern)
+func putGrant(ctx context.Context, s *access.Session, requested string, grant fsm.Grant) error {
+	namespace, err := s.ChooseNamespace(requested, grant.Pattern)
 	if err != nil {
 		return err
 	}
@@ -155,7 +168,7 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 		return client.None{}, err
 	}
 
-	_, err := s.Propose(ctx, fsm.DeleteGrant{Grant: fsm.Grant(in)})
+	_, err := s.Propose(ctx, fsm.DeleteGrant{Grant: storedGrant(in)})
 	return client.None{}, err
 }
 

@@ -45,7 +45,7 @@ func (g groups) list(context.Context) ([]client.Group, error) {
 	granted := make(map[string][]client.Grant)
 	for _, grant := range snapshot.Stored.Grants {
 		if name, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); isGroup {
-			granted[name] = append(granted[name], client.Grant(grant))
+			granted[name] = append(granted[name], describeGrant(grant))
 			names = append(names, name)
 		}
 	}

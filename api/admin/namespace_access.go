@@ -3,9 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -13,13 +11,6 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/pattern"
-)
-
-// Every node keeps all access rules in memory, so these limits bound what the owners of one namespace can add.
-const (
-	maxNamespaceRobots = 100
-	maxNamespaceGrants = 500
-	maxNamespaceRules  = 50
 )
 
 // ownedBy returns the namespace that a grant makes its subject an owner of, or false if it grants another permission.
@@ -75,7 +66,7 @@ func checkGrantCount(stored fsm.Access, namespace pattern.Namespace, added int) 
 			patterns = append(patterns, grant.Pattern)
 		}
 	}
-	return checkCount(stored, namespace, patterns, added, maxNamespaceGrants, "grants")
+	return checkCount(stored, namespace, patterns, added, auth.MaxNamespaceGrants, "grants")
 }
 
 // namespaceOfAccount returns the namespace of a robot. It is empty for users, administrators' robots and unknown names.
@@ -112,13 +103,8 @@ func checkRobotReach(s *access.Session, stored fsm.Access, grant fsm.Grant) erro
 func checkRobotName(
 	ctx context.Context, s *access.Session, state *fsm.State, namespace pattern.Namespace, name string,
 ) error {
-	if err := namespace.CheckName(name); err != nil {
+	if err := auth.CheckRobotName(namespace, name); err != nil {
 		return invalid(err)
-	}
-
-	// OpenID providers can't be searched, so the usual forms of their users' names are reserved.
-	if strings.ContainsAny(strings.TrimPrefix(name, namespace.NamePrefix()), ".@") {
-		return invalid(fmt.Errorf("name %q: . and @ are reserved for users; use letters, digits, - and _", name))
 	}
 
 	isAccount, accountErr := s.IsAccountName(ctx, name)

@@ -59,7 +59,7 @@ func managedGrants(s *access.Session, stored fsm.Access) []client.Grant {
 	var managed []client.Grant
 	for _, grant := range stored.Grants {
 		if s.Manages(grant.Pattern) {
-			managed = append(managed, client.Grant(grant))
+			managed = append(managed, describeGrant(grant))
 		}
 	}
 	return managed

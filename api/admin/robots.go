@@ -85,7 +85,7 @@ func (r robots) create(
 		}
 
 		existing := slices.Collect(maps.Values(stored.RobotNamespaces))
-		if err := checkCount(stored, namespace, existing, 1, maxNamespaceRobots, "robots"); err != nil {
+		if err := checkCount(stored, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
 			return err
 		}
 		return checkGrantCount(stored, namespace, len(grants))

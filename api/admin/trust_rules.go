@@ -121,7 +121,7 @@ func checkRuleCount(snapshot *access.Snapshot, rule client.TrustRule) error {
 
 	if rule.Namespace != "" {
 		namespace := pattern.Namespace(rule.Namespace)
-		return checkCount(snapshot.Stored, namespace, namespaces, 1, maxNamespaceRules, "trust rules")
+		return checkCount(snapshot.Stored, namespace, namespaces, 1, auth.MaxNamespaceRules, "trust rules")
 	}
 
 	global := slices.DeleteFunc(namespaces, func(namespace string) bool { return namespace != "" })

@@ -10,6 +10,8 @@ type Access struct {
 	Principals []Principal `json:"principals"`
 	// Grants lists the grants of all subjects.
 	Grants []Grant `json:"grants"`
+	// Delegated repeats those of the grants that owners have made, or that were made on their behalf.
+	Delegated []Grant `json:"delegated,omitempty"`
 	// Namespaces is set if the caller is an owner. The lists then hold only the robots and grants of these namespaces.
 	Namespaces []string `json:"namespaces,omitempty"`
 }
@@ -68,6 +70,9 @@ type Grant struct {
 	Right string `json:"right"`
 	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`
+	// Namespace lets an administrator add the grant on behalf of a namespace's owners, and within their limits. It is
+	// used only in requests to `/access/grant`.
+	Namespace string `json:"namespace,omitempty"`
 }
 
 func (g Grant) target() string { return g.Subject + " " + g.Right + " " + g.Pattern }

@@ -1,0 +1,45 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"pier/internal/pattern"
+)
+
+// Every node keeps all access rules in memory, so these limits bound what the owners of one namespace can add.
+const (
+	MaxNamespaceRobots = 100
+	MaxNamespaceGrants = 500
+	MaxNamespaceRules  = 50
+)
+
+// CheckOwnersGrant returns an error if owners may not grant a permission to a subject. mayPublish says whether the
+// administrators let owners make images public.
+func CheckOwnersGrant(subject, right string, mayPublish bool) error {
+	switch {
+	case subject != Anonymous:
+		return nil
+	case right != Pull.String():
+		return fmt.Errorf("only administrators may grant %s to anonymous", right)
+	case !mayPublish:
+		return errors.New(
+			"owners may not make images public; an administrator can allow it with `pier access limits --public`")
+	}
+	return nil
+}
+
+// CheckRobotName returns an error unless a name has the form that the robots of a namespace must use.
+func CheckRobotName(namespace pattern.Namespace, name string) error {
+	if err := namespace.CheckName(name); err != nil {
+		return err
+	}
+
+	// OpenID providers can't be searched, so the usual forms of their users' names are reserved.
+	if strings.ContainsAny(strings.TrimPrefix(name, namespace.NamePrefix()), ".@") {
+		return fmt.Errorf("name %q: . and @ are reserved for users; use letters, digits, - and _", name)
+	}
+
+	return nil
+}
