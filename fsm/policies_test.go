@@ -130,7 +130,8 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: []string{}, KeepTags: []string{}}}, full)
 	var names []string
 	for field := range reflect.TypeFor[Policy]().Fields() {
-		if field.Name == "Pattern" || field.Name == "Generation" {
+		needsEditPolicy := field.Tag.Get("msgpack") == "-"
+		if field.Name == "Pattern" || field.Name == "Generation" || needsEditPolicy {
 			continue
 		}
 		name := strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(field.Name, "-$0"))

@@ -76,16 +76,16 @@ func (r rulePatterns) checkTags() []client.Finding {
 	// If the state can't be read, other checks report it.
 	policies, _ := r.state.Policies()
 	for _, policy := range policies {
-		inspect(client.Textf("the policy of %s", policy.Pattern), "policy "+policy.Key(), policy.TagPatterns())
+		inspect(client.Textf("the policy of %s", policy.Pattern), "policy:"+policy.Key(), policy.TagPatterns())
 	}
 
 	hooks, _ := r.webhooks.Status()
 	for _, hook := range hooks {
-		inspect(client.Textf("the filter of the webhook %s", hook.Name), "webhook "+hook.Name, hook.Tags)
+		inspect(client.Textf("the filter of the webhook %s", hook.Name), "webhook:"+hook.Name, hook.Tags)
 	}
 
 	for _, upstream := range r.mirror.Upstreams() {
-		inspect(client.Textf("the scheduled sync of %s", upstream.Name), "upstream "+upstream.Name, upstream.Tags)
+		inspect(client.Textf("the scheduled sync of %s", upstream.Name), "upstream:"+upstream.Name, upstream.Tags)
 	}
 
 	return findings

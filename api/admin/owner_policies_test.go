@@ -108,7 +108,7 @@ func TestOnlyGrantsOfAdministratorsRenamePastAPolicy(t *testing.T) {
 
 func TestStoredTagPatternThatMatchesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, nil)
+		f := withPaymentsTeam(t)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", Immutable: []string{"^v.*$"}}})
 
 		f.Want(f.Admin(client.SetPolicy.Path, client.Policy{Pattern: "a", KeepLast: 1}), 200, "")
