@@ -46,6 +46,11 @@ func goldens() []Command {
 			ID: "n1", Name: "one", API: "a:1", Cluster: "a:2", Version: "v1", Epoch: 7, Nonce: "x", Level: 1,
 			Zone: "z", Capacity: 1 << 40, DefaultCapacity: true, NonVoter: true,
 		},
+		Audited{
+			Record:  AuditRecord{ID: "i", Share: []string{AuditOwners, "a"}, Scope: "a", Body: []byte("{}")},
+			Command: Guarded{Access: 7, By: "alice", Command: DeleteRepository{Repo: "a/b"}},
+		},
+		AuditMembers{},
 		ForgetNode{ID: "n1"}, MarkNode{ID: "n1", Away: true, Draining: true},
 		CreateInvite{Hash: []byte("h"), Lifetime: 3_600_000, By: model.Inviter{
 			Name: "a", Generation: 3, Groups: []string{"g"}, Provider: "p", ProviderGeneration: 2,

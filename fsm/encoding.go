@@ -18,7 +18,7 @@ type numbered []any
 
 var (
 	commandTypes = []numbered{
-		blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
+		auditCommands, blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 		tokenCommands, mirrorCommands, replicationCommands,

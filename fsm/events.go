@@ -108,6 +108,18 @@ func (e eventRecord) public(sequence uint64) Event {
 	}
 }
 
+func decodeEvent(sequence uint64, data []byte) (Event, error) {
+	var event eventRecord
+	if err := decode(data, &event); err != nil {
+		return Event{}, err
+	}
+	if event.Type < 0 || event.Type&^restoredFlag >= len(EventTypes) {
+		return Event{}, fmt.Errorf("an event has the unknown type %d", event.Type)
+	}
+
+	return event.public(sequence), nil
+}
+
 // maxEventText is the length in bytes to which an event's media type and artifact type are truncated.
 const maxEventText = 255
 
@@ -182,15 +194,12 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 
 		cursor := tx.Bucket(bucketEvents).Cursor()
 		for k, v := cursor.Seek(number(after + 1)); k != nil && len(events) < limit; k, v = cursor.Next() {
-			var event eventRecord
-			if err := decode(v, &event); err != nil {
+			event, err := decodeEvent(binary.BigEndian.Uint64(k), v)
+			if err != nil {
 				return err
 			}
-			if event.Type < 0 || event.Type&^restoredFlag >= len(EventTypes) {
-				return fmt.Errorf("an event has the unknown type %d", event.Type)
-			}
 
-			events = append(events, event.public(binary.BigEndian.Uint64(k)))
+			events = append(events, event)
 		}
 
 		return nil

@@ -83,6 +83,8 @@ var (
 	bucketDocuments = []byte("documents")
 	// bucketEvents maps a sequence number to an eventRecord.
 	bucketEvents = []byte("events")
+	// bucketAudit holds the replicated audit log. See audit.go for its keys.
+	bucketAudit = []byte("audit")
 	// bucketLarge maps (bucket name, key) to a nested bucket that holds one large value. See large_values.go.
 	bucketLarge = []byte("large")
 
@@ -96,7 +98,7 @@ var (
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
-		bucketDocuments, bucketEvents, bucketLarge,
+		bucketDocuments, bucketEvents, bucketLarge, bucketAudit,
 	}
 )
 

@@ -79,6 +79,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 	}
 
 	c.putRecord(bucketSettings, []byte(SettingReplication), &record)
+	c.auditMembers()
 	return Done{}, nil
 }
 
