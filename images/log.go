@@ -212,7 +212,7 @@ func (g *GuardedLog) proposeChecked(
 			return nil, err
 		}
 
-		result, err := g.log.Propose(ctx, fsm.Guarded{Access: version, By: caller.Name, Command: cmd})
+		result, err := AuditedLog{g.log}.Propose(ctx, fsm.Guarded{Access: version, By: caller.Name, Command: cmd})
 		if !errors.Is(err, fsm.ErrAccessChanged) || caller.Relayed || time.Now().After(deadline) {
 			return result, err
 		}

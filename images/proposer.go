@@ -41,7 +41,7 @@ type Proposer struct {
 // Propose returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be
 // committed.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	if err := p.CheckLevel(ctx, fsm.LevelOf(cmd)); err != nil {
+	if err := p.CheckLevel(ctx, p.levelToCheck(cmd)); err != nil {
 		return nil, err
 	}
 
@@ -64,15 +64,21 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 	return p.submit(ctx, id, cmd)
 }
 
+// levelToCheck returns the level that all members must have recorded before cmd is proposed. In a cluster that has
+// finished its upgrade, an audit record doesn't raise that level. Otherwise a node that is still joining would keep
+// records from being replicated, and every change would have to wait for this node's state to catch up.
+func (p *Proposer) levelToCheck(cmd fsm.Command) int {
+	if audited, ok := cmd.(fsm.Audited); ok && p.State.AcceptsAudited() {
+		return fsm.LevelOf(audited.Command)
+	}
+	return fsm.LevelOf(cmd)
+}
+
 // submit encodes a command, sends it to the leader, and waits as described for Propose.
 func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command) (fsm.Result, error) {
 	data, err := fsm.Encode(id, cmd)
 	if err != nil {
 		return nil, fmt.Errorf("encode the command: %w", err)
-	}
-
-	if guarded, ok := cmd.(fsm.Guarded); ok {
-		cmd = guarded.Command
 	}
 
 	propose := p.Cluster.Propose
@@ -90,7 +96,7 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, err
 	}
 
-	if affectsLocalReads(cmd) {
+	if affectsLocalReads(fsm.Unwrap(cmd)) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil

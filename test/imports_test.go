@@ -34,7 +34,7 @@ var arrows = map[string][]string{
 	"api/apierr":         {"blobsync", "cluster", "fsm", "images", "images/mirror", "images/webhook"},
 	"api/request":        {"api/apierr", "api/auth"},
 	"api/access":         {"api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images"},
-	"api/audit":          {"api/apierr", "api/client", "api/request"},
+	"api/audit":          {"api/apierr", "api/client", "api/request", "fsm"},
 	"api/registry":       {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror"},
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",

@@ -160,7 +160,7 @@ var calls = map[string]string{
 	"POST /cluster/secret/rotate": admins,
 	"POST /cluster/secret/drop":   admins,
 	"POST /acme/renew":            admins,
-	"GET /audit":                  admins,
+	"GET /audit":                  managers,
 	"GET /doctor":                 monitors,
 	"GET /compaction":             monitors,
 	"POST /compaction/now":        admins,

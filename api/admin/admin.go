@@ -69,6 +69,8 @@ type Admin struct {
 	guard  accessGuard
 	slots  limits.Pool // limits the concurrency of the calls that ordinary users can make
 	routes []route
+
+	auditor auditor
 }
 
 // New returns the admin API of a node. It starts no goroutines.
@@ -109,6 +111,8 @@ func New(
 		access: control,
 		guard:  accessGuard{state: state, access: control},
 		slots:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
+
+		auditor: auditor{own: o.Audit, log: all.Log},
 	}
 
 	a.routes = slices.Concat(

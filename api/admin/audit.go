@@ -5,14 +5,19 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"pier/api/access"
+	"pier/api/apierr"
 	"pier/api/audit"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 // These timeouts limit the wait for another node's audit log. The shorter one applies if the node appears to be down.
@@ -51,17 +56,25 @@ func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
 
 // readAll merges the audit logs of all nodes into one page. Nodes that don't respond are listed as unreachable.
 func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.AuditRequest) (client.AuditPage, error) {
+	in, err := limitToOwned(s, in)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	nodes, err := l.state.Nodes()
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+	if in.After == client.AuditStart {
+		in.After = audit.Start(nodes)
+	}
+
 	own, err := l.own.Read(in)
 	if err != nil {
 		return own, err
 	}
 
 	query, err := client.ReadAudit.Query(in)
-	if err != nil {
-		return own, err
-	}
-
-	nodes, err := l.state.Nodes()
 	if err != nil {
 		return own, err
 	}
@@ -82,7 +95,40 @@ func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.Audi
 	}
 	requests.Wait()
 
-	return audit.Merge(in, append(pages, own))
+	// Catching up comes last, so that the state has the records and events for all lines that the nodes have returned.
+	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+		return client.AuditPage{}, err
+	}
+
+	// The caller may have lost a namespace in the meantime.
+	in, err = limitToOwned(s, in)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	merged, err := audit.Merge(l.state, in, append(pages, own))
+	merged.Stale = s.Stale != nil
+	return merged, err
+}
+
+// limitToOwned restricts the request of a caller who isn't an administrator to the caller's namespaces.
+func limitToOwned(s *access.Session, in client.AuditRequest) (client.AuditRequest, error) {
+	if s.IsAdmin() {
+		return in, nil
+	}
+
+	in.Namespace = cmp.Or(in.Namespace, strings.Join(toStrings(s.Namespaces()), ","))
+	namespaces, err := audit.ParseNamespaces(in.Namespace)
+	if err != nil {
+		return in, err
+	}
+
+	isForeign := func(namespace pattern.Namespace) bool { return !s.Owns(namespace) }
+	if len(namespaces) == 0 || slices.ContainsFunc(namespaces, isForeign) {
+		return in, apierr.New(403, apierr.Denied,
+			"reading the audit log of %.255q needs the owner permission on it; name a namespace of your own", in.Namespace)
+	}
+	return in, nil
 }
 
 func (l auditLog) readPeer(ctx context.Context, id model.NodeID, query url.Values, page *client.AuditPage) error {

@@ -153,7 +153,7 @@ func perform[In, Out any](
 		}
 	}
 
-	response, err := handle(ctx, s, in)
+	response, err := audited(ctx, a.auditor, s, call, handle, in)
 	if err != nil {
 		return response, err
 	}

@@ -61,6 +61,7 @@ func (f *file) finishCompaction() error {
 		_ = os.Remove(f.next.Name())
 	}
 
+	f.compactions.Add(1)
 	f.close()
 	return errors.Join(err, f.open())
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"sync/atomic"
 
 	"pier/api/client"
 	"pier/api/request"
@@ -22,6 +23,9 @@ type file struct {
 	max   int64               // the maximum size in bytes; the file is compacted before it gets there
 	f     *os.File            // the handle for appending; nil while the file is closed
 	size  int64
+
+	compactions atomic.Uint64
+	gap         atomic.Pointer[fileGap]
 
 	// These fields describe a compaction, during which a goroutine copies the newest lines to a new file.
 	next   *os.File   // the new file

@@ -52,6 +52,8 @@ type Log struct {
 	last    atomic.Uint64  // the sequence number of the last written line; only Run advances it
 	faults  rate.Sometimes // limits how often write errors are logged
 
+	unreplicated atomic.Uint64
+
 	mu       sync.Mutex
 	refusals map[string]*rate.Limiter // one rate limiter per caller; see allowRefusal
 	rate     rate.Limit
@@ -84,6 +86,12 @@ func Open(cfg Config) *Log {
 
 // Dropped returns how many lines have been dropped since Open, because of a full queue, a rate limit or a write error.
 func (l *Log) Dropped() uint64 { return l.dropped.Load() }
+
+// CountUnreplicated notes that an administrative change has left no record in the replicated state.
+func (l *Log) CountUnreplicated() { l.unreplicated.Add(1) }
+
+// Unreplicated returns how often CountUnreplicated has been called.
+func (l *Log) Unreplicated() uint64 { return l.unreplicated.Load() }
 
 // Record logs a finished request if it tried to change something, downloaded the cluster's state, or was denied access.
 // If Config.Pulls is set, Record logs pulls too. Record only queues the line, and never waits for the disk.
@@ -124,7 +132,7 @@ func (l *Log) record(info *request.Info, r *http.Request, status int) {
 		return
 	}
 
-	l.add(l.newLine(info, r, status), isChange && !failed)
+	l.add(l.Describe(info, request.KnownMethod(r), status), isChange && !failed)
 }
 
 // countsAsChange reports whether a request other than GET or HEAD has changed something, or has tried to.
@@ -140,8 +148,8 @@ func countsAsChange(action string, status int) bool {
 	return !uploadContinues
 }
 
-// newLine describes a request. The line gets its sequence number later, when it is written.
-func (l *Log) newLine(info *request.Info, r *http.Request, status int) client.AuditLine {
+// Describe returns the line for a request. The line gets its sequence number later, when it is stored.
+func (l *Log) Describe(info *request.Info, method string, status int) client.AuditLine {
 	line := client.AuditLine{
 		Time:       time.Now().UTC(),
 		Node:       l.cfg.Name,
@@ -150,12 +158,14 @@ func (l *Log) newLine(info *request.Info, r *http.Request, status int) client.Au
 		Principal:  info.Caller.Name,
 		Kind:       string(info.Caller.Kind),
 		Provider:   info.Caller.Provider,
-		Action:     request.KnownMethod(r) + " " + cmp.Or(info.Object.Action, info.Route),
+		Action:     method + " " + cmp.Or(info.Object.Action, info.Route),
 		Status:     status,
 		Repository: info.Object.Repository,
 		Reference:  info.Object.Reference,
 		Digest:     info.Object.Digest,
 		Target:     info.Object.Target,
+		Namespace:  info.Object.Namespace,
+		Replicated: info.Object.Replicated,
 	}
 
 	if d, err := digest.Parse(info.Header().Get("Docker-Content-Digest")); err == nil {

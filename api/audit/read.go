@@ -13,6 +13,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 const (
@@ -51,6 +52,8 @@ type query struct {
 	follow bool
 	after  uint64 // with follow, the last sequence number that the client has seen
 	until  uint64 // the highest sequence number to return
+
+	namespaces Namespaces
 }
 
 // parse validates a request. If the request follows the log, parse also returns its cursor.
@@ -71,7 +74,8 @@ func parse(r client.AuditRequest) (q query, cursor position, err error) {
 		}
 	}
 
-	return q, cursor, nil
+	q.namespaces, err = ParseNamespaces(r.Namespace)
+	return q, cursor, err
 }
 
 // Read returns the lines of this node's log that match a request, oldest first. If the request follows the log, but its
@@ -105,41 +109,23 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 		lines, err := l.file.find(q)
 		if errors.Is(err, errPageFull) {
 			next = lines[len(lines)-1].Seq
+			page.More = true
 		} else if err != nil {
 			return page, err
 		}
 		page.Lines = append(page.Lines, lines...)
 	}
 
+	until, err := l.file.completeSince()
+	if err != nil {
+		return page, err
+	}
+	if !until.IsZero() {
+		page.Gaps = []client.AuditGap{{Reason: client.GapLines, Node: l.cfg.Name, Until: until}}
+	}
+
 	page.Next = position{l.cfg.ID: next}.String()
 	return page, nil
-}
-
-// Merge combines the pages that several nodes have returned for a request into one page, ordered by time. The cursor
-// doesn't advance for a node that didn't respond, so a later page will contain that node's lines. Merge returns an
-// *apierr.Error if the request is invalid.
-func Merge(r client.AuditRequest, pages []client.AuditPage) (client.AuditPage, error) {
-	merged := client.AuditPage{Lines: []client.AuditLine{}}
-	q, cursor, err := parse(r)
-	if err != nil {
-		return merged, err
-	}
-
-	for _, page := range pages {
-		merged.Lines = append(merged.Lines, page.Lines...)
-		merged.Unreachable = append(merged.Unreachable, page.Unreachable...)
-
-		// Decoding into the existing map updates the entry of the page's node, and keeps the other entries.
-		_ = json.Unmarshal([]byte(page.Next), &cursor)
-	}
-	merged.Next = cursor.String()
-
-	slices.SortStableFunc(merged.Lines, func(a, b client.AuditLine) int { return a.Time.Compare(b.Time) })
-	if !q.follow {
-		merged.Lines = lastLines(merged.Lines, q.limit)
-	}
-
-	return merged, nil
 }
 
 // lastLines returns the last n lines, or all lines if there are fewer.
@@ -173,6 +159,15 @@ var (
 	errPageFull       = errors.New("the page of audit lines is full")
 	errStartedTooLate = errors.New("the search started after the first wanted line")
 )
+
+// shorten truncates the lists in a line if the query asks for many lines at once.
+func (q query) shorten(line client.AuditLine) client.AuditLine {
+	if !q.follow && q.limit > defaultLimit {
+		line.Target = truncateList(line.Target)
+		line.Reference = truncateList(line.Reference)
+	}
+	return line
+}
 
 // truncateList cuts a long list of tags down to shortList bytes, and marks the cut with an ellipsis.
 func truncateList(list string) string {
@@ -210,7 +205,8 @@ type search struct {
 // visit examines one encoded line of the file, and skips it if it is corrupt.
 func (s *search) visit(encoded []byte) error {
 	// The first line is decoded even if it can't match, because it shows how far back the scan has started.
-	mayMatch := s.mayMatch(encoded)
+	alreadySeen := s.follow && sequenceOf(encoded) <= s.after
+	mayMatch := !alreadySeen && s.mayMatch(encoded)
 	if !mayMatch && s.sawFirstLine {
 		return nil
 	}
@@ -237,12 +233,7 @@ func (s *search) visit(encoded []byte) error {
 // add appends a matching line to the results. It returns errPageFull if the query follows the log and its page is now
 // full.
 func (s *search) add(line client.AuditLine, size int) error {
-	if !s.follow && s.limit > defaultLimit {
-		line.Target = truncateList(line.Target)
-		line.Reference = truncateList(line.Reference)
-	}
-
-	s.found = append(s.found, line)
+	s.found = append(s.found, s.shorten(line))
 	s.size += size
 	if s.follow && (len(s.found) == s.limit || s.size > followBytes) {
 		return errPageFull
@@ -263,6 +254,11 @@ func (q query) mayMatch(encoded []byte) bool {
 		return false
 	}
 
+	isMentioned := func(namespace pattern.Namespace) bool { return bytes.Contains(encoded, []byte(namespace)) }
+	if len(q.namespaces) > 0 && !slices.ContainsFunc(q.namespaces, isMentioned) {
+		return false
+	}
+
 	return q.Only == "" || q.Only == kindNames[kindOf(encoded)]
 }
 
@@ -276,9 +272,17 @@ func (q query) excludesAllBefore(line client.AuditLine) bool {
 // selects reports whether a line passes the query's filters, apart from the filter for its kind.
 func (q query) selects(line client.AuditLine) bool {
 	inSequence := line.Seq <= q.until && (!q.follow || line.Seq > q.after)
+	return inSequence && q.matches(line)
+}
+
+// matches is like selects, but ignores the sequence number. It applies the filters to the redacted line, so that they
+// can't be used to guess what an owner may not see.
+func (q query) matches(line client.AuditLine) bool {
+	line, visible := q.namespaces.redact(line)
+
 	inPeriod := line.Time.After(q.Since) && (q.Before.IsZero() || line.Time.Before(q.Before))
 	byPrincipal := q.Principal == "" || line.Principal == q.Principal || line.Claimed == q.Principal
 	inRepository := q.Repository == "" || line.Repository == q.Repository
 
-	return inSequence && inPeriod && byPrincipal && inRepository
+	return visible && inPeriod && byPrincipal && inRepository
 }

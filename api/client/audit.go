@@ -1,10 +1,14 @@
 package client
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // AuditLine is one entry in the audit log.
 type AuditLine struct {
-	// Seq is a sequence number that increases with each entry in one node's log.
+	// Seq is a sequence number that increases with each entry from one source: a node's log, the replicated records, or
+	// the events. It is 0 if the request is limited to namespaces.
 	Seq uint64 `json:"seq"`
 	// Time is when the entry was recorded.
 	Time time.Time `json:"time"`
@@ -34,7 +38,89 @@ type AuditLine struct {
 	Target string `json:"target,omitempty"`
 	// Status is the HTTP status code of the response.
 	Status int `json:"status"`
+	// Namespace is the namespace to which the changed robot, grant or rule belongs, if any.
+	Namespace string `json:"namespace,omitempty"`
+	// Replicated is true if the entry is in the replicated state, and so survives the loss of any node.
+	Replicated bool `json:"replicated,omitempty"`
+	// Restored is true if the request took a tag or an image out of the trash.
+	Restored bool `json:"restored,omitempty"`
+	// Incomplete is true if the call failed after it had made a part of its change, or all of it.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
+
+// Images returns the tags and the digest that an entry names. inTarget is true if they are what Target describes.
+func (l AuditLine) Images() (tags []string, digest string, inTarget bool) {
+	if l.Repository == "" {
+		return nil, l.Digest, false
+	}
+
+	// DeleteImages logs its target as "REPOSITORY:TAG,TAG".
+	if list, ok := strings.CutPrefix(l.Target, l.Repository+":"); ok {
+		return strings.Split(list, ","), l.Digest, true
+	}
+
+	// Other calls on an image log "REPOSITORY@DIGEST". SetTags appends the tags, separated by spaces.
+	if image, ok := strings.CutPrefix(l.Target, l.Repository+"@"); ok {
+		digest, list, _ := strings.Cut(image, " ")
+		return strings.Fields(list), digest, true
+	}
+
+	return strings.Fields(l.Reference), l.Digest, false
+}
+
+// These are the actions of entries that record that AuditLine.Node has joined the cluster, or is no longer a member.
+const (
+	ActionNodeJoined = "PUT member"
+	ActionNodeLeft   = "DELETE member"
+)
+
+// These are the values of AuditGap.Reason.
+const (
+	GapRecords  = "records-dropped"
+	GapEvents   = "events-dropped"
+	GapLines    = "lines-dropped"
+	GapNodeGone = "node-gone"
+)
+
+// AuditGap describes entries that the audit log no longer has.
+type AuditGap struct {
+	// Reason is `records-dropped` for administrative changes, `events-dropped` for pushes and deletions,
+	// `lines-dropped` for a node's own log, or `node-gone` if a node was removed or replaced.
+	Reason string `json:"reason"`
+	// Until is the time up to which entries may be missing.
+	Until time.Time `json:"until"`
+	// Node names the node whose own log is affected.
+	Node string `json:"node,omitempty"`
+	// Class is the size class of dropped records: `administrators`, `owners`, `purges` or `users`.
+	Class string `json:"class,omitempty"`
+	// Scope is the first segment of the repositories or namespaces that the dropped records concerned, if any.
+	Scope string `json:"scope,omitempty"`
+}
+
+// Subject names the node, or the class and scope of the records, that a gap concerns.
+func (g AuditGap) Subject() string {
+	if g.Scope != "" {
+		return g.Class + ", " + g.Scope
+	}
+	return g.Class + g.Node
+}
+
+// String describes the gap in a sentence.
+func (g AuditGap) String() string {
+	until := g.Until.UTC().Format(time.RFC3339)
+
+	switch g.Reason {
+	case GapNodeGone:
+		return g.Node + " was removed or replaced; its pulls, refusals and other local lines up to " + until + " are missing"
+	case GapEvents:
+		return "older pushes and deletions were dropped, up to " + until
+	default:
+		return "older entries (" + g.Subject() + ") were dropped, up to " + until
+	}
+}
+
+// AuditStart is the value of AuditRequest.After that selects the oldest entries.
+const AuditStart = "start"
 
 // ActionRetention is the AuditLine.Action of entries that record tags deleted by a retention policy. No HTTP request is
 // associated with these entries.
@@ -48,11 +134,18 @@ type AuditPage struct {
 	Next string `json:"next"`
 	// Unreachable names the nodes that didn't respond, and whose entries are therefore missing.
 	Unreachable []string `json:"unreachable,omitempty"`
+	// Gaps describes the entries of the requested period that no longer exist.
+	Gaps []AuditGap `json:"gaps,omitempty"`
+	// More is true if the limit was reached. There may then be newer entries with `after`, and older ones without it.
+	More bool `json:"more,omitempty"`
+	// Stale is true if the node couldn't catch up with the cluster, so that the newest changes may be missing.
+	Stale bool `json:"stale,omitempty"`
 }
 
 // AuditRequest selects entries from the audit log. A filter that is left empty matches all entries.
 type AuditRequest struct {
-	// After is the `next` cursor of an earlier page. Without it, the newest entries are returned.
+	// After is the `next` cursor of an earlier page, or `start` for the oldest entries. Without it, the newest entries
+	// are returned.
 	After string `json:"after,omitempty"`
 	// Since selects entries that were recorded after this time.
 	Since time.Time `json:"since,omitzero"`
@@ -64,10 +157,13 @@ type AuditRequest struct {
 	Principal string `json:"principal,omitempty"`
 	// Repository selects the entries for the repository with exactly this name.
 	Repository string `json:"repository,omitempty"`
+	// Namespace selects what the owners of these comma-separated namespaces may see. For an owner, the default is all
+	// of their namespaces.
+	Namespace string `json:"namespace,omitempty"`
 	// Limit is the maximum number of entries, up to 10,000. The default is 100. With `after`, the limit applies to each
-	// node separately.
+	// source separately.
 	Limit int `json:"limit,string,omitempty"`
 }
 
-// ReadAudit returns entries from the audit logs of all nodes.
-var ReadAudit = Call[AuditRequest, AuditPage]{Path: "/audit", Read: true}
+// ReadAudit returns entries from the replicated audit log and from the logs of all nodes.
+var ReadAudit = Call[AuditRequest, AuditPage]{Path: "/audit", Right: MayManage, Read: true}

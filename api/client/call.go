@@ -60,6 +60,20 @@ const (
 	MayAdmin
 )
 
+// Auditing says how a call gets into the replicated audit log.
+type Auditing int
+
+const (
+	// AuditWithChange stores the record in the same log entry as each command that the call proposes. If a successful
+	// call proposes no command, the record gets an entry of its own.
+	AuditWithChange Auditing = iota
+	// AuditAhead stores the record before the call begins, and adds the outcome afterwards. It is meant for changes that
+	// other nodes or background work carry out.
+	AuditAhead
+	// AuditLocally marks a call that changes nothing in this cluster, such as a test. Only the node's own log has it.
+	AuditLocally
+)
+
 // None is an empty object. It is used by calls that take no arguments or return no result.
 type None struct{}
 
@@ -82,6 +96,8 @@ type Call[In, Out any] struct {
 	// Target summarizes what a request changes, for the audit log. The result must not contain secrets. Target may be
 	// nil.
 	Target func(In) string
+	// Audit says how a call that isn't a Read gets into the replicated audit log.
+	Audit Auditing
 }
 
 // Do sends the request to the client's node and returns the decoded response. If the node responds with an error

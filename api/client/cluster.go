@@ -360,16 +360,16 @@ var (
 	RevokeInvite = Call[NameRequest, None]{Path: "/cluster/invite/revoke", Target: NameRequest.target}
 
 	// JoinCluster makes the node that receives the call a member of another cluster.
-	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join"}
+	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join", Audit: AuditLocally}
 
 	// LeaveCluster removes the node that receives the call from its cluster. It returns once the node has been removed.
-	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave"}
+	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave", Audit: AuditAhead}
 
 	// RemoveNode removes another node from the cluster.
-	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target}
+	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target, Audit: AuditAhead}
 
 	// DrainNode drains a node, or cancels a drain. A drain returns once the node can be stopped safely.
-	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target}
+	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target, Audit: AuditAhead}
 
 	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, the check reserves nothing,
 	// so the result can become outdated at any time.
@@ -377,12 +377,18 @@ var (
 
 	// SetReplication changes the number of replicas or the write quorum, and returns both settings. The nodes add or
 	// remove replicas in the background, and the cluster status shows their progress.
-	SetReplication = Call[ReplicationRequest, Replication]{Path: "/cluster/set", Target: ReplicationRequest.target}
+	SetReplication = Call[ReplicationRequest, Replication]{
+		Path: "/cluster/set", Target: ReplicationRequest.target, Audit: AuditAhead,
+	}
 
 	// TransferLeadership makes another node the leader.
-	TransferLeadership = Call[TransferRequest, None]{Path: "/cluster/transfer", Target: TransferRequest.target}
+	TransferLeadership = Call[TransferRequest, None]{
+		Path: "/cluster/transfer", Target: TransferRequest.target, Audit: AuditAhead,
+	}
 
 	// RenewCertificates renews certificates that an ACME server issued. It returns once the node that receives the call
 	// is serving its new certificates.
-	RenewCertificates = Call[RenewRequest, Renewed]{Path: "/acme/renew", Target: RenewRequest.target}
+	RenewCertificates = Call[RenewRequest, Renewed]{
+		Path: "/acme/renew", Target: RenewRequest.target, Audit: AuditAhead,
+	}
 )

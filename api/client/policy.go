@@ -300,11 +300,13 @@ var (
 	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Right: MayManage, Target: Policy.Describe}
 
 	// TestPolicy previews the effect of `/policy/set` or `/policy/remove` without changing anything.
-	TestPolicy = Call[PolicyTest, PolicyEffect]{Path: "/policy/test", Right: MayManage, Target: PolicyTest.Describe}
+	TestPolicy = Call[PolicyTest, PolicyEffect]{
+		Path: "/policy/test", Right: MayManage, Target: PolicyTest.Describe, Audit: AuditLocally,
+	}
 
 	// RunPolicies applies all retention policies now, as the leader does every hour. Canceling the request stops the
 	// run, and the tags that were deleted until then stay in the trash.
-	RunPolicies = Call[PolicyRunRequest, PolicyRun]{Path: "/policy/run"}
+	RunPolicies = Call[PolicyRunRequest, PolicyRun]{Path: "/policy/run", Audit: AuditAhead}
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.

@@ -167,5 +167,7 @@ var (
 	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}
 
 	// TestProvider attempts a login through an identity provider. The test runs on the node that receives the call.
-	TestProvider = Call[ProviderTest, ProviderReport]{Path: "/access/provider/test", Target: ProviderTest.target}
+	TestProvider = Call[ProviderTest, ProviderReport]{
+		Path: "/access/provider/test", Target: ProviderTest.target, Audit: AuditLocally,
+	}
 )

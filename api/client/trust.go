@@ -78,5 +78,5 @@ var (
 
 	// TestTrustRules checks an ID token against each trust rule that names the token's issuer. The check runs on the
 	// node that receives the call.
-	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test", Right: MayManage}
+	TestTrustRules = Call[TrustTest, []TrustResult]{Path: "/access/trust/test", Right: MayManage, Audit: AuditLocally}
 )

@@ -336,13 +336,17 @@ var (
 
 	// PlanUpstream previews adding or changing an upstream, without changing anything. It reads every manifest that a
 	// sync run would mirror, which can take minutes.
-	PlanUpstream = Call[PlanRequest, UpstreamChange]{Path: "/upstream/plan", Target: PlanRequest.target}
+	PlanUpstream = Call[PlanRequest, UpstreamChange]{
+		Path: "/upstream/plan", Target: PlanRequest.target, Audit: AuditLocally,
+	}
 
 	// CheckUpstreams validates a series of changes without making them, and lists those that would be refused.
-	CheckUpstreams = Call[UpstreamSteps, []UpstreamRefusal]{Path: "/upstream/check"}
+	CheckUpstreams = Call[UpstreamSteps, []UpstreamRefusal]{Path: "/upstream/check", Audit: AuditLocally}
 
 	// TestUpstream tests the connection to an upstream from the node that receives the call.
-	TestUpstream = Call[UpstreamName, UpstreamTest]{Path: "/upstream/test", Target: UpstreamName.target}
+	TestUpstream = Call[UpstreamName, UpstreamTest]{
+		Path: "/upstream/test", Target: UpstreamName.target, Audit: AuditLocally,
+	}
 
 	// SyncUpstream requests a sync run, and returns without waiting for it. The upstream's `due` field is true until
 	// the run has ended.

@@ -185,7 +185,7 @@ var (
 
 	// TestWebhook sends a test event from the node that receives the call.
 	TestWebhook = Call[WebhookTestRequest, WebhookTest]{
-		Path: "/webhook/test", Right: MayManage, Target: WebhookTestRequest.target,
+		Path: "/webhook/test", Right: MayManage, Target: WebhookTestRequest.target, Audit: AuditLocally,
 	}
 
 	// ReplayWebhook queues past events for delivery again, and returns the webhook's status.

@@ -2,7 +2,10 @@ package html
 
 import (
 	"net/http"
+	"slices"
 	"time"
+
+	"pier/api/client"
 )
 
 // Event is an entry on the Activity page: an action that a caller performed or attempted. One event may stand for
@@ -28,6 +31,11 @@ type Event struct {
 	Times int
 	// Address is the caller's network address, and Node names the node that handled the request.
 	Address, Node string
+
+	// Operator is true if the request came through a node's control socket.
+	Operator bool
+	// Restored and Incomplete are as in client.AuditLine.
+	Restored, Incomplete bool
 }
 
 // Activity is the page that shows the audit log.
@@ -42,6 +50,14 @@ type Activity struct {
 	Older string
 	// Unreachable names the nodes that didn't respond, and whose events are therefore missing.
 	Unreachable []string
+	// Gaps and Stale say what else is missing, as in client.AuditPage.
+	Gaps  []client.AuditGap
+	Stale bool
+}
+
+// HasOperator reports whether the page needs to explain who the operator is.
+func (a Activity) HasOperator() bool {
+	return slices.ContainsFunc(a.Events, func(e Event) bool { return e.Operator })
 }
 
 func (Activity) page() string { return "activity" }

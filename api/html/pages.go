@@ -26,6 +26,8 @@ type Frame struct {
 	Admin bool
 	// Monitor reports whether the visitor may see the Cluster page.
 	Monitor bool
+	// Owner reports whether the visitor owns a namespace.
+	Owner bool
 	// Account reports whether the visitor has an Account page.
 	Account bool
 

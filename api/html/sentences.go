@@ -30,6 +30,8 @@ var predicates = map[string]predicate{
 	"DELETE manifest":  {"delete", "deleted", "`image`"},
 	"DELETE retention": {"delete", "deleted", "`image`"},
 	"DELETE blob":      {"delete", "deleted", "a layer of `repository`"},
+	"PUT member":       {"join", "joined", "the cluster"},
+	"DELETE member":    {"leave", "left", "the cluster"},
 	"GET manifest":     {"pull", "pulled", "`image`"},
 	"HEAD manifest":    {"look", "looked", "up `image`"},
 	"GET blob":         {"pull", "pulled", "a layer of `repository`"},
@@ -143,7 +145,9 @@ func (e Event) predicateKey() (string, []string) {
 	}
 
 	key := strings.TrimPrefix(e.Action, "POST /api/v1")
-	if key == "/tag/set" && e.Digest != "" && len(e.Tags) == 0 {
+	restoresUntagged := key == "/tag/set" && e.Digest != "" && len(e.Tags) == 0
+	restoresTags := e.Restored && (key == "/tag/set" || key == "PUT manifest")
+	if restoresUntagged || restoresTags {
 		return "/tag/set untagged", words
 	}
 

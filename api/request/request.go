@@ -74,6 +74,8 @@ type Object struct {
 
 	// Namespace is the namespace to which a changed robot, grant or rule belongs. Its owners may see the change.
 	Namespace string
+	// Replicated is true if the replicated state has a record of the request.
+	Replicated bool
 }
 
 // New starts tracking a request. Pass both results to the handlers in place of w and r.

@@ -29,8 +29,8 @@ const (
 type activityPages struct{ *UI }
 
 func (p activityPages) route() {
-	p.mux.Handle("GET /-/activity", p.page(needs(access.Admin), p.activity))
-	p.mux.Handle("GET /-/activity.csv", p.page(needs(access.Admin), p.activityCSV))
+	p.mux.Handle("GET /-/activity", p.page(needs(access.Manage), p.activity))
+	p.mux.Handle("GET /-/activity.csv", p.page(needs(access.Manage), p.activityCSV))
 }
 
 // activityRequest builds a request for up to limit audit log lines from the filters in the URL.
@@ -67,7 +67,7 @@ func (p activityPages) activity(r *http.Request, s *access.Session) (html.Body, 
 	}
 
 	// Only the unfiltered page reloads itself every few seconds. With a filter, each reload could search the whole log.
-	unfiltered := req == client.AuditRequest{Limit: activityLines}
+	unfiltered := s.IsAdmin() && req == client.AuditRequest{Limit: activityLines}
 
 	events, olderLines := eventsOf(audit.Lines)
 	page := html.Activity{
@@ -77,9 +77,11 @@ func (p activityPages) activity(r *http.Request, s *access.Session) (html.Body, 
 		Events:      events,
 		Live:        unfiltered,
 		Unreachable: audit.Unreachable,
+		Gaps:        audit.Gaps,
+		Stale:       audit.Stale,
 	}
 
-	if len(olderLines) > 0 || len(audit.Lines) == activityLines {
+	if len(olderLines) > 0 || (audit.More && len(audit.Lines) > 0) {
 		oldestUsed := audit.Lines[len(olderLines)]
 		page.Older = oldestUsed.Time.Format(time.RFC3339Nano)
 	}
@@ -116,7 +118,7 @@ func eventsOf(lines []client.AuditLine) (events []html.Event, olderLines []clien
 
 // isAlike reports whether two events are similar enough to be shown as one.
 func isAlike(a, b html.Event) bool {
-	if a.Who != b.Who || a.Target != b.Target {
+	if a.Who != b.Who || a.Target != b.Target || a.Restored != b.Restored || a.Incomplete != b.Incomplete {
 		return false
 	}
 
@@ -156,7 +158,7 @@ func mergeTags(before, after []string) []string {
 func eventOf(line client.AuditLine) html.Event {
 	event := html.Event{
 		Time:       line.Time,
-		Who:        cmp.Or(line.Principal, line.Address),
+		Who:        cmp.Or(line.Principal, line.Address, line.Kind, "anonymous"),
 		Repository: line.Repository,
 		Digest:     line.Digest,
 		Target:     cmp.Or(line.Target, line.Claimed),
@@ -165,26 +167,20 @@ func eventOf(line client.AuditLine) html.Event {
 		Times:      1,
 		Address:    line.Address,
 		Node:       line.Node,
-	}
-	if line.Reference != "" {
-		event.Tags = []string{line.Reference}
-	}
-	if line.Repository == "" {
-		return event
+		Operator:   line.Kind == "operator",
+		Restored:   line.Restored,
+		Incomplete: line.Incomplete,
 	}
 
-	// client.DeleteImages logs its target as "REPOSITORY:TAG,TAG".
-	if tags, ok := strings.CutPrefix(line.Target, line.Repository+":"); ok {
-		event.Tags = mergeTags(strings.Split(tags, ","), nil)
+	tags, digest, inTarget := line.Images()
+	event.Tags = mergeTags(tags, nil)
+	event.Digest = digest
+	if inTarget {
 		event.Target = ""
 	}
 
-	// Other calls on an image log "REPOSITORY@DIGEST". client.SetTags appends the tags, separated by spaces.
-	if image, ok := strings.CutPrefix(line.Target, line.Repository+"@"); ok {
-		digest, tags, _ := strings.Cut(image, " ")
-		event.Digest = digest
-		event.Tags = mergeTags(strings.Fields(tags), nil)
-		event.Target = ""
+	if line.Kind == "node" {
+		event.Who = line.Node
 	}
 	return event
 }
@@ -214,8 +210,11 @@ func (p activityPages) activityCSV(r *http.Request, s *access.Session) (html.Bod
 		})
 	}
 
-	if len(audit.Lines) == csvLines {
-		rows = append(rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit` has all", csvLines)})
+	if audit.More {
+		rows = append(rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit -o json` has all", csvLines)})
+	}
+	for _, gap := range audit.Gaps {
+		rows = append(rows, []string{"incomplete: " + gap.String()})
 	}
 	if len(audit.Unreachable) > 0 {
 		rows = append(rows, []string{"incomplete: no answer from " + strings.Join(audit.Unreachable, ", ")})

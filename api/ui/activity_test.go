@@ -3,10 +3,8 @@ package ui_test
 import (
 	"encoding/csv"
 	"errors"
-	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"pier/fsm"
 	"pier/test/kit/apitest"
@@ -60,8 +58,13 @@ func TestPageOfActivity(t *testing.T) {
 		f.See(f.Nodes[0], "/-/activity?only=pulls", 200, root, "--audit-pulls")
 		f.See(f.Nodes[0], "/-/activity?only=%3Cb%3E", 400, root, "!<b>")
 		f.See(f.Nodes[0], "/-/activity?before=yesterday", 400, root)
-		f.See(f.Nodes[0], "/-/activity?before="+url.QueryEscape(time.Now().Add(-time.Hour).Format(time.RFC3339)), 200, root,
-			"Nothing.")
+		f.See(f.Nodes[0], "/-/activity?before=1969-01-01T00:00:00Z", 200, root, "Nothing.")
+
+		submit(f, f.Nodes[1], "/-/tag/set", root, "repository=team/app", "tag=1.0",
+			"digest="+apitest.DigestOf(apitest.Image("", []byte("{}"))))
+		f.User("olga", "owner:team/**")
+		f.See(f.Nodes[0], "/-/activity", 200, logIn(f, f.Nodes[0], "olga"),
+			`href="/-/activity"`, "<b>root</b> restored", "!pointed", "!other/", "!node-1")
 
 		a := f.Do("GET", "/-/activity.csv?who=root", nil, "Cookie: "+root)
 		rows, err := csv.NewReader(strings.NewReader(string(a.Content))).ReadAll()

@@ -267,6 +267,7 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		frame.Closed = snapshot.Permissions.On()
 		frame.Admin = !frame.Closed || snapshot.Permissions.IsAdmin(caller)
 		frame.Monitor = snapshot.Permissions.HasOnCluster(caller, auth.Monitor)
+		frame.Owner = snapshot.Permissions.OwnsAny(caller)
 		frame.Account = caller.OwnsAccount()
 	}
 

@@ -63,8 +63,15 @@ func (r Records) Nodes() ([]model.Node, error) { return r.State.Nodes() }
 
 // Forget deletes the record of a node. It returns model.ErrUnavailable if no leader commits the change in time.
 func (r Records) Forget(ctx context.Context, id model.NodeID) error {
-	_, err := r.Log.Propose(ctx, fsm.ForgetNode{ID: id})
-	return err
+	if _, err := r.Log.Propose(ctx, fsm.ForgetNode{ID: id}); err != nil {
+		return err
+	}
+
+	// If this fails, the departure is recorded with the next change of membership.
+	if r.State.AcceptsAudited() {
+		_, _ = r.Log.Propose(ctx, fsm.AuditMembers{})
+	}
+	return nil
 }
 
 // Mark records whether a node is away (down for longer than the repair delay), and whether it is drained. It returns

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +20,7 @@ type auditOptions struct {
 	controlOptions
 	request client.AuditRequest
 	since   string
+	lines   limitFlag
 	follow  bool
 }
 
@@ -30,6 +33,8 @@ func newAudit() *cobra.Command {
 		Long: "The oldest lines come first. With -o json, each line is a JSON object.\n\n" +
 			"A question mark after a user, as in alice?, marks the name that was given in a failed login. Unknown\n" +
 			"names are not recorded, because they may be passwords typed into the wrong field.\n\n" +
+			"The user operator is whoever ran a command on a node itself. Owners see only their namespaces.\n" +
+			"Warnings say which entries were dropped, and which nodes' own lines are missing.\n\n" +
 			"If --limit is above 100, long lists of tags are truncated.",
 		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
 		Args:    cobra.NoArgs,
@@ -40,8 +45,9 @@ func newAudit() *cobra.Command {
 	flags.StringVar(&o.since, "since", "", "show only lines newer than this, such as 1h or 7d")
 	flags.StringVar(&o.request.Principal, "user", "", "show only the requests of this user or robot")
 	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository")
+	flags.StringVar(&o.request.Namespace, "namespace", "", "show only what the owners of this namespace see")
 	flags.StringVar(&o.request.Only, "only", "", "show only one kind of request: changes, refusals or pulls")
-	flags.IntVar(&o.request.Limit, "limit", 100, "maximum number of lines; the newest are shown")
+	o.lines.add(cmd, 100, "lines, counted from the newest")
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running and print new lines as they arrive")
 
 	// addFlags comes last, because it sets up shell completion only for the flags that already exist.
@@ -59,8 +65,15 @@ func (o *auditOptions) run(cmd *cobra.Command, _ []string) error {
 		o.request.Since = time.Now().Add(-age)
 	}
 
-	if o.request.Limit < 1 {
-		return usageError("--limit: want at least 1")
+	// Following starts with the newest lines in all formats, so that a restarted collector doesn't repeat the whole log.
+	o.request.Limit = o.limit(o.lines)
+	if o.follow && !o.lines.isSet {
+		o.request.Limit = o.lines.value
+	}
+
+	if o.request.Limit == noLimit {
+		o.request.After = client.AuditStart
+		o.request.Limit = followLimit
 	}
 
 	return o.printAudit(cmd, o.request, o.follow)
@@ -70,13 +83,13 @@ const (
 	// followPause is how long `pier audit --follow` waits before it polls for new lines.
 	followPause = time.Second
 	// followLimit is the maximum number of lines that one poll fetches from each node.
-	followLimit = 1000
+	followLimit = 10_000
 )
 
 // printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
 func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequest, follow bool) error {
 	api := o.client()
-	lastUnreachable := ""
+	var lastWarnings []string
 
 	for {
 		page, err := client.ReadAudit.Do(cmd.Context(), api, request)
@@ -84,11 +97,13 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 			return err
 		}
 
-		unreachable := strings.Join(page.Unreachable, ", ")
-		if unreachable != "" && unreachable != lastUnreachable {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: no answer from %s; their audit logs are not included\n", unreachable)
+		warnings := auditWarnings(page)
+		for _, warning := range warnings {
+			if !slices.Contains(lastWarnings, warning) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+			}
 		}
-		lastUnreachable = unreachable
+		lastWarnings = warnings
 
 		for _, line := range page.Lines {
 			if err := o.printAuditLine(cmd, line); err != nil {
@@ -96,13 +111,15 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 			}
 		}
 
-		if !follow {
+		hasBacklog := request.After != "" && page.More
+		if !follow && !hasBacklog {
+			if page.More {
+				o.warnOfLimit("older lines", request.Limit)
+			}
 			return nil
 		}
 
-		hasBacklog := request.After != "" && len(page.Lines) >= followLimit
 		request.After = page.Next
-		request.Since = time.Time{}
 		request.Limit = followLimit
 		if hasBacklog {
 			continue
@@ -112,6 +129,23 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 			return nil // An interrupt is the normal way to end --follow.
 		}
 	}
+}
+
+// auditWarnings says what a page of the audit log lacks.
+func auditWarnings(page client.AuditPage) []string {
+	var warnings []string
+	if len(page.Unreachable) > 0 {
+		nodes := strings.Join(page.Unreachable, ", ")
+		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
+	}
+	if page.Stale {
+		warnings = append(warnings, "this node is behind the cluster, so the newest changes may be missing")
+	}
+
+	for _, gap := range page.Gaps {
+		warnings = append(warnings, gap.String())
+	}
+	return warnings
 }
 
 func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLine) error {
@@ -137,7 +171,15 @@ func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLin
 		object = line.Target
 	}
 
+	if line.Restored {
+		object += " (restored)"
+	}
+	if line.Incomplete {
+		object += " (failed partway)"
+	}
+
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
-		line.Time.Local().Format(time.DateTime), line.Node, user, line.Address, line.Status, line.Action, object)
+		line.Time.Local().Format(time.DateTime), cmp.Or(line.Node, "-"), user, cmp.Or(line.Address, "-"),
+		line.Status, line.Action, object)
 	return err
 }

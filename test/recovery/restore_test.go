@@ -21,7 +21,10 @@ import (
 )
 
 // ofTheCluster are the parts of a state that a new cluster doesn't take over.
-var ofTheCluster = []string{"nodes ", "proposers ", "answers ", "invites ", "meta ", "settings cluster_id"}
+var ofTheCluster = []string{
+	"nodes ", "proposers ", "answers ", "invites ", "meta ", "settings cluster_id",
+	"audit ", // The backup and the restore add records. TestAuditOutlivesAllNodes checks the others.
+}
 
 // content returns all keys of a node's state that a new cluster must take over.
 func content(c *harness.Cluster, x *harness.Node) map[string]string {

@@ -42,7 +42,7 @@ func (p *parts) open(n *Node) error {
 
 	metadata := records.Records{
 		State:           p.state,
-		Log:             p.proposer,
+		Log:             images.AuditedLog{Log: p.proposer},
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
 	}

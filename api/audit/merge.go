@@ -1,0 +1,125 @@
+package audit
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+// Start returns the cursor that precedes all entries of a cluster with the given nodes.
+func Start(nodes []model.Node) string {
+	cursor := position{sourceRecords: 0, sourceEvents: 0}
+	for _, node := range nodes {
+		cursor[string(node.ID)] = 0
+	}
+	return cursor.String()
+}
+
+// Merge combines the replicated records and events with the pages that the nodes have returned for a request, which it
+// modifies. The result is ordered by time, and has each change once. The cursor doesn't advance for a node that didn't
+// respond, so a later page will contain that node's lines.
+//
+// Merge returns an *apierr.Error if the request is invalid, and also fails if the state can't be read.
+func Merge(state *fsm.State, r client.AuditRequest, nodes []client.AuditPage) (client.AuditPage, error) {
+	q, cursor, err := parse(r)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	records, err := readSource(state, sourceRecords, q, cursor)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	events, err := readSource(state, sourceEvents, q, cursor)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	records.Gaps, err = replicatedGaps(state, q)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	if err := matchEvents(state, nodes, events.Lines); err != nil {
+		return client.AuditPage{}, err
+	}
+
+	merged := combine(q, cursor, []client.AuditPage{records, events}, nodes)
+	return q.namespaces.redactPage(merged), nil
+}
+
+func combine(q query, cursor position, replicated, nodes []client.AuditPage) client.AuditPage {
+	// Version 0.1.0 doesn't say whether it has more lines.
+	for i, page := range nodes {
+		nodes[i].More = page.More || len(page.Lines) == q.limit
+	}
+
+	pages := slices.Concat(replicated, nodes)
+	if q.follow {
+		align(pages)
+	}
+
+	merged := client.AuditPage{Lines: []client.AuditLine{}}
+	for i, page := range pages {
+		if isNode := i >= len(replicated); isNode {
+			page.Lines = slices.DeleteFunc(page.Lines, func(line client.AuditLine) bool { return line.Replicated })
+		}
+
+		merged.Lines = append(merged.Lines, page.Lines...)
+		merged.Unreachable = append(merged.Unreachable, page.Unreachable...)
+		merged.Gaps = append(merged.Gaps, page.Gaps...)
+		merged.More = merged.More || page.More
+
+		// Decoding into the existing map updates the entry of the page's source, and keeps the other entries.
+		_ = json.Unmarshal([]byte(page.Next), &cursor)
+	}
+
+	merged.Next = cursor.String()
+	merged.Gaps = slices.DeleteFunc(merged.Gaps, func(gap client.AuditGap) bool { return gap.Until.Before(q.Since) })
+
+	slices.SortStableFunc(merged.Lines, compareTimes)
+	if !q.follow && len(merged.Lines) > q.limit {
+		merged.Lines = lastLines(merged.Lines, q.limit)
+		merged.More = true
+	}
+
+	return merged
+}
+
+func compareTimes(a, b client.AuditLine) int { return a.Time.Compare(b.Time) }
+
+// align ends all pages at the time at which the first full page ends, so that a client that reads page after page gets
+// the lines of all sources in order.
+func align(pages []client.AuditPage) {
+	var ends []time.Time
+	for _, page := range pages {
+		if page.More && len(page.Lines) > 0 {
+			ends = append(ends, slices.MaxFunc(page.Lines, compareTimes).Time)
+		}
+	}
+	if len(ends) == 0 {
+		return
+	}
+	end := slices.MinFunc(ends, time.Time.Compare)
+
+	for i, page := range pages {
+		cut := slices.IndexFunc(page.Lines, func(line client.AuditLine) bool { return line.Time.After(end) })
+		if cut < 0 {
+			continue
+		}
+
+		var next position
+		_ = json.Unmarshal([]byte(page.Next), &next)
+		for source := range next {
+			next[source] = page.Lines[cut].Seq - 1
+		}
+
+		pages[i].Lines = page.Lines[:cut]
+		pages[i].Next = next.String()
+	}
+}

@@ -1,0 +1,135 @@
+package audit_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/model"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+)
+
+const someGrant = `{"subject":"root","right":"push","pattern":"b"}`
+
+func post(f *apitest.Fixture, user, path, body string) {
+	f.Helper()
+	f.Want(f.Do("POST", client.Prefix+path, []byte(body), f.As(user)), 200, "")
+}
+
+func readAs(f *apitest.Fixture, user string) client.AuditPage {
+	f.Helper()
+	synctest.Wait()
+	return apitest.Decode[client.AuditPage](f, f.Do("GET", "/api/v1/audit", nil, f.As(user)))
+}
+
+// levelLog refuses commands above a level, and remembers the others.
+type levelLog struct {
+	*apitest.Log
+	level    int
+	commands chan fsm.Command
+}
+
+func (l levelLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if fsm.LevelOf(cmd) > l.level {
+		return nil, model.NeedsUpgrade("old")
+	}
+
+	l.commands <- cmd
+	return l.Log.Propose(ctx, cmd)
+}
+
+// A change and its record take one log entry. With an old member, the change succeeds and is logged locally.
+func TestRecordTravelsWithItsChange(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, level := range []int{1, 2} {
+			f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+			f.User("root")
+			log := levelLog{Log: f.Nodes[0].Log, level: level, commands: make(chan fsm.Command, 10)}
+			f.Nodes[0].UseLog(log)
+
+			post(f, "root", "/access/grant", someGrant)
+			lines := readAs(f, "root").Lines
+			if len(log.commands) != 1 || len(lines) != 1 || lines[0].Replicated != (level == 2) {
+				t.Errorf("level %d: %d log entries, and the lines %+v", level, len(log.commands), lines)
+			}
+
+			f.Do("POST", "/api/v1/access/revoke", []byte(strings.Replace(someGrant, "push", "pull", 1)), f.As("root"))
+			lines = readAs(f, "root").Lines
+			if len(lines) != 2 || lines[1].Replicated || lines[1].Status < 400 {
+				t.Errorf("level %d: after a refused command, the lines are %+v", level, lines)
+			}
+		}
+	})
+}
+
+func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
+		f.User("root")
+		f.User("alice", "owner:pay/**")
+
+		for _, repo := range []string{"pay/leaves", "secret/enters", "pay-secret/app"} {
+			path := "/v2/" + repo + "/manifests/1"
+			f.Want(f.DoOn(f.Nodes[1], "PUT", path, apitest.EmptyIndex(), f.As("root"),
+				"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		}
+		post(f, "root", "/repository/rename?repository=pay/leaves", `{"repository":"pay/leaves","to":"secret/left"}`)
+		post(f, "root", "/repository/rename?repository=secret/enters", `{"repository":"secret/enters","to":"pay/came"}`)
+		post(f, "root", "/access/robot/add", `{"name":"secret-ci"}`)
+		post(f, "alice", "/access/robot/add", `{"name":"pay-ci"}`)
+		post(f, "root", "/access/grant", `{"subject":"alice","right":"pull","pattern":"pay/granted"}`)
+		post(f, "alice", "/policy/set", `{"pattern":"pay/ruled","undo":"30d"}`)
+		synctest.Wait()
+
+		body := string(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("alice")), 200, "").Content)
+		for text, want := range map[string]bool{
+			"pay/leaves": true, "pay/came": true, "pay-ci": true, "pay/granted": true, "pay/ruled": true,
+			"secret": false, "127.0.0.1": false,
+		} {
+			if strings.Contains(body, text) != want {
+				t.Errorf("want %q to be visible: %v, in %s", text, want, body)
+			}
+		}
+
+		guess := f.Do("GET", "/api/v1/audit?repository=secret/enters", nil, f.As("alice"))
+		if lines := apitest.Decode[client.AuditPage](f, guess).Lines; len(lines) > 0 {
+			t.Errorf("a filter confirms a name outside the namespace: %+v", lines)
+		}
+		f.Want(f.Do("GET", "/api/v1/audit?namespace=pay,secret", nil, f.As("alice")), 403, apierr.Denied)
+	})
+}
+
+// An owner's flood doesn't displace the record of a purge, and is reported to those whom it concerns.
+func TestOwnerCannotFlushAPurge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+		f.User("alice", "owner:pay/**")
+		f.User("bob", "owner:retail/**")
+
+		index := apitest.EmptyIndex()
+		f.Want(f.Do("PUT", "/v2/pay/a/manifests/1", index, f.As("alice"), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		post(f, "alice", "/images/purge?repository=pay/a", `{"repository":"pay/a","digest":"`+apitest.DigestOf(index)+`"}`)
+
+		grant := `{"right":"pull","pattern":"pay/` + strings.Repeat("x", 240) + `"}`
+		grants := strings.Repeat(grant+",", 99) + grant
+		for range 90 {
+			post(f, "alice", "/access/robot/add", `{"name":"pay-ci","grants":[`+grants+`]}`)
+			f.Propose(fsm.DeletePrincipal{Name: "pay-ci"})
+		}
+
+		isPurge := func(line client.AuditLine) bool { return strings.HasSuffix(line.Action, "/purge") }
+		for user, concerned := range map[string]bool{"root": true, "alice": true, "bob": false} {
+			page := readAs(f, user)
+			if slices.ContainsFunc(page.Lines, isPurge) != concerned || (len(page.Gaps) == 1) != concerned {
+				t.Errorf("%s sees %d lines and the gaps %v", user, len(page.Lines), page.Gaps)
+			}
+		}
+	})
+}
