@@ -113,12 +113,8 @@ func (s *Session) inferNamespace(patterns []string) (pattern.Namespace, error) {
 
 // CheckWithin returns an *apierr.Error with status 403 if a repository or pattern reaches outside a namespace.
 func CheckWithin(namespace pattern.Namespace, patterns ...string) error {
-	for _, text := range patterns {
-		if !namespace.Contains(text) {
-			return apierr.New(403, apierr.Denied,
-				"%.255q reaches outside the namespace %s; stay within %s, or ask an administrator",
-				text, namespace, namespace.Pattern())
-		}
+	if err := namespace.CheckWithin(patterns...); err != nil {
+		return apierr.New(403, apierr.Denied, "%v", err)
 	}
 	return nil
 }

@@ -10,15 +10,18 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/apply"
+	"pier/internal/pattern"
 )
 
 // exitDiffers is the exit code of a dry run that has found changes.
 const exitDiffers = 3
 
-const applyHelp = "The file can have the sections replication, robots, groups, grants, trust, providers,\n" +
+const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
 	"policies, upstreams, signers and webhooks. It contains no secrets, only the paths of files that\n" +
 	"hold them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
 	"--send-secrets.\n\n" +
+	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
+	"rules, policies, signers and webhooks of one namespace. Other entries are neither exported nor pruned.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
 	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +
@@ -27,26 +30,29 @@ const applyHelp = "The file can have the sections replication, robots, groups, g
 // applyOptions holds the flags of `pier apply`.
 type applyOptions struct {
 	controlOptions
-	plan   apply.Options
-	file   string
-	export bool
+	plan      apply.Options
+	file      string
+	export    bool
+	namespace string
 }
 
 func newApply() *cobra.Command {
 	o := &applyOptions{}
 
 	cmd := &cobra.Command{
-		Use:     "apply",
-		Short:   "Configure robots, permissions, policies and more from a YAML file",
-		Long:    applyHelp,
-		Example: "  pier apply --export > registry.yaml\n  pier apply -f registry.yaml --prune --dry-run",
-		Args:    cobra.NoArgs,
-		RunE:    o.run,
+		Use:   "apply",
+		Short: "Configure robots, permissions, policies and more from a YAML file",
+		Long:  applyHelp,
+		Example: "  pier apply --export > registry.yaml\n  pier apply -f registry.yaml --prune --dry-run\n" +
+			"  pier apply -f payments.yaml --namespace payments --prune",
+		Args: cobra.NoArgs,
+		RunE: o.run,
 	}
 
 	flags := cmd.Flags()
 	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply; - for standard input")
 	flags.BoolVar(&o.export, "export", false, "print the cluster's current configuration as YAML")
+	flags.StringVar(&o.namespace, "namespace", "", "apply or export only the entries that belong to this namespace")
 	flags.BoolVar(&o.plan.Prune, "prune", false,
 		"remove entries that aren't in the file (only for the sections that it has)")
 	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secrets, even for entries that haven't changed")
@@ -60,6 +66,16 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 	if hasFile == o.export {
 		return usageError("use either -f FILE or --export%s", seeHelp)
 	}
+
+	// An empty value is refused, so that an unset shell variable doesn't apply a team's file to the whole registry.
+	if cmd.Flags().Changed("namespace") {
+		namespace, err := pattern.ParseNamespace(o.namespace)
+		if err != nil {
+			return usageError("%v", err)
+		}
+		o.plan.Namespace = namespace
+	}
+
 	if hasFile {
 		return o.apply(cmd)
 	}
@@ -68,9 +84,13 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 		return usageError("--export only prints YAML; leave out --prune, --dry-run, --send-secrets and -o")
 	}
 
-	file, err := apply.Export(cmd.Context(), o.client())
+	file, err := apply.Export(cmd.Context(), o.client(), o.plan.Namespace)
 	if err != nil {
 		return err
+	}
+
+	for _, text := range file.Omitted {
+		o.warn("the export leaves out " + text)
 	}
 
 	return file.Write(cmd.OutOrStdout())

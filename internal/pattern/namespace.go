@@ -66,6 +66,17 @@ func (n Namespace) Contains(nameOrPattern string) bool {
 	return ok && len(rest) > 1 && rest[0] == '/'
 }
 
+// CheckWithin returns an error if a repository name or a pattern reaches outside the namespace.
+func (n Namespace) CheckWithin(patterns ...string) error {
+	for _, text := range patterns {
+		if !n.Contains(text) {
+			return fmt.Errorf("%.255q reaches outside the namespace %s; stay within %s, or ask an administrator",
+				text, n, n.Pattern())
+		}
+	}
+	return nil
+}
+
 // Includes reports whether other is the same namespace as n, or is nested in n.
 func (n Namespace) Includes(other Namespace) bool {
 	return n == other || n.Contains(string(other))

@@ -49,7 +49,7 @@ func (g *securedCluster) planFile(text string) ([]apply.Change, error) {
 
 // allowances lists what the cluster's configuration allows. Only the given keys can sign.
 func (g *securedCluster) allowances(keys []string) []string {
-	file, err := apply.Export(g.T.Context(), g.Nodes[0].Control())
+	file, err := apply.Export(g.T.Context(), g.Nodes[0].Control(), "")
 	g.Must(err)
 
 	var all []string

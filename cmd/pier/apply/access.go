@@ -11,11 +11,14 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/identity"
+	"pier/internal/pattern"
 )
 
 const kindRobot = string(auth.KindRobot)
 
 var errOwnAdmin = errors.New("this change could remove your own admin permission; run the command on a node")
+
+var errOwnOwner = errors.New("this change could remove your own owner permission; ask another owner to make it")
 
 // robot is an entry in the robots section of a file.
 type robot struct {
@@ -66,6 +69,12 @@ func (p *planner) findCaller(ctx context.Context) caller {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
+	if p.Namespace != "" {
+		self, err := client.WhoAmI.Do(ctx, p.client, client.None{})
+		account := auth.Caller{Kind: auth.Kind(self.Kind), Name: self.Name, Groups: self.Groups}
+		return caller{subjects: account.Subjects(), unknown: err != nil}
+	}
+
 	account, err := client.GetAccount.Do(ctx, p.client, client.None{})
 	if err != nil {
 		// Only some kinds of credentials are allowed to read their account.
@@ -86,15 +95,26 @@ func (c caller) mayUse(entry provider) bool {
 	return c.unknown || c.provider == entry.Name
 }
 
-// isAdmin reports whether a grant gives the admin permission on the whole registry.
-func isAdmin(g client.Grant) bool {
+// isAdmin reports whether a grant lets its subject administer the file's scope, as an administrator or as an owner.
+func (p *planner) isAdmin(g client.Grant) bool {
+	if owned, isOwner := ownedBy(g); isOwner {
+		return owned.Includes(p.Namespace)
+	}
 	return g.Right == auth.Admin.String() && g.Pattern == auth.Everything
 }
 
-// hasAdmin reports whether the cluster's current grants make the robot an administrator.
+// lockout returns the reason for keeping an entry without which the caller might not be able to apply the file again.
+func (p *planner) lockout() error {
+	if p.Namespace != "" {
+		return errOwnerLockout
+	}
+	return errLockout
+}
+
+// hasAdmin reports whether the cluster's current grants let the robot administer the file's scope.
 func (p *planner) hasAdmin(r robot) bool {
 	return slices.ContainsFunc(p.current.Grants, func(g client.Grant) bool {
-		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
+		return p.isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
 	})
 }
 
@@ -104,7 +124,7 @@ func (p *planner) keepsAdmin(r robot) bool {
 
 	return slices.ContainsFunc(slices.Concat(p.current.Grants, p.file.Grants), func(g client.Grant) bool {
 		_, isKept := kept[grantName(g)]
-		return isAdmin(g) && slices.Contains(r.subjects(), g.Subject) && (isKept || p.caller.mayBe(g.Subject))
+		return p.isAdmin(g) && slices.Contains(r.subjects(), g.Subject) && (isKept || p.caller.mayBe(g.Subject))
 	})
 }
 
@@ -131,14 +151,16 @@ func (p *planner) hasRobot() func(name string) bool {
 // robots plans the changes to robot accounts.
 func (p *planner) robots() changes {
 	return section[robot]{
-		kind: kindRobot,
-		want: p.file.Robots,
-		have: p.current.Robots,
-		name: robot.name,
-		put:  p.putRobot,
+		kind:  kindRobot,
+		want:  p.file.Robots,
+		have:  p.current.Robots,
+		taken: p.current.others.Robots,
+		limit: p.limitFor(0, auth.MaxNamespaceRobots),
+		name:  robot.name,
+		put:   p.putRobot,
 		remove: func(c *Change, r robot) error {
 			if p.isCallersRobot(r.Name) {
-				return errLockout
+				return p.lockout()
 			}
 
 			queue(p, c, client.RemovePrincipal, client.RemovalRequest{Name: r.Name, Kind: kindRobot})
@@ -154,6 +176,10 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 	}
 
 	if err := r.resolveExpiry(old); err != nil {
+		return err
+	}
+
+	if err := p.checkNamespaceRobot(old, r); err != nil {
 		return err
 	}
 
@@ -186,12 +212,26 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 	}
 
 	c.needsAccessControl = true
-	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, NoSecret: true})
+	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, Namespace: string(p.Namespace), NoSecret: true})
 	if r.Disabled || len(r.Groups) > 0 || r.Expires != "" {
 		queue(p, c, client.ChangePrincipal, r.request(robot{}))
 	}
 
 	return nil
+}
+
+// checkNamespaceRobot applies the additional rules for the robots in a namespace's file.
+func (p *planner) checkNamespaceRobot(old *robot, r robot) error {
+	switch {
+	case p.Namespace == "":
+		return nil
+	case len(r.Groups) > 0:
+		return errors.New("the robots of a namespace can't be in groups; give the robot grants of its own")
+	case p.isCallersRobot(r.Name) && r.isLockedOut() && !old.isLockedOut():
+		return errOwnOwner
+	}
+
+	return auth.CheckRobotName(p.Namespace, r.Name)
 }
 
 func (p *planner) updateRobot(c *Change, old, r robot) {
@@ -257,10 +297,11 @@ func (p *planner) grants() changes {
 	hasRobot := p.hasRobot()
 
 	return section[client.Grant]{
-		kind: "grant",
-		want: p.file.Grants,
-		have: p.current.Grants,
-		name: grantName,
+		kind:  "grant",
+		want:  slices.DeleteFunc(slices.Clone(p.file.Grants), p.isGrantedByOthers),
+		limit: p.limitFor(0, auth.MaxNamespaceGrants),
+		have:  p.current.Grants,
+		name:  grantName,
 		put: func(c *Change, old *client.Grant, g client.Grant) error {
 			permission, err := auth.ParseRight(g.Right)
 			if err != nil {
@@ -269,23 +310,31 @@ func (p *planner) grants() changes {
 
 			isBuiltIn := g.Subject == auth.Anonymous || g.Subject == auth.Authenticated
 			isGroup := strings.HasPrefix(g.Subject, auth.GroupSubject(""))
-			if !isBuiltIn && !isGroup && !hasRobot(g.Subject) && !p.isUser(g.Subject) {
+			if !isBuiltIn && !isGroup && !hasRobot(g.Subject) && !p.mayBeOtherAccount(g.Subject) {
 				return errors.New("no such user or robot; add it to the robots section, " +
 					"or create it with `pier user add`")
 			}
 
-			if old == nil && p.losesProvider(g.Subject) {
-				return errors.New("the file removes this user's provider; keep the provider, or leave out the grant")
+			if old == nil {
+				if err := p.checkNewGrant(g); err != nil {
+					return err
+				}
 			}
 
+			g.Namespace = string(p.Namespace)
 			c.stage = stageWiden
 			c.needsAccessControl = true
 			queue(p, c, client.AddGrant, g)
 			return auth.Grant{Subject: g.Subject, Right: permission, Pattern: g.Pattern}.Validate()
 		},
 		remove: func(c *Change, g client.Grant) error {
-			if isAdmin(g) && p.caller.mayBe(g.Subject) {
-				return errLockout
+			if p.isAdmin(g) && p.caller.mayBe(g.Subject) {
+				return p.lockout()
+			}
+
+			isImposed := p.Namespace != "" && !p.current.isDelegated(g)
+			if isImposed && hasRobot(g.Subject) {
+				return errNotDelegated
 			}
 
 			// Revoking such a grant early would interrupt access that both configurations allow.
@@ -299,6 +348,39 @@ func (p *planner) grants() changes {
 	}.plan(p)
 }
 
+// isGrantedByOthers reports whether a grant exists outside the file's scope, and should stay there. Administrators who
+// list an owner's grant take it over instead, unless it is for a namespace's robot.
+func (p *planner) isGrantedByOthers(g client.Grant) bool {
+	takesOver := p.Namespace == "" && p.current.robotNamespace(g.Subject) == ""
+	return !takesOver && slices.Contains(p.current.others.Grants, g)
+}
+
+// mayBeOtherAccount reports whether a name could be that of a user, or of a robot outside the file's scope. Owners
+// can't list those, so the cluster checks the name only when the change runs.
+func (p *planner) mayBeOtherAccount(name string) bool {
+	hasName := func(r robot) bool { return r.Name == name }
+	if p.current.seenByOwner() {
+		return !slices.ContainsFunc(p.current.Robots, hasName)
+	}
+	return p.isUser(name) || slices.ContainsFunc(p.current.others.Robots, hasName)
+}
+
+// checkNewGrant returns an error if the cluster would refuse to add a valid grant.
+func (p *planner) checkNewGrant(g client.Grant) error {
+	if p.losesProvider(g.Subject) {
+		return errors.New("the file removes this user's provider; keep the provider, or leave out the grant")
+	}
+
+	if home := pattern.Namespace(p.current.robotNamespace(g.Subject)); !home.Contains(g.Pattern) {
+		return fmt.Errorf("the robot can't have permissions outside its namespace %s; use another robot", home)
+	}
+
+	if p.Namespace == "" {
+		return nil
+	}
+	return auth.CheckOwnersGrant(g.Subject, g.Right, p.current.Limits.Public)
+}
+
 // trust plans the changes to trust rules.
 func (p *planner) trust() changes {
 	hasRobot := p.hasRobot()
@@ -307,15 +389,17 @@ func (p *planner) trust() changes {
 		kind:  "trust",
 		want:  p.file.Trust,
 		have:  p.current.Trust,
-		limit: identity.MaxRules,
+		taken: p.current.others.Trust,
+		limit: p.limitFor(identity.MaxRules, auth.MaxNamespaceRules),
 		name:  func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
 				return fmt.Errorf("no robot %.80q; add it to the robots section", r.Robot)
 			}
 
+			r.Namespace = string(p.Namespace)
 			_, ruleErr := identity.ParseRule(r, 0)
-			if err := errors.Join(auth.CheckName(r.Name), ruleErr); err != nil {
+			if err := errors.Join(auth.CheckName(r.Name), p.Namespace.CheckName(r.Name), ruleErr); err != nil {
 				return err
 			}
 
@@ -330,13 +414,17 @@ func (p *planner) trust() changes {
 			}
 
 			compare(c, old, r)
+			if old != nil && len(c.Details) == 0 {
+				return nil
+			}
+
 			c.needsAccessControl = true
 			queue(p, c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
-			return checkStorable(c, r)
+			return errors.Join(p.checkHost(r.Issuer), checkStorable(c, r))
 		},
 		remove: func(c *Change, r client.TrustRule) error {
 			if p.isCallersRobot(r.Robot) {
-				return errLockout
+				return p.lockout()
 			}
 
 			queue(p, c, client.RemoveTrustRule, client.NameRequest{Name: r.Name})

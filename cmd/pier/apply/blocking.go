@@ -18,11 +18,17 @@ func (c *Change) noteLoss(format string, args ...any) {
 	c.affectsImages = true
 }
 
+// noteEffect is like noteLoss, but the user needn't confirm a loss that the current policies cause as well.
+func (c *Change) noteEffect(effect client.PolicyEffect, format string, args ...any) {
+	c.Details = append(c.Details, fmt.Sprintf(format, args...))
+	c.affectsImages = c.affectsImages || effect.NeedsConfirmation()
+}
+
 // forecastBlocks notes the existing images that a change of a policy's signers blocks.
 func (p *planner) forecastBlocks(ctx context.Context, c *Change, request client.Policy) error {
 	if effect, err := p.testPolicy(ctx, request); err == nil {
 		if effect.Blocks > 0 || effect.Incomplete {
-			c.noteLoss("blocks %d of %d checked tags", effect.Blocks, effect.Checked)
+			c.noteEffect(effect, "blocks %d of %d checked tags", effect.Blocks, effect.Checked)
 		}
 		return nil
 	}

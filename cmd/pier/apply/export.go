@@ -2,12 +2,12 @@ package apply
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"pier/api/client"
 	"pier/images/webhook"
+	"pier/internal/pattern"
 )
 
 // readTimeout limits how long reading the cluster's configuration may take.
@@ -19,14 +19,29 @@ type cluster struct {
 	File
 	access client.Access
 	hooks  map[string]client.Webhook
+
+	// others holds the entries outside the file's scope, as far as the caller can see them.
+	others File
+	// leftOut lists the kinds of entries that each namespace nested in the scope has.
+	leftOut map[string][]string
 }
 
-// Export returns the configuration of a cluster as a File with all sections. Secrets can't be read back, so the entries
-// refer to files under secrets/ that the user has to create. Export fails if any call to the admin API fails.
-func Export(ctx context.Context, c *client.Client) (File, error) {
-	current, err := read(ctx, c)
+// Export returns the configuration of a namespace, or that of the administrators if namespace is empty, as a File with
+// all sections. Secrets can't be read back, so the entries refer to files under secrets/ that the user has to create.
+// Export fails if the caller doesn't manage the namespace, or if any call to the admin API fails.
+func Export(ctx context.Context, c *client.Client, namespace pattern.Namespace) (File, error) {
+	current, err := read(ctx, c, namespace)
 	if err != nil {
 		return File{}, err
+	}
+	current.Omitted = current.omissions()
+
+	if namespace != "" {
+		current.Limits = nil
+		current.Groups = nil
+		current.Providers = nil
+		current.Upstreams = nil
+		return current.File, nil
 	}
 
 	status, err := readStatus(ctx, c)
@@ -58,8 +73,8 @@ func list[In, Out any](
 
 func unchanged[T any](v T) T { return v }
 
-// read fetches the current configuration of the cluster, except for the replication settings.
-func read(ctx context.Context, c *client.Client) (cluster, error) {
+// read fetches the current configuration of a scope, except for the replication settings.
+func read(ctx context.Context, c *client.Client, scope pattern.Namespace) (cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
@@ -74,6 +89,18 @@ func read(ctx context.Context, c *client.Client) (cluster, error) {
 		hooks:  map[string]client.Webhook{},
 	}
 
+	if err := current.checkScope(scope); err != nil {
+		return cluster{}, err
+	}
+
+	current.Limits, err = readLimits(ctx, c)
+	if err != nil {
+		return cluster{}, err
+	}
+	if current.Limits == nil && scope != "" {
+		return cluster{}, errNeedsUpgrade
+	}
+
 	current.Trust, err = list(ctx, c, client.ListTrustRules, unchanged)
 	if err != nil {
 		return cluster{}, err
@@ -84,29 +111,33 @@ func read(ctx context.Context, c *client.Client) (cluster, error) {
 		return cluster{}, err
 	}
 
-	// The policies of namespaces belong to their owners, so they are neither exported nor pruned.
-	current.Policies = slices.DeleteFunc(current.Policies, func(p client.Policy) bool { return p.Namespace != "" })
-
 	current.Signers, err = list(ctx, c, client.ListSigners, unchanged)
 	if err != nil {
 		return cluster{}, err
 	}
 
-	current.Providers, err = list(ctx, c, client.ListProviders, providerEntry)
-	if err != nil {
-		return cluster{}, err
-	}
+	if !current.seenByOwner() {
+		current.Providers, err = list(ctx, c, client.ListProviders, providerEntry)
+		if err != nil {
+			return cluster{}, err
+		}
 
-	current.Upstreams, err = list(ctx, c, client.ListUpstreams, upstreamEntry)
-	if err != nil {
-		return cluster{}, err
+		current.Upstreams, err = list(ctx, c, client.ListUpstreams, upstreamEntry)
+		if err != nil {
+			return cluster{}, err
+		}
 	}
 
 	current.Webhooks, err = list(ctx, c, client.ListWebhooks, func(w client.Webhook) hook {
 		current.hooks[w.Name] = w
 		return webhookEntry(w)
 	})
-	return current, err
+	if err != nil {
+		return cluster{}, err
+	}
+
+	current.narrow(scope)
+	return current, nil
 }
 
 func robotEntries(access client.Access) []robot {

@@ -25,7 +25,11 @@ const maxFileSize = 2 << 20
 // File is the desired configuration of a cluster. A section that the YAML omits is nil, and Plan leaves that part of
 // the cluster alone. An empty section, in contrast, means that there should be no such entries.
 type File struct {
+	// Namespace is the namespace to which all entries belong. It is empty in the administrators' file.
+	Namespace string `json:"namespace"`
+
 	Replication *client.Replication `json:"replication"`
+	Limits      *client.OwnerLimits `json:"limits"`
 	Robots      []robot             `json:"robots"`
 	Groups      []group             `json:"groups"`
 	Grants      []client.Grant      `json:"grants"`
@@ -35,12 +39,16 @@ type File struct {
 	Upstreams   []upstream          `json:"upstreams"`
 	Signers     []client.Signer     `json:"signers"`
 	Webhooks    []hook              `json:"webhooks"`
+
+	// Omitted describes the entries that Export has left out, because they belong in the files of other namespaces.
+	Omitted []string
 }
 
 // hiddenKeys lists the fields of the admin API's types that aren't allowed in a file's entries. These fields either
-// hold secrets, or make sense only in a request or a response.
+// hold secrets, or make sense only in a request or a response. Only the whole file can have a namespace.
 var hiddenKeys = []string{
 	"bind_password", "client_secret", "unset", "used", "mirrored", "usage_hidden", "fingerprints", "policies",
+	"namespace",
 }
 
 // fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.
@@ -244,9 +252,20 @@ func decodeMapEntry(n *yaml.Node, m reflect.Value, key string) error {
 	return nil
 }
 
-// Write writes the file as YAML that Parse accepts, and omits the keys that aren't set. Write returns an error if
-// writing to w fails.
+// Write writes the file as YAML that Parse accepts, and omits the keys that aren't set. Comments at the top say what an
+// export doesn't include. Write returns an error if writing to w fails.
 func (f File) Write(w io.Writer) error {
+	always := "user accounts, and the values of credentials"
+	if f.Namespace != "" {
+		always = "whatever is managed from outside the namespace, and the values of credentials"
+	}
+
+	for _, text := range slices.Concat([]string{always}, f.Omitted) {
+		if _, err := fmt.Fprintf(w, "# Not included: %s.\n", text); err != nil {
+			return err
+		}
+	}
+
 	encoder := yaml.NewEncoder(w)
 	encoder.SetIndent(2)
 

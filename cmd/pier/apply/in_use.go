@@ -16,6 +16,14 @@ func (p *planner) noteEndingLists(ctx context.Context, robots, providers []Chang
 		return nil
 	}
 
+	// Only administrators can see the lists.
+	if p.current.seenByOwner() {
+		for i := range robots {
+			robots[i].Details = append(robots[i].Details, "ends its in-use list, if it has one")
+		}
+		return nil
+	}
+
 	lists, err := client.ListInUse.Do(ctx, p.client, client.None{})
 	if err != nil {
 		return err

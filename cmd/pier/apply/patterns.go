@@ -7,14 +7,16 @@ import (
 	"pier/images/mirror"
 )
 
-// checkPatterns rejects the file's grants, policies and webhooks whose repository patterns would never apply. A pattern
-// must suit the cluster's present upstreams as well as the planned ones, because the node may see it with either.
+// checkPatterns rejects the file's grants, policies and webhooks whose repository patterns reach outside the namespace,
+// or would never apply. A pattern must suit the cluster's present upstreams as well as the planned ones, because the
+// node may see it with either.
 func (p *planner) checkPatterns() {
 	present := validUpstreams(p.current.Upstreams)
 	planned := slices.Concat(validUpstreams(p.file.Upstreams), present)
 
 	check := func(kind, name string, patterns ...string) {
-		if err := cmp.Or(planned.CheckPatterns(patterns...), present.CheckPatterns(patterns...)); err != nil {
+		reachErr := p.Namespace.CheckWithin(patterns...)
+		if err := cmp.Or(reachErr, planned.CheckPatterns(patterns...), present.CheckPatterns(patterns...)); err != nil {
 			p.reject(Change{Kind: kind, Name: name}, err)
 		}
 	}

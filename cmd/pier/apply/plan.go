@@ -10,6 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 // maxErrors is the maximum number of errors that Plan reports.
@@ -17,6 +18,8 @@ const maxErrors = 20
 
 // Options controls how a file is applied.
 type Options struct {
+	// Namespace is the namespace to which the file applies. If it is empty, the file's own namespace key decides.
+	Namespace pattern.Namespace
 	// Dir is the directory against which the relative paths of secret files are resolved.
 	Dir string
 	// Prune removes the cluster's entries that the file doesn't list. Sections that the file omits are never pruned.
@@ -24,7 +27,7 @@ type Options struct {
 	// SendSecrets updates every entry that has a secret file, even if nothing else about the entry has changed.
 	SendSecrets bool
 	// Remote says that the client authenticates with credentials instead of using a node's control socket. Plan then
-	// takes care not to remove the caller's own admin permission.
+	// takes care not to remove the caller's own admin or owner permission.
 	Remote bool
 	// Robot is the name of the robot that the client logs in as, if that is known.
 	Robot string
@@ -105,7 +108,13 @@ type planner struct {
 // Plan fails if the cluster's configuration can't be read, or if the file has invalid entries. The error lists up to 20
 // of those entries.
 func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Change, error) {
-	current, err := read(ctx, c)
+	scope, err := file.scope(opts.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	opts.Namespace = scope
+
+	current, err := read(ctx, c, scope)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +122,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	p := &planner{Options: opts, client: c, file: file, current: current}
 	p.caller = p.findCaller(ctx)
 	p.checkPatterns()
+	p.resolveSigners()
 
 	robots := p.robots()
 	memberships := p.groups()
@@ -131,15 +141,22 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	upstreams := p.upstreams(ctx)
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
+	limits := p.limits(ctx)
 
 	if len(p.errs) > 0 {
 		return nil, errors.Join(p.errs[:min(len(p.errs), maxErrors)]...)
 	}
 
+	if p.Prune {
+		for _, text := range current.omissions() {
+			p.Warn("--prune keeps " + text)
+		}
+	}
+
 	// This is the order within each stage.
 	return inSafeOrder(slices.Concat(
 		// The replication settings come first, because the cluster refuses them if too few nodes are healthy.
-		replication,
+		replication, limits,
 		// Removing a robot also removes its grants and trust rules, so their own changes must come before that.
 		grants.removed, trust.removed, trust.put, robots.removed,
 		providers.removed, hooks.removed, signers.removed,
@@ -153,22 +170,33 @@ type section[T any] struct {
 	kind string
 	// want lists the file's entries, and have lists the cluster's entries. want is nil if the file omits the section.
 	want, have []T
-	// limit is the maximum number of entries in a cluster, or 0 if there is no such limit.
+	// taken lists the entries outside the file's scope whose names the file can't use.
+	taken []T
+	// limit is the maximum number of entries in the file's scope, or 0 if there is no such limit.
 	limit int
-	// isExempt reports whether an entry doesn't count toward limit, because it belongs to a namespace. It may be nil.
-	isExempt func(T) bool
 	// name returns the key by which an entry in the file is matched with an entry in the cluster.
 	name func(T) string
 	// put validates an entry from the file, and adds the API calls and the details to c. old is the cluster's entry, or
 	// nil if there is none. An existing entry counts as unchanged if put adds no details.
 	put func(c *Change, old *T, entry T) error
-	// remove adds to c the API calls that prune an entry. If remove returns errLockout, the entry is kept and the user
-	// gets a warning.
+	// remove adds to c the API calls that prune an entry. If remove returns a keepError, the entry is kept and the
+	// user gets a warning.
 	remove func(c *Change, old T) error
 }
 
-// errLockout reports that an entry must not be pruned, because that could take away the caller's own admin permission.
-var errLockout = errors.New("your own admin permission may depend on this entry")
+// keepError is the reason why an entry must not be pruned.
+type keepError string
+
+func (e keepError) Error() string { return string(e) }
+
+const (
+	errLockout      keepError = "your own admin permission may depend on this entry"
+	errOwnerLockout keepError = "your own owner permission may depend on this entry"
+	errNotDelegated keepError = "an administrator made it; remove it with `pier access revoke`"
+)
+
+var errTaken = errors.New("an entry with this name belongs to another namespace or to the administrators; " +
+	"change it in their file, or choose another name")
 
 // changes holds the planned changes for one section: additions and updates in put, and removals in removed.
 type changes struct{ put, removed []Change }
@@ -195,6 +223,11 @@ func (s section[T]) plan(p *planner) changes {
 		}
 		wanted[change.Name] = true
 
+		if slices.ContainsFunc(s.taken, func(other T) bool { return s.name(other) == change.Name }) {
+			p.reject(change, errTaken)
+			continue
+		}
+
 		old := existing[change.Name]
 		if old != nil {
 			change.Action = actionChange
@@ -220,26 +253,26 @@ func (s section[T]) plan(p *planner) changes {
 
 // checkPlan rejects the changes that are valid in themselves, but that the cluster would refuse in its present state.
 func (s section[T]) checkPlan(p *planner, planned changes) {
-	exempt := map[string]bool{}
-	for _, entry := range slices.Concat(s.have, s.want) {
-		exempt[s.name(entry)] = s.isExempt != nil && s.isExempt(entry)
+	holder := "a cluster"
+	if p.Namespace != "" {
+		holder = "a namespace"
 	}
 
-	count := len(slices.DeleteFunc(slices.Clone(s.have), func(entry T) bool { return exempt[s.name(entry)] }))
+	count := len(s.have)
 	for _, change := range planned.removed {
-		if change.stage == stageNarrow && !exempt[change.Name] {
+		if change.stage == stageNarrow {
 			count--
 		}
 	}
 
 	for _, change := range planned.put {
-		if change.Action != actionAdd || exempt[change.Name] {
+		if change.Action != actionAdd {
 			continue
 		}
 
 		count++
 		if s.limit > 0 && count > s.limit {
-			p.reject(change, fmt.Errorf("a cluster can have at most %d such entries; remove some first", s.limit))
+			p.reject(change, fmt.Errorf("%s can have at most %d such entries; remove some first", holder, s.limit))
 		}
 	}
 
@@ -271,7 +304,7 @@ func (s section[T]) prune(p *planner, wanted map[string]bool) []Change {
 
 		err := s.remove(&change, old)
 		switch {
-		case errors.Is(err, errLockout):
+		case errors.As(err, new(keepError)):
 			p.Warn(fmt.Sprintf("%s %s stays: %v", change.Kind, change.Name, err))
 		case err != nil:
 			p.reject(change, err)

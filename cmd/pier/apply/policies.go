@@ -16,7 +16,7 @@ func policyPattern(p client.Policy) string { return p.Pattern }
 
 // policies plans the changes to repository policies.
 func (p *planner) policies(ctx context.Context) []Change {
-	signers := remaining(p, p.file.Signers, p.current.Signers, signerName)
+	signers := p.usableSigners()
 	transition := policyTransition{
 		before: remaining(p, nil, p.current.Policies, policyPattern),
 		after:  remaining(p, p.file.Policies, p.current.Policies, policyPattern),
@@ -28,7 +28,12 @@ func (p *planner) policies(ctx context.Context) []Change {
 		have: p.current.Policies,
 		name: policyPattern,
 		put: func(c *Change, old *client.Policy, policy client.Policy) error {
-			if err := checkPolicy(policy, signers, transition.after); err != nil {
+			// checkPatterns has already rejected such a policy.
+			if !p.Namespace.Contains(policy.Pattern) {
+				return nil
+			}
+
+			if err := p.checkPolicy(policy, signers, transition.after); err != nil {
 				return err
 			}
 
@@ -73,6 +78,9 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 	if err != nil {
 		return err
 	}
+
+	policy.Namespace = string(p.Namespace)
+	interim.Namespace = policy.Namespace
 
 	request := policyRequest(old, policy)
 	if err := p.forecast(ctx, c, request); err != nil {
@@ -125,6 +133,14 @@ func policyRequest(from, to client.Policy) client.Policy {
 		request.SignedTags = nil
 	}
 
+	// It would also refuse a namespace's unchanged limit that is looser than one that administrators have set since.
+	if to.Namespace != "" && from.Undo == to.Undo {
+		request.Undo = ""
+	}
+	if to.Namespace != "" && from.Quota == to.Quota {
+		request.Quota = 0
+	}
+
 	return request
 }
 
@@ -141,10 +157,7 @@ func ruleNames(policy client.Policy) []string {
 }
 
 // checkPolicy validates a policy against the signers and the policies that will exist once the file is applied.
-func checkPolicy(policy client.Policy, signers map[string]client.Signer, policies policySet) error {
-	if policy.Namespace != "" {
-		return errors.New("the file holds the administrators' policies; remove the namespace field")
-	}
+func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Signer, policies policySet) error {
 	if len(client.RulesOf(policy)) == 0 {
 		return errors.New("the policy is empty; add a rule, such as keep_last: 10")
 	}
@@ -155,7 +168,10 @@ func checkPolicy(policy client.Policy, signers map[string]client.Signer, policie
 		}
 	}
 
-	if hasSignedTags(policy) && !hasSigners(policies.source(policy.Pattern, hasSigners)) {
+	isImposed := slices.ContainsFunc(p.current.others.Policies, func(other client.Policy) bool {
+		return hasSigners(policySet{other.Pattern: other}.source(policy.Pattern, hasSigners))
+	})
+	if hasSignedTags(policy) && !isImposed && !hasSigners(policies.source(policy.Pattern, hasSigners)) {
 		return errors.New("signed_tags needs signers, in this policy or in one with a broader pattern")
 	}
 
@@ -189,9 +205,9 @@ func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy)
 	}
 
 	if effect.Incomplete {
-		c.noteLoss("deletes %d of the first %d tags", effect.Deletes, effect.Tags)
+		c.noteEffect(effect, "deletes %d of the first %d tags", effect.Deletes, effect.Tags)
 	} else if effect.Deletes > 0 {
-		c.noteLoss("deletes %d of %d tags", effect.Deletes, effect.Tags)
+		c.noteEffect(effect, "deletes %d of %d tags", effect.Deletes, effect.Tags)
 	}
 
 	return nil

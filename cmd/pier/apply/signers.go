@@ -8,15 +8,13 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
-	"strings"
 
 	"pier/api/client"
 	"pier/images"
-	"pier/internal/pattern"
 )
 
-func signerName(s client.Signer) string {
-	return images.FullSignerName(pattern.Namespace(s.Namespace), s.Name)
+func (p *planner) signerName(s client.Signer) string {
+	return images.FullSignerName(p.Namespace, s.Name)
 }
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
@@ -24,14 +22,19 @@ func (p *planner) signers() changes {
 	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{
-		kind:     "signer",
-		want:     p.file.Signers,
-		have:     p.current.Signers,
-		limit:    images.MaxSigners,
-		name:     signerName,
-		isExempt: func(s client.Signer) bool { return strings.Contains(signerName(s), "/") },
-		put:      p.putSigner,
+		kind:  "signer",
+		want:  p.file.Signers,
+		have:  p.current.Signers,
+		limit: p.limitFor(images.MaxSigners, images.MaxPerTeam),
+		name:  p.signerName,
+		put:   p.putSigner,
 		remove: func(c *Change, s client.Signer) error {
+			for _, policy := range p.current.others.Policies {
+				if slices.Contains(policy.Signers, s.Name) {
+					return fmt.Errorf("the signer can't be pruned, because the policy for %s uses it", policy.Label())
+				}
+			}
+
 			for _, pattern := range s.Policies {
 				if slices.Contains(policies[pattern].Signers, s.Name) {
 					return fmt.Errorf("the signer can't be pruned, because the policy for %s uses it", pattern)
@@ -45,14 +48,47 @@ func (p *planner) signers() changes {
 	}.plan(p)
 }
 
+// resolveSigners replaces the short names of the namespace's signers in the file's policies with their full names, as
+// the cluster does. A policy that already requires an administrators' signer with the same short name keeps that one.
+func (p *planner) resolveSigners() {
+	known := remaining(p, nil, slices.Concat(p.current.Signers, p.file.Signers), p.signerName)
+	stored := remaining(p, nil, p.current.Policies, policyPattern)
+
+	p.file.Policies = slices.Clone(p.file.Policies)
+	for i := range p.file.Policies {
+		policy := &p.file.Policies[i]
+		policy.Signers = slices.Clone(policy.Signers)
+
+		for j, name := range policy.Signers {
+			fullName := images.FullSignerName(p.Namespace, name)
+			if _, isOwn := known[fullName]; isOwn && !slices.Contains(stored[policy.Pattern].Signers, name) {
+				policy.Signers[j] = fullName
+			}
+		}
+	}
+}
+
+// usableSigners returns the signers that the file's policies can require once it is applied, keyed by full name.
+func (p *planner) usableSigners() map[string]client.Signer {
+	usable := remaining(p, p.file.Signers, p.current.Signers, p.signerName)
+	for _, signer := range p.current.others.Signers {
+		if signer.Namespace == "" {
+			usable[signer.Name] = signer
+		}
+	}
+
+	return usable
+}
+
 // putSigner plans the creation of a signer, or the replacement of its keys if old isn't nil.
 func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) error {
-	signer, err := images.ParseSigner(signerName(s), s.Keys)
+	signer, err := images.ParseSigner(p.signerName(s), s.Keys)
 	if err != nil {
 		return err
 	}
-	if s.Namespace != "" && s.Namespace != string(signer.Namespace()) {
-		return fmt.Errorf("the name doesn't match the namespace %.80q; give the name without a slash", s.Namespace)
+	if signer.Namespace() != p.Namespace {
+		return fmt.Errorf("the signer belongs in the file of the namespace %s; give a name without a slash",
+			signer.Namespace())
 	}
 
 	s.Name = signer.Name
@@ -83,7 +119,7 @@ func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) erro
 		kept = []string{key}
 	}
 
-	queue(p, c.addInterim(), client.SetSigner, client.Signer{Name: s.Name, Keys: kept})
+	queue(p, c.addInterim(), client.SetSigner, client.Signer{Name: s.Name, Namespace: s.Namespace, Keys: kept})
 	return nil
 }
 

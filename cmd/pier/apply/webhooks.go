@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"pier/api/client"
+	"pier/images"
 	"pier/images/webhook"
 	"pier/internal/pattern"
 )
@@ -52,13 +53,14 @@ func (p *planner) webhooks(ctx context.Context) changes {
 	p.needsRegistry = len(p.file.Webhooks) > 0 && p.lacksDefaultRegistry(ctx)
 
 	return section[hook]{
-		kind:     "webhook",
-		want:     p.file.Webhooks,
-		have:     p.current.Webhooks,
-		name:     func(h hook) string { return h.Name },
-		limit:    webhook.MaxWebhooks,
-		isExempt: func(h hook) bool { return h.Namespace != "" },
+		kind:  "webhook",
+		want:  p.file.Webhooks,
+		have:  p.current.Webhooks,
+		name:  func(h hook) string { return h.Name },
+		taken: p.current.others.Webhooks,
+		limit: p.limitFor(webhook.MaxWebhooks, images.MaxPerTeam),
 		put: func(c *Change, old *hook, entry hook) error {
+			entry.Namespace = string(p.Namespace)
 			if err := p.checkHookPatterns(ctx, entry); err != nil {
 				return err
 			}
@@ -73,6 +75,11 @@ func (p *planner) webhooks(ctx context.Context) changes {
 
 // checkHookPatterns returns an error if a webhook has a pattern that some nodes of the cluster are too old for.
 func (p *planner) checkHookPatterns(ctx context.Context, entry hook) error {
+	// Owners can't read the status, but they exist only once all nodes have been upgraded.
+	if p.current.seenByOwner() {
+		return nil
+	}
+
 	needsUpgrade := func(text string) bool { return pattern.Pattern(text).HasInnerDoubleStar() }
 	if !slices.ContainsFunc(missing(entry.Repositories, p.current.hooks[entry.Name].Repositories), needsUpgrade) {
 		return nil
@@ -94,9 +101,6 @@ func (p *planner) checkHookPatterns(ctx context.Context, entry hook) error {
 func (p *planner) putWebhook(c *Change, old *hook, entry hook) error {
 	if entry.URLFile == "" {
 		return errors.New("add url_file, the path of a file that contains the URL")
-	}
-	if old != nil && old.Namespace != entry.Namespace {
-		return webhook.ErrNamespaceFixed
 	}
 
 	current := p.current.hooks[entry.Name]
@@ -197,6 +201,12 @@ func (p *planner) queueWebhook(c *Change, entry hook, w webhook.Webhook) error {
 	}
 	if w.Registry == "" && p.needsRegistry {
 		return webhook.ErrNoRegistry
+	}
+
+	// The cluster doesn't reveal the scheme of a URL that the webhook keeps, and the scheme implies the port.
+	mayBePlainHTTP := request.URL == nil && p.checkHost("http://"+w.Host()) == nil
+	if err := p.checkHost(w.URL); err != nil && !mayBePlainHTTP {
+		return err
 	}
 
 	p.queueWebhookCalls(c, request, entry.Paused)

@@ -1,0 +1,90 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"pier/api/client"
+	"pier/images"
+	"pier/internal/egress"
+)
+
+var errNeedsUpgrade = errors.New("namespaces can't be configured until all nodes have been upgraded to this version")
+
+// readLimits returns the limits for owners, or nil if the node runs version 0.1.0, which has no owners.
+func readLimits(ctx context.Context, c *client.Client) (*client.OwnerLimits, error) {
+	limits, err := client.GetOwnerLimits.Do(ctx, c, client.None{})
+	if err == nil {
+		return &limits, nil
+	}
+
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
+		err = nil
+	}
+	return nil, err
+}
+
+// limits plans the change to the limits for owners. They can only be updated, not added or pruned.
+func (p *planner) limits(ctx context.Context) []Change {
+	if p.file.Limits == nil {
+		return nil
+	}
+
+	want := client.OwnerLimits{Public: p.file.Limits.Public}
+	for _, host := range p.file.Limits.Hosts {
+		want.Hosts = append(want.Hosts, strings.ToLower(host))
+	}
+	slices.Sort(want.Hosts)
+	want.Hosts = slices.Compact(want.Hosts)
+
+	var have client.OwnerLimits
+	if p.current.Limits != nil {
+		have = *p.current.Limits
+	}
+
+	change := Change{Action: actionChange, Kind: "cluster", Name: "limits", Details: differences(have, want)}
+	if len(change.Details) == 0 {
+		return nil
+	}
+
+	// A cluster has settings of its own once all its nodes have been upgraded.
+	status, err := readStatus(ctx, p.client)
+	if err == nil && status.Settings == nil {
+		err = errNeedsUpgrade
+	}
+	if err := errors.Join(egress.Hosts(want.Hosts).Validate(), err); err != nil {
+		p.reject(change, err)
+		return nil
+	}
+
+	interim := client.OwnerLimits{Public: have.Public && want.Public, Hosts: intersection(have.Hosts, want.Hosts)}
+	change.stage = stageOf(len(differences(have, interim)) > 0, len(differences(interim, want)) > 0)
+	if change.stage == stageSwitch {
+		// The interim step is never optional, because the final request names only what the first one leaves to do.
+		change.stage = stageWiden
+		queue(p, change.addInterim(), client.SetOwnerLimits, limitsRequest(have, interim))
+		have = interim
+	}
+
+	queue(p, &change, client.SetOwnerLimits, limitsRequest(have, want))
+	return []Change{change}
+}
+
+func limitsRequest(from, to client.OwnerLimits) client.OwnerLimitsChange {
+	return client.OwnerLimitsChange{
+		Public:      &to.Public,
+		AllowHosts:  missing(to.Hosts, from.Hosts),
+		RemoveHosts: missing(from.Hosts, to.Hosts),
+	}
+}
+
+// checkHost returns an error if the file is for a namespace, and the limits for owners forbid the host of a URL.
+func (p *planner) checkHost(url string) error {
+	if p.Namespace == "" {
+		return nil
+	}
+	return images.OwnerLimits{Hosts: p.current.Limits.Hosts}.CheckURL(url)
+}
