@@ -137,3 +137,16 @@ func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 		})
 	}
 }
+
+func TestNamespacesRobotDoesNotLockOutAUser(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, issuer := withAccounts(t)
+		f.Want(f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "team-x", Namespace: "team"}), 200, "")
+		f.Grant("team-x", "push:team/app")
+
+		wantPush(f, bearer(f, logInAs(f, issuer, "1", "team-x", nil)), 403)
+
+		accounts := f.Do("GET", client.Prefix+client.ListAccess.Path, nil, f.As("root"))
+		wantText(t, string(accounts.Content), `"team-x--`)
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -115,6 +116,34 @@ func checkRobotName(
 
 	isList := slices.ContainsFunc(lists, func(list images.InUseList) bool { return list.Name == name })
 	if isAccount || isList {
+		return errNameUnavailable(name)
+	}
+	return nil
+}
+
+// checkLongestPrefix refuses a name for a new robot, trust rule or webhook if another owned namespace has a longer
+// prefix of it. For example, pay-ments-ci belongs to the namespace pay-ments rather than to pay. Only the namespaces
+// that administrators have assigned count, because an owner could make up pay/ments.
+func checkLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name string) error {
+	if namespace == "" {
+		return nil
+	}
+
+	own := len(pattern.TopLevel(string(namespace)).NamePrefix())
+	longest := 0
+	for _, grant := range stored.Grants {
+		owned, ok := ownedBy(grant)
+		if !ok || !strings.HasPrefix(name, owned.NamePrefix()) || stored.IsDelegated(grant) {
+			continue
+		}
+
+		longest = max(longest, len(owned.NamePrefix()))
+		if owned.Includes(namespace) {
+			own = max(own, len(owned.NamePrefix()))
+		}
+	}
+
+	if longest > own {
 		return errNameUnavailable(name)
 	}
 	return nil

@@ -84,6 +84,10 @@ func (r robots) create(
 			return errNameUnavailable(robot.Name)
 		}
 
+		if err := checkLongestPrefix(stored, namespace, robot.Name); err != nil {
+			return err
+		}
+
 		existing := slices.Collect(maps.Values(stored.RobotNamespaces))
 		if err := checkCount(stored, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
 			return err

@@ -101,6 +101,11 @@ func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.Tr
 	if exists && !s.Owns(namespaceOfRule(snapshot, rule.Name)) {
 		return errNameUnavailable(rule.Name)
 	}
+	if !exists {
+		if err := checkLongestPrefix(snapshot.Stored, robot.Namespace, rule.Name); err != nil {
+			return err
+		}
+	}
 
 	if rule.Namespace != "" {
 		if err := snapshot.OwnerLimits.CheckURL(rule.Issuer); err != nil {

@@ -130,6 +130,20 @@ func (ws webhooks) checkFilter(namespace pattern.Namespace, in client.WebhookReq
 	return ws.mirror.Upstreams().CheckPatterns(*in.Repositories...)
 }
 
+// checkName returns an error unless a new webhook's name belongs to its namespace.
+func (ws webhooks) checkName(hook webhook.Webhook) error {
+	// An invalid name is refused first, so that the response doesn't reveal which other namespaces have owners.
+	if err := hook.Namespace.CheckName(hook.Name); err != nil {
+		return invalid(err)
+	}
+
+	stored, err := ws.state.Access()
+	if err != nil {
+		return err
+	}
+	return checkLongestPrefix(stored, hook.Namespace, hook.Name)
+}
+
 // add creates a webhook. If the request doesn't specify a signing secret, the response contains the generated one.
 func (ws webhooks) add(ctx context.Context, s *access.Session, in client.WebhookRequest) (client.WebhookAdded, error) {
 	hook, err := ws.changed(webhook.NewWebhook(in.Name), in)
@@ -142,6 +156,10 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 		return client.WebhookAdded{}, err
 	}
 	if err := ws.checkFilter(hook.Namespace, in); err != nil {
+		return client.WebhookAdded{}, err
+	}
+
+	if err := ws.checkName(hook); err != nil {
 		return client.WebhookAdded{}, err
 	}
 

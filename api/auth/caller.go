@@ -69,8 +69,8 @@ type Caller struct {
 	// ExternalID is a hash of the permanent ID that the provider has assigned to the user. Unlike a name, the ID is
 	// never reassigned to someone else.
 	ExternalID string `json:"xid,omitempty"`
-	// ExternalName is the user name that the provider reports. It is set only if the user was renamed after the first
-	// login.
+	// ExternalName is the user name that the provider reports. It is set only if it differs from Name, because the user
+	// was renamed after the first login, or because a namespace's robot had the name first.
 	ExternalName string `json:"xname,omitempty"`
 
 	// PersonalToken is the ID of the personal token that the user logged in with, if any.

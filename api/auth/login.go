@@ -66,13 +66,13 @@ func (p *Permissions) providerFor(name string) (provider, externalName string, o
 		return "", "", false
 	}
 
-	if local, exists := p.principals[name]; exists && local.Provider == "" {
+	if local, exists := p.findForLogin(name); exists && local.Provider == "" {
 		return "", "", false
 	}
 
 	// Directories treat Alice and alice as the same user, so disabling one spelling must disable them all.
 	externalName = strings.ToLower(name)
-	principal, exists := p.principals[externalName]
+	principal, exists := p.findForLogin(externalName)
 	if exists && (principal.Disabled || !p.providers[principal.Provider].Passwords) {
 		return "", "", false
 	}

@@ -36,6 +36,11 @@ func CheckRobotName(namespace pattern.Namespace, name string) error {
 		return err
 	}
 
+	// A provider's user whose name a robot has taken gets a derived name, so that name must stay available.
+	if IsDerivedName(name) {
+		return fmt.Errorf("name %q: an ending of -- and ten hex digits is reserved for users; choose another", name)
+	}
+
 	// OpenID providers can't be searched, so the usual forms of their users' names are reserved.
 	if strings.ContainsAny(strings.TrimPrefix(name, namespace.NamePrefix()), ".@") {
 		return fmt.Errorf("name %q: . and @ are reserved for users; use letters, digits, - and _", name)

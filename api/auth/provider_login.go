@@ -33,7 +33,7 @@ func (a *Authenticator) loginAtProvider(
 	account := accountKey(name)
 	from := limits.SourceKey(source)
 
-	principal, _ := perms.Find(name)
+	principal, _ := perms.findForLogin(name)
 	principal.Name = name // The user may not have a stored record yet.
 	digest := a.digest(principal, password, from)
 
@@ -135,7 +135,7 @@ func (a *Authenticator) Revalidate(
 // FromProvider takes a user who was authenticated by an identity provider, finds the matching account in Pier, and adds
 // that account's groups to the user. If an account is bound to the user's external ID, the user keeps that account's
 // name even if the provider has since renamed the user. Otherwise the name must be unused, or belong to an unbound
-// account of the same provider.
+// account of the same provider. If a namespace's robot has the name, the user gets a derived name instead.
 //
 // FromProvider returns false if the name is taken, the account isn't active, or the provider's settings have changed.
 func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {
@@ -151,10 +151,9 @@ func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {
 	user.Kind = KindUser
 	user.Generation = 0
 
-	boundName, isBound := p.bound[externalUser{user.Provider, user.ExternalID}]
-	if isBound && boundName != user.Name {
+	if name := p.accountNameOf(user); name != user.Name {
 		user.ExternalName = user.Name
-		user.Name = boundName
+		user.Name = name
 	}
 
 	if _, hasRecord := p.principals[user.Name]; !hasRecord {

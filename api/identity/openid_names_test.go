@@ -21,7 +21,7 @@ func TestAccountNames(t *testing.T) {
 		" root":                  "root" + suffix,
 		"Anonymous":              "anonymous" + suffix,
 		"jurgen--D4735E3A26":     "jurgen-d4735e3a26" + suffix,
-		strings.Repeat("a", 65):  strings.Repeat("a", maxReadablePart) + suffix,
+		strings.Repeat("a", 65):  strings.Repeat("a", 48) + suffix,
 	} {
 		got := accountName(name, "1")
 		if got != want {

@@ -1,0 +1,35 @@
+package auth
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestNamespacesRobotDoesNotHideADirectoryUser(t *testing.T) {
+	l, _, directory := withFakeProvider(t, "team-x:right one")
+	text, secret := NewSecret()
+	robot := Principal{Name: "team-x", Kind: KindRobot, Namespace: "team", Secrets: []Secret{secret}}
+	perms := NewPermissions(true, []Principal{robot}, []Grant{{"team-x", Push, "team/**"}}, corp())
+
+	caller, err := l.Login(t.Context(), perms, "team-x", text, "192.0.2.1")
+	if asked := directory.takeCalls(); err != nil || caller.Kind != KindRobot || len(asked) > 0 {
+		t.Fatalf("the robot is %+v, %v, after the directory was asked %q", caller, err, asked)
+	}
+
+	user, err := l.Login(t.Context(), perms, "team-x", "right one", "192.0.2.1")
+	if err != nil || user.Kind != KindUser || !IsDerivedName(user.Name) || user.ExternalName != "team-x" {
+		t.Fatalf("the user is %+v, %v", user, err)
+	}
+	if _, ok := perms.Renew(user, l.now()); !ok {
+		t.Error("the user's token is refused")
+	}
+	if _, ok := perms.Decide(user, Pull, "team/app"); ok {
+		t.Error("the user has the robot's permissions")
+	}
+
+	disabled := Principal{Name: user.Name, Kind: KindUser, Provider: "corp", Disabled: true}
+	withoutRobot := NewPermissions(true, []Principal{disabled}, nil, corp())
+	if _, err := l.Login(t.Context(), withoutRobot, "team-x", "right one", "192.0.2.1"); !errors.Is(err, ErrWrongLogin) {
+		t.Errorf("after the robot was removed, the disabled user gets %v", err)
+	}
+}
