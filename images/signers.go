@@ -100,7 +100,8 @@ func (s *Signers) List() ([]Signer, error) {
 func policiesRequiring(signer string, policies []fsm.PolicyUse) []string {
 	var patterns []string
 	for _, policy := range policies {
-		if slices.Contains(policy.Signers, signer) {
+		// The administrators and an owner can each have a policy with the same pattern.
+		if slices.Contains(policy.Signers, signer) && !slices.Contains(patterns, policy.Pattern) {
 			patterns = append(patterns, policy.Pattern)
 		}
 	}

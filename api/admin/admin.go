@@ -138,7 +138,7 @@ func New(
 		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),
 		scrub{node: node, state: state, blobs: blobs}.routes(),
 		compaction{node: node, state: state}.routes(),
-		ownerLimits{a.guard}.routes(),
+		ownerLimits{accessGuard: a.guard, webhooks: o.Webhooks}.routes(),
 		trustRules{a.guard}.routes(),
 		upstreams.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),

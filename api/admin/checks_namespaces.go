@@ -10,7 +10,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// checkNamespaces warns about suspended grants and trust rules, and about robots that no owner looks after.
+// checkNamespaces warns about suspended grants and trust rules, and about namespaces that no owner looks after.
 func (d Doctor) checkNamespaces() []client.Finding {
 	snapshot, err := d.access.Snapshot()
 	if err != nil {
@@ -18,7 +18,7 @@ func (d Doctor) checkNamespaces() []client.Finding {
 	}
 
 	all := func(string) bool { return true }
-	return slices.Concat(suspendedGrants(snapshot, all), suspendedRules(snapshot, all), checkOwners(snapshot.Stored))
+	return slices.Concat(suspendedGrants(snapshot, all), suspendedRules(snapshot, all), d.checkOwners(snapshot.Stored))
 }
 
 // suspendedGrants describes the grants that the limits for owners disable. isVisible selects them by their patterns.
@@ -55,20 +55,43 @@ func warnOfSuspended(s *access.Session, findings []client.Finding) {
 
 	for i, finding := range findings {
 		if i == maxWarnings {
-			s.Request.Warn("more grants or trust rules have no effect; `pier doctor` lists them all")
+			s.Request.Warn("more grants, trust rules or webhooks have no effect; `pier doctor` lists them all")
 			return
 		}
 		s.Request.Warn(finding.Message)
 	}
 }
 
-// checkOwners warns about namespaces that have robots, but no owner other than such robots.
-func checkOwners(stored fsm.Access) []client.Finding {
-	unowned := map[pattern.Namespace]bool{}
+// namespacesInUse returns the namespaces that have robots, webhooks, signers or policies. If the state can't be read,
+// other checks report it.
+func (d Doctor) namespacesInUse(stored fsm.Access) map[pattern.Namespace]bool {
+	used := map[pattern.Namespace]bool{}
 	for _, namespace := range stored.RobotNamespaces {
-		unowned[pattern.Namespace(namespace)] = true
+		used[pattern.Namespace(namespace)] = true
 	}
 
+	hooks, _ := d.webhooks.all.Status()
+	for _, hook := range hooks {
+		used[hook.Namespace] = true
+	}
+
+	allSigners, _ := d.signers.images.Signers.List()
+	for _, signer := range allSigners {
+		used[signer.Namespace()] = true
+	}
+
+	allPolicies, _ := d.state.Policies()
+	for _, policy := range allPolicies {
+		used[policy.Namespace] = true
+	}
+
+	delete(used, "")
+	return used
+}
+
+// checkOwners warns about namespaces that are in use, but have no owner other than a namespace's robot.
+func (d Doctor) checkOwners(stored fsm.Access) []client.Finding {
+	unowned := d.namespacesInUse(stored)
 	for _, grant := range stored.Grants {
 		if owned, ok := ownedBy(grant); ok && namespaceOfAccount(stored, grant.Subject) == "" {
 			maps.DeleteFunc(unowned, func(namespace pattern.Namespace, _ bool) bool { return owned.Includes(namespace) })
@@ -78,8 +101,8 @@ func checkOwners(stored fsm.Access) []client.Finding {
 	var findings []client.Finding
 	for _, namespace := range slices.Sorted(maps.Keys(unowned)) {
 		findings = append(findings, client.Warning("namespaces",
-			client.Textf("the namespace %s has robots, but no owner", namespace),
-			client.Textf("name an owner with `pier access grant SUBJECT owner '%s'`, or remove the robots",
+			client.Textf("the namespace %s has robots, webhooks, signers or policies, but no owner", namespace),
+			client.Textf("name an owner with `pier access grant SUBJECT owner '%s'`, or remove them",
 				namespace.Pattern())))
 	}
 	return findings

@@ -16,11 +16,26 @@ func (ws webhooks) check() []client.Finding {
 	return convertAll(all, webhookFinding)
 }
 
+// suspendedWebhooks describes those of the webhooks that the limits for owners disable.
+func suspendedWebhooks(all []webhook.Status) []client.Finding {
+	var findings []client.Finding
+	for _, w := range all {
+		if w.Suspended != nil {
+			findings = append(findings, webhookFinding(w))
+		}
+	}
+	return findings
+}
+
 func webhookFinding(w webhook.Status) client.Finding {
 	check := "webhook " + w.Name
 	isFailing := !w.Paused && w.Failure != ""
 
 	switch {
+	case w.Suspended != nil:
+		return client.Warning(check,
+			client.Textf("the webhook %s sends no events: %v", w.Name, w.Suspended),
+			client.Textf("if the webhook is no longer needed, remove it with `pier webhook rm %s`", w.Name))
 	case w.PausedByRestore:
 		return client.Warning(check,
 			client.Textf("the webhook %s was paused when the cluster was restored", w.Name),

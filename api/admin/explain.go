@@ -67,10 +67,11 @@ func grantsTo(caller auth.Caller, snapshot *access.Snapshot) []client.Grant {
 		return applying
 	}
 
+	account, _ := snapshot.Permissions.Find(caller.Name)
 	subjects := caller.Subjects()
 	for _, grant := range snapshot.Stored.Grants {
 		if slices.Contains(subjects, grant.Subject) && !snapshot.IsSuspended(grant) {
-			applying = append(applying, describeGrant(grant))
+			applying = append(applying, confineGrant(describeGrant(grant), account.Namespace)...)
 		}
 	}
 	return applying

@@ -9,6 +9,7 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/auth"
+	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/pattern"
@@ -98,6 +99,30 @@ func checkRobotReach(s *access.Session, stored fsm.Access, grant fsm.Grant) erro
 	return apierr.New(403, apierr.Denied,
 		"the robot %s belongs to the namespace %s, and can't have permissions outside %s; use another robot",
 		grant.Subject, home, home.Pattern())
+}
+
+// confineGrant describes what a grant allows an account that belongs to the namespace home, which may be empty.
+func confineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
+	if home.Contains(grant.Pattern) {
+		return []client.Grant{grant}
+	}
+
+	right, _ := auth.ParseRight(grant.Right)
+	isForEveryone := grant.Subject == auth.Authenticated || grant.Subject == auth.Anonymous
+	if !isForEveryone || right.IsClusterWide() {
+		return nil
+	}
+
+	var parts []client.Grant
+	if right.Includes(auth.Pull) {
+		parts = append(parts, client.Grant{Subject: grant.Subject, Right: auth.Pull.String(), Pattern: grant.Pattern})
+	}
+	if right != auth.Pull {
+		for _, inside := range home.Narrow(pattern.Pattern(grant.Pattern)) {
+			parts = append(parts, client.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: string(inside)})
+		}
+	}
+	return parts
 }
 
 // checkRobotName refuses names that a new robot of a namespace could take away from someone else.

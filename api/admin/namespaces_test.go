@@ -2,12 +2,15 @@ package admin_test
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
 )
 
 func (f payAndShop) allowLoopback() {
@@ -98,5 +101,82 @@ func TestNamespacesHaveBoundsOfTheirOwn(t *testing.T) {
 		f.Want(report(robots[20]), 409, apierr.Conflict)
 		f.Want(report(robots[0]), 200, "")
 		f.Want(report(neighbor), 200, "")
+	})
+}
+
+func wantWarning(t *testing.T, response apitest.Answer, want string) {
+	t.Helper()
+
+	got := strings.Join(response.Header.Values("Warning"), "\n")
+	if response.StatusCode != 200 || !strings.Contains(got, want) || (want == "" && got != "") {
+		t.Errorf("got %d %s with the warnings %q, want %q", response.StatusCode, response.Content, got, want)
+	}
+}
+
+func TestSuspendedWebhooksAreNamed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.allowLoopback()
+		f.post(200, "alice", client.AddWebhook.Path, loopbackHook("pay-ci"))
+
+		const warning = "the webhook pay-ci sends no events"
+		tighter := client.OwnerLimitsChange{RemoveHosts: []string{"127.0.0.1"}}
+		wantWarning(t, f.Admin(client.SetOwnerLimits.Path, tighter), warning)
+		f.sees("root", client.Diagnose.Path, warning)
+
+		for _, path := range []string{client.GetOwnerLimits.Path, client.ListWebhooks.Path} {
+			wantWarning(t, f.Do("GET", client.Prefix+path, nil, f.As("alice")), warning)
+			wantWarning(t, f.Do("GET", client.Prefix+path, nil, f.As("bob")), "")
+		}
+	})
+}
+
+func TestDoctorFindsNamespacesWithoutAnOwner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.allowLoopback()
+		f.addRobot("pay/web", "pay-web-ci")
+		f.addRobot("a", "a-ci")
+		f.Grant("a-ci", "owner:a/**")
+
+		hook := loopbackHook("b-ci")
+		hook.Namespace = "b"
+		f.post(200, "root", client.AddWebhook.Path, hook)
+
+		signer := client.Signer{Name: "release", Namespace: "c", Keys: []string{cosign.NewKey().Public()}}
+		f.post(200, "root", client.AddSigner.Path, signer)
+		f.post(200, "root", client.SetPolicy.Path, client.Policy{Pattern: "d/**", Namespace: "d", KeepLast: 1})
+
+		for _, namespace := range []string{"a", "b", "c", "d"} {
+			f.sees("root", client.Diagnose.Path, "the namespace "+namespace+" has", "the namespace pay")
+		}
+	})
+}
+
+func TestWhoAmIShowsWhatANamespacesRobotMayDo(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		robot := f.addRobot("pay", "pay-ci")
+		f.Grant("authenticated", "push:*/cache", "delete:shop/**", "monitor:**")
+
+		got := apitest.Decode[client.Identity](f.Fixture, f.Do("GET", client.Prefix+client.WhoAmI.Path, nil, robot))
+		want := []client.Grant{
+			{Subject: "authenticated", Right: "pull", Pattern: "*/cache"},
+			{Subject: "authenticated", Right: "push", Pattern: "pay/cache"},
+		}
+		if !slices.Equal(got.Grants, want) {
+			t.Errorf("the robot is told that it has %v", got.Grants)
+		}
+	})
+}
+
+func TestOwnersPoliciesKeepTheirSigners(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.post(200, "alice", client.AddSigner.Path, client.Signer{Name: "ci", Keys: []string{cosign.NewKey().Public()}})
+
+		f.post(400, "root", client.SetPolicy.Path, client.Policy{Pattern: "pay/**", Signers: []string{"pay/ci"}})
+		f.post(200, "alice", client.SetPolicy.Path, client.Policy{Pattern: "pay/**", Signers: []string{"ci"}})
+		f.post(409, "alice", client.RemoveSigner.Path, client.NameRequest{Name: "ci"})
 	})
 }

@@ -11,21 +11,41 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/webhook"
 )
 
 // ownerLimits shows and changes what the owners of namespaces may do.
-type ownerLimits struct{ accessGuard }
+type ownerLimits struct {
+	accessGuard
+	webhooks *webhook.Webhooks
+}
 
 func (o ownerLimits) routes() []route {
 	return []route{
-		callRoute(client.GetOwnerLimits, latest(get(o.show))),
+		callRoute(client.GetOwnerLimits, latest(o.show)),
 		callRoute(client.SetOwnerLimits, latest(o.set)),
 	}
 }
 
-func (o ownerLimits) show(context.Context) (client.OwnerLimits, error) {
+func (o ownerLimits) show(_ context.Context, s *access.Session, _ client.None) (client.OwnerLimits, error) {
+	o.warn(s)
+
 	limits, err := images.ReadOwnerLimits(o.state)
 	return describeOwnerLimits(limits), err
+}
+
+// warn names the suspended grants, trust rules and webhooks that the caller manages, as far as they can be read.
+func (o ownerLimits) warn(s *access.Session) {
+	snapshot, err := o.access.Snapshot()
+	if err != nil {
+		return
+	}
+
+	hooks, _ := o.webhooks.Status()
+	hooks = slices.DeleteFunc(hooks, func(w webhook.Status) bool { return !s.Owns(w.Namespace) })
+
+	warnOfSuspended(s, slices.Concat(
+		suspendedGrants(snapshot, s.Manages), suspendedRules(snapshot, s.Manages), suspendedWebhooks(hooks)))
 }
 
 func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
@@ -55,8 +75,8 @@ func (o ownerLimits) set(
 	}
 
 	// The limits are stored, so a failure to list their consequences doesn't fail the call.
-	if snapshot, err := s.Snapshot(ctx, images.LatestOrStale); err == nil {
-		warnOfSuspended(s, slices.Concat(suspendedGrants(snapshot, s.Manages), suspendedRules(snapshot, s.Manages)))
+	if err := s.Wait(ctx, images.LatestOrStale); err == nil {
+		o.warn(s)
 	}
 	return describeOwnerLimits(limits), nil
 }

@@ -59,6 +59,7 @@ func (ws webhooks) list(_ context.Context, s *access.Session, _ client.None) ([]
 		return nil, err
 	}
 	all = slices.DeleteFunc(all, func(w webhook.Status) bool { return !s.Owns(w.Namespace) })
+	warnOfSuspended(s, suspendedWebhooks(all))
 
 	waiting, err := ws.all.Waiting(all)
 	if err != nil {

@@ -220,6 +220,8 @@ type Status struct {
 	Position
 	// Lag is the age of the oldest event that the webhook hasn't processed yet, or 0 if it has caught up.
 	Lag time.Duration
+	// Suspended says why the limits for owners keep the webhook from sending events. It is nil if they don't.
+	Suspended error
 }
 
 // Status returns the status of all webhooks, from the local state. Position.Lost includes the events that were
@@ -236,7 +238,7 @@ func (ws *Webhooks) Status() ([]Status, error) {
 
 	var statuses []Status
 	for _, hook := range hooks {
-		status := Status{Webhook: hook, Position: saved.of(hook)}
+		status := Status{Webhook: hook, Position: saved.of(hook), Suspended: hook.checkHost(ws.cfg.State)}
 
 		next, stored, err := ws.cfg.State.Events(status.After, 1)
 		errs = append(errs, err)
