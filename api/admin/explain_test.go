@@ -133,3 +133,20 @@ func TestRobotOfNamespaceKnowsItsLimits(t *testing.T) {
 		f.Want(f.Admin("/access/group/add", join), 403, apierr.Denied)
 	})
 }
+
+func TestPoliciesAndWebhooksThatMatchNothingGetWarnings(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := withPaymentsTeam(t)
+
+		for name, want := range map[string]string{"payments": "", "paymnets": "did you mean payments/**?"} {
+			policy := client.Policy{Pattern: name + "/**", KeepLast: 5}
+			wantWarning(t, f.Admin(client.SetPolicy.Path, policy), want)
+			wantWarning(t, f.Admin(client.RemovePolicy.Path, policy), "")
+
+			hook := loopbackHook(name)
+			hook.Repositories = &[]string{policy.Pattern}
+			wantWarning(t, f.Admin(client.AddWebhook.Path, hook), want)
+			wantWarning(t, f.Admin(client.SetWebhook.Path, hook), want)
+		}
+	})
+}

@@ -67,9 +67,22 @@ func (c grantChecker) check(
 	}
 
 	patterns := convertAll(checked, func(grant client.Grant) string { return grant.Pattern })
-	slices.Sort(patterns)
+	unmatched, err := unmatchedPatterns(ctx, s, patterns)
+	return append(warnings, unmatched...), err
+}
 
-	for _, text := range slices.Compact(patterns) {
+// warnOfUnmatched adds warnings about patterns that match nothing to the response, unless the check fails.
+func warnOfUnmatched(ctx context.Context, s *access.Session, patterns ...string) {
+	warnings, _ := unmatchedPatterns(ctx, s, patterns)
+	for _, warning := range warnings {
+		s.Request.Warn(warning.String())
+	}
+}
+
+// unmatchedPatterns returns a warning for each pattern that matches no repository that the caller manages.
+func unmatchedPatterns(ctx context.Context, s *access.Session, patterns []string) ([]client.GrantWarning, error) {
+	var warnings []client.GrantWarning
+	for _, text := range slices.Compact(slices.Sorted(slices.Values(patterns))) {
 		matches, err := managedRepositories(ctx, s, text, 1)
 		if err != nil {
 			return nil, err

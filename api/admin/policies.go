@@ -47,7 +47,8 @@ func (ps policies) plan(
 	}
 
 	// Rules can always be removed, even from a policy that never applies.
-	if len(client.RulesOf(in)) > 0 {
+	setsRules := len(client.RulesOf(in)) > 0
+	if setsRules {
 		if err := ps.mirror.Upstreams().CheckPatterns(in.Pattern); err != nil {
 			return images.PolicyPlan{}, err
 		}
@@ -72,7 +73,15 @@ func (ps policies) plan(
 		edit.CountWithin = countedIn(snapshot.Stored, namespace)
 	}
 
-	return ps.images.PlanPolicy(ctx, edit)
+	plan, err := ps.images.PlanPolicy(ctx, edit)
+	if err != nil {
+		return images.PolicyPlan{}, err
+	}
+
+	if setsRules {
+		warnOfUnmatched(ctx, s, in.Pattern)
+	}
+	return plan, nil
 }
 
 func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {

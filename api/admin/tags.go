@@ -89,6 +89,11 @@ func (rs Repositories) describeTag(
 
 	if in.Platforms {
 		tag.Platforms = rs.images.Inspector.PlatformNames(ctx, repo, info.Digest)
+
+		image := images.Reference{Repo: repo, Tag: info.Tag, Digest: info.Digest}
+		missing, err := rs.images.Signatures.MissingForPull(ctx, image)
+		tag.MissingSigners = missing
+		tag.SignaturesUnread = err != nil
 	}
 	if in.Fold {
 		for _, attachment := range rs.images.Inspector.TaggedAttachments(repo, info.Digest) {

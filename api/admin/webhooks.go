@@ -172,6 +172,8 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 		return client.WebhookAdded{}, err
 	}
 
+	warnOfUnmatched(ctx, s, hook.Repositories...)
+
 	if in.Secret != nil {
 		return client.WebhookAdded{}, nil
 	}
@@ -195,7 +197,14 @@ func (ws webhooks) set(ctx context.Context, s *access.Session, in client.Webhook
 	if err != nil {
 		return client.None{}, err
 	}
-	return client.None{}, ws.all.Update(ctx, s.Who(), hook)
+	if err := ws.all.Update(ctx, s.Who(), hook); err != nil {
+		return client.None{}, err
+	}
+
+	if in.Repositories != nil {
+		warnOfUnmatched(ctx, s, hook.Repositories...)
+	}
+	return client.None{}, nil
 }
 
 // test sends a sample event to a webhook, and reports how the receiver responded.

@@ -76,6 +76,11 @@ type Tag struct {
 	// Attached lists the kinds of attachment tags that the image has, if the request sets `fold`: `signature`,
 	// `attestation`, `sbom` or `referrers`.
 	Attached []string `json:"attached,omitempty"`
+	// MissingSigners names the signers whose missing signatures make a policy block the image, if the request sets
+	// `platforms`. For a mirrored image, it reflects only the signatures that have been fetched.
+	MissingSigners []string `json:"missing_signers,omitempty"`
+	// SignaturesUnread is true if `missing_signers` is unknown, because the signatures couldn't be read in time.
+	SignaturesUnread bool `json:"signatures_unread,omitempty"`
 	// Moved is when the tag was last set, whether by a push, a rollback or a restore.
 	Moved time.Time `json:"moved"`
 	// Pushed is when the tag was last pushed. Restoring a tag doesn't change this time.

@@ -76,7 +76,7 @@ func (p homePage) list(r *http.Request, s *access.Session, prefix string) (html.
 	}
 
 	if search != "" {
-		page.Found, err = p.findTags(s, search)
+		page.Found, err = p.findTags(r.Context(), s, search)
 		if err != nil {
 			return page, err
 		}
@@ -166,11 +166,14 @@ func (p homePage) find(
 }
 
 // findTags returns the rows for tags that contain text, in the repositories that the visitor may pull.
-func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
+func (p homePage) findTags(ctx context.Context, s *access.Session, text string) ([]html.Tag, error) {
 	found, err := p.catalog.FindTags(s, text, maxFound)
 	if err != nil {
 		return nil, err
 	}
+
+	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	defer cancel()
 
 	var rows []html.Tag
 	for _, ref := range found {
@@ -179,6 +182,9 @@ func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
 			continue
 		}
 
+		ref.Digest = tag.Digest
+		missing, err := p.images.signatures.MissingForPull(ctx, ref)
+
 		rows = append(rows, html.Tag{
 			Repository: string(ref.Repo),
 			Name:       string(ref.Tag),
@@ -186,6 +192,7 @@ func (p homePage) findTags(s *access.Session, text string) ([]html.Tag, error) {
 			Bytes:      tag.ImageSize,
 			Pushed:     tag.Pushed,
 			By:         tag.By,
+			Signed:     html.Signed{Missing: missing, Unread: err != nil},
 		})
 	}
 	return rows, nil

@@ -46,6 +46,7 @@ func TestBlockedImagesAreMarked(t *testing.T) {
 		for _, path := range paths {
 			f.See(f.Nodes[0], path, 200, root, "Blocked: not signed by release", "!docker pull")
 		}
+		f.See(f.Nodes[0], "/?q=1", 200, root, "Blocked: not signed by release")
 
 		signature := f.PushArtifact("team/app", key.Sign(d), f.As("root"))
 		for _, path := range paths {

@@ -59,10 +59,14 @@ func printTags(w io.Writer, tags []client.Tag) {
 		namesByDigest[tag.Digest] = append(namesByDigest[tag.Digest], tag.Name)
 	}
 	hasAttachments := slices.ContainsFunc(tags, func(tag client.Tag) bool { return len(tag.Attached) > 0 })
+	hasBlocked := slices.ContainsFunc(tags, func(tag client.Tag) bool { return whyBlocked(tag) != "" })
 
 	fmt.Fprint(w, "TAG\tIMAGE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\t")
 	if hasAttachments {
 		fmt.Fprint(w, "ATTACHED\t")
+	}
+	if hasBlocked {
+		fmt.Fprint(w, "BLOCKED\t")
 	}
 	fmt.Fprintln(w, "ALSO")
 
@@ -72,11 +76,25 @@ func printTags(w io.Writer, tags []client.Tag) {
 		if hasAttachments {
 			fmt.Fprintf(w, "%s\t", strings.Join(tag.Attached, " "))
 		}
+		if hasBlocked {
+			fmt.Fprintf(w, "%s\t", whyBlocked(tag))
+		}
 
 		otherNames := slices.Clone(namesByDigest[tag.Digest])
 		otherNames = slices.DeleteFunc(otherNames, func(name string) bool { return name == tag.Name })
 		fmt.Fprintln(w, strings.Join(otherNames, " "))
 	}
+}
+
+// whyBlocked says why a signature policy blocks a tag's image. It returns "" if the image can be pulled.
+func whyBlocked(tag client.Tag) string {
+	switch {
+	case tag.SignaturesUnread:
+		return "unknown; run `pier verify`"
+	case len(tag.MissingSigners) > 0:
+		return "not signed by " + strings.Join(tag.MissingSigners, ", ")
+	}
+	return ""
 }
 
 func newHistory(o *controlOptions) *cobra.Command {
