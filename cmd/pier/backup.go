@@ -63,6 +63,7 @@ func newBackup() *cobra.Command {
 	flags.StringVar(&o.keep, "keep", "", "daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
 	flags.StringArrayVar(&o.keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
 	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "list the backups that --keep would delete, without making a backup")
 	cmd.MarkFlagsMutuallyExclusive("encrypt-to", "in-clear")
 
 	return cmd
@@ -86,6 +87,10 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	target, err := openTarget(cmd, args[0], o.keys)
 	if err != nil {
 		return err
+	}
+
+	if o.dryRun {
+		return o.previewBackup(cmd, target, args[0], retention)
 	}
 
 	bar := newProgress(cmd)
@@ -116,6 +121,28 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		describeContents(point.Repositories, point.Tags), counted(point.NewFiles, "new file"), size(point.NewBytes),
 		describeTarget(args[0]))
 	return exitUnless(isComplete, exitFailure, err)
+}
+
+// previewBackup lists the backups that a run would delete.
+func (o *backupOptions) previewBackup(cmd *cobra.Command, target *backup.Target, name string, keep backup.Keep) error {
+	status, err := client.GetStatus.Do(cmd.Context(), o.client(), client.None{})
+	if err != nil {
+		return err
+	}
+
+	expired, err := target.WouldExpire(cmd.Context(), keep, status.ClusterID)
+	if err != nil {
+		return err
+	}
+
+	var details []string
+	for _, point := range expired {
+		details = append(details, "delete the backup of "+point.Time.Format(time.RFC3339))
+	}
+	summary := fmt.Sprintf("a backup would be written to %s, and %s would be deleted",
+		describeTarget(name), counted(len(expired), "old backup"))
+
+	return o.showEffect(cmd, effect{details: details, summary: summary})
 }
 
 // isDirectoryTarget reports whether a TARGET argument names a directory, as opposed to a URL or a stream.

@@ -113,7 +113,7 @@ func (o *controlOptions) confirmed() bool { return o.yes && !o.dryRun }
 // which is nil after a dry run. Without a terminal to ask at, --yes is required.
 func (o *controlOptions) confirm(cmd *cobra.Command, e effect) (proceed bool, err error) {
 	if o.dryRun {
-		return false, o.show(cmd, e.asJSON(), "%s", e.text(len(e.details)))
+		return false, o.showEffect(cmd, e)
 	}
 	if o.yes || e.question == "" {
 		return true, nil
@@ -138,6 +138,11 @@ func (o *controlOptions) confirm(cmd *cobra.Command, e effect) (proceed bool, er
 	}
 
 	return true, nil
+}
+
+// showEffect prints the result of a dry run.
+func (o *controlOptions) showEffect(cmd *cobra.Command, e effect) error {
+	return o.show(cmd, e.asJSON(), "%s", e.text(len(e.details)))
 }
 
 // text returns up to limit details, followed by the summary.

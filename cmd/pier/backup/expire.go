@@ -119,6 +119,30 @@ func (t *Target) RunAndExpire(ctx context.Context, from *client.Client, keep Kee
 	return point, nil
 }
 
+// WouldExpire returns the backups that RunAndExpire would delete now for the cluster with the given ID, oldest first.
+// It changes nothing, and fails if the backups can't be listed, or if the newest is dated far in the future.
+func (t *Target) WouldExpire(ctx context.Context, keep Keep, cluster string) ([]Point, error) {
+	if keep == (Keep{}) {
+		return nil, nil
+	}
+
+	points, err := t.Points(ctx)
+	if errors.Is(err, errNoBackup) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	next, err := t.nextTime(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	kept := keep.choose(append(points, Point{Time: next, Cluster: cluster}), cluster)
+	return slices.DeleteFunc(points, func(p Point) bool { return kept[p.Time] }), nil
+}
+
 // freeSpace expires the old backups of the cluster that the client is connected to.
 func (t *Target) freeSpace(ctx context.Context, from *client.Client, keep Keep) error {
 	status, err := client.GetStatus.Do(ctx, from, client.None{})

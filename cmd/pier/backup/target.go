@@ -248,8 +248,10 @@ func (t *Target) readSummary(ctx context.Context, name string) (Point, error) {
 	return point, nil
 }
 
+var errNoBackup = errors.New("there is no backup")
+
 func (t *Target) noBackup() error {
-	return fmt.Errorf("there is no backup at %s; check the path", t.name)
+	return fmt.Errorf("%w at %s; check the path", errNoBackup, t.name)
 }
 
 // ReadBlob copies a blob from the target to w, and decrypts it if necessary. The caller must verify the digest.
