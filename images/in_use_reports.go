@@ -67,33 +67,66 @@ type InUseReport struct {
 func (r *Repositories) ReportInUse(
 	ctx context.Context, caller Caller, reported InUseReport,
 ) (InUseList, []string, error) {
-	all, orphans, err := readInUse(r.state)
+	plan, err := r.PlanInUse(reported)
 	if err != nil {
 		return InUseList{}, nil, err
+	}
+
+	if err := r.deleteOrphanedLists(ctx, caller, plan.orphans); err != nil {
+		return InUseList{}, nil, err
+	}
+
+	_, err = r.log.Propose(ctx, caller, fsm.PutDocument{Document: plan.document, Overwrite: true})
+	return plan.List, plan.Skipped, err
+}
+
+// InUsePlan is a report of images in use that has been validated, but not yet stored.
+type InUsePlan struct {
+	// List is the list that replaces Old, which is empty for a first report.
+	Old, List InUseList
+	// Skipped holds the entries of the report that List leaves out.
+	Skipped []string
+
+	document fsm.Document
+	orphans  []fsm.Document
+}
+
+// Released returns the images that only the old list names.
+func (p InUsePlan) Released() []Reference {
+	stays := make(map[Reference]bool)
+	for _, ref := range p.List.References() {
+		stays[ref] = true
+	}
+	return slices.DeleteFunc(p.Old.References(), func(ref Reference) bool { return stays[ref] })
+}
+
+// PlanInUse returns what ReportInUse would store, or the *RequestError with which it would refuse the report.
+func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
+	all, orphans, err := readInUse(r.state)
+	if err != nil {
+		return InUsePlan{}, err
 	}
 
 	var old InUseList
 	if i := slices.IndexFunc(all, func(list InUseList) bool { return list.Name == reported.Name }); i >= 0 {
 		old = all[i]
 	} else if err := r.checkListCount(all, reported.Owner); err != nil {
-		return InUseList{}, nil, err
+		return InUsePlan{}, err
 	}
 
 	if old.AdminOnly && !reported.ByAdmin {
-		return InUseList{}, nil, refuse(Conflict,
+		return InUsePlan{}, refuse(Conflict,
 			"the list %s belongs to the administrators; ask one of them to remove it with `pier in-use rm`", old.Name)
 	}
 
 	list, skipped := reported.toList(old)
 	if len(list.Tags) == 0 && len(list.Digests) == 0 {
-		return InUseList{}, nil, refuse(Invalid,
+		return InUsePlan{}, refuse(Invalid,
 			"the list has no image that you may report, so the old list stays in effect")
 	}
 
-	if err := r.deleteOrphanedLists(ctx, caller, orphans); err != nil {
-		return InUseList{}, nil, err
-	}
-	return list, skipped, r.storeList(ctx, caller, list)
+	document, err := list.toDocument()
+	return InUsePlan{Old: old, List: list, Skipped: skipped, document: document, orphans: orphans}, err
 }
 
 // checkListCount returns a *RequestError if an account can't add a list. The lists of a namespace's robots are counted
@@ -159,18 +192,19 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 	return list, skipped
 }
 
-func (r *Repositories) storeList(ctx context.Context, caller Caller, list InUseList) error {
-	body, err := json.Marshal(list)
+// toDocument encodes the list for the state. It returns ErrListTooLarge if the state can't hold the list.
+func (l InUseList) toDocument() (fsm.Document, error) {
+	body, err := json.Marshal(l)
 	if err != nil {
-		return err
+		return fsm.Document{}, err
 	}
 
-	document := fsm.Document{Kind: fsm.KindInUse, Name: list.Name, Body: body}
-	_, err = r.log.Propose(ctx, caller, fsm.PutDocument{Document: document, Overwrite: true})
+	document := fsm.Document{Kind: fsm.KindInUse, Name: l.Name, Body: body}
+	err = document.Check()
 	if errors.Is(err, fsm.ErrDocumentTooBig) {
-		return ErrListTooLarge
+		return fsm.Document{}, ErrListTooLarge
 	}
-	return err
+	return document, err
 }
 
 // InUseScope returns a scope that limits a search to the images in use. It fails only if the state can't be read.

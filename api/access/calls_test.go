@@ -85,6 +85,7 @@ var calls = map[string]string{
 
 	"GET /in-use":         admins,
 	"POST /in-use/set":    repoAdmins + "neighbour other-owner personal-token",
+	"POST /in-use/test":   repoAdmins + "neighbour other-owner personal-token",
 	"POST /in-use/remove": admins,
 
 	"GET /upstreams":         admins,

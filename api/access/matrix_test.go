@@ -324,7 +324,8 @@ func TestAdminAPIPermissions(t *testing.T) {
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)
 					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
 					// These callers all administer some repository, which includes the report permission.
-					isOpenToThem := row == anyToken || path == client.Prefix+client.SetInUse.Path
+					isReport := path == client.Prefix+client.SetInUse.Path || path == client.Prefix+client.TestInUse.Path
+					isOpenToThem := row == anyToken || isReport
 					may := isOpenToThem && header != "" && who != "a guess" || row == users && who == "alice"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
 						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)

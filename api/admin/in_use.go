@@ -27,6 +27,7 @@ func (u inUse) routes() []route {
 	return []route{
 		callRoute(client.ListInUse, latest(get(u.list))),
 		callRoute(client.SetInUse, latest(u.set)),
+		callRoute(client.TestInUse, latest(u.test)),
 		callRoute(client.RemoveInUse, u.remove),
 	}
 }
@@ -99,26 +100,55 @@ func (u inUse) newReport(s *access.Session, requested string) (images.InUseRepor
 	return report, images.CheckListName(report.Name)
 }
 
-func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseRequest) (client.InUseList, error) {
+// parseReport converts a request to a report, and names its list in the audit log.
+func (u inUse) parseReport(s *access.Session, in client.InUseRequest) (images.InUseReport, error) {
 	report, err := u.newReport(s, in.Name)
 	if err != nil {
-		return client.InUseList{}, err
+		return images.InUseReport{}, err
 	}
 	s.Request.Object.Target = report.Name
 
 	report.Images = slices.Concat(in.Images, u.mirroredNames(in.External))
 	if len(report.Images) > client.MaxInUse {
-		return client.InUseList{}, images.ErrListTooLarge
+		return images.InUseReport{}, images.ErrListTooLarge
+	}
+	return report, nil
+}
+
+func (u inUse) set(ctx context.Context, s *access.Session, in client.InUseRequest) (client.InUseList, error) {
+	report, err := u.parseReport(s, in)
+	if err != nil {
+		return client.InUseList{}, err
 	}
 
 	list, skipped, err := u.images.Repositories.ReportInUse(ctx, s.Who(), report)
 	if err != nil {
 		return client.InUseList{}, err
 	}
+	return u.describeReported(list, skipped), nil
+}
 
-	response := u.describe(list)
-	response.Missing = append(response.Missing, convertAll(skipped, apierr.OneLine)...)
+// test is the dry run of set.
+func (u inUse) test(_ context.Context, s *access.Session, in client.InUseRequest) (client.InUseList, error) {
+	report, err := u.parseReport(s, in)
+	if err != nil {
+		return client.InUseList{}, err
+	}
+
+	plan, err := u.images.Repositories.PlanInUse(report)
+	if err != nil {
+		return client.InUseList{}, err
+	}
+
+	response := u.describeReported(plan.List, plan.Skipped)
+	response.Released = convertAll(plan.Released(), images.Reference.String)
 	return response, nil
+}
+
+func (u inUse) describeReported(list images.InUseList, skipped []string) client.InUseList {
+	described := u.describe(list)
+	described.Missing = append(described.Missing, convertAll(skipped, apierr.OneLine)...)
+	return described
 }
 
 // mirroredNames translates references to other registries into the names that a pull through the mirror would use. It

@@ -40,6 +40,8 @@ type InUseList struct {
 	// Missing lists the reported references that don't exist in the registry. The response to `/in-use/set` also
 	// includes references that weren't stored because the caller may not report them.
 	Missing []string `json:"missing,omitempty"`
+	// Released lists the references that the list would no longer contain. Only `/in-use/test` fills it in.
+	Released []string `json:"released,omitempty"`
 	// Old is true if the list hasn't been updated for more than a day. An old list still protects its images.
 	Old bool `json:"old,omitempty"`
 }
@@ -51,6 +53,11 @@ var (
 	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
 	// or removed, or its owner is removed.
 	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: MayReport, Target: InUseRequest.target}
+
+	// TestInUse previews the effect of `/in-use/set` without changing anything.
+	TestInUse = Call[InUseRequest, InUseList]{
+		Path: "/in-use/test", Right: MayReport, Target: InUseRequest.target, Audit: AuditLocally,
+	}
 
 	// RemoveInUse removes an in-use list, so that it no longer protects its images.
 	RemoveInUse = Call[NameRequest, None]{Path: "/in-use/remove", Target: NameRequest.target}

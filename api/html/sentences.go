@@ -62,7 +62,8 @@ var predicates = map[string]predicate{
 	"/policy/test":          {"test", "tested", "a policy for `1`|a policy"},
 	"/policy/run":           {"run", "ran", "the retention policies"},
 
-	"/in-use/set": {"report", "reported", "the images in use in `1`|images in use"},
+	"/in-use/set":  {"report", "reported", "the images in use in `1`|images in use"},
+	"/in-use/test": {"test", "tested", "the list of images in use in `1`|a list of images in use"},
 	"/in-use/remove": {
 		"remove", "removed",
 		"the list of images in use in `1`|a list of images in use",

@@ -83,6 +83,10 @@ func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
 			t.Errorf("add `%s` to exactly one table in this file", cmd.CommandPath())
 		}
 
+		if isListedIn(scheduledCommands, cmd) && cmd.Flag("dry-run") == nil {
+			t.Errorf("`%s` lacks --dry-run", cmd.CommandPath())
+		}
+
 		hasFlags := cmd.Flag("yes") != nil && cmd.Flag("dry-run") != nil
 		if asks && !hasFlags {
 			t.Errorf("`%s` lacks --yes or --dry-run; use asksAbout or asksFirst", cmd.CommandPath())

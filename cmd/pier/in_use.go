@@ -63,6 +63,7 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&name, "name", "", "name of the list; only administrators can choose it (default: your user name)")
 	flags.StringSliceVar(&hosts, "host", nil, "additional host names under which machines reach this registry")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "show which images would leave the list, without replacing it")
 	flags.BoolVar(&inCluster, "in-cluster", false,
 		"get the images from the API server of the Kubernetes cluster that this pod runs in")
 
@@ -85,19 +86,36 @@ func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []strin
 		o.warnOfUnknownHosts(running)
 	}
 
-	list, err := callAPI(cmd, o, client.SetInUse, request)
+	call := client.SetInUse
+	if o.dryRun {
+		call = client.TestInUse
+	}
+
+	list, err := callAPI(cmd, o, call, request)
 	if len(request.Images) > 0 && len(request.External) > 0 && mayBeDueToExternal(err) {
 		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
 		o.warn("images that are named by an upstream's host are left out, " +
 			"because the list is too large or the node has version 0.1.0")
 		request.External = nil
-		list, err = callAPI(cmd, o, client.SetInUse, request)
+		list, err = callAPI(cmd, o, call, request)
 	}
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, list, func(w io.Writer) { printInUseSummary(w, list) })
+	return o.print(cmd, list, func(w io.Writer) {
+		printInUseSummary(w, list)
+		if o.dryRun {
+			printReleased(w, list.Released)
+		}
+	})
+}
+
+func printReleased(w io.Writer, released []string) {
+	for _, name := range released {
+		fmt.Fprintln(w, "no longer in use:", name)
+	}
+	fmt.Fprintf(w, "%s would leave the list; nothing was changed\n", counted(len(released), "image"))
 }
 
 // mayBeDueToExternal reports whether a refused report might succeed without the images of other registries.
