@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -45,6 +46,7 @@ func audited[In, Out any](
 
 	t := &trail{auditor: a, session: s, right: call.Right, id: rand.Text(), began: time.Now().UTC()}
 	t.byAdmin = s.IsAdmin()
+	t.affected = affectedNamespace(in)
 
 	if call.Audit == client.AuditAhead {
 		t.store(ctx, t.line(http.StatusAccepted))
@@ -58,14 +60,31 @@ func audited[In, Out any](
 	return response, err
 }
 
+// affectedNamespace returns the innermost namespace around the pattern of a grant or policy, or "". An administrator's
+// rule belongs to no namespace, but the owners whom it affects should still see the change.
+func affectedNamespace(in any) string {
+	var text string
+	switch in := in.(type) {
+	case client.Grant:
+		text = in.Pattern
+	case client.Policy:
+		text = in.Pattern
+	}
+
+	literal, _, _ := strings.Cut(text, "*")
+	namespace, _ := pattern.ParseNamespace(path.Dir(literal))
+	return string(namespace)
+}
+
 // trail is the audit record of one call in progress. It implements images.AuditTrail.
 type trail struct {
 	auditor
-	session *access.Session
-	right   client.Right
-	byAdmin bool
-	id      string // differs from the request's ID, which the client can choose
-	began   time.Time
+	session  *access.Session
+	right    client.Right
+	byAdmin  bool
+	id       string // differs from the request's ID, which the client can choose
+	began    time.Time
+	affected string // see affectedNamespace
 
 	mu     sync.Mutex
 	ended  bool
@@ -152,6 +171,7 @@ func (t *trail) store(ctx context.Context, line client.AuditLine) bool {
 func (t *trail) line(status int) client.AuditLine {
 	line := t.own.Describe(t.session.Request, http.MethodPost, status)
 	line.Time = t.began
+	line.Namespace = cmp.Or(line.Namespace, t.affected)
 	return line
 }
 

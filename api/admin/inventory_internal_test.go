@@ -20,7 +20,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
 		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
 		// These are the bookkeeping of the log.
-		"meta", "proposers", "answers",
+		"meta", "proposers", "answers", "audit",
 	}
 	source := readStateSource(t)
 
