@@ -50,7 +50,7 @@ var changingCalls = []string{
 	`/in-use/set {"name":"prod","images":["team/app:1"]}`,
 	`/in-use/remove {"name":"prod"}`,
 	`/upstream/add {"name":"hub.lan","settings":{"offline":"true"}}`,
-	`/upstream/set {"name":"hub.lan","settings":{"as":"hub"}}`,
+	`/upstream/set {"name":"hub.lan","settings":{"offline":"true"}}`,
 	`/upstream/remove {"name":"hub.lan"}`,
 	`/webhook/add {"name":"a","url":"https://hooks.lan/tangerine","registry":"registry.lan"}`,
 	`/webhook/set {"name":"a","url":"https://hooks.lan/tangerines"}`,
