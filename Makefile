@@ -195,7 +195,7 @@ test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's c
 	go test -tags ceph -count=1 -timeout 10m ./test/s3
 
 .PHONY: test-browser
-test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell
+test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker
 	go test -tags browser -count=1 -timeout 5m ./test/browser
 
 .PHONY: screenshots

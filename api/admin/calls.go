@@ -224,7 +224,8 @@ func CallFromPage[In, Out any](
 // session. client.PasswordChange isn't listed, because that call checks the current password itself.
 func createsCredential(in any) bool {
 	switch in := in.(type) {
-	case client.TokenRequest, client.UserRequest, client.RobotRequest, client.RotateRequest, client.InviteRequest:
+	case client.TokenRequest, client.UserRequest, client.RobotRequest, client.RotateRequest, client.InviteRequest,
+		client.TrustRequest:
 		return true
 	case client.PrincipalChange:
 		return in.Password != nil || in.TTL != nil || in.Unbind

@@ -13,7 +13,10 @@ type Subject struct {
 	// Title is the name to display, without the "group:" prefix.
 	Title string
 	// Kind is "user", "robot", "group" or "public". The public subjects are "anonymous" and "authenticated".
+	// For an owner, every user or robot outside their namespaces has the kind "account".
 	Kind string
+	// Namespace is the namespace to which a robot belongs, if any.
+	Namespace string
 	// Self reports whether the subject is the visitor's own account.
 	Self     bool
 	Disabled bool
@@ -53,13 +56,15 @@ type Tab struct {
 type Question struct {
 	Subject, Right, Repository string
 	Asked                      bool
+	// Failure is the error message if the question was refused.
+	Failure string
 	client.Explanation
 }
 
 // Provider describes an identity provider, which authenticates users through LDAP or OpenID Connect.
 type Provider struct{ Name, Type, Address string }
 
-// Access is the page for managing permissions. It lists either the subjects of one kind or the identity providers.
+// Access is the page for managing permissions. It lists the subjects of one kind, the trust rules or the providers.
 type Access struct {
 	MayChange bool
 	Question  Question
@@ -68,8 +73,11 @@ type Access struct {
 	Tabs     []Tab
 	Subjects []Subject
 	// Next is the URL of the next page of subjects. It is empty on the last page.
-	Next      string
-	Providers []Provider
+	Next       string
+	Providers  []Provider
+	TrustRules []TrustRule
+	// Rights lists the permissions that the forms offer.
+	Rights []string
 }
 
 // Open is the page shown instead of the Access page while access control is off.
@@ -87,6 +95,10 @@ type SubjectPage struct {
 	MayOwnList bool
 	// Warnings lists the names in the subject's grants that match nothing.
 	Warnings []client.GrantWarning
+	// Rights lists the permissions that the visitor can grant to the subject.
+	Rights []string
+	// Suspended lists the patterns of the grants that have no effect, because they exceed the limits for owners.
+	Suspended []string
 }
 
 // Secret is the page that displays a new password, robot secret or personal token. The value is shown only once.

@@ -43,6 +43,7 @@ type Frame struct {
 	// Query is the text in the search box.
 	Query string
 
+	Ownership
 	Preferences
 }
 
@@ -173,6 +174,8 @@ type Tags struct {
 	HasLargeTrash bool
 
 	Policy Policy
+	// MayManage reports whether the visitor may edit the repository's policy and read its activity.
+	MayManage bool
 	// Origin is nil unless the repository is mirrored from an upstream.
 	Origin *Origin
 

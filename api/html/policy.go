@@ -1,6 +1,7 @@
 package html
 
 import (
+	"net/url"
 	"time"
 
 	"pier/api/client"
@@ -54,6 +55,14 @@ type PolicyRow struct {
 	Pattern   string
 	Namespace string
 	Rules     []client.Rule
+	// ReadOnly is set if the visitor doesn't manage the policy.
+	ReadOnly bool
+}
+
+// ScopedRule is a retention rule for some tags. Tags holds its tag patterns, separated by spaces.
+type ScopedRule struct {
+	Tags  string
+	Rules []client.Rule
 }
 
 // Policies is the page that lists all policies.
@@ -64,7 +73,18 @@ type Policies struct {
 
 // PolicyForm is the page for editing the policy of a repository pattern.
 type PolicyForm struct {
-	Pattern string
+	Pattern   string
+	Namespace string
+	// Scoped is set if the form edits only the retention rule for Tags, which holds patterns separated by spaces.
+	Scoped bool
+	Tags   string
+	// Exists is false if saving would add the policy or the scoped rule.
+	Exists bool
+	// Retention lists the policy's scoped retention rules.
+	Retention []ScopedRule
+	// Others lists the other policies that match all the repositories of this one.
+	Others []PolicyRow
+
 	// Values maps the name of each rule to the text in its form field.
 	Values map[string]string
 	// Failure is the error message if the values were rejected, in which case there is no preview.
@@ -73,10 +93,19 @@ type PolicyForm struct {
 	Preview *Preview
 }
 
+// URL returns the address of the form for the whole policy.
+func (f PolicyForm) URL() string {
+	return "/-/policy?" + url.Values{"pattern": {f.Pattern}, "namespace": {f.Namespace}}.Encode()
+}
+
+// RuleURL returns the address of the form for a scoped retention rule, or for a new one if tags is empty.
+func (f PolicyForm) RuleURL(tags string) string { return f.URL() + "&tags=" + url.QueryEscape(tags) }
+
 // Preview shows what a policy change would do. Its Results hold only tags that would be deleted.
 type Preview struct {
 	client.PolicyEffect
-	// Changes maps the name of each changed rule to its new value. An empty string removes the rule.
+	// Changes maps the name of each changed rule to its new value. An empty string removes the rule. The key "tags"
+	// limits the changes to a scoped retention rule, and the key "remove" removes the whole policy.
 	Changes map[string]string
 }
 

@@ -16,7 +16,8 @@ func TestEveryTextHasKorean(t *testing.T) {
 	for _, name := range []string{ // texts that templates get as values
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
 		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",
-		"Users", "Robots", "Groups", "Public", "Providers", "no grant allows it", "deleting also needs the pull permission",
+		"Users", "Robots", "Groups", "Public", "Providers", "Other accounts",
+		"no grant allows it", "deleting also needs the pull permission",
 		"there is no such user or robot", "the user or robot is disabled", "the robot has expired",
 		"the user's provider was removed",
 		"no grant allows it, or no such account can log in", "a grant from outside your namespace allows it",

@@ -18,6 +18,8 @@ type Signed struct {
 type Signers struct {
 	Rows      []client.Signer
 	MayChange bool
+	// ReadOnly is true for the names of the signers that the visitor doesn't manage.
+	ReadOnly map[string]bool
 }
 
 func (Signers) page() string { return "signers" }

@@ -23,14 +23,14 @@ import (
 type accessPages struct{ *UI }
 
 func (p accessPages) route() {
-	p.mux.Handle("GET /-/access", p.page(needs(access.AdminUnlessOpen), p.accessPage))
-	p.mux.Handle("GET /-/access/{subject}", p.page(needs(access.AdminUnlessOpen), p.subjectPage))
+	p.mux.Handle("GET /-/access", p.page(needs(access.ManageUnlessOpen), p.accessPage))
+	p.mux.Handle("GET /-/access/{subject}", p.page(needs(access.ManageUnlessOpen), p.subjectPage))
 	p.mux.Handle("POST /-/access/user", p.form(p.addUser))
 	p.mux.Handle("POST /-/access/robot", p.form(p.addRobot))
 	p.mux.Handle("POST /-/access/secret", p.form(p.newSecret))
 	p.mux.Handle("POST /-/access/change", submit(p.UI, client.ChangePrincipal, parseChange))
 	p.mux.Handle("POST /-/access/remove", submit(p.UI, client.RemovePrincipal, parseRemoval))
-	p.mux.Handle("POST /-/access/grant", submit(p.UI, client.AddGrant, parseGrant))
+	p.mux.Handle("POST /-/access/grant", p.form(p.addGrant))
 	p.mux.Handle("POST /-/access/revoke", submit(p.UI, client.RevokeGrant, parseGrant))
 	p.mux.Handle("POST /-/access/group/add", submit(p.UI, client.AddMembers, parseMembers))
 	p.mux.Handle("POST /-/access/group/remove", submit(p.UI, client.RemoveMembers, parseMembers))
@@ -39,10 +39,6 @@ func (p accessPages) route() {
 
 func parseToken(form url.Values) client.UserTokenRequest {
 	return client.UserTokenRequest{User: form.Get("user"), Name: form.Get("name")}
-}
-
-func parseGrant(form url.Values) client.Grant {
-	return client.Grant{Subject: form.Get("subject"), Right: form.Get("right"), Pattern: form.Get("pattern")}
 }
 
 func parseRemoval(form url.Values) client.RemovalRequest {
@@ -85,7 +81,12 @@ func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 
 // addRobot creates a robot account, optionally with a first grant, and displays its secret.
 func (p accessPages) addRobot(w http.ResponseWriter, r *http.Request) error {
-	robot := client.RobotRequest{Name: r.PostForm.Get("name"), TTL: r.PostForm.Get("ttl")}
+	robot := client.RobotRequest{
+		Name:      r.PostForm.Get("name"),
+		Namespace: strings.TrimSpace(r.PostForm.Get("namespace")),
+		TTL:       r.PostForm.Get("ttl"),
+		NoSecret:  r.PostForm.Get("login") == "trust",
+	}
 	if grant := parseGrant(r.PostForm); grant.Pattern != "" {
 		robot.Grants = []client.Grant{grant}
 	}
@@ -158,12 +159,22 @@ func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, 
 		return nil, err
 	}
 
+	rules, err := p.trustRules(r, s)
+	if err != nil {
+		return nil, err
+	}
+
+	tabs := accessTabs(s, subjects, len(rules), len(providers))
+	selected := slices.IndexFunc(tabs, func(tab html.Tab) bool { return tab.Kind == query.Get("kind") })
+
 	page := html.Access{
-		MayChange: s.Stale == nil,
-		Question:  question,
-		Kind:      cmp.Or(query.Get("kind"), "user"),
-		Tabs:      accessTabs(subjects, providers),
-		Providers: providers,
+		MayChange:  s.Stale == nil,
+		Question:   question,
+		Kind:       tabs[max(selected, 0)].Kind,
+		Tabs:       tabs,
+		Rights:     offeredRights(s.IsAdmin()),
+		TrustRules: rules,
+		Providers:  providers,
 	}
 
 	for _, subject := range subjects {
@@ -180,23 +191,29 @@ func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, 
 }
 
 // accessTabs returns the tabs of the Access page, each with the number of its entries.
-func accessTabs(subjects []html.Subject, providers []html.Provider) []html.Tab {
-	counts := make(map[string]int)
+func accessTabs(s *access.Session, subjects []html.Subject, trustRules, providers int) []html.Tab {
+	counts := map[string]int{"trust": trustRules, "provider": providers}
 	for _, subject := range subjects {
 		counts[subject.Kind]++
 	}
 
-	return []html.Tab{
-		{Kind: "user", Title: "Users", Count: counts["user"]},
-		{Kind: "robot", Title: "Robots", Count: counts["robot"]},
-		{Kind: "group", Title: "Groups", Count: counts["group"]},
-		{Kind: "public", Title: "Public", Count: counts["public"]},
-		{Kind: "provider", Title: "Providers", Count: len(providers)},
+	tab := func(kind, title string) html.Tab { return html.Tab{Kind: kind, Title: title, Count: counts[kind]} }
+	shared := []html.Tab{
+		tab("robot", "Robots"), tab("group", "Groups"), tab("public", "Public"), tab("trust", "Trust rules"),
 	}
+
+	if !s.IsAdmin() {
+		return slices.Insert(shared, 1, tab("account", "Other accounts"))
+	}
+	return slices.Concat([]html.Tab{tab("user", "Users")}, shared, []html.Tab{tab("provider", "Providers")})
 }
 
-// providers returns a row for each identity provider.
+// providers returns a row for each identity provider. Owners get no rows.
 func (p accessPages) providers(r *http.Request, s *access.Session) ([]html.Provider, error) {
+	if !s.IsAdmin() {
+		return nil, nil
+	}
+
 	providers, err := admin.CallFromPage(p.admin, s.Request, r, client.ListProviders, client.None{})
 	if err != nil {
 		return nil, err
@@ -230,12 +247,12 @@ func (p accessPages) explain(r *http.Request, s *access.Session, q html.Question
 	explanation, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainAccess, req)
 	if err != nil {
 		response := apierr.From(err)
-		if response.Status != http.StatusBadRequest {
+		if !p.isCorrectable(s.Request, response.Status) {
 			return q, err
 		}
 
-		// An invalid permission or repository name is reported next to the form, not on an error page.
-		q.Reason = response.Message
+		// A question that is invalid, or that an owner may not ask, is reported next to the form, not on an error page.
+		q.Failure = response.Message
 		return q, nil
 	}
 
@@ -244,7 +261,7 @@ func (p accessPages) explain(r *http.Request, s *access.Session, q html.Question
 }
 
 // subjects returns all users, robots and groups, plus the built-in subjects "anonymous" and "authenticated". The result
-// is sorted by name.
+// is sorted by name. An owner gets the robots of their namespaces, and the subjects of the grants within them.
 func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {
@@ -257,29 +274,24 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 	}
 
 	// Groups have no records of their own. A group exists as soon as a user or a grant mentions it.
-	ensureGroup := func(name string) *html.Subject {
-		subject := auth.GroupSubject(name)
-		if byName[subject] == nil {
-			byName[subject] = &html.Subject{Name: subject, Title: name, Kind: "group"}
+	ensure := func(name string) *html.Subject {
+		if byName[name] == nil {
+			byName[name] = new(unlistedSubject(name))
 		}
-		return byName[subject]
+		return byName[name]
 	}
 
 	for _, principal := range all.Principals {
 		byName[principal.Name] = subjectOf(principal, s.Caller())
 		for _, name := range principal.Groups {
-			group := ensureGroup(name)
+			group := ensure(auth.GroupSubject(name))
 			group.Members = append(group.Members, principal.Name)
 		}
 	}
 
 	for _, grant := range all.Grants {
-		if name, ok := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); ok {
-			ensureGroup(name)
-		}
-		if subject := byName[grant.Subject]; subject != nil {
-			subject.Grants = append(subject.Grants, grant)
-		}
+		subject := ensure(grant.Subject)
+		subject.Grants = append(subject.Grants, grant)
 	}
 
 	snapshot, err := p.access.Snapshot()
@@ -287,7 +299,7 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 		return nil, err
 	}
 	for _, rule := range snapshot.Rules {
-		if robot := byName[rule.Robot]; robot != nil {
+		if robot := byName[rule.Robot]; robot != nil && robot.Kind == "robot" {
 			robot.HasTrustRules = true
 		}
 	}
@@ -303,21 +315,31 @@ func (p accessPages) subjects(r *http.Request, s *access.Session) ([]html.Subjec
 	return subjects, nil
 }
 
+// unlistedSubject describes a subject of which the visitor knows only the name: a group, or an account that an owner
+// doesn't manage.
+func unlistedSubject(name string) html.Subject {
+	if title, isGroup := strings.CutPrefix(name, fsm.SubjectGroup); isGroup {
+		return html.Subject{Name: name, Title: title, Kind: "group"}
+	}
+	return html.Subject{Name: name, Title: name, Kind: "account"}
+}
+
 // subjectOf converts a user or robot for display. It doesn't fill in the grants.
 func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
 	return &html.Subject{
-		Name:     principal.Name,
-		Title:    principal.Name,
-		Kind:     principal.Kind,
-		Self:     principal.Name == visitor.Name,
-		Provider: principal.Provider,
-		Bound:    principal.Bound,
-		Disabled: principal.Disabled,
-		State:    principal.State,
-		Tokens:   principal.Tokens,
-		Expires:  principal.Expires,
-		Secret:   len(principal.Secrets) > 0,
-		Groups:   principal.Groups,
+		Name:      principal.Name,
+		Title:     principal.Name,
+		Kind:      principal.Kind,
+		Namespace: principal.Namespace,
+		Self:      principal.Name == visitor.Name,
+		Provider:  principal.Provider,
+		Bound:     principal.Bound,
+		Disabled:  principal.Disabled,
+		State:     principal.State,
+		Tokens:    principal.Tokens,
+		Expires:   principal.Expires,
+		Secret:    len(principal.Secrets) > 0,
+		Groups:    principal.Groups,
 	}
 }
 
@@ -328,30 +350,36 @@ func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body,
 		return nil, err
 	}
 
+	// A subject without grants still has a page, where it can be given its first grant. For an owner that is true of any
+	// name, so that the page doesn't reveal which accounts exist.
 	name := r.PathValue("subject")
-
-	// A failed check must not keep an administrator from revoking access.
-	warnings, _ := admin.CallFromPage(p.admin, s.Request, r, client.CheckGrants, client.SubjectRequest{Subject: name})
-
-	for _, subject := range subjects {
-		if subject.Name == name {
-			return html.SubjectPage{
-				Subject:    subject,
-				MayChange:  s.Stale == nil,
-				MayOwnList: p.mayOwnList(name),
-				Warnings:   warnings,
-			}, nil
-		}
-	}
-
-	title, isGroup := strings.CutPrefix(name, fsm.SubjectGroup)
-	if !isGroup {
+	subject := unlistedSubject(name)
+	if i := slices.IndexFunc(subjects, func(listed html.Subject) bool { return listed.Name == name }); i >= 0 {
+		subject = subjects[i]
+	} else if subject.Kind == "account" && s.IsAdmin() {
 		return nil, fsm.ErrPrincipalUnknown
 	}
 
-	// A group without members or grants still has a page, where it can be given its first grant.
-	group := html.Subject{Name: name, Title: title, Kind: "group"}
-	return html.SubjectPage{Subject: group, MayChange: s.Stale == nil}, nil
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+
+	page := html.SubjectPage{
+		Subject:    subject,
+		MayChange:  s.Stale == nil,
+		MayOwnList: subject.Kind != "account" && p.mayOwnList(name),
+		Rights:     grantableRights(s, snapshot, subject),
+	}
+	for _, grant := range subject.Grants {
+		if snapshot.IsSuspended(fsm.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: grant.Pattern}) {
+			page.Suspended = append(page.Suspended, grant.Pattern)
+		}
+	}
+
+	// A failed check must not keep the visitor from revoking access.
+	page.Warnings, _ = admin.CallFromPage(p.admin, s.Request, r, client.CheckGrants, client.SubjectRequest{Subject: name})
+	return page, nil
 }
 
 // mayOwnList reports whether an account has an in-use list. If the lists can't be read, it assumes so instead of

@@ -47,6 +47,21 @@ func (p *UI) failForm(w http.ResponseWriter, r *http.Request, err error) error {
 	return p.showLogin(w, r, response.Status, reason)
 }
 
+// isCorrectable reports whether an owner or administrator can get past a refusal by changing the form's values. That
+// includes status 403, which owners get for values that reach outside their namespace or their limits.
+func (p *UI) isCorrectable(info *request.Info, status int) bool {
+	if status == http.StatusForbidden {
+		snapshot, err := p.access.Snapshot()
+		return err == nil && snapshot.Permissions.OwnsAny(info.Caller)
+	}
+	return status == http.StatusBadRequest || status == http.StatusConflict
+}
+
+// mayChangeSettings reports whether a page offers the forms that owners and administrators share.
+func mayChangeSettings(s *access.Session) bool {
+	return s.Stale == nil && (s.IsAdmin() || len(s.Namespaces()) > 0)
+}
+
 // submit returns the handler for a form that makes a single admin API call. parse builds the request from the form.
 func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values) In) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {

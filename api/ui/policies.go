@@ -13,6 +13,8 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
+	"pier/fsm"
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -26,8 +28,8 @@ const (
 type policyPages struct{ *UI }
 
 func (p policyPages) route() {
-	p.mux.Handle("GET /-/policies", p.page(needs(access.AdminUnlessOpen), p.list))
-	p.mux.Handle("GET /-/policy", p.page(needs(access.Admin), p.edit))
+	p.mux.Handle("GET /-/policies", p.page(needs(access.ManageUnlessOpen), p.list))
+	p.mux.Handle("GET /-/policy", p.page(needs(access.Manage), p.edit))
 	p.mux.Handle("POST /-/policy", p.form(p.save))
 }
 
@@ -37,30 +39,31 @@ func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error)
 		return nil, err
 	}
 
-	page := html.Policies{MayChange: s.Stale == nil && s.IsAdmin()}
+	page := html.Policies{MayChange: mayChangeSettings(s)}
 	for _, policy := range policies {
-		row := html.PolicyRow{Pattern: policy.Pattern, Namespace: policy.Namespace, Rules: client.RulesOf(policy)}
-		page.Rows = append(page.Rows, row)
+		page.Rows = append(page.Rows, policyRow(s, policy))
 	}
 	return page, nil
 }
 
-// edit shows the policy form for a repository pattern. If the visitor has asked for a preview, the form's values are in
-// the URL, and the page also shows what saving them would do.
+func policyRow(s *access.Session, policy client.Policy) html.PolicyRow {
+	return html.PolicyRow{
+		Pattern:   policy.Pattern,
+		Namespace: policy.Namespace,
+		Rules:     client.RulesOf(policy),
+		ReadOnly:  !s.Owns(pattern.Namespace(policy.Namespace)),
+	}
+}
+
+// edit shows the form for a policy or, if the URL has the parameter "tags", for one of its scoped retention rules. If
+// the visitor has asked for a preview, the form's values are in the URL, and the page shows what saving them would do.
 func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error) {
-	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
+	page, err := p.storedForm(r, s)
 	if err != nil {
 		return nil, err
 	}
 
 	query := r.URL.Query()
-	page := html.PolicyForm{Pattern: strings.TrimSpace(query.Get("pattern")), Values: map[string]string{}}
-	for _, rule := range client.RulesOf(policies...) {
-		hasField := rule.Namespace == "" && len(rule.Tags) == 0
-		if hasField && rule.Pattern == page.Pattern {
-			page.Values[rule.Name] = rule.Value()
-		}
-	}
 	if !query.Has("preview") {
 		return page, nil
 	}
@@ -68,7 +71,7 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 	// Submit only the rules that the visitor has changed. Otherwise saving would replace an exact quota with the rounded
 	// value in the form, and overwrite rules that someone else has set since the preview.
 	changes := map[string]string{}
-	for _, name := range client.RuleNames {
+	for _, name := range ruleFields(query) {
 		value := strings.Join(strings.Fields(query.Get(name)), " ")
 		if value != page.Values[name] {
 			page.Values[name] = value
@@ -76,10 +79,18 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 		}
 	}
 
-	page.Preview, err = p.preview(r, s, page.Pattern, changes)
+	isUnchanged := page.Exists && len(changes) == 0
+	if page.Scoped && !isUnchanged {
+		changes["tags"] = page.Tags
+	}
+	if !page.Scoped && query.Has("remove") {
+		changes = map[string]string{"remove": "yes"}
+	}
+
+	page.Preview, err = p.preview(r, s, page, changes)
 	if err != nil {
 		response := apierr.From(err)
-		if response.Status != http.StatusBadRequest {
+		if !p.isCorrectable(s.Request, response.Status) {
 			return nil, err
 		}
 		page.Failure = response.Message
@@ -87,11 +98,74 @@ func (p policyPages) edit(r *http.Request, s *access.Session) (html.Body, error)
 	return page, nil
 }
 
-// preview does a dry run of a policy change. changes maps the name of each changed rule to its new value.
+// ruleFields returns the names of the rules that a form can change.
+func ruleFields(form url.Values) []string {
+	if form.Has("tags") {
+		return client.KeepNames
+	}
+	return client.RuleNames
+}
+
+// storedForm returns the form that the URL asks for, filled in with the current rules.
+func (p policyPages) storedForm(r *http.Request, s *access.Session) (html.PolicyForm, error) {
+	query := r.URL.Query()
+	page := html.PolicyForm{
+		Pattern: strings.TrimSpace(query.Get("pattern")),
+		Scoped:  query.Has("tags"),
+		Tags:    client.RetentionRule{Tags: splitNames(query.Get("tags"))}.Scope(),
+		Values:  map[string]string{},
+	}
+
+	namespace, err := s.ChooseNamespace(strings.TrimSpace(query.Get("namespace")), page.Pattern)
+	if err != nil {
+		return html.PolicyForm{}, err
+	}
+	page.Namespace = string(namespace)
+
+	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
+	if err != nil {
+		return html.PolicyForm{}, err
+	}
+
+	covering := fsm.PatternsOf(fsm.Repo(page.Pattern))
+	for _, policy := range policies {
+		if policy.Pattern == page.Pattern && policy.Namespace == page.Namespace {
+			fillPolicyForm(&page, policy)
+		} else if slices.Contains(covering, policy.Pattern) {
+			page.Others = append(page.Others, policyRow(s, policy))
+		}
+	}
+	return page, nil
+}
+
+// fillPolicyForm copies the part of a stored policy that a form edits into the form.
+func fillPolicyForm(page *html.PolicyForm, policy client.Policy) {
+	var edited []client.Rule
+	for _, scoped := range policy.Retention {
+		row := html.ScopedRule{Tags: scoped.Scope(), Rules: client.RulesOf(scoped.Unscoped())}
+		page.Retention = append(page.Retention, row)
+
+		if row.Tags == page.Tags {
+			edited = row.Rules
+		}
+	}
+
+	if !page.Scoped {
+		policy.Retention = nil
+		edited = client.RulesOf(policy)
+	}
+
+	page.Exists = !page.Scoped || len(edited) > 0
+	for _, rule := range edited {
+		page.Values[rule.Name] = rule.Value()
+	}
+}
+
+// preview does a dry run of a policy change. See html.Preview for the meaning of changes.
 func (p policyPages) preview(
-	r *http.Request, s *access.Session, pattern string, changes map[string]string,
+	r *http.Request, s *access.Session, page html.PolicyForm, changes map[string]string,
 ) (*html.Preview, error) {
-	form := url.Values{"pattern": {pattern}}
+	form := url.Values{"pattern": {page.Pattern}, "namespace": {page.Namespace}}
 	for name, value := range changes {
 		form.Set(name, value)
 	}
@@ -101,7 +175,8 @@ func (p policyPages) preview(
 		return nil, err
 	}
 
-	effect, err := admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, client.PolicyTest{Policy: policy})
+	test := client.PolicyTest{Policy: policy, Remove: form.Has("remove")}
+	effect, err := admin.CallFromPage(p.admin, s.Request, r, client.TestPolicy, test)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +199,12 @@ func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, client.SetPolicy, policy)
+	call := client.SetPolicy
+	if r.PostForm.Has("remove") {
+		call = client.RemovePolicy
+	}
+
+	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, call, policy)
 	if err != nil {
 		return err
 	}
@@ -143,7 +223,7 @@ func fallbackNotice(upstreams ...string) html.Notice {
 }
 
 // parsePolicy converts a form into a policy change. An empty field removes its rule, and an absent field leaves its
-// rule unchanged.
+// rule unchanged. A form with the field "tags" changes only the retention rule for those tags.
 func parsePolicy(form url.Values) (client.Policy, error) {
 	keepLast, err := parseCount(form, "keep-last")
 	if err != nil {
@@ -162,6 +242,7 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 
 	policy := client.Policy{
 		Pattern:       form.Get("pattern"),
+		Namespace:     form.Get("namespace"),
 		Undo:          form.Get("undo"),
 		Quota:         quota,
 		Immutable:     splitNames(form.Get("immutable")),
@@ -174,10 +255,15 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		SignedTags:    splitNames(form.Get("signed-tags")),
 	}
 
-	for _, name := range client.RuleNames {
+	for _, name := range ruleFields(form) {
 		if form.Has(name) && len(splitNames(form.Get(name))) == 0 {
 			policy.Unset = append(policy.Unset, name)
 		}
+	}
+
+	if form.Has("tags") {
+		rule := policy.ScopedTo(splitNames(form.Get("tags")))
+		policy = client.Policy{Pattern: policy.Pattern, Namespace: policy.Namespace, Retention: []client.RetentionRule{rule}}
 	}
 	return policy, nil
 }

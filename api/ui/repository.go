@@ -108,6 +108,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		page.History = p.images.history(s, repo, "latest")
 	}
 
+	page.MayManage = s.Manages(string(repo))
 	page.Policy, err = p.policy(s, repo)
 	if err != nil {
 		return nil, err

@@ -11,25 +11,38 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
 // signerPages lists and edits signers.
 type signerPages struct{ *UI }
 
 func (p signerPages) route() {
-	p.mux.Handle("GET /-/signers", p.page(needs(access.AdminUnlessOpen), p.list))
+	p.mux.Handle("GET /-/signers", p.page(needs(access.ManageUnlessOpen), p.list))
 	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, parseSigner))
 	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, parseSigner))
 	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, parseName))
 }
 
 func parseSigner(form url.Values) client.Signer {
-	return client.Signer{Name: strings.TrimSpace(form.Get("name")), Keys: []string{form.Get("keys")}}
+	return client.Signer{
+		Name:      strings.TrimSpace(form.Get("name")),
+		Namespace: strings.TrimSpace(form.Get("namespace")),
+		Keys:      []string{form.Get("keys")},
+	}
 }
 
 func (p signerPages) list(r *http.Request, s *access.Session) (html.Body, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListSigners, client.None{})
-	return html.Signers{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
+	if err != nil {
+		return nil, err
+	}
+
+	page := html.Signers{Rows: all, MayChange: mayChangeSettings(s), ReadOnly: make(map[string]bool)}
+	for _, signer := range all {
+		page.ReadOnly[signer.Name] = !s.Owns(pattern.Namespace(signer.Namespace))
+	}
+	return page, nil
 }
 
 // signed verifies the signatures of an image. If they can't be read, the result says so, and the page is still shown.

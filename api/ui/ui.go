@@ -125,6 +125,8 @@ func (p *UI) routeAll() {
 	trashPage{p}.route()
 	activityPages{p}.route()
 	accessPages{p}.route()
+	trustPages{p}.route()
+	limitsPage{p}.route()
 	inventoryPage{p}.route()
 	accountPage{p}.route()
 	clusterPage{p}.route()
@@ -269,6 +271,11 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		frame.Monitor = snapshot.Permissions.HasOnCluster(caller, auth.Monitor)
 		frame.Owner = snapshot.Permissions.OwnsAny(caller)
 		frame.Account = caller.OwnsAccount()
+
+		if frame.Owner && !frame.Admin {
+			frame.Namespaces = snapshot.Permissions.Namespaces(caller)
+			frame.AllowedHosts = snapshot.OwnerLimits.Hosts
+		}
 	}
 
 	// Visitors who may not see the Cluster page learn only whether pushes have stopped.
@@ -318,8 +325,9 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *access.Session, err
 		status = http.StatusNotFound
 	}
 
-	// Unknown webhooks and upstreams share their error code with repositories, so the path tells them apart.
-	isSettingsPage := strings.HasPrefix(r.URL.Path, "/-/webhook") || strings.HasPrefix(r.URL.Path, "/-/upstream")
+	// Unknown settings, such as webhooks, share their error code with repositories, so the path tells them apart.
+	isBelow := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
+	isSettingsPage := isBelow("/-/webhook") || isBelow("/-/upstream") || isBelow("/-/trust") || isBelow("/-/policy")
 	isAboutImage := !isSettingsPage && !errors.Is(err, fsm.ErrPrincipalUnknown)
 
 	return p.write(w, r, status, s, html.Failure{

@@ -18,9 +18,9 @@ import (
 type webhookPages struct{ *UI }
 
 func (p webhookPages) route() {
-	p.mux.Handle("GET /-/webhooks", p.page(needs(access.Admin), p.list))
-	p.mux.Handle("GET /-/webhook", p.page(needs(access.Admin), p.describe))
-	p.mux.Handle("GET /-/webhook/edit", p.page(needs(access.Admin), p.edit))
+	p.mux.Handle("GET /-/webhooks", p.page(needs(access.Manage), p.list))
+	p.mux.Handle("GET /-/webhook", p.page(needs(access.Manage), p.describe))
+	p.mux.Handle("GET /-/webhook/edit", p.page(needs(access.Manage), p.edit))
 
 	p.mux.Handle("POST /-/webhook/add", p.form(p.add))
 	p.mux.Handle("POST /-/webhook/set", p.form(p.set))
@@ -102,6 +102,7 @@ func (p webhookPages) edit(r *http.Request, s *access.Session) (html.Body, error
 	}
 
 	values := map[string]string{
+		"namespace":    hook.Namespace,
 		"format":       hook.Format,
 		"registry":     hook.Registry,
 		"ca":           hook.CA,
@@ -120,6 +121,7 @@ func parseWebhook(form url.Values) client.WebhookRequest {
 
 	req := client.WebhookRequest{
 		Name:         text("name"),
+		Namespace:    text("namespace"),
 		Format:       new(text("format")),
 		Registry:     new(text("registry")),
 		CA:           new(text("ca")),
@@ -174,13 +176,13 @@ func (p webhookPages) finishSave(w http.ResponseWriter, r *http.Request, form ht
 	}
 
 	refusal := apierr.From(saveErr)
-	if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
+	if !p.isCorrectable(request.Of(w), refusal.Status) {
 		return saveErr
 	}
 
 	form.Failure = refusal.Message
 	form.Values = map[string]string{}
-	for _, name := range []string{"format", "registry", "ca", "repositories", "tags", "types"} {
+	for _, name := range []string{"namespace", "format", "registry", "ca", "repositories", "tags", "types"} {
 		form.Values[name] = r.PostForm.Get(name)
 	}
 	return p.write(w, r, refusal.Status, nil, form)

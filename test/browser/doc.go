@@ -3,5 +3,5 @@
 // browser_test.go, which drives the browser.
 //
 // The tests have the build tag browser, so that `go test ./...` needs nothing but Go. They fail if Chromium isn't
-// installed.
+// installed. TestOwner also needs a Docker engine on the same machine.
 package browser

@@ -39,7 +39,7 @@ func examples() []example {
 	}
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
-	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples())
+	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples(), ownerExamples())
 	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", html.Repositories{
@@ -55,6 +55,7 @@ func examples() []example {
 			History: history(), Trash: []client.Deleted{{
 				Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), Time: ago(3 * day), By: "mira",
 			}},
+			MayManage: true,
 			Policy: html.Policy{
 				Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
 				Deletes: true, KeepVersions: 10, SparseIndexes: true,
@@ -81,10 +82,10 @@ func examples() []example {
 		{"access-groups", access("group"), nil},
 		{"access-providers", access("provider"), nil},
 		{"access-off", html.Open{New: true}, func(f *html.Frame) { f.User, f.Closed = "", false }},
-		{"user", html.SubjectPage{Subject: subjects()[1], MayChange: true}, nil},
-		{"robot", html.SubjectPage{Subject: subjects()[5], MayChange: true}, nil},
-		{"robot-expired", html.SubjectPage{Subject: subjects()[6], MayChange: true}, nil},
-		{"user-of-provider", html.SubjectPage{Subject: subjects()[2], MayChange: true}, nil},
+		{"user", html.SubjectPage{Subject: subjects()[1], MayChange: true, Rights: client.RightNames}, nil},
+		{"robot", html.SubjectPage{Subject: subjects()[5], MayChange: true, Rights: client.RightNames}, nil},
+		{"robot-expired", html.SubjectPage{Subject: subjects()[6], MayChange: true, Rights: client.RightNames}, nil},
+		{"user-of-provider", html.SubjectPage{Subject: subjects()[2], MayChange: true, Rights: client.RightNames}, nil},
 		{"account", html.Account{
 			Subject: subjects()[1], Lifetimes: []int{7, 30, 90, 365}, MayChange: true, Changed: true,
 		}, nil},
@@ -318,7 +319,7 @@ func subjects() []html.Subject {
 // access returns the page about permissions with one kind of subjects.
 func access(kind string) html.Access {
 	out := html.Access{
-		MayChange: true, Kind: kind, Question: html.Question{Right: "push"},
+		MayChange: true, Kind: kind, Question: html.Question{Right: "push"}, Rights: client.RightNames,
 		Providers: []html.Provider{{Name: "corp-ldap", Type: "LDAP", Address: "ldaps://ldap.example.org"}, {
 			Name: "corp-sso", Type: "OpenID Connect", Address: "https://sso.example.org/realms/corp",
 		}},

@@ -30,6 +30,7 @@ func repositoryExamples() []example {
 		}}, nil},
 		{"policy", html.PolicyForm{
 			Pattern: "platform/**", Values: map[string]string{"keep-last": "3", "quota": "50 GiB", "sparse-indexes": "allowed"},
+			Exists: true,
 			Preview: &html.Preview{
 				Changes: map[string]string{"keep-last": "3", "immutable": ""},
 				PolicyEffect: client.PolicyEffect{

@@ -1,0 +1,24 @@
+package html
+
+import "pier/api/client"
+
+// TrustRule is a row in a list of trust rules.
+type TrustRule struct {
+	client.TrustRule
+	// Suspended says why the rule accepts no jobs. It is empty for a rule that is in effect.
+	Suspended string
+}
+
+// TrustForm is the page for adding or editing a trust rule.
+type TrustForm struct {
+	client.TrustRequest
+	// Failure is the error message if the previous submission was rejected.
+	Failure string
+}
+
+// Field returns a text field of the form.
+func (TrustForm) Field(name, value, label, hint string) Field {
+	return Field{Name: name, Value: value, Label: label, Hint: hint}
+}
+
+func (TrustForm) page() string { return "trust-form" }

@@ -1,0 +1,32 @@
+package ui
+
+import (
+	"net/http"
+	"net/url"
+
+	"pier/api/access"
+	"pier/api/admin"
+	"pier/api/client"
+	"pier/api/html"
+)
+
+// limitsPage shows what the owners of namespaces may do, and lets administrators change that.
+type limitsPage struct{ *UI }
+
+func (p limitsPage) route() {
+	p.mux.Handle("GET /-/limits", p.page(needs(access.Manage), p.show))
+	p.mux.Handle("POST /-/limits", submit(p.UI, client.SetOwnerLimits, parseLimits))
+}
+
+func (p limitsPage) show(r *http.Request, s *access.Session) (html.Body, error) {
+	limits, err := admin.CallFromPage(p.admin, s.Request, r, client.GetOwnerLimits, client.None{})
+	return html.OwnerLimits{OwnerLimits: limits, MayChange: s.Stale == nil && s.IsAdmin()}, err
+}
+
+func parseLimits(form url.Values) client.OwnerLimitsChange {
+	change := client.OwnerLimitsChange{AllowHosts: splitNames(form.Get("allow")), RemoveHosts: form["remove"]}
+	if form.Has("public") {
+		change.Public = new(form.Get("public") == "yes")
+	}
+	return change
+}

@@ -1,0 +1,110 @@
+package ui
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/admin"
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/api/html"
+	"pier/api/request"
+)
+
+// trustPages edits the trust rules, which the Access page lists.
+type trustPages struct{ *UI }
+
+func (p trustPages) route() {
+	p.mux.Handle("GET /-/trust", p.page(needs(access.Manage), p.edit))
+	p.mux.Handle("POST /-/trust", p.form(p.save))
+	p.mux.Handle("POST /-/trust/remove", submit(p.UI, client.RemoveTrustRule, parseName))
+}
+
+// trustRules returns the trust rules that the visitor manages.
+func (p *UI) trustRules(r *http.Request, s *access.Session) ([]html.TrustRule, error) {
+	rules, err := admin.CallFromPage(p.admin, s.Request, r, client.ListTrustRules, client.None{})
+	if err != nil {
+		return nil, err
+	}
+
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+
+	suspended := make(map[string]string)
+	for _, rule := range snapshot.Rules {
+		if rule.Suspended != nil {
+			suspended[rule.Name] = rule.Suspended.Error()
+		}
+	}
+
+	var rows []html.TrustRule
+	for _, rule := range rules {
+		rows = append(rows, html.TrustRule{TrustRule: rule, Suspended: suspended[rule.Name]})
+	}
+	return rows, nil
+}
+
+// edit shows the form for the trust rule that the query names, or for a new one.
+func (p trustPages) edit(r *http.Request, s *access.Session) (html.Body, error) {
+	query := r.URL.Query()
+	if !query.Has("name") {
+		rule := client.TrustRule{Robot: query.Get("robot")}
+		return html.TrustForm{TrustRequest: client.TrustRequest{Rule: rule}}, nil
+	}
+
+	rules, err := p.trustRules(r, s)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, rule := range rules {
+		if rule.Name == query.Get("name") {
+			return html.TrustForm{TrustRequest: client.TrustRequest{Rule: rule.TrustRule, Replace: true}}, nil
+		}
+	}
+	return nil, apierr.New(http.StatusNotFound, apierr.NameUnknown, "no such trust rule")
+}
+
+// save adds or replaces a trust rule. If the rule is rejected, the form is shown again with the visitor's input.
+func (p trustPages) save(w http.ResponseWriter, r *http.Request) error {
+	req := parseTrustRule(r.PostForm)
+
+	_, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddTrustRule, req)
+	if err == nil {
+		r.PostForm.Set("to", "/-/access?kind=trust")
+		return nil
+	}
+
+	refusal := apierr.From(err)
+	if !p.isCorrectable(request.Of(w), refusal.Status) {
+		return err
+	}
+	return p.write(w, r, refusal.Status, nil, html.TrustForm{TrustRequest: req, Failure: refusal.Message})
+}
+
+func parseTrustRule(form url.Values) client.TrustRequest {
+	text := func(field string) string { return strings.TrimSpace(form.Get(field)) }
+
+	rule := client.TrustRule{
+		Name:     text("name"),
+		Robot:    text("robot"),
+		Issuer:   text("issuer"),
+		Audience: text("audience"),
+		CA:       text("ca"),
+		Keys:     text("keys"),
+		Insecure: form.Has("insecure"),
+		AnyJob:   form.Has("any-job"),
+	}
+
+	// The pattern of a claim may contain spaces and commas, so only line breaks separate claims.
+	for line := range strings.Lines(form.Get("claims")) {
+		if claim := strings.TrimSpace(line); claim != "" {
+			rule.Claims = append(rule.Claims, claim)
+		}
+	}
+	return client.TrustRequest{Rule: rule, Replace: form.Has("replace")}
+}
