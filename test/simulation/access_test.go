@@ -28,8 +28,11 @@ func (s *simulation) addAccounts() {
 }
 
 func (s *simulation) addRobot(name string, grants ...client.Grant) (credentials string) {
-	robot, err := query(s.nodes[0], client.AddRobot, client.RobotRequest{Name: name, Grants: grants})
+	request := client.RobotRequest{Name: name, Grants: grants}
+	robot, err := query(s.nodes[0], client.AddRobot, request)
 	s.cluster.Must(err)
+
+	expectRecord(s, client.AddRobot, request, false)
 	return harness.Basic(robot.Name, robot.Secret)
 }
 

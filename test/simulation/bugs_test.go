@@ -59,6 +59,15 @@ var bugs = []bug{
 	{"restart-probe-does-not-wait-for-the-vote", []edit{
 		{"cluster/health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 	}},
+	{"retention-ignores-its-scope", []edit{
+		{"fsm/retention.go", "if !matchesTag(rule.Tags, info.Tag) {", "if false {"},
+	}},
+	{"owner-overrides-the-administrators", []edit{
+		{"fsm/policy_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
+	}},
+	{"change-is-proposed-without-its-record", []edit{
+		{"images/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},
+	}},
 	{"last-replica-is-not-verified", []edit{
 		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
 	}},

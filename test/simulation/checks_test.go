@@ -41,6 +41,8 @@ func (s *simulation) checkRound() {
 	s.checkWebhook()
 	s.checkGuest(s.nodes...)
 	s.checkSettings()
+	s.checkOwner()
+	s.checkAudit()
 }
 
 // require retries something that must succeed. If it doesn't, require reports the violation and ends the test.

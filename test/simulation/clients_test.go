@@ -38,7 +38,7 @@ func query[In, Out any](via *node, endpoint client.Call[In, Out], request In) (O
 	return endpoint.Do(ctx, via.Control(), request)
 }
 
-// call makes an admin call that changes something, and adds it to the report.
+// call makes an admin call that changes something, and adds it to the report and to the model of the audit log.
 func call[In, Out any](s *simulation, via *node, endpoint client.Call[In, Out], request In) error {
 	what := endpoint.Path
 	if endpoint.Target != nil {
@@ -47,6 +47,9 @@ func call[In, Out any](s *simulation, via *node, endpoint client.Call[In, Out], 
 
 	_, err := query(via, endpoint, request)
 	s.notef("%s via %s: %s", what, via, outcome(err))
+	if err == nil {
+		expectRecord(s, endpoint, request, false)
+	}
 	return err
 }
 

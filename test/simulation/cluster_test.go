@@ -185,6 +185,7 @@ func (s *simulation) heal() {
 
 	s.notef("the cluster is healthy")
 	s.lostDisks = 0
+	s.healedInStep = s.step
 	for _, x := range s.nodes {
 		x.departed = false
 	}

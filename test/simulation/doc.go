@@ -17,6 +17,10 @@
 //     and pushes and pulls must still work.
 //   - After every round, every image has all its replicas and can be pulled without its upstream, the webhook has
 //     announced every push in order, and all nodes enforce the same permissions and settings.
+//   - After every round, the replicated audit log has every acknowledged administrative change. Calls that may have no
+//     command to carry their record, such as drains, count only if their step has healed the cluster first.
+//   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
+//     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - After the run, the replicated states of all nodes are equal.
 //

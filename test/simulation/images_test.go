@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -110,6 +111,51 @@ func undoDeletion(s *simulation) {
 	if err == nil {
 		acknowledge()
 	}
+}
+
+// undoBulkDeletion deletes several tags, pushes one of them again, and restores them all with one call. The new image
+// must keep its tag, and the other tags must return.
+func undoBulkDeletion(s *simulation) {
+	via, repo := s.anyNode(), s.newName("team/bulk")
+	images := []image{newImage(repo, "reused"), newImage(repo, "a"), newImage(repo, "b")}
+
+	var tags []client.TagAt
+	var deletions []image
+	for _, img := range images {
+		if s.push(via, img) != nil {
+			return
+		}
+		tags = append(tags, client.TagAt{Tag: img.Tag, Digest: img.Digest.String()})
+		deletions = append(deletions, deleted(img))
+	}
+
+	acknowledge := s.tags.begin(deletions...)
+	if call(s, via, client.DeleteImages, client.DeleteRequest{Repository: repo, Tags: tags}) != nil {
+		return
+	}
+	acknowledge()
+
+	if s.push(via, newImage(repo, "reused")) != nil || s.trash.inDoubt {
+		return
+	}
+
+	via = s.anyNode()
+	acknowledge = s.tags.begin(images[1:]...)
+	result, err := query(via, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags})
+	s.notef("restore the tags of %s via %s: %+v %s", repo, via, result, outcome(err))
+	if isRefusal(err) {
+		s.failf("the deletion in %s can't be undone: %v", repo, err)
+	}
+	if err != nil {
+		return
+	}
+	acknowledge()
+
+	isReused := func(failed client.FailedTag) bool { return failed.Tag == "reused" }
+	if result.Restored != 2 || !slices.ContainsFunc(result.Failed, isReused) {
+		s.failf("undoing the deletion in %s returns %+v", repo, result)
+	}
+	expectRecord(s, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags[1:]}, false)
 }
 
 // renameRepository gives the working repository a new name.

@@ -20,6 +20,7 @@ var operations = []operation{
 	{"concurrent-clients", 4, runConcurrentClients},
 	{"delete-tag", 3, deleteTag},
 	{"undo-deletion", 3, undoDeletion},
+	{"bulk-undo", 2, undoBulkDeletion},
 	{"rename-repository", 2, renameRepository},
 	{"restore-repository", 1, deleteAndRestoreRepository},
 	{"purge-shared-image", 2, purgeSharedImage},
@@ -31,6 +32,11 @@ var operations = []operation{
 	{"immutable-tag", 1, moveImmutableTag},
 	{"grant", 2, toggleGrant},
 	{"webhook-outage", 1, failReceiver},
+
+	// retention_test.go and owners_test.go
+	{"scoped-retention", 4, applyScopedRetention},
+	{"team-robots", 2, changeTeamRobots},
+	{"overstep", 2, overstepNamespace},
 
 	// upstreams_test.go
 	{"pull-through", 2, pullThrough},

@@ -74,11 +74,14 @@ type simulation struct {
 	tags      *tagModel
 	trash     trash
 	guest     guest
+	owner     owner
+	audit     auditModel
 	settings  client.Replication
 	lostDisks int // since the cluster was last healthy
 
 	repo         string // the repository that most operations work on
 	replicasFlag int    // the value of --replicas that all nodes last had in common
+	healedInStep int    // the last step that has healed the cluster
 	names        int    // how many names newName has returned
 }
 
@@ -100,6 +103,7 @@ func start(t *testing.T, seed uint64) *simulation {
 	s.heal()
 
 	s.pushBaseImages()
+	s.addOwner()
 	pullThrough(s)
 	return s
 }

@@ -1,0 +1,139 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"pier/api/client"
+	"pier/test/kit/harness"
+)
+
+const (
+	namespace = "shop"
+	ownerName = "lead"
+	// ownedRepo has the tag v1, which an administrator has made immutable.
+	ownedRepo = namespace + "/app"
+)
+
+// owner models the owner of the namespace.
+type owner struct {
+	credentials string
+	robots      []teamRobot // those whose last change was acknowledged
+}
+
+// teamRobot is a robot that the owner has created, and that may pull from the namespace until it is removed.
+type teamRobot struct {
+	name, credentials string
+	removed           bool
+}
+
+func (s *simulation) addOwner() {
+	s.owner.credentials = s.addRobot(ownerName, client.Grant{Right: "owner", Pattern: namespace + "/**"})
+
+	policy := client.Policy{Pattern: namespace + "/**", Immutable: []string{"v*"}}
+	s.cluster.Must(call(s, s.nodes[0], client.SetPolicy, policy))
+	s.cluster.Must(s.push(s.nodes[0], newImage(ownedRepo, "v1")))
+}
+
+// queryAsOwner makes an admin call with the owner's credentials.
+func queryAsOwner[In, Out any](s *simulation, via *node, endpoint client.Call[In, Out], request In) (Out, error) {
+	method, path := http.MethodPost, client.Prefix+endpoint.Path
+	body, err := json.Marshal(request)
+	s.cluster.Must(err)
+
+	if endpoint.Read {
+		parameters, err := endpoint.Query(request)
+		s.cluster.Must(err)
+		method, path, body = http.MethodGet, path+"?"+parameters.Encode(), nil
+	}
+
+	var response Out
+	content, _, err := via.registry.As(s.owner.credentials).Want(http.StatusOK, method, path, body)
+	if err != nil {
+		return response, err
+	}
+
+	err = json.Unmarshal(content, &response)
+	return response, err
+}
+
+// callAsOwner makes a change as the owner through a random node, and adds it to the report.
+func callAsOwner[In, Out any](s *simulation, endpoint client.Call[In, Out], request In) (Out, error) {
+	via := s.anyNode()
+	response, err := queryAsOwner(s, via, endpoint, request)
+	s.notef("%s %s as the owner via %s: %s", endpoint.Path, endpoint.Target(request), via, outcome(err))
+	if err == nil {
+		expectRecord(s, endpoint, request, true)
+	}
+	return response, err
+}
+
+// changeTeamRobots adds a robot as the owner, and may remove the oldest one.
+func changeTeamRobots(s *simulation) {
+	if s.addTeamRobot() != nil || s.owner.robots[0].removed || s.oneIn(2) {
+		return
+	}
+
+	robot := s.owner.robots[0]
+	s.owner.robots = s.owner.robots[1:]
+	if _, err := callAsOwner(s, client.RemovePrincipal, client.RemovalRequest{Name: robot.name}); err == nil {
+		robot.removed = true
+		s.owner.robots = append(s.owner.robots, robot)
+	}
+}
+
+func (s *simulation) addTeamRobot() error {
+	made, err := callAsOwner(s, client.AddRobot, client.RobotRequest{
+		Name:   s.newName(namespace + "-ci"),
+		Grants: []client.Grant{{Right: "pull", Pattern: namespace + "/**"}},
+	})
+	if err != nil {
+		return err
+	}
+
+	robot := teamRobot{name: made.Name, credentials: harness.Basic(made.Name, made.Secret)}
+	s.owner.robots = append(s.owner.robots, robot)
+	return nil
+}
+
+// overstepNamespace lets the owner try what no node may allow, however outdated its state is.
+func overstepNamespace(s *simulation) {
+	outside := client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}
+	if _, err := callAsOwner(s, client.AddGrant, outside); err == nil {
+		s.failf("the owner grants a permission outside the namespace")
+	}
+	if _, err := callAsOwner(s, client.RotateRobot, client.RotateRequest{Name: "ci"}); err == nil {
+		s.failf("the owner rotates an administrator's robot")
+	}
+
+	// The owner may set this policy, but its longer pattern must not replace the administrator's rule.
+	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: ownedRepo, Immutable: []string{"stable"}})
+	s.pushForbidden(newImage(ownedRepo, "v1"), "moves an immutable tag")
+}
+
+// checkOwner checks that the owner can work in a healthy cluster, and that all nodes confine the owner's robots.
+func (s *simulation) checkOwner() {
+	s.require(retryTimeout, "the owner can't add a robot in a healthy cluster", s.addTeamRobot)
+
+	for _, robot := range s.owner.robots {
+		for _, x := range s.nodes {
+			s.require(retryTimeout, "a robot of the namespace has the wrong permissions", func() error {
+				return robot.checkPermissions(x)
+			})
+		}
+	}
+}
+
+func (r teamRobot) checkPermissions(via *node) error {
+	for repo, want := range map[string]bool{ownedRepo: !r.removed, "base": false} {
+		response, _, err := via.registry.As(r.credentials).Do(http.MethodGet, "/v2/"+repo+"/tags/list", nil)
+		if err != nil {
+			return err
+		}
+		if allowed := response.StatusCode == http.StatusOK; allowed != want {
+			return fmt.Errorf("%s answers %s with %s for %s", via, r.name, response.Status, repo)
+		}
+	}
+	return nil
+}

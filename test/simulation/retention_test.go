@@ -1,0 +1,123 @@
+package simulation
+
+import (
+	"path"
+	"slices"
+	"testing"
+
+	"pier/api/client"
+)
+
+// The model of retention follows docs/clean-up.md, and shares no code with Pier. Each tag has its own image.
+
+// branchBuild has an unknown suffix, and is higher than all releases.
+const branchBuild = "2.0-next.1"
+
+var (
+	releases      = []string{"1.2", "1.9", "1.10"} // lowest first
+	retentionTags = append([]string{"pr-1", "pr-2", "pr-3", "main-1", "main-2", "v1", branchBuild}, releases...)
+)
+
+func matchesAny(patterns []string, tag string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, tag)
+		return matches
+	})
+}
+
+func lastOf(list []string, n int) []string { return list[max(0, len(list)-n):] }
+
+// expiredTags returns the tags that the rules delete in the namespace, given all tags in the order of their pushes.
+func expiredTags(rules []client.RetentionRule, pushed []string) []string {
+	var selected []string
+	kept := []string{"v1"} // It is immutable.
+
+	for _, rule := range rules {
+		tags := filter(pushed, func(tag string) bool { return matchesAny(rule.Tags, tag) })
+		selected = append(selected, tags...)
+
+		// No run lasts long enough for a tag to count as unused.
+		isExempt := func(tag string) bool { return rule.KeepUsed != "" || matchesAny(rule.KeepTags, tag) }
+		counted := filter(tags, func(tag string) bool { return !isExempt(tag) })
+		kept = slices.Concat(kept, filter(tags, isExempt), lastOf(counted, rule.KeepLast))
+
+		if rule.KeepVersions > 0 {
+			present := filter(releases, func(tag string) bool { return slices.Contains(tags, tag) })
+			kept = slices.Concat(kept, lastOf(present, rule.KeepVersions), []string{branchBuild})
+		}
+	}
+
+	return filter(pushed, func(tag string) bool { return slices.Contains(selected, tag) && !slices.Contains(kept, tag) })
+}
+
+// anyRetentionRules returns a few rules, which may select the same tags.
+func (s *simulation) anyRetentionRules() []client.RetentionRule {
+	rules := []client.RetentionRule{
+		{Tags: []string{"pr-*"}, KeepLast: 1},
+		{Tags: []string{"pr-*", "main-*"}, KeepLast: 1 + s.random.IntN(2)},
+		{Tags: []string{"*-*"}, KeepLast: 1, KeepTags: []string{"main-*"}},
+		{Tags: []string{"*1"}, KeepTags: []string{"pr-*"}},
+		{Tags: []string{"*2"}, KeepUsed: "30d"},
+		{Tags: []string{"*.*"}, KeepVersions: 1 + s.random.IntN(2)},
+	}
+	return shuffled(s, rules)[:1+s.random.IntN(3)]
+}
+
+// applyScopedRetention pushes random tags, and lets the owner or an administrator set random rules for them. Retention
+// must delete exactly the tags that the model expects.
+func applyScopedRetention(s *simulation) {
+	via, project := s.anyNode(), s.newName(namespace+"/project")
+	policy := client.Policy{Pattern: project + "/app", Retention: s.anyRetentionRules()}
+
+	tags := shuffled(s, retentionTags)[:7]
+	for _, tag := range tags {
+		if s.push(via, newImage(policy.Pattern, tag)) != nil {
+			return
+		}
+	}
+
+	var deletions []image
+	for _, tag := range expiredTags(policy.Retention, tags) {
+		s.notef("retention must delete %s", tag)
+		deletions = append(deletions, image{Repo: policy.Pattern, Tag: tag})
+	}
+
+	// The policy with the shorter pattern would delete every tag, but must have no effect.
+	overridden := client.Policy{Pattern: project + "/**", KeepTags: []string{"none"}}
+
+	acknowledge := s.tags.begin(deletions...)
+	if s.setPolicy(policy) != nil || s.setPolicy(overridden) != nil || s.runRetention(via) != nil {
+		for _, img := range deletions {
+			s.tags.forget(nameOf(img)) // Any later run of the policy may delete it.
+		}
+		return
+	}
+	acknowledge()
+
+	for _, tag := range tags {
+		_ = s.pull(via, policy.Pattern+":"+tag)
+	}
+}
+
+// setPolicy sets a policy either as the owner or as an administrator.
+func (s *simulation) setPolicy(policy client.Policy) error {
+	if s.oneIn(2) {
+		return call(s, s.anyNode(), client.SetPolicy, policy)
+	}
+
+	_, err := callAsOwner(s, client.SetPolicy, policy)
+	return err
+}
+
+func TestRetentionModel(t *testing.T) {
+	rules := []client.RetentionRule{
+		{Tags: []string{"pr-*"}, KeepLast: 1},
+		{Tags: []string{"*-2"}, KeepUsed: "30d"},
+		{Tags: []string{"*.*"}, KeepVersions: 2},
+	}
+
+	got, want := expiredTags(rules, retentionTags), []string{"pr-1", "1.2"}
+	if !slices.Equal(got, want) {
+		t.Errorf("the model deletes %v, want %v", got, want)
+	}
+}
