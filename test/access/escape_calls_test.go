@@ -61,6 +61,7 @@ var ownerCalls = map[string][]string{
 	"POST /repository/restore": {`"repository":"$from"`, `"repository":"$from","to":"$to"`},
 	"POST /collection/now":     {`"repository":"$repo"`},
 	"POST /in-use/set":         {`"images":["$repo:$tag","$repo@$digest"]`},
+	"POST /in-use/test":        {`"images":["$repo:$tag","$repo@$digest"]`},
 
 	"GET /policies":       {``},
 	"GET /policy/explain": {`"repository":"$repo"`},
