@@ -37,7 +37,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.TagHistory, latest(rs.tagHistory)),
 		callRoute(client.SetTags, latest(rs.setTags)),
 		callRoute(client.DeleteImages, rs.deleteImages),
-		callRoute(client.RestoreTags, latest(rs.restoreTags)),
+		callRoute(client.RestoreTags, rs.restoreTags),
 		callRoute(client.DeleteRepository, rs.deleteRepository),
 		callRoute(client.RenameRepository, rs.renameRepository),
 		callRoute(client.RestoreRepository, rs.restoreRepository),

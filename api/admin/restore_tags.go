@@ -8,6 +8,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 )
 
 // restoreTags takes a list of tags out of the trash, and reports those that stay there.
@@ -16,6 +17,11 @@ func (rs Repositories) restoreTags(
 ) (client.RestoredTags, error) {
 	tags, err := parseDeletedTags(in.Tags)
 	if err != nil {
+		return client.RestoredTags{}, err
+	}
+
+	// An outdated state would wrongly report that recently deleted tags aren't in the trash.
+	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.RestoredTags{}, err
 	}
 

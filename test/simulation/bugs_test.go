@@ -68,6 +68,9 @@ var bugs = []bug{
 	{"change-is-proposed-without-its-record", []edit{
 		{"images/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},
 	}},
+	{"undo-trusts-an-outdated-trash", []edit{
+		{"api/admin/restore_tags.go", "images.Latest)", "images.LatestOrStale)"},
+	}},
 	{"last-replica-is-not-verified", []edit{
 		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
 	}},

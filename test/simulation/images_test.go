@@ -129,6 +129,12 @@ func undoBulkDeletion(s *simulation) {
 		deletions = append(deletions, deleted(img))
 	}
 
+	// A node that has missed the deletion must not claim that the tags aren't in the trash.
+	restoreVia := s.anyNode()
+	if restoreVia != via && s.oneIn(3) {
+		s.separate([]*node{restoreVia}, without(s.nodes, restoreVia))
+	}
+
 	acknowledge := s.tags.begin(deletions...)
 	if call(s, via, client.DeleteImages, client.DeleteRequest{Repository: repo, Tags: tags}) != nil {
 		return
@@ -139,10 +145,9 @@ func undoBulkDeletion(s *simulation) {
 		return
 	}
 
-	via = s.anyNode()
 	acknowledge = s.tags.begin(images[1:]...)
-	result, err := query(via, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags})
-	s.notef("restore the tags of %s via %s: %+v %s", repo, via, result, outcome(err))
+	result, err := query(restoreVia, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags})
+	s.notef("restore the tags of %s via %s: %+v %s", repo, restoreVia, result, outcome(err))
 	if isRefusal(err) {
 		s.failf("the deletion in %s can't be undone: %v", repo, err)
 	}
