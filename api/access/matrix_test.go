@@ -325,7 +325,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
 					// These callers all administer some repository, which includes the report permission.
 					isReport := path == client.Prefix+client.SetInUse.Path || path == client.Prefix+client.TestInUse.Path
-					isOpenToThem := row == anyToken || isReport
+					isOpenToThem := row == anyToken || row == accounts || isReport
 					may := isOpenToThem && header != "" && who != "a guess" || row == users && who == "alice"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
 						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)

@@ -14,6 +14,8 @@ import (
 func TestImportedTagsShowTheirAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
+		f.LogEpoch = time.Now().UnixMilli()
+
 		pushed := time.Now().Add(-5*24*time.Hour - time.Hour).Truncate(time.Second)
 		d := f.PushArtifact("team/app", apitest.Runnable("old"), model.HeaderPushed+": "+pushed.Format(time.RFC3339))
 

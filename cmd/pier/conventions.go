@@ -37,9 +37,10 @@ var standardVerbs = map[string][]string{
 var flagSpellings = [][2]string{{"tag", "tags"}, {"user", "username"}, {"repository", "repo"}, {"expires", "ttl"}}
 
 // inputCheckers lists the commands for which a value that the node rejects is an ordinary failure, because the value
-// comes from a file, or because the purpose of the command is to test it.
+// comes from a file, because the purpose of the command is to test it, or because the node objects to its own contents.
 var inputCheckers = []string{
 	"pier apply", "pier import", "pier restore", "pier user import", "pier robot trust test", "pier upstream test",
+	"pier upstream rm",
 }
 
 // invalidValueCodes lists the error codes with which a node rejects a value in a request.

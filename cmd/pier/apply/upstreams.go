@@ -169,7 +169,8 @@ func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 	}
 
 	hasSameLogin := u.URL == old.URL && u.User == old.User
-	if !hasSameLogin || !p.keepsSecret(c, entry.PasswordFile) {
+	keepsPassword := hasSameLogin && p.keepsSecret(c, entry.PasswordFile)
+	if !keepsPassword {
 		u.Password, err = entry.PasswordFile.registryPassword(p.Dir)
 		if err != nil {
 			return err
@@ -182,6 +183,11 @@ func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
 		request.Settings[name] = entry.Settings[name]
 	}
 	request.Settings["url"] = u.URL
+
+	if keepsPassword {
+		// The settings are validated here too, and only the node knows the password.
+		u.Password = "(stored)"
+	}
 
 	c.stage = stageSwitch
 	p.settings[c.Name] = u

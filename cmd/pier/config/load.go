@@ -288,7 +288,10 @@ func flagText(value yaml.Node, list bool) (string, error) {
 // DidYouMean suggests a correction for a misspelled name, as a suffix for an error message. The result is "; did you
 // mean X?", where X is the most similar known name, or "" if no known name is similar enough.
 func DidYouMean(name string, known []string) string {
-	best := spelling.Closest(name, known, 1+len(name)/3)
+	// The dashes of a flag say nothing about similarity.
+	letters := len(strings.TrimLeft(name, "-"))
+
+	best := spelling.Closest(name, known, 1+letters/3)
 	if best == "" {
 		return ""
 	}

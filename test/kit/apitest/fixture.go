@@ -18,6 +18,9 @@ import (
 
 // Fixture is a cluster of nodes for one test.
 type Fixture struct {
+	// LogEpoch is the time of log entry 0, in Unix milliseconds. Each further entry is a millisecond younger.
+	LogEpoch int64
+
 	testing.TB
 
 	Nodes []*Node

@@ -59,7 +59,7 @@ func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 		Term:       1,
 		Type:       raft.LogCommand,
 		Data:       data,
-		AppendedAt: time.UnixMilli(int64(index)),
+		AppendedAt: time.UnixMilli(l.node.fixture.LogEpoch + int64(index)),
 	}
 	for _, n := range l.node.fixture.Nodes {
 		n.Log.backlog = append(n.Log.backlog, entry)
