@@ -26,14 +26,6 @@ func (s *Session) Owns(namespace pattern.Namespace) bool {
 	return s.snapshot.Permissions.Owns(s.caller, namespace)
 }
 
-// Team returns the namespace toward whose limits the objects of a namespace count. See auth.Permissions.Team.
-func (s *Session) Team(namespace pattern.Namespace) pattern.Namespace {
-	if s.snapshot == nil {
-		return namespace
-	}
-	return s.snapshot.Permissions.Team(namespace)
-}
-
 // Manages reports whether the caller is an administrator, or owns a namespace that contains a repository or pattern.
 func (s *Session) Manages(nameOrPattern string) bool {
 	contains := func(namespace pattern.Namespace) bool { return namespace.Contains(nameOrPattern) }

@@ -40,6 +40,19 @@ func countedIn(stored fsm.Access, namespace pattern.Namespace) pattern.Namespace
 	return slices.Min(enclosing)
 }
 
+// teamOf is countedIn for the current grants. It returns the empty namespace for the administrators' objects.
+func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace) (pattern.Namespace, error) {
+	if namespace == "" {
+		return "", nil
+	}
+
+	snapshot, err := s.Snapshot(ctx, images.Latest)
+	if err != nil {
+		return "", err
+	}
+	return countedIn(snapshot.Stored, namespace), nil
+}
+
 // checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
 // or pattern of each object that counts.
 func checkCount(

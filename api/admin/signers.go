@@ -94,9 +94,14 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 		}
 		s.Request.Object.Target += " " + strings.Join(signer.Fingerprints, ",")
 
+		team, err := teamOf(ctx, s, signer.Namespace())
+		if err != nil {
+			return client.Signer{}, err
+		}
+
 		var saved images.SavedSigner
 		if isNew {
-			saved, err = ss.images.Signers.Add(ctx, s.Who(), s.Team(signer.Namespace()), signer)
+			saved, err = ss.images.Signers.Add(ctx, s.Who(), team, signer)
 		} else {
 			saved, err = ss.images.Signers.Replace(ctx, s.Who(), signer)
 		}

@@ -91,6 +91,30 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 	})
 }
 
+func TestSplittingANamespaceKeepsItsLimits(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.post(200, "root", client.SetOwnerLimits.Path, client.OwnerLimitsChange{AllowHosts: []string{"127.0.0.1"}})
+
+		keys := []string{cosign.NewKey().Public()}
+		add := func(status int, namespace, name string) {
+			t.Helper()
+			f.post(status, "alice", client.AddSigner.Path, client.Signer{Name: name, Namespace: namespace, Keys: keys})
+			f.post(status, "alice", client.AddWebhook.Path, client.WebhookRequest{
+				Name: name, Namespace: namespace, URL: new("http://127.0.0.1:1"), Registry: new("r.lan"),
+			})
+		}
+
+		for i := range images.MaxPerTeam {
+			add(200, "pay/a", fmt.Sprint("pay-a-", i))
+		}
+
+		f.post(200, "alice", client.AddGrant.Path, client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/b/**"})
+		f.post(200, "alice", client.RevokeGrant.Path, client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/**"})
+		add(409, "pay/b", "pay-b-ci")
+	})
+}
+
 func TestOwnersManageTheirSigners(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)

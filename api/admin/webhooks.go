@@ -164,7 +164,12 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 		return client.WebhookAdded{}, err
 	}
 
-	err = ws.all.Add(ctx, s.Who(), s.Team(hook.Namespace), hook)
+	team, err := teamOf(ctx, s, hook.Namespace)
+	if err != nil {
+		return client.WebhookAdded{}, err
+	}
+
+	err = ws.all.Add(ctx, s.Who(), team, hook)
 	if errors.Is(err, fsm.ErrDocumentExists) {
 		return client.WebhookAdded{}, Conflict("%s is already a webhook; change it with `pier webhook set`", in.Name)
 	}

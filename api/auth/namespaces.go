@@ -30,20 +30,6 @@ func (p *Permissions) Owns(caller Caller, namespace pattern.Namespace) bool {
 	return p.IsAdmin(caller) || slices.ContainsFunc(p.Namespaces(caller), includes)
 }
 
-// Team returns the outermost namespace that has an owner and includes the given one, or else the given namespace.
-// Limits apply to the team as a whole, because its owners can make up any number of nested namespaces.
-func (p *Permissions) Team(namespace pattern.Namespace) pattern.Namespace {
-	team := namespace
-	for _, namespaces := range p.owned {
-		for _, owned := range namespaces {
-			if owned.Includes(team) {
-				team = owned
-			}
-		}
-	}
-	return team
-}
-
 // HasOwner reports whether a repository or pattern lies in a namespace on which anyone has the Owner permission. It
 // returns false while access control is off.
 func (p *Permissions) HasOwner(nameOrPattern string) bool {

@@ -89,6 +89,12 @@ func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
 			wantCall(g, status, owner, client.AddRobot, client.RobotRequest{Name: name})
 		}
 
+		// The name of a removed robot stays available to its namespace, but the old secret doesn't come back.
+		old := wantCall(g, 200, owner, client.AddRobot, robotWith("team-again", "pull:team/**"))
+		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: old.Name})
+		wantCall(g, 200, owner, client.AddRobot, robotWith(old.Name, "pull:team/**"))
+		g.wantTags(401, "Authorization", harness.Basic(old.Name, old.Secret))
+
 		// The namespace has no claim on the next robot with the same name.
 		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: "team-ci"})
 		g.robot("team-ci", "admin:**")
