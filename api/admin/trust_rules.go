@@ -17,6 +17,10 @@ import (
 	"pier/internal/pattern"
 )
 
+// maxTeamRuleKeys limits the size in bytes of the CA and the keys in a namespace's trust rule, because every node
+// parses all trust rules again after each change of permissions.
+const maxTeamRuleKeys = 32 << 10
+
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
 type trustRules struct{ accessGuard }
 
@@ -110,6 +114,10 @@ func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.Tr
 	if rule.Namespace != "" {
 		if err := snapshot.OwnerLimits.CheckURL(rule.Issuer); err != nil {
 			return apierr.New(403, apierr.Denied, "%v", err)
+		}
+		if len(rule.CA)+len(rule.Keys) > maxTeamRuleKeys {
+			return invalid(errors.New("the CA and the keys of a namespace's trust rule exceed 32 KiB; " +
+				"leave out those that the issuer doesn't use"))
 		}
 	}
 	return checkRuleCount(snapshot, rule)

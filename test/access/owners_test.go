@@ -146,6 +146,29 @@ func TestNestedNamespacesShareTheirLimits(t *testing.T) {
 	})
 }
 
+func TestOwnersTrustRulesHaveALimitedSize(t *testing.T) {
+	const keys = `{"keys":[{"kty":"EC","crv":"P-256","use":"sig","alg":"ES256","kid":"1",
+		"x":"MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4","y":"4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM"}]}`
+
+	bubble.Test(t, func(t *testing.T) {
+		g, owner := startWithOwner(t)
+		g.robot("global", "pull:**")
+		wantCall(g, 200, g.root, client.SetOwnerLimits, client.OwnerLimitsChange{AllowHosts: []string{"ci.lan"}})
+		wantCall(g, 200, owner, client.AddRobot, robotWith("team-ci", "pull:team/**"))
+
+		rule := func(robot string, padding int) client.TrustRequest {
+			return client.TrustRequest{Rule: client.TrustRule{
+				Name: robot, Robot: robot, Issuer: "https://ci.lan", Audience: "registry", AnyJob: true,
+				Keys: keys + strings.Repeat(" ", padding),
+			}}
+		}
+
+		wantCall(g, 400, owner, client.AddTrustRule, rule("team-ci", 32<<10))
+		wantCall(g, 200, owner, client.AddTrustRule, rule("team-ci", 0))
+		wantCall(g, 200, g.root, client.AddTrustRule, rule("global", 32<<10))
+	})
+}
+
 func TestOwnersTrustRules(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
