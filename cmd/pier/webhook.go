@@ -165,6 +165,12 @@ func (o *controlOptions) addWebhook(cmd *cobra.Command, args []string, flags *we
 		return usageError("the webhook needs a URL; give it after the name, or with --url-file")
 	}
 
+	usesServerHost := flags.registry == "" && o.server != "" && apply.LacksDefaultRegistry(cmd.Context(), o.client())
+	if usesServerHost {
+		_, host, _ := strings.Cut(o.server, "://")
+		request.Registry = &host
+	}
+
 	_, err = callAndPrint(cmd, o, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
 		if added.Secret == "" || flags.format == "slack" {
 			fmt.Fprintf(w, "added %s\n", request.Name)
@@ -174,7 +180,15 @@ func (o *controlOptions) addWebhook(cmd *cobra.Command, args []string, flags *we
 		fmt.Fprintf(cmd.ErrOrStderr(), "added %s; give this secret to the receiver, it isn't shown again:\n", request.Name)
 		fmt.Fprintln(w, added.Secret)
 	})
-	return err
+	if err != nil {
+		return err
+	}
+
+	if usesServerHost {
+		o.warn(fmt.Sprintf("events will name images with the host %s; if the receiver expects another host, "+
+			"run `pier webhook set %s --registry HOST`", *request.Registry, request.Name))
+	}
+	return nil
 }
 
 func newWebhookSet(o *controlOptions) *cobra.Command {

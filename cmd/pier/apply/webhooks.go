@@ -50,7 +50,7 @@ func (h hook) stored(currentRegistry string) webhook.Webhook {
 
 // webhooks plans the changes to webhooks.
 func (p *planner) webhooks(ctx context.Context) changes {
-	p.needsRegistry = len(p.file.Webhooks) > 0 && p.lacksDefaultRegistry(ctx)
+	p.needsRegistry = len(p.file.Webhooks) > 0 && LacksDefaultRegistry(ctx, p.client)
 
 	return section[hook]{
 		kind:  "webhook",
@@ -239,12 +239,12 @@ func (p *planner) queueWebhookCalls(c *Change, request client.WebhookRequest, pa
 	}
 }
 
-// lacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. Nodes that run version
+// LacksDefaultRegistry reports whether the node would refuse a webhook that names no registry. Nodes that run version
 // 0.1.0 don't support this query, so their refusal appears only when the change runs.
-func (p *planner) lacksDefaultRegistry(ctx context.Context) bool {
+func LacksDefaultRegistry(ctx context.Context, c *client.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	defaults, err := client.GetWebhookDefaults.Do(ctx, p.client, client.None{})
+	defaults, err := client.GetWebhookDefaults.Do(ctx, c, client.None{})
 	return err == nil && defaults.Registry == ""
 }
