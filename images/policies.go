@@ -116,7 +116,7 @@ func explainUnknownPolicy(edit fsm.EditPolicy, matching []fsm.PolicyUse) error {
 	requested := edit.Requested()
 	if slices.ContainsFunc(matching, func(p fsm.PolicyUse) bool { return p.Key() == requested.Key() }) {
 		return refuse(NotFound, "the policy of %s has no retention rule for exactly these tags; "+
-			"`pier policy ls` lists its rules", requested.Pattern)
+			"`pier policy ls` lists its rules, and those of a namespace need --namespace", requested.Pattern)
 	}
 
 	if len(matching) > 0 && matching[0].Pattern == requested.Pattern {

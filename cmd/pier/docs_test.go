@@ -27,9 +27,11 @@ func known(cmd *cobra.Command, into map[string]bool) map[string]bool {
 }
 
 func TestSynonymsNameCommands(t *testing.T) {
-	for word, other := range synonyms {
-		if _, rest, err := newRoot().Find(strings.Fields(other)); err != nil || len(rest) > 0 {
-			t.Errorf("%s: there is no %q", word, other)
+	for word, suggestion := range synonyms {
+		for other := range strings.SplitSeq(suggestion, " or ") {
+			if _, rest, err := newRoot().Find(strings.Fields(other)); err != nil || len(rest) > 0 {
+				t.Errorf("%s: there is no %q", word, other)
+			}
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -316,13 +317,15 @@ func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 	}
 }
 
-// warnOfRetention warns that a restored tag may be deleted again, if the repository has a retention policy.
-func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string) {
+// warnOfRetention warns that a restored tag may be deleted again, if a retention rule selects one of the tags.
+func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string, tags []string) {
 	// The tag is already restored, so a failure here must not fail the command.
 	applied, _ := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
 
 	for _, r := range client.RulesOf(applied...) {
-		if strings.HasPrefix(r.Name, "keep-") {
+		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.MatchTag(tag, r.Tags...) }
+
+		if strings.HasPrefix(r.Name, "keep-") && slices.ContainsFunc(tags, isSelected) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
 				"within an hour; `pier policy test '%s'` shows whether it does\n", r.Pattern, repo)
 			return

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -29,6 +31,10 @@ func newPolicyRun(o *controlOptions) *cobra.Command {
 // retentionRun describes `pier policy run`.
 func (o *controlOptions) retentionRun(cmd *cobra.Command, _ []string) (effect, error) {
 	forecast, err := callAPI(cmd, o, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: pattern.All}})
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusForbidden {
+		return effect{}, errors.New("only administrators can start a run; retention policies also run every hour, " +
+			"and `pier policy test PATTERN` shows an owner what they will delete")
+	}
 	if err != nil {
 		return effect{}, err
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
+
+	"pier/internal/units"
 )
 
 // entryKey says how the show command finds entries in the JSON output of a noun's ls command.
@@ -19,13 +21,15 @@ type entryKey struct {
 	example string
 	// list is the field that holds the entries. It is empty if the output is an array.
 	list string
+	// sizes lists the fields that hold a number of bytes, which the text output shows with a unit.
+	sizes []string
 }
 
 // entryKeys has the keys of the nouns whose entries aren't identified by a name.
 var entryKeys = map[string]entryKey{
 	"pier access":         {field: "subject", example: "group:qa", list: "grants"},
 	"pier cluster invite": {field: "id", example: "3f227cd1404b"},
-	"pier policy":         {field: "pattern", example: "'team/**'"},
+	"pier policy":         {field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}},
 }
 
 // addShow derives a show command from a noun's ls command, unless the noun has its own. If ls already selects entries
@@ -80,7 +84,7 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 
 	var texts []string
 	for _, entry := range entries {
-		text, err := formatFields(entry)
+		text, err := formatFields(entry, key.sizes)
 		if err != nil {
 			return err
 		}
@@ -129,12 +133,21 @@ func (k entryKey) find(listed []byte, wanted string) ([]json.RawMessage, error) 
 }
 
 // formatFields formats a JSON object as YAML, with one field on each line and in the original order.
-func formatFields(entry json.RawMessage) (string, error) {
+func formatFields(entry json.RawMessage, sizes []string) (string, error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal(entry, &document); err != nil {
 		return "", err
 	}
 	useBlockStyle(&document)
+
+	for field := range slices.Chunk(document.Content[0].Content, 2) {
+		name, value := field[0], field[1]
+
+		var size int64
+		if slices.Contains(sizes, name.Value) && value.Decode(&size) == nil {
+			value.SetString(units.FormatSize(size))
+		}
+	}
 
 	text, err := yaml.Marshal(&document)
 	return string(text), err

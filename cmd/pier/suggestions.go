@@ -19,7 +19,8 @@ var synonyms = map[string]string{
 	"prune": "gc", "cleanup": "gc", "garbage-collect": "gc", "df": "du", "usage": "du",
 	"ls": "repo ls", "catalog": "repo ls", "repository": "repo", "repositories": "repo ls",
 	"image": "tag ls", "tags": "tag ls", "search": "find", "scan": "find",
-	"undelete": "trash restore", "undo": "tag rollback", "rollback": "tag rollback", "history": "tag history",
+	"undelete": "trash restore", "undo": "trash restore or tag rollback",
+	"rollback": "tag rollback", "history": "tag history",
 	"status": "cluster status", "info": "cluster status", "node": "cluster", "nodes": "cluster status", "log": "audit",
 	"cache": "upstream", "mirror": "upstream", "proxy": "upstream", "sync": "upstream sync",
 	"migrate": "import", "copy": "import", "load": "import", "save": "export",
@@ -30,7 +31,8 @@ var synonyms = map[string]string{
 	"start": "serve", "run": "serve", "cert": "ca", "config": "apply",
 
 	"cluster add": "cluster invite", "cluster node": "cluster status", "access check": "access explain",
-	"repo tag": "tag ls", "tag restore": "trash restore", "tag undo": "tag rollback",
+	"repo tag": "tag ls", "tag restore": "trash restore", "tag undo": "trash restore or tag rollback",
+	"repo restore": "trash restore", "repo undo": "trash restore", "repo undelete": "trash restore",
 	"trash rm": "trash empty", "trash purge": "trash empty", "user passwd": "user password",
 	"webhook disable": "webhook pause", "webhook enable": "webhook resume",
 }
@@ -47,6 +49,9 @@ var flagSynonyms = map[string][]string{
 	"preview":  {"dry-run"},
 	"tail":     {"limit"},
 	"watch":    {"follow"},
+
+	"max-age":    {"keep-used"},
+	"older-than": {"keep-used"},
 }
 
 // minAbbreviation is the length of the shortest word for which a similar name is suggested.
@@ -61,14 +66,20 @@ func flagError(cmd *cobra.Command, err error) error {
 
 	hint := ""
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		hint = suggestFlag(cmd.Flags(), unknown.GetSpecifiedName())
+		hint = suggestFlag(cmd, unknown.GetSpecifiedName())
 	}
 
 	return usageError("%w%s%s", err, hint, seeHelp)
 }
 
 // suggestFlag returns a suffix for the error about an unknown flag, or "" if it has no suggestion.
-func suggestFlag(flags *pflag.FlagSet, typed string) string {
+func suggestFlag(cmd *cobra.Command, typed string) string {
+	isTagFlag := typed == "tag" || typed == "tags"
+	if isTagFlag && strings.HasPrefix(placeholder(cmd, 0), "IMAGE") {
+		return "; write the tag after the repository, as in REPOSITORY:TAG"
+	}
+
+	flags := cmd.Flags()
 	for _, name := range flagSynonyms[typed] {
 		if flags.Lookup(name) != nil {
 			return suggest("--" + name)

@@ -336,12 +336,22 @@ func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
 	}
 
 	bar.clear()
-	hasTags := len(tags) > 0 || r.newName != ""
-	if hasTags && len(r.result.Restored) > before {
-		r.o.warnOfRetention(r.cmd, repo)
+	if restored := tagsInNames(r.result.Restored[before:]); len(restored) > 0 {
+		r.o.warnOfRetention(r.cmd, repo, restored)
 	}
 
 	return nil
+}
+
+// tagsInNames returns the tags of those image names that have one.
+func tagsInNames(names []string) []string {
+	var tags []string
+	for _, name := range names {
+		if tag := parseImage(name).tag; tag != "" {
+			tags = append(tags, tag)
+		}
+	}
+	return tags
 }
 
 func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {

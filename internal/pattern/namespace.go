@@ -69,6 +69,10 @@ func (n Namespace) Contains(nameOrPattern string) bool {
 // CheckWithin returns an error if a repository name or a pattern reaches outside the namespace.
 func (n Namespace) CheckWithin(patterns ...string) error {
 	for _, text := range patterns {
+		if n != "" && text == string(n) {
+			return fmt.Errorf("%q names a single repository, and so reaches outside the namespace; write %s",
+				text, n.Pattern())
+		}
 		if !n.Contains(text) {
 			return fmt.Errorf("%.255q reaches outside the namespace %s; stay within %s, or ask an administrator",
 				text, n, n.Pattern())
