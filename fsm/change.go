@@ -116,6 +116,7 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	}
 
 	result := encodeResult(cmd.apply(c))
+	c.recordLevel(LevelOf(cmd))
 	c.closeRepos()
 
 	return result, errors.Join(c.err, c.results.remember(id, result))

@@ -46,8 +46,9 @@ func initialMmap() int {
 	return int(min(addressSpace/32, 64<<30))
 }
 
-// formatVersion is the version of the file's layout. A release that changes the layout increments it.
-const formatVersion = 1
+// formatVersion is the version of the file's layout. A release that changes the layout increments it. Version
+// 2 is recorded by change.recordLevel.
+const formatVersion = 2
 
 // openFile opens or creates a state file. It also returns the index of the last applied log entry and the version of
 // the access rules.

@@ -108,7 +108,7 @@ var (
 	keyTerm          = []byte("term")
 	keyTime          = []byte("time")
 	keyLatest        = []byte("latest")
-	keyFormat        = []byte("format") // absent until a future release changes the file format
+	keyFormat        = []byte("format") // absent for as long as version 0.1.0 can read the file
 	keyConfiguration = []byte("configuration")
 	keyCounts        = []byte("counts")
 	keyLastRepo      = []byte("lastRepo")

@@ -15,3 +15,14 @@ func LevelOf(c Command) int {
 	}
 	return 1
 }
+
+// recordLevel marks the file once a command of level 2 has been applied, so that version 0.1.0 refuses to open it. An
+// unknown command doesn't stop that version if it starts on this file or on a snapshot of it. It would then ignore the
+// limits of namespaces, and delete tags that scoped retention rules keep.
+func (c *change) recordLevel(level int) {
+	const levelTwoFormat = 2
+
+	if level >= 2 && readNumber(c.tx, keyFormat) < levelTwoFormat {
+		c.put(bucketMeta, keyFormat, number(levelTwoFormat))
+	}
+}
