@@ -16,7 +16,7 @@ import (
 
 const (
 	maxInUseLists = 200
-	// maxNamespaceLists is how many more lists the robots of each top-level namespace can have.
+	// maxNamespaceLists is how many more lists the robots of each team can have.
 	maxNamespaceLists = 20
 	// maxReportAge is how long a list of images in use counts as up to date.
 	maxReportAge = 24 * time.Hour
@@ -48,6 +48,8 @@ type InUseReport struct {
 	Time time.Time
 	// Owner is the account that the list will belong to. If it is empty, the list will belong to the administrators.
 	Owner string
+	// Team is the namespace against whose limit a new list counts. It is empty unless Owner is a namespace's robot.
+	Team pattern.Namespace
 	// ByAdmin allows replacing a list that belongs to the administrators.
 	ByAdmin bool
 	// Images contains references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
@@ -110,7 +112,7 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 	var old InUseList
 	if i := slices.IndexFunc(all, func(list InUseList) bool { return list.Name == reported.Name }); i >= 0 {
 		old = all[i]
-	} else if err := r.checkListCount(all, reported.Owner); err != nil {
+	} else if err := r.checkListCount(all, reported.Team); err != nil {
 		return InUsePlan{}, err
 	}
 
@@ -129,26 +131,27 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 	return InUsePlan{Old: old, List: list, Skipped: skipped, document: document, orphans: orphans}, err
 }
 
-// checkListCount returns a *RequestError if an account can't add a list. The lists of a namespace's robots are counted
+// checkListCount returns a *RequestError if a team can't add a list. The lists of a namespace's robots are counted
 // separately, so that an owner can't use up everyone's lists by adding robots.
-func (r *Repositories) checkListCount(all []InUseList, account string) error {
+func (r *Repositories) checkListCount(all []InUseList, team pattern.Namespace) error {
 	rules, err := r.state.Access()
 	if err != nil {
 		return err
 	}
 
-	namespace := pattern.TopLevel(rules.RobotNamespaces[account])
 	count := 0
 	for _, list := range all {
-		if pattern.TopLevel(rules.RobotNamespaces[list.Owner]) == namespace {
+		home := pattern.Namespace(rules.RobotNamespaces[list.Owner])
+		isNested := team != "" && team.Includes(home)
+		if home == team || isNested {
 			count++
 		}
 	}
 
 	switch {
-	case namespace != "" && count >= maxNamespaceLists:
+	case team != "" && count >= maxNamespaceLists:
 		return refuse(Conflict, "the robots of %s have %d lists already; remove a robot that no longer reports",
-			namespace, count)
+			team, count)
 	case count >= maxInUseLists:
 		return refuse(Conflict, "there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
 	}

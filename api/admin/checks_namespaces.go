@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"pier/api/access"
+	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/pattern"
@@ -93,7 +94,8 @@ func (d Doctor) namespacesInUse(stored fsm.Access) map[pattern.Namespace]bool {
 func (d Doctor) checkOwners(stored fsm.Access) []client.Finding {
 	unowned := d.namespacesInUse(stored)
 	for _, grant := range stored.Grants {
-		if owned, ok := ownedBy(grant); ok && namespaceOfAccount(stored, grant.Subject) == "" {
+		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
+		if ok && namespaceOfAccount(stored, grant.Subject) == "" {
 			maps.DeleteFunc(unowned, func(namespace pattern.Namespace, _ bool) bool { return owned.Includes(namespace) })
 		}
 	}

@@ -15,20 +15,12 @@ import (
 	"pier/internal/pattern"
 )
 
-// ownedBy returns the namespace that a grant makes its subject an owner of, or false if it grants another permission.
-func ownedBy(grant fsm.Grant) (pattern.Namespace, bool) {
-	if grant.Right != auth.Owner.String() {
-		return "", false
-	}
-	return pattern.Pattern(grant.Pattern).Namespace()
-}
-
 // countedIn returns the namespace against whose limits the objects of a namespace count: the outermost one around it
 // that an administrator has given to an owner, or else the top-level one. Owners therefore gain nothing by nesting.
 func countedIn(stored fsm.Access, namespace pattern.Namespace) pattern.Namespace {
 	var enclosing []pattern.Namespace
 	for _, grant := range stored.Grants {
-		owned, ok := ownedBy(grant)
+		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
 		if ok && owned.Includes(namespace) && !stored.IsDelegated(grant) {
 			enclosing = append(enclosing, owned)
 		}
@@ -170,7 +162,7 @@ func checkLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name str
 	own := len(pattern.TopLevel(string(namespace)).NamePrefix())
 	longest := 0
 	for _, grant := range stored.Grants {
-		owned, ok := ownedBy(grant)
+		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
 		if !ok || !strings.HasPrefix(name, owned.NamePrefix()) || stored.IsDelegated(grant) {
 			continue
 		}

@@ -104,6 +104,25 @@ func TestNamespacesHaveBoundsOfTheirOwn(t *testing.T) {
 	})
 }
 
+func TestTeamsWithACommonPrefixCountTheirOwnLists(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.User("carol", "owner:org/a/**", "owner:org/b/**")
+		f.Grant("authenticated", "report:**")
+
+		report := func(namespace, name string) apitest.Answer {
+			body := fmt.Sprintf(`{"images":["%s/app:1"]}`, namespace)
+			return f.Do("POST", client.Prefix+client.SetInUse.Path, body, f.addRobot(namespace, name))
+		}
+
+		for i := range 20 {
+			f.Want(report("org/a/web", fmt.Sprint("org-a-web-", i)), 200, "")
+		}
+		f.Want(report("org/a/db", "org-a-db-ci"), 409, apierr.Conflict)
+		f.Want(report("org/b", "org-b-ci"), 200, "")
+	})
+}
+
 func wantWarning(t *testing.T, response apitest.Answer, want string) {
 	t.Helper()
 

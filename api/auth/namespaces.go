@@ -6,6 +6,15 @@ import (
 	"pier/internal/pattern"
 )
 
+// OwnedNamespace returns the namespace that a grant makes its subject an owner of, given the grant's permission and
+// pattern. It returns false for any other permission.
+func OwnedNamespace(right, repositories string) (pattern.Namespace, bool) {
+	if right != Owner.String() {
+		return "", false
+	}
+	return pattern.Pattern(repositories).Namespace()
+}
+
 // Namespaces returns the sorted namespaces on which the caller has been granted the Owner permission. Like other
 // administration, managing a namespace needs access control to be on, and an access token needs the cluster scope.
 func (p *Permissions) Namespaces(caller Caller) []pattern.Namespace {

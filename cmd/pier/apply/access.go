@@ -97,7 +97,7 @@ func (c caller) mayUse(entry provider) bool {
 
 // isAdmin reports whether a grant lets its subject administer the file's scope, as an administrator or as an owner.
 func (p *planner) isAdmin(g client.Grant) bool {
-	if owned, isOwner := ownedBy(g); isOwner {
+	if owned, isOwner := auth.OwnedNamespace(g.Right, g.Pattern); isOwner {
 		return owned.Includes(p.Namespace)
 	}
 	return g.Right == auth.Admin.String() && g.Pattern == auth.Everything

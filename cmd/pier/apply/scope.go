@@ -70,9 +70,9 @@ func (c *cluster) grantNamespace(grant client.Grant) string {
 		innermost = cmp.Or(scope, innermost)
 	}
 
-	appointsTo, _ := ownedBy(grant)
+	appointsTo, _ := auth.OwnedNamespace(grant.Right, grant.Pattern)
 	for _, other := range c.access.Grants {
-		owned, isOwner := ownedBy(other)
+		owned, isOwner := auth.OwnedNamespace(other.Right, other.Pattern)
 
 		// The file of a namespace decides who owns the namespaces that are nested in it.
 		isAppointment := scope != "" && owned == appointsTo
@@ -86,14 +86,6 @@ func (c *cluster) grantNamespace(grant client.Grant) string {
 
 func (c *cluster) isDelegated(grant client.Grant) bool {
 	return slices.Contains(c.access.Delegated, grant)
-}
-
-// ownedBy returns the namespace that a grant makes its subject an owner of, or false if it grants another permission.
-func ownedBy(grant client.Grant) (pattern.Namespace, bool) {
-	if grant.Right != auth.Owner.String() {
-		return "", false
-	}
-	return pattern.Pattern(grant.Pattern).Namespace()
 }
 
 // seenByOwner reports whether the caller is an owner, who sees neither users nor the rest of the registry.
