@@ -171,12 +171,13 @@ func needsSlot(right client.Right) bool {
 }
 
 // setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
-// records a truncated version and returns an error, so that the caller can reject the change.
+// records its beginning with an ellipsis, and returns an error, so that the caller can reject the change.
 func setAuditTarget(s *access.Session, target string) error {
 	target = apierr.Printable(target)
-	s.Request.Object.Target = target[:min(len(target), maxTarget)]
+	s.Request.Object.Target = target
 
 	if len(target) > maxTarget {
+		s.Request.Object.Target = target[:maxTarget] + "…"
 		return apierr.New(413, apierr.Unsupported,
 			"the change is too large for a line of the audit log; split it into smaller changes")
 	}

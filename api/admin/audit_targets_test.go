@@ -1,0 +1,29 @@
+package admin_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/kit/bubble"
+)
+
+func TestPaddingHidesNothingFromTheAuditLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		long := strings.Repeat("a", 120)
+
+		grants := slices.Repeat([]client.Grant{{Right: "pull", Pattern: "pay/" + long}}, 300)
+		grants = append(grants, client.Grant{Right: "owner", Pattern: "pay/**"})
+		f.post(413, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", Grants: grants})
+		f.sees("root", client.ListAccess.Path, "alice", "pay-ci")
+
+		// A large policy stays removable, and its record shows that it doesn't list all the rules.
+		tags := slices.Repeat([]string{long}, 100)
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "pay/**", Immutable: tags, KeepTags: tags, SignedTags: tags}})
+		f.post(200, "root", client.RemovePolicy.Path, client.Policy{Pattern: "pay/**"})
+		f.sees("root", client.ReadAudit.Path+"?only=changes", "…")
+	})
+}
