@@ -93,27 +93,36 @@ func (o *controlOptions) inUseRemoval(cmd *cobra.Command, args []string) (effect
 
 // findSigner returns the signer that an argument names. The owner of a single namespace may leave out its prefix.
 func (o *controlOptions) findSigner(cmd *cobra.Command, arg string) (client.Signer, error) {
-	signers, err := callAPI(cmd, o, client.ListSigners, client.None{})
+	name, err := o.fullSignerName(cmd, arg)
 	if err != nil {
 		return client.Signer{}, err
 	}
 
+	return findListed(cmd, o, client.ListSigners, "signer", name, func(s client.Signer) string { return s.Name })
+}
+
+// fullSignerName returns the name of the signer that the node will change. Owners also see the administrators' signers,
+// but a short name always means their own.
+func (o *controlOptions) fullSignerName(cmd *cobra.Command, arg string) (string, error) {
 	name := signerIn(cmd.Flag("namespace").Value.String(), arg)
-
-	var candidates []client.Signer
-	for _, signer := range signers {
-		if signer.Name == name {
-			return signer, nil
-		}
-		if signer.Name == signerIn(signer.Namespace, name) {
-			candidates = append(candidates, signer)
-		}
-	}
-	if len(candidates) != 1 {
-		return client.Signer{}, notListed(cmd, "signer", name)
+	if strings.Contains(name, "/") {
+		return name, nil
 	}
 
-	return candidates[0], nil
+	// Unlike WhoAmI, this call also exists in version 0.1.0. It lists no namespaces for an administrator.
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	if err != nil || len(access.Namespaces) == 0 {
+		return name, err
+	}
+
+	outermost := pattern.Namespace(access.Namespaces[0])
+	for _, other := range access.Namespaces {
+		if !outermost.Includes(pattern.Namespace(other)) {
+			return "", usageError("you own both %s and %s; choose one with --namespace", outermost, other)
+		}
+	}
+
+	return signerIn(string(outermost), name), nil
 }
 
 func (o *controlOptions) signerRemoval(cmd *cobra.Command, args []string) (effect, error) {
