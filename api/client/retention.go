@@ -67,3 +67,33 @@ func (e PolicyEffect) NeedsConfirmation() bool {
 	isUncertain := e.Incomplete && len(e.Began)+len(e.Ended) > 0
 	return isUncertain || e.Deletes > e.DeletedAnyway || e.Blocks > e.BlockedAnyway
 }
+
+// MayDelete reports whether retention could delete more tags after the change. It considers only the rules, and is
+// meant for the changes that TestPolicy can't preview.
+func (c RuleChange) MayDelete() bool {
+	isRetention := func(rule Rule) bool { return slices.Contains(KeepNames, rule.Name) }
+	keepsTags := func(rule Rule) bool { return isRetention(rule) || rule.Name == "immutable" }
+
+	hasRetention := slices.ContainsFunc(RulesOf(c.Policies...), isRetention)
+	return hasRetention && (slices.ContainsFunc(c.Began, isRetention) || slices.ContainsFunc(c.Ended, keepsTags))
+}
+
+// MayBlock reports whether images need a further signature after the change.
+func (c RuleChange) MayBlock() bool {
+	return slices.ContainsFunc(c.Began, func(rule Rule) bool { return rule.Name == "signers" })
+}
+
+// PreviewRename returns how the new name would change the repository's rules. explain must call ExplainPolicy, and
+// PreviewRename returns its errors.
+func (r RepositoryRequest) PreviewRename(explain func(ListRequest) ([]Policy, error)) (RuleChange, error) {
+	before, err := explain(ListRequest{Repository: r.Repository})
+	if err != nil {
+		return RuleChange{}, err
+	}
+
+	after, err := explain(ListRequest{Repository: r.To})
+	if err != nil {
+		return RuleChange{}, err
+	}
+	return CompareRules(before, after), nil
+}

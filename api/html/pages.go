@@ -185,11 +185,14 @@ type Tags struct {
 	MayDelete bool
 }
 
-// Confirmation is the page that asks for confirmation before deleting the tags of some images, or purging one image.
+// Confirmation is the page that asks before deleting the tags of some images, purging one image, or a risky rename.
 type Confirmation struct {
 	Repository string
 	Purge      bool
 	Images     []Selected
+	// NewName is set for a rename, and Rules then says how the repository's rules would change.
+	NewName string
+	Rules   client.RuleChange
 	// Back is the URL to which the visitor returns after confirming or canceling.
 	Back string
 }

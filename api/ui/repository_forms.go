@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/request"
 	"pier/fsm"
 )
 
@@ -26,8 +28,7 @@ func (p repositoryForms) route() {
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(access.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
 
-	p.mux.Handle("POST /-/repository/rename",
-		submitWithNotice(p.UI, client.RenameRepository, parseRepository, renamedNotice))
+	p.mux.Handle("POST /-/repository/rename", p.form(p.rename))
 	p.mux.Handle("POST /-/repository/delete",
 		submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
 }
@@ -184,9 +185,34 @@ func parseRepository(form url.Values) client.RepositoryRequest {
 	return client.RepositoryRequest{Repository: form.Get("repository"), To: strings.TrimSpace(form.Get("name"))}
 }
 
-func renamedNotice(form url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
-	form.Set("to", html.Path(in.To, ""))
-	return append(html.Say(html.Renamed, in.Repository, in.To), rulesNotice(out)...)
+// rename renames a repository. It asks first if the new name's rules could delete or block images.
+func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	in := parseRepository(r.PostForm)
+
+	preview, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
+		return admin.CallFromPage(p.admin, info, r, client.ExplainPolicy, name)
+	})
+	if err != nil {
+		return err
+	}
+
+	isRisky := preview.MayDelete() || preview.MayBlock()
+	if isRisky && !r.PostForm.Has("confirmed") {
+		info.Object = request.Object{} // The question is no change, so it stays out of the audit log.
+		return p.write(w, r, http.StatusOK, nil, html.Confirmation{
+			Repository: in.Repository, NewName: in.To, Rules: preview, Back: html.Path(in.Repository, ""),
+		})
+	}
+
+	change, err := admin.CallFromPage(p.admin, info, r, client.RenameRepository, in)
+	if err != nil {
+		return err
+	}
+
+	r.PostForm.Set("to", html.Path(in.To, ""))
+	html.SetNotice(w, append(html.Say(html.Renamed, in.Repository, in.To), rulesNotice(change)...))
+	return nil
 }
 
 func repoDeletedNotice(form url.Values, in client.RepositoryRequest, _ client.None) html.Notice {

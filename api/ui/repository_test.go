@@ -74,6 +74,23 @@ func TestSortedTags(t *testing.T) {
 	})
 }
 
+func TestRiskyRenameAsksFirst(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		pushVersions(f, "team/app", "1", "2")
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "ci/**", KeepLast: 1}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "prod/**", Signers: []string{"release"}}})
+		f.User("root", "admin:**")
+		root := logIn(f, n, "root")
+
+		const path, app = "/-/repository/rename", "repository=team/app"
+		f.Seen(submit(f, n, path, root, app, "name=prod/app"), 200, "could delete or block", "release")
+		f.Seen(submit(f, n, path, root, app, "name=ci/app"), 200, "keep-last", `name="confirmed"`)
+		follow(f, submit(f, n, path, root, app, "name=ci/app", "confirmed=yes"), root, "Renamed team/app to ci/app.")
+	})
+}
+
 func TestFormsOfARepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

@@ -20,7 +20,7 @@ func newRepo() *cobra.Command {
 }
 
 func newRepoRename(o *controlOptions) *cobra.Command {
-	return &cobra.Command{
+	return o.asksAbout(o.renaming, &cobra.Command{
 		Use:   "mv REPOSITORY NEW-NAME",
 		Short: "Rename a repository",
 		Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
@@ -33,7 +33,38 @@ func newRepoRename(o *controlOptions) *cobra.Command {
 			_, err := callAndPrint(cmd, o, client.RenameRepository, request, printRenamed(outcome))
 			return err
 		},
+	})
+}
+
+// renaming describes `pier repo mv`, which asks only if the new name's rules could delete or block images.
+func (o *controlOptions) renaming(cmd *cobra.Command, args []string) (effect, error) {
+	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
+	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
+		return callAPI(cmd, o, client.ExplainPolicy, name)
+	})
+	if err != nil {
+		return effect{}, err
 	}
+
+	repo, err := o.findRepository(cmd, request.Repository)
+	if err != nil {
+		return effect{}, err
+	}
+
+	planned := effect{summary: repo.Name + " would be renamed to " + request.To, preview: change}
+	for _, rule := range change.Ended {
+		planned.details = append(planned.details, fmt.Sprintf("would no longer apply: %s (from %s)", rule, rule.Source()))
+	}
+	for _, rule := range change.Began {
+		planned.details = append(planned.details, fmt.Sprintf("would apply: %s (from %s)", rule, rule.Source()))
+	}
+
+	if change.MayDelete() || change.MayBlock() {
+		planned.summary += ", where policies could delete or block its " + counted(int(repo.Tags), "tag")
+		planned.question = "Rename it?"
+	}
+
+	return planned, nil
 }
 
 // printRenamed returns a printer for callAndPrint. The printer writes the given line, followed by the policy rules that
@@ -43,7 +74,7 @@ func printRenamed(line string) func(io.Writer, client.RuleChange) {
 		fmt.Fprintln(w, line)
 		printEnded(w, change.Ended)
 		for _, r := range change.Began {
-			fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Pattern)
+			fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Source())
 		}
 	}
 }
@@ -115,15 +146,11 @@ func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string) error
 		return usageError("%q is a pattern; name the one repository that you want to delete", name)
 	}
 
-	repos, err := o.repositories(cmd, name, false)
+	repo, err := o.findRepository(cmd, name)
 	if err != nil {
 		return err
 	}
-	if len(repos) != 1 {
-		return fmt.Errorf("there is no repository %s; `pier repo ls` lists the repositories", name)
-	}
 
-	repo := repos[0]
 	undo, err := o.undoPeriod(cmd, repo.Name)
 	if err != nil {
 		return err
@@ -142,4 +169,17 @@ func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string) error
 	outcome := fmt.Sprintf("deleted %s; undo with `pier trash restore %s` within %s", repo.Name, repo.Name, undo)
 	_, err = callAndPrint(cmd, o, client.DeleteRepository, request, printLine(outcome))
 	return err
+}
+
+// findRepository returns the repository with the given name, which must not be a pattern.
+func (o *controlOptions) findRepository(cmd *cobra.Command, name string) (client.Repository, error) {
+	repos, err := o.repositories(cmd, name, false)
+	if err != nil {
+		return client.Repository{}, err
+	}
+	if len(repos) != 1 {
+		return client.Repository{}, fmt.Errorf("there is no repository %s; `pier repo ls` lists the repositories", name)
+	}
+
+	return repos[0], nil
 }
