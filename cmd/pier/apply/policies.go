@@ -87,6 +87,10 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 		return err
 	}
 
+	if err := p.forecastOverlap(ctx, c, t, policy.Pattern); err != nil {
+		return err
+	}
+
 	before, after := t.sources(policy.Pattern, hasSigners)
 	if len(missing(after.Signers, before.Signers)) > 0 {
 		if err := p.forecastBlocks(ctx, c, request); err != nil {

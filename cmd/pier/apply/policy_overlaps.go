@@ -1,0 +1,64 @@
+package apply
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"pier/api/client"
+	"pier/fsm"
+)
+
+// forecastOverlap notes a loss that takes the changes of several policies, because the cluster previews each change on
+// its own. For example, one policy stops making tags immutable, while another one adds a retention rule for them.
+func (p *planner) forecastOverlap(ctx context.Context, c *Change, t policyTransition, pattern string) error {
+	if !t.hasJointLoss(pattern, p.current.others.Policies) {
+		return nil
+	}
+	return p.noteIfImages(ctx, c, pattern, "may delete or block more images together with a broader policy's change")
+}
+
+// hasJointLoss reports whether the final rules for a pattern could delete or block images that neither the change of
+// its own policy nor the other changes do alone. unmanaged holds the policies outside the file's scope.
+func (t policyTransition) hasJointLoss(pattern string, unmanaged []client.Policy) bool {
+	ownChange := maps.Clone(t.before)
+	ownChange[pattern] = t.after[pattern]
+
+	otherChanges := maps.Clone(t.after)
+	otherChanges[pattern] = t.before[pattern]
+
+	final := t.after.decisiveRules(pattern, unmanaged)
+	deletes, blocks := true, true
+
+	for _, previewed := range []policySet{t.before, ownChange, otherChanges} {
+		rest := client.CompareRules(previewed.decisiveRules(pattern, unmanaged), final)
+		deletes = deletes && rest.MayDelete()
+		blocks = blocks && rest.MayBlock()
+	}
+
+	return deletes || blocks
+}
+
+// decisiveRules returns the rules that decide which images of a pattern are deleted or blocked. Of the unmanaged
+// policies it includes only retention, because a file can't override their other rules.
+func (all policySet) decisiveRules(pattern string, unmanaged []client.Policy) []client.Policy {
+	safeguards := client.Policy{
+		Immutable: all.source(pattern, hasImmutable).Immutable,
+		Signers:   all.source(pattern, hasSigners).Signers,
+	}
+
+	var retention []client.Policy
+	for _, candidate := range fsm.PatternsOf(fsm.Repo(pattern)) {
+		for _, policy := range append(slices.Clip(unmanaged), all[candidate]) {
+			if policy.Pattern == candidate && hasRetention(policy) {
+				rules := append(slices.Clip(policy.Retention), policy.ScopedTo(nil))
+				retention = append(retention, client.Policy{Retention: rules})
+			}
+		}
+		if len(retention) > 0 {
+			break
+		}
+	}
+
+	return append(retention, safeguards)
+}
