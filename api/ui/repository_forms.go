@@ -9,6 +9,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/admin"
+	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
@@ -193,7 +194,9 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	preview, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
 		return admin.CallFromPage(p.admin, info, r, client.ExplainPolicy, name)
 	})
-	if err != nil {
+
+	// The rename itself says best which permission is missing.
+	if err != nil && apierr.From(err).Status != http.StatusForbidden {
 		return err
 	}
 

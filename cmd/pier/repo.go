@@ -42,6 +42,9 @@ func (o *controlOptions) renaming(cmd *cobra.Command, args []string) (effect, er
 	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
 		return callAPI(cmd, o, client.ExplainPolicy, name)
 	})
+	if isPermanent(err) && !o.dryRun {
+		return effect{}, nil // The rename itself says best which permission is missing, or which name is invalid.
+	}
 	if err != nil {
 		return effect{}, err
 	}
