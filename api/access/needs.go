@@ -123,6 +123,14 @@ func (p Permission) allows(perms *auth.Permissions, caller auth.Caller) bool {
 		return p.allowsManaging(perms, caller)
 	case Admin:
 		return perms.IsAdmin(caller)
+	}
+
+	return p.allowsOnRepository(perms, caller)
+}
+
+// allowsOnRepository is the part of allows for the needs that concern a single repository.
+func (p Permission) allowsOnRepository(perms *auth.Permissions, caller auth.Caller) bool {
+	switch p.Need {
 	case Purge:
 		_, granted := perms.Decide(caller, auth.Admin, string(p.Repo))
 		return granted || !perms.On()

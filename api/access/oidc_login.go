@@ -161,10 +161,10 @@ func (a *authenticator) redeem(
 }
 
 // openIDProvider returns the OpenID provider with the given name. The name may be empty if there is only one provider.
-func (s *Snapshot) openIDProvider(name string) (identity.Provider, error) {
+func (snap *Snapshot) openIDProvider(name string) (identity.Provider, error) {
 	var found []identity.Provider
 	var names []string
-	for _, p := range s.Providers {
+	for _, p := range snap.Providers {
 		if p.OIDC != nil && (name == "" || p.Name == name) {
 			found = append(found, p)
 			names = append(names, p.Name)

@@ -291,7 +291,13 @@ func DidYouMean(name string, known []string) string {
 	// The dashes of a flag say nothing about similarity.
 	letters := len(strings.TrimLeft(name, "-"))
 
-	best := spelling.Closest(name, known, 1+letters/3)
+	best := spelling.Closest(name, known, max(1, letters/3))
+	for _, candidate := range known {
+		if isTransposition(name, candidate) {
+			best = candidate
+		}
+	}
+
 	if best == "" {
 		return ""
 	}
