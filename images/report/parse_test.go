@@ -52,9 +52,12 @@ func TestParse(t *testing.T) {
 		{"flask", "2.3.2", "BSD-3-Clause"}, {"pyopenssl", "24.0.0", "Apache-2.0"}, {"requests", "2.31.0", "Apache-2.0"},
 	}
 	findings := []Finding{
-		{"CVE-2026-1234", Critical, "flask", "2.3.2", "2.3.9", "An invented flaw lets a request run code."},
-		{"CVE-2026-2345", High, "requests", "2.31.0", "2.32.9", "An invented flaw leaks a header."},
-		{"CVE-2026-3456", Low, "requests", "2.31.0", "", "An invented flaw without a fix."},
+		{ID: "CVE-2026-1234", Severity: Critical, Package: "flask", Version: "2.3.2", Fixed: "2.3.9",
+			Title: "An invented flaw lets a request run code."},
+		{ID: "CVE-2026-2345", Severity: High, Package: "requests", Version: "2.31.0", Fixed: "2.32.9",
+			Title: "An invented flaw leaks a header."},
+		{ID: "CVE-2026-3456", Severity: Low, Package: "requests", Version: "2.31.0", Fixed: "",
+			Title: "An invented flaw without a fix."},
 	}
 	const grype = "grype 0.121.3"
 	counts := Counts{Critical: 1, High: 1, Low: 1}
@@ -74,7 +77,8 @@ func TestParse(t *testing.T) {
 		{file(t, "syft.spdx.json"), Report{Format: "SPDX", Tool: "syft-1.57.1", Packages: packages}},
 		{trivySBOM, Report{Format: "CycloneDX", Tool: "trivy", Packages: []Package{{Name: "@a/b"}, {Name: "c"}}}},
 		{trivySARIF, Report{Format: "SARIF", Tool: "Trivy", Scanned: true, Counts: Counts{High: 1}, Findings: []Finding{
-			{"CVE-1", High, "openssl", "3.0", "3.1", "Package: openssl Installed Version: 3.0 Severity: HIGH"},
+			{ID: "CVE-1", Severity: High, Package: "openssl", Version: "3.0", Fixed: "3.1",
+				Title: "Package: openssl Installed Version: 3.0 Severity: HIGH"},
 		}}},
 		{statement("https://slsa.dev/provenance/v0.2", buildKit), built},
 		{statement("https://slsa.dev/provenance/v1", gitHub), built},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 const (
@@ -30,22 +31,46 @@ var (
 // Report holds the parts of a document that Pier displays. Reports are cached and shared, so callers must not modify
 // them.
 type Report struct {
-	Format string // CycloneDX, SPDX, SARIF, SLSA or Helm
-	Tool   string // the tool that produced the document, if known
-	// Scanned reports whether the document comes from a vulnerability scan. If not, an empty Findings doesn't mean that
-	// the image is clean.
-	Scanned    bool
-	Findings   []Finding // sorted by severity, the most severe first
+	Format string // CycloneDX, SPDX, SARIF, Grype JSON, Trivy JSON, OpenVEX, SLSA or Helm
+	Kind   Kind
+	Tool   string // the name and version of the tool that produced the document, if known
+	// ToolName is the name of the tool in lower case and without a version. It is the same in all formats.
+	ToolName string
+	// Name tells apart documents of the same tool and kind: it is the name of an SBOM, the ID of a VEX document, or the
+	// category of a SARIF run. It is empty for other scans, whose target is spelled differently from run to run.
+	Name string
+	// Scanned reports whether the document comes from a successful vulnerability scan. If not, an empty Findings
+	// doesn't mean that the image is clean.
+	Scanned bool
+	// Failed reports that the document records a run that didn't finish, so that its findings may be incomplete.
+	Failed bool
+	// Findings is sorted by severity, the most severe first. It includes dismissed findings, but Counts doesn't.
+	Findings   []Finding
 	Counts     Counts
-	Packages   []Package // sorted by name
+	Packages   []Package   // sorted by name
+	Statements []Statement // set for KindVEX, in the order of the document
 	Provenance *Provenance
 	Chart      *Chart
 }
 
+// Kind says what a document is for, whatever its format.
+type Kind string
+
+// These are the kinds of documents.
+const (
+	KindScan       Kind = "scan"     // a vulnerability scan, which may also list packages
+	KindAnalysis   Kind = "analysis" // the output of another check, such as a linter; its findings aren't vulnerabilities
+	KindSBOM       Kind = "sbom"
+	KindVEX        Kind = "vex"
+	KindProvenance Kind = "provenance"
+	KindChart      Kind = "chart"
+)
+
 // Package is a piece of software in an image.
 type Package struct{ Name, Version, License string }
 
-// Finding is a vulnerability in one package.
+// Finding is a vulnerability in one package. As in the scanners' own reports, a package that is installed in several
+// places has a Finding for each place.
 type Finding struct {
 	ID       string
 	Severity Severity
@@ -53,6 +78,64 @@ type Finding struct {
 	Version  string
 	Fixed    string // the versions that fix the vulnerability, or empty if no fix is known
 	Title    string
+
+	Aliases   []string   // other IDs of the same vulnerability, such as the CVE behind a GHSA
+	URL       string     // the http or https address of the advisory, if known
+	PURL      string     // the package URL, if known
+	Location  string     // the file in which the tool found it, if known
+	Dismissal *Dismissal // nil unless the finding was dismissed
+}
+
+// Dismissal says who decided that a finding doesn't count, and why. All fields but Status may be empty.
+type Dismissal struct {
+	Status Status
+	Author string // as claimed by the document
+	Reason string
+	Time   time.Time
+}
+
+// Status is a verdict on whether a vulnerability affects a product.
+type Status string
+
+// These are the statuses of OpenVEX, to which those of other formats are converted, and StatusIgnored.
+const (
+	StatusNotAffected        Status = "not_affected"
+	StatusFixed              Status = "fixed"
+	StatusAffected           Status = "affected"
+	StatusUnderInvestigation Status = "under_investigation"
+	StatusIgnored            Status = "ignored" // suppressed by a rule in the scanner's configuration
+)
+
+// Dismisses reports whether a finding with this status no longer counts.
+func (s Status) Dismisses() bool {
+	return s == StatusNotAffected || s == StatusFixed || s == StatusIgnored
+}
+
+// Statement is the verdict of a VEX document on one vulnerability.
+type Statement struct {
+	ID      string
+	Aliases []string
+	Status  Status
+	Author  string // as claimed by the document
+	Reason  string
+	Time    time.Time // zero if the document has no valid time
+	// Products is empty if the statement names none, and so applies to whatever the document is attached to.
+	Products []Product
+}
+
+// Product is the image or package that a Statement is about.
+type Product struct {
+	Component
+	// Subcomponents, if there are any, limits the statement to these packages of the product.
+	Subcomponents []Component
+}
+
+// Component identifies an image or a package in a VEX document.
+type Component struct {
+	// ID is a package URL if the document gives one. Otherwise it is an image reference, a digest, or a bom-ref.
+	ID string
+	// Name and Version are set if a CycloneDX document gives them. Version limits the statement to that version.
+	Name, Version string
 }
 
 // Severity says how bad a finding is. A higher value is worse.
@@ -95,7 +178,7 @@ func (c Counts) Compare(other Counts) int {
 	return slices.Compare(c[:], other[:])
 }
 
-// finish sorts and counts the entries. It removes duplicates: scanners list a package once for each of its locations.
+// finish sorts and counts the entries. It removes duplicate packages, which SBOMs list once for each location.
 func (r *Report) finish() error {
 	if len(r.Packages)+len(r.Findings) > maxEntries {
 		return errTooMany
@@ -117,10 +200,12 @@ func (r *Report) finish() error {
 
 	// Copy the slices to drop their spare capacity, which the cache would hold on to without accounting for it.
 	r.Packages = append([]Package(nil), slices.Compact(r.Packages)...)
-	r.Findings = append([]Finding(nil), slices.Compact(r.Findings)...)
+	r.Findings = append([]Finding(nil), r.Findings...)
 
 	for _, f := range r.Findings {
-		r.Counts[f.Severity]++
+		if f.Dismissal == nil {
+			r.Counts[f.Severity]++
+		}
 	}
 	return nil
 }

@@ -207,7 +207,7 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 // search returns the matches in the SBOM and the scan of one platform. It stops as soon as there are too many to list.
 func (s *Summary) search(text string, image Match, limit int) []Match {
 	var matches []Match
-	seen := make(map[Finding]bool) // The scan and the SBOM usually list the same packages.
+	seen := make(map[[3]string]bool) // The scan and the SBOM usually list the same packages.
 
 	for _, document := range []*Attached{s.SBOM, s.Scan} {
 		if document == nil {
@@ -221,10 +221,11 @@ func (s *Summary) search(text string, image Match, limit int) []Match {
 		match.By = document.By
 
 		for _, finding := range document.Search(text) {
-			if seen[finding] {
+			key := [3]string{finding.ID, finding.Package, finding.Version}
+			if seen[key] {
 				continue
 			}
-			seen[finding] = true
+			seen[key] = true
 
 			match.Finding = finding
 			matches = append(matches, match)
