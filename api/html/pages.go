@@ -28,6 +28,8 @@ type Frame struct {
 	Monitor bool
 	// Owner reports whether the visitor owns a namespace.
 	Owner bool
+	// MayPull and MayPush report whether the visitor has been granted that permission on any repository.
+	MayPull, MayPush bool
 	// Account reports whether the visitor has an Account page.
 	Account bool
 

@@ -31,6 +31,12 @@ func TestEveryTextHasKorean(t *testing.T) {
 	for _, text := range noticeTexts {
 		used[text] = true
 	}
+	for _, s := range sections {
+		used[s.title] = true
+		for _, to := range s.destinations {
+			used[to.title] = true
+		}
+	}
 	call := regexp.MustCompile(`\bt ("(?:[^"\\]|\\.)*")|\bcount .*? ("(?:[^"\\]|\\.)*") ("(?:[^"\\]|\\.)*")`)
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil || len(names) == 0 {

@@ -28,7 +28,7 @@ func TestAccess(t *testing.T) {
 			b.withoutScripts()
 		}
 		b.logIn(first, "root")
-		b.follow("Access")
+		b.follow("Settings")
 		b.fill("User, robot or group", "alice")
 		b.enter("Repository", repo)
 		b.see("No: no grant allows it")
@@ -49,7 +49,7 @@ func TestAccess(t *testing.T) {
 		b.enter("Repository", repo)
 		b.see("alice pushed "+repo+":1", "alice could not pull from "+repo)
 
-		b.follow("Access")
+		b.follow("Settings")
 		b.press("Add robot")
 		robot := "ci-" + strings.ReplaceAll(repo, "/", "-")
 		b.fill("Name", robot)

@@ -44,14 +44,14 @@ func TestOwner(t *testing.T) {
 	b := open(t)
 	b.logIn(x, "root")
 	b.grant("olga", "owner", "payments/**")
-	b.follow("Access")
+	b.follow("Settings")
 	b.follow("Owner limits")
 	b.enter("Host", receiver.Listener.Addr().String())
 
 	b.logIn(x, "olga")
 	b.grant("quinn", "pull", "payments/**")
 
-	b.follow("Access")
+	b.follow("Settings")
 	b.press("Add robot")
 	b.fill("Name", "payments-ci")
 	b.fill("Your password", passwordOf("olga"))
@@ -59,7 +59,7 @@ func TestOwner(t *testing.T) {
 	b.see("Secret of payments-ci")
 	secret := evaluate[string](b, "document.querySelector('.secret code').innerText")
 
-	b.follow("Repositories")
+	b.follow("Settings")
 	b.follow("Webhooks")
 	b.follow("Add webhook")
 	b.fill("Name", "payments-deploy")
@@ -82,7 +82,7 @@ func TestOwner(t *testing.T) {
 		return nil
 	})
 
-	b.follow("Repositories")
+	b.follow("Settings")
 	b.follow("Policies")
 	b.enter("Repositories", "payments/**")
 	b.follow("Add retention rule")
@@ -106,7 +106,7 @@ func TestOwner(t *testing.T) {
 // grant adds a grant on the Access page.
 func (b *tab) grant(subject, right, pattern string) {
 	b.Helper()
-	b.follow("Access")
+	b.follow("Settings")
 	b.press("Add grant")
 	b.fill("User, robot or group", subject)
 	evaluate[string](b, fmt.Sprintf("%s.value = %q", visible("select", "Right"), right))

@@ -33,7 +33,7 @@ find('[data-all]')?.addEventListener('change', ({ target }) => {
 // Save stores what the preview shows. After another edit, a new preview is needed.
 find('#rules')?.addEventListener('input', () => { find('#preview').hidden = true })
 
-const pages = { r: '/', a: '/-/activity', p: '/-/access', c: '/-/cluster' }
+const pages = { r: '/', s: '/-/security', a: '/-/activity', p: '/-/access', c: '/-/cluster' }
 let previous = ''
 document.addEventListener('keydown', event => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches('input, textarea, select')) return
