@@ -1,0 +1,31 @@
+package model
+
+// HeaderScan marks a read of a manifest, a blob or a list as part of a scan. Such a read doesn't count as a use of the
+// image, and fetches nothing from an upstream. Any value that isn't empty has this effect. The header is implied for a
+// caller that may read the repository only through the scan permission.
+const HeaderScan = "Pier-Scan"
+
+// These are the manifest annotations of the attachments that a scanner pushes. An attachment with a tool and a role
+// replaces the subject's earlier attachments that have the same author, tool and role. A report also replaces the mark
+// of a failure.
+const (
+	// AnnotationScanTool names the scanner, such as "grype".
+	AnnotationScanTool = "pier.scan.tool"
+	// AnnotationScanRole is ScanSBOM, ScanReport or ScanFailure.
+	AnnotationScanRole = "pier.scan.role"
+	// AnnotationScanError says why a scan failed.
+	AnnotationScanError = "pier.scan.error"
+)
+
+// These are the values of AnnotationScanRole.
+const (
+	// ScanSBOM is the list of packages that later scans read instead of the image.
+	ScanSBOM = "sbom"
+	// ScanReport is the result of a vulnerability scan that has finished, even if it lists no findings.
+	ScanReport = "report"
+	// ScanFailure marks that the latest scan failed. It has the artifact type TypeScanFailure, and holds no document.
+	ScanFailure = "failure"
+)
+
+// TypeScanFailure is the artifact type of the mark of a failed scan.
+const TypeScanFailure = "application/vnd.pier.scan.failure.v1"
