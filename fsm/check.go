@@ -134,7 +134,7 @@ func (c *checker) checkedKeyCount(bucket []byte) int {
 // largeValues checks that bucketLarge has a value for each placeholder, and no other values.
 func (c *checker) largeValues() error {
 	placeholders := 0
-	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers} {
+	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers, bucketDescriptions} {
 		err := c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
 			if !bytes.Equal(v, largeMark) {
 				return nil

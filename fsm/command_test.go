@@ -27,7 +27,7 @@ func goldens() []Command {
 		RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}, Replace: true, Pushed: 1e12, Body: []byte("{}")},
 		UndeleteManifest{Restore: RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}}},
 		UndeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
-		DeleteRepository{Repo: "a"},
+		DeleteRepository{Repo: "a"}, DescribeRepository{Repo: "a", Description: new("b")},
 		RestoreRepository{Repo: "a", As: "b"}, RenameRepository{Repo: "a", To: "b"},
 		Renew{Uses: []Use{{Repo: "a", Digest: d, Blob: true}, {Repo: "a", Digest: d, Pull: true}}},
 		Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, DeletePolicy{Pattern: "**"},

@@ -19,7 +19,7 @@ type numbered []any
 var (
 	commandTypes = []numbered{
 		auditCommands, blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
-		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands,
+		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands, descriptionCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 		tokenCommands, mirrorCommands, replicationCommands,
 	}

@@ -23,6 +23,8 @@ var (
 	bucketDeleted = []byte("deleted")
 	// bucketRepos maps the ID of a repository to its repoRecord.
 	bucketRepos = []byte("repos")
+	// bucketDescriptions maps (repo, field) to a description or a README. Those are removed with the repoRecord.
+	bucketDescriptions = []byte("descriptions")
 
 	// bucketManifests maps (repo, digest) to a manifestRecord.
 	bucketManifests = []byte("manifests")
@@ -98,7 +100,7 @@ var (
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
-		bucketDocuments, bucketEvents, bucketLarge, bucketAudit,
+		bucketDocuments, bucketEvents, bucketLarge, bucketAudit, bucketDescriptions,
 	}
 )
 

@@ -75,9 +75,11 @@ func (c *change) addRepo(name Repo) repoID {
 	return repo
 }
 
-// removeRepo removes the record and the name of an empty repository.
+// removeRepo removes the record, the name and the texts of an empty repository.
 func (c *change) removeRepo(repo repoID, rec repoRecord) {
 	c.del(bucketRepos, repo.key())
+	c.del(bucketDescriptions, repo.key(fieldDescription))
+	c.del(bucketDescriptions, repo.key(fieldReadme))
 	for _, tag := range keysBelow[string](c.tx, bucketUnwanted, repo.key(), math.MaxInt) {
 		c.del(bucketUnwanted, repo.key(tag))
 	}
@@ -292,13 +294,20 @@ type RepoInfo struct {
 	// Upstream is the name of the upstream that the repository mirrors, even if that upstream has since been removed. It
 	// is empty for an ordinary repository, and a push clears it.
 	Upstream string
+
+	// Description is the text that DescribeRepository has set, if any. State.Readme returns the README.
+	Description string
+	HasReadme   bool
 }
 
 // RepoInfo returns the size and the last activity of a repository. It returns ErrNameUnknown if the repository doesn't
 // exist.
 func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
 	return query(s, func(tx *bolt.Tx) (RepoInfo, error) {
-		rec, err := repoOf(tx, findRepo(tx, name))
+		repo := findRepo(tx, name)
+		texts := tx.Bucket(bucketDescriptions)
+
+		rec, err := repoOf(tx, repo)
 		return RepoInfo{
 			Name:      name,
 			Tags:      rec.Tags,
@@ -307,6 +316,9 @@ func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
 			Pushed:    FromMillis(rec.Pushed),
 			Pulled:    FromMillis(rec.Pulled),
 			Upstream:  rec.Upstream,
+
+			Description: string(texts.Get(repo.key(fieldDescription))),
+			HasReadme:   texts.Get(repo.key(fieldReadme)) != nil,
 		}, err
 	})
 }

@@ -190,9 +190,13 @@ func (c *Catalog) Subject(viewer Viewer, repo fsm.Repo, d digest.Digest, manifes
 	return subject
 }
 
-// Description returns the description of a repository. The text comes from the image tagged latest or, if there is no
-// such tag, from the newest image. Description returns "" if that image has no description or can't be read.
+// Description returns the description of a repository. Unless one has been set, the text comes from the image tagged
+// latest or else from the newest image, and is empty if that image has no description or can't be read.
 func (c *Catalog) Description(ctx context.Context, repo fsm.Repo) string {
+	if info, err := c.state.RepoInfo(repo); err == nil && info.Description != "" {
+		return info.Description
+	}
+
 	if d, err := c.state.ResolveTag(repo, "latest"); err == nil {
 		return c.inspector.Description(ctx, repo, d)
 	}

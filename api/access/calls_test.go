@@ -60,6 +60,8 @@ var calls = map[string]string{
 	"POST /tag/set":            pushers,
 	"POST /tags/restore":       pushers,
 	"POST /images/delete":      deleters,
+	"GET /repository/readme":   pullers,
+	"POST /repository/set":     pushers,
 	"POST /repository/delete":  deleters,
 	"POST /repository/rename":  deleters,
 	"POST /repository/restore": pushers,

@@ -38,6 +38,8 @@ func (rs Repositories) routes() []route {
 		callRoute(client.SetTags, latest(rs.setTags)),
 		callRoute(client.DeleteImages, rs.deleteImages),
 		callRoute(client.RestoreTags, rs.restoreTags),
+		callRoute(client.GetReadme, latest(do(rs.getReadme))),
+		callRoute(client.SetRepository, rs.setRepository),
 		callRoute(client.DeleteRepository, rs.deleteRepository),
 		callRoute(client.RenameRepository, rs.renameRepository),
 		callRoute(client.RestoreRepository, rs.restoreRepository),
@@ -85,6 +87,9 @@ func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimabl
 		Bytes:     info.Bytes,
 		Pushed:    rs.images.Catalog.LastPush(info),
 		Pulled:    info.Pulled,
+
+		Description: info.Description,
+		HasReadme:   info.HasReadme,
 	}
 	if !withReclaimable {
 		return repository, nil

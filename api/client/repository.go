@@ -9,6 +9,10 @@ import (
 type Repository struct {
 	// Name is the repository's full name, such as `team/app`.
 	Name string `json:"name"`
+	// Description is the description that has been set for the repository, if any.
+	Description string `json:"description,omitempty"`
+	// HasReadme is true if the repository has a README.
+	HasReadme bool `json:"has_readme,omitempty"`
 	// Tags is the number of tags in the repository.
 	Tags uint64 `json:"tags"`
 	// Manifests is the number of manifests in the repository.

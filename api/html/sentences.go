@@ -52,6 +52,7 @@ var predicates = map[string]predicate{
 	"/tags/restore":         {"restore", "restored", "`image`|images in `repository`"},
 	"/images/delete":        {"delete", "deleted", "`image`|images in `repository`"},
 	"/images/purge":         {"purge", "purged", "`image`|an image of `repository`"},
+	"/repository/set":       {"change", "changed", "the description or README of `repository`"},
 	"/repository/delete":    {"delete", "deleted", "the repository `repository`"},
 	"/repository/rename":    {"rename", "renamed", "`1` to `2`|the repository `repository`"},
 	"/repository/restore":   {"restore", "restored", "`1` as `2`|the repository `repository`"},

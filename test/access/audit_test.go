@@ -73,6 +73,7 @@ var changingCalls = []string{
 	`/tag/set {"repository":"team/app","digest":"DIGEST","tags":["2"]}`,
 	`/images/delete {"repository":"team/app","tags":[{"tag":"2"}]}`,
 	`/tags/restore {"repository":"team/app","tags":[{"tag":"2","digest":"DIGEST"}]}`,
+	`/repository/set {"repository":"team/app","description":"The shop"}`,
 	`/repository/delete {"repository":"team/app"}`,
 	`/repository/restore {"repository":"team/app"}`,
 	`/repository/rename {"repository":"team/app","to":"team/new"}`,

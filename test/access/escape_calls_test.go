@@ -56,6 +56,8 @@ var ownerCalls = map[string][]string{
 	"POST /tags/restore":       {`"repository":"$repo","tags":[{"tag":"$trashedTag","digest":"$digest"}]`},
 	"POST /images/delete":      {byDigest, `"repository":"$repo","tags":[{"tag":"$tag"}]`},
 	"POST /images/purge":       {byDigest},
+	"GET /repository/readme":   {`"repository":"$repo"`},
+	"POST /repository/set":     {`"repository":"$repo","description":"changed","readme":"changed"`},
 	"POST /repository/delete":  {`"repository":"$to"`},
 	"POST /repository/rename":  {`"repository":"$repo","to":"$to"`, `"repository":"$from","to":"$to"`},
 	"POST /repository/restore": {`"repository":"$from"`, `"repository":"$from","to":"$to"`},

@@ -1,0 +1,25 @@
+package admin
+
+import (
+	"context"
+
+	"pier/api/access"
+	"pier/api/client"
+	"pier/fsm"
+)
+
+func (rs Repositories) getReadme(_ context.Context, in client.ReadmeRequest) (client.RepositoryTexts, error) {
+	info, err := rs.state.RepoInfo(fsm.Repo(in.Repository))
+	if err != nil {
+		return client.RepositoryTexts{}, err
+	}
+
+	readme, err := rs.state.Readme(info.Name)
+	return client.RepositoryTexts{Description: info.Description, Readme: readme}, err
+}
+
+func (rs Repositories) setRepository(
+	ctx context.Context, s *access.Session, in client.RepositoryChange,
+) (client.None, error) {
+	return client.None{}, rs.changes.Describe(ctx, s.Who(), fsm.Repo(in.Repository), in.Description, in.Readme)
+}

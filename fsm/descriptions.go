@@ -1,0 +1,78 @@
+package fsm
+
+import (
+	"strings"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// These are the maximum sizes of a repository's description and README, in bytes.
+const (
+	maxDescription = 1 << 10
+	MaxReadme      = 64 << 10
+)
+
+// These names follow the repository's ID in the keys of bucketDescriptions.
+const (
+	fieldDescription = "description"
+	fieldReadme      = "readme"
+)
+
+var descriptionCommands = numbered{105: DescribeRepository{}}
+
+// DescribeRepository changes a repository's description, its README, or both. A nil text stays unchanged, and an empty
+// one is removed. The texts follow the repository when it is renamed, deleted or restored, and are removed with it.
+//
+// The command is refused with ErrNameUnknown if the repository doesn't exist, and with ErrCommandInvalid if a text is
+// too long or contains a zero byte.
+type DescribeRepository struct {
+	Repo                Repo
+	Description, Readme *string
+}
+
+// Level returns 2, because version 0.1.0 doesn't know this command.
+func (DescribeRepository) Level() int { return 2 }
+
+func (cmd DescribeRepository) apply(c *change) (Result, error) {
+	if !isStorableText(cmd.Description, maxDescription) || !isStorableText(cmd.Readme, MaxReadme) {
+		return nil, ErrCommandInvalid
+	}
+
+	repo := findRepo(c.tx, cmd.Repo)
+	if repo == 0 {
+		return nil, ErrNameUnknown
+	}
+
+	c.replaceText(repo.key(fieldDescription), cmd.Description)
+	c.replaceText(repo.key(fieldReadme), cmd.Readme)
+	return Done{}, nil
+}
+
+// isStorableText reports whether a text has at most limit bytes, and can't be mistaken for largeMark.
+func isStorableText(text *string, limit int) bool {
+	return text == nil || (len(*text) <= limit && !strings.Contains(*text, "\x00"))
+}
+
+func (c *change) replaceText(k []byte, text *string) {
+	if text == nil {
+		return
+	}
+
+	c.del(bucketDescriptions, k)
+	if *text != "" {
+		c.putLarge(bucketDescriptions, k, []byte(*text))
+	}
+}
+
+// Readme returns a repository's README as Markdown, or "" if it has none. It returns ErrNameUnknown if the repository
+// doesn't exist. The description is part of RepoInfo.
+func (s *State) Readme(name Repo) (string, error) {
+	return query(s, func(tx *bolt.Tx) (string, error) {
+		repo := findRepo(tx, name)
+		if repo == 0 {
+			return "", ErrNameUnknown
+		}
+
+		return string(valueOf(tx, bucketDescriptions, repo.key(fieldReadme))), nil
+	})
+}
