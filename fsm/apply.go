@@ -51,6 +51,7 @@ type applier struct {
 	accessVersion atomic.Uint64
 	waitsForSpace atomic.Bool
 	forecasts     forecastCache
+	contents      contentChanges
 
 	// writing is held while entries are applied or committed.
 	writing writeLock
@@ -308,6 +309,7 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 		}
 
 		a.forecasts.invalidate(open.last, open.change.touched)
+		a.contents.record(open.last, open.change.changed)
 
 		// AccessVersion promises to change before queries can see the new permissions.
 		a.accessVersion.Store(readNumber(open.tx, keyAccess))

@@ -11,6 +11,13 @@ type writer struct {
 	err    error
 
 	touched forecastChanges
+	changed changedRepos
+}
+
+// noteWrite records that a key was written or deleted, for the caches that depend on it.
+func (w *writer) noteWrite(bucket, k []byte) {
+	w.touched.noteWrite(bucket, k)
+	w.changed.noteWrite(bucket, k)
 }
 
 func (w *writer) get(bucket, k []byte) []byte { return valueOf(w.tx, bucket, k) }
@@ -24,14 +31,14 @@ func (w *writer) put(bucket, k, v []byte) {
 	}
 
 	w.writes += 1 + len(v)/pageSize
-	w.touched.noteWrite(bucket, k)
+	w.noteWrite(bucket, k)
 	w.noteError(w.tx.Bucket(bucket).Put(k, v))
 }
 
 // putLarge stores a value that may be large. The key must not exist yet.
 func (w *writer) putLarge(bucket, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
-	w.touched.noteWrite(bucket, k)
+	w.noteWrite(bucket, k)
 	w.noteError(putLarge(w.tx, bucket, k, v))
 }
 
@@ -68,6 +75,6 @@ func (w *writer) getRecord(bucket, k []byte, v any) bool {
 
 func (w *writer) del(bucket, k []byte) {
 	w.writes++
-	w.touched.noteWrite(bucket, k)
+	w.noteWrite(bucket, k)
 	w.noteError(deleteValue(w.tx, bucket, k))
 }
