@@ -65,6 +65,8 @@ type Images struct {
 	Inspector *inspect.Reader
 	// Reports reads the scan reports, SBOMs and provenance that are attached to images.
 	Reports *report.Reader
+	// Overview counts the findings of all images. It has its own Run method.
+	Overview *Overview
 	// Log lets other packages change the rest of the state, such as users and policies, on behalf of a Caller.
 	Log *GuardedLog
 	// Parsing limits how many bytes are parsed concurrently. Other CPU-intensive work can share this pool.
@@ -109,6 +111,7 @@ func New(cfg Config) *Images {
 		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
+	reports := report.NewReader(cfg.State, blobs.OpenIfHeld)
 
 	return &Images{
 		Blobs:        blobs,
@@ -120,7 +123,8 @@ func New(cfg Config) *Images {
 		Signers:      &Signers{shared: common},
 		Catalog:      &Catalog{state: cfg.State, inspector: inspector},
 		Inspector:    inspector,
-		Reports:      report.NewReader(cfg.State, blobs.OpenIfHeld),
+		Reports:      reports,
+		Overview:     newOverview(cfg, inspector, reports, manifests.signatures),
 		Log:          common.log,
 		Parsing:      parsing,
 		collector: collector{

@@ -175,6 +175,11 @@ func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
 	}
 	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(except, list.Name) })
 
+	return newUsage(state, lists)
+}
+
+// newUsage looks up the images that the lists report.
+func newUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),
 		tagged: make(map[Reference][]*InUseList),

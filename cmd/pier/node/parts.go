@@ -238,6 +238,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.cluster.Run,
 		p.images.Run,
 		p.images.Reports.Run,
+		p.images.Overview.Run,
 		p.mirror.Run,
 		p.hooks.Sender.Run,
 		p.api.Run,

@@ -162,7 +162,7 @@ func (n *Node) renewMirror() {
 		Dial:   egress.DialFunc(n.Config.Access.Dial),
 		Logger: n.Config.Logger,
 	})
-	n.stopMirror = runInBackground(n.Mirror.Run, n.Images.Reports.Run)
+	n.stopMirror = runInBackground(n.Mirror.Run, n.Images.Reports.Run, n.Images.Overview.Run)
 }
 
 // runInBackground starts each job in a goroutine. The returned function cancels the jobs and waits for them.

@@ -1,0 +1,247 @@
+package images
+
+import (
+	"context"
+	"hash/maphash"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/internal/wait"
+)
+
+const (
+	// countTimeout limits how long the overview waits for the reports or the signatures of one image.
+	countTimeout = 10 * time.Second
+	// countSlice is how long the overview counts before it pauses for just as long, to leave CPU time for requests.
+	countSlice = 100 * time.Millisecond
+)
+
+// countedRepo is what the overview knows about a repository. It is immutable once it has been stored.
+type countedRepo struct {
+	basis overviewBasis
+	// images holds the tagged images in the order of their first tags, and then the untagged ones that are in use.
+	images           []countedImage
+	tagged, untagged Tally
+	indexed          int       // how many vulnerability IDs the images hold
+	retry            time.Time // when to read unavailable content again; zero if there is none
+}
+
+func (r *countedRepo) isCurrent(basis overviewBasis) bool {
+	return r != nil && r.basis == basis && !r.isRetryDue()
+}
+
+func (r *countedRepo) isRetryDue() bool { return !r.retry.IsZero() && !time.Now().Before(r.retry) }
+
+// countedImage is what the overview knows about an image. It is kept small, because there is one for every image.
+type countedImage struct {
+	name  string       // the first tag, or the digest if the image is untagged
+	key   uint64       // a checksum of the digest
+	stamp uint64       // see fsm.State.ImageStamp
+	scan  *countedScan // nil if there is neither a report nor a trace of one
+
+	untagged, inUse bool
+	isArtifact      bool // Charts and other files are neither scanned nor counted, unless they have a report.
+	unsigned        bool
+	signaturesLater bool // A signature was unavailable.
+}
+
+func (i *countedImage) isCounted() bool { return !i.isArtifact || i.scan != nil }
+
+// overviewCounter holds the state of one run through the overview's queue.
+type overviewCounter struct {
+	*Overview
+	indexed   int // how many vulnerability IDs the overview holds
+	busySince time.Time
+}
+
+// repoCounter counts one repository.
+type repoCounter struct {
+	*overviewCounter
+	name  fsm.Repo
+	rule  fsm.SignerRule
+	usage Usage
+
+	previous, result *countedRepo
+	known            map[uint64]*countedImage // the images of previous, by key
+	retrying         bool
+}
+
+// count returns the current counts of a repository. It reads the reports only of the images that have changed.
+func (c *overviewCounter) count(ctx context.Context, name fsm.Repo) (*countedRepo, error) {
+	inputs, err := c.currentInputs()
+	if err != nil {
+		return nil, err
+	}
+
+	basis, err := c.basisOf(name, inputs)
+	if err != nil {
+		return nil, err
+	}
+
+	previous := c.lookUp(name)
+	if previous.isCurrent(basis) {
+		return previous, nil
+	}
+
+	counter := c.newRepoCounter(name, basis, previous)
+	counter.rule, err = c.state.SignerRule(name)
+	if err != nil {
+		return nil, err
+	}
+
+	counter.usage, err = inputs.usageIn(c.state, name)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := counter.addAll(ctx); err != nil {
+		return nil, err
+	}
+
+	// The repository was read by name. If it was deleted or renamed meanwhile, images are missing from the result.
+	after, err := c.state.ContentVersion(name)
+	if err != nil || !after.IsSameRepository(basis.content) {
+		return nil, err
+	}
+	return counter.result, nil
+}
+
+func (c *overviewCounter) newRepoCounter(name fsm.Repo, basis overviewBasis, previous *countedRepo) *repoCounter {
+	if previous == nil {
+		previous = &countedRepo{}
+	}
+	c.indexed -= previous.indexed
+
+	known := make(map[uint64]*countedImage, len(previous.images))
+	for i := range previous.images {
+		known[previous.images[i].key] = &previous.images[i]
+	}
+
+	return &repoCounter{
+		overviewCounter: c,
+		name:            name,
+		previous:        previous,
+		result:          &countedRepo{basis: basis},
+		known:           known,
+		retrying:        previous.isRetryDue(),
+	}
+}
+
+func (c *repoCounter) addAll(ctx context.Context) error {
+	isImageTag := func(tag fsm.Tag) bool { return !inspect.IsAttachmentTag(tag) }
+	for image, err := range c.state.AllTaggedImages(c.name, "", isImageTag) {
+		if err != nil {
+			return err
+		}
+		if err := c.add(ctx, image.Tag, image.Digest); err != nil {
+			return err
+		}
+	}
+
+	untagged, err := c.usage.Untagged(c.state, c.name)
+	if err != nil {
+		return err
+	}
+
+	for _, ref := range untagged {
+		if !c.inspector.Has(c.name, ref.Digest) {
+			continue // A list can also name a blob.
+		}
+		if err := c.add(ctx, "", ref.Digest); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add counts one image. The tag is empty if the image has none.
+func (c *repoCounter) add(ctx context.Context, tag fsm.Tag, d digest.Digest) error {
+	image, err := c.examine(ctx, d)
+	if err != nil {
+		return err
+	}
+
+	image.inUse = len(c.usage.Of(c.name, "", d)) > 0
+	image.untagged = tag == ""
+	if image.untagged {
+		image.name = d.String()
+		c.result.untagged.Add(image.tally())
+	} else {
+		image.name = string(tag)
+		c.result.tagged.Add(image.tally())
+	}
+
+	if image.signaturesLater || image.scan.isPending() {
+		c.scheduleRetry()
+	}
+
+	image.scan = image.scan.within(maxIndexed - c.indexed)
+	c.indexed += image.scan.indexed()
+	c.result.indexed += image.scan.indexed()
+	c.result.images = append(c.result.images, image)
+
+	return c.pace(ctx)
+}
+
+// scheduleRetry keeps a retry that is already scheduled, so that frequent pushes can't postpone it forever.
+func (c *repoCounter) scheduleRetry() {
+	c.result.retry = c.previous.retry
+	if c.retrying || c.result.retry.IsZero() {
+		c.result.retry = time.Now().Add(overviewRetry)
+	}
+}
+
+// examine determines the findings and signatures of an image, and reuses earlier results that are still valid.
+func (c *repoCounter) examine(ctx context.Context, d digest.Digest) (countedImage, error) {
+	stamp, err := c.state.ImageStamp(c.name, d)
+	if err != nil {
+		return countedImage{}, err
+	}
+
+	image := countedImage{key: maphash.Comparable(c.seed, d)}
+	if known := c.known[image.key]; known != nil {
+		image = *known
+	} else {
+		image.isArtifact = c.inspector.Manifest(c.name, d, inspect.MaxListed).Kind() != inspect.KindImage
+	}
+
+	if stamp == 0 {
+		return countedImage{key: image.key, isArtifact: image.isArtifact, unsigned: true}, nil
+	}
+
+	hasChanged := stamp != image.stamp
+	image.stamp = stamp
+	if hasChanged || (c.retrying && image.scan.isPending()) {
+		image.scan = c.readScan(ctx, c.name, d)
+	}
+
+	hasNewRules := c.result.basis.signing != c.previous.basis.signing
+	if hasChanged || hasNewRules || (c.retrying && image.signaturesLater) {
+		c.verify(ctx, d, &image)
+	}
+	return image, nil
+}
+
+// verify marks an image as unsigned if no known signer has signed it, or if a signer that a policy requires hasn't.
+func (c *repoCounter) verify(ctx context.Context, d digest.Digest, image *countedImage) {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+
+	verdict, err := c.signatures.Verify(ctx, c.name, d)
+	image.unsigned = len(verdict.Signers) == 0 || len(verdict.Missing(c.rule)) > 0
+	image.signaturesLater = image.unsigned && err != nil
+}
+
+// pace pauses after each countSlice of work. It returns an error if ctx has ended.
+func (c *overviewCounter) pace(ctx context.Context) error {
+	if time.Since(c.busySince) < countSlice {
+		return ctx.Err()
+	}
+
+	err := wait.Sleep(ctx, countSlice)
+	c.busySince = time.Now()
+	return err
+}

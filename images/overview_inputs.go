@@ -1,0 +1,93 @@
+package images
+
+import (
+	"fmt"
+	"hash/maphash"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// overviewBasis identifies everything that the counts of a repository depend on.
+type overviewBasis struct {
+	content fsm.ContentVersion
+	signing uint64 // a checksum of all signers and signature policies
+	inUse   uint64 // a checksum of the repository's tags and digests that are reported as in use
+}
+
+// overviewInputs holds the state that affects the counts, but lies outside the repositories. It is immutable.
+type overviewInputs struct {
+	index   uint64 // the log index before they were read
+	signing uint64
+	inUse   map[fsm.Repo]uint64
+	lists   []InUseList
+}
+
+// basisOf returns fsm.ErrNameUnknown if the repository doesn't exist.
+func (o *Overview) basisOf(name fsm.Repo, inputs *overviewInputs) (overviewBasis, error) {
+	content, err := o.state.ContentVersion(name)
+	return overviewBasis{content: content, signing: inputs.signing, inUse: inputs.inUse[name]}, err
+}
+
+// currentInputs returns the inputs, which it reads again only if the state has changed.
+func (o *Overview) currentInputs() (*overviewInputs, error) {
+	index := o.state.AppliedIndex()
+	if cached := o.inputs.Load(); cached != nil && cached.index == index {
+		return cached, nil
+	}
+
+	signing, err := o.signingChecksum()
+	if err != nil {
+		return nil, err
+	}
+
+	lists, err := InUseLists(o.state)
+	if err != nil {
+		return nil, err
+	}
+
+	// A sum ignores the order, so a cluster that reports the same images again invalidates nothing.
+	inputs := &overviewInputs{index: index, signing: signing, inUse: make(map[fsm.Repo]uint64), lists: lists}
+	for _, list := range lists {
+		for _, ref := range list.References() {
+			inputs.inUse[ref.Repo] += maphash.Comparable(o.seed, ref)
+		}
+	}
+
+	o.inputs.Store(inputs)
+	return inputs, nil
+}
+
+func (o *Overview) signingChecksum() (uint64, error) {
+	signers, err := o.state.Documents(fsm.KindSigner)
+	if err != nil {
+		return 0, err
+	}
+
+	policies, err := o.state.Policies()
+	if err != nil {
+		return 0, err
+	}
+
+	var text []byte
+	for _, signer := range signers {
+		text = fmt.Appendln(text, signer.Name, signer.Generation)
+	}
+	for _, policy := range policies {
+		if len(policy.Signers) > 0 {
+			text = fmt.Appendln(text, policy.Key(), policy.Signers)
+		}
+	}
+	return maphash.Bytes(o.seed, text), nil
+}
+
+// usageIn is like ReadUsage, but looks up only the images of one repository.
+func (in *overviewInputs) usageIn(state *fsm.State, repo fsm.Repo) (Usage, error) {
+	narrowed := make([]InUseList, len(in.lists))
+	for i, list := range in.lists {
+		narrowed[i].Tags = map[fsm.Repo][]fsm.Tag{repo: list.Tags[repo]}
+		narrowed[i].Digests = map[fsm.Repo][]digest.Digest{repo: list.Digests[repo]}
+	}
+	return newUsage(state, narrowed)
+}

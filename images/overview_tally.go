@@ -1,0 +1,148 @@
+package images
+
+import (
+	"cmp"
+	"slices"
+
+	"pier/fsm"
+	"pier/images/report"
+)
+
+// Tally counts the images of one or more repositories: those that have a tag or are in use. An index and its platforms
+// are one image. Dismissed findings don't count.
+type Tally struct {
+	Images int
+	// BySeverity counts the images that have findings, each under the severity of its worst finding.
+	BySeverity report.Counts
+	// Worst counts the findings of the image that has the most severe ones.
+	Worst report.Counts
+	// CriticalInUse counts the images that have critical findings and are in use.
+	CriticalInUse int
+
+	// Unscanned counts the images that lack a successful vulnerability scan, for at least one of their platforms.
+	Unscanned int
+	// Unreadable counts the images with a report that is invalid or can't be read now, and Failed those whose last scan
+	// failed. Such an image may also have a good report.
+	Unreadable, Failed int
+	// Unsigned counts the images that no known signer has signed, or that lack a signature that a policy requires.
+	Unsigned int
+
+	// Counting is the number of repositories whose counts are still missing or out of date.
+	Counting int
+}
+
+// Add adds the counts of other repositories.
+func (t *Tally) Add(other Tally) {
+	t.Images += other.Images
+	t.CriticalInUse += other.CriticalInUse
+	t.Unscanned += other.Unscanned
+	t.Unreadable += other.Unreadable
+	t.Failed += other.Failed
+	t.Unsigned += other.Unsigned
+	t.Counting += other.Counting
+
+	for severity, count := range other.BySeverity {
+		t.BySeverity[severity] += count
+	}
+	if other.Worst.Compare(t.Worst) > 0 {
+		t.Worst = other.Worst
+	}
+}
+
+// IsClean reports whether a page may say "no findings": every image was scanned and counted, and none has a finding.
+func (t Tally) IsClean() bool {
+	isComplete := t.Unscanned+t.Unreadable+t.Failed+t.Counting == 0
+	return t.Images > 0 && isComplete && t.Worst == report.Counts{}
+}
+
+// tally returns the counts for this image alone.
+func (i *countedImage) tally() Tally {
+	if !i.isCounted() {
+		return Tally{}
+	}
+
+	tally := Tally{Images: 1, Unscanned: 1, Unsigned: oneIf(i.unsigned)}
+	if i.scan == nil {
+		return tally
+	}
+
+	tally.Worst = i.scan.Counts
+	tally.CriticalInUse = oneIf(i.inUse && i.scan.Counts[report.Critical] > 0)
+	tally.Unscanned = oneIf(!i.scan.Scanned)
+	tally.Unreadable = oneIf(i.scan.Unreadable)
+	tally.Failed = oneIf(i.scan.Failure != "")
+
+	for severity, count := range slices.Backward(i.scan.Counts[:]) {
+		if count > 0 {
+			tally.BySeverity[severity] = 1
+			break
+		}
+	}
+	return tally
+}
+
+func oneIf(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// SecurityView is a snapshot of the Overview that has only what one viewer may see.
+type SecurityView struct {
+	overview *Overview
+	repos    []viewedRepo // sorted by name
+}
+
+// viewedRepo is a repository in a SecurityView.
+type viewedRepo struct {
+	name   fsm.Repo
+	wanted overviewBasis
+	done   <-chan struct{} // nil unless the repository had to be counted
+
+	counted  *countedRepo
+	counting bool
+	// showsUntagged reports whether the viewer may learn about the untagged images; see Viewer.
+	showsUntagged bool
+}
+
+func (r *viewedRepo) tally() Tally {
+	tally := r.counted.tagged
+	tally.Counting = oneIf(r.counting)
+	if r.showsUntagged {
+		tally.Add(r.counted.untagged)
+	}
+	return tally
+}
+
+// Of returns the counts of a repository, which are all zero if the view doesn't include it.
+func (v *SecurityView) Of(name fsm.Repo) Tally {
+	i, found := slices.BinarySearchFunc(v.repos, name, func(repo viewedRepo, name fsm.Repo) int {
+		return cmp.Compare(repo.name, name)
+	})
+	if !found {
+		return Tally{}
+	}
+	return v.repos[i].tally()
+}
+
+// Total returns the counts of all repositories in the view.
+func (v *SecurityView) Total() Tally {
+	var total Tally
+	for i := range v.repos {
+		total.Add(v.repos[i].tally())
+	}
+	return total
+}
+
+// Withheld returns how many untagged images are in use, but are left out because the viewer may not push to their
+// repositories.
+func (v *SecurityView) Withheld() int {
+	withheld := 0
+	for _, repo := range v.repos {
+		if !repo.showsUntagged {
+			withheld += repo.counted.untagged.Images
+		}
+	}
+	return withheld
+}
