@@ -23,7 +23,6 @@ func (p parsed) size() int {
 	const (
 		perResult  = 1024
 		perPackage = 64
-		perFinding = 112
 	)
 
 	if p.report == nil {
@@ -35,10 +34,50 @@ func (p parsed) size() int {
 		size += perPackage + len(pkg.Name) + len(pkg.Version) + len(pkg.License)
 	}
 	for _, f := range p.report.Findings {
-		size += perFinding + len(f.ID) + len(f.Package) + len(f.Version) + len(f.Fixed) + len(f.Title)
+		size += f.size()
+	}
+	for _, s := range p.report.Statements {
+		size += s.size()
 	}
 	if chart := p.report.Chart; chart != nil {
 		size += len(chart.Readme) + len(chart.Values)
+	}
+	return size
+}
+
+// size estimates how much memory the finding uses, in bytes.
+func (f Finding) size() int {
+	const otherFields = 48
+
+	size := otherFields + textSize(f.Aliases...)
+	size += textSize(f.ID, f.Package, f.Version, f.Fixed, f.Title, f.URL, f.PURL, f.Location)
+	if f.Dismissal != nil {
+		size += otherFields + textSize(f.Dismissal.Author, f.Dismissal.Reason)
+	}
+	return size
+}
+
+// size estimates how much memory the statement uses, in bytes.
+func (s Statement) size() int {
+	const otherFields = 96
+
+	size := otherFields + textSize(s.ID, s.Author, s.Reason) + textSize(s.Aliases...)
+	for _, product := range s.Products {
+		size += otherFields + textSize(product.ID, product.Name, product.Version)
+		for _, part := range product.Subcomponents {
+			size += textSize(part.ID, part.Name, part.Version)
+		}
+	}
+	return size
+}
+
+// textSize returns the size of strings in bytes, including their headers.
+func textSize(texts ...string) int {
+	const header = 16
+
+	size := 0
+	for _, text := range texts {
+		size += header + len(text)
 	}
 	return size
 }

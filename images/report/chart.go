@@ -35,7 +35,7 @@ func ParseChart(data []byte) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
-	return &Report{Format: "Helm", Chart: chart}, nil
+	return &Report{Format: "Helm", Kind: KindChart, Chart: chart}, nil
 }
 
 func readChart(data []byte) (*Chart, error) {

@@ -3,14 +3,21 @@ package report
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 )
 
 // cycloneDX holds the fields that Pier reads from a CycloneDX document, version 1.4 or later (ECMA-424).
 type cycloneDX struct {
-	BOMFormat string `json:"bomFormat"`
-	Metadata  struct {
-		Tools json.RawMessage `json:"tools"`
+	BOMFormat    string `json:"bomFormat"`
+	SerialNumber string `json:"serialNumber"`
+	Metadata     struct {
+		Tools        json.RawMessage                `json:"tools"`
+		Timestamp    string                         `json:"timestamp"`
+		Component    component                      `json:"component"`
+		Authors      []struct{ Name, Email string } `json:"authors"`
+		Manufacturer struct{ Name string }          `json:"manufacturer"`
+		Supplier     struct{ Name string }          `json:"supplier"`
 	} `json:"metadata"`
 	Components      []*component     `json:"components"`
 	Vulnerabilities []*vulnerability `json:"vulnerabilities"`
@@ -22,6 +29,7 @@ type component struct {
 	Group    string `json:"group"`
 	Name     string `json:"name"`
 	Version  string `json:"version"`
+	PURL     string `json:"purl"`
 	Licenses []struct {
 		License    struct{ ID, Name string } `json:"license"`
 		Expression string                    `json:"expression"`
@@ -30,46 +38,95 @@ type component struct {
 }
 
 type vulnerability struct {
-	ID          string                      `json:"id"`
-	Description string                      `json:"description"`
-	Ratings     []struct{ Severity string } `json:"ratings"`
-	Affects     []struct {
-		Ref      string                                    `json:"ref"`
-		Versions []struct{ Version, Range, Status string } `json:"versions"`
-	} `json:"affects"`
+	ID, Description, Recommendation string
+
+	Source     struct{ Name, URL string }
+	References []struct{ ID string }
+	Advisories []struct{ URL string }
+	Analysis   *impactAnalysis
+	Ratings    []struct {
+		Source           struct{ Name string }
+		Severity, Method string
+	}
+	Affects []struct {
+		Ref      string
+		Versions []affectedVersion
+	}
 }
+
+type affectedVersion struct{ Version, Range, Status string }
 
 // report converts the document to a Report. It returns errTooMany if the document exceeds maxEntries.
 func (d cycloneDX) report() (*Report, error) {
+	d.Vulnerabilities = slices.DeleteFunc(d.Vulnerabilities, func(v *vulnerability) bool { return v == nil })
+
+	entries := 0
+	for _, v := range d.Vulnerabilities {
+		entries += max(len(v.Affects), 1)
+	}
+	if entries > maxEntries {
+		return nil, errTooMany
+	}
+
 	packages, byRef, err := d.packages()
 	if err != nil {
 		return nil, err
 	}
 
-	report := &Report{Format: "CycloneDX", Tool: d.tool(), Packages: packages}
+	report := &Report{Format: "CycloneDX", Packages: packages}
+	report.setTool(d.tool())
+	report.Kind = d.kind(report.ToolName)
 
-	// An empty list of vulnerabilities proves a clean scan only for Grype. Trivy writes an empty list even if it hasn't
-	// scanned.
-	report.Scanned = len(d.Vulnerabilities) > 0 || strings.HasPrefix(report.Tool, "grype")
-
-	for _, v := range d.Vulnerabilities {
-		if v == nil {
-			continue
+	switch report.Kind {
+	case KindSBOM:
+		report.Name = shortLine(d.Metadata.Component.Name)
+	case KindVEX:
+		report.Name = shortLine(d.SerialNumber)
+		for _, v := range d.Vulnerabilities {
+			verdict := d.verdict(v)
+			verdict.Products = d.products(v, byRef)
+			report.Statements = append(report.Statements, verdict)
 		}
-		if len(report.Findings)+len(v.Affects) > maxEntries {
-			return nil, errTooMany
+	default:
+		for _, v := range d.Vulnerabilities {
+			common := v.describe(report.ToolName)
+			common.Dismissal = d.dismissal(v)
+			report.Findings = append(report.Findings, v.findings(common, byRef)...)
 		}
-
-		report.Findings = append(report.Findings, v.findings(byRef)...)
 	}
 	return report, nil
 }
 
+// kind tells SBOMs, scans and VEX documents apart by their content, because CycloneDX has no field for that.
+func (d cycloneDX) kind(tool string) Kind {
+	// An empty list of vulnerabilities proves a clean scan only for Grype. Trivy writes an empty list even if it hasn't
+	// scanned.
+	if len(d.Vulnerabilities) == 0 {
+		if tool == "grype" {
+			return KindScan
+		}
+		return KindSBOM
+	}
+
+	lacksVerdict := func(v *vulnerability) bool { return v.Analysis.status() == "" }
+	if slices.ContainsFunc(d.Vulnerabilities, lacksVerdict) {
+		return KindScan
+	}
+
+	// A scan whose findings have all been triaged is still a scan.
+	isOpen := func(v *vulnerability) bool { return len(v.Ratings) > 0 && !v.Analysis.status().Dismisses() }
+	hasFindings := slices.Contains(vulnerabilityScanners, tool) || slices.ContainsFunc(d.Vulnerabilities, isOpen)
+	if hasFindings && len(d.Components) > 0 {
+		return KindScan
+	}
+	return KindVEX
+}
+
 // packages flattens the tree of components, leaving out files. It also indexes the packages by their bom-ref, which is
 // how vulnerabilities refer to them.
-func (d cycloneDX) packages() ([]Package, map[string]Package, error) {
+func (d cycloneDX) packages() ([]Package, map[string]Component, error) {
 	var packages []Package
-	byRef := make(map[string]Package)
+	byRef := make(map[string]Component)
 
 	queue := d.Components
 	for len(queue) > 0 {
@@ -86,16 +143,16 @@ func (d cycloneDX) packages() ([]Package, map[string]Package, error) {
 		queue = append(queue, c.Components...)
 		if c.Type != "file" {
 			pkg := c.describe()
-			byRef[c.Ref] = pkg
+			byRef[c.Ref] = Component{ID: identifier(c.PURL), Name: pkg.Name, Version: pkg.Version}
 			packages = append(packages, pkg)
 		}
 	}
 	return packages, byRef, nil
 }
 
-// tool returns the name and version of the tool that produced the document, or "" if it is unknown. It picks the last
+// tool returns the name and version of the tool that produced the document, if they are known. It picks the last
 // tool in the list, because a scanner adds itself after the tool that wrote the SBOM.
-func (d cycloneDX) tool() string {
+func (d cycloneDX) tool() (name, version string) {
 	var tools struct {
 		Components []struct{ Name, Version string } `json:"components"`
 	}
@@ -104,11 +161,11 @@ func (d cycloneDX) tool() string {
 		_ = json.Unmarshal(d.Metadata.Tools, &tools.Components)
 	}
 	if len(tools.Components) == 0 {
-		return ""
+		return "", ""
 	}
 
 	last := tools.Components[len(tools.Components)-1]
-	return shortLine(last.Name + " " + last.Version)
+	return last.Name, last.Version
 }
 
 func (c *component) describe() Package {
@@ -124,16 +181,111 @@ func (c *component) describe() Package {
 	}
 }
 
-// findings returns a Finding for each affected package, or a single Finding if the vulnerability names no package.
-func (v *vulnerability) findings(byRef map[string]Package) []Finding {
-	common := Finding{ID: shortLine(v.ID), Title: shortLine(v.Description)}
-	for _, rating := range v.Ratings {
-		common.Severity = max(common.Severity, parseSeverity(rating.Severity))
+// describe returns a Finding with the fields that all affected packages share.
+func (v *vulnerability) describe(tool string) Finding {
+	var links []string
+	for _, advisory := range v.Advisories {
+		links = append(links, advisory.URL)
 	}
 
+	// Trivy's source is the home page of a database, and not the advisory.
+	address := advisoryURL(links...)
+	if tool != "trivy" {
+		address = cmp.Or(advisoryURL(v.Source.URL), address)
+	}
+
+	aliases := slices.Concat(v.referencedIDs(), linkedCVEs(v.ID, links), []string{idInURL(v.Source.URL)})
+	return Finding{
+		ID:       shortLine(v.ID),
+		Severity: v.severity(tool),
+		Title:    shortLine(v.Description),
+		Aliases:  aliasesOf(v.ID, aliases...),
+		URL:      address,
+	}
+}
+
+// referencedIDs returns the IDs that the document declares as equivalent to that of the vulnerability.
+func (v *vulnerability) referencedIDs() []string {
+	var ids []string
+	for _, reference := range v.References {
+		ids = append(ids, reference.ID)
+	}
+	return ids
+}
+
+// severity picks the rating that the scanner itself shows. Trivy lists the ratings of all vendors, and prefers the
+// vulnerability's source, then GitHub for a GHSA, and then the NVD. Without such a rating, the worst one counts.
+func (v *vulnerability) severity(tool string) Severity {
+	if severity, ok := v.ratingBy(v.Source.Name); ok {
+		return severity
+	}
+
+	if tool == "trivy" {
+		if severity, _ := v.ratingBy("ghsa"); severity != Unknown && strings.HasPrefix(v.ID, "GHSA-") {
+			return severity
+		}
+		if severity, _ := v.ratingBy("nvd"); severity != Unknown {
+			return severity
+		}
+	}
+
+	worst := Unknown
+	for _, rating := range v.Ratings {
+		worst = max(worst, parseSeverity(rating.Severity))
+	}
+	return worst
+}
+
+// ratingBy returns the severity that a source has assigned. A CVSS 2 rating counts only if the source has no other.
+func (v *vulnerability) ratingBy(source string) (severity Severity, found bool) {
+	var legacy Severity
+
+	for _, rating := range v.Ratings {
+		if source == "" || rating.Severity == "" || !strings.EqualFold(rating.Source.Name, source) {
+			continue
+		}
+
+		found = true
+		if rating.Method == "CVSSv2" {
+			legacy = max(legacy, parseSeverity(rating.Severity))
+		} else {
+			severity = max(severity, parseSeverity(rating.Severity))
+		}
+	}
+	return cmp.Or(severity, legacy), found
+}
+
+// recommendedVersions returns the fixed versions by package name. Trivy has them only in a recommendation such as
+// "Upgrade libc6 to version 1.1; Upgrade libc-bin to version 1.1".
+func (v *vulnerability) recommendedVersions() map[string]string {
+	versions := make(map[string]string)
+
+	for sentence := range strings.SplitSeq(v.Recommendation, "; ") {
+		rest, isUpgrade := strings.CutPrefix(sentence, "Upgrade ")
+		name, version, hasVersion := strings.Cut(rest, " to version ")
+		if !isUpgrade || !hasVersion || len(versions) >= maxEntries {
+			continue
+		}
+
+		name = groupWithSlash(name)
+		if earlier := versions[name]; earlier != "" {
+			version = earlier + ", " + version
+		}
+		versions[name] = shortLine(version)
+	}
+	return versions
+}
+
+// groupWithSlash converts Maven's GROUP:NAME to GROUP/NAME, which is how components are named.
+func groupWithSlash(name string) string { return strings.ReplaceAll(name, ":", "/") }
+
+// findings returns a copy of common for each affected package, or just common if the vulnerability names no package.
+func (v *vulnerability) findings(common Finding, byRef map[string]Component) []Finding {
 	if len(v.Affects) == 0 {
 		return []Finding{common}
 	}
+
+	recommended := v.recommendedVersions()
 
 	var findings []Finding
 	for _, affected := range v.Affects {
@@ -144,11 +296,12 @@ func (v *vulnerability) findings(byRef map[string]Package) []Finding {
 			}
 		}
 
-		pkg := byRef[affected.Ref]
+		pkg := byRef[localRef(affected.Ref)]
 		finding := common
 		finding.Package = cmp.Or(pkg.Name, shortLine(affected.Ref))
 		finding.Version = pkg.Version
-		finding.Fixed = shortLine(strings.Join(fixed, ", "))
+		finding.PURL = pkg.ID
+		finding.Fixed = cmp.Or(shortLine(strings.Join(fixed, ", ")), recommended[groupWithSlash(finding.Package)])
 		findings = append(findings, finding)
 	}
 	return findings

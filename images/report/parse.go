@@ -2,6 +2,7 @@ package report
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -17,11 +18,14 @@ const (
 )
 
 // document combines the fields of all formats and wrappers, so that a single decoding both detects the format and reads
-// the content.
+// the content. No two formats may declare the same JSON field.
 type document struct {
 	cycloneDX
 	spdx
 	sarif
+	grypeJSON
+	trivyJSON
+	openVEX
 
 	// Payload is set in a DSSE envelope.
 	Payload []byte `json:"payload"`
@@ -41,9 +45,9 @@ type document struct {
 	} `json:"scanner"`
 }
 
-// Parse parses a JSON document in CycloneDX, SPDX or SARIF format, or SLSA provenance. It unwraps in-toto statements,
-// DSSE envelopes and Sigstore bundles, without verifying their signatures. It returns ErrFormat for any other format,
-// and ErrInvalid if the document is malformed or too large.
+// Parse parses a JSON document: CycloneDX, SPDX, SARIF, OpenVEX, SLSA provenance, or the native output of Grype or
+// Trivy. It unwraps in-toto statements, DSSE envelopes and Sigstore bundles, without verifying their signatures. It
+// returns ErrFormat for any other format, and ErrInvalid if the document is malformed or too large.
 func Parse(data []byte) (*Report, error) {
 	if len(data) > MaxSize {
 		return nil, errTooLarge
@@ -63,27 +67,53 @@ func Parse(data []byte) (*Report, error) {
 // parse detects the format of a document and converts it, after removing up to the given number of wrappers.
 func parse(data []byte, wrappers int) (*Report, error) {
 	var d document
-	if err := decode(data, &d); err != nil {
+	err := decode(data, &d)
+
+	convert := d.converter(wrappers)
+	if convert == nil && (err == nil || errors.Is(err, errFieldType)) {
+		return nil, ErrFormat // An unknown format may use a field such as "results" for something else.
+	}
+	if err != nil {
 		return nil, err
 	}
+	return convert()
+}
 
+// converter returns the function that converts the document to a Report, or nil if the format is unknown.
+func (d *document) converter(wrappers int) func() (*Report, error) {
 	switch {
 	case d.BOMFormat == "CycloneDX":
-		return d.cycloneDX.report()
+		return d.cycloneDX.report
 	case d.SPDXVersion != "":
-		return d.spdx.report(), nil
+		return func() (*Report, error) { return d.spdx.report(), nil }
 	case len(d.Runs) > 0:
-		return d.sarif.report()
+		return d.sarif.report
+	case d.isGrype():
+		return d.grypeJSON.report
+	case d.isTrivy():
+		return d.trivyJSON.report
+	case d.isOpenVEX():
+		return d.openVEX.report
 	case strings.HasPrefix(d.PredicateType, "https://slsa.dev/provenance/"):
-		return parseProvenance(d.Predicate)
+		return func() (*Report, error) { return parseProvenance(d.Predicate) }
 	}
 
 	for _, inner := range [][]byte{d.Payload, d.Envelope.Payload, d.Predicate, d.Scanner.Result} {
 		if len(inner) > 0 && wrappers > 0 {
-			return parse(inner, wrappers-1)
+			return func() (*Report, error) { return parse(unquote(inner), wrappers-1) }
 		}
 	}
-	return nil, ErrFormat
+	return nil
+}
+
+// unquote returns the content of a JSON string, and any other value unchanged. `cosign attest --type spdx` stores its
+// predicate as a string, even if that is JSON.
+func unquote(value []byte) []byte {
+	var text string
+	if value[0] != '"' || json.Unmarshal(value, &text) != nil {
+		return value
+	}
+	return []byte(text)
 }
 
 // decode is like json.Unmarshal, but bounds memory use by rejecting documents with more than maxElements elements.
@@ -91,7 +121,12 @@ func decode(data []byte, into any) error {
 	if countElements(data) > maxElements {
 		return errTooMany
 	}
-	if err := json.Unmarshal(data, into); err != nil {
+
+	err := json.Unmarshal(data, into)
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
+		return fmt.Errorf("%w: %s", errFieldType, shortLine(mismatch.Field))
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
 	return nil

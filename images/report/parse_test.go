@@ -59,11 +59,29 @@ func TestParse(t *testing.T) {
 		{ID: "CVE-2026-3456", Severity: Low, Package: "requests", Version: "2.31.0", Fixed: "",
 			Title: "An invented flaw without a fix."},
 	}
-	const grype = "grype 0.121.3"
+	findings[0].Aliases = []string{"GHSA-aaaa-bbbb-cccc"}
+
+	var located []Finding
+	for i, advisory := range []string{"GHSA-aaaa-bbbb-cccc", "CVE-2026-2345", "CVE-2026-3456"} {
+		f := &findings[i]
+		f.URL = "https://example.com/" + advisory
+		f.PURL = "pkg:pypi/" + f.Package + "@" + f.Version
+
+		located = append(located, *f)
+		located[i].Location = "app//lib/" + f.Package + "-" + f.Version + ".dist-info/METADATA"
+	}
+
 	counts := Counts{Critical: 1, High: 1, Low: 1}
-	scan := Report{Format: "CycloneDX", Tool: grype, Scanned: true, Findings: findings, Counts: counts, Packages: packages}
-	log := Report{Format: "SARIF", Tool: grype, Scanned: true, Findings: findings, Counts: counts}
-	built := Report{Format: "SLSA", Provenance: &Provenance{"ci", "https://git.lan/app", "abc"}}
+	clean := Report{Format: "CycloneDX", Kind: KindScan, Tool: "grype 0.121.3", ToolName: "grype", Scanned: true}
+	scan, log := clean, clean
+	scan.Findings, scan.Counts, scan.Packages = findings, counts, packages
+	log.Format, log.Findings, log.Counts = "SARIF", located, counts
+
+	built := Report{Format: "SLSA", Kind: KindProvenance, Provenance: &Provenance{"ci", "https://git.lan/app", "abc"}}
+	sbom := func(format, tool string) Report {
+		return Report{Format: format, Kind: KindSBOM, Tool: tool, ToolName: "syft", Name: "team/app", Packages: packages}
+	}
+
 	for _, c := range []struct {
 		document string
 		want     Report
@@ -72,14 +90,21 @@ func TestParse(t *testing.T) {
 		{file(t, "cosign.bundle.json"), scan},
 		{file(t, "grype.sarif.json"), log},
 		{statement("vuln", `{"scanner":{"result":`+file(t, "grype.sarif.json")+`}}`), log},
-		{file(t, "grype-none.cdx.json"), Report{Format: "CycloneDX", Tool: grype, Scanned: true}},
-		{file(t, "syft.cdx.json"), Report{Format: "CycloneDX", Tool: "syft 1.57.1", Packages: packages}},
-		{file(t, "syft.spdx.json"), Report{Format: "SPDX", Tool: "syft-1.57.1", Packages: packages}},
-		{trivySBOM, Report{Format: "CycloneDX", Tool: "trivy", Packages: []Package{{Name: "@a/b"}, {Name: "c"}}}},
-		{trivySARIF, Report{Format: "SARIF", Tool: "Trivy", Scanned: true, Counts: Counts{High: 1}, Findings: []Finding{
-			{ID: "CVE-1", Severity: High, Package: "openssl", Version: "3.0", Fixed: "3.1",
-				Title: "Package: openssl Installed Version: 3.0 Severity: HIGH"},
-		}}},
+		{file(t, "grype-none.cdx.json"), clean},
+		{file(t, "syft.cdx.json"), sbom("CycloneDX", "syft 1.57.1")},
+		{file(t, "syft.spdx.json"), sbom("SPDX", "syft-1.57.1")},
+		{statement("spdx", fmt.Sprintf("%q", file(t, "syft.spdx.json"))), sbom("SPDX", "syft-1.57.1")},
+		{trivySBOM, Report{
+			Format: "CycloneDX", Kind: KindSBOM, Tool: "trivy", ToolName: "trivy",
+			Packages: []Package{{Name: "@a/b"}, {Name: "c"}},
+		}},
+		{trivySARIF, Report{
+			Format: "SARIF", Kind: KindScan, Tool: "Trivy", ToolName: "trivy", Scanned: true, Counts: Counts{High: 1},
+			Findings: []Finding{{
+				ID: "CVE-1", Severity: High, Package: "openssl", Version: "3.0", Fixed: "3.1",
+				Title: "Package: openssl Installed Version: 3.0 Severity: HIGH",
+			}},
+		}},
 		{statement("https://slsa.dev/provenance/v0.2", buildKit), built},
 		{statement("https://slsa.dev/provenance/v1", gitHub), built},
 	} {
@@ -175,10 +200,28 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 		} else if err != nil {
 			t.Fatal(err)
 		}
-		texts, counts := []string{r.Tool}, Counts{}
+		if r.Kind == "" || (r.Scanned && (r.Kind != KindScan || r.Failed)) {
+			t.Errorf("the kind is missing or contradicts Scanned: %+v", r)
+		}
+
+		texts, counts := []string{r.Tool, r.ToolName, r.Name}, Counts{}
+		for _, s := range r.Statements {
+			texts = append(texts, s.ID, s.Author, s.Reason, string(s.Status))
+			texts = append(texts, s.Aliases...)
+		}
 		for i, found := range r.Findings {
-			texts = append(texts, found.ID, found.Package, found.Version, found.Fixed, found.Title)
-			if counts[found.Severity]++; i > 0 && found.Severity > r.Findings[i-1].Severity {
+			texts = append(texts, found.ID, found.Package, found.Version, found.Fixed, found.Title, found.Location)
+			texts = append(texts, found.Aliases...)
+			if d := found.Dismissal; d != nil {
+				texts = append(texts, d.Author, d.Reason, string(d.Status))
+			} else {
+				counts[found.Severity]++
+			}
+
+			if scheme, _, _ := strings.Cut(found.URL, "://"); found.URL != "" && scheme != "http" && scheme != "https" {
+				t.Errorf("finding %d links to %q", i, found.URL)
+			}
+			if i > 0 && found.Severity > r.Findings[i-1].Severity {
 				t.Errorf("finding %d is worse than the one before it", i)
 			}
 		}
@@ -192,13 +235,13 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 }
 
 func FuzzCycloneDX(f *testing.F) {
-	fuzz(f, Parse, file(f, "grype.cdx.json"), trivySBOM)
+	fuzz(f, Parse, file(f, "grype.cdx.json"), trivySBOM, trivyCycloneDXSample)
 }
 
 func FuzzSPDX(f *testing.F) { fuzz(f, Parse, file(f, "syft.spdx.json")) }
 
 func FuzzSARIF(f *testing.F) {
-	fuzz(f, Parse, file(f, "grype.sarif.json"), trivySARIF)
+	fuzz(f, Parse, file(f, "grype.sarif.json"), trivySARIF, sarifSample)
 }
 
 func FuzzProvenance(f *testing.F) {

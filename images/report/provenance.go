@@ -68,7 +68,7 @@ func parseProvenance(predicate []byte) (*Report, error) {
 		Source:  shortLine(strings.TrimPrefix(source, "git+")),
 		Commit:  shortLine(commit),
 	}
-	return &Report{Format: "SLSA", Provenance: provenance}, nil
+	return &Report{Format: "SLSA", Kind: KindProvenance, Provenance: provenance}, nil
 }
 
 func (r resource) commit() string { return cmp.Or(r.Digest.GitCommit, r.Digest.SHA1) }

@@ -12,7 +12,7 @@ import (
 const (
 	// MaxSize is the maximum size of a document in bytes. For a Helm chart, it also limits the uncompressed size.
 	MaxSize = 32 << 20
-	// maxEntries limits the total number of packages and findings in a Report.
+	// maxEntries limits the total number of packages, findings, statements, products and aliases in a Report.
 	maxEntries = 100_000
 	// maxText is the length in bytes at which names, versions and titles are truncated.
 	maxText = 200
@@ -24,8 +24,10 @@ var (
 	// ErrInvalid is returned for a document that is malformed or too large.
 	ErrInvalid = errors.New("invalid document")
 
-	errTooLarge = fmt.Errorf("%w: larger than the limit of %d MiB", ErrInvalid, MaxSize>>20)
-	errTooMany  = fmt.Errorf("%w: too many packages, findings or other entries", ErrInvalid)
+	errTooLarge  = fmt.Errorf("%w: larger than the limit of %d MiB", ErrInvalid, MaxSize>>20)
+	errTooMany   = fmt.Errorf("%w: too many packages, findings or other entries", ErrInvalid)
+	errNoID      = fmt.Errorf("%w: a vulnerability has no ID", ErrInvalid)
+	errFieldType = fmt.Errorf("%w: a field has the wrong type", ErrInvalid)
 )
 
 // Report holds the parts of a document that Pier displays. Reports are cached and shared, so callers must not modify
@@ -178,11 +180,29 @@ func (c Counts) Compare(other Counts) int {
 	return slices.Compare(c[:], other[:])
 }
 
+// entries returns the number that maxEntries limits.
+func (r *Report) entries() int {
+	count := len(r.Packages) + len(r.Findings) + len(r.Statements)
+	for _, f := range r.Findings {
+		count += len(f.Aliases)
+	}
+
+	for _, s := range r.Statements {
+		count += len(s.Aliases) + len(s.Products)
+		for _, product := range s.Products {
+			count += len(product.Subcomponents)
+		}
+	}
+	return count
+}
+
 // finish sorts and counts the entries. It removes duplicate packages, which SBOMs list once for each location.
 func (r *Report) finish() error {
-	if len(r.Packages)+len(r.Findings) > maxEntries {
+	if r.entries() > maxEntries {
 		return errTooMany
 	}
+
+	r.Scanned = r.Kind == KindScan && !r.Failed
 
 	r.Packages = slices.DeleteFunc(r.Packages, func(p Package) bool { return p.Name == "" })
 	slices.SortFunc(r.Packages, func(a, b Package) int {

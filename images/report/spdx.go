@@ -5,6 +5,7 @@ import "strings"
 // spdx holds the fields that Pier reads from an SPDX 2 document.
 type spdx struct {
 	SPDXVersion  string `json:"spdxVersion"`
+	DocumentName string `json:"name"`
 	CreationInfo struct {
 		Creators []string `json:"creators"`
 	} `json:"creationInfo"`
@@ -18,11 +19,11 @@ type spdx struct {
 }
 
 func (d spdx) report() *Report {
-	report := &Report{Format: "SPDX"}
+	report := &Report{Format: "SPDX", Kind: KindSBOM, Name: shortLine(d.DocumentName)}
 
 	for _, creator := range d.CreationInfo.Creators {
 		if tool, ok := strings.CutPrefix(creator, "Tool:"); ok && report.Tool == "" {
-			report.Tool = shortLine(tool)
+			report.setTool(tool, "")
 		}
 	}
 

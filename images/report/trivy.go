@@ -1,0 +1,153 @@
+package report
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+)
+
+// trivyJSON holds the fields that Pier reads from the output of `trivy --format json`, in schema version 2.
+type trivyJSON struct {
+	SchemaVersion int
+	ArtifactName  string
+	Trivy         struct{ Version string }
+	Results       []*trivyResult
+}
+
+// trivyResult describes one target, such as the operating system or a lock file.
+type trivyResult struct {
+	Target, Class   string
+	Packages        []*trivyPackage
+	Vulnerabilities []*trivyVulnerability
+
+	// Suppressed is written only with --show-suppressed.
+	Suppressed []*struct {
+		Type, Statement, Source string
+
+		Status  Status
+		Finding *trivyVulnerability
+	} `json:"ExperimentalModifiedFindings"`
+}
+
+type trivyPackage struct {
+	Name, Version, Release string
+
+	Epoch    int
+	Licenses []string
+}
+
+type trivyVulnerability struct {
+	VulnerabilityID, Severity, Title, Description, PrimaryURL string
+	PkgName, PkgPath, InstalledVersion, FixedVersion          string
+
+	PkgIdentifier         struct{ PURL string }
+	VendorIDs, References []string
+}
+
+// isTrivy looks at more than the schema version, because an image manifest has that field too.
+func (d trivyJSON) isTrivy() bool {
+	return d.SchemaVersion == 2 && (d.ArtifactName != "" || d.Trivy.Version != "" || d.Results != nil)
+}
+
+// report converts the document to a Report, leaving out secrets, misconfigurations and license findings.
+//
+// Trivy doesn't record which of its scanners ran, but only a vulnerability scan has results for packages. A document
+// without those may come from `trivy config`, so it doesn't count as a scan.
+func (d trivyJSON) report() (*Report, error) {
+	report := &Report{Format: "Trivy JSON", Kind: KindAnalysis}
+	report.setTool("trivy", d.Trivy.Version)
+
+	for _, result := range d.Results {
+		if result == nil {
+			continue
+		}
+		if err := result.addTo(report); err != nil {
+			return nil, err
+		}
+
+		isForPackages := result.Class == "os-pkgs" || result.Class == "lang-pkgs"
+		if isForPackages || result.Vulnerabilities != nil || len(report.Findings) > 0 {
+			report.Kind = KindScan
+		}
+	}
+	return report, nil
+}
+
+// addTo adds the packages and vulnerabilities of the result to a report.
+func (r *trivyResult) addTo(report *Report) error {
+	added := len(r.Packages) + len(r.Vulnerabilities) + len(r.Suppressed)
+	if len(report.Packages)+len(report.Findings)+added > maxEntries {
+		return errTooMany
+	}
+
+	for _, pkg := range r.Packages {
+		if pkg != nil {
+			report.Packages = append(report.Packages, pkg.describe())
+		}
+	}
+
+	file := r.Target
+	if r.Class == "os-pkgs" {
+		file = "" // This target is the name of the image.
+	}
+
+	for _, v := range r.Vulnerabilities {
+		if v == nil || v.VulnerabilityID == "" {
+			return errNoID
+		}
+		report.Findings = append(report.Findings, v.finding(file))
+	}
+
+	for _, entry := range r.Suppressed {
+		if entry == nil || entry.Type != "vulnerability" || entry.Finding == nil {
+			continue
+		}
+
+		finding := entry.Finding.finding(file)
+		finding.Dismissal = &Dismissal{
+			Status: suppressedStatus(entry.Status),
+			Reason: shortLine(cmp.Or(entry.Statement, entry.Source)),
+		}
+		report.Findings = append(report.Findings, finding)
+	}
+	return nil
+}
+
+// describe returns the package with its full version, which is how Trivy's findings spell it.
+func (p *trivyPackage) describe() Package {
+	version := p.Version
+	if p.Epoch != 0 {
+		version = strconv.Itoa(p.Epoch) + ":" + version
+	}
+	if p.Release != "" {
+		version += "-" + p.Release
+	}
+
+	return Package{
+		Name:    shortLine(p.Name),
+		Version: shortLine(version),
+		License: shortLine(strings.Join(p.Licenses, ", ")),
+	}
+}
+
+func (v *trivyVulnerability) finding(file string) Finding {
+	var aliases []string
+	for _, id := range v.VendorIDs {
+		if singleVulnerability.MatchString(id) {
+			aliases = append(aliases, id)
+		}
+	}
+
+	return Finding{
+		ID:       shortLine(v.VulnerabilityID),
+		Severity: parseSeverity(v.Severity),
+		Package:  shortLine(v.PkgName),
+		Version:  shortLine(v.InstalledVersion),
+		Fixed:    shortLine(v.FixedVersion),
+		Title:    shortLine(cmp.Or(v.Title, v.Description)),
+		Aliases:  aliasesOf(v.VulnerabilityID, append(aliases, linkedCVEs(v.VulnerabilityID, v.References)...)...),
+		URL:      cmp.Or(advisoryURL(v.PrimaryURL), advisoryURL(v.References...)),
+		PURL:     identifier(v.PkgIdentifier.PURL),
+		Location: shortLine(cmp.Or(v.PkgPath, file)),
+	}
+}
