@@ -193,6 +193,7 @@ func TestParseKinds(t *testing.T) {
 		{`{"SchemaVersion":2,"Results":[{"Class":"os-pkgs"}]}`, KindScan, true, ""},
 		{`{"SchemaVersion":2,"Results":[{"Class":"config"}]}`, KindAnalysis, false, ""},
 		{`{"SchemaVersion":2,"ArtifactName":"app"}`, KindAnalysis, false, ""},
+		{`{"SchemaVersion":2,"Trivy":{"Version":"0.74.0"},"ArtifactType":"container_image"}`, KindScan, true, ""},
 		{triaged("grype", "not_affected"), KindScan, true, ""},
 		{triaged("other", "exploitable"), KindScan, true, ""},
 		{triaged("other", "not_affected"), KindVEX, false, ""},

@@ -10,6 +10,7 @@ import (
 type trivyJSON struct {
 	SchemaVersion int
 	ArtifactName  string
+	ArtifactType  string
 	Trivy         struct{ Version string }
 	Results       []*trivyResult
 }
@@ -51,11 +52,17 @@ func (d trivyJSON) isTrivy() bool {
 
 // report converts the document to a Report, leaving out secrets, misconfigurations and license findings.
 //
-// Trivy doesn't record which of its scanners ran, but only a vulnerability scan has results for packages. A document
-// without those may come from `trivy config`, so it doesn't count as a scan.
+// Trivy doesn't record which of its scanners ran, so a document counts as a scan if Trivy has looked at the packages.
+// That rules out `trivy config`, but not `trivy image --scanners secret`, whose output equals that of a clean scan.
 func (d trivyJSON) report() (*Report, error) {
 	report := &Report{Format: "Trivy JSON", Kind: KindAnalysis}
 	report.setTool("trivy", d.Trivy.Version)
+
+	// Releases that record their version list all packages by default, so this image has none that could be vulnerable.
+	isImageOrSBOM := d.ArtifactType == "container_image" || d.ArtifactType == "cyclonedx" || d.ArtifactType == "spdx"
+	if isImageOrSBOM && d.Trivy.Version != "" && len(d.Results) == 0 {
+		report.Kind = KindScan
+	}
 
 	for _, result := range d.Results {
 		if result == nil {
