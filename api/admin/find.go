@@ -18,8 +18,8 @@ func (f Finder) routes() []route {
 	return []route{callRoute(client.Find, latest(f.Find))}
 }
 
-// Find returns one page of the packages and vulnerabilities that match in.Text, from the repositories that the caller
-// may pull. It returns an *apierr.Error with status 400 if the search text or the repository pattern is invalid.
+// Find returns one page of the packages and vulnerabilities that match a query, from the repositories that the caller
+// may pull. It returns an *apierr.Error with status 400 if the query or the repository pattern is invalid.
 func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindRequest) (client.Found, error) {
 	selected, err := access.ParsePattern(in.Pattern)
 	if err != nil {
@@ -34,7 +34,8 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 		}
 	}
 
-	search, err := f.images.Reports.NewSearch(in.Text, scope)
+	query := report.Query{Text: in.Text, Severity: in.Severity, Fixable: in.Fixable}
+	search, err := f.images.Reports.NewSearch(query, scope)
 	if err != nil {
 		return client.Found{}, invalid(err)
 	}
@@ -73,12 +74,25 @@ func clientMatch(found report.Match) client.Match {
 		Version:    found.Version,
 		ID:         found.ID,
 		Fixed:      found.Fixed,
+		Aliases:    found.Aliases,
+		URL:        found.URL,
+		Location:   found.Location,
 		Report:     found.Attachment.String(),
 		Pushed:     found.Pushed,
 		By:         found.By,
 	}
 	if found.ID != "" {
 		match.Severity = found.Severity.String()
+	}
+
+	if dismissal := found.Dismissal; dismissal != nil {
+		match.Dismissal = &client.Dismissal{
+			Status: string(dismissal.Status),
+			Author: dismissal.Author,
+			Reason: dismissal.Reason,
+			Report: found.DismissedIn.String(),
+			By:     found.DismissedBy,
+		}
 	}
 	return match
 }

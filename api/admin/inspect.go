@@ -77,9 +77,14 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	image.Annotations = manifest.Annotations
 
 	attachments, more := inspector.Attachments(repo, info.Digest)
-	attachments = append(attachments, inspector.Attestations(repo, manifest, inspect.MaxListed)...)
 	image.Attachments = convertAll(attachments, func(a inspect.Attachment) client.ImageAttachment {
-		return client.ImageAttachment{Kind: a.Kind, Type: a.Type, Digest: a.Digest.String()}
+		return client.ImageAttachment{
+			Kind:      a.Kind,
+			Type:      a.Type,
+			Digest:    a.Digest.String(),
+			Platform:  a.Platform,
+			Inherited: a.Inherited,
+		}
 	})
 	if more {
 		image.Omitted = append(image.Omitted, "the image may have more attachments; the referrers API lists all")

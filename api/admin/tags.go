@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -12,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/internal/pattern"
 )
 
@@ -96,11 +99,26 @@ func (rs Repositories) describeTag(
 		tag.SignaturesUnread = err != nil
 	}
 	if in.Fold {
-		for _, attachment := range rs.images.Inspector.TaggedAttachments(repo, info.Digest) {
-			tag.Attached = append(tag.Attached, string(attachment.Role))
-		}
+		attachments, _ := rs.images.Inspector.Attachments(repo, info.Digest)
+		tag.Attached = attachedKinds(attachments)
 	}
 	return tag
+}
+
+// attachedKinds returns the values for client.Tag.Attached.
+func attachedKinds(attachments []inspect.Attachment) []string {
+	var kinds []string
+	for _, attachment := range attachments {
+		kind := strings.ToLower(attachment.Kind)
+		if kind == "other" {
+			kind = string(inspect.RoleReferrers)
+		}
+
+		if !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
 }
 
 func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {

@@ -4,8 +4,14 @@ import "time"
 
 // FindRequest asks for one page of a search through scan reports and SBOMs.
 type FindRequest struct {
-	// Text is a complete vulnerability ID, or part of a package name. Case is ignored.
-	Text string `json:"text"`
+	// Text is a complete vulnerability ID or alias, part of a package name, or a severity. Case is ignored. It is
+	// required unless `severity` or `fixable` is set.
+	Text string `json:"text,omitempty"`
+	// Severity selects the vulnerabilities that are rated at least `unknown`, `low`, `medium`, `high` or `critical`, and
+	// that haven't been dismissed.
+	Severity string `json:"severity,omitempty"`
+	// Fixable selects the vulnerabilities that have a fixed version, and that haven't been dismissed.
+	Fixable bool `json:"fixable,string,omitempty"`
 	// Pattern is a repository pattern, such as `team/**`. The default is all repositories.
 	Pattern string `json:"pattern,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
@@ -31,7 +37,7 @@ type Found struct {
 type Searched struct {
 	// Images is the number of images that were examined.
 	Images int `json:"images"`
-	// NotScanned is the number of images that have no scan report.
+	// NotScanned is the number of images that lack a successful vulnerability scan of a stored platform.
 	NotScanned int `json:"notScanned"`
 	// NoReport is the number of images that have neither a scan report nor an SBOM.
 	NoReport int `json:"noReport"`
@@ -39,6 +45,12 @@ type Searched struct {
 	Unreadable int `json:"unreadable"`
 	// Cut is the number of images whose results were truncated to the first 100 matches, or 10,000 with `complete`.
 	Cut int `json:"cut"`
+	// ScanFailed is the number of images whose latest scan has failed. Their earlier reports were searched.
+	ScanFailed int `json:"scanFailed,omitempty"`
+	// UnreadableReports is the number of reports that are malformed, too large, unavailable or in an unknown format.
+	UnreadableReports int `json:"unreadableReports,omitempty"`
+	// OmittedReports is the least number of reports that were left out because an image has too many.
+	OmittedReports int `json:"omittedReports,omitempty"`
 }
 
 // Match is a package that a search found in an image.
@@ -61,11 +73,33 @@ type Match struct {
 	Severity string `json:"severity,omitempty"`
 	// Fixed names the package versions that fix the vulnerability.
 	Fixed string `json:"fixed,omitempty"`
+	// Aliases lists other IDs of the same vulnerability.
+	Aliases []string `json:"aliases,omitempty"`
+	// URL is the address of the advisory, as given by the report.
+	URL string `json:"url,omitempty"`
+	// Location is the file in which the scanner found the package, if the report says so.
+	Location string `json:"location,omitempty"`
+	// Dismissal is set if a VEX statement or a rule of the scanner has dismissed the vulnerability.
+	Dismissal *Dismissal `json:"dismissal,omitempty"`
 	// Report is the digest of the attached scan report or SBOM that lists the package.
 	Report string `json:"report"`
 	// Pushed is when the report was pushed.
 	Pushed time.Time `json:"pushed"`
 	// By is the user or robot that pushed the report.
+	By string `json:"by,omitempty"`
+}
+
+// Dismissal says who decided that a vulnerability doesn't count, and why.
+type Dismissal struct {
+	// Status is `not_affected`, `fixed` or `ignored`.
+	Status string `json:"status"`
+	// Author is the author that the document names. Pier doesn't verify it.
+	Author string `json:"author,omitempty"`
+	// Reason is the justification that the document gives.
+	Reason string `json:"reason,omitempty"`
+	// Report is the digest of the attached document.
+	Report string `json:"report"`
+	// By is the user or robot that pushed the document.
 	By string `json:"by,omitempty"`
 }
 
@@ -79,7 +113,10 @@ func (f *Found) Add(page Found) {
 	f.Searched.NoReport += page.Searched.NoReport
 	f.Searched.Unreadable += page.Searched.Unreadable
 	f.Searched.Cut += page.Searched.Cut
+	f.Searched.ScanFailed += page.Searched.ScanFailed
+	f.Searched.UnreadableReports += page.Searched.UnreadableReports
+	f.Searched.OmittedReports += page.Searched.OmittedReports
 }
 
-// Find searches the newest scan reports and SBOMs of the tagged images that the caller may pull.
+// Find searches the current scan reports and SBOMs of the tagged images that the caller may pull.
 var Find = Call[FindRequest, Found]{Path: "/find", Right: LoggedIn, Read: true}

@@ -90,6 +90,10 @@ type ImageAttachment struct {
 	Type string `json:"type"`
 	// Digest is the digest of the attachment's manifest.
 	Digest string `json:"digest"`
+	// Platform is set if the artifact is attached to one platform of the image.
+	Platform string `json:"platform,omitempty"`
+	// Inherited is true if the artifact is attached to an index that lists the image.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 var (

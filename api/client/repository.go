@@ -77,8 +77,8 @@ type Tag struct {
 	Bytes int64 `json:"bytes"`
 	// Platforms lists the image's platforms, such as `linux/amd64`, if the request sets `platforms`.
 	Platforms []string `json:"platforms,omitempty"`
-	// Attached lists the kinds of attachment tags that the image has, if the request sets `fold`: `signature`,
-	// `attestation`, `sbom` or `referrers`.
+	// Attached lists the kinds of attachments that the image has, if the request sets `fold`: `signature`,
+	// `attestation`, `sbom`, `report`, or `referrers` for any other kind.
 	Attached []string `json:"attached,omitempty"`
 	// MissingSigners names the signers whose missing signatures make a policy block the image, if the request sets
 	// `platforms`. For a mirrored image, it reflects only the signatures that have been fetched.

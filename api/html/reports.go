@@ -10,7 +10,7 @@ import (
 type Document struct {
 	// Repository and Digest identify the manifest that contains the document.
 	Repository, Digest string
-	Format, Tool       string
+	Format, Tool, Name string
 	// Pushed is when the manifest was pushed, and By is the user who pushed it.
 	Pushed time.Time
 	By     string
@@ -18,9 +18,10 @@ type Document struct {
 	// Scanned reports whether the document holds the result of a vulnerability scan, even one without findings.
 	Scanned bool
 	// Counts gives the number of findings per severity, most severe first. It omits severities without findings.
-	Counts   []SeverityCount
-	Findings Rows[Vulnerability]
-	Packages Rows[Package]
+	Counts              []SeverityCount
+	Findings, Dismissed Rows[Vulnerability]
+	Statements          Rows[Statement]
+	Packages            Rows[Package]
 
 	// Build lists the source, commit and builder that a provenance attestation names.
 	Build []Fact
@@ -41,7 +42,23 @@ type SeverityCount struct {
 }
 
 // Vulnerability is one finding in a scan report. Fixed names the package versions that fix it.
-type Vulnerability struct{ ID, Severity, Package, Version, Fixed, Title string }
+type Vulnerability struct {
+	ID, Severity, Package, Version, Fixed, Title string
+	Aliases                                      []string
+	// URL is the address of the advisory, and Location is the file that contains the package. Both may be empty.
+	URL, Location string
+	Dismissal     *client.Dismissal
+}
+
+// Statement is the verdict of a VEX document on one vulnerability.
+type Statement struct{ ID, Status, Author, Reason string }
+
+// FailedScan describes a scan that didn't finish.
+type FailedScan struct {
+	Tool, Reason string
+	Pushed       time.Time
+	By           string
+}
 
 // Package is a software package that an image contains, as listed in its SBOM or scan report.
 type Package struct{ Name, Version, License string }
@@ -49,13 +66,30 @@ type Package struct{ Name, Version, License string }
 // Chart describes a Helm chart.
 type Chart struct{ Description, AppVersion, Readme, Values string }
 
-// Reports holds the newest scan report, SBOM and provenance attestation attached to an image. Any of them may be nil.
+// Reports is what the attached documents say about an image. The template "scan-gaps" shows what the counts omit.
 type Reports struct {
-	Scan, SBOM, Provenance *Document
+	Repository string
+	// Scan has the counts of all scans together, and the origin of the newest. It is nil unless the image has findings or
+	// is known to have none.
+	Scan *Document
+	// Partial reports that the image has a scan report, but that not every platform was scanned successfully.
+	Partial bool
+	// Failure is set if the latest attempt of a scanner has failed.
+	Failure *FailedScan
+
 	// Pending reports that an attached document hasn't been read yet.
 	Pending bool
-	// Invalid is the digest of an attachment that can't be read, if there is one.
-	Invalid string
+	// Unreadable counts the reports that can't be read, and Invalid is the digest of one of them.
+	Unreadable int
+	Invalid    string
+	// Omitted counts the reports that were left out because of a limit.
+	Omitted int
+
+	// The remaining fields are for the image's page. In a list, only Dismissed.Total is set.
+	Findings, Dismissed Rows[Vulnerability]
+	// Sources lists the scans and VEX documents behind the findings, and Checks lists the output of linters.
+	Sources, Checks, SBOMs []Document
+	Provenance             *Document
 }
 
 // Artifact is the content of a manifest that isn't a container image.
@@ -79,10 +113,17 @@ type File struct {
 // Find is the page that searches scan reports and SBOMs, like `pier find`.
 type Find struct {
 	client.Searched
-	Text    string
-	Matches []client.Match
+	Text, Severity string
+	Fixable, InUse bool
+	Matches        []client.Match
 	// Next is the URL at which the search continues. It is empty on the last page.
 	Next string
 }
+
+// HasQuery reports whether the visitor has said what to search for.
+func (f Find) HasQuery() bool { return f.Text != "" || f.Severity != "" || f.Fixable }
+
+// Severities returns the choices for the lowest severity.
+func (Find) Severities() []string { return []string{"critical", "high", "medium", "low", "unknown"} }
 
 func (Find) page() string { return "find" }

@@ -2,7 +2,6 @@ package ui
 
 import (
 	"net/http"
-	"net/url"
 	"strings"
 
 	"pier/api/access"
@@ -19,19 +18,32 @@ func (p findPage) route() {
 
 func (p findPage) find(r *http.Request, s *access.Session) (html.Body, error) {
 	query := r.URL.Query()
-	text := strings.TrimSpace(query.Get("text"))
-	if text == "" {
-		return html.Find{}, nil
+	page := html.Find{
+		Text:     strings.TrimSpace(query.Get("text")),
+		Severity: query.Get("severity"),
+		Fixable:  query.Get("fixable") == "true",
+		InUse:    query.Get("in_use") == "true",
+	}
+	if !page.HasQuery() {
+		return page, nil
 	}
 
-	found, err := p.admin.Finder.Find(r.Context(), s, client.FindRequest{Text: text, After: query.Get("after")})
+	found, err := p.admin.Finder.Find(r.Context(), s, client.FindRequest{
+		Text:     page.Text,
+		Severity: page.Severity,
+		Fixable:  page.Fixable,
+		InUse:    page.InUse,
+		After:    query.Get("after"),
+	})
 	if err != nil {
 		return nil, err
 	}
 
-	page := html.Find{Text: text, Matches: found.Matches, Searched: found.Searched}
+	page.Matches = found.Matches
+	page.Searched = found.Searched
 	if found.Next != "" {
-		page.Next = "/-/find?" + url.Values{"text": {text}, "after": {found.Next}}.Encode()
+		query.Set("after", found.Next)
+		page.Next = "/-/find?" + query.Encode()
 	}
 	return page, nil
 }

@@ -132,17 +132,11 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 		page.Subject = im.referenceTo(repo, subject)
 	}
 
-	attachments, more := im.inspector.Attachments(repo, info.Digest)
-	attachments = append(attachments, im.inspector.Attestations(repo, manifest, inspect.MaxListed)...)
-	page.More = more
-	for _, a := range attachments[:min(len(attachments), maxRows)] {
-		page.Attachments = append(page.Attachments, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: string(a.Digest)})
-	}
-
 	selected := im.inspector.Select(repo, manifest, r.URL.Query().Get("platform"))
 	page.Platform = selected.Platform.Name
 	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
 	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == ""
+	page.Attachments, page.More = im.attachments(repo, info.Digest, selected.Platform.Digest)
 
 	page.Bytes = info.ImageSize
 	if platform, err := im.state.StatManifest(repo, selected.Platform.Digest); err == nil {
@@ -155,7 +149,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: fsm.Tag(page.Name), Digest: info.Digest})
 	if page.Kind == html.KindImage {
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
-		page.Reports = im.imageReports(ctx, repo, info.Digest, page.Platform)
+		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
 	} else {
 		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
 		page.Artifact = im.artifact(ctx, repo, info, selected.Manifest, int(from))

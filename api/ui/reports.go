@@ -2,42 +2,134 @@ package ui
 
 import (
 	"context"
+	"net/url"
 	"slices"
 	"strconv"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/report"
 )
 
 const (
 	// reportRows is the number of findings or packages per page when a visitor views a scan report or an SBOM.
 	reportRows = 500
-	// imageFindings is how many findings of a scan report are previewed on the image's page.
+	// imageFindings is how many findings are previewed on the image's page.
 	imageFindings = 15
+	// imageAttachments is how many attachments the image's page lists.
+	imageAttachments = 30
 )
 
 // listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
 func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
-	return reportsOf(repo, report.Worst(im.reports.Cached(repo, d)), 0)
+	return reportsOf(repo, report.Combine(im.reports.Cached(repo, d)))
 }
 
-// imageReports returns the newest scan report, SBOM and provenance of an image, or of one platform of an index.
-func (im imageViews) imageReports(ctx context.Context, repo fsm.Repo, d digest.Digest, platform string) *html.Reports {
-	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform)
-	return reportsOf(repo, summary, imageFindings)
+// attachments lists the attachments of an image, without those of other platforms than the selected one, if any.
+func (im imageViews) attachments(repo fsm.Repo, d, platform digest.Digest) (rows []html.Attachment, more bool) {
+	attachments, more := im.inspector.Attachments(repo, d)
+	for _, a := range attachments {
+		if platform != "" && a.Platform != "" && !a.AppliesTo(platform) {
+			continue
+		}
+		if len(rows) == imageAttachments {
+			return rows, true
+		}
+
+		rows = append(rows, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: a.Digest.String()})
+	}
+	return rows, more
 }
 
-// reportsOf converts a summary of an image's reports for display. The result includes up to maxFindings scan findings.
-func reportsOf(repo fsm.Repo, summary report.Summary, maxFindings int) *html.Reports {
-	return &html.Reports{
-		Scan:       documentOf(repo, summary.Scan, 0, maxFindings),
-		SBOM:       documentOf(repo, summary.SBOM, 0, 0),
-		Provenance: documentOf(repo, summary.Provenance, 0, 0),
-		Pending:    summary.Pending,
-		Invalid:    summary.Invalid.String(),
+// imageReports returns the findings and the documents of an image, or of one platform of an index. It previews the
+// findings, unless the query's parameter "from" asks for a full page of them.
+func (im imageViews) imageReports(
+	ctx context.Context, query url.Values, repo fsm.Repo, d digest.Digest, platform inspect.PlatformImage,
+) *html.Reports {
+	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform.Digest)
+	view := reportsOf(repo, summary)
+
+	from, limit := 0, imageFindings
+	next := url.Values{"from": {"0"}, "platform": {platform.Name}}
+	if position, err := strconv.ParseUint(query.Get("from"), 10, 24); err == nil {
+		from, limit = int(position), reportRows
+		next.Set("from", strconv.Itoa(from+limit))
+	}
+
+	view.Findings = rowsOf(summary.Findings, from, limit, "?"+next.Encode(), vulnerabilityOf)
+	view.Dismissed = rowsOf(summary.Dismissed, from, limit, "?"+next.Encode(), vulnerabilityOf)
+	view.Provenance = documentOf(repo, summary.Newest(report.KindProvenance), 0, 0)
+
+	hasSBOM := summary.Newest(report.KindSBOM) != nil
+	for _, attached := range summary.Documents {
+		document := *documentOf(repo, attached, 0, 0)
+		isScan := attached.Kind == report.KindScan
+		standsInForSBOM := isScan && !hasSBOM && len(attached.Packages) > 0
+
+		if isScan || attached.Kind == report.KindVEX {
+			view.Sources = append(view.Sources, document)
+		}
+		if attached.Kind == report.KindSBOM || standsInForSBOM {
+			view.SBOMs = append(view.SBOMs, document)
+		}
+		if attached.Kind == report.KindAnalysis {
+			view.Checks = append(view.Checks, document)
+		}
+	}
+	return view
+}
+
+// reportsOf converts the counts of a summary for display, together with what they don't cover.
+func reportsOf(repo fsm.Repo, summary report.Summary) *html.Reports {
+	view := &html.Reports{
+		Repository: string(repo),
+		Pending:    summary.IsPending(),
+		Unreadable: len(summary.Unreadable),
+		Omitted:    summary.OmittedCount(),
+		Dismissed:  html.Rows[html.Vulnerability]{Total: len(summary.Dismissed)},
+	}
+	if len(summary.Unreadable) > 0 {
+		view.Invalid = summary.Unreadable[0].String()
+	}
+	if failure := summary.Failure; failure != nil {
+		view.Failure = &html.FailedScan{Tool: failure.Tool, Reason: failure.Reason, Pushed: failure.Pushed, By: failure.By}
+	}
+
+	newest := summary.Newest(report.KindScan)
+	view.Partial = newest != nil && !summary.Scanned
+	if len(summary.Findings) > 0 || summary.IsClean() {
+		view.Scan = originOf(repo, newest)
+		view.Scan.Counts = severityCountsOf(summary.Counts)
+	}
+	return view
+}
+
+// severityCountsOf lists the severities that have findings, the most severe first.
+func severityCountsOf(counts report.Counts) []html.SeverityCount {
+	var list []html.SeverityCount
+	for severity, count := range slices.Backward(counts[:]) {
+		if count > 0 {
+			list = append(list, html.SeverityCount{Severity: report.Severity(severity).String(), Count: count})
+		}
+	}
+	return list
+}
+
+// originOf returns a document that says only where it comes from.
+func originOf(repo fsm.Repo, attached *report.Attached) *html.Document {
+	return &html.Document{
+		Repository: string(repo),
+		Digest:     attached.Manifest.String(),
+		Format:     attached.Format,
+		Tool:       attached.Tool,
+		Name:       attached.Name,
+		Pushed:     attached.Pushed,
+		By:         attached.By,
+		Scanned:    attached.Scanned,
 	}
 }
 
@@ -48,29 +140,15 @@ func documentOf(repo fsm.Repo, attached *report.Attached, from, limit int) *html
 		return nil
 	}
 
-	doc := &html.Document{
-		Repository: string(repo),
-		Digest:     attached.Manifest.String(),
-		Format:     attached.Format,
-		Tool:       attached.Tool,
-		Pushed:     attached.Pushed,
-		By:         attached.By,
-		Scanned:    attached.Scanned,
-		Chart:      (*html.Chart)(attached.Chart),
-	}
+	doc := originOf(repo, attached)
+	doc.Chart = (*html.Chart)(attached.Chart)
+	doc.Counts = severityCountsOf(attached.Counts)
 
-	for severity, count := range slices.Backward(attached.Counts[:]) {
-		if count > 0 {
-			doc.Counts = append(doc.Counts, html.SeverityCount{Severity: report.Severity(severity).String(), Count: count})
-		}
-	}
-
-	// A short preview links to the start of the report, while a full page links to the following page.
-	next := html.Path(doc.Repository, "@"+doc.Digest)
-	if limit == reportRows {
-		next += "?from=" + strconv.Itoa(from+limit)
-	}
-	doc.Findings = rowsOf(attached.Findings, from, limit, next, vulnerabilityOf)
+	summary := attached.Summary()
+	next := html.Path(doc.Repository, "@"+doc.Digest) + "?from=" + strconv.Itoa(from+limit)
+	doc.Findings = rowsOf(summary.Findings, from, limit, next, vulnerabilityOf)
+	doc.Dismissed = rowsOf(summary.Dismissed, from, limit, next, vulnerabilityOf)
+	doc.Statements = rowsOf(attached.Statements, from, limit, next, statementOf)
 	doc.Packages = rowsOf(attached.Packages, from, limit, next, packageOf)
 
 	if provenance := attached.Provenance; provenance != nil {
@@ -84,15 +162,33 @@ func documentOf(repo fsm.Repo, attached *report.Attached, from, limit int) *html
 	return doc
 }
 
-func vulnerabilityOf(finding report.Finding) html.Vulnerability {
-	return html.Vulnerability{
+func vulnerabilityOf(finding report.Result) html.Vulnerability {
+	row := html.Vulnerability{
 		ID:       finding.ID,
 		Severity: finding.Severity.String(),
 		Package:  finding.Package,
 		Version:  finding.Version,
 		Fixed:    finding.Fixed,
 		Title:    finding.Title,
+		Aliases:  finding.Aliases,
+		URL:      finding.URL,
+		Location: finding.Location,
 	}
+
+	if dismissal := finding.Dismissal; dismissal != nil {
+		row.Dismissal = &client.Dismissal{
+			Status: string(dismissal.Status),
+			Author: dismissal.Author,
+			Reason: dismissal.Reason,
+			Report: finding.DismissedIn.Manifest.String(),
+			By:     finding.DismissedIn.By,
+		}
+	}
+	return row
+}
+
+func statementOf(s report.Statement) html.Statement {
+	return html.Statement{ID: s.ID, Status: string(s.Status), Author: s.Author, Reason: s.Reason}
 }
 
 func packageOf(pkg report.Package) html.Package {

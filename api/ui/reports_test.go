@@ -53,7 +53,7 @@ func TestPagesOfReports(t *testing.T) {
 		f.See(n, "/-/find?text=cve-2026-1234", 200, session, `href="/team/app:1.0"`, "flask", "2.3.9", "searched: 1.")
 
 		broken := attach(cycloneDX, []byte(`{"bomFormat":`))
-		f.See(n, "/team/app:1.0", 200, session, "An attached report can&#39;t be read", "CVE-2026-1234")
+		f.See(n, "/team/app:1.0", 200, session, "1 report can&#39;t be read", "CVE-2026-1234")
 		f.See(n, broken, 200, session, "invalid document", "report.json")
 
 		attach(cycloneDX, document(f, "grype-none.cdx.json"))

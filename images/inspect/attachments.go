@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"cmp"
+	"iter"
 	"path"
 	"strings"
 
@@ -10,12 +11,8 @@ import (
 	"pier/fsm"
 )
 
-const (
-	// maxAttachments limits the referrers that Reader.Attachments returns.
-	maxAttachments = 20
-	// maxTypeLength is the length of the longest valid media type (RFC 6838).
-	maxTypeLength = 255
-)
+// maxTypeLength is the length of the longest valid media type (RFC 6838).
+const maxTypeLength = 255
 
 // IsAttachmentTag reports whether a tag is named after a digest, like sha256-….sig. Clients use such tags to attach
 // signatures and other artifacts to an image. The rule is implemented in fsm.SubjectOfTag, because the state machine
@@ -43,30 +40,16 @@ var rolesBySuffix = map[string]TagRole{
 	"":      RoleReferrers,
 }
 
-// TaggedAttachment is a manifest that is attached to an image through a tag such as sha256-….sig.
-type TaggedAttachment struct {
-	Role   TagRole
-	Digest digest.Digest
-}
-
-// TaggedAttachments returns the manifests that are attached to the image d through tags. The index of referrers comes
-// last.
-func (r *Reader) TaggedAttachments(repo fsm.Repo, d digest.Digest) []TaggedAttachment {
-	var attachments, referrers []TaggedAttachment
-	for _, tag := range fsm.AttachedTags(d) {
-		target, err := r.state.ResolveTag(repo, tag)
-		if err != nil {
-			continue
-		}
-
-		attachment := TaggedAttachment{Role: rolesBySuffix[path.Ext(string(tag))], Digest: target}
-		if attachment.Role == RoleReferrers {
-			referrers = append(referrers, attachment)
-		} else {
-			attachments = append(attachments, attachment)
+// attachmentTags iterates over the roles and the targets of the tags that are named after the image d.
+func (r *Reader) attachmentTags(repo fsm.Repo, d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
+	return func(yield func(TagRole, digest.Digest) bool) {
+		for _, tag := range fsm.AttachedTags(d) {
+			target, err := r.state.ResolveTag(repo, tag)
+			if err == nil && !yield(rolesBySuffix[path.Ext(string(tag))], target) {
+				return
+			}
 		}
 	}
-	return append(attachments, referrers...)
 }
 
 // HasSubjectOf reports whether tag is an attachment tag whose image is in the repository.
@@ -82,69 +65,36 @@ type Attachment struct {
 	// Type is the name of a well-known format, such as "SPDX", or else the artifact type.
 	Type   string
 	Digest digest.Digest
-}
 
-// Attachments returns up to 20 referrers of an image, followed by the artifacts under cosign's tags. The second result
-// is true if the image may have further referrers.
-func (r *Reader) Attachments(repo fsm.Repo, d digest.Digest) (attachments []Attachment, more bool) {
-	var tagged []Attachment
-	for _, found := range r.TaggedAttachments(repo, d) {
-		if found.Role == RoleReferrers {
-			// Listing the referrers decodes this whole index, so skip the referrers if the index is large.
-			info, err := r.state.StatManifest(repo, found.Digest)
-			more = err != nil || info.Size > MaxListed
-			continue
-		}
+	// Subject is the manifest that the artifact is attached to.
+	Subject digest.Digest
+	// Inherited reports that the subject is an index that lists the image.
+	Inherited bool
+	// Partial reports that the subject is a part of the image. Platform names that part if it is a platform.
+	Partial  bool
+	Platform string
 
-		tagged = append(tagged, Attachment{Kind: kindsByRole[found.Role], Type: "cosign", Digest: found.Digest})
-	}
-	if more {
-		return tagged, true
-	}
+	// Role is set for an artifact under one of cosign's tags.
+	Role TagRole
+	// Declared holds the predicate type and the artifact type of a referrer, in lower case.
+	Declared string
 
-	err := r.state.Referrers(repo, d, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
-		if len(attachments) == maxAttachments {
-			more = true
-			return false
-		}
-		attachments = append(attachments, describeReferrer(referrer))
-		return true
-	})
-	return append(attachments, tagged...), more || err != nil
+	members []digest.Digest // the platforms that a partial attachment describes
 }
 
 var kindsByRole = map[TagRole]string{RoleSignature: "Signature", RoleAttestation: "Attestation", RoleSBOM: "SBOM"}
 
-// Attestations returns the BuildKit attestations that an index lists and that the repository has. At most limit bytes
-// of nested indexes are read.
-func (r *Reader) Attestations(repo fsm.Repo, index Manifest, limit int64) []Attachment {
-	var attestations []Attachment
-	for entry := range r.Entries(repo, index, limit) {
-		if entry.IsAttestation() && r.Has(repo, entry.Digest) {
-			attestations = append(attestations, Attachment{Kind: "Attestation", Type: "BuildKit", Digest: entry.Digest})
-		}
-	}
-	return attestations
-}
-
-// PredicateType returns the in-toto predicate type of a referrer that is a Sigstore bundle, or "".
-func PredicateType(referrer fsm.Descriptor) string {
-	return referrer.Annotations["dev.sigstore.bundle.predicateType"]
-}
-
-// IsCosignSignature reports whether a referrer is a cosign 3 signature. Such signatures have the same artifact type as
-// attestations, and differ only in their predicate type.
-func IsCosignSignature(referrer fsm.Descriptor) bool {
-	return strings.HasSuffix(PredicateType(referrer), "/cosign/sign/v1")
-}
-
 // knownArtifacts classifies a referrer by a keyword in its artifact type. The first match wins.
 var knownArtifacts = []struct{ keyword, kind, format string }{
 	{"sarif", "Report", "SARIF"},
+	{"openvex", "Report", "OpenVEX"},
+	{"grype", "Report", "Grype"},
+	{"trivy", "Report", "Trivy"},
 	{"spdx", "SBOM", "SPDX"},
 	{"cyclonedx", "SBOM", "CycloneDX"},
 	{"syft", "SBOM", "Syft"},
 	{"sbom", "SBOM", ""},
+	{"vuln", "Report", ""},
 	{"slsa", "Attestation", "SLSA"},
 	{"in-toto", "Attestation", "in-toto"},
 	{"dsse", "Attestation", "DSSE"},
@@ -156,22 +106,40 @@ var knownArtifacts = []struct{ keyword, kind, format string }{
 }
 
 func describeReferrer(referrer fsm.Descriptor) Attachment {
-	if IsCosignSignature(referrer) {
+	artifactType := shortType(referrer.ArtifactType)
+	predicateType := shortType(referrer.Annotations["dev.sigstore.bundle.predicateType"])
+
+	// The signatures of cosign 3 differ from its attestations only in their predicate type.
+	if strings.HasSuffix(predicateType, "/cosign/sign/v1") {
 		return Attachment{Kind: "Signature", Type: "cosign", Digest: referrer.Digest}
 	}
 
-	artifactType := referrer.ArtifactType
-	if len(artifactType) > maxTypeLength {
-		// The type can be as long as a manifest. Cloning the prefix lets the rest be freed.
-		artifactType = strings.Clone(artifactType[:maxTypeLength])
+	attachment := Attachment{
+		Kind:     "Other",
+		Type:     cmp.Or(artifactType, referrer.MediaType),
+		Digest:   referrer.Digest,
+		Declared: strings.ToLower(predicateType + " " + artifactType),
 	}
-	typeName := cmp.Or(artifactType, referrer.MediaType)
 
-	hints := strings.ToLower(artifactType + " " + referrer.Annotations["dev.sigstore.bundle.content"])
+	hints := attachment.Declared + " " + referrer.Annotations["dev.sigstore.bundle.content"]
+	if predicateType != "" {
+		hints += " dsse" // Any other predicate makes the bundle an attestation.
+	}
+
 	for _, known := range knownArtifacts {
 		if strings.Contains(hints, known.keyword) {
-			return Attachment{Kind: known.kind, Type: cmp.Or(known.format, typeName), Digest: referrer.Digest}
+			attachment.Kind = known.kind
+			attachment.Type = cmp.Or(known.format, attachment.Type)
+			break
 		}
 	}
-	return Attachment{Kind: "Other", Type: typeName, Digest: referrer.Digest}
+	return attachment
+}
+
+// shortType truncates a type, which can be as long as a manifest. Cloning the prefix lets the rest be freed.
+func shortType(name string) string {
+	if len(name) > maxTypeLength {
+		return strings.Clone(name[:maxTypeLength])
+	}
+	return name
 }

@@ -98,6 +98,9 @@ func (m Manifest) Kind() Kind {
 type Entry struct {
 	fsm.Descriptor
 	Platform Platform `json:"platform"`
+
+	// within lists the nested indexes through which Reader.Entries has reached the entry.
+	within []digest.Digest
 }
 
 // Attests returns the digest of the image that a BuildKit attestation describes, or "" for any other entry.

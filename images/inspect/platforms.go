@@ -91,7 +91,7 @@ func (m Manifest) Matched(filters []string) []string {
 func (r *Reader) Entries(repo fsm.Repo, index Manifest, limit int64) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		walk := entryWalk{reader: r, repo: repo, remaining: limit, yield: yield}
-		walk.visit(index, Platform{}, 1)
+		walk.visit(index, Platform{}, nil)
 	}
 }
 
@@ -104,9 +104,12 @@ type entryWalk struct {
 }
 
 // visit yields the entries of index, and reports whether the iteration should continue. Entries that name no platform
-// inherit the platform under which their index was listed.
-func (w *entryWalk) visit(index Manifest, inherited Platform, depth int) bool {
+// inherit the platform under which their index was listed. The argument within lists the enclosing nested indexes.
+func (w *entryWalk) visit(index Manifest, inherited Platform, within []digest.Digest) bool {
+	depth := len(within) + 1
+
 	for _, entry := range index.Manifests {
+		entry.within = within
 		if entry.Platform.OS == "" {
 			entry.Platform = inherited
 		}
@@ -119,7 +122,7 @@ func (w *entryWalk) visit(index Manifest, inherited Platform, depth int) bool {
 		}
 
 		if len(nested.Manifests) > 0 {
-			if !w.visit(nested, entry.Platform, depth+1) {
+			if !w.visit(nested, entry.Platform, entry.path()) {
 				return false
 			}
 		} else if !w.yield(entry) {

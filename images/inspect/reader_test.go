@@ -34,7 +34,8 @@ func TestPlatforms(t *testing.T) {
 			{Name: "linux/riscv64", Digest: riscv.Digest, Present: true},
 		})
 		expect(t, "platforms without nested indexes", len(reader.Platforms("app", index, 1)), 2)
-		expect(t, "attestations", len(reader.Attestations("app", index, inspect.MaxListed)), 1)
+		attestations, _ := reader.Attachments("app", pushed.Digest)
+		expect(t, "attestations", len(attestations), 1)
 		expect(t, "manifest over the limit", reader.Manifest("app", pushed.Digest, pushed.Size-1), inspect.Manifest{})
 
 		for wanted, command := range map[string]string{
@@ -71,8 +72,8 @@ func TestAttachmentsAndDescription(t *testing.T) {
 		attachments, more := reader.Attachments("app", d)
 		expect(t, "more", more, false)
 		expect(t, "attachments", attachments, []inspect.Attachment{
-			{Kind: "SBOM", Type: "SPDX", Digest: sbom},
-			{Kind: "Signature", Type: "cosign", Digest: signature.Digest()},
+			{Kind: "Signature", Type: "cosign", Digest: signature.Digest(), Subject: d, Role: inspect.RoleSignature},
+			{Kind: "SBOM", Type: "SPDX", Digest: sbom, Subject: d, Declared: " application/spdx+json"},
 		})
 
 		expect(t, "subject is here", reader.HasSubjectOf("app", fsm.Tag(signature.Tag)), true)

@@ -7,6 +7,8 @@
 //
 // Invariants:
 //   - Anyone who may push can attach a document, so its size, its number of entries and each string in it are limited.
+//   - A document replaces only an earlier one of the same tool, kind, name and author. A Summary covers all others, or
+//     lists them as pending, unreadable or omitted.
 //   - Documents aren't verified, and never decide whether a pull is allowed.
 //   - The state has no index of reports, and a node can drop its cache at any time.
 //   - A document is returned only if the repository contains its blob, even if it is already cached.

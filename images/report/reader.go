@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/cache"
@@ -21,11 +23,17 @@ const (
 	maxQueued = 1024
 	// readTimeout limits how long it may take to read a document, which may come from another node.
 	readTimeout = 20 * time.Second
+	// headerCacheSize is how many bytes the cached headers may take, and headerSize is the size of one without its texts.
+	headerCacheSize = 16 << 20
+	headerSize      = 400
 )
 
 // ErrPending means that a document hasn't been parsed yet, or that its blob can't be read now. A later call may
 // succeed.
 var ErrPending = errors.New("the document has not been read yet")
+
+// errNotStored means that the repository lacks the blob of a document.
+var errNotStored = fmt.Errorf("%w: the repository doesn't have its file", ErrPending)
 
 // Reader finds, parses and caches the documents that are attached to images. Callers must check the client's pull
 // permission themselves. A Reader is safe for concurrent use.
@@ -36,6 +44,9 @@ type Reader struct {
 	cache       *cache.LRU[cacheKey, parsed]
 	parserSlots chan struct{}
 	queue       chan source
+	// headers holds reports without their entries. That is enough to tell that a report has been replaced, so that
+	// replaced reports needn't stay in the cache.
+	headers *cache.LRU[digest.Digest, *Report]
 }
 
 // source is a blob to parse.
@@ -63,6 +74,7 @@ func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.Read
 		inspector:   inspect.NewReader(state, open),
 		open:        open,
 		cache:       cache.New[cacheKey, parsed](cacheSize),
+		headers:     cache.New[digest.Digest, *Report](headerCacheSize),
 		parserSlots: make(chan struct{}, maxParsers),
 		queue:       make(chan source, maxQueued),
 	}
@@ -86,6 +98,9 @@ func (r *Reader) Run(ctx context.Context) error {
 func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) (*Report, error) {
 	// Check the repository before the cache, because a manifest can name a blob that belongs to another repository.
 	blob, err := r.state.Blob(repo, layer.Digest)
+	if errors.Is(err, fsm.ErrBlobUnknown) {
+		return nil, errNotStored
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrPending, err)
 	}
@@ -134,6 +149,11 @@ func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
 	result.report, result.err = src.parse(data)
 	if result.size() > cacheSize/4 {
 		result = parsed{err: errTooMany} // A report of this size would evict too many others from the cache.
+	}
+
+	if report := result.report; report != nil && !src.chart {
+		header := &Report{Kind: report.Kind, ToolName: report.ToolName, Name: report.Name, Failed: report.Failed}
+		r.headers.Add(src.blob.Digest, header, headerSize+len(header.ToolName)+len(header.Name))
 	}
 
 	r.cache.Add(src.key(), result, result.size())

@@ -230,30 +230,6 @@ func (r *Report) finish() error {
 	return nil
 }
 
-// Search returns the findings whose ID equals text, and the packages whose name contains text, ignoring case. A package
-// is returned as a Finding without an ID. If the report has no package list, the packages of its findings are searched.
-func (r *Report) Search(text string) []Finding {
-	text = strings.ToLower(text)
-	matches := func(name string) bool { return strings.Contains(strings.ToLower(name), text) }
-
-	var found []Finding
-	for _, finding := range r.Findings {
-		switch {
-		case strings.EqualFold(finding.ID, text):
-			found = append(found, finding)
-		case len(r.Packages) == 0 && matches(finding.Package):
-			found = append(found, Finding{Package: finding.Package, Version: finding.Version})
-		}
-	}
-
-	for _, pkg := range r.Packages {
-		if matches(pkg.Name) {
-			found = append(found, Finding{Package: pkg.Name, Version: pkg.Version})
-		}
-	}
-	return found
-}
-
 // shortLine truncates text to about maxText bytes and collapses its white space. It returns a copy, so that a cached
 // report doesn't keep the longer original in memory.
 func shortLine(text string) string {

@@ -1,10 +1,9 @@
 package report
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -14,7 +13,6 @@ import (
 )
 
 const (
-	maxSearchText   = 200 // the length of the longest search text, in bytes
 	maxImageMatches = 100 // how many matches are listed for one image
 	maxImageTags    = 10  // how many tags are listed for one image
 	maxPageMatches  = 500 // a page ends after the image that brings it to this many matches
@@ -25,9 +23,6 @@ const (
 	// searchTime is the time after which a page of results is ended early. It is also the timeout for each image.
 	searchTime = 4 * time.Second
 )
-
-// ErrSearchText is returned for a search text that is empty or too long.
-var ErrSearchText = errors.New("search for a package such as openssl, or a vulnerability such as CVE-2026-1234")
 
 // Scope selects the images to search, such as those that are in use.
 type Scope struct {
@@ -51,6 +46,9 @@ type Match struct {
 	Attachment digest.Digest
 	Pushed     time.Time
 	By         string
+	// DismissedIn is the manifest of the document that dismisses the finding, if any. DismissedBy has pushed it.
+	DismissedIn digest.Digest
+	DismissedBy string
 }
 
 // Coverage counts the images that a search has examined, so that a lack of reports isn't mistaken for a lack of
@@ -61,9 +59,13 @@ type Coverage struct {
 	NoReport   int // images with neither a scan report nor an SBOM
 	Unreadable int // images with a document that is invalid or can't be read now
 	Cut        int // images with more matches than are listed
+
+	ScanFailed        int // images whose latest scan has failed
+	UnreadableReports int // attachments with a document that is invalid or can't be read now
+	OmittedReports    int // attachments that were left out because of a limit
 }
 
-// Search collects one page of results from the newest scan reports and SBOMs of images. Call Repository for each
+// Search collects one page of results from the current scan reports and SBOMs of images. Call Repository for each
 // repository until the page is full, and then read the fields. A Search is not safe for concurrent use.
 type Search struct {
 	// Complete asks for all matches of each image, rather than as many as a person would read.
@@ -75,19 +77,19 @@ type Search struct {
 	Next string
 
 	reader   *Reader
-	text     string
+	query    Query
 	scope    *Scope
 	deadline time.Time
 }
 
-// NewSearch returns a Search that collects one page of results for text, which is a vulnerability ID or part of a
-// package name. A nil scope selects all tagged images. The only error is ErrSearchText.
-func (r *Reader) NewSearch(text string, scope *Scope) (*Search, error) {
-	text = strings.TrimSpace(text)
-	if text == "" || len(text) > maxSearchText {
-		return nil, ErrSearchText
+// NewSearch returns a Search that collects one page of results. A nil scope selects all tagged images. NewSearch fails
+// only if the query is invalid.
+func (r *Reader) NewSearch(query Query, scope *Scope) (*Search, error) {
+	query, err := query.normalized()
+	if err != nil {
+		return nil, err
 	}
-	return &Search{reader: r, text: text, scope: scope, deadline: time.Now().Add(searchTime)}, nil
+	return &Search{reader: r, query: query, scope: scope, deadline: time.Now().Add(searchTime)}, nil
 }
 
 // Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
@@ -192,64 +194,66 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 		limit = maxCompleteMatches
 	}
 
-	var matches []Match
-	for _, summary := range summaries {
-		matches = append(matches, summary.search(s.text, image, limit)...)
-		if len(matches) > limit {
-			matches = matches[:limit]
-			s.Coverage.Cut++
-			break
-		}
+	// A document of an index gives the same match for each platform. It is listed only for the first.
+	type matchKey struct {
+		findingKey
+		source, dismissedIn *Attached
 	}
-	s.Matches = append(s.Matches, matches...)
-}
+	firstPlatform := make(map[matchKey]int)
 
-// search returns the matches in the SBOM and the scan of one platform. It stops as soon as there are too many to list.
-func (s *Summary) search(text string, image Match, limit int) []Match {
-	var matches []Match
-	seen := make(map[[3]string]bool) // The scan and the SBOM usually list the same packages.
-
-	for _, document := range []*Attached{s.SBOM, s.Scan} {
-		if document == nil {
-			continue
-		}
-
-		match := image
-		match.Platform = s.Platform
-		match.Attachment = document.Manifest
-		match.Pushed = document.Pushed
-		match.By = document.By
-
-		for _, finding := range document.Search(text) {
-			key := [3]string{finding.ID, finding.Package, finding.Version}
-			if seen[key] {
+	for i, summary := range summaries {
+		for _, result := range s.query.results(summary) {
+			key := matchKey{findingKey{result.ID, result.Package, result.Version}, result.Source, result.DismissedIn}
+			if first, ok := firstPlatform[key]; ok && first != i {
 				continue
 			}
-			seen[key] = true
+			firstPlatform[key] = i
 
-			match.Finding = finding
-			matches = append(matches, match)
-			if len(matches) > limit {
-				return matches
+			if limit == 0 {
+				s.Coverage.Cut++
+				return
 			}
+			limit--
+			s.Matches = append(s.Matches, image.with(result))
 		}
 	}
-	return matches
+}
+
+// with returns a copy of m that describes a result. It doesn't refer to the documents, which can be large.
+func (m Match) with(result Result) Match {
+	m.Finding = result.Finding
+	m.Platform = result.Source.Platform
+	m.Attachment = result.Source.Manifest
+	m.Pushed = result.Source.Pushed
+	m.By = result.Source.By
+
+	if document := result.DismissedIn; document != nil {
+		m.Platform = cmp.Or(m.Platform, document.Platform)
+		m.DismissedIn = document.Manifest
+		m.DismissedBy = document.By
+	}
+	return m
 }
 
 // add counts one image, given its summaries.
 func (c *Coverage) add(summaries []Summary) {
-	hasReport := func(s Summary) bool { return s.Scan != nil || s.SBOM != nil }
-	isUnreadable := func(s Summary) bool { return s.Pending || s.Invalid != "" }
+	image := combineDocuments(summaries)
+	unreadable := len(union(image.Pending, image.Unreadable))
 
 	c.Images++
-	if !IsScanned(summaries) {
+	c.UnreadableReports += unreadable
+	c.OmittedReports += image.OmittedCount()
+
+	if !image.Scanned {
 		c.NotScanned++
 	}
-	if !slices.ContainsFunc(summaries, hasReport) {
+	if image.Newest(KindScan) == nil && image.Newest(KindSBOM) == nil {
 		c.NoReport++
 	}
-	if slices.ContainsFunc(summaries, isUnreadable) {
+	if unreadable > 0 {
 		c.Unreadable++
+	}
+	if image.Failure != nil {
+		c.ScanFailed++
 	}
 }

@@ -64,13 +64,13 @@ func TestFind(t *testing.T) {
 		f.User("root", "admin:**")
 		f.User("alice", "pull:team/**")
 		for query, want := range map[string]string{
-			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0}",
-			"text=CVE-2026-123":  "{4 3 2 1 0}",
-			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0}",
+			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0 0 1 0}",
+			"text=CVE-2026-123":  "{4 3 2 1 0 0 1 0}",
+			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0 0 1 0}",
 
-			"text=flask&pattern=team/web":                     "{2 2 2 1 0}",
-			"text=flask&pattern=secret/**":                    "{0 0 0 0 0}",
-			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0}",
+			"text=flask&pattern=team/web":                     "{2 2 2 1 0 0 1 0}",
+			"text=flask&pattern=secret/**":                    "{0 0 0 0 0 0 0 0}",
+			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0 0 0 0}",
 		} {
 			found, _ := findAll(f, query, f.As("alice"))
 			got := ""

@@ -3,6 +3,8 @@ package report_test
 import (
 	"testing"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/test/kit/apitest"
@@ -14,8 +16,9 @@ func TestSummariesOfAnIndex(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		node := f.Nodes[0]
 
+		amd := f.PushPlatform("app", "amd64")
 		arm := f.PushPlatform("app", "arm64")
-		index := f.PushIndex("app", "1", f.PushPlatform("app", "amd64"), arm)
+		index := f.PushIndex("app", "1", amd, arm)
 		scan := f.PushFile("app", apitest.File{
 			Type:    "application/vnd.cyclonedx+json",
 			Content: scanOf(1, 1),
@@ -23,11 +26,11 @@ func TestSummariesOfAnIndex(t *testing.T) {
 		})
 
 		summaries := node.Images.Reports.Summarize(t.Context(), "app", index.Digest)
-		if worst := report.Worst(summaries).Scan; worst == nil || worst.Manifest != scan {
-			t.Errorf("the worst scan is %+v", worst)
+		if whole := report.Combine(summaries); len(whole.Findings) != 1 || whole.Scanned {
+			t.Errorf("the summary is %+v", whole)
 		}
-		for platform, want := range map[string]bool{"linux/amd64": false, "linux/arm64": true} {
-			if scanned := report.ForPlatform(summaries, platform).Scan != nil; scanned != want {
+		for platform, want := range map[digest.Digest]bool{amd.Digest: false, arm.Digest: true} {
+			if scanned := report.ForPlatform(summaries, platform).Scanned; scanned != want {
 				t.Errorf("%s has a scan: %v", platform, scanned)
 			}
 		}
@@ -39,13 +42,4 @@ func TestSummariesOfAnIndex(t *testing.T) {
 			t.Errorf("the scan's artifact is %+v", artifact)
 		}
 	})
-}
-
-func TestCleanScanOfOnePlatformProvesNothing(t *testing.T) {
-	clean := &report.Attached{Report: &report.Report{Scanned: true}}
-	summaries := []report.Summary{{Platform: "linux/amd64", Scan: clean}, {Platform: "linux/arm64"}}
-
-	if report.Worst(summaries).Scan != nil {
-		t.Error("an image with an unscanned platform is shown as clean")
-	}
 }

@@ -41,13 +41,23 @@ func reportExamples() []example {
 		},
 	}
 	rows, none := tags()[:5], &html.Document{Repository: "platform/api", Digest: digestOf("9"), Pushed: ago(day)}
-	for i, r := range []html.Reports{{Scan: scan}, {Scan: none}, {}, {Pending: true}, {Invalid: digestOf("6")}} {
+	failure := &html.FailedScan{Tool: "trivy", Reason: "no result after 10m", Pushed: ago(time.Hour), By: "scanner"}
+	broken := html.Reports{Invalid: digestOf("6"), Unreadable: 1, Failure: failure}
+	for i, r := range []html.Reports{{Scan: scan}, {Scan: none}, {}, {Pending: true}, broken} {
 		rows[i].Reports = &r
 	}
 	scanned := html.Image{
 		Tag: rows[0], Reference: ":2.14.0", Layers: []html.Layer{{Command: "COPY . .", Digest: digestOf("1"), Bytes: mega}},
 	}
-	scanned.Reports = &html.Reports{Scan: scan, SBOM: scan, Provenance: built, Invalid: digestOf("6")}
+	scanned.Reports = &html.Reports{
+		Scan: scan, Findings: scan.Findings, Sources: []html.Document{*scan}, SBOMs: []html.Document{*scan},
+		Provenance: built, Invalid: digestOf("6"), Unreadable: 1, Omitted: 2, Failure: failure,
+		Dismissed: html.Rows[html.Vulnerability]{Total: 1, Rows: []html.Vulnerability{{
+			ID: "GHSA-dddd-eeee-ffff", Aliases: []string{"CVE-2026-4567"}, URL: "https://advisories.example/4567",
+			Severity: "high", Package: "libxml2", Version: "2.9.14",
+			Dismissal: &client.Dismissal{Status: "not_affected", Author: "Security", Reason: "No XML is parsed.", By: "alice"},
+		}}},
+	}
 	artifact := func(kind html.Kind, reference, subject, file string, documents ...html.Document) html.Image {
 		return html.Image{
 			Tag:       html.Tag{Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Pushed: ago(day), By: "ci"},

@@ -1,0 +1,222 @@
+package inspect
+
+import (
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+)
+
+// These limits bound the work for one image, including all its platforms, because a single page can list many images.
+const (
+	maxAttachments   = 4000
+	maxMembers       = 32
+	maxParentIndexes = 32
+	maxIndexBytes    = 512 << 10
+)
+
+// Members returns the entries of the index d that are images and that the repository has. It returns nothing for other
+// manifests. The second result is true if there may be more, because the index is very large.
+func (r *Reader) Members(repo fsm.Repo, d digest.Digest) (members []Entry, more bool) {
+	l := r.newListing(repo)
+	members = l.members(l.entries(d))
+	return members, l.more
+}
+
+// Attachments lists the signatures, SBOMs, reports and other artifacts of an image, for all commands and pages. It
+// finds them among the referrers, under cosign's tags, and in the attestations that BuildKit adds to an index.
+//
+// The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
+// and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
+func (r *Reader) Attachments(repo fsm.Repo, d digest.Digest) (attachments []Attachment, more bool) {
+	l := r.newListing(repo)
+	l.addAttachedTo(d)
+
+	own := len(l.found)
+	l.addInherited(d)
+	for i := own; i < len(l.found); i++ {
+		l.found[i].Inherited = l.found[i].Subject != d
+	}
+
+	common := len(l.found)
+	entries := l.entries(d)
+	members := l.members(entries)
+	for _, entry := range entries {
+		l.addAttestation(entry)
+	}
+	for _, member := range members {
+		for _, subject := range member.path() {
+			l.addAttachedTo(subject)
+		}
+	}
+	for i := common; i < len(l.found); i++ {
+		l.found[i].limitTo(members)
+	}
+
+	return l.found, l.more
+}
+
+// AppliesTo reports whether an attachment in the list of an index describes the given member of that index.
+func (a Attachment) AppliesTo(member digest.Digest) bool {
+	return !a.Partial || slices.Contains(a.members, member)
+}
+
+// limitTo records which members of an index an attachment describes.
+func (a *Attachment) limitTo(members []Entry) {
+	a.Partial = true
+	for _, member := range members {
+		if slices.Contains(member.path(), a.Subject) {
+			a.members = append(a.members, member.Digest)
+		}
+		if member.Digest == a.Subject {
+			a.Platform = member.PlatformName()
+		}
+	}
+}
+
+// path returns the digests of the entry and of the nested indexes that lead to it.
+func (e Entry) path() []digest.Digest {
+	return append([]digest.Digest{e.Digest}, e.within...)
+}
+
+// PlatformName returns a name such as "linux/arm64", or "" if the index doesn't give the entry's platform.
+func (e Entry) PlatformName() string {
+	if !e.Platform.IsKnown() {
+		return ""
+	}
+	return e.Platform.String()
+}
+
+// listing collects the attachments of one image.
+type listing struct {
+	*Reader
+	repo      fsm.Repo
+	bytesLeft int64
+
+	found    []Attachment
+	listed   map[[2]digest.Digest]bool // the subject and the digest of each attachment in found
+	subjects map[digest.Digest]bool    // the manifests whose tags and referrers have been read
+	more     bool
+}
+
+func (r *Reader) newListing(repo fsm.Repo) *listing {
+	return &listing{
+		Reader:    r,
+		repo:      repo,
+		bytesLeft: maxIndexBytes,
+		listed:    make(map[[2]digest.Digest]bool),
+		subjects:  make(map[digest.Digest]bool),
+	}
+}
+
+// add lists an attachment once, and reports whether the list can take more.
+func (l *listing) add(subject digest.Digest, a Attachment) bool {
+	if len(l.found) == maxAttachments {
+		l.more = true
+		return false
+	}
+
+	if key := [2]digest.Digest{subject, a.Digest}; !l.listed[key] {
+		l.listed[key] = true
+		a.Subject = subject
+		l.found = append(l.found, a)
+	}
+	return true
+}
+
+// addAttachedTo adds the referrers of a manifest, and the artifacts under cosign's tags.
+func (l *listing) addAttachedTo(subject digest.Digest) {
+	if l.subjects[subject] {
+		return
+	}
+	l.subjects[subject] = true
+
+	canListReferrers := true
+	for role, target := range l.attachmentTags(l.repo, subject) {
+		if role != RoleReferrers {
+			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
+			continue
+		}
+
+		// Listing the referrers decodes this whole index, so it counts against the byte limit.
+		info, err := l.state.StatManifest(l.repo, target)
+		canListReferrers = err == nil && l.spend(info.Size)
+	}
+	if !canListReferrers {
+		l.more = true
+		return
+	}
+
+	err := l.state.Referrers(l.repo, subject, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
+		return l.add(subject, describeReferrer(referrer))
+	})
+	l.more = l.more || err != nil
+}
+
+// addInherited adds the attachments of the indexes that list d, and the attestations that they hold for d.
+func (l *listing) addInherited(d digest.Digest) {
+	indexes, err := l.state.IndexesOf(l.repo, d, maxParentIndexes)
+	l.more = l.more || err != nil || len(indexes) == maxParentIndexes
+
+	isTagged := len(indexes) > 0 && l.state.IsTagged(l.repo, d)
+	for _, index := range indexes {
+		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
+		if isTagged && !l.state.IsTagged(l.repo, index) {
+			continue
+		}
+
+		l.addAttachedTo(index)
+		for _, entry := range l.entries(index) {
+			if entry.Attests() == d {
+				l.addAttestation(entry)
+			}
+		}
+	}
+}
+
+// addAttestation adds an entry of an index if it is a BuildKit attestation that the repository has.
+func (l *listing) addAttestation(entry Entry) {
+	if entry.IsAttestation() && l.Has(l.repo, entry.Digest) {
+		l.add(entry.Attests(), Attachment{Kind: "Attestation", Type: "BuildKit", Digest: entry.Digest})
+	}
+}
+
+// entries returns the entries of the index d, or nothing if d is another kind of manifest.
+func (l *listing) entries(d digest.Digest) []Entry {
+	info, err := l.state.StatManifest(l.repo, d)
+	if err != nil || !IsIndex(info.MediaType) || !l.spend(info.Size) {
+		return nil
+	}
+	return slices.Collect(l.Entries(l.repo, l.Manifest(l.repo, d, info.Size), MaxListed))
+}
+
+// members selects the stored images among the entries of an index.
+func (l *listing) members(entries []Entry) []Entry {
+	var members []Entry
+	for _, entry := range entries {
+		isUnlabeledImage := entry.Platform.OS == "" && entry.ArtifactType == "" && !entry.IsAttestation()
+		isImage := entry.IsPlatform() || isUnlabeledImage
+		if !isImage || !l.Has(l.repo, entry.Digest) {
+			continue
+		}
+
+		if len(members) == maxMembers {
+			l.more = true
+			break
+		}
+		members = append(members, entry)
+	}
+	return members
+}
+
+// spend deducts the size of an index from the byte limit. If the index doesn't fit, the list is incomplete.
+func (l *listing) spend(size int64) bool {
+	if size > l.bytesLeft {
+		l.more = true
+		return false
+	}
+
+	l.bytesLeft -= size
+	return true
+}

@@ -1,0 +1,58 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	// maxArtifactLayers limits the layers that ReadArtifact looks at, and maxArtifactDocuments limits the documents
+	// that it returns.
+	maxArtifactLayers    = 20
+	maxArtifactDocuments = 4
+)
+
+// Artifact holds the documents in the layers of one manifest.
+type Artifact struct {
+	Documents []*Attached
+	// Pending reports that a layer could not be read yet.
+	Pending bool
+	// Invalid explains why a layer is malformed or too large. It is nil if there is no such layer.
+	Invalid error
+}
+
+// ReadArtifact reads up to four documents from the layers of a manifest. It starts with the last layer, because cosign
+// appends new attestations.
+func (r *Reader) ReadArtifact(
+	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, manifest inspect.Manifest,
+) Artifact {
+	artifactType := cmp.Or(manifest.ArtifactType, manifest.Config.MediaType)
+	lastLayers := manifest.Layers[max(len(manifest.Layers)-maxArtifactLayers, 0):]
+
+	var artifact Artifact
+	for _, layer := range slices.Backward(lastLayers) {
+		if len(artifact.Documents) == maxArtifactDocuments {
+			break
+		}
+		if !isDocument(artifactType, layer) {
+			continue
+		}
+
+		report, err := r.Read(ctx, repo, layer)
+		switch {
+		case err == nil:
+			document := attachment{info: info, manifest: manifest}.document(report)
+			artifact.Documents = append(artifact.Documents, document)
+		case errors.Is(err, ErrPending):
+			artifact.Pending = true
+		case errors.Is(err, ErrInvalid):
+			artifact.Invalid = err
+		}
+	}
+	return artifact
+}

@@ -1,0 +1,237 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+// maxDocuments limits how many documents are examined for one manifest, including those that turn out to be replaced.
+const maxDocuments = 50
+
+// These keywords are looked for in media types, artifact types and predicate types. Those in reportTypes promise
+// packages or vulnerabilities, whereas an envelope may hold anything. The actual format is detected from the content.
+var (
+	reportTypes   = []string{"cyclonedx", "spdx", "sarif", "sbom", "syft", "vex", "vuln", "grype", "trivy"}
+	envelopeTypes = []string{"slsa", "in-toto", "dsse", "sigstore.bundle"}
+)
+
+func hasKeyword(types string, keywords []string) bool {
+	types = strings.ToLower(types[:min(len(types), 1024)])
+	return slices.ContainsFunc(keywords, func(keyword string) bool { return strings.Contains(types, keyword) })
+}
+
+func suggestsDocument(types string) bool {
+	return hasKeyword(types, reportTypes) || hasKeyword(types, envelopeTypes)
+}
+
+// isDocument reports whether the types of an artifact and its layer suggest a document.
+func isDocument(artifactType string, layer fsm.Descriptor) bool {
+	return layer.MediaType == ChartType || suggestsDocument(artifactType) || suggestsDocument(layer.MediaType)
+}
+
+// identity is what a document must have in common with an earlier one to replace it. The author is the account that
+// pushed the document, because a document can claim any author.
+type identity struct {
+	kind               Kind
+	tool, name, author string
+}
+
+func identityOf(document *Attached) identity {
+	return identity{kind: document.Kind, tool: document.ToolName, name: document.Name, author: document.By}
+}
+
+// attachment is a manifest that may hold documents.
+type attachment struct {
+	inspect.Attachment
+	info     fsm.ManifestInfo
+	manifest inspect.Manifest
+	// rank is the number of newer attachments that have the same author and type.
+	rank int
+}
+
+// promisesReport reports whether a layer is declared to list packages or vulnerabilities. The annotations are those of
+// cosign 2 and BuildKit.
+func (a attachment) promisesReport(layer fsm.Descriptor) bool {
+	types := []string{
+		a.Kind, a.Declared, layer.MediaType,
+		layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"],
+	}
+	return a.Kind == "Report" || hasKeyword(strings.Join(types, " "), reportTypes)
+}
+
+// subject reads the documents that are attached directly to one manifest.
+type subject struct {
+	*walk
+	attachments []attachment
+	// latest maps each identity to the manifest that holds its newest document.
+	latest map[identity]digest.Digest
+	// found holds the documents, and lists those that are missing. It has no findings.
+	found Summary
+}
+
+// groupBySubject selects the attachments that may hold documents, and groups them by what they are attached to.
+func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
+	var subjects []*subject
+	byDigest := make(map[digest.Digest]*subject)
+
+	for _, a := range attachments {
+		if !mayHoldDocuments(a) {
+			continue
+		}
+
+		info, err := w.state.StatManifest(w.repo, a.Digest)
+		if err != nil {
+			continue // The attachment has just been deleted.
+		}
+
+		s := byDigest[a.Subject]
+		if s == nil {
+			s = &subject{walk: w, latest: make(map[identity]digest.Digest)}
+			byDigest[a.Subject] = s
+			subjects = append(subjects, s)
+		}
+		s.attachments = append(s.attachments, attachment{Attachment: a, info: info})
+	}
+	return subjects
+}
+
+func mayHoldDocuments(a inspect.Attachment) bool {
+	switch a.Kind {
+	case "Signature":
+		return a.Type == "Sigstore" // A bundle without annotations may also be an attestation.
+	case "Other":
+		return suggestsDocument(a.Declared)
+	default:
+		return true
+	}
+}
+
+// read fills s.found.
+func (s *subject) read(ctx context.Context) {
+	for _, a := range s.selectAttachments() {
+		layers := a.manifest.Layers
+		if len(layers) == 0 {
+			s.found.Unreadable = append(s.found.Unreadable, a.Digest)
+		}
+
+		// Cosign 2 appends each new attestation to the same manifest.
+		if a.Role == inspect.RoleAttestation {
+			slices.Reverse(layers)
+		}
+		for _, layer := range layers {
+			s.readLayer(ctx, a, layer)
+		}
+	}
+}
+
+// selectAttachments decodes as many attachments as the limits allow, and returns them newest first. Authors and types
+// take turns, so that one scanner's daily reports can't crowd out an older SBOM or another scanner's report.
+func (s *subject) selectAttachments() []attachment {
+	newestFirst := func(a, b attachment) int { return b.info.Created.Compare(a.info.Created) }
+	slices.SortStableFunc(s.attachments, newestFirst)
+
+	counts := make(map[[2]string]int)
+	for i, a := range s.attachments {
+		series := [2]string{a.info.By, a.Declared}
+		s.attachments[i].rank = counts[series]
+		counts[series]++
+	}
+	slices.SortStableFunc(s.attachments, func(a, b attachment) int { return cmp.Compare(a.rank, b.rank) })
+
+	var selected []attachment
+	documentsLeft := maxDocuments
+
+	for _, a := range s.attachments {
+		if documentsLeft == 0 || a.info.Size > s.bytesLeft {
+			s.found.Omitted = append(s.found.Omitted, a.Digest)
+			continue
+		}
+		s.bytesLeft -= a.info.Size
+		a.manifest = s.inspector.Manifest(s.repo, a.Digest, a.info.Size)
+
+		// A single attachment gets at most half of the limit.
+		if excess := len(a.manifest.Layers) - min(documentsLeft, maxDocuments/2); excess > 0 {
+			a.manifest.Layers = a.manifest.Layers[excess:]
+			s.found.Omitted = append(s.found.Omitted, a.Digest)
+		}
+
+		documentsLeft -= max(len(a.manifest.Layers), 1)
+		selected = append(selected, a)
+	}
+
+	slices.SortStableFunc(selected, newestFirst)
+	return selected
+}
+
+// readLayer adds the document in a layer, unless a newer document has replaced it.
+func (s *subject) readLayer(ctx context.Context, a attachment, layer fsm.Descriptor) {
+	if header, ok := s.headers.Get(layer.Digest); ok && s.isReplaced(a, a.document(header)) {
+		return
+	}
+
+	report, err := s.Read(ctx, s.repo, layer)
+	if err != nil {
+		s.addError(a, layer, err)
+		return
+	}
+
+	document := a.document(report)
+	if s.isReplaced(a, document) {
+		return
+	}
+
+	entries := len(report.Packages) + len(report.Findings) + len(report.Statements)
+	if entries > s.entriesLeft {
+		s.found.Omitted = append(s.found.Omitted, a.Digest)
+		return
+	}
+	s.entriesLeft -= entries
+	s.found.Documents = append(s.found.Documents, document)
+
+	// A run that didn't finish replaces nothing.
+	if !document.Failed {
+		s.latest[identityOf(document)] = a.Digest
+	} else if document.Kind == KindScan {
+		s.found.addFailure(&Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: report.ToolName})
+	}
+}
+
+// document returns a report together with what its attachment says about it.
+func (a attachment) document(report *Report) *Attached {
+	return &Attached{
+		Report:   report,
+		Manifest: a.info.Digest,
+		Pushed:   a.info.Created,
+		By:       a.info.By,
+		Subject:  a.Subject,
+		Platform: a.Platform,
+	}
+}
+
+// isReplaced reports whether a newer document has the same identity. Documents that were attached together don't
+// replace each other.
+func (s *subject) isReplaced(a attachment, document *Attached) bool {
+	latest, ok := s.latest[identityOf(document)]
+	return ok && (latest != a.Digest || a.Role == inspect.RoleAttestation)
+}
+
+// addError records why a layer couldn't be read. Attestations that aren't reports, such as test results, are ignored.
+func (s *subject) addError(a attachment, layer fsm.Descriptor, err error) {
+	// A pull-through cache may have an attestation without its layers. Waiting for them wouldn't help.
+	isMissing := errors.Is(err, errNotStored)
+
+	switch {
+	case errors.Is(err, ErrPending) && !isMissing:
+		s.found.Pending = append(s.found.Pending, a.Digest)
+	case errors.Is(err, ErrInvalid) || a.promisesReport(layer):
+		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
+	}
+}

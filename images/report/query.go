@@ -1,0 +1,90 @@
+package report
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// maxSearchText is the length of the longest search text, in bytes.
+const maxSearchText = 200
+
+// ErrSearchText is returned for a search text that is too long, or that is empty although no filter is set.
+var ErrSearchText = errors.New("search for a package such as openssl, or a vulnerability such as CVE-2026-1234")
+
+// Query says what a Search looks for. At least one field must be set. With Severity or Fixable, it selects only
+// vulnerabilities that haven't been dismissed.
+type Query struct {
+	// Text is the ID or an alias of a vulnerability, part of a package name, or the name of a severity.
+	Text string
+	// Severity is the name of the lowest severity to select.
+	Severity string
+	// Fixable selects only vulnerabilities that have a fixed version.
+	Fixable bool
+}
+
+// normalized returns the query in lower case, or an error if it is invalid.
+func (q Query) normalized() (Query, error) {
+	q.Text = strings.ToLower(strings.TrimSpace(q.Text))
+	q.Severity = strings.ToLower(q.Severity)
+
+	if q == (Query{}) || len(q.Text) > maxSearchText {
+		return q, ErrSearchText
+	}
+	if q.Severity != "" && !slices.Contains(severityNames, q.Severity) {
+		return q, fmt.Errorf("%.40q is not a severity; use critical, high, medium, low or unknown", q.Severity)
+	}
+	return q, nil
+}
+
+func (q Query) hasFilter() bool { return q.Severity != "" || q.Fixable }
+
+func (q Query) matchesPackage(name string) bool {
+	return strings.Contains(strings.ToLower(name), q.Text)
+}
+
+func (q Query) matchesFinding(f Finding) bool {
+	isText := func(id string) bool { return strings.EqualFold(id, q.Text) }
+	isOpen := f.Dismissal == nil
+	isNamed := isText(f.ID) || slices.ContainsFunc(f.Aliases, isText) || (isOpen && isText(f.Severity.String()))
+	if !q.hasFilter() {
+		return isNamed
+	}
+
+	passesFilter := isOpen && f.Severity >= parseSeverity(q.Severity) && (f.Fixed != "" || !q.Fixable)
+	return passesFilter && (isNamed || q.matchesPackage(f.Package))
+}
+
+// results returns the findings and packages of one platform that match. A package is a Result without an ID.
+func (q Query) results(summary Summary) []Result {
+	var results []Result
+	for _, list := range [][]Result{summary.Findings, summary.Dismissed} {
+		for _, result := range list {
+			if q.matchesFinding(result.Finding) {
+				results = append(results, result)
+			}
+		}
+	}
+	if q.hasFilter() {
+		return results
+	}
+
+	seen := make(map[Package]bool) // Scans and SBOMs usually list the same packages.
+	addPackage := func(source *Attached, name, version string) {
+		if pkg := (Package{Name: name, Version: version}); q.matchesPackage(name) && !seen[pkg] {
+			seen[pkg] = true
+			results = append(results, Result{Finding: Finding{Package: name, Version: version}, Source: source})
+		}
+	}
+
+	for _, document := range slices.Concat(summary.OfKind(KindSBOM), summary.OfKind(KindScan)) {
+		for _, pkg := range document.Packages {
+			addPackage(document, pkg.Name, pkg.Version)
+		}
+		for _, finding := range document.Findings {
+			addPackage(document, finding.Package, finding.Version)
+		}
+	}
+	return results
+}

@@ -1,0 +1,181 @@
+package report
+
+import (
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// Attached is a parsed document, such as a scan report or an SBOM, that is attached to an image.
+type Attached struct {
+	*Report
+	// Manifest is the manifest that contains the document. Pushed and By say when it was pushed, and by which user.
+	Manifest digest.Digest
+	Pushed   time.Time
+	By       string
+	// Subject is the image or the index that the document is attached to.
+	Subject digest.Digest
+	// Platform is set if the document is attached to one platform of the summarized index.
+	Platform string
+}
+
+// Result is a finding together with the documents that it comes from.
+type Result struct {
+	Finding
+	// Source is the scan that reports the finding. If several do, it is the newest of those that rate it highest.
+	Source *Attached
+	// DismissedIn is the VEX document or the scan that dismisses the finding. It is nil if Dismissal is nil.
+	DismissedIn *Attached
+}
+
+// Failure describes a scan that didn't finish, and that hasn't succeeded since.
+type Failure struct {
+	Manifest digest.Digest
+	Pushed   time.Time
+	By       string
+	Tool     string
+	Reason   string // may be empty
+}
+
+// Summary is what the attached documents say about one platform of an image or, as a result of Combine, about all its
+// platforms. It keeps the documents in memory, so callers that hold many summaries should copy what they need.
+type Summary struct {
+	// Platform is set for a manifest in an index, for example to "linux/arm64". Digest identifies that manifest.
+	Platform string
+	Digest   digest.Digest
+
+	// Documents holds the documents that no later one has replaced, newest first.
+	Documents []*Attached
+	// Findings holds the vulnerabilities that the scans report, the most severe first. A finding that several scans
+	// report is listed once. Dismissed findings are in Dismissed instead, and aren't part of Counts.
+	Findings, Dismissed []Result
+	Counts              Counts
+
+	// Scanned reports whether every platform had a successful vulnerability scan. If not, there may still be findings.
+	Scanned bool
+	// Failure is the latest failed scan, or nil. Earlier reports of the same scanner still count.
+	Failure *Failure
+
+	// Pending lists the attachments that haven't been read yet, so that a later summary may differ. Unreadable lists
+	// those with a document that is malformed, too large, not stored, or in an unknown format. Omitted lists those that
+	// were left out, wholly or in part, because of a limit.
+	Pending, Unreadable, Omitted []digest.Digest
+	// Truncated reports that the image has too many attachments or platforms even to list them.
+	Truncated bool
+}
+
+// IsPending reports whether a document hasn't been read yet.
+func (s Summary) IsPending() bool { return len(s.Pending) > 0 }
+
+// IsClean reports whether the image may be described as having no findings.
+func (s Summary) IsClean() bool {
+	return s.Scanned && len(s.Findings) == 0 && !s.IsPending()
+}
+
+// OmittedCount returns the number of reports that limits have left out. It is a lower bound if Truncated is set.
+func (s Summary) OmittedCount() int {
+	if s.Truncated {
+		return len(s.Omitted) + 1
+	}
+	return len(s.Omitted)
+}
+
+// OfKind returns the documents of one kind, newest first.
+func (s Summary) OfKind(kind Kind) []*Attached {
+	return slices.DeleteFunc(slices.Clone(s.Documents), func(document *Attached) bool { return document.Kind != kind })
+}
+
+// Newest returns the newest document of one kind, or nil if there is none.
+func (s Summary) Newest(kind Kind) *Attached {
+	if documents := s.OfKind(kind); len(documents) > 0 {
+		return documents[0]
+	}
+	return nil
+}
+
+// Combine merges the summaries of an image's platforms. A finding that several platforms share counts once, and is
+// dismissed only if it is dismissed for all of them.
+func Combine(summaries []Summary) Summary {
+	if len(summaries) == 1 {
+		return summaries[0]
+	}
+
+	var lists [][]Result
+	for _, summary := range summaries {
+		lists = append(lists, slices.Concat(summary.Findings, summary.Dismissed))
+	}
+
+	combined := combineDocuments(summaries)
+	combined.setResults(mergeResults(lists))
+	return combined
+}
+
+// combineDocuments is like Combine, but leaves out the findings.
+func combineDocuments(summaries []Summary) Summary {
+	combined := Summary{Scanned: len(summaries) > 0}
+	for _, summary := range summaries {
+		combined.Scanned = combined.Scanned && summary.Scanned
+		combined.addDocumentsOf(summary)
+	}
+	return combined
+}
+
+// ForPlatform returns the summary of one platform of an image, given the digest of the platform's manifest. An empty
+// digest selects the whole image.
+func ForPlatform(summaries []Summary, platform digest.Digest) Summary {
+	if platform == "" {
+		return Combine(summaries)
+	}
+
+	var missing Summary
+	for _, summary := range summaries {
+		if summary.Digest == platform {
+			return summary
+		}
+		missing.Truncated = summary.Truncated
+	}
+	return missing
+}
+
+// addDocumentsOf adds the documents of another summary, and what that summary says about missing documents.
+func (s *Summary) addDocumentsOf(other Summary) {
+	s.Documents = union(s.Documents, other.Documents)
+	slices.SortStableFunc(s.Documents, func(a, b *Attached) int { return b.Pushed.Compare(a.Pushed) })
+
+	s.Pending = union(s.Pending, other.Pending)
+	s.Unreadable = union(s.Unreadable, other.Unreadable)
+	s.Omitted = union(s.Omitted, other.Omitted)
+	s.Truncated = s.Truncated || other.Truncated
+	s.addFailure(other.Failure)
+}
+
+// addFailure records a failed scan, unless it is nil or a later one is known.
+func (s *Summary) addFailure(failure *Failure) {
+	if failure != nil && (s.Failure == nil || failure.Pushed.After(s.Failure.Pushed)) {
+		s.Failure = failure
+	}
+}
+
+// setResults counts the findings, and sets the dismissed ones apart.
+func (s *Summary) setResults(results []Result) {
+	for _, result := range results {
+		if result.Dismissal != nil {
+			s.Dismissed = append(s.Dismissed, result)
+			continue
+		}
+
+		s.Findings = append(s.Findings, result)
+		s.Counts[result.Severity]++
+	}
+}
+
+// union returns the elements of a, followed by those that only b has. It doesn't modify its arguments.
+func union[T comparable](a, b []T) []T {
+	seen := make(map[T]bool)
+	return slices.DeleteFunc(slices.Concat(a, b), func(element T) bool {
+		isDuplicate := seen[element]
+		seen[element] = true
+		return isDuplicate
+	})
+}
