@@ -60,12 +60,17 @@ func (a *API) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 
+	workers.Go(func() { _ = a.access.RobotUses.Run(ctx) })
 	workers.Go(func() { a.metrics.status.run(ctx) })
 	workers.Go(func() { a.recordHistory(ctx) })
 	a.refreshFindings(ctx)
 
 	return nil
 }
+
+// ReportRobotUses replicates the uses of robots that Run hasn't reported yet. Call it before the node stops. It returns
+// the errors of images.Log.Propose.
+func (a *API) ReportRobotUses(ctx context.Context) error { return a.access.RobotUses.Report(ctx) }
 
 // refreshFindings runs the checks of `pier doctor` after each scrape, but at most once per checkInterval. If nobody
 // reads the metrics, the checks never run.

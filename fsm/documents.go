@@ -54,6 +54,8 @@ const (
 	KindPaused = "paused"
 	// KindDelivery records which events have been delivered to each webhook.
 	KindDelivery = "delivery"
+	// KindRobotUse holds the time at which a robot last authenticated. The document is named after the robot.
+	KindRobotUse = "robot-use"
 	// KindRotation records the progress of rotating the cluster secret.
 	KindRotation = "rotation"
 )

@@ -155,7 +155,9 @@ func checkPrincipal(name string) error {
 	return checkID(name)
 }
 
-var principalCommands = numbered{22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}}
+var principalCommands = numbered{
+	22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}, 108: RecordRobotUses{},
+}
 
 // PutPrincipal creates or replaces a user or robot, and returns a PrincipalResult. Creating the first user of a new
 // registry makes that user an administrator and turns on access control.
@@ -230,6 +232,7 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 	}
 
 	c.del(bucketPrincipals, []byte(cmd.Name))
+	c.del(bucketDocuments, key(KindRobotUse, cmd.Name))
 	c.recordRemoval(cmd.Name)
 
 	for _, rest := range keysBelow[string](c.tx, bucketGrants, prefix(cmd.Name), math.MaxInt) {

@@ -256,3 +256,10 @@ func (g *GuardedLog) CheckPatterns(ctx context.Context, patterns []string) error
 
 	return nil
 }
+
+// RecordRobotUses stores when robots have authenticated, which needs no permission. It returns the errors of
+// Log.Propose.
+func (g *GuardedLog) RecordRobotUses(ctx context.Context, uses []fsm.RobotUse) error {
+	_, err := g.log.Propose(ctx, fsm.RecordRobotUses{Uses: uses})
+	return err
+}

@@ -12,7 +12,7 @@ import (
 // with the name document-KIND or document-KIND.VARIANT.
 func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
 	// These kinds aren't stored as JSON, so test/upgrade covers them instead.
-	notJSON := []string{"delegated", "paused", "project", "removed", "robot-namespace", "signer"}
+	notJSON := []string{"delegated", "paused", "project", "removed", "robot-namespace", "robot-use", "signer"}
 
 	declaration := regexp.MustCompile(`\bKind[A-Z]\w* += "([^"]+)"`)
 	root := moduleRoot(t)

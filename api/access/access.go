@@ -36,6 +36,9 @@ type Config struct {
 
 // Control authenticates and authorizes requests. It is safe for concurrent use.
 type Control struct {
+	// RobotUses tracks when robots authenticate.
+	RobotUses *RobotUses
+
 	authenticator
 	state *fsm.State
 	log   *images.GuardedLog
@@ -74,6 +77,7 @@ func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logg
 	issuers.Dial = cfg.Dial
 
 	c := &Control{state: state, log: log}
+	c.RobotUses = &RobotUses{state: state, log: log, now: cfg.Now, notes: map[robotVersion]useNote{}}
 	c.authenticator = authenticator{
 		Config:    cfg,
 		logger:    logger,

@@ -108,6 +108,7 @@ func (c *Control) authorize(
 	}
 	info.Caller = s.caller
 	c.warnOfExpiry(info, s.caller)
+	c.RobotUses.note(s.caller)
 
 	if !p.allows(snap.Permissions, s.caller) {
 		return nil, p.denial(snap.Permissions, s.caller)

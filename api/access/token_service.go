@@ -56,6 +56,7 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 
 	info.Caller = caller
 	c.warnOfExpiry(info, caller)
+	c.RobotUses.note(caller)
 
 	scopes, err := auth.ParseScopes(params["scope"])
 	if err != nil {

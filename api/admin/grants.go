@@ -36,6 +36,11 @@ func (gs grants) listAccess(_ context.Context, s *access.Session, _ client.None)
 	}
 
 	stored := snapshot.Stored
+	lastUses, err := gs.access.RobotUses.Last(stored.Principals)
+	if err != nil {
+		return client.Access{}, err
+	}
+
 	list := client.Access{On: snapshot.Permissions.On(), Principals: []client.Principal{}, Grants: []client.Grant{}}
 	if !s.IsAdmin() {
 		list.Namespaces = toStrings(s.Namespaces())
@@ -45,6 +50,7 @@ func (gs grants) listAccess(_ context.Context, s *access.Session, _ client.None)
 		if namespace := namespaceOfAccount(stored, principal.Name); s.Owns(namespace) {
 			described := gs.describePrincipal(principal)
 			described.Namespace = string(namespace)
+			described.LastUsed = lastUses[principal.Name]
 			list.Principals = append(list.Principals, described)
 		}
 	}

@@ -51,6 +51,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindRemoved:  {}, // The record of a removed account only takes trust away.
 	fsm.KindSync:     {}, // This is a progress report.
 	fsm.KindDelivery: {}, // This is a progress report.
+	fsm.KindRobotUse: {}, // No decision depends on when a robot was last used.
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
 
 	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.

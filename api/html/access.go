@@ -36,6 +36,8 @@ type Subject struct {
 	State string
 	// Expires is when a robot expires.
 	Expires time.Time
+	// LastUsed is when a robot last authenticated. It is zero if no use has been recorded.
+	LastUsed time.Time
 	// Secret reports whether a robot has a secret.
 	Secret bool
 	// HasTrustRules reports whether a trust rule lets CI jobs log in as the robot.

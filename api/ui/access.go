@@ -338,6 +338,7 @@ func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
 		State:     principal.State,
 		Tokens:    principal.Tokens,
 		Expires:   principal.Expires,
+		LastUsed:  principal.LastUsed,
 		Secret:    len(principal.Secrets) > 0,
 		Groups:    principal.Groups,
 	}

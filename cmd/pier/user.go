@@ -234,7 +234,7 @@ func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
 func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	lastColumn := "PROVIDER"
 	if kind == "robot" {
-		lastColumn = "EXPIRES"
+		lastColumn = "EXPIRES\tLAST USED"
 	}
 
 	hasNamespaces := slices.ContainsFunc(principals, func(p client.Principal) bool { return p.Namespace != "" })
@@ -246,6 +246,9 @@ func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	for _, p := range principals {
 		groups := cmp.Or(strings.Join(p.Groups, ","), "-")
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s", p.Name, p.State, groups, expiryOrProvider(p))
+		if kind == "robot" {
+			fmt.Fprintf(w, "\t%s", lastUse(p))
+		}
 		if hasNamespaces {
 			fmt.Fprintf(w, "\t%s", cmp.Or(p.Namespace, "-"))
 		}
@@ -253,7 +256,15 @@ func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	}
 }
 
-// expiryOrProvider returns the last column of an account's row: a robot's expiry, or a user's identity provider.
+// lastUse describes when a robot was last used. It avoids "never", because version 0.1.0 didn't record uses.
+func lastUse(robot client.Principal) string {
+	if robot.LastUsed.IsZero() {
+		return "-"
+	}
+	return ago(robot.LastUsed)
+}
+
+// expiryOrProvider returns a robot's expiry, or a user's identity provider.
 func expiryOrProvider(p client.Principal) string {
 	switch {
 	case !p.Expires.IsZero():

@@ -231,7 +231,7 @@ func ownerMayChange(document fsm.Document) bool {
 		return strings.Contains(body, "\x00team/")
 	case fsm.KindSigner:
 		return isInside(document.Name)
-	case fsm.KindPaused:
+	case fsm.KindPaused, fsm.KindRobotUse:
 		return isOwnName
 	case fsm.KindRemoved:
 		return slices.Contains(accountNames.valid, document.Name)

@@ -25,6 +25,9 @@ func (n *Node) drain(servers ...*httpServer) {
 	if err := n.parts.images.Leases.ReportPulls(reportCtx); err != nil {
 		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
 	}
+	if err := n.parts.api.ReportRobotUses(reportCtx); err != nil {
+		n.opts.Logger.Debug("can't report the latest uses of robots", "err", err)
+	}
 	cancelReport()
 
 	var group sync.WaitGroup
