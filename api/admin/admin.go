@@ -88,7 +88,7 @@ func New(
 	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
 	signers := signers{state: state, images: all}
 	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
-	hooks := webhooks{all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL}
+	hooks := webhooks{node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL}
 	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
 
 	a := &Admin{

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"net/http"
-	"sync"
 	"time"
 
 	"pier/api/access"
@@ -37,25 +36,12 @@ func (h History) Day(ctx context.Context) history.Day {
 	nodes, _ := h.state.Nodes() // If the state can't be read, the result covers only this node.
 	pointsByNode := map[string][]history.Point{h.node.Name: h.own.Points()}
 
-	var mu sync.Mutex
-	var requests sync.WaitGroup
+	responses, _ := getFromPeers[[]history.Point](ctx, h.node, nodes, "/history")
 	for _, node := range nodes {
-		if node.ID == h.node.ID || !h.node.Alive(node.ID) {
-			continue
-		}
-
-		requests.Go(func() {
-			var points []history.Point
-			if err := getFromPeer(ctx, h.node, node.ID, "/history", &points); err != nil {
-				return
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
+		if points, ok := responses[node.ID]; ok {
 			pointsByNode[node.Name] = points
-		})
+		}
 	}
-	requests.Wait()
 
 	return history.Merge(time.Now(), pointsByNode)
 }

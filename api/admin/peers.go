@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"sync"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -46,4 +47,40 @@ func getFromPeer(ctx context.Context, self access.Node, id model.NodeID, path st
 		return err
 	}
 	return json.Unmarshal(body, response)
+}
+
+// getFromPeers requests path from all other nodes at once. It returns their responses, and the number of nodes that are
+// down, have failed, or haven't responded when ctx ends.
+func getFromPeers[Out any](
+	ctx context.Context, self access.Node, nodes []model.Node, path string,
+) (responses map[model.NodeID]Out, unanswered int) {
+	responses = make(map[model.NodeID]Out)
+	peers := 0
+
+	var mu sync.Mutex
+	var requests sync.WaitGroup
+	for _, node := range nodes {
+		if node.ID == self.ID {
+			continue
+		}
+
+		peers++
+		if !self.Alive(node.ID) {
+			continue
+		}
+
+		requests.Go(func() {
+			var response Out
+			if err := getFromPeer(ctx, self, node.ID, path, &response); err != nil {
+				return
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			responses[node.ID] = response
+		})
+	}
+	requests.Wait()
+
+	return responses, peers - len(responses)
 }

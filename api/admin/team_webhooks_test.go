@@ -77,6 +77,11 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 		f.post(403, "alice", client.TestWebhook.Path, client.WebhookTestRequest{Name: "pay-ci", Repository: "shop/a"})
 
 		for name, status := range map[string]int{"pay-ci": 200, "shop-ci": 404, "pay-audit": 404} {
+			deliveries := f.Do("GET", client.Prefix+client.ListDeliveries.Path+"?name="+name, nil, f.As("alice"))
+			if deliveries.StatusCode != status {
+				t.Errorf("the deliveries of %s have status %d, want %d", name, deliveries.StatusCode, status)
+			}
+
 			for _, verb := range []string{"set", "test", "pause", "resume", "remove"} {
 				f.post(status, "alice", "/webhook/"+verb, client.WebhookName{Name: name})
 			}

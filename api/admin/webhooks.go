@@ -20,6 +20,7 @@ import (
 
 // webhooks serves the calls that manage and test webhooks, which send the registry's events to other services.
 type webhooks struct {
+	node     access.Node
 	all      *webhook.Webhooks
 	mirror   *mirror.Mirror
 	state    *fsm.State
@@ -37,6 +38,8 @@ func (ws webhooks) routes() []route {
 		callRoute(client.PauseWebhook, ws.pause(true)),
 		callRoute(client.ResumeWebhook, ws.pause(false)),
 		callRoute(client.RemoveWebhook, ws.remove),
+		callRoute(client.ListDeliveries, ws.deliveries),
+		peerRoute("/deliveries", ws.ownDeliveries),
 	}
 }
 

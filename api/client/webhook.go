@@ -155,6 +155,35 @@ type WebhookTest struct {
 	Milliseconds int64 `json:"milliseconds"`
 }
 
+// WebhookDelivery describes one attempt to send an event to a webhook's receiver.
+type WebhookDelivery struct {
+	// Time is when the attempt ended.
+	Time time.Time `json:"time"`
+	// Sequence is the event's sequence number.
+	Sequence uint64 `json:"sequence"`
+	// Type is the event's type, such as `image.pushed`.
+	Type string `json:"type"`
+	// Subject is the image or repository that the event is about.
+	Subject string `json:"subject"`
+	// Status is the receiver's HTTP status code. It is omitted if the receiver didn't respond.
+	Status int `json:"status,omitempty"`
+	// Failure explains why the attempt failed. It is omitted on success.
+	Failure string `json:"failure,omitempty"`
+	// Milliseconds is how long the attempt took, in milliseconds.
+	Milliseconds int64 `json:"milliseconds"`
+}
+
+// WebhookDeliveries lists a webhook's recent deliveries. A node remembers the deliveries that it made as the leader
+// until it restarts or leaves the cluster.
+type WebhookDeliveries struct {
+	// Deliveries lists up to 50 attempts since the webhook was added or last replayed, newest first. Tests are left out.
+	Deliveries []WebhookDelivery `json:"deliveries"`
+	// Since is the time before which attempts may be missing, because a node started then or the list is full.
+	Since time.Time `json:"since"`
+	// MissingNodes is the number of nodes that didn't respond or run version 0.1.0. Their attempts are missing.
+	MissingNodes int `json:"missing_nodes,omitempty"`
+}
+
 // ReplayRequest selects past events to deliver again. Set exactly one of `since` and `after`.
 type ReplayRequest struct {
 	// Name is the name of the webhook.
@@ -170,6 +199,9 @@ func (r ReplayRequest) target() string { return webhookTarget(r.Name) + " " + r.
 var (
 	// ListWebhooks returns the webhooks that the caller manages, sorted by name.
 	ListWebhooks = Call[None, []Webhook]{Path: "/webhooks", Right: MayManage, Read: true}
+
+	// ListDeliveries returns the recent attempts to send events to a webhook's receiver.
+	ListDeliveries = Call[WebhookName, WebhookDeliveries]{Path: "/webhook/deliveries", Right: MayManage, Read: true}
 
 	// GetWebhookDefaults returns the default webhook settings that depend on the node's configuration.
 	GetWebhookDefaults = Call[None, WebhookDefaults]{Path: "/webhook/defaults", Right: MayManage, Read: true}

@@ -8,6 +8,8 @@ type Webhooks struct{ Rows []client.Webhook }
 // WebhookPage is the page that shows one webhook's settings and delivery status.
 type WebhookPage struct {
 	client.Webhook
+	// Recent is nil right after the webhook has been added.
+	Recent *client.WebhookDeliveries
 	// Secret is the webhook's generated secret. It is set only right after the webhook has been added.
 	Secret string
 	// Removing makes the page ask the visitor to confirm the webhook's removal.

@@ -87,7 +87,12 @@ func (p webhookPages) describe(r *http.Request, s *access.Session) (html.Body, e
 	if err != nil {
 		return nil, err
 	}
-	return html.WebhookPage{Webhook: hook, Removing: r.URL.Query().Has("remove")}, nil
+
+	recent, err := admin.CallFromPage(p.admin, s.Request, r, client.ListDeliveries, client.WebhookName{Name: hook.Name})
+	if err != nil {
+		return nil, err
+	}
+	return html.WebhookPage{Webhook: hook, Recent: &recent, Removing: r.URL.Query().Has("remove")}, nil
 }
 
 // edit shows the form for the webhook that the query names, or for a new one.

@@ -55,7 +55,7 @@ var (
 		"pier trash":          "restore",
 		"pier upstream":       "accept add sync test unblock",
 		"pier user":           "add disable enable groups import",
-		"pier webhook":        "add pause replay resume set test",
+		"pier webhook":        "add deliveries pause replay resume set test",
 	}
 
 	// scheduledCommands are made to run unattended, and each run supersedes the data of earlier ones.

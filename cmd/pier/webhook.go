@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -18,6 +19,7 @@ func newWebhook() *cobra.Command {
 	return o.group("webhook", "Manage webhooks, which send pushes and other events to URLs",
 		"  pier webhook add argo https://argocd.lan/api/webhook --format harbor\n  pier webhook ls",
 		newWebhookAdd(o), newWebhookList(o), newWebhookTest(o), newWebhookSet(o), newWebhookReplay(o),
+		newWebhookDeliveries(o),
 		newWebhookAction(o, client.PauseWebhook, "pause", "paused", "Pause a webhook, and hold its events "+
 			"until it is resumed"),
 		newWebhookAction(o, client.ResumeWebhook, "resume", "resumed", "Resume a paused webhook"),
@@ -262,6 +264,40 @@ func webhookState(w client.Webhook) string {
 	}
 
 	return state
+}
+
+func newWebhookDeliveries(o *controlOptions) *cobra.Command {
+	return &cobra.Command{
+		Use:   "deliveries NAME",
+		Short: "List the recent deliveries of a webhook",
+		Long: "The list has the last 50 attempts since the webhook was added or replayed, newest first. A node\n" +
+			"remembers the attempts that it made as the leader until it restarts or leaves the cluster.",
+		Example: "  pier webhook deliveries argo",
+		Args:    cobra.ExactArgs(1),
+		RunE:    o.listDeliveries,
+	}
+}
+
+func (o *controlOptions) listDeliveries(cmd *cobra.Command, args []string) error {
+	list, err := callAndPrint(cmd, o, client.ListDeliveries, client.WebhookName{Name: args[0]}, printDeliveries)
+	if err != nil {
+		return err
+	}
+
+	if list.MissingNodes > 0 {
+		o.warn(counted(list.MissingNodes, "node") + " didn't answer, so deliveries may be missing")
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "deliveries before %s may be missing\n", localTime(list.Since))
+	return nil
+}
+
+func printDeliveries(w io.Writer, list client.WebhookDeliveries) {
+	fmt.Fprintln(w, "TIME\tEVENT\tTYPE\tSUBJECT\tTOOK\tRESULT")
+	for _, d := range list.Deliveries {
+		result := cmp.Or(d.Failure, fmt.Sprintf("delivered (%d)", d.Status))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d ms\t%s\n",
+			localTime(d.Time), d.Sequence, d.Type, d.Subject, d.Milliseconds, result)
+	}
 }
 
 func newWebhookTest(o *controlOptions) *cobra.Command {

@@ -9,4 +9,5 @@ import (
 func TestReleasedFormats(t *testing.T) {
 	golden.JSON[Webhook](t, "document-webhook")
 	golden.JSON[positions](t, "document-delivery")
+	golden.JSON[Recent](t, "message-deliveries")
 }

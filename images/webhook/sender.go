@@ -35,7 +35,8 @@ type Attempt struct {
 
 // Sender delivers events to all webhooks while this node is the leader.
 type Sender struct {
-	cfg Config
+	cfg    Config
+	recent *deliveryLog
 
 	// Only the goroutine of Run uses these fields.
 	running    map[string]*delivery // keyed by webhook name; nil while this node isn't sending
@@ -71,8 +72,11 @@ func (s *Sender) Run(ctx context.Context) error {
 	for {
 		changed := s.cfg.State.Changed()
 		hooks, err := list(s.cfg.State)
-		shouldSend := err == nil && len(hooks) > 0 && s.cfg.Log.Leading()
+		if err == nil {
+			s.recent.keepOnly(hooks)
+		}
 
+		shouldSend := err == nil && len(hooks) > 0 && s.cfg.Log.Leading()
 		switch {
 		case !shouldSend:
 			s.stopAll()
@@ -266,14 +270,17 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 		result := r.send(ctx, id, event)
 		now := time.Now().UTC()
 
+		wasInterrupted := result.Failure != "" && ctx.Err() != nil
+		if wasInterrupted {
+			return false
+		}
+		s.recent.add(r.Webhook, event, result)
+
 		if result.Failure == "" {
 			position.Delivered = event.Sequence
 			position.DeliveredAt = now
 			s.record(r.Name, *position, "delivered")
 			return true
-		}
-		if ctx.Err() != nil {
-			return false
 		}
 
 		if result.isRejection() {

@@ -46,7 +46,7 @@ type Webhooks struct {
 
 // New creates the webhook service of a node. No events are sent until Sender.Run is called.
 func New(cfg Config) *Webhooks {
-	return &Webhooks{Sender: &Sender{cfg: cfg}, cfg: cfg}
+	return &Webhooks{Sender: &Sender{cfg: cfg, recent: newDeliveryLog()}, cfg: cfg}
 }
 
 // list returns all webhooks, sorted by name. If a webhook can't be decoded, it returns the list together with an error.

@@ -1,0 +1,67 @@
+package webhook_test
+
+import (
+	"net/http"
+	"testing"
+
+	"pier/api/client"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+func (r *receiver) deliveries(x *harness.Node) client.WebhookDeliveries {
+	list, err := client.ListDeliveries.Do(r.c.T.Context(), x.Control(), client.WebhookName{Name: r.name})
+	r.c.Must(err)
+	return list
+}
+
+func TestDeliveriesSayWhatIsMissing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
+		r.answers(func(w http.ResponseWriter, _ *http.Request) {
+			r.answers(status(http.StatusOK))
+			w.WriteHeader(http.StatusBadGateway)
+		})
+		push(c, "app:1")
+		r.await("app:1")
+
+		list := r.deliveries(c.Follower())
+		if len(list.Deliveries) != 2 || list.MissingNodes != 0 {
+			t.Fatalf("a follower lists %+v", list)
+		}
+
+		accepted, failed := list.Deliveries[0], list.Deliveries[1]
+		if accepted.Subject != "app:1" || accepted.Failure != "" || failed.Status != http.StatusBadGateway {
+			t.Errorf("the attempts are %+v", list.Deliveries)
+		}
+
+		former := c.Leader()
+		former.Stop()
+		if list := r.deliveries(c.Leader()); list.MissingNodes != 1 {
+			t.Errorf("without the former leader: %+v", list)
+		}
+
+		former.Start()
+		c.WaitReady()
+		if list := r.deliveries(former); !list.Since.After(accepted.Time) {
+			t.Errorf("the list claims to cover the time before the restart: %+v", list)
+		}
+	})
+}
+
+func TestNewWebhookInheritsNoDeliveries(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := start(t, 1)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
+		push(c, "app:1")
+		r.await("app:1")
+
+		c.Must(client.RemoveWebhook.Run(t.Context(), c.Leader().Control(), client.WebhookName{Name: "ci"}))
+		r = addWebhook(c, client.WebhookRequest{Name: "ci"})
+
+		if list := r.deliveries(c.Leader()); len(list.Deliveries) > 0 {
+			t.Errorf("the new webhook has %+v", list.Deliveries)
+		}
+	})
+}
