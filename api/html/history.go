@@ -47,17 +47,41 @@ func (s Series) Last() int64 {
 	return 0
 }
 
-// Bars draws the series as a bar chart, and returns the "d" attribute for an SVG path. The vertical axis runs from 0 to
-// top, or to the largest value if that exceeds top.
-func (s Series) Bars(top int64) string {
+// BarChart is a chart whose vertical axis runs from 0 to Top. Suffix follows each number on that axis.
+type BarChart struct {
+	Values Series
+	Top    int64
+	Suffix string
+}
+
+// Counts returns a chart whose axis ends at a round, even number, so that its middle is a whole number too.
+func (s Series) Counts() BarChart {
+	var largest int64 = 1
 	for _, value := range s {
-		top = max(top, value)
+		largest = max(largest, value)
 	}
 
+	var step int64 = 2
+	for largest > 5*step {
+		step *= 10
+	}
+
+	steps := (largest + step - 1) / step
+	return BarChart{Values: s, Top: steps * step}
+}
+
+// Percentages returns a chart whose axis ends at 100 percent.
+func (s Series) Percentages() BarChart { return BarChart{Values: s, Top: 100, Suffix: "%"} }
+
+// Ticks returns the numbers on the vertical axis, from top to bottom.
+func (c BarChart) Ticks() []int64 { return []int64{c.Top, c.Top / 2, 0} }
+
+// Bars returns the "d" attribute of the SVG path that draws the bars.
+func (c BarChart) Bars() string {
 	var path strings.Builder
-	for i, value := range s {
+	for i, value := range c.Values {
 		if value > 0 {
-			height := max(1, value*chartHeight/top)
+			height := max(1, value*chartHeight/c.Top)
 			fmt.Fprintf(&path, "M%d %dv-%dh.8v%dz", i, chartHeight, height, height)
 		}
 	}

@@ -55,6 +55,8 @@ type PolicyRow struct {
 	Pattern   string
 	Namespace string
 	Rules     []client.Rule
+	// Quota is nil if the policy sets no quota.
+	Quota *Quota
 	// ReadOnly is set if the visitor doesn't manage the policy.
 	ReadOnly bool
 }

@@ -22,7 +22,8 @@ func TestLastDayAndLastBackup(t *testing.T) {
 		for range 2 {
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil), 200, "")
 		}
-		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made")
+		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made",
+			"24 h ago", "100%", "per 15 minutes")
 		backup := fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().Format(time.RFC3339)}
 		f.Must(n.Log.Propose(t.Context(), backup))
 		f.See(n, "/-/cluster", 200, "", "The last backup was made just now")

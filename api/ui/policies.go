@@ -47,12 +47,23 @@ func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error)
 }
 
 func policyRow(s *access.Session, policy client.Policy) html.PolicyRow {
-	return html.PolicyRow{
+	row := html.PolicyRow{
 		Pattern:   policy.Pattern,
 		Namespace: policy.Namespace,
 		Rules:     client.RulesOf(policy),
 		ReadOnly:  !s.Owns(pattern.Namespace(policy.Namespace)),
 	}
+
+	if policy.Quota > 0 {
+		row.Quota = &html.Quota{
+			Pattern:     policy.Pattern,
+			Limit:       policy.Quota,
+			Used:        policy.Used - policy.Mirrored,
+			Mirrored:    policy.Mirrored,
+			UsageHidden: policy.UsageHidden,
+		}
+	}
+	return row
 }
 
 // edit shows the form for a policy or, if the URL has the parameter "tags", for one of its scoped retention rules. If

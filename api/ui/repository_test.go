@@ -212,7 +212,7 @@ func TestPagesOfPolicies(t *testing.T) {
 		n := f.Nodes[0]
 		pushVersions(f, "team/app", "1.10", "1.8", "1.9")
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Immutable: []string{"v*"}, Quota: 1<<30 + 7}})
-		f.See(n, "/-/policies", 200, "", "v*", "pier policy set", "!Add policy")
+		f.See(n, "/-/policies", 200, "", "v*", "pier policy set", "!Add policy", " of 1.0 GiB", "!use: 0 B")
 		f.User("root", "admin:**")
 		f.User("alice", "push:team/**")
 		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
@@ -221,6 +221,7 @@ func TestPagesOfPolicies(t *testing.T) {
 		for _, path := range []string{"/-/policies", edit, preview} {
 			f.See(n, path, 403, alice)
 		}
+		f.See(n, "/-/policy?pattern=team/app", 200, root, "Other policies", "immutable</span> v*", "Quota use")
 		f.See(n, edit, 200, root, `value="v*"`, `value="1.0 GiB"`, "!Save")
 		f.See(n, preview+"&immutable=v*", 200, root, "changes nothing", "!Save")
 		f.See(n, preview+"&keep-last=1", 200, root, "2 of 3 tags would be deleted", "<b>1.10</b>", "!<b>1.9</b>",

@@ -25,7 +25,10 @@ func repositoryExamples() []example {
 		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
 		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
 		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
-			{Pattern: "**", Rules: []client.Rule{rule("undo", "30d"), rule("quota", "2.0 TiB")}},
+			{
+				Pattern: "**", Rules: []client.Rule{rule("undo", "30d"), rule("quota", "2.0 TiB")},
+				Quota: &html.Quota{Used: 700 << 30, Mirrored: 40 << 30, Limit: 2 << 40},
+			},
 			{Pattern: "platform/**", Rules: rules},
 		}}, nil},
 		{"policy", html.PolicyForm{
