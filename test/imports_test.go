@@ -87,9 +87,11 @@ var arrows = map[string][]string{
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
 		"cmd/pier/datadir", "fsm",
 	},
+	"cmd/pier/demo":      {"api/client"},
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier/workloads": {},
 	"cmd/pier": {
+		"cmd/pier/demo",
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/transfer",
 	},

@@ -294,6 +294,12 @@ func (c *Client) PullManifest(ctx context.Context, repo string, d digest.Digest)
 	return readManifest(c.getManifest(ctx, repo, d, nil))
 }
 
+// PullTag is like PullManifest, but returns the manifest that a tag points at.
+func (c *Client) PullTag(ctx context.Context, repo, tag string) (string, []byte, error) {
+	request := registryRequest{method: http.MethodGet, repo: repo, path: "manifests/" + tag}
+	return readManifest(c.sendWithRetries(ctx, request))
+}
+
 // ReadManifest is like PullManifest, but doesn't count as a use of the image for retention policies.
 func (c *Client) ReadManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
 	return readManifest(c.getManifest(ctx, repo, d, inspecting))

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
+	"pier/cmd/pier/demo"
 	"pier/cmd/pier/node"
 	"pier/internal/disk"
 )
@@ -35,6 +37,7 @@ type devOptions struct {
 	port    int
 	dataDir string
 	verbose bool
+	demo    bool
 }
 
 func newDev() *cobra.Command {
@@ -44,7 +47,7 @@ func newDev() *cobra.Command {
 		Use:     "dev",
 		Short:   "Run a cluster of three nodes on this machine, to try Pier",
 		Long:    "All nodes run in a single process. Press Ctrl-C to stop them.",
-		Example: "  pier dev\n  pier dev --nodes 5 --data-dir ./cluster",
+		Example: "  pier dev\n  pier dev --demo\n  pier dev --nodes 5 --data-dir ./cluster",
 		Args:    cobra.NoArgs,
 		RunE:    o.run,
 	}
@@ -52,6 +55,7 @@ func newDev() *cobra.Command {
 	cmd.Flags().IntVar(&o.nodes, "nodes", 3, "number of nodes, 1 to 7")
 	cmd.Flags().IntVar(&o.port, "port", 5001, "port of the first node; the others use the next ports")
 	cmd.Flags().StringVar(&o.dataDir, "data-dir", "", "directory to keep the data in (default: a temporary one)")
+	cmd.Flags().BoolVar(&o.demo, "demo", false, "start with generated example images, teams and scan reports")
 	cmd.Flags().BoolVarP(&o.verbose, "verbose", "v", false, "print the logs of the nodes")
 
 	return cmd
@@ -106,19 +110,60 @@ func (o *devOptions) serve(cmd *cobra.Command, logger *slog.Logger) error {
 		dir = tempDir
 	}
 
+	if o.demo {
+		return o.serveDemo(cmd, dir, logger)
+	}
+
+	if err := disk.Claim(dir, disk.DevMark); err != nil {
+		return err
+	}
+
 	nodes, err := o.build(dir, logger)
 	if err != nil {
 		return err
 	}
 
-	err = runAll(cmd, nodes, filepath.Join(dir, nodeName(1)))
-	fmt.Fprintln(cmd.OutOrStdout(), "stopped")
-	return err
+	return runAll(cmd, nodes, func(ctx context.Context) error {
+		if awaitNodes(ctx, nodes) {
+			announce(cmd, nodes, dir, pushInvitation(nodes))
+		}
+		return nil
+	})
 }
 
-// runAll runs the nodes until the command is interrupted, a node fails, or all nodes have left the cluster. dir is the
-// data directory of the first node.
-func runAll(cmd *cobra.Command, nodes []*node.Node, dir string) error {
+// serveDemo runs a cluster that has the examples of package demo.
+func (o *devOptions) serveDemo(cmd *cobra.Command, dir string, logger *slog.Logger) error {
+	examples, err := demo.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer examples.Close()
+
+	nodes, err := o.build(dir, logger)
+	if err != nil {
+		return err
+	}
+
+	return runAll(cmd, nodes, examples.Run, func(ctx context.Context) error {
+		if !awaitNodes(ctx, nodes) {
+			return nil
+		}
+
+		fmt.Fprintln(cmd.OutOrStdout(), "preparing the examples")
+		socket := datadir.Socket(filepath.Join(dir, nodeName(1)))
+		password, err := examples.Prepare(ctx, socket, nodes[0].URL())
+		if err != nil {
+			return fmt.Errorf("prepare the examples: %w", err)
+		}
+
+		announce(cmd, nodes, dir, demoInvitation(nodes[0].URL(), password))
+		return nil
+	})
+}
+
+// runAll runs the nodes and the tasks until the command is interrupted, a node or a task fails, or all nodes have left
+// the cluster.
+func runAll(cmd *cobra.Command, nodes []*node.Node, tasks ...func(context.Context) error) error {
 	ctx, stop := context.WithCancel(cmd.Context())
 	defer stop()
 
@@ -143,9 +188,20 @@ func runAll(cmd *cobra.Command, nodes []*node.Node, dir string) error {
 			return nil
 		})
 	}
-	group.Go(func() error { return announce(ctx, cmd, nodes, dir) })
 
-	return group.Wait()
+	for _, task := range tasks {
+		group.Go(func() error {
+			if err := task(ctx); err != nil && ctx.Err() == nil {
+				stop()
+				return err
+			}
+			return nil
+		})
+	}
+
+	err := group.Wait()
+	fmt.Fprintln(cmd.OutOrStdout(), "stopped")
+	return err
 }
 
 func nodeName(i int) string { return fmt.Sprintf("node%d", i) }
@@ -154,10 +210,6 @@ func devAddress(port int) string { return net.JoinHostPort(devHost, strconv.Itoa
 
 // build creates the nodes without running them. Each node gets a data directory below dir.
 func (o *devOptions) build(dir string, logger *slog.Logger) ([]*node.Node, error) {
-	if err := disk.Claim(dir, disk.DevMark); err != nil {
-		return nil, err
-	}
-
 	var nodes []*node.Node
 	for i := range o.nodes {
 		n, err := o.buildNode(dir, i, logger)
@@ -207,21 +259,23 @@ func (o *devOptions) buildNode(dir string, index int, logger *slog.Logger) (*nod
 	return n, err
 }
 
-// announce prints how to use the cluster once all nodes accept pushes. dir is the data directory of the first node.
-func announce(ctx context.Context, cmd *cobra.Command, nodes []*node.Node, dir string) error {
+// awaitNodes waits until all nodes accept pushes. It reports false if ctx ends first.
+func awaitNodes(ctx context.Context, nodes []*node.Node) bool {
 	for _, n := range nodes {
 		select {
 		case <-ctx.Done():
-			return nil
+			return false
 		case <-n.Ready():
 		}
 	}
+	return true
+}
 
+// announce prints how to use the cluster whose data is in dir. invitation suggests a first step.
+func announce(cmd *cobra.Command, nodes []*node.Node, dir, invitation string) {
 	headline := fmt.Sprintf("%d nodes are ready:", len(nodes))
-	invitation := "Open one in a browser. Push to one, pull from another:"
 	if len(nodes) == 1 {
 		headline = "1 node is ready:"
-		invitation = "Open it in a browser. Push to it, pull from it:"
 	}
 
 	out := cmd.OutOrStdout()
@@ -230,14 +284,29 @@ func announce(ctx context.Context, cmd *cobra.Command, nodes []*node.Node, dir s
 		fmt.Fprintln(out, "  "+n.URL())
 	}
 
+	fmt.Fprintf(out, "\n%s\n\nManage them:\n  export PIER_DATA_DIR=%s\n  pier cluster status\n\nPress Ctrl-C to stop.\n",
+		invitation, shellQuote(filepath.Join(dir, nodeName(1))))
+}
+
+func pushInvitation(nodes []*node.Node) string {
+	invitation := "Open one in a browser. Push to one, pull from another:"
+	if len(nodes) == 1 {
+		invitation = "Open it in a browser. Push to it, pull from it:"
+	}
+
 	first := nodes[0].Address()
 	last := nodes[len(nodes)-1].Address()
-	fmt.Fprintf(out, "\n%s\n  printf 'FROM scratch\\nLABEL from=pier\\n' | docker build -q -t %s/hello:1 - && "+
-		"docker push %s/hello:1 && docker pull %s/hello:1\n\n"+
-		"Manage them:\n  export PIER_DATA_DIR=%s\n  pier cluster status\n\n"+
-		"Press Ctrl-C to stop.\n", invitation, first, first, last, shellQuote(dir))
+	return fmt.Sprintf("%s\n  printf 'FROM scratch\\nLABEL from=pier\\n' | docker build -q -t %s/hello:1 - && "+
+		"docker push %s/hello:1 && docker pull %s/hello:1", invitation, first, first, last)
+}
 
-	return nil
+func demoInvitation(url, password string) string {
+	return "All images, teams and vulnerabilities in this demo are made-up examples.\n" +
+		"Open " + url + "/-/login, and log in with the password " + password + " as one of:\n" +
+		"  " + demo.Admin + "  the administrator, who sees everything\n" +
+		"  " + demo.ShopOwner + "  the owner of the shop team\n" +
+		"  " + demo.PaymentsOwner + "    the owner of the payments team\n" +
+		"  " + demo.Developer + "  a developer who can only pull"
 }
 
 // shellQuote quotes a path if necessary, so that a shell reads it as a single word.

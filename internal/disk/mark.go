@@ -22,6 +22,7 @@ const (
 	BlobsMark  Mark = "pier-blobs.mark"   // the directory that a backup target's "blobs" symlink points to
 	StoreMark  Mark = "pier-store.mark"   // the directory of --blob-dir
 	DevMark    Mark = "pier-dev.mark"     // the directory of `pier dev`
+	DemoMark   Mark = "pier-demo.mark"    // the directory of `pier dev --demo`
 )
 
 // purposes describes, for error messages, what a directory with each mark is used for.
@@ -31,6 +32,7 @@ var purposes = map[Mark]string{
 	BlobsMark:  "the blobs of backups",
 	StoreMark:  "a node's blobs",
 	DevMark:    "`pier dev`",
+	DemoMark:   "`pier dev --demo`",
 }
 
 // systemNames lists the files that file systems and file servers create at the root of a new volume. Claim ignores
