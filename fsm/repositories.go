@@ -303,24 +303,25 @@ type RepoInfo struct {
 // RepoInfo returns the size and the last activity of a repository. It returns ErrNameUnknown if the repository doesn't
 // exist.
 func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
-	return query(s, func(tx *bolt.Tx) (RepoInfo, error) {
-		repo := findRepo(tx, name)
-		texts := tx.Bucket(bucketDescriptions)
+	return query(s, func(tx *bolt.Tx) (RepoInfo, error) { return readRepoInfo(tx, findRepo(tx, name), name) })
+}
 
-		rec, err := repoOf(tx, repo)
-		return RepoInfo{
-			Name:      name,
-			Tags:      rec.Tags,
-			Manifests: rec.Manifests,
-			Bytes:     rec.Bytes,
-			Pushed:    FromMillis(rec.Pushed),
-			Pulled:    FromMillis(rec.Pulled),
-			Upstream:  rec.Upstream,
+func readRepoInfo(tx *bolt.Tx, repo repoID, name Repo) (RepoInfo, error) {
+	texts := tx.Bucket(bucketDescriptions)
 
-			Description: string(texts.Get(repo.key(fieldDescription))),
-			HasReadme:   texts.Get(repo.key(fieldReadme)) != nil,
-		}, err
-	})
+	rec, err := repoOf(tx, repo)
+	return RepoInfo{
+		Name:      name,
+		Tags:      rec.Tags,
+		Manifests: rec.Manifests,
+		Bytes:     rec.Bytes,
+		Pushed:    FromMillis(rec.Pushed),
+		Pulled:    FromMillis(rec.Pulled),
+		Upstream:  rec.Upstream,
+
+		Description: string(texts.Get(repo.key(fieldDescription))),
+		HasReadme:   texts.Get(repo.key(fieldReadme)) != nil,
+	}, err
 }
 
 // repoOf reads the record of a repository. It returns ErrNameUnknown if there is none.

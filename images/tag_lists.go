@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -26,21 +25,6 @@ func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
 		return fsm.TagInfo{}, false
 	}
 	return found[0], true
-}
-
-// LastPush returns the push time of a repository's newest tag, so that an imported repository shows its real age. If
-// there is no such tag, LastPush returns when the last manifest arrived.
-func (c *Catalog) LastPush(repo fsm.RepoInfo) time.Time {
-	// Lists call this method for every repository, and reading one tag is usually enough.
-	newest, _, err := c.state.TagsByTime(repo.Name, "", 1)
-	if len(newest) > 0 && inspect.IsAttachmentTag(newest[0].Tag) {
-		newest, _, err = c.NewestTags(repo.Name, "", 1)
-	}
-
-	if err != nil || len(newest) == 0 {
-		return repo.Pushed
-	}
-	return newest[0].Pushed
 }
 
 // CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't

@@ -75,17 +75,21 @@ func (rs Repositories) List(
 }
 
 func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimable bool) (client.Repository, error) {
-	info, err := rs.state.RepoInfo(name)
+	listed, err := rs.state.ListedRepos(name)
 	if err != nil {
 		return client.Repository{}, err
 	}
+	if len(listed) == 0 {
+		return client.Repository{}, fsm.ErrNameUnknown
+	}
 
+	info := listed[0]
 	repository := client.Repository{
 		Name:      string(name),
 		Tags:      info.Tags,
 		Manifests: info.Manifests,
 		Bytes:     info.Bytes,
-		Pushed:    rs.images.Catalog.LastPush(info),
+		Pushed:    info.LastPush,
 		Pulled:    info.Pulled,
 
 		Description: info.Description,
