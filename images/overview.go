@@ -70,6 +70,11 @@ func (o *Overview) View(ctx context.Context, viewer Viewer, pattern string) (*Se
 		return nil, err
 	}
 
+	return o.ViewOf(ctx, viewer, names)
+}
+
+// ViewOf is like View for the named repositories. The caller must have checked that the viewer may pull them.
+func (o *Overview) ViewOf(ctx context.Context, viewer Viewer, names []fsm.Repo) (*SecurityView, error) {
 	return o.view(ctx, names, viewer.MayPush)
 }
 

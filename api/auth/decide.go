@@ -148,6 +148,12 @@ func (p *Permissions) find(caller Caller, want Right, repo string) (Grant, bool)
 	return p.granted(Anonymous, want, repo)
 }
 
+// IsGranted reports whether a grant to exactly this subject confers a permission on a repository.
+func (p *Permissions) IsGranted(subject string, want Right, repo string) bool {
+	_, ok := p.granted(subject, want, repo)
+	return ok
+}
+
 // granted searches the grants of a single subject.
 func (p *Permissions) granted(subject string, want Right, repo string) (Grant, bool) {
 	tree, ok := p.grants[subject]

@@ -1,6 +1,8 @@
 package html
 
 import (
+	"slices"
+
 	"pier/api/client"
 	"pier/internal/pattern"
 )
@@ -10,6 +12,8 @@ type Ownership struct {
 	Namespaces []pattern.Namespace
 	// AllowedHosts lists the hosts that the visitor's webhooks and trust rules may name.
 	AllowedHosts []string
+	// Within is the namespace whose page has the forms, if any. It is set for administrators too.
+	Within pattern.Namespace
 }
 
 // LacksHosts reports whether the visitor can't add webhooks or trust rules, because no host is allowed.
@@ -17,6 +21,9 @@ func (o Ownership) LacksHosts() bool { return len(o.Namespaces) > 0 && len(o.All
 
 // ExampleNamespace returns the namespace to use in placeholders.
 func (o Ownership) ExampleNamespace() pattern.Namespace {
+	if o.Within != "" {
+		return o.Within
+	}
 	if len(o.Namespaces) == 0 {
 		return "team"
 	}
@@ -25,6 +32,10 @@ func (o Ownership) ExampleNamespace() pattern.Namespace {
 
 // NamePrefixes returns the texts with which the names of the visitor's robots, trust rules and webhooks can begin.
 func (o Ownership) NamePrefixes() []string {
+	if o.Within != "" {
+		return []string{o.Within.NamePrefix()}
+	}
+
 	var prefixes []string
 	for _, namespace := range o.Namespaces {
 		prefixes = append(prefixes, namespace.NamePrefix())
@@ -35,9 +46,19 @@ func (o Ownership) NamePrefixes() []string {
 // NamespaceChoice returns the namespaces to which a new object can belong. It has no options for an administrator, who
 // may name any namespace.
 func (o Ownership) NamespaceChoice(selected string) Choice {
+	if o.Within != "" {
+		return Choice{Selected: string(o.Within), Fixed: true}
+	}
+
 	choice := Choice{Selected: selected}
 	for _, namespace := range o.Namespaces {
 		choice.Options = append(choice.Options, string(namespace))
+	}
+
+	// An owner also manages the namespaces that are nested in their own.
+	isAround := func(namespace pattern.Namespace) bool { return namespace.Contains(selected) }
+	if slices.ContainsFunc(o.Namespaces, isAround) && !slices.Contains(choice.Options, selected) {
+		choice.Options = append(choice.Options, selected)
 	}
 	return choice
 }
@@ -46,6 +67,8 @@ func (o Ownership) NamespaceChoice(selected string) Choice {
 type Choice struct {
 	Options  []string
 	Selected string
+	// Fixed reports that the visitor has no other choice.
+	Fixed bool
 }
 
 // OwnerLimits is the page that shows what the owners of namespaces may do.

@@ -22,7 +22,7 @@ type destination struct {
 var sections = []section{
 	{title: "Repositories", details: []string{"namespace", "tags", "image", "confirmation"}, destinations: []destination{
 		{"All repositories", "/", func(Frame) bool { return true }, []string{"repositories", "first"}},
-		{"Trash", "/-/trash", Frame.seesTrash, []string{"trash"}},
+		{"Trash", "/-/trash", Frame.SeesTrash, []string{"trash"}},
 	}},
 	{title: "Security", destinations: []destination{
 		{"Overview", "/-/security", Frame.SeesSecurity, []string{"security", "vulnerability"}},
@@ -49,6 +49,9 @@ var sections = []section{
 // SeesSecurity reports whether the visitor may pull any image, and so may see its findings.
 func (f Frame) SeesSecurity() bool { return f.SeesSettings() || f.MayPull }
 
+// SeesTrash reports whether the visitor may push anywhere, and so may see what was deleted there.
+func (f Frame) SeesTrash() bool { return f.SeesSettings() || f.MayPush }
+
 // SeesSettings reports whether the visitor may read any settings.
 func (f Frame) SeesSettings() bool { return f.Admin || f.Owner }
 
@@ -60,7 +63,6 @@ func (f Frame) IsManager() bool { return f.Closed && f.SeesSettings() }
 
 func (f Frame) isAdministrator() bool { return f.Closed && f.Admin }
 func (f Frame) seesAllSettings() bool { return f.Admin }
-func (f Frame) seesTrash() bool       { return f.SeesSettings() || f.MayPush }
 
 // navigationLink is a link to a section or a destination. Its title is in English.
 type navigationLink struct {

@@ -89,35 +89,6 @@ type Tag struct {
 	Reports *Reports
 }
 
-// Repository is a row on the Repositories page. Newest is the repository's newest tag, or nil if it has no tags.
-type Repository struct {
-	Name   string
-	Tags   uint64
-	Bytes  int64
-	Pushed time.Time
-	Newest *Tag
-}
-
-// Repositories is the page that lists repositories, or shows the results of a search.
-type Repositories struct {
-	// Prefix is set if the page lists only the repositories under one name, such as "team/".
-	Prefix string
-
-	// Total counts the matching repositories on all pages. Tags and Bytes are their combined tag count and size.
-	Total, Tags int
-	Bytes       int64
-
-	// First and Last are the positions of this page's first and last rows in the whole list, counting from 1.
-	First, Last int
-	// Previous and Next are the URLs of the adjacent pages. Each is empty if there is no such page.
-	Previous, Next string
-	Repositories   []Repository
-
-	// Found lists the tags that match the search, and More reports that this list may be truncated.
-	Found []Tag
-	More  bool
-}
-
 // First is the welcome page for visitors who can't see any repository. It explains how to push a first image.
 type First struct {
 	// Repository is the name to use in the example commands. It is empty if Pier found no name that the visitor may
@@ -377,7 +348,6 @@ type Failure struct {
 	Request string
 }
 
-func (Repositories) page() string { return "repositories" }
 func (First) page() string        { return "first" }
 func (Tags) page() string         { return "tags" }
 func (Image) page() string        { return "image" }

@@ -98,7 +98,8 @@ type Page struct {
 // templateData is the value that a page's template is executed with.
 type templateData struct {
 	Frame
-	Body Body
+	// Body is the page's Body, or a part of it; see With.
+	Body any
 	// Page is the name of the template. The layout uses it to choose the title and highlight the current menu item.
 	Page string
 }

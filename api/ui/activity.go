@@ -14,6 +14,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/internal/pattern"
 )
 
 const (
@@ -56,10 +57,16 @@ func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 
 // activity shows one page of events from the audit log, newest first.
 func (p activityPages) activity(r *http.Request, s *access.Session) (html.Body, error) {
+	return p.activityIn(r, s, "")
+}
+
+// activityIn is like activity, but shows only what the owners of a namespace may see, unless the namespace is empty.
+func (p activityPages) activityIn(r *http.Request, s *access.Session, namespace pattern.Namespace) (html.Body, error) {
 	req, err := activityRequest(r, activityLines)
 	if err != nil {
 		return nil, err
 	}
+	req.Namespace = string(namespace)
 
 	audit, err := admin.CallFromPage(p.admin, s.Request, r, client.ReadAudit, req)
 	if err != nil {

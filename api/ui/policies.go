@@ -28,15 +28,15 @@ const (
 type policyPages struct{ *UI }
 
 func (p policyPages) route() {
-	p.mux.Handle("GET /-/policies", p.page(needs(access.ManageUnlessOpen), p.list))
+	p.mux.Handle("GET /-/policies", p.page(needs(access.ManageUnlessOpen), asPage(p.list)))
 	p.mux.Handle("GET /-/policy", p.page(needs(access.Manage), p.edit))
 	p.mux.Handle("POST /-/policy", p.form(p.save))
 }
 
-func (p policyPages) list(r *http.Request, s *access.Session) (html.Body, error) {
+func (p policyPages) list(r *http.Request, s *access.Session) (html.Policies, error) {
 	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
 	if err != nil {
-		return nil, err
+		return html.Policies{}, err
 	}
 
 	page := html.Policies{MayChange: mayChangeSettings(s)}

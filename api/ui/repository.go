@@ -15,6 +15,7 @@ import (
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/pattern"
 )
 
 // repositoryPages shows the tags of one repository, or one of its images.
@@ -29,7 +30,7 @@ func (p repositoryPages) route() {
 }
 
 // named shows the repository or image that the URL path names. If the path ends with a slash, or names no repository
-// that the visitor can see, the page instead lists the repositories nested under that name, if any exist.
+// that the visitor can see, the page shows the namespace of that name instead, if there is one.
 func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, error) {
 	name, endsWithSlash := strings.CutSuffix(r.PathValue("name"), "/")
 	ref, err := parseReference(name)
@@ -42,8 +43,12 @@ func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, e
 
 	err = p.checkVisible(s, ref.repo)
 	treatAsPrefix := endsWithSlash || err != nil
-	if treatAsPrefix && hasBelow(r.Context(), s, ref.repo) {
-		return homePage(p).list(r, s, name+"/")
+	namespace := pattern.Namespace(name)
+
+	// Owners can set up a namespace before its first push.
+	showsEmpty := slices.Contains(s.Namespaces(), namespace) || (endsWithSlash && err != nil && s.Owns(namespace))
+	if treatAsPrefix && (showsEmpty || hasBelow(r.Context(), s, ref.repo)) {
+		return namespacePage{homePage(p), namespace}.show(r, s)
 	}
 	if err != nil {
 		return nil, err
@@ -246,7 +251,7 @@ func (p repositoryPages) describeTags(repo fsm.Repo, names []fsm.Tag) []fsm.TagI
 
 // policy returns the combined rules of the policies that match a repository.
 func (p repositoryPages) policy(s *access.Session, repo fsm.Repo) (html.Policy, error) {
-	policies, rules, err := p.state.PoliciesOf(repo)
+	_, rules, err := p.state.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err
 	}
@@ -276,23 +281,6 @@ func (p repositoryPages) policy(s *access.Session, repo fsm.Repo) (html.Policy, 
 		})
 	}
 
-	for _, policy := range policies {
-		if policy.Quota == 0 {
-			continue
-		}
-
-		if !s.MaySeeUsage(policy.Pattern, string(repo)) {
-			view.Quotas = append(view.Quotas, html.Quota{Pattern: policy.Pattern, Limit: policy.Quota, UsageHidden: true})
-			continue
-		}
-
-		mirrored, err := p.state.MirroredUsage(policy.Key())
-		if err != nil {
-			return view, err
-		}
-
-		quota := html.Quota{Pattern: policy.Pattern, Used: policy.Used - mirrored, Mirrored: mirrored, Limit: policy.Quota}
-		view.Quotas = append(view.Quotas, quota)
-	}
-	return view, nil
+	view.Quotas, err = p.quotasOn(s, repo, fsm.PatternsOf(repo)...)
+	return view, err
 }

@@ -169,6 +169,11 @@ func needs(need access.Need) permission {
 // pageFunc builds the content of a page for a visitor who is already authorized.
 type pageFunc func(*http.Request, *access.Session) (html.Body, error)
 
+// asPage adapts a function whose result the namespace page needs as a specific type.
+func asPage[B html.Body](show func(*http.Request, *access.Session) (B, error)) pageFunc {
+	return func(r *http.Request, s *access.Session) (html.Body, error) { return show(r, s) }
+}
+
 // page returns a handler that authorizes the visitor, and then renders and sends the content that show builds. If any
 // step fails, the visitor gets an error page.
 func (p *UI) page(required permission, show pageFunc) http.Handler {

@@ -18,7 +18,7 @@ import (
 type webhookPages struct{ *UI }
 
 func (p webhookPages) route() {
-	p.mux.Handle("GET /-/webhooks", p.page(needs(access.Manage), p.list))
+	p.mux.Handle("GET /-/webhooks", p.page(needs(access.Manage), asPage(p.list)))
 	p.mux.Handle("GET /-/webhook", p.page(needs(access.Manage), p.describe))
 	p.mux.Handle("GET /-/webhook/edit", p.page(needs(access.Manage), p.edit))
 
@@ -62,7 +62,7 @@ func webhookTestedNotice(_ url.Values, _ client.WebhookTestRequest, result clien
 	return html.Say(html.UpstreamAnswers, result.Host, strconv.FormatInt(result.Milliseconds, 10))
 }
 
-func (p webhookPages) list(r *http.Request, s *access.Session) (html.Body, error) {
+func (p webhookPages) list(r *http.Request, s *access.Session) (html.Webhooks, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListWebhooks, client.None{})
 	return html.Webhooks{Rows: all}, err
 }
@@ -98,7 +98,8 @@ func (p webhookPages) describe(r *http.Request, s *access.Session) (html.Body, e
 // edit shows the form for the webhook that the query names, or for a new one.
 func (p webhookPages) edit(r *http.Request, s *access.Session) (html.Body, error) {
 	if !r.URL.Query().Has("name") {
-		return html.WebhookForm{New: true, Values: map[string]string{"registry": r.Host}}, nil
+		values := map[string]string{"registry": r.Host, "namespace": r.URL.Query().Get("namespace")}
+		return html.WebhookForm{New: true, Values: values}, nil
 	}
 
 	hook, err := p.lookUp(s.Request, r, r.URL.Query().Get("name"))

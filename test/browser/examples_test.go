@@ -42,13 +42,12 @@ func examples() []example {
 	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples(), ownerExamples())
 	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
-		{"repositories", html.Repositories{
-			Total: 128, Tags: 9431, Bytes: 214 << 30, First: 1, Last: 50, Next: "?page=2", Repositories: repositories(),
-		}, nil},
-		{"search", html.Repositories{Total: 2, Tags: 300, Repositories: found, Found: tags()[:3]}, func(f *html.Frame) {
-			f.Query = "api"
-		}},
-		{"nothing-found", html.Repositories{}, func(f *html.Frame) { f.Query = "no-such-image" }},
+		{"repositories", home(), nil},
+		{"namespace-access", namespaceWith(platformAccess()), nil},
+		{"search", html.Repositories{
+			Totals: html.Totals{Count: 2}, View: html.ListView{Search: "api"}, Rows: found, Found: tags()[:3],
+		}, func(f *html.Frame) { f.Query = "api" }},
+		{"nothing-found", html.Repositories{View: html.ListView{Search: "no-such-image"}}, nil},
 		{"repository", html.Tags{
 			Name: "platform/api", Count: 214, Bytes: 3400 * mega, Pulled: ago(4 * time.Minute), Tags: tags(), Next: "?before=7",
 			Description: "The public API of the shop: orders, payments and search.", HasBelow: true, MayDelete: true,
@@ -135,8 +134,8 @@ func repositories() (out []html.Repository) {
 		newest := html.Tag{
 			Repository: r.name, Name: r.tag, Kind: r.kind, Platforms: all[:r.platforms], Pushed: ago(r.pushed), By: r.by,
 		}
-		out = append(out,
-			html.Repository{Name: r.name, Tags: r.tags, Bytes: r.bytes * mega, Pushed: newest.Pushed, Newest: &newest})
+		totals := html.Totals{Count: 1, Tags: r.tags, Bytes: r.bytes * mega, Pushed: newest.Pushed}
+		out = append(out, html.Repository{Name: r.name, Totals: totals, Visibility: html.VisibilityPrivate, Newest: &newest})
 	}
 	return out
 }

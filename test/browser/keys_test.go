@@ -16,7 +16,7 @@ func TestKeys(t *testing.T) {
 	b := open(t)
 	b.visit(site.URL + "/repositories")
 	for _, step := range []struct{ keys, focused string }{
-		{"jj", "web/storefront"}, {"k", "platform/api"}, {"j", "web/storefront"},
+		{"jj", "platform/worker"}, {"k", "platform/api"}, {"jjj", "web/storefront"},
 	} {
 		run(b, "press "+step.keys, chromedp.KeyEvent(step.keys))
 		if got := evaluate[string](b, "document.activeElement.innerText"); got != step.focused {

@@ -16,9 +16,7 @@ func repositoryExamples() []example {
 		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
 	}
 	return []example{
-		{"below", html.Repositories{
-			Prefix: "platform/", Total: 1, Tags: 214, Bytes: 3400 * mega, Repositories: repositories()[:1],
-		}, func(f *html.Frame) {
+		{"namespace", namespaceWith(platformRepositories()), func(f *html.Frame) {
 			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
 			f.Notice = append(html.Say(html.Renamed, "web/api", "platform/api"), html.Say(html.RulesEnded, "immutable v*")...)
 		}},

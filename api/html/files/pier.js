@@ -38,7 +38,7 @@ let previous = ''
 document.addEventListener('keydown', event => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches('input, textarea, select')) return
   if (document.body.dataset.keys === 'off') return
-  const links = [...document.querySelectorAll('main tbody tr')].map(tr => find('th a', tr)).filter(Boolean)
+  const links = [...document.querySelectorAll('main tbody tr:not(.group)')].map(tr => find('th a', tr)).filter(Boolean)
   const row = event.target.closest('tr')
   const at = links.findIndex(link => link.closest('tr') === row)
   const page = previous === 'g' && find(`nav a[href="${pages[event.key]}"]`)
@@ -69,11 +69,14 @@ async function update(part, url) {
     const next = find('#' + part.id, await load(url))
     if (!next) location.reload()
     else if (next.textContent !== part.textContent) part.replaceChildren(...next.childNodes)
+    if (next && !next.matches('[data-live]')) delete part.dataset.live
   } catch { /* the node doesn't answer now; the page stays as it is */ }
 }
 
 for (const part of document.querySelectorAll('[data-live]')) {
-  setInterval(() => { if (!document.hidden && !part.contains(document.activeElement)) update(part, location.href) }, 5000)
+  setInterval(() => {
+    if (part.matches('[data-live]') && !document.hidden && !part.contains(document.activeElement)) update(part, location.href)
+  }, 5000)
 }
 // Without a majority, the page waits for one. Then it loads again, unless that would drop the user's input.
 if (find('#banner')) setInterval(async () => {
