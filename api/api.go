@@ -125,6 +125,7 @@ func New(
 		expiryCollector(control),
 		upstreamCollector(m),
 		inUseCollector(state),
+		scanCollector(imgs.Overview),
 		auditCollector(state, cfg.Audit),
 		webhookCollector(cfg.Webhooks),
 	)

@@ -18,8 +18,8 @@ const (
 	maxStamped = 2000
 )
 
-// ContentVersion tells a cache whether the tags or manifests of a repository may have changed. Versions can be compared
-// with ==, but only if they come from the same State. Pulls and uploads of blobs don't change the version.
+// ContentVersion tells a cache whether the tags, manifests or blobs of a repository may have changed. Versions can be
+// compared with ==, but only if they come from the same State. Pulls don't change the version.
 type ContentVersion struct {
 	repo            repoID
 	installs, index uint64
@@ -28,12 +28,12 @@ type ContentVersion struct {
 // IsSameRepository reports whether two versions belong to one repository. They don't if its name was given to another.
 func (v ContentVersion) IsSameRepository(other ContentVersion) bool { return v.repo == other.repo }
 
-// changedRepos lists the repositories whose tags or manifests a transaction has written.
+// changedRepos lists the repositories whose tags, manifests or blobs a transaction has written.
 type changedRepos []repoID
 
 func (c *changedRepos) noteWrite(bucket, k []byte) {
 	switch string(bucket) {
-	case string(bucketTags), string(bucketManifests), string(bucketReferrers):
+	case string(bucketTags), string(bucketManifests), string(bucketReferrers), string(bucketLinks):
 		repo := leadingRepo(k)
 		if n := len(*c); !repo.isTrash() && (n == 0 || (*c)[n-1] != repo) {
 			*c = append(*c, repo)
@@ -72,7 +72,7 @@ func (c *contentChanges) lastIndex(repo repoID) uint64 {
 	return max(c.since, c.last[repo])
 }
 
-// ContentVersion returns the version of a repository's tags and manifests. Call it before you read them. It returns
+// ContentVersion returns the version of a repository's content. Call it before you read the content. It returns
 // ErrNameUnknown if the repository doesn't exist.
 func (s *State) ContentVersion(name Repo) (ContentVersion, error) {
 	installs := s.Installs()
@@ -148,7 +148,7 @@ func (w stampWalk) add(h hash) error {
 	record := valueOf(w.tx, bucketManifests, manifestKey)
 	w.write(manifestKey, record)
 
-	related, err := entriesOfIndex(record)
+	related, err := w.addReferences(record)
 	if err != nil {
 		return err
 	}
@@ -172,18 +172,26 @@ func (w stampWalk) write(parts ...[]byte) {
 	_, _ = w.out.Write(bytes.Join(parts, nil)) // Writing to a checksum never fails.
 }
 
-// entriesOfIndex returns the manifests that an encoded manifestRecord lists, or nil if it isn't that of an index.
-func entriesOfIndex(record []byte) ([]hash, error) {
+// addReferences adds which references of a manifest are present, given its encoded record. If the manifest is an index,
+// addReferences returns its entries for the caller to add.
+func (w stampWalk) addReferences(record []byte) ([]hash, error) {
 	if record == nil {
 		return nil, nil
 	}
 
-	manifest, err := decodeSummary(record)
-	isIndex := manifest.MediaType == TypeOCIIndex || manifest.MediaType == TypeDockerList
-	if err != nil || !isIndex {
+	var manifest manifestRecord
+	if err := decode(record, &manifest); err != nil {
 		return nil, err
 	}
+	if manifest.MediaType == TypeOCIIndex || manifest.MediaType == TypeDockerList {
+		return manifest.Needs, nil
+	}
 
-	err = decode(record, &manifest)
-	return manifest.Needs, err
+	// The blobs of a mirrored manifest arrive later, and can be evicted.
+	for _, blob := range manifest.Needs {
+		if manifest.Partial && hasPrefix(w.tx, bucketLinks, w.repo.key(string(blob))) {
+			w.write([]byte(blob))
+		}
+	}
+	return nil, nil
 }

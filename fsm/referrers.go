@@ -334,3 +334,23 @@ func (s *State) NamesUntagged(name Repo, tag Tag) bool {
 
 	return untagged || err != nil
 }
+
+// ReferrersMention reports whether the record of any referrer contains text, such as the name of an annotation. It
+// decodes nothing, so it is a cheap way to rule out that a kind of attachment exists. It fails only if the state can't
+// be read.
+func (s *State) ReferrersMention(text string) (bool, error) {
+	wanted := []byte(text)
+
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		cursor := tx.Bucket(bucketReferrers).Cursor()
+		for k, record := cursor.First(); k != nil; k, record = cursor.Next() {
+			if bytes.Equal(record, largeMark) {
+				record = valueOf(tx, bucketReferrers, k)
+			}
+			if bytes.Contains(record, wanted) {
+				return true, nil
+			}
+		}
+		return false, nil
+	})
+}

@@ -24,7 +24,11 @@ const (
 
 // Overview keeps the findings and signatures of all images in memory, for the pages and metrics that cover the whole
 // registry. It works only on demand: a query queues the repositories that have changed since they were counted, and Run
-// reads the changed images in them. DESIGN.md gives the reasons. An Overview is safe for concurrent use.
+// reads the changed images in them. An idle node therefore does nothing, and pushes cost nothing until someone looks.
+//
+// Nothing has to notify the Overview. It compares versions instead: an overviewBasis for each repository, and a stamp
+// for each image. It keeps about 70 bytes per image, 300 more per scanned image, and at most maxIndexed checksums of
+// vulnerability IDs. Pages read the details of their rows from the reports. An Overview is safe for concurrent use.
 type Overview struct {
 	state      *fsm.State
 	inspector  *inspect.Reader
@@ -32,9 +36,10 @@ type Overview struct {
 	signatures *Signatures
 	logger     *slog.Logger
 
-	seed   maphash.Seed
-	inputs atomic.Pointer[overviewInputs]
-	wake   chan struct{}
+	seed      maphash.Seed
+	inputs    atomic.Pointer[overviewInputs]
+	monitored atomic.Pointer[monitored]
+	wake      chan struct{}
 
 	mu    sync.Mutex
 	repos map[fsm.Repo]*countedRepo

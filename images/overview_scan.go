@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
 	"slices"
@@ -10,7 +11,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/model"
 )
 
 const (
@@ -29,7 +32,7 @@ type ScanState struct {
 	Scanned bool
 	// Reported is when the newest scan report was pushed, or zero if there is none.
 	Reported time.Time
-	// Unreadable reports that a document is invalid, or can't be read now.
+	// Unreadable reports that a document is invalid, exceeds a limit, or can't be read now.
 	Unreadable bool
 	// Failure says why the last scan failed. It is empty if that scan succeeded.
 	Failure string
@@ -38,7 +41,8 @@ type ScanState struct {
 // countedScan is what the overview keeps of an image's reports. It is immutable, and its methods accept nil.
 type countedScan struct {
 	ScanState
-	pending bool // A document was unavailable.
+	pending   bool      // A document was unavailable.
+	byScanner time.Time // when `pier scan` last attached a report
 
 	// open and dismissed hold the sorted keys of the IDs and aliases of the findings, unless notIndexed is set.
 	open, dismissed []vulnerabilityKey
@@ -67,7 +71,7 @@ func (s *countedScan) within(limit int) *countedScan {
 	if s.indexed() <= max(limit, 0) {
 		return s
 	}
-	return &countedScan{ScanState: s.ScanState, pending: s.pending, notIndexed: true}
+	return &countedScan{ScanState: s.ScanState, pending: s.pending, byScanner: s.byScanner, notIndexed: true}
 }
 
 // readScan reads the reports of an image. It returns nil if nobody has tried to scan the image.
@@ -75,24 +79,42 @@ func (o *Overview) readScan(ctx context.Context, repo fsm.Repo, d digest.Digest)
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 
-	summaries := o.reports.Summarize(ctx, repo, d)
-	worst := report.Worst(summaries)
-
-	scan := &countedScan{pending: worst.Pending}
-	scan.Scanned = report.IsScanned(summaries)
-	scan.Unreadable = worst.Pending || worst.Invalid != ""
-	if worst.Scan != nil {
-		scan.Counts = worst.Scan.Counts
-		scan.Reported = worst.Scan.Pushed
-		o.index(scan, worst.Scan.Findings)
-	} else if !scan.Unreadable {
+	summary := report.Combine(o.reports.Summarize(ctx, repo, d))
+	scans := summary.OfKind(report.KindScan)
+	isUnreadable := summary.IsPending() || len(summary.Unreadable) > 0 || summary.OmittedCount() > 0
+	if len(scans) == 0 && summary.Failure == nil && !isUnreadable {
 		return nil
 	}
+
+	scan := &countedScan{
+		ScanState: ScanState{Counts: summary.Counts, Scanned: summary.Scanned, Unreadable: isUnreadable},
+		pending:   summary.IsPending(),
+		byScanner: o.lastByScanner(repo, scans),
+	}
+	if len(scans) > 0 {
+		scan.Reported = scans[0].Pushed
+	}
+	if failure := summary.Failure; failure != nil {
+		scan.Failure = cmp.Or(failure.Reason, failure.Tool, "no reason given")
+	}
+
+	o.index(scan, slices.Concat(summary.Findings, summary.Dismissed))
 	return scan
 }
 
+// lastByScanner returns when `pier scan` last pushed one of the scans, which are sorted newest first, or the zero time.
+func (o *Overview) lastByScanner(repo fsm.Repo, scans []*report.Attached) time.Time {
+	for _, scan := range scans {
+		annotations := o.inspector.Manifest(repo, scan.Manifest, inspect.MaxListed).Annotations
+		if annotations[model.AnnotationScanRole] == model.ScanReport {
+			return scan.Pushed
+		}
+	}
+	return time.Time{}
+}
+
 // index adds the IDs and aliases of findings to a new scan.
-func (o *Overview) index(scan *countedScan, findings []report.Finding) {
+func (o *Overview) index(scan *countedScan, findings []report.Result) {
 	for _, finding := range findings {
 		keys := &scan.open
 		if finding.Dismissal != nil {

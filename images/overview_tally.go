@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"pier/fsm"
 	"pier/images/report"
@@ -24,8 +25,14 @@ type Tally struct {
 	// Unreadable counts the images with a report that is invalid or can't be read now, and Failed those whose last scan
 	// failed. Such an image may also have a good report.
 	Unreadable, Failed int
+	// Incomplete counts the images that are in at least one of these three groups.
+	Incomplete int
 	// Unsigned counts the images that no known signer has signed, or that lack a signature that a policy requires.
 	Unsigned int
+
+	// LastScan and OldestScan are the latest and the earliest time at which an image got its last report from `pier
+	// scan`. They are zero if no image has such a report.
+	LastScan, OldestScan time.Time
 
 	// Counting is the number of repositories whose counts are still missing or out of date.
 	Counting int
@@ -38,6 +45,7 @@ func (t *Tally) Add(other Tally) {
 	t.Unscanned += other.Unscanned
 	t.Unreadable += other.Unreadable
 	t.Failed += other.Failed
+	t.Incomplete += other.Incomplete
 	t.Unsigned += other.Unsigned
 	t.Counting += other.Counting
 
@@ -47,11 +55,21 @@ func (t *Tally) Add(other Tally) {
 	if other.Worst.Compare(t.Worst) > 0 {
 		t.Worst = other.Worst
 	}
+
+	if other.LastScan.After(t.LastScan) {
+		t.LastScan = other.LastScan
+	}
+	if !other.OldestScan.IsZero() && (t.OldestScan.IsZero() || other.OldestScan.Before(t.OldestScan)) {
+		t.OldestScan = other.OldestScan
+	}
 }
+
+// UsesScanner reports whether `pier scan` has scanned one of the images, or has tried to.
+func (t Tally) UsesScanner() bool { return !t.LastScan.IsZero() || t.Failed > 0 }
 
 // IsClean reports whether a page may say "no findings": every image was scanned and counted, and none has a finding.
 func (t Tally) IsClean() bool {
-	isComplete := t.Unscanned+t.Unreadable+t.Failed+t.Counting == 0
+	isComplete := t.Incomplete == 0 && t.Counting == 0
 	return t.Images > 0 && isComplete && t.Worst == report.Counts{}
 }
 
@@ -61,11 +79,13 @@ func (i *countedImage) tally() Tally {
 		return Tally{}
 	}
 
-	tally := Tally{Images: 1, Unscanned: 1, Unsigned: oneIf(i.unsigned)}
+	tally := Tally{Images: 1, Unscanned: 1, Incomplete: oneIf(i.isIncomplete()), Unsigned: oneIf(i.unsigned)}
 	if i.scan == nil {
 		return tally
 	}
 
+	tally.LastScan = i.scan.byScanner
+	tally.OldestScan = i.scan.byScanner
 	tally.Worst = i.scan.Counts
 	tally.CriticalInUse = oneIf(i.inUse && i.scan.Counts[report.Critical] > 0)
 	tally.Unscanned = oneIf(!i.scan.Scanned)
@@ -79,6 +99,10 @@ func (i *countedImage) tally() Tally {
 		}
 	}
 	return tally
+}
+
+func (i *countedImage) isIncomplete() bool {
+	return i.scan == nil || !i.scan.Scanned || i.scan.Unreadable || i.scan.Failure != ""
 }
 
 func oneIf(condition bool) int {

@@ -106,6 +106,7 @@ func New(
 			signers:   signers,
 			inUse:     inUse,
 			webhooks:  hooks,
+			overview:  all.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,

@@ -13,6 +13,7 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
 )
 
@@ -46,6 +47,7 @@ type Doctor struct {
 	signers   signers
 	inUse     inUse
 	webhooks  webhooks
+	overview  *images.Overview
 	checkSelf func(context.Context) []client.Finding
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
@@ -176,6 +178,7 @@ func (d Doctor) findings(
 		d.checkExpiry(),
 		d.checkNamespaces(),
 		d.checkBackup(),
+		d.checkScans(ctx),
 		quorum,
 		[]client.Finding{checkVersions(nodes)},
 		rotation,

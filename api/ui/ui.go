@@ -114,6 +114,7 @@ func (p *UI) routeAll() {
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()
 	fileDownloads{p, details}.route()
+	securityPages{p, details}.route()
 
 	findPage{p}.route()
 	repositoryForms{p}.route()

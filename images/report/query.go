@@ -44,10 +44,20 @@ func (q Query) matchesPackage(name string) bool {
 	return strings.Contains(strings.ToLower(name), q.Text)
 }
 
+// hasID reports whether id is the ID of the vulnerability or one of its aliases, ignoring case.
+func (f Finding) hasID(id string) bool {
+	isID := func(other string) bool { return strings.EqualFold(other, id) }
+	return isID(f.ID) || slices.ContainsFunc(f.Aliases, isID)
+}
+
+// Named returns the findings of the vulnerability with the given ID or alias. Dismissed findings come last.
+func (s Summary) Named(id string) []Result {
+	return slices.DeleteFunc(slices.Concat(s.Findings, s.Dismissed), func(r Result) bool { return !r.hasID(id) })
+}
+
 func (q Query) matchesFinding(f Finding) bool {
-	isText := func(id string) bool { return strings.EqualFold(id, q.Text) }
 	isOpen := f.Dismissal == nil
-	isNamed := isText(f.ID) || slices.ContainsFunc(f.Aliases, isText) || (isOpen && isText(f.Severity.String()))
+	isNamed := f.hasID(q.Text) || (isOpen && strings.EqualFold(f.Severity.String(), q.Text))
 	if !q.hasFilter() {
 		return isNamed
 	}

@@ -85,7 +85,7 @@ groups:
           remedy: Run `pier doctor`, which prints the cause and its remedy.
 
       - alert: PierDoctorWarning
-        expr: max by (job, node, check) (pier_doctor_findings{level="warning", check!~"backup|certificate|client-ca|expiry"}) > 0
+        expr: max by (job, node, check) (pier_doctor_findings{level="warning", check!~"backup|certificate|client-ca|expiry|scans"}) > 0
         for: 1h
         labels: {severity: info}
         annotations:
@@ -113,6 +113,22 @@ groups:
         annotations:
           summary: The last complete backup is more than two days old.
           remedy: Run `pier backup`, and see why its timer or job fails.
+
+      - alert: PierScansStopped
+        expr: time() - max by (job) (pier_scan_last_success_timestamp_seconds) > 2 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No image has been scanned successfully for two days.
+          remedy: Check that `pier scan` is still running, and read its log.
+
+      - alert: PierScansFail
+        expr: min by (job) (pier_scan_failed_images) > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: The last scan of some images has failed.
+          remedy: Read the errors on the Security page, or in the log of `pier scan`.
 
       - alert: PierDamagedBlobs
         expr: increase(pier_blobs_damaged_total[1h]) > 0

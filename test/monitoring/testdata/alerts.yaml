@@ -158,6 +158,30 @@ tests:
               remedy: Run `pier backup`, and see why its timer or job fails.
   - interval: 1m
     input_series:
+      - {series: 'pier_scan_last_success_timestamp_seconds{job="bad", instance="a"}', values: '-180000x70'}
+      - {series: 'pier_scan_last_success_timestamp_seconds{job="good", instance="b"}', values: '-86400x70'}
+    alert_rule_test:
+      - alertname: PierScansStopped
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: No image has been scanned successfully for two days.
+              remedy: Check that `pier scan` is still running, and read its log.
+  - interval: 1m
+    input_series:
+      - {series: 'pier_scan_failed_images{job="bad", instance="a"}', values: '2x70'}
+      - {series: 'pier_scan_failed_images{job="good", instance="b"}', values: '1x10 0x60'}
+    alert_rule_test:
+      - alertname: PierScansFail
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: info}
+            exp_annotations:
+              summary: The last scan of some images has failed.
+              remedy: Read the errors on the Security page, or in the log of `pier scan`.
+  - interval: 1m
+    input_series:
       - {series: 'pier_blobs_damaged_total{job="bad", instance="a"}', values: '0 0 1x5'}
       - {series: 'pier_blobs_damaged_total{job="good", instance="b"}', values: '3x7'}
     alert_rule_test:

@@ -1,0 +1,32 @@
+package api
+
+import (
+	"context"
+
+	"pier/images"
+)
+
+// scanCollector shows whether `pier scan` keeps up, on registries that use it. It exports no numbers of findings and no
+// names, because the metrics may be public.
+func scanCollector(overview *images.Overview) collectorFunc {
+	return func(out metricWriter) {
+		tally, err := overview.Monitor(context.Background())
+		if err != nil || !tally.UsesScanner() {
+			return
+		}
+
+		out.gauge("pier_scan_last_success_timestamp_seconds", float64(max(tally.LastScan.Unix(), 0)),
+			"Time of the newest report from `pier scan`, or 0 if all scans have failed.")
+		out.gauge("pier_scan_images", float64(tally.Images), "Images that have a tag or are in use.")
+		out.gauge("pier_scan_unscanned_images", float64(tally.Unscanned), "Images without a successful vulnerability scan.")
+		out.gauge("pier_scan_failed_images", float64(tally.Failed), "Images whose last scan failed.")
+		out.gauge("pier_scan_unreadable_images", float64(tally.Unreadable), "Images with a report that can't be read.")
+		out.gauge("pier_scan_counting_repositories", float64(tally.Counting),
+			"Repositories that are still being counted for the other scan metrics.")
+
+		if !tally.OldestScan.IsZero() {
+			out.gauge("pier_scan_oldest_report_timestamp_seconds", float64(tally.OldestScan.Unix()),
+				"Time of the last report for the image that `pier scan` has scanned least recently.")
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package ui
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/auth"
+	"pier/api/html"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/inspect"
+	"pier/images/report"
+)
+
+// maxSecurityTags is how many tags of an image the Security pages show.
+const maxSecurityTags = 4
+
+// securityPages shows the findings and signatures of all images that the visitor may pull.
+type securityPages struct {
+	*UI
+	images imageViews
+}
+
+func (p securityPages) route() {
+	p.mux.Handle("GET /-/security", p.page(needs(access.Catalog), p.overview))
+	p.mux.Handle("GET /-/vulnerability", p.page(needs(access.Catalog), p.vulnerability))
+}
+
+// overview lists the critical, unscanned or unsigned images, as selected by the parameters "tab" and "pattern".
+func (p securityPages) overview(r *http.Request, s *access.Session) (html.Body, error) {
+	view, scope, err := p.view(r.Context(), s, strings.TrimSpace(r.URL.Query().Get("pattern")))
+	if err != nil {
+		return nil, err
+	}
+
+	total := view.Total()
+	page := html.Security{
+		SecurityScope: scope,
+		Tab:           r.URL.Query().Get("tab"),
+		Critical:      total.BySeverity[report.Critical],
+		CriticalInUse: total.CriticalInUse,
+		High:          total.BySeverity[report.High],
+		Unsigned:      total.Unsigned,
+	}
+
+	var listed []images.ListedImage
+	switch page.Tab {
+	case "unscanned":
+		listed, page.Paging = requestedImages(r, view.Incomplete())
+	case "unsigned":
+		listed, page.Paging = requestedImages(r, view.Unsigned())
+	default:
+		page.Tab = "critical"
+		listed, page.Paging = requestedImages(r, view.Critical())
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
+	defer cancel()
+
+	for _, image := range listed {
+		row := p.row(image)
+		if page.Tab == "unsigned" {
+			row.Signed = p.images.signed(ctx, image.Reference)
+		}
+		page.Rows = append(page.Rows, row)
+	}
+	return page, nil
+}
+
+// view returns what the visitor may see of the repositories that match a pattern. An anonymous visitor who may pull
+// nothing is asked to log in.
+func (p securityPages) view(
+	ctx context.Context, s *access.Session, pattern string,
+) (*images.SecurityView, html.SecurityScope, error) {
+	if s.Caller().Kind == auth.KindAnonymous && len(s.PullPrefixes()) == 0 {
+		return nil, html.SecurityScope{}, access.ErrLogin
+	}
+
+	view, err := p.cfg.Images.Overview.View(ctx, s, pattern)
+	if err != nil {
+		return nil, html.SecurityScope{}, err
+	}
+
+	total := view.Total()
+	return view, html.SecurityScope{
+		Pattern:    pattern,
+		Images:     total.Images,
+		Incomplete: total.Incomplete,
+		Failed:     total.Failed,
+		Unreadable: total.Unreadable,
+		Withheld:   view.Withheld(),
+		Counting:   total.Counting,
+	}, nil
+}
+
+// requestedImages returns the page of a list that starts at the parameter "from".
+func requestedImages(r *http.Request, list images.ImageList) ([]images.ListedImage, html.Paging) {
+	query := r.URL.Query()
+	from, _ := strconv.Atoi(query.Get("from"))
+	from = max(min(from, list.Len()-1), 0)
+	to := min(from+PageRows, list.Len())
+
+	linkTo := func(offset int) string {
+		query.Set("from", strconv.Itoa(offset))
+		return r.URL.Path + "?" + query.Encode()
+	}
+
+	paging := html.Paging{First: from + 1, Last: to, Total: list.Len()}
+	if from > 0 {
+		paging.Previous = linkTo(max(from-PageRows, 0))
+	}
+	if to < list.Len() {
+		paging.Next = linkTo(to)
+	}
+	return list.Slice(from, to), paging
+}
+
+func (p securityPages) row(image images.ListedImage) html.SecurityRow {
+	row := html.SecurityRow{
+		Repository: string(image.Repo),
+		Reference:  "@" + image.Digest.String(),
+		InUse:      image.InUse,
+		Counts:     severityCountsOf(image.Counts),
+		Critical:   image.Critical,
+		Reported:   image.Reported,
+		Scanned:    image.Scanned,
+		Unreadable: image.Unreadable,
+		Failure:    image.Failure,
+	}
+
+	isAttachmentTag := func(name string) bool { return inspect.IsAttachmentTag(fsm.Tag(name)) }
+	if tags := slices.DeleteFunc(p.catalog.Names(image.Repo, image.Digest), isAttachmentTag); len(tags) > 0 {
+		row.Reference = ":" + tags[0]
+		row.OtherTags = tags[1:min(len(tags), maxSecurityTags)]
+	}
+	return row
+}

@@ -1,0 +1,133 @@
+package images
+
+import (
+	"cmp"
+	"hash/maphash"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/report"
+)
+
+// ListedImage is an image in one of the lists of a SecurityView. Its Tag is empty if the image has none.
+type ListedImage struct {
+	Reference
+	ScanState
+	InUse bool
+}
+
+// ImageList is a sorted selection of the images in a SecurityView. Images that are in use come first.
+type ImageList struct {
+	overview *Overview
+	entries  []listEntry
+}
+
+type listEntry struct {
+	repo  *viewedRepo
+	image *countedImage
+}
+
+// Critical lists the images that have critical findings, the worst first.
+func (v *SecurityView) Critical() ImageList {
+	isCritical := func(image *countedImage) bool { return image.scan != nil && image.scan.Counts[report.Critical] > 0 }
+	return v.list(isCritical, func(a, b *countedImage) int { return b.scan.Counts.Compare(a.scan.Counts) })
+}
+
+// Incomplete lists the images that Tally.Incomplete counts. Those that nobody has tried to scan come last.
+func (v *SecurityView) Incomplete() ImageList {
+	return v.list((*countedImage).isIncomplete, func(a, b *countedImage) int {
+		return trueFirst(a.scan != nil, b.scan != nil)
+	})
+}
+
+// Unsigned lists the images that Tally.Unsigned counts.
+func (v *SecurityView) Unsigned() ImageList {
+	return v.list(func(image *countedImage) bool { return image.unsigned }, keepOrder)
+}
+
+// Occurrences lists the images whose reports name a vulnerability.
+type Occurrences struct {
+	// Dismissed has the images in which every finding of the vulnerability was dismissed, and Affected the others.
+	Affected, Dismissed ImageList
+	// NotSearched counts the images that are in neither list, because the overview had no room for their findings.
+	NotSearched int
+}
+
+// Occurrences finds a vulnerability by its ID or one of its aliases, ignoring case.
+func (v *SecurityView) Occurrences(id string) Occurrences {
+	key := v.overview.keyOf(id)
+	isIn := func(keys []vulnerabilityKey) bool {
+		_, found := slices.BinarySearch(keys, key)
+		return found
+	}
+
+	isAffected := func(i *countedImage) bool { return i.scan != nil && isIn(i.scan.open) }
+	isDismissed := func(i *countedImage) bool { return i.scan != nil && isIn(i.scan.dismissed) && !isIn(i.scan.open) }
+	isNotIndexed := func(i *countedImage) bool { return i.scan != nil && i.scan.notIndexed }
+
+	return Occurrences{
+		Affected:    v.list(isAffected, keepOrder),
+		Dismissed:   v.list(isDismissed, keepOrder),
+		NotSearched: v.list(isNotIndexed, keepOrder).Len(),
+	}
+}
+
+// list selects images. Those that compare as equal stay sorted by repository and tag.
+func (v *SecurityView) list(include func(*countedImage) bool, compare func(a, b *countedImage) int) ImageList {
+	var entries []listEntry
+	for r := range v.repos {
+		repo := &v.repos[r]
+		for i := range repo.counted.images {
+			image := &repo.counted.images[i]
+			isVisible := image.isCounted() && (repo.showsUntagged || !image.untagged)
+			if isVisible && include(image) {
+				entries = append(entries, listEntry{repo: repo, image: image})
+			}
+		}
+	}
+
+	slices.SortStableFunc(entries, func(a, b listEntry) int {
+		return cmp.Or(trueFirst(a.image.inUse, b.image.inUse), compare(a.image, b.image))
+	})
+	return ImageList{overview: v.overview, entries: entries}
+}
+
+func keepOrder(_, _ *countedImage) int { return 0 }
+
+func trueFirst(a, b bool) int { return oneIf(b) - oneIf(a) }
+
+// Len returns the number of images in the list.
+func (l ImageList) Len() int { return len(l.entries) }
+
+// Slice returns the images in the range [from, to), which must lie within the list. It leaves out an image whose tag
+// has moved since it was counted.
+func (l ImageList) Slice(from, to int) []ListedImage {
+	var listed []ListedImage
+	for _, entry := range l.entries[from:to] {
+		ref, ok := l.resolve(entry)
+		if !ok {
+			continue
+		}
+
+		image := ListedImage{Reference: ref, InUse: entry.image.inUse}
+		if entry.image.scan != nil {
+			image.ScanState = entry.image.scan.ScanState
+		}
+		listed = append(listed, image)
+	}
+	return listed
+}
+
+// resolve looks up the digest of an image, which the overview doesn't keep in order to save memory.
+func (l ImageList) resolve(entry listEntry) (Reference, bool) {
+	if entry.image.untagged {
+		return Reference{Repo: entry.repo.name, Digest: digest.Digest(entry.image.name)}, true
+	}
+
+	tag := fsm.Tag(entry.image.name)
+	d, err := l.overview.state.ResolveTag(entry.repo.name, tag)
+	isSameImage := err == nil && maphash.Comparable(l.overview.seed, d) == entry.image.key
+	return Reference{Repo: entry.repo.name, Tag: tag, Digest: d}, isSameImage
+}
