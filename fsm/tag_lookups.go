@@ -102,7 +102,7 @@ func (s *State) EachTag(name Repo, visit func(TagAt)) error {
 type TaggedImage struct {
 	TagAt
 	// MayHaveAttachments is false if the image has neither referrers nor attachment tags, and isn't an index, whose
-	// entries could be attestations or have attachments of their own.
+	// entries could be attestations or have attachments of their own. No index lists it either, so it inherits none.
 	MayHaveAttachments bool
 }
 
@@ -130,10 +130,10 @@ func (s *State) AllTaggedImages(name Repo, after string, include func(Tag) bool)
 // imageReader looks up many images of one repository. It reuses its cursors and its decoder, which would otherwise be
 // allocated again for every image.
 type imageReader struct {
-	tx                      *bolt.Tx
-	repo                    repoID
-	tags, tagged, referrers *bolt.Cursor
-	decoder                 *msgpack.Decoder
+	tx                             *bolt.Tx
+	repo                           repoID
+	tags, tagged, referrers, needs *bolt.Cursor
+	decoder                        *msgpack.Decoder
 }
 
 func newImageReader(tx *bolt.Tx, repo repoID) imageReader {
@@ -143,6 +143,7 @@ func newImageReader(tx *bolt.Tx, repo repoID) imageReader {
 		tags:      tx.Bucket(bucketTags).Cursor(),
 		tagged:    tx.Bucket(bucketTagged).Cursor(),
 		referrers: tx.Bucket(bucketReferrers).Cursor(),
+		needs:     tx.Bucket(bucketNeeds).Cursor(),
 		decoder:   msgpack.NewDecoder(bytes.NewReader(nil)),
 	}
 }
@@ -183,6 +184,10 @@ func (r imageReader) firstTag(h hash, include func(Tag) bool) Tag {
 func (r imageReader) mayHaveAttachments(h hash) bool {
 	manifestKey := r.repo.key(string(h))
 	if k, _ := r.referrers.Seek(manifestKey); bytes.HasPrefix(k, manifestKey) {
+		return true
+	}
+
+	if k, _ := r.needs.Seek(manifestKey); bytes.HasPrefix(k, manifestKey) {
 		return true
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // maxTypeLength is the length of the longest valid media type (RFC 6838).
@@ -132,6 +133,14 @@ func describeReferrer(referrer fsm.Descriptor) Attachment {
 			attachment.Type = cmp.Or(known.format, attachment.Type)
 			break
 		}
+	}
+
+	// The same format can hold an SBOM or a report, so the scanner's word counts.
+	switch referrer.Annotations[model.AnnotationScanRole] {
+	case model.ScanReport:
+		attachment.Kind = "Report"
+	case model.ScanSBOM:
+		attachment.Kind = "SBOM"
 	}
 	return attachment
 }

@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/model"
 )
 
 const (
@@ -34,12 +35,15 @@ func (r *Reader) ReadArtifact(
 	artifactType := cmp.Or(manifest.ArtifactType, manifest.Config.MediaType)
 	lastLayers := manifest.Layers[max(len(manifest.Layers)-maxArtifactLayers, 0):]
 
+	role := manifest.Annotations[model.AnnotationScanRole]
+	isScanResult := role == model.ScanReport || role == model.ScanSBOM
+
 	var artifact Artifact
 	for _, layer := range slices.Backward(lastLayers) {
 		if len(artifact.Documents) == maxArtifactDocuments {
 			break
 		}
-		if !isDocument(artifactType, layer) {
+		if !isScanResult && !isDocument(artifactType, layer) {
 			continue
 		}
 

@@ -100,7 +100,9 @@ func (w *walk) covers(products []Product, images []digest.Digest, finding Findin
 
 	return len(products) == 0 || slices.ContainsFunc(products, func(product Product) bool {
 		if len(product.Subcomponents) == 0 {
-			return isPackage(product.Component) || w.namesImage(product.Component, images)
+			// A bare name such as "nginx" may be a package, and then says nothing about the rest of the image nginx.
+			isBareName := !strings.ContainsAny(cmp.Or(product.Name, product.ID), "/:") && !strings.HasPrefix(product.ID, "pkg:")
+			return isPackage(product.Component) || (!isBareName && w.namesImage(product.Component, images))
 		}
 		return slices.ContainsFunc(product.Subcomponents, isPackage) && w.namesImage(product.Component, images)
 	})
@@ -144,13 +146,7 @@ func imageNameOf(product Component) (name, tag string) {
 
 // namesPackage reports whether a component is the package of a finding. Without a version, it stands for all versions.
 func namesPackage(c Component, finding Finding) bool {
-	id := c.ID
-	if strings.HasPrefix(id, "urn:cdx:") {
-		_, ref, _ := strings.Cut(id, "#") // A BOM-Link ends with the bom-ref of the component.
-		id = unescaped(ref)
-	}
-
-	name, version := splitPackageURL(id)
+	name, version := splitPackageURL(c.ID)
 	foundName, foundVersion := splitPackageURL(finding.PURL)
 
 	version = cmp.Or(c.Version, version)
@@ -164,9 +160,9 @@ func namesPackage(c Component, finding Finding) bool {
 	case finding.Package == "":
 		return false
 	case name != "":
-		return strings.HasSuffix(name, "/"+strings.ToLower(strings.ReplaceAll(finding.Package, ":", "/")))
+		return strings.HasSuffix(name, "/"+strings.ToLower(groupWithSlash(finding.Package)))
 	default:
-		return strings.EqualFold(cmp.Or(c.Name, id), finding.Package)
+		return strings.EqualFold(cmp.Or(c.Name, c.ID), finding.Package)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/model"
 )
 
 // maxDocuments limits how many documents are examined for one manifest, including those that turn out to be replaced.
@@ -108,7 +109,7 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 	case "Signature":
 		return a.Type == "Sigstore" // A bundle without annotations may also be an attestation.
 	case "Other":
-		return suggestsDocument(a.Declared)
+		return suggestsDocument(a.Declared) || a.Type == model.TypeScanFailure
 	default:
 		return true
 	}
@@ -117,6 +118,11 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 // read fills s.found.
 func (s *subject) read(ctx context.Context) {
 	for _, a := range s.selectAttachments() {
+		if annotations := a.manifest.Annotations; annotations[model.AnnotationScanRole] == model.ScanFailure {
+			s.addFailure(a, a.scanner(), shortLine(annotations[model.AnnotationScanError]))
+			continue
+		}
+
 		layers := a.manifest.Layers
 		if len(layers) == 0 {
 			s.found.Unreadable = append(s.found.Unreadable, a.Digest)
@@ -138,9 +144,9 @@ func (s *subject) selectAttachments() []attachment {
 	newestFirst := func(a, b attachment) int { return b.info.Created.Compare(a.info.Created) }
 	slices.SortStableFunc(s.attachments, newestFirst)
 
-	counts := make(map[[2]string]int)
+	counts := make(map[[3]string]int)
 	for i, a := range s.attachments {
-		series := [2]string{a.info.By, a.Declared}
+		series := [3]string{a.info.By, a.Kind, a.Declared}
 		s.attachments[i].rank = counts[series]
 		counts[series]++
 	}
@@ -188,7 +194,7 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer fsm.Descrip
 		return
 	}
 
-	entries := len(report.Packages) + len(report.Findings) + len(report.Statements)
+	entries := report.entries()
 	if entries > s.entriesLeft {
 		s.found.Omitted = append(s.found.Omitted, a.Digest)
 		return
@@ -200,14 +206,47 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer fsm.Descrip
 	if !document.Failed {
 		s.latest[identityOf(document)] = a.Digest
 	} else if document.Kind == KindScan {
-		s.found.addFailure(&Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: report.ToolName})
+		s.addFailure(a, document.ToolName, "")
 	}
+}
+
+// addFailure records a failed scan, unless the same author and tool have succeeded since.
+func (s *subject) addFailure(a attachment, tool, reason string) {
+	if !s.isReplaced(a, a.document(&Report{Kind: KindScan, ToolName: tool})) {
+		s.found.addFailure(&Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: tool, Reason: reason})
+	}
+}
+
+// scanner returns the tool that `pier scan` has named in the attachment, or "".
+func (a attachment) scanner() string {
+	return strings.ToLower(shortLine(a.manifest.Annotations[model.AnnotationScanTool]))
+}
+
+// annotated applies the annotations of `pier scan` to a copy of a report. They say what the content can't: Trivy's
+// CycloneDX looks the same after a clean scan as without a scan, and Grype's SBOM includes findings that go stale.
+func (a attachment) annotated(original *Report) *Report {
+	report := *original
+	report.ToolName = cmp.Or(a.scanner(), report.ToolName)
+
+	role := a.manifest.Annotations[model.AnnotationScanRole]
+	switch {
+	case role == model.ScanReport && (report.Kind == KindSBOM || report.Kind == KindAnalysis):
+		report.Kind = KindScan
+		report.Name = ""
+		report.Scanned = !report.Failed
+	case role == model.ScanSBOM && report.Kind == KindScan:
+		report.Kind = KindSBOM
+		report.Scanned = false
+		report.Findings = nil
+		report.Counts = Counts{}
+	}
+	return &report
 }
 
 // document returns a report together with what its attachment says about it.
 func (a attachment) document(report *Report) *Attached {
 	return &Attached{
-		Report:   report,
+		Report:   a.annotated(report),
 		Manifest: a.info.Digest,
 		Pushed:   a.info.Created,
 		By:       a.info.By,

@@ -42,7 +42,7 @@ func (r Result) keys() []findingKey {
 	var keys []findingKey
 	for _, id := range r.IDs() {
 		id = strings.ToUpper(id)
-		keys = append(keys, findingKey{id: id, pkg: strings.ToLower(r.Package), version: r.Version})
+		keys = append(keys, findingKey{id: id, pkg: strings.ToLower(groupWithSlash(r.Package)), version: r.Version})
 		if purlName != "" {
 			keys = append(keys, findingKey{id: id, pkg: purlName, version: cmp.Or(purlVersion, r.Version)})
 		}
