@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// MaxSignatures is how many signatures of a manifest are read in each of the two formats (cosign 2 and cosign 3).
+	// MaxSignatures is how many signatures of a manifest are read in each of the formats of cosign 2 and cosign 3.
 	MaxSignatures = 100
 	// maxReads limits how many layers one check reads, for a manifest and all its parent indexes together.
 	maxReads = 4 * MaxSignatures
@@ -166,7 +166,7 @@ func SignatureTag(d digest.Digest) fsm.Tag {
 }
 
 // signaturesOf lists the manifests that may hold signatures for a subject: the manifest under the signature tag of
-// cosign 2, and the referrers that cosign 3 creates.
+// cosign 2, and the referrers that cosign 2 or 3 creates.
 func (c *check) signaturesOf(subject digest.Digest) ([]digest.Digest, error) {
 	var manifests []digest.Digest
 
@@ -178,16 +178,28 @@ func (c *check) signaturesOf(subject digest.Digest) ([]digest.Digest, error) {
 		return nil, err
 	}
 
-	limit := len(manifests) + MaxSignatures
-	examined := 0
-	query := fsm.ReferrerQuery{ArtifactType: signature.BundleType, Brief: true}
+	for _, artifactType := range signature.ArtifactTypes {
+		referrers, err := c.signatureReferrers(subject, artifactType)
+		manifests = append(manifests, referrers...)
+		if err != nil {
+			return manifests, err
+		}
+	}
+	return manifests, nil
+}
 
-	err = c.state.Referrers(c.repo, subject, query, func(referrer fsm.Descriptor) bool {
+// signatureReferrers lists up to MaxSignatures referrers of one artifact type, leaving out attestations.
+func (c *check) signatureReferrers(subject digest.Digest, artifactType string) ([]digest.Digest, error) {
+	var manifests []digest.Digest
+	examined := 0
+	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true}
+
+	err := c.state.Referrers(c.repo, subject, query, func(referrer fsm.Descriptor) bool {
 		examined++
 		if !signature.IsAttestation(referrer.Annotations) {
 			manifests = append(manifests, referrer.Digest)
 		}
-		return len(manifests) < limit && examined < maxBundles
+		return len(manifests) < MaxSignatures && examined < maxBundles
 	})
 	return manifests, err
 }

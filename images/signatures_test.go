@@ -92,7 +92,7 @@ func (f signing) says(a apitest.Answer, text string) {
 
 func TestOnlySignedImagesArePulled(t *testing.T) {
 	for name, sign := range map[string]func(cosign.Key, digest.Digest) cosign.Artifact{
-		"referrer": cosign.Key.Sign, "tag": cosign.Key.SignWithTag,
+		"referrer": cosign.Key.Sign, "tag": cosign.Key.SignWithTag, "referrer of cosign 2": cosign.Key.SignWithReferrer,
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 2, func(f signing) {

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 
@@ -80,7 +81,8 @@ func (s signatureSource) prefetchConfig(ctx context.Context, tag fsm.Tag) {
 func signatureBundles(referrers []fsm.Descriptor) []digest.Digest {
 	var bundles []digest.Digest
 	for _, referrer := range referrers {
-		isSignature := referrer.ArtifactType == signature.BundleType && !signature.IsAttestation(referrer.Annotations)
+		hasSignatureType := slices.Contains(signature.ArtifactTypes, referrer.ArtifactType)
+		isSignature := hasSignatureType && !signature.IsAttestation(referrer.Annotations)
 		if isSignature && len(bundles) < images.MaxSignatures {
 			bundles = append(bundles, referrer.Digest)
 		}

@@ -17,6 +17,8 @@ const (
 	TagSuffix = ".sig"
 	// BundleType is the artifact type of the referrers in which cosign 3 stores signatures and attestations.
 	BundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
+	// ReferrerType is the artifact type of the signatures that cosign 2 makes with --registry-referrers-mode=oci-1-1.
+	ReferrerType = "application/vnd.dev.cosign.artifact.sig.v1+json"
 
 	valueAnnotation     = "dev.cosignproject.cosign/signature"
 	predicateAnnotation = "dev.sigstore.bundle.predicateType"
@@ -30,6 +32,9 @@ const (
 	// maxValue is the length of the longest signature for P-256, in bytes.
 	maxValue = 72
 )
+
+// ArtifactTypes lists the artifact types of the referrers that may hold signatures.
+var ArtifactTypes = []string{BundleType, ReferrerType}
 
 // Signature is an image signature that hasn't been verified yet. Use Key.Verifies to find out which key made it.
 type Signature struct {
