@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
@@ -85,14 +87,19 @@ func clientMatch(found report.Match) client.Match {
 		match.Severity = found.Severity.String()
 	}
 
-	if dismissal := found.Dismissal; dismissal != nil {
-		match.Dismissal = &client.Dismissal{
-			Status: string(dismissal.Status),
-			Author: dismissal.Author,
-			Reason: dismissal.Reason,
-			Report: found.DismissedIn.String(),
-			By:     found.DismissedBy,
-		}
+	if found.Dismissal != nil {
+		match.Dismissal = DescribeDismissal(found.Dismissal, found.DismissedIn, found.DismissedBy)
 	}
 	return match
+}
+
+// DescribeDismissal converts a dismissal for clients and pages, given the attachment that holds it and who pushed that.
+func DescribeDismissal(dismissal *report.Dismissal, attachment digest.Digest, by string) *client.Dismissal {
+	return &client.Dismissal{
+		Status: string(dismissal.Status),
+		Author: dismissal.Author,
+		Reason: dismissal.Reason,
+		Report: attachment.String(),
+		By:     by,
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/images/report"
 )
 
 // inspectImage describes an image. Like the image's web page, it also describes an image that lacks a required
@@ -105,9 +106,45 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 		if config.OS == "" {
 			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
 		}
+
+		summaries := rs.images.Reports.Summarize(ctx, repo, info.Digest)
+		addFindings(image, report.ForPlatform(summaries, selected.Platform.Digest))
 	}
 
 	addConfiguration(image, selected.Manifest, config)
+}
+
+// addFindings adds what the reports say about the selected platform.
+func addFindings(image *client.Image, summary report.Summary) {
+	findings := &client.ImageFindings{
+		Scanned:    summary.Scanned,
+		Unreadable: len(summary.Unreadable) + len(summary.Pending),
+		Omitted:    summary.OmittedCount(),
+	}
+	image.Findings = findings
+
+	if failure := summary.Failure; failure != nil {
+		findings.Failure = cmp.Or(failure.Tool, "scanner") + ": " + cmp.Or(failure.Reason, "the run didn't finish")
+	}
+
+	for severity := report.Critical; severity >= report.Unknown; severity-- {
+		if count := summary.Counts[severity]; count > 0 {
+			findings.Counts = append(findings.Counts, client.FindingCount{Severity: severity.String(), Count: count})
+		}
+	}
+
+	for i, result := range summary.Dismissed {
+		if i == pageSize {
+			image.Omitted = append(image.Omitted, fmt.Sprintf("only %d dismissed findings are shown", pageSize))
+			break
+		}
+
+		findings.Dismissed = append(findings.Dismissed, client.DismissedFinding{
+			ID:        result.ID,
+			Package:   result.Package,
+			Dismissal: *DescribeDismissal(result.Dismissal, result.DismissedIn.Manifest, result.DismissedIn.By),
+		})
+	}
 }
 
 // addConfiguration adds the layers and the configuration of one platform. The configuration may be empty.

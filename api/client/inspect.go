@@ -48,8 +48,44 @@ type Image struct {
 	Layers []ImageLayer `json:"layers"`
 	// Attachments lists the image's signatures, attestations, SBOMs and reports.
 	Attachments []ImageAttachment `json:"attachments"`
+	// Findings summarizes the scan reports of `platform`. It is omitted for artifacts that aren't container images.
+	Findings *ImageFindings `json:"findings,omitempty"`
 	// Omitted says what is missing from this description, and why.
 	Omitted []string `json:"omitted,omitempty"`
+}
+
+// ImageFindings is what all current scan reports and VEX documents say about one platform of an image.
+type ImageFindings struct {
+	// Scanned is true after a successful vulnerability scan. Otherwise, empty counts don't mean that the image is clean.
+	Scanned bool `json:"scanned"`
+	// Counts lists the severities that have findings, the most severe first. Dismissed findings aren't counted.
+	Counts []FindingCount `json:"counts,omitempty"`
+	// Dismissed lists the findings that a VEX statement or a rule of the scanner has dismissed.
+	Dismissed []DismissedFinding `json:"dismissed,omitempty"`
+	// Failure describes the latest scan if it has failed. Earlier reports still count.
+	Failure string `json:"failure,omitempty"`
+	// Unreadable is the number of reports that are malformed, too large, unavailable or in an unknown format.
+	Unreadable int `json:"unreadable,omitempty"`
+	// Omitted is the least number of reports that were left out because the image has too many.
+	Omitted int `json:"omitted,omitempty"`
+}
+
+// FindingCount is the number of findings that have one severity.
+type FindingCount struct {
+	// Severity is `unknown`, `low`, `medium`, `high` or `critical`.
+	Severity string `json:"severity"`
+	// Count is the number of findings.
+	Count int `json:"count"`
+}
+
+// DismissedFinding is a vulnerability that doesn't count for an image.
+type DismissedFinding struct {
+	// ID identifies the vulnerability.
+	ID string `json:"id"`
+	// Package is the name of the package in which a scanner found it.
+	Package string `json:"package"`
+	// Dismissal says who dismissed it, and why.
+	Dismissal Dismissal `json:"dismissal"`
 }
 
 // ImageConfig holds the runtime configuration of a container image.

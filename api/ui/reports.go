@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/client"
+	"pier/api/admin"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images/inspect"
@@ -175,14 +175,8 @@ func vulnerabilityOf(finding report.Result) html.Vulnerability {
 		Location: finding.Location,
 	}
 
-	if dismissal := finding.Dismissal; dismissal != nil {
-		row.Dismissal = &client.Dismissal{
-			Status: string(dismissal.Status),
-			Author: dismissal.Author,
-			Reason: dismissal.Reason,
-			Report: finding.DismissedIn.Manifest.String(),
-			By:     finding.DismissedIn.By,
-		}
+	if document := finding.DismissedIn; document != nil {
+		row.Dismissal = admin.DescribeDismissal(finding.Dismissal, document.Manifest, document.By)
 	}
 	return row
 }

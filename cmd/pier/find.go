@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -17,22 +18,48 @@ func newFind() *cobra.Command {
 	var request client.FindRequest
 
 	cmd := &cobra.Command{
-		Use:   "find TEXT [PATTERN]",
+		Use:   "find [TEXT] [PATTERN]",
 		Short: "Find the images that contain a package or a vulnerability",
-		Long: "TEXT is a vulnerability ID, or part of a package name. Pier searches the latest scan report and SBOM\n" +
-			"of each tagged image that you have permission to pull. Pier doesn't scan images itself.",
-		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'",
-		Args:    cobra.RangeArgs(1, 2),
+		Long: "TEXT is a vulnerability ID or one of its aliases, or part of a package name. Pier searches the scan\n" +
+			"reports and SBOMs of each tagged image that you have permission to pull. `pier scan` creates such reports.\n\n" +
+			"With --severity or --fixable, TEXT is optional and dismissed findings are left out. A single argument is\n" +
+			"then a PATTERN if it contains * or ends with /. To name one repository, pass '' as TEXT.",
+		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'\n" +
+			"  pier find --severity critical --fixable --in-use",
+		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request.Text = args[0]
-			request.Pattern = optionalArg(args[1:])
+			request.Text, request.Pattern = findArguments(args, filtersFindings(request))
+			if request.Text == "" && !filtersFindings(request) {
+				return usageError("name a package or a vulnerability, or pass --severity or --fixable")
+			}
+
 			return o.findImages(cmd, request)
 		},
 	}
 	o.addFlags(cmd)
 	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images that are in use, including untagged ones")
+	cmd.Flags().StringVar(&request.Severity, "severity", "",
+		"list the vulnerabilities of at least this severity: critical, high, medium, low or unknown")
+	cmd.Flags().BoolVar(&request.Fixable, "fixable", false, "list the vulnerabilities that have a fixed version")
 
 	return cmd
+}
+
+// findArguments tells the search text from the repository pattern, either of which may be missing.
+func findArguments(args []string, hasFilter bool) (text, pattern string) {
+	if len(args) == 2 {
+		return args[0], args[1]
+	}
+
+	only := optionalArg(args)
+	if hasFilter && (strings.Contains(only, "*") || strings.HasSuffix(only, "/")) {
+		return "", only
+	}
+	return only, ""
+}
+
+func filtersFindings(request client.FindRequest) bool {
+	return request.Severity != "" || request.Fixable
 }
 
 func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindRequest) error {
@@ -47,6 +74,9 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 		narrowed.Complete = o.format == "json"
 
 		found, err := o.findInAllPages(cmd, narrowed)
+		if filtersFindings(request) && isUnknownField(err) {
+			return found, errors.New("the node's version doesn't support --severity and --fixable; upgrade the node")
+		}
 		if narrowed.Complete && isUnknownField(err) {
 			narrowed.Complete = false // The node runs version 0.1.0.
 			return o.findInAllPages(cmd, narrowed)
@@ -64,12 +94,20 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 		return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
 	}
 
+	// A repository's name in the place of TEXT finds nothing, which must not pass for an all-clear.
+	mayBeRepository := filtersFindings(request) && request.Text != "" && request.Pattern == ""
+	if mayBeRepository && len(found.Matches) == 0 {
+		o.warn(fmt.Sprintf("searched for the package or vulnerability %q; if it is a repository, put '' before it",
+			request.Text))
+	}
+
 	if o.format == "json" && found.Searched.Cut > 0 {
 		o.warn("some matches in " + counted(found.Searched.Cut, "image") + " are not listed; search for a longer text")
 	}
 
 	return o.print(cmd, found, func(w io.Writer) {
 		printMatches(w, found.Matches)
+		printDismissals(w, found.Matches)
 		printSearched(w, found)
 	})
 }
@@ -81,33 +119,64 @@ func printMatches(w io.Writer, matches []client.Match) {
 
 	hasVulnerabilities := slices.ContainsFunc(matches, func(m client.Match) bool { return m.ID != "" })
 	row := func(cells ...string) {
-		// The SEVERITY and FIXED IN columns apply only to vulnerabilities.
+		// The VULNERABILITY, SEVERITY and FIXED IN columns apply only to vulnerabilities.
 		if !hasVulnerabilities {
-			cells = slices.Delete(cells, 3, 5)
+			cells = slices.Delete(cells, 3, 6)
 		}
 		fmt.Fprintln(w, strings.Join(cells, "\t"))
 	}
 
-	row("IMAGE", "PACKAGE", "VERSION", "SEVERITY", "FIXED IN", "REPORTED", "BY")
+	row("IMAGE", "PACKAGE", "VERSION", "VULNERABILITY", "SEVERITY", "FIXED IN", "REPORTED", "BY")
 	for _, m := range matches {
-		name := m.Repository + ":" + strings.Join(m.Tags, ",")
-		if len(m.Tags) == 0 {
-			name = image{repo: m.Repository, digest: m.Digest}.String()
-		}
-		if m.Platform != "" {
-			name += " (" + m.Platform + ")"
+		severity := cmp.Or(m.Severity, "-")
+		if m.Dismissal != nil {
+			severity += " (dismissed)"
 		}
 
-		row(name, m.Package, cmp.Or(m.Version, "-"), cmp.Or(m.Severity, "-"), cmp.Or(m.Fixed, "-"), ago(m.Pushed),
-			userName(m.By))
+		row(matchedImage(m), m.Package, cmp.Or(m.Version, "-"), cmp.Or(m.ID, "-"), severity, cmp.Or(m.Fixed, "-"),
+			ago(m.Pushed), userName(m.By))
 	}
+}
+
+// matchedImage returns the name of the image and the platform in which a match was found.
+func matchedImage(m client.Match) string {
+	name := m.Repository + ":" + strings.Join(m.Tags, ",")
+	if len(m.Tags) == 0 {
+		name = image{repo: m.Repository, digest: m.Digest}.String()
+	}
+	if m.Platform != "" {
+		name += " (" + m.Platform + ")"
+	}
+	return name
+}
+
+func printDismissals(w io.Writer, matches []client.Match) {
+	for _, m := range matches {
+		if m.Dismissal != nil {
+			fmt.Fprintf(w, "%s: %s\n", matchedImage(m), describeDismissal(m.ID, m.Package, *m.Dismissal))
+		}
+	}
+}
+
+// describeDismissal says in one line who has dismissed a vulnerability, and why.
+func describeDismissal(id, pkg string, dismissal client.Dismissal) string {
+	author := userName(dismissal.By)
+	if dismissal.Author != "" {
+		author = fmt.Sprintf("%s (attached by %s)", dismissal.Author, author)
+	}
+
+	status := strings.ReplaceAll(dismissal.Status, "_", " ")
+	reason := cmp.Or(dismissal.Reason, "no reason given")
+	return fmt.Sprintf("%s in %s is dismissed as %s by %s: %s", id, cmp.Or(pkg, "the image"), status, author, reason)
 }
 
 // printSearched prints how many images matched, and how many couldn't be searched completely and why.
 func printSearched(w io.Writer, found client.Found) {
 	images := map[string]bool{}
 	for _, m := range found.Matches {
-		images[m.Repository+"@"+m.Digest] = true
+		if m.Dismissal == nil {
+			images[m.Repository+"@"+m.Digest] = true
+		}
 	}
 
 	searched := found.Searched
@@ -119,9 +188,17 @@ func printSearched(w io.Writer, found client.Found) {
 		}
 	}
 	printGap(searched.NoReport, "without a scan report or an SBOM")
-	printGap(searched.NotScanned-searched.NoReport, "with an SBOM, but not scanned")
+	printGap(searched.NotScanned-searched.NoReport, "with a report or an SBOM, but not fully scanned")
 	printGap(searched.Unreadable, "with a report that can't be read")
-	printGap(searched.Cut, "with further matches; search for a longer text")
+	printGap(searched.ScanFailed, "whose latest scan failed")
+	printGap(searched.Cut, "with further matches; narrow the search, or use -o json")
+
+	if searched.UnreadableReports > 0 {
+		fmt.Fprintln(w, counted(searched.UnreadableReports, "report"), "couldn't be read")
+	}
+	if searched.OmittedReports > 0 {
+		fmt.Fprintln(w, "at least", counted(searched.OmittedReports, "report"), "left out, because an image has too many")
+	}
 }
 
 // findInAllPages runs a search to its end, and shows that it is working if that takes long.

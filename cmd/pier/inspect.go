@@ -18,7 +18,7 @@ func newInspect() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "inspect IMAGE",
-		Short: "Show an image's digest, tags, platforms, configuration, layers and attachments",
+		Short: "Show an image's digest, tags, platforms, configuration, layers, attachments and findings",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. Inspecting an image doesn't count as a pull, and fetches\n" +
 			"nothing from an upstream. Use `pier verify` to check the image's signatures.",
 		Example: "  pier inspect team/app:1.2\n  pier inspect team/app:1.2 --platform linux/arm64 -o json",
@@ -61,7 +61,7 @@ func printImage(w io.Writer, img client.Image) {
 
 	var attached []string
 	for _, attachment := range img.Attachments {
-		attached = append(attached, shortDigest(attachment.Digest)+" "+attachment.Kind+" "+attachment.Type)
+		attached = append(attached, describeAttachment(attachment))
 	}
 	printProperty(w, "Attached", attached...)
 
@@ -71,6 +71,9 @@ func printImage(w io.Writer, img client.Image) {
 	printProperty(w, "Platform", img.Platform)
 	if !img.Created.IsZero() {
 		printProperty(w, "Built", localTime(img.Created))
+	}
+	if img.Findings != nil {
+		printImageFindings(w, *img.Findings)
 	}
 
 	config := img.Config
@@ -88,6 +91,51 @@ func printImage(w io.Writer, img client.Image) {
 	for _, layer := range img.Layers {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", shortDigest(layer.Digest), size(layer.Bytes), singleLine(layer.Description))
 	}
+}
+
+func describeAttachment(attachment client.ImageAttachment) string {
+	text := shortDigest(attachment.Digest) + " " + attachment.Kind + " " + attachment.Type
+
+	switch {
+	case attachment.Inherited:
+		return text + " (from an index)"
+	case attachment.Platform != "":
+		return text + " (" + attachment.Platform + ")"
+	default:
+		return text
+	}
+}
+
+// printImageFindings prints the counts of an image's findings, what they don't cover, and the dismissed findings.
+func printImageFindings(w io.Writer, findings client.ImageFindings) {
+	var parts []string
+	for _, count := range findings.Counts {
+		parts = append(parts, fmt.Sprintf("%d %s", count.Count, count.Severity))
+	}
+
+	switch {
+	case findings.Scanned && len(parts) == 0:
+		parts = append(parts, "no findings")
+	case len(parts) == 0:
+		parts = append(parts, "not scanned")
+	case !findings.Scanned:
+		parts = append(parts, "partly scanned")
+	}
+
+	if findings.Unreadable > 0 {
+		parts = append(parts, counted(findings.Unreadable, "report")+" couldn't be read")
+	}
+	if findings.Omitted > 0 {
+		parts = append(parts, "at least "+counted(findings.Omitted, "report")+" left out")
+	}
+	printProperty(w, "Findings", strings.Join(parts, ", "))
+	printProperty(w, "Scan error", findings.Failure)
+
+	var dismissed []string
+	for _, finding := range findings.Dismissed {
+		dismissed = append(dismissed, describeDismissal(finding.ID, finding.Package, finding.Dismissal))
+	}
+	printProperty(w, "Dismissed", dismissed...)
 }
 
 // printProperty prints a label and its values, one value per line. It prints nothing if all values are empty.
