@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/api/client"
 	"pier/fsm"
 	"pier/images/report"
 	"pier/test/kit/apitest"
@@ -58,6 +59,32 @@ func TestPagesOfReports(t *testing.T) {
 
 		attach(cycloneDX, document(f, "grype-none.cdx.json"))
 		f.See(n, "/team/app:1.0", 200, session, "no findings", "!CVE-2026-1234", "3 packages")
+	})
+}
+
+func TestDismissedFindingsStayVisible(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		d := f.PushConfigured("app", "1", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
+
+		f.PushFile("app", apitest.File{Type: cycloneDX, Content: document(f, "grype.cdx.json"), Subject: d})
+		f.See(n, "/-/find?text=critical", 200, "", "flask", "!CVE-2026-2345")
+		f.See(n, "/-/find?severity=low&fixable=true", 200, "", "CVE-2026-2345", "!CVE-2026-3456")
+
+		vex := f.PushFile("app", apitest.File{Type: cycloneDX, Subject: d, Content: []byte(`{"bomFormat":"CycloneDX",
+			"metadata":{"authors":[{"name":"Kim"}]},"vulnerabilities":[{"id":"CVE-2026-1234","affects":[{"ref":"flask"}],
+			"analysis":{"state":"not_affected","detail":"never <called>"}}]}`)})
+		for _, path := range []string{"/app:1", "/app:1?from=0", "/-/find?text=CVE-2026-1234", "/app@" + vex.String()} {
+			f.See(n, path, 200, "", "not affected", "Author: Kim.", "never &lt;called&gt;", "!1 critical")
+		}
+		f.See(n, "/-/find?severity=critical", 200, "", "Nothing found.")
+
+		response := f.Want(f.Do("GET", client.Prefix+"/images/inspect?repository=app&tag=1", nil), 200, "")
+		findings := apitest.Decode[client.Image](f, response).Findings
+		if findings == nil || !findings.Scanned || len(findings.Counts) != 2 || len(findings.Dismissed) != 1 {
+			t.Errorf("the API describes the findings as %+v", findings)
+		}
 	})
 }
 

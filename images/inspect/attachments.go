@@ -77,7 +77,7 @@ type Attachment struct {
 
 	// Role is set for an artifact under one of cosign's tags.
 	Role TagRole
-	// Declared holds the predicate type and the artifact type of a referrer, in lower case.
+	// Declared holds the predicate type and the artifact type of a referrer, in lower case and separated by a space.
 	Declared string
 
 	members []digest.Digest // the platforms that a partial attachment describes

@@ -58,14 +58,15 @@ type attachment struct {
 	rank int
 }
 
-// promisesReport reports whether a layer is declared to list packages or vulnerabilities. The annotations are those of
-// cosign 2 and BuildKit.
-func (a attachment) promisesReport(layer fsm.Descriptor) bool {
-	types := []string{
-		a.Kind, a.Declared, layer.MediaType,
-		layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"],
-	}
-	return a.Kind == "Report" || hasKeyword(strings.Join(types, " "), reportTypes)
+// mayBeReport reports whether a layer is declared to list packages or vulnerabilities, or is an attestation that
+// doesn't declare what it attests. The annotations are those of cosign 2 and BuildKit.
+func (a attachment) mayBeReport(layer fsm.Descriptor) bool {
+	predicate, _, _ := strings.Cut(a.Declared, " ")
+	predicate = cmp.Or(predicate, layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"])
+
+	isUndeclared := a.Kind == "Attestation" && predicate == ""
+	hasReportType := hasKeyword(predicate, reportTypes) || hasKeyword(a.Declared+" "+layer.MediaType, reportTypes)
+	return a.Kind == "Report" || a.Kind == "SBOM" || isUndeclared || hasReportType
 }
 
 // subject reads the documents that are attached directly to one manifest.
@@ -270,7 +271,7 @@ func (s *subject) addError(a attachment, layer fsm.Descriptor, err error) {
 	switch {
 	case errors.Is(err, ErrPending) && !isMissing:
 		s.found.Pending = append(s.found.Pending, a.Digest)
-	case errors.Is(err, ErrInvalid) || a.promisesReport(layer):
+	case errors.Is(err, ErrInvalid) || a.mayBeReport(layer):
 		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
 	}
 }

@@ -97,10 +97,10 @@ func (k Key) SignWithTag(subject digest.Digest) Artifact {
 
 // SignWithReferrer signs an image as cosign 2 does with --registry-referrers-mode=oci-1-1.
 func (k Key) SignWithReferrer(subject digest.Digest) Artifact {
-	artifact := k.SignWithTag(subject).AttachedTo(subject)
+	artifact := k.SignWithTag(subject)
 	artifact.Tag = ""
 	artifact.Manifest.Config.MediaType = "application/vnd.dev.cosign.artifact.sig.v1+json"
-	return artifact
+	return artifact.AttachedTo(subject)
 }
 
 // Sign signs an image as cosign 3 does. The signature is a Sigstore bundle that is attached as a referrer.
