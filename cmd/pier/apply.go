@@ -17,11 +17,12 @@ import (
 const exitDiffers = 3
 
 const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
-	"policies, upstreams, signers and webhooks. It contains no secrets, only the paths of files that\n" +
-	"hold them. A secret is sent to the cluster when its entry is added or changed, or if you pass\n" +
-	"--send-secrets.\n\n" +
+	"policies, upstreams, signers, webhooks and repositories. It contains no secrets, only the paths of\n" +
+	"files that hold them. A secret is sent to the cluster when its entry is added or changed, or if you\n" +
+	"pass --send-secrets.\n\n" +
 	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
-	"rules, policies, signers and webhooks of one namespace. Other entries are neither exported nor pruned.\n\n" +
+	"rules, policies, signers, webhooks and repository descriptions of one namespace. Other entries are\n" +
+	"neither exported nor pruned.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
 	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +

@@ -47,6 +47,7 @@ var (
 		"pier policy":         "explain test",
 		"pier provider":       "test",
 		"pier provider add":   "ldap oidc",
+		"pier repo":           "readme set",
 		"pier robot":          "add extend",
 		"pier robot trust":    "add test",
 		"pier signer":         "add",

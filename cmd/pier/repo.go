@@ -16,7 +16,7 @@ func newRepo() *cobra.Command {
 	o := &controlOptions{}
 
 	return o.group("repo", "Manage repositories", "  pier repo ls 'team/**'\n  pier repo rm team/old",
-		newRepoList(o), newRepoRemove(o), newRepoRename(o))
+		newRepoList(o), newRepoRemove(o), newRepoRename(o), newRepoSet(o), newRepoReadme(o))
 }
 
 func newRepoRename(o *controlOptions) *cobra.Command {
@@ -121,10 +121,21 @@ func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string
 	}
 
 	slices.SortStableFunc(repos, compare)
+
+	header := "REPOSITORY\tTAGS\tSIZE\tPUSHED\tPULLED"
+	hasDescriptions := slices.ContainsFunc(repos, func(r client.Repository) bool { return r.Description != "" })
+	if hasDescriptions {
+		header += "\tDESCRIPTION"
+	}
+
 	return o.print(cmd, repos, func(w io.Writer) {
-		fmt.Fprintln(w, "REPOSITORY\tTAGS\tSIZE\tPUSHED\tPULLED")
+		fmt.Fprintln(w, header)
 		for _, r := range repos {
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", r.Name, r.Tags, size(r.Bytes), ago(r.Pushed), ago(r.Pulled))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s", r.Name, r.Tags, size(r.Bytes), ago(r.Pushed), ago(r.Pulled))
+			if hasDescriptions {
+				fmt.Fprint(w, "\t", r.Description)
+			}
+			fmt.Fprintln(w)
 		}
 	})
 }

@@ -107,7 +107,7 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 // tag of the image, then as a time, and finally as a digest.
 func findMove(moves []client.Move, to string) int {
 	if to == "" {
-		return previousMove(moves)
+		return client.PreviousMove(moves)
 	}
 
 	byTag := slices.IndexFunc(moves, func(m client.Move) bool { return slices.Contains(m.Tags, to) })
@@ -120,39 +120,6 @@ func findMove(moves []client.Move, to string) int {
 	}
 
 	return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && hasDigest(m.Digest, to) })
-}
-
-// previousMove returns the index of the history entry that a plain rollback returns to, or -1 if there is none.
-//
-// Repeated rollbacks must go further back instead of alternating between two images. So the history is replayed on a
-// stack, oldest entry first: a push adds its image, and a rollback pops the images that it has undone.
-func previousMove(moves []client.Move) int {
-	var stack []int
-	for i, m := range slices.Backward(moves) {
-		if m.Digest == "" {
-			continue
-		}
-
-		for depth, earlier := range slices.Backward(stack) {
-			isTop := depth == len(stack)-1
-			if moves[earlier].Digest == m.Digest && (m.Returned || isTop) {
-				stack = stack[:depth]
-				break
-			}
-		}
-		stack = append(stack, i)
-	}
-
-	// Skip the tag's current image. A deleted tag has no current image, so it rolls back to its most recent image.
-	if len(stack) > 0 && moves[0].Digest != "" {
-		stack = stack[:len(stack)-1]
-	}
-
-	if len(stack) == 0 {
-		return -1
-	}
-
-	return stack[len(stack)-1]
 }
 
 // parseMoment parses a local date, with or without hours and minutes, and returns the end of that minute or day. It

@@ -205,6 +205,7 @@ func (e *escape) describeRepositories(outside map[string]string) {
 		e.Must(err)
 		if !isInside(string(repo)) {
 			outside["repository "+string(repo)] = fmt.Sprint(state.Fingerprint(repo))
+			outside["README of "+string(repo)] = fmt.Sprint(state.Readme(repo))
 
 			trash, _, err := state.Trash(repo, "", 100)
 			e.Must(err)

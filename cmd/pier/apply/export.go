@@ -28,13 +28,19 @@ type cluster struct {
 
 // Export returns the configuration of a namespace, or that of the administrators if namespace is empty, as a File with
 // all sections. Secrets can't be read back, so the entries refer to files under secrets/ that the user has to create.
+// The repositories section is present only if a repository has a description or a README.
+//
 // Export fails if the caller doesn't manage the namespace, or if any call to the admin API fails.
 func Export(ctx context.Context, c *client.Client, namespace pattern.Namespace) (File, error) {
 	current, err := read(ctx, c, namespace)
 	if err != nil {
 		return File{}, err
 	}
-	current.Omitted = current.omissions()
+
+	if err := current.exportRepositories(ctx, c); err != nil {
+		return File{}, err
+	}
+	current.Omitted = append(current.Omitted, current.omissions()...)
 
 	if namespace != "" {
 		current.Limits = nil

@@ -40,6 +40,8 @@ type File struct {
 	Signers     []client.Signer     `json:"signers"`
 	Webhooks    []hook              `json:"webhooks"`
 
+	Repositories []repository `json:"repositories"`
+
 	// Omitted describes the entries that Export has left out, because they belong in the files of other namespaces.
 	Omitted []string
 }

@@ -16,7 +16,7 @@ const (
 	stageSwitch
 	// stageWiden is for changes that forbid nothing.
 	stageWiden
-	// stageCleanUp is for removing entries that have become redundant.
+	// stageCleanUp is for removing entries that have become redundant, and for changes that affect no permission.
 	stageCleanUp
 	// stageCaller is for changes that may log the caller out.
 	stageCaller

@@ -142,6 +142,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
 	limits := p.limits(ctx)
+	descriptions := p.repositories(ctx)
 
 	if len(p.errs) > 0 {
 		return nil, errors.Join(p.errs[:min(len(p.errs), maxErrors)]...)
@@ -161,7 +162,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		grants.removed, trust.removed, trust.put, robots.removed,
 		providers.removed, hooks.removed, signers.removed,
 		// An entry is added before the entries that refer to it.
-		robots.put, memberships, signers.put, policies, upstreams, hooks.put, providers.put, grants.put,
+		robots.put, memberships, signers.put, policies, upstreams, hooks.put, providers.put, grants.put, descriptions,
 	)), nil
 }
 

@@ -79,6 +79,12 @@ func (t *Target) RestoreRepositories(
 		return restored, copyErr
 	}
 
+	for _, name := range names {
+		if err := source.restoreTexts(ctx, name, cmp.Or(newName, string(name)), to); err != nil {
+			return restored, errors.Join(imageErr, fmt.Errorf("restore the description and README of %s: %w", name, err))
+		}
+	}
+
 	return restored, imageErr
 }
 
@@ -185,6 +191,32 @@ func (s pointSource) checkTags(ctx context.Context, repo fsm.Repo, destination s
 	}
 
 	return nil
+}
+
+// restoreTexts restores a repository's description and README, but keeps any that the destination has now.
+func (s pointSource) restoreTexts(ctx context.Context, repo fsm.Repo, destination string, to *client.Client) error {
+	info, infoErr := s.state.RepoInfo(repo)
+	readme, readmeErr := s.state.Readme(repo)
+	if err := errors.Join(infoErr, readmeErr); err != nil {
+		return err
+	}
+	if info.Description == "" && readme == "" {
+		return nil
+	}
+
+	current, err := client.GetReadme.Do(ctx, to, client.ReadmeRequest{Repository: destination})
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == "NAME_UNKNOWN" {
+		return nil // The repository had no image to restore.
+	}
+	if err != nil {
+		return err
+	}
+
+	return client.SetRepository.Run(ctx, to, client.RepositoryChange{
+		Repository:  destination,
+		Description: new(cmp.Or(current.Description, info.Description)),
+		Readme:      new(cmp.Or(current.Readme, readme)),
+	})
 }
 
 // Repositories returns the names of all repositories in the backup. It fails if there are none.
