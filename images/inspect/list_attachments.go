@@ -139,9 +139,9 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 			continue
 		}
 
-		// Listing the referrers decodes this whole index, so it counts against the byte limit.
+		// Listing the referrers decodes this whole index, so they are skipped if the index is large.
 		info, err := l.state.StatManifest(l.repo, target)
-		canListReferrers = err == nil && l.spend(info.Size)
+		canListReferrers = err == nil && info.Size <= MaxListed && l.spend(info.Size)
 	}
 	if !canListReferrers {
 		l.more = true
