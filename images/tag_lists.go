@@ -89,6 +89,36 @@ func (c *Catalog) NewestTags(repo fsm.Repo, cursor string, n int) ([]fsm.TagInfo
 	return tags, cursor, nil
 }
 
+// MovedTags returns up to n tags that have changed since they were first set: latest, and then the others among the 500
+// newest tags. It returns fsm.ErrNameUnknown if the repository doesn't exist.
+func (c *Catalog) MovedTags(repo fsm.Repo, n int) ([]fsm.Tag, error) {
+	const maxCandidates = 500
+
+	candidates, _, err := c.NewestTags(repo, "", maxCandidates)
+	if err != nil {
+		return nil, err
+	}
+	if latest, exists := c.Tag(repo, "latest"); exists {
+		candidates = slices.Insert(candidates, 0, latest)
+	}
+
+	var moved []fsm.Tag
+	for _, candidate := range candidates {
+		moves, err := c.state.History(repo, candidate.Tag, 2)
+		if err != nil {
+			return nil, err
+		}
+
+		if len(moves) > 1 && !slices.Contains(moved, candidate.Tag) {
+			moved = append(moved, candidate.Tag)
+		}
+		if len(moved) == n {
+			break
+		}
+	}
+	return moved, nil
+}
+
 // FilterTags finds the tags that contain text, ignoring case. It keeps the first n in name order, and returns them
 // newest first. It returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) ([]fsm.TagInfo, error) {

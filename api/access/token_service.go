@@ -154,18 +154,23 @@ func wantsRefreshToken(form url.Values) bool {
 // ReadForm parses the form of a POST request into r.Form and r.PostForm. It returns an *apierr.Error if the form was
 // submitted by another site, is malformed, has too many fields, exceeds 32 KiB, or takes over ten seconds to arrive.
 func ReadForm(w http.ResponseWriter, r *http.Request) error {
+	return ReadLargeForm(w, r, maxForm)
+}
+
+// ReadLargeForm is like ReadForm, but accepts up to limit bytes. The caller must have reserved that much memory.
+func ReadLargeForm(w http.ResponseWriter, r *http.Request, limit int64) error {
 	if err := rejectCrossSite(r); err != nil {
 		return err
 	}
 
 	request.Of(w).LimitBody(formTimeout)
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	r.Body = http.MaxBytesReader(w, r.Body, limit)
 
 	err := r.ParseForm()
 	if err != nil || request.CountValues(r.Form) > request.MaxValues {
 		r.Form, r.PostForm = nil, nil
 		return apierr.New(400, apierr.Unsupported,
-			"the form is invalid, arrived too slowly, or has more than 32 KiB or %d fields", request.MaxValues)
+			"the form is invalid, arrived too slowly, or has more than %d KiB or %d fields", limit>>10, request.MaxValues)
 	}
 
 	return nil

@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"html/template"
 	"math"
+	"net/url"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 
+	"pier/internal/markdown"
 	"pier/internal/units"
 )
 
@@ -33,6 +35,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"architectures": architectures,
 		"settingError":  l.settingError,
 		"sentence":      capitalize,
+		"markdown":      markdown.Render,
 		"clip":          clip,
 		"initial":       func(name string) string { return string([]rune(name)[:1]) },
 
@@ -43,11 +46,12 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"keyword":  splitKeyword,
 
 		// These functions build URLs and pull commands.
-		"path":     Path,
-		"asset":    func(name string) string { return Assets + name + "?v=" + rd.version },
-		"commands": commands,
-		"program":  func(command string) string { return strings.Fields(command)[0] },
-		"pullTag":  pullTag,
+		"path":       Path,
+		"pathEscape": url.PathEscape,
+		"asset":      func(name string) string { return Assets + name + "?v=" + rd.version },
+		"commands":   commands,
+		"program":    func(command string) string { return strings.Fields(command)[0] },
+		"pullTag":    pullTag,
 
 		// These functions compute the data for status indicators and diagrams.
 		"percentDone": percentDone,

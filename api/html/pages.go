@@ -72,6 +72,8 @@ type Tag struct {
 	Kind       Kind
 	// Aliases lists the other tags that point at the same image.
 	Aliases []string
+	// Immutable lists those of the tags that a policy protects.
+	Immutable []string
 
 	Digest    string
 	Platforms []string
@@ -84,6 +86,9 @@ type Tag struct {
 	// user who last changed the tag.
 	Pushed time.Time
 	By     string
+
+	// Pulled is when the image was last pulled. It is zero if it never was.
+	Pulled time.Time
 
 	// Reports is nil if the page doesn't show reports for this image.
 	Reports *Reports
@@ -114,12 +119,17 @@ type Move struct {
 type History struct {
 	Repository, Tag string
 	Moves           []Move
+	// More reports that there are older changes, and Next is the URL of a page that lists more, if there is one.
+	More bool
+	Next string
 }
 
 // Tags is the page that shows a repository and lists its tags.
 type Tags struct {
 	Name        string
 	Description string
+	// Tab is "readme", "edit", "history", "access", "settings", or empty for the list of tags.
+	Tab string
 	// Count is the number of tags that the list can show, and AttachmentTags is the number of those that it leaves out,
 	// such as sha256-….sig.
 	Count, AttachmentTags uint64
@@ -139,8 +149,14 @@ type Tags struct {
 	// More reports that a filtered or sorted list may be truncated.
 	More bool
 
-	// History is the history of the "latest" tag, or nil if the page doesn't show it.
-	History *History
+	// Texts holds the stored description and README, or the submitted ones if Failure says why they weren't saved.
+	Texts   client.RepositoryTexts
+	Failure string
+
+	Access    RepositoryAccess
+	Rollbacks []Rollback
+	// Histories has the history of the tag that Filter names, or else those of the recently moved tags.
+	Histories []*History
 	// Trash lists recently deleted tags that the visitor may restore.
 	Trash []client.Deleted
 	// HasLargeTrash reports that Trash is empty because there are too many deleted tags to find the recent ones.
@@ -154,6 +170,8 @@ type Tags struct {
 
 	// HasBelow reports whether other repositories are nested under this one's name.
 	HasBelow bool
+	// MayPush lets the visitor see the history, MayChange edit the texts, and MayTag add tags.
+	MayPush, MayChange, MayTag bool
 	// MayDelete reports whether the visitor may delete tags, and rename or delete the repository.
 	MayDelete bool
 }
@@ -244,6 +262,8 @@ type Image struct {
 	Previous *Previous
 	History  *History
 
+	// MayTag lets the visitor give the image another tag.
+	MayTag bool
 	// MayDelete lets the visitor delete the tag, and MayPurge lets the visitor remove the image permanently.
 	MayDelete bool
 	MayPurge  bool

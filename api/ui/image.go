@@ -98,6 +98,7 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 			By:         info.By,
 		},
 		Reference: "@" + info.Digest.String(),
+		MayTag:    im.mayTag(s, ref.repo),
 		MayPurge:  s.Stale == nil && s.MayAdmin(ref.repo),
 	}
 	if ref.digest != "" {
@@ -113,7 +114,7 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 	page.Name = string(ref.tag)
 	page.Reference = ":" + string(ref.tag)
 	page.MayDelete = s.Stale == nil && s.MayDelete(ref.repo)
-	page.History = im.history(s, ref.repo, ref.tag)
+	page.History = im.history(s, ref.repo, ref.tag, historyRows)
 	if tag, ok := im.catalog.Tag(ref.repo, ref.tag); ok {
 		page.Pushed = tag.Pushed
 		page.By = tag.By

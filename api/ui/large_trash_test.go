@@ -27,6 +27,6 @@ func TestRepositoryPageWithLargeTrash(t *testing.T) {
 		f.Propose(push)
 		f.Propose(deletion)
 
-		f.See(n, "/team/app", 200, root, "Too many tags were deleted", "!build-0000")
+		f.See(n, "/team/app?tab=history", 200, root, "Too many tags were deleted", "!build-0000")
 	})
 }

@@ -85,7 +85,8 @@ func TestPagesOfImages(t *testing.T) {
 		f.See(n, "/?q=APP", 200, "", `<mark>app</mark>`)
 		f.See(n, "/-/r/v2/taken:1", 200, "", "docker pull "+host+"/v2/taken:1")
 		f.See(n, "/charts/web:1.2.3", 200, "", "<code>helm pull oci://"+host+"/charts/web --version 1.2.3", "!docker pull")
-		f.See(n, "/team/app", 200, "", `href="/team/app:latest"`, `href="/team/app:1.0"`, "History of latest", "Roll back",
+		f.See(n, "/charts/web:1.2.3", 200, "", "<h2>Chart</h2>", "!<h2>Image</h2>")
+		f.See(n, "/team/app", 200, "", `href="/team/app:latest"`, `href="/team/app:1.0"`, "Roll back latest",
 			`aria-label="Signature"`)
 		f.See(n, "/team/app?filter=1.0", 200, "", `href="/team/app:1.0"`, "!<b>1.1</b>")
 		page := f.See(n, "/team/app:1.1", 200, "", "linux/arm64", "&lt;script&gt;alert(1)", "11 B", "Signature",
@@ -292,7 +293,7 @@ func TestPageChanges(t *testing.T) {
 		f.Seen(submit(f, n, "/-/tag/delete", alice, rollBack...), 403)
 		f.WantHeader(submit(f, n, "/-/tag/delete", root, rollBack...), "Location: /team/app")
 		pointsTo("")
-		f.See(n, "/team/app", 200, root, "Trash", "Restore")
+		f.See(n, "/team/app?tab=history", 200, root, "Trash", "Restore")
 		f.WantHeader(submit(f, n, "/-/tag/set", root, rollBack[:3]...), "Location: /")
 		pointsTo(one)
 		f.Seen(f.Do("POST", "/-/tag/delete", url.Values{"repository": {"team/app"}, "tag": {"1"}}.Encode(), "Cookie: "+root,
@@ -373,7 +374,7 @@ func TestPageOfPolicies(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		f.PushImage(n, "team/app", "1", "")
-		f.See(n, "/team/app", 200, "", "all tags", "!Quota")
+		f.See(n, "/team/app?tab=settings", 200, "", "all tags", "!Quota")
 		for _, p := range []fsm.Policy{
 			{Pattern: "team/**", Quota: 1 << 30, KeepLast: 10, KeepUsed: 30 * 24, KeepTags: []string{"v*"}},
 			{Pattern: "team/app", Immutable: []string{"<b>*"}},
@@ -381,7 +382,7 @@ func TestPageOfPolicies(t *testing.T) {
 		} {
 			f.Must(n.Log.Propose(t.Context(), fsm.PutPolicy{Policy: p}))
 		}
-		f.See(n, "/team/app", 200, "", "the 10 newest", "used in the last 30 days", "<code>v*</code>",
+		f.See(n, "/team/app?tab=settings", 200, "", "the 10 newest", "used in the last 30 days", "<code>v*</code>",
 			"of 1.0 GiB <code>team/**</code>", "Immutable", "!2.0 GiB")
 	})
 }

@@ -129,7 +129,10 @@ func TestChartsAndDownloads(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		f.PushFile("team/web", apitest.File{Type: report.ChartType, Content: document(f, "chart.tgz"), Tag: "1"})
-		f.See(n, "/team/web:1", 200, "", "The shop&#39;s web server", "&lt;b&gt;2&lt;/b&gt;", "replicas: 1", ".tgz</a>")
+		page := f.See(n, "/team/web:1", 200, "", "The shop&#39;s web server", "!<b>2</b>", "replicas: 1", ".tgz</a>")
+		if top, _, _ := strings.Cut(string(page.Content), ".tgz"); !strings.Contains(top, "<code>replicas</code>") {
+			t.Error("the rendered README doesn't come before the archive")
+		}
 
 		content := append([]byte("<script>alert(1)</script>"), apitest.RandomBytes(1<<20)...)
 		d := f.PushFile("team/site", apitest.File{Type: "text/html", Name: "../a b.html", Content: content, Tag: "1"})

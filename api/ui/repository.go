@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
+	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
@@ -76,7 +77,7 @@ func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool
 	return found
 }
 
-// repository shows the page of a repository, with its tags, its policy and its recently deleted tags.
+// repository shows one tab of a repository's page.
 func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm.Repo) (html.Body, error) {
 	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
 	if s.Stale == nil {
@@ -98,6 +99,12 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 		Pulled:    info.Pulled,
 		Filter:    query.Get("filter"),
 		HasBelow:  hasBelow(r.Context(), s, repo),
+		Tab:       query.Get("tab"),
+		Texts:     client.RepositoryTexts{Description: info.Description},
+		MayPush:   s.MayPush(repo),
+		MayChange: mayChange(s, repo),
+		MayTag:    p.images.mayTag(s, repo),
+		MayManage: s.Manages(string(repo)),
 		MayDelete: s.Stale == nil && s.MayDelete(repo),
 	}
 
@@ -109,25 +116,15 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	if upstream, home := p.admin.Repositories.Origin(repo); upstream != "" {
 		page.Origin = &html.Origin{Upstream: upstream, Home: home}
 	}
-	if s.MayPush(repo) {
-		page.History = p.images.history(s, repo, "latest")
-	}
 
-	page.MayManage = s.Manages(string(repo))
-	page.Policy, err = p.policy(s, repo)
-	if err != nil {
-		return nil, err
-	}
-
-	if mayChange(s, repo) {
-		page.Trash, page.HasLargeTrash, err = p.admin.Repositories.DeletedTags(repo, historyRows)
+	if page.MayTag {
+		page.Rollbacks, err = p.rollbacks(s, repo)
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	tags, err := p.rows(r, s, &page)
-	if err != nil {
+	if err := p.addTab(r, s, &page); err != nil {
 		return nil, err
 	}
 
@@ -135,9 +132,32 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm
 	defer cancel()
 
 	page.Description = p.images.description(ctx, repo)
-	isOlderPage := query.Get("after") != ""
-	p.addImages(ctx, &page, tags, isOlderPage)
 	return page, nil
+}
+
+// addTags adds one page of the list of tags.
+func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.Tags) error {
+	tags, err := p.rows(r, s, page)
+	if err != nil {
+		return err
+	}
+
+	_, rules, err := p.state.PoliciesOf(fsm.Repo(page.Name))
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
+	defer cancel()
+
+	isOlderPage := r.URL.Query().Get("after") != ""
+	p.addImages(ctx, page, tags, isOlderPage)
+
+	isMutable := func(name string) bool { return !rules.IsImmutable(fsm.Tag(name)) }
+	for i, row := range page.Tags {
+		page.Tags[i].Immutable = slices.DeleteFunc(row.Names(), isMutable)
+	}
+	return nil
 }
 
 // addImages adds one row to the page for each distinct image among tags. When the visitor pages through older tags,

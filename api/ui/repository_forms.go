@@ -20,6 +20,7 @@ import (
 type repositoryForms struct{ *UI }
 
 func (p repositoryForms) route() {
+	p.mux.Handle("POST /-/tag/add", submitWithNotice(p.UI, client.SetTags, parseNewTag, tagAddedNotice))
 	p.mux.Handle("POST /-/tag/set", submitWithNotice(p.UI, client.SetTags, parseTags, tagsSetNotice))
 	p.mux.Handle("POST /-/tag/delete", submitWithNotice(p.UI, client.DeleteImages, parseDeletion, tagsDeletedNotice))
 
@@ -29,6 +30,7 @@ func (p repositoryForms) route() {
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(access.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
 
+	p.mux.Handle("POST /-/repository/set", request.Handle(p.saveTexts))
 	p.mux.Handle("POST /-/repository/rename", p.form(p.rename))
 	p.mux.Handle("POST /-/repository/delete",
 		submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
@@ -96,6 +98,17 @@ func parseTags(form url.Values) client.SetTagsRequest {
 		Tags:       splitNames(form.Get("tag")),
 		Replace:    form.Get("replace") != "",
 	}
+}
+
+// parseNewTag reads a form that adds exactly one tag, so that an empty name is refused.
+func parseNewTag(form url.Values) client.SetTagsRequest {
+	req := parseTags(form)
+	req.Tags = []string{strings.TrimSpace(form.Get("tag"))}
+	return req
+}
+
+func tagAddedNotice(_ url.Values, req client.SetTagsRequest, _ client.None) html.Notice {
+	return html.Say(html.AcceptedMove, req.Repository+":"+req.Tags[0], html.Short(req.Digest))
 }
 
 func tagsSetNotice(_ url.Values, req client.SetTagsRequest, _ client.None) html.Notice {

@@ -103,8 +103,10 @@ func TestFormsOfARepository(t *testing.T) {
 		f.User("bob", "pull:team/**")
 		alice, bob := logIn(f, n, "alice"), logIn(f, n, "bob")
 		const app = "repository=team/app"
-		f.See(n, "/team/app", 200, bob, "!checkbox", "!Rename", "!Delete repository")
-		f.See(n, "/team/app", 200, alice, `value="`+d["1"], "Rename", "Delete repository")
+		f.See(n, "/team/app", 200, bob, "!checkbox")
+		f.See(n, "/team/app?tab=settings", 200, bob, "!Rename", "!Delete repository")
+		f.See(n, "/team/app", 200, alice, `value="`+d["1"])
+		f.See(n, "/team/app?tab=settings", 200, alice, "Rename", "Delete repository")
 		f.See(n, "/team/app", 200, bob+"; notice=W3siVGV4dCI6ImNhbGwgbWUifV0", "!call me")
 
 		follow(f, submit(f, n, "/-/tag/set", alice, app, "tag=latest", "digest="+d["1"], "replace=yes", "to=/team/app"),
@@ -232,7 +234,7 @@ func TestPagesOfPolicies(t *testing.T) {
 			f.See(n, preview+wrong, 200, root, `role="alert"`, "!Save")
 		}
 		f.See(n, edit+"&preview=yes&quota=0", 200, root, "want a size above zero")
-		f.See(n, "/team/app", 200, root, "all tags") // a preview changes nothing
+		f.See(n, "/team/app?tab=settings", 200, root, "all tags") // a preview changes nothing
 
 		change := []string{"pattern=team/**", "keep-versions=2", "sparse-indexes=allowed", "immutable=", "to=/-/policies"}
 		f.Seen(submit(f, n, "/-/policy", alice, change...), 403)
@@ -242,7 +244,7 @@ func TestPagesOfPolicies(t *testing.T) {
 		if err != nil || got.KeepVersions != 2 || !got.SparseIndexes || len(got.Immutable) > 0 || all[0].Quota != 1<<30+7 {
 			t.Errorf("the policy is %+v: %v", all, err)
 		}
-		f.See(n, "/team/app", 200, alice, "the 2 highest versions", "may lack platforms", "!Edit the policy")
+		f.See(n, "/team/app?tab=settings", 200, alice, "the 2 highest versions", "may lack platforms", "!Edit the policy")
 		follow(f, submit(f, n, "/-/policy", root, "pattern=team/**", "keep-versions=", "sparse-indexes=", "quota=",
 			"to=/-/policies"), root, "None yet.")
 	})

@@ -27,6 +27,7 @@ func (im imageViews) tag(ctx context.Context, repo fsm.Repo, tag fsm.TagInfo) ht
 		Bytes:      tag.ImageSize,
 		Pushed:     tag.Pushed,
 		By:         tag.By,
+		Pulled:     tag.Pulled,
 		Platforms:  im.inspector.PlatformNames(ctx, repo, tag.Digest),
 		Signed:     im.signed(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}),
 	}
@@ -53,10 +54,10 @@ func (im imageViews) kind(repo fsm.Repo, d digest.Digest) html.Kind {
 	return html.Kind(im.inspector.Manifest(repo, d, inspect.MaxListed).Kind())
 }
 
-// history returns the recent changes of a tag, or nil if there are none. Visitors without the push permission see only
+// history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only
 // the latest change.
-func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *html.History {
-	moves, err := im.catalog.History(repo, tag, historyRows)
+func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag, n int) *html.History {
+	moves, err := im.catalog.History(repo, tag, n+1)
 	if err != nil {
 		return nil
 	}
@@ -64,11 +65,17 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *htm
 		moves = moves[:1]
 	}
 
-	mayRollBack := mayChange(s, repo) && !im.isMirrored(repo)
+	_, rules, err := im.state.PoliciesOf(repo)
+	isFixed := err == nil && rules.IsImmutable(tag) && moves[0].Digest != ""
+	mayRollBack := im.mayTag(s, repo) && !isFixed
 	isOtherTag := func(name string) bool { return name != string(tag) }
 
-	history := &html.History{Repository: string(repo), Tag: string(tag)}
-	for _, move := range moves {
+	history := &html.History{Repository: string(repo), Tag: string(tag), More: len(moves) > n}
+	if history.More && n < longHistoryRows {
+		history.Next = html.Path(string(repo), "") + "?tab=history&tag=" + string(tag)
+	}
+
+	for _, move := range moves[:min(len(moves), n)] {
 		row := html.Move{Digest: move.Digest.String(), Time: move.Time, By: move.By}
 		if move.Digest != "" {
 			row.CanReturn = mayRollBack && !move.Gone && move.Digest != moves[0].Digest
@@ -81,6 +88,11 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag) *htm
 		history.Moves = append(history.Moves, row)
 	}
 	return history
+}
+
+// mayTag reports whether the visitor can set tags now. The tags of a mirrored repository follow its upstream.
+func (im imageViews) mayTag(s *access.Session, repo fsm.Repo) bool {
+	return mayChange(s, repo) && !im.isMirrored(repo)
 }
 
 // mayChange reports whether the visitor can push to a repository now. The result is always false while the cluster has

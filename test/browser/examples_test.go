@@ -49,19 +49,7 @@ func examples() []example {
 			Totals: html.Totals{Count: 2}, View: html.ListView{Search: "api"}, Rows: found, Found: tags()[:3],
 		}, func(f *html.Frame) { f.Query = "api" }},
 		{"nothing-found", html.Repositories{View: html.ListView{Search: "no-such-image"}}, nil},
-		{"repository", html.Tags{
-			Name: "platform/api", Count: 214, Bytes: 3400 * mega, Pulled: ago(4 * time.Minute), Tags: tags(), Next: "?before=7",
-			Description: "The public API of the shop: orders, payments and search.", HasBelow: true, MayDelete: true,
-			History: history(), Trash: []client.Deleted{{
-				Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), Time: ago(3 * day), By: "mira",
-			}},
-			MayManage: true,
-			Policy: html.Policy{
-				Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
-				Deletes: true, KeepVersions: 10, SparseIndexes: true,
-				Quotas: []html.Quota{{Pattern: "platform/**", Used: 9 << 30, Limit: 50 << 30}},
-			},
-		}, nil},
+		{"repository", repositoryTab(""), nil},
 		{"image", image(), nil},
 		{"trash", trash(), nil},
 		{"activity", activity(), nil},
@@ -168,6 +156,8 @@ func tags() (out []html.Tag) {
 		}
 		if t.signed {
 			tag.Attached = []string{"Signature", "SBOM"}
+			tag.Immutable = names[:1]
+			tag.Pulled = ago(t.moved / 3)
 		}
 		out = append(out, tag)
 	}
@@ -190,7 +180,7 @@ func history() *html.History {
 func image() html.Image {
 	out := html.Image{
 		Tag: tags()[0], Reference: ":2.14.0", Platform: "linux/amd64", Bytes: 48 * mega, Created: ago(time.Hour),
-		History: history(), MayDelete: true, MayPurge: true,
+		History: history(), MayTag: true, MayDelete: true, MayPurge: true,
 		Previous: &html.Previous{Reference: ":2.13.9", Same: 34 * mega, New: 14 * mega},
 		Configuration: []html.Fact{{Name: "Command", Value: "/app/api serve"}, {Name: "User", Value: "10001"}, {
 			Name: "Ports", Value: "8080/tcp",

@@ -3,12 +3,25 @@
 package browser
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/chromedp/chromedp"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/random"
 )
+
+// wantOnFirstScreen checks that a link or a button can be tapped without scrolling.
+func (b *tab) wantOnFirstScreen(name string) {
+	b.Helper()
+
+	script := fmt.Sprintf(`(box => scrollY === 0 && box.top >= 0 && box.bottom <= innerHeight &&
+		box.left >= 0 && box.right <= innerWidth)(%s.getBoundingClientRect())`, named(name))
+	if !evaluate[bool](b, script) {
+		b.Errorf("%q isn't on the first screen", name)
+	}
+}
 
 // TestImages pushes with a real client. Then it finds, copies, rolls back, deletes and restores tags in the browser.
 func TestImages(t *testing.T) {
@@ -46,17 +59,23 @@ func TestImages(t *testing.T) {
 			}
 		}
 
+		// On a phone, a rollback takes two taps and no scrolling.
+		run(b, "resize", chromedp.EmulateViewport(390, 660))
+		b.wantOnFirstScreen("Roll back…")
 		b.press("Roll back…")
 		b.see("Point " + repo + ":latest at 1.0 again?")
-		b.follow("Roll back")
+		b.wantOnFirstScreen("Roll back latest")
+		b.follow("Roll back latest")
 		b.see("Rolled back: " + repo + ":latest")
 		if got := alice.digest(host(second) + "/" + repo + ":latest"); got != old {
 			t.Errorf("after the rollback, latest is %s, not %s", got, old)
 		}
+
+		run(b, "resize", chromedp.EmulateViewport(1280, 800))
 		b.follow("1.1")
 		b.press("Delete tag…")
 		b.follow("Delete")
-		b.see("Trash")
+		b.followTab("history")
 		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != (v1.Hash{}) {
 			t.Errorf("the deleted tag is %s", got)
 		}

@@ -17,6 +17,13 @@ func (b *tab) tick(label string) {
 	run(b, "tick "+label, chromedp.Click(field(label)))
 }
 
+// followTab opens a tab of a repository's page. The main navigation has links with the same names.
+func (b *tab) followTab(name string) {
+	b.Helper()
+	link := chromedp.JSPath(`document.querySelector('.tabs a[href$="tab=` + name + `"]')`)
+	b.load("open the tab "+name, chromedp.Click(link))
+}
+
 // TestRepository uses the forms for a repository, its policy and its trash. At last it stops a node.
 func TestRepository(t *testing.T) {
 	t.Parallel()
@@ -47,12 +54,14 @@ func TestRepository(t *testing.T) {
 	b.follow("Delete selected…")
 	b.follow("Delete")
 	b.see("Deleted 2 of 2 tags")
+	b.followTab("history")
 	b.follow("Trash")
 	b.press("Empty the trash…")
 	b.follow("Remove for good")
 	b.see("Emptied the trash.", "Nothing.")
 
 	b.visit(first.URL() + "/team/app")
+	b.followTab("settings")
 	b.follow("Edit the policy")
 	b.enter("Keep the newest images", "1")
 	b.see("2 of 3 tags would be deleted", "lower version 1.9 kept")
@@ -80,10 +89,22 @@ func TestRepository(t *testing.T) {
 		t.Errorf("the purged tag is %s", got)
 	}
 
+	b.press("Add tag…")
+	b.enter("New tag", "qa")
+	b.see("team/app:qa points at")
+
+	b.followTab("readme")
+	b.follow("Edit the description and README")
+	evaluate[string](b, "document.querySelector('textarea').value = 'Run **this** image'")
+	b.enter("Description", "Orders and payments")
+	b.see("Orders and payments", "Run this image")
+
+	b.followTab("settings")
 	b.press("Rename…")
 	evaluate[string](b, "document.querySelector('#rename [name=name]').value = ''")
 	b.enter("New name", "team/web")
 	b.see("Renamed team/app to team/web.", "These rules no longer apply: keep-last 1")
+	b.followTab("settings")
 	b.press("Delete repository…")
 	b.follow("Delete")
 	b.see("Deleted team/web.")

@@ -1,0 +1,32 @@
+package html
+
+import (
+	"slices"
+
+	"pier/api/client"
+)
+
+// Rollback is an offer to point a tag at its previous image.
+type Rollback struct {
+	Tag string
+	To  Move
+}
+
+// RepositoryAccess says who may access a repository.
+type RepositoryAccess struct {
+	// Public reports that anyone may pull, and Internal that every account may.
+	Public, Internal bool
+	// Grants lists the grants that apply to the repository, as far as the visitor manages them.
+	Grants []client.Grant
+}
+
+// IsImmutable reports whether a policy protects one of the row's tags.
+func (t Tag) IsImmutable(name string) bool { return slices.Contains(t.Immutable, name) }
+
+// Names returns all tags of the row, starting with its name.
+func (t Tag) Names() []string { return slices.Concat([]string{t.Name}, t.Aliases) }
+
+// HasChart reports whether the artifact contains a Helm chart that could be read.
+func (a Artifact) HasChart() bool {
+	return slices.ContainsFunc(a.Documents, func(d Document) bool { return d.Chart != nil })
+}

@@ -1,0 +1,194 @@
+package ui
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"pier/api/access"
+	"pier/api/admin"
+	"pier/api/apierr"
+	"pier/api/auth"
+	"pier/api/client"
+	"pier/api/html"
+	"pier/api/request"
+	"pier/fsm"
+	"pier/internal/pattern"
+)
+
+const (
+	// maxMovedTags is the number of tags in the rollback menu and on the History tab.
+	maxMovedTags = 5
+	// longHistoryRows is how many changes are read for the history of a chosen tag, and to find a rollback's target.
+	longHistoryRows = 100
+	// maxTextsForm is the size limit of the README form, in bytes. A browser sends a line break as six bytes.
+	maxTextsForm = 7 * fsm.MaxReadme
+)
+
+// addTab adds the content of the page's selected tab, if the visitor may see it.
+func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.Tags) error {
+	repo := fsm.Repo(page.Name)
+
+	var err error
+	switch page.Tab {
+	case "readme", "edit":
+		page.Texts.Readme, err = p.state.Readme(repo)
+	case "history":
+		err = p.addHistory(s, page, strings.TrimSpace(r.URL.Query().Get("tag")))
+	case "access":
+		page.Access, err = p.accessTo(s, repo)
+	case "settings":
+		page.Policy, err = p.policy(s, repo)
+	default:
+		page.Tab = ""
+		err = p.addTags(r, s, page)
+	}
+	return err
+}
+
+// addHistory adds the recently deleted tags, and the history of the chosen tag or else of the recently moved ones.
+func (p repositoryPages) addHistory(s *access.Session, page *html.Tags, chosen string) error {
+	repo := fsm.Repo(page.Name)
+	if err := s.Also(access.Push, repo); err != nil {
+		return err
+	}
+
+	page.Filter = chosen
+	tags := []fsm.Tag{fsm.Tag(chosen)}
+	rows := longHistoryRows
+
+	var err error
+	if chosen == "" {
+		rows = historyRows
+		tags, err = p.catalog.MovedTags(repo, maxMovedTags)
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, tag := range tags {
+		if history := p.images.history(s, repo, tag, rows); history != nil {
+			page.Histories = append(page.Histories, history)
+		}
+	}
+
+	if page.MayChange {
+		page.Trash, page.HasLargeTrash, err = p.admin.Repositories.DeletedTags(repo, historyRows)
+	}
+	return err
+}
+
+// rollbacks returns what `pier tag rollback` would do to each of the recently moved tags.
+func (p repositoryPages) rollbacks(s *access.Session, repo fsm.Repo) ([]html.Rollback, error) {
+	tags, err := p.catalog.MovedTags(repo, maxMovedTags)
+	if err != nil {
+		return nil, err
+	}
+
+	var offers []html.Rollback
+	for _, tag := range tags {
+		stored, err := p.state.History(repo, tag, longHistoryRows)
+		if err != nil {
+			return nil, err
+		}
+
+		moves := make([]client.Move, len(stored))
+		for i, move := range stored {
+			moves[i] = client.Move{Digest: move.Digest.String(), Returned: move.Returned}
+		}
+
+		i := client.PreviousMove(moves)
+		if i < 0 {
+			continue
+		}
+
+		// The tag may have changed between the two reads.
+		history := p.images.history(s, repo, tag, i+1)
+		isUnchanged := history != nil && len(history.Moves) > i && history.Moves[i].Digest == moves[i].Digest
+		if isUnchanged && history.Moves[i].CanReturn {
+			offers = append(offers, html.Rollback{Tag: string(tag), To: history.Moves[i]})
+		}
+	}
+	return offers, nil
+}
+
+// accessTo says who may access a repository. As on the Access page, owners see no grant from outside their namespaces.
+func (p repositoryPages) accessTo(s *access.Session, repo fsm.Repo) (html.RepositoryAccess, error) {
+	var view html.RepositoryAccess
+	if !s.Manages(string(repo)) {
+		return view, apierr.New(http.StatusForbidden, apierr.Denied,
+			"only administrators and the owners of its namespace can see who may access %s", repo)
+	}
+
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return view, err
+	}
+
+	_, view.Public = snapshot.Permissions.Decide(auth.AnonymousCaller(), auth.Pull, string(repo))
+	_, view.Internal = snapshot.Permissions.Decide(auth.Caller{Kind: auth.KindUser}, auth.Pull, string(repo))
+
+	for _, grant := range snapshot.Stored.Grants {
+		applies := grant.Right != auth.Monitor.String() && pattern.Pattern(grant.Pattern).Match(string(repo))
+		if applies && s.Manages(grant.Pattern) && !snapshot.IsSuspended(grant) {
+			view.Grants = append(view.Grants, client.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: grant.Pattern})
+		}
+	}
+	return view, nil
+}
+
+// saveTexts handles the form for the description and the README. If they can't be saved, the visitor gets the form
+// back, so that the text isn't lost.
+func (p repositoryForms) saveTexts(w http.ResponseWriter, r *http.Request) error {
+	err := p.submitTexts(w, r)
+	name := r.PostForm.Get("repository")
+	if err == nil {
+		redirect(w, r, html.Path(name, "")+"?tab=readme")
+		return nil
+	}
+
+	response := apierr.From(err)
+	isWorthRetrying := response.Status == http.StatusBadRequest || response.Status > http.StatusInternalServerError
+	if !isWorthRetrying || name == "" || errors.Is(err, fsm.ErrNameInvalid) {
+		return p.failForm(w, r, err)
+	}
+
+	return p.write(w, r, response.Status, nil, html.Tags{
+		Name:      name,
+		Tab:       "edit",
+		MayChange: true,
+		Texts:     client.RepositoryTexts{Description: r.PostForm.Get("description"), Readme: r.PostForm.Get("readme")},
+		Failure:   response.Message,
+	})
+}
+
+func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) error {
+	// Strangers must not make the node wait for a form of this size, so the URL names the repository too.
+	need, err := needsOnRepository(access.Push)(r)
+	if err != nil {
+		return err
+	}
+
+	info := request.Of(w)
+	info.Object = request.Object{Action: client.Prefix + client.SetRepository.Path, Repository: string(need.Repo)}
+	if _, err := p.access.AuthorizePage(info, r, need); err != nil {
+		return err
+	}
+
+	memory, err := info.Hold(maxTextsForm)
+	if err != nil {
+		return err
+	}
+	defer memory.Release()
+
+	if err := access.ReadLargeForm(w, r, maxTextsForm); err != nil {
+		return err
+	}
+
+	_, err = admin.CallFromPage(p.admin, info, r, client.SetRepository, client.RepositoryChange{
+		Repository:  r.PostForm.Get("repository"),
+		Description: new(r.PostForm.Get("description")),
+		Readme:      new(r.PostForm.Get("readme")),
+	})
+	return err
+}
