@@ -20,7 +20,7 @@ const idPrefix = "readme-"
 // linkRelation tells browsers and search engines that a link was written by a user.
 const linkRelation = "nofollow noreferrer ugc"
 
-var externalURL = regexp.MustCompile(`^(?i:https?://|mailto:)`)
+var externalURL = regexp.MustCompile(`^(https?://|mailto:)`)
 
 // Render converts CommonMark with GitHub's tables, strikethrough and automatic links to HTML. It drops raw HTML, and
 // replaces images and relative links with their text. Headings start at level 2, below the title of the page.
