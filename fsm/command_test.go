@@ -34,6 +34,8 @@ func goldens() []Command {
 		CopyManifest{Upstream: "docker.io", Put: PutManifest{Repo: "a", Digest: d, Pushed: 1e12}, Cached: true},
 		SweepBatch{Sweep: Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, Size: 5, From: []byte("b")},
 		ImportManifest{Put: PutManifest{Repo: "a", Digest: d}, Sparse: true, Keep: true},
+		Attach{Put: PutManifest{Repo: "a", Digest: d}, Replaces: []digest.Digest{d}},
+		LinkAttachmentBlob{Link: LinkBlob{Repo: "a", Digest: d, Size: 1, Origin: "n1"}},
 		CopyBlob{Upstream: "docker.io", Link: LinkBlob{Repo: "a", Digest: d, Size: 1}},
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},
 		Purge{Repo: "a", Digest: "sha256:ab"}, Hold{Hours: 2, Backup: "a"},

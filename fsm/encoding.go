@@ -18,7 +18,7 @@ type numbered []any
 
 var (
 	commandTypes = []numbered{
-		auditCommands, blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
+		attachmentCommands, auditCommands, blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
 		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands, descriptionCommands,
 		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
 		tokenCommands, mirrorCommands, replicationCommands,

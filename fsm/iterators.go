@@ -58,7 +58,12 @@ func (s *State) AllTagsByTime(repo Repo) iter.Seq2[TagInfo, error] {
 // AllManifests iterates over the manifests of a repository, sorted by digest. It yields an error if the state can't be
 // read.
 func (s *State) AllManifests(repo Repo) iter.Seq2[digest.Digest, error] {
-	return paginate("", func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
+	return s.ManifestsAfter(repo, "")
+}
+
+// ManifestsAfter is like AllManifests, and yields the same errors, but starts after the given digest.
+func (s *State) ManifestsAfter(repo Repo, after digest.Digest) iter.Seq2[digest.Digest, error] {
+	return paginate(after, func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
 		page, more, err := s.Manifests(repo, after, iteratorPage)
 		return page, lastIfMore(page, more), err
 	})

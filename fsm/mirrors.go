@@ -16,7 +16,7 @@ import (
 // A mirrored repository gets its content from an upstream registry; see package mirror. Content is fetched on demand,
 // so a manifest can be stored before the blobs and manifests that it references. A blob is linked once it has been
 // downloaded. Pushing to a mirrored repository, or renaming it, turns it into an ordinary repository that the upstream
-// no longer changes.
+// no longer changes. Only attachments can be added without that effect; see Attach.
 
 // cacheLease is how many hours a pull-through cache keeps an untagged manifest: ten years.
 const cacheLease = 10 * 365 * 24
@@ -161,8 +161,9 @@ func (s *State) DeletedImage(name Repo, tag Tag) (digest.Digest, error) {
 	})
 }
 
-// HasFromUpstream reports whether any repository that mirrors the upstream has a blob. It searches the repositories
-// whose names start with namePrefix, and fails only if the state can't be read.
+// HasFromUpstream reports whether any repository that mirrors the upstream has a blob, other than as a part of a
+// client's attachment. It searches the repositories whose names start with namePrefix, and fails only if the state
+// can't be read.
 func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (bool, error) {
 	h := hashOf(d)
 	keyPrefix := []byte(namePrefix)
@@ -179,7 +180,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 			if err != nil {
 				return false, err
 			}
-			if rec.Upstream == upstream {
+			if rec.Upstream == upstream && !isLocalAttachment(tx, repo, newestParent(tx, repo, h)) {
 				return true, nil
 			}
 		}
@@ -271,15 +272,19 @@ func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []strin
 // fails only if the state can't be read.
 func (s *State) NewestParent(name Repo, d digest.Digest) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
-		keyPrefix := findRepo(tx, name).key(string(hashOf(d)))
-
-		k, _ := seekPastParents(tx, keyPrefix).Prev()
-		if !bytes.HasPrefix(k, keyPrefix) {
-			return "", nil
-		}
-
-		return hash(k[len(keyPrefix)+createdBytes:]).digest(), nil
+		return newestParent(tx, findRepo(tx, name), hashOf(d)).digest(), nil
 	})
+}
+
+func newestParent(tx *bolt.Tx, repo repoID, h hash) hash {
+	keyPrefix := repo.key(string(h))
+
+	k, _ := seekPastParents(tx, keyPrefix).Prev()
+	if !bytes.HasPrefix(k, keyPrefix) {
+		return ""
+	}
+
+	return hash(k[len(keyPrefix)+createdBytes:])
 }
 
 // seekPastParents returns a cursor on bucketNeeds that is positioned just after the keys for one repository and digest.
@@ -302,6 +307,8 @@ type StoredImage struct {
 	Stored time.Time
 	// Used is the last time that one of the image's manifests was stored or pulled.
 	Used time.Time
+	// Local is true for an attachment that a client has pushed, which no upstream could supply again.
+	Local bool
 }
 
 // StoredImages returns the images in a repository. A blob can appear in several of them. The last element has no
@@ -319,6 +326,7 @@ func (s *State) StoredImages(name Repo) ([]StoredImage, error) {
 			img := StoredImage{
 				Digest: h.digest(),
 				Tags:   keysBelow[Tag](tx, bucketTagged, repo.key(string(h)), math.MaxInt),
+				Local:  isLocalAttachment(tx, repo, h),
 			}
 			if err := img.add(tx, repo, h, map[hash]bool{}); err != nil {
 				return nil, err

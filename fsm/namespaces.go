@@ -86,14 +86,14 @@ func (cmd PutDelegatedGrant) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// Level returns 2 if the command grants the owner permission, which nodes of level 1 would ignore.
+// Level returns 2 if the command grants the owner or scan permission, which nodes of level 1 would ignore.
 func (cmd PutGrant) Level() int { return levelOfGrants(cmd.Grant) }
 
-// Level returns 2 if the command grants the owner permission, which nodes of level 1 would ignore.
+// Level returns 2 if the command grants the owner or scan permission, which nodes of level 1 would ignore.
 func (cmd PutPrincipal) Level() int { return levelOfGrants(cmd.Grants...) }
 
 func levelOfGrants(grants ...Grant) int {
-	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Right == "owner" }) {
+	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Right == "owner" || g.Right == "scan" }) {
 		return 2
 	}
 	return 1

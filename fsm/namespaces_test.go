@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-func TestOwnerGrantsNeedLevelTwo(t *testing.T) {
-	for right, want := range map[string]int{"admin": 1, "owner": 2} {
+func TestOwnerAndScanGrantsNeedLevelTwo(t *testing.T) {
+	for right, want := range map[string]int{"admin": 1, "owner": 2, "scan": 2} {
 		grant := Grant{Subject: "a", Right: right, Pattern: "team/**"}
 		for _, cmd := range []Command{PutGrant{Grant: grant}, PutPrincipal{Grants: []Grant{grant}}} {
 			if got := LevelOf(Guarded{Command: cmd}); got != want {

@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"github.com/opencontainers/go-digest"
+	bolt "go.etcd.io/bbolt"
+)
+
+// Unlike a push, these commands never create a repository, and leave a mirrored repository mirrored. Scanners use them
+// everywhere, and all other clients use them in mirrored repositories.
+var attachmentCommands = numbered{100: Attach{}, 101: LinkAttachmentBlob{}}
+
+// Attach stores an untagged manifest whose subject is in the repository, and removes the attachments that it replaces.
+// The result and the errors are those of PutManifest. The command is also refused with ErrManifestUnknown if the
+// subject is missing, and with ErrCommandInvalid if it sets a tag or the manifest has no subject.
+type Attach struct {
+	Put PutManifest
+	// Replaces lists attachments to remove without going through the trash. An entry is ignored unless it has the same
+	// subject and author as the new attachment, and no tag, index or pin keeps it.
+	Replaces []digest.Digest
+}
+
+// Level returns the command level that every node must support before this command can be used. See LevelOf.
+func (Attach) Level() int { return 2 }
+
+func (cmd Attach) apply(c *change) (Result, error) {
+	parsed, err := cmd.Put.parse()
+	if err != nil {
+		return nil, err
+	}
+	if parsed.Subject == "" || len(cmd.Put.Tags) > 0 {
+		return nil, ErrCommandInvalid
+	}
+
+	repo := findRepo(c.tx, cmd.Put.Repo)
+	subject := hashOf(parsed.Subject)
+	if !exists(c.tx, manifestItem(repo, subject)) {
+		return nil, ErrManifestUnknown
+	}
+
+	result, err := c.applyAsAttachment(repo, cmd.Put)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, old := range cmd.Replaces {
+		if old != cmd.Put.Digest {
+			c.removeOwnAttachment(repo, subject, hashOf(old))
+		}
+	}
+	return result, nil
+}
+
+// removeOwnAttachment implements Attach.Replaces for the manifest h. Its blobs get the usual lease, because a client
+// may just have been told that they exist.
+func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
+	var manifest manifestRecord
+	if !c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
+		return
+	}
+
+	it := manifestItem(repo, h)
+	isOwn := manifest.Subject == subject && manifest.By == c.by
+	if !isOwn || isReferenced(c.tx, it) || isPinned(c.tx, it) {
+		return
+	}
+
+	c.removeManifest(repo, h, manifest)
+	c.release(repo, manifest.Needs)
+	if !c.hasManifest(repo, h) {
+		c.dropAttachments(repo, h, sweepHourly)
+	}
+}
+
+// LinkAttachmentBlob adds an uploaded blob to a repository, for a later Attach. It fails whenever LinkBlob would, and
+// is also refused with ErrNameUnknown if the repository doesn't exist.
+type LinkAttachmentBlob struct {
+	Link LinkBlob
+}
+
+// Level returns the command level that every node must support before this command can be used. See LevelOf.
+func (LinkAttachmentBlob) Level() int { return 2 }
+
+func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
+	repo := findRepo(c.tx, cmd.Link.Repo)
+	if repo == 0 {
+		return nil, ErrNameUnknown
+	}
+	return c.applyAsAttachment(repo, cmd.Link)
+}
+
+// applyAsAttachment applies a push, but keeps the repository's upstream and the time of its last push.
+func (c *change) applyAsAttachment(repo repoID, push Command) (Result, error) {
+	upstream := c.peekRepo(repo).Upstream
+	pushed := c.peekRepo(repo).Pushed
+	c.quotas.mirroring = hasUpstream(c.tx, upstream)
+
+	result, err := push.apply(c)
+	if err != nil {
+		return nil, err
+	}
+
+	rec := c.repo(repo)
+	rec.Upstream = upstream
+	rec.Pushed = pushed
+	return result, nil
+}
+
+// isLocalAttachment reports whether a client has attached the manifest h, which therefore doesn't come from an
+// upstream. It relies on CopyManifest marking every manifest as partial.
+func isLocalAttachment(tx *bolt.Tx, repo repoID, h hash) bool {
+	manifest, _, err := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	return err == nil && manifest.Subject != "" && !manifest.Partial
+}
