@@ -129,6 +129,10 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from fsm.Repo, d d
 		return err
 	}
 
+	if b.gate.onlyAttaches(caller, to) {
+		return fsm.ErrBlobUnknown // An attachment needs no layers of other images, and is small enough to upload.
+	}
+
 	blob, err := lookUp(ctx, b.log, caller, func() (model.Blob, error) {
 		if from == "" {
 			return b.state.BlobByDigest(d)

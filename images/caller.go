@@ -23,8 +23,28 @@ type Caller struct {
 	Relayed bool
 	// Inspecting is set if the caller reads a manifest without using its image. Such a read isn't recorded as a pull.
 	Inspecting bool
+	// Scanning is set if the request says that it is part of a scan. See Scans for the effect on reads. An attachment
+	// that is pushed in this way replaces the caller's earlier result.
+	Scanning bool
 	// Request lets a slow operation give up the resources of its request. It may be nil.
 	Request Request
+}
+
+// Scans reports whether the caller's reads from a repository are part of a scan. Such reads don't count as a use of the
+// image, and must not reach an upstream.
+func (c Caller) Scans(repo fsm.Repo) bool {
+	return c.Scanning || c.Permissions.ReadsOnlyToScan(repo)
+}
+
+// isScanner reports whether the caller may attach the results of scans to a repository, but push nothing else.
+func (c Caller) isScanner(repo fsm.Repo) bool {
+	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
+}
+
+// mayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
+// images are often scanned before they are signed.
+func (c Caller) mayReadUnsigned(repo fsm.Repo) bool {
+	return c.Permissions.MayPush(repo) || (c.Scans(repo) && c.Permissions.MayScan(repo))
 }
 
 // Permissions describes what a caller may do, and can authorize the caller again after permissions have changed.
@@ -37,6 +57,10 @@ type Permissions interface {
 	Recheck() error
 	// MayPush reports whether the caller may push to a repository.
 	MayPush(repo fsm.Repo) bool
+	// MayScan reports whether the caller has the scan permission on a repository, which the push permission includes.
+	MayScan(repo fsm.Repo) bool
+	// ReadsOnlyToScan reports whether the caller's permissions make each of its reads from a repository a scan.
+	ReadsOnlyToScan(repo fsm.Repo) bool
 	// MayAdmin reports whether the caller has the admin permission on a repository.
 	MayAdmin(repo fsm.Repo) bool
 	// MayLoosen reports whether the caller may move a repository away from the rules of a namespace's policies, or from
@@ -62,6 +86,8 @@ type allPermissions struct{}
 func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
 func (allPermissions) Recheck() error           { return nil }
 func (allPermissions) MayPush(fsm.Repo) bool    { return true }
+func (allPermissions) MayScan(fsm.Repo) bool    { return true }
 func (allPermissions) MayAdmin(fsm.Repo) bool   { return true }
 
+func (allPermissions) ReadsOnlyToScan(fsm.Repo) bool              { return false }
 func (allPermissions) MayLoosen(pattern.Namespace, fsm.Repo) bool { return true }

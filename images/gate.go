@@ -16,6 +16,12 @@ import (
 type Mirrors interface {
 	// CheckPush returns an error if the name belongs to an upstream, so that no other content may be stored under it.
 	CheckPush(ctx context.Context, name fsm.Repo) error
+	// UpstreamOf returns the upstream of an existing mirrored repository, and nil for any other name. Such a repository
+	// accepts attachments, although CheckPush refuses it.
+	UpstreamOf(name fsm.Repo) Upstream
+	// ReserveQuota evicts cached layers if a mirrored repository's quota has no space for size more bytes, and keeps
+	// that space until release is called. It returns fsm.ErrQuota if too little can be evicted.
+	ReserveQuota(ctx context.Context, name fsm.Repo, d digest.Digest, size int64) (release func(), err error)
 	// CheckPull returns an error if the repository is mirrored, but the allow list of its upstream now excludes it.
 	CheckPull(name fsm.Repo) error
 	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream, or if a new name
@@ -53,6 +59,7 @@ func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 func addsContent(cmd fsm.Command) bool {
 	switch cmd.(type) {
 	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
+		fsm.Attach, fsm.LinkAttachmentBlob,
 		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
 		return true
 	}
@@ -89,6 +96,8 @@ func manifestSize(cmd fsm.Command) int64 {
 		return int64(len(c.Put.Body))
 	case fsm.CopyManifest:
 		return int64(len(c.Put.Body))
+	case fsm.Attach:
+		return int64(len(c.Put.Body))
 	case fsm.UndeleteManifest:
 		return int64(len(c.Restore.Body))
 	case fsm.RestoreManifest:
@@ -111,19 +120,25 @@ func (g *Gate) checkSpace(ctx context.Context, cmd fsm.Command, bytes int64) err
 func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) error {
 	switch c := cmd.(type) {
 	case fsm.LinkBlob:
-		return g.mirrors().CheckPush(ctx, c.Repo)
+		return g.checkOrdinaryPush(ctx, caller, c.Repo)
 
 	case fsm.MountBlob:
-		return g.mirrors().CheckPush(ctx, c.Repo)
+		return g.checkOrdinaryPush(ctx, caller, c.Repo)
 
 	case fsm.PutManifest:
-		if err := g.mirrors().CheckPush(ctx, c.Repo); err != nil {
+		if err := g.checkOrdinaryPush(ctx, caller, c.Repo); err != nil {
 			return err
 		}
 		return g.signatures.CheckTags(ctx, caller, c.Repo, c.Digest, c.Tags)
 
 	case fsm.ImportManifest:
 		return g.checkRules(ctx, caller, c.Put)
+
+	case fsm.LinkAttachmentBlob:
+		return g.checkAttachment(ctx, Reference{Repo: c.Link.Repo, Digest: c.Link.Digest})
+
+	case fsm.Attach:
+		return g.checkAttachment(ctx, Reference{Repo: c.Put.Repo, Digest: c.Put.Digest})
 
 	case fsm.CopyBlob:
 		if err := g.mirrors().CheckPull(c.Link.Repo); err != nil {
@@ -249,7 +264,7 @@ type Content struct {
 }
 
 // Leave decides whether content may be sent to a caller that has the pull permission. It returns a warning if an image
-// lacks a required signature, and may be sent only because the caller may push.
+// lacks a required signature, and may be sent only because the caller may push or is scanning.
 //
 // Leave returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
 // can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.

@@ -67,6 +67,8 @@ type Images struct {
 	Reports *report.Reader
 	// Overview counts the findings of all images. It has its own Run method.
 	Overview *Overview
+	// Scans lists the images that scanners should scan.
+	Scans *Scans
 	// Log lets other packages change the rest of the state, such as users and policies, on behalf of a Caller.
 	Log *GuardedLog
 	// Parsing limits how many bytes are parsed concurrently. Other CPU-intensive work can share this pool.
@@ -112,6 +114,7 @@ func New(cfg Config) *Images {
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 	reports := report.NewReader(cfg.State, blobs.OpenIfHeld)
+	manifests.scans = &Scans{shared: common, inspector: inspector, reports: reports}
 
 	return &Images{
 		Blobs:        blobs,
@@ -125,6 +128,7 @@ func New(cfg Config) *Images {
 		Inspector:    inspector,
 		Reports:      reports,
 		Overview:     newOverview(cfg, inspector, reports, manifests.signatures),
+		Scans:        manifests.scans,
 		Log:          common.log,
 		Parsing:      parsing,
 		collector: collector{

@@ -127,7 +127,7 @@ func (revoked) Recheck() error           { return errRevoked }
 func TestRevokedCallerChangesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		x := harness.Start(t, 1).Nodes[0]
-		who := images.Caller{Name: "mallory", Permissions: revoked{}}
+		who := images.Caller{Name: "mallory", Permissions: revoked{images.Internal("a test").Permissions}}
 		if err := push(t.Context(), x.Images(), who, harness.NewImage("a", "1", 10)); !errors.Is(err, errRevoked) {
 			t.Errorf("got %v", err)
 		}

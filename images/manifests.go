@@ -23,6 +23,7 @@ type Manifests struct {
 	*shared
 	parsing    *limits.Pool
 	signatures *Signatures
+	scans      *Scans
 	fetch      func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
 }
 
@@ -60,7 +61,7 @@ type Resolved struct {
 	fsm.ManifestInfo
 	// Stale is non-nil if the tag was resolved from a state that may be outdated. It says why the node couldn't catch up.
 	Stale error
-	// Unsigned is non-nil if the image lacks a required signature, and is served only because the caller may push.
+	// Unsigned is non-nil if the image lacks a required signature, and is served only to those who push or scan.
 	Unsigned *UnsignedError
 }
 
@@ -106,6 +107,9 @@ func (m *Manifests) Admit(
 	}
 	found.Unsigned = warning
 
+	if caller.Scans(ref.Repo) {
+		return found, nil
+	}
 	if !caller.Inspecting {
 		m.leases.pulls.record(ref.Repo, found.ManifestInfo)
 	}

@@ -85,7 +85,7 @@ func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo fsm.
 //   - The manifest is invalid: fsm.ErrManifestTooBig, *fsm.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
 //   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
-//     fsm.ErrQuota, or a *RequestError for Keep together with a tag.
+//     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
 func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
@@ -120,12 +120,31 @@ func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push 
 		}
 	}
 
+	if m.gate.onlyAttaches(caller, cmd.Repo) {
+		if parsed.Subject != "" && len(cmd.Tags) == 0 && !push.Keep {
+			return m.attach(ctx, caller, cmd, parsed)
+		}
+
+		// The Gate would refuse the manifest too, but only after its blobs have been looked up and replicated.
+		if err := m.gate.checkOrdinaryPush(ctx, caller, cmd.Repo); err != nil {
+			return fsm.PutManifestResult{}, err
+		}
+	}
+
 	if push.Sparse {
 		parsed.Optional = append(parsed.Optional, parsed.Manifests...)
 		parsed.Manifests = nil
 	}
 
-	return m.replicateAndStore(ctx, caller, fsm.ImportManifest{Put: cmd, Sparse: push.Sparse, Keep: push.Keep}, parsed)
+	return m.replicateAndStore(ctx, caller, cmd, parsed, push.withOptions)
+}
+
+// withOptions returns the command that applies Sparse and Keep, or cmd itself if neither is set.
+func (p Push) withOptions(cmd fsm.PutManifest) fsm.Command {
+	if p.Sparse || p.Keep {
+		return fsm.ImportManifest{Put: cmd, Sparse: p.Sparse, Keep: p.Keep}
+	}
+	return cmd
 }
 
 // command builds the command that stores the manifest under ref. It computes the digest for a push by tag, and verifies
@@ -208,24 +227,24 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 
 // replicateAndStore waits until the manifest's blobs have enough replicas, and then stores the manifest. If a blob was
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
-// and both steps are repeated once.
+// and both steps are repeated once. wrap turns cmd into the command to propose.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller Caller, cmd fsm.ImportManifest, parsed fsm.Parsed,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed, wrap func(fsm.PutManifest) fsm.Command,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
 	for attempt := 1; ; attempt++ {
-		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Put.Repo, parsed)
+		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Repo, parsed)
 		if err != nil {
 			return fsm.PutManifestResult{}, err
 		}
-		cmd.Put.Counted = index
+		cmd.Counted = index
 
 		if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
 			return fsm.PutManifestResult{}, err
 		}
 
-		result, err := m.store(ctx, caller, cmd, len(parsed.Needs))
+		result, err := m.store(ctx, caller, cmd, wrap(cmd), len(parsed.Needs))
 		if errors.Is(err, fsm.ErrBlobReplaced) {
 			if err := m.log.waitLatest(ctx, caller); err != nil {
 				return fsm.PutManifestResult{}, err
@@ -324,16 +343,10 @@ func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error
 	}
 }
 
-// store proposes the command that stores a manifest. references is the number of items that the manifest refers to.
+// store commits proposal, which is or contains cmd. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
-	ctx context.Context, caller Caller, withOptions fsm.ImportManifest, references int,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, proposal fsm.Command, references int,
 ) (fsm.PutManifestResult, error) {
-	cmd := withOptions.Put
-	var proposal fsm.Command = cmd
-	if withOptions.Sparse || withOptions.Keep {
-		proposal = withOptions
-	}
-
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 

@@ -36,7 +36,7 @@ func (e *UnsignedError) Error() string {
 func (s *Signatures) Refused() int64 { return s.refused.Load() }
 
 // admit enforces the signature policy on a pull of the manifest d, which the caller has requested as ref. A caller that
-// may push gets a warning instead of an error, because cosign has to read an image before it can sign it.
+// may push, or that is scanning, gets a warning instead of an error.
 func (s *Signatures) admit(
 	ctx context.Context, caller Caller, ref Reference, d digest.Digest, upstream Upstream,
 ) (warning *UnsignedError, err error) {
@@ -52,14 +52,14 @@ func (s *Signatures) admit(
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
-	mayPush := caller.Permissions.MayPush(ref.Repo)
-	if !mayPush {
+	onlyWarns := caller.mayReadUnsigned(ref.Repo)
+	if !onlyWarns {
 		if _, err := s.log.Wait(ctx, caller, Latest); err != nil {
 			return nil, err
 		}
 	}
 
-	mayHaveNewSignatures := upstream != nil || !mayPush
+	mayHaveNewSignatures := upstream != nil || !onlyWarns
 	if mayHaveNewSignatures {
 		unsigned, err = s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
 	}
@@ -67,7 +67,7 @@ func (s *Signatures) admit(
 	switch {
 	case unsigned == nil:
 		return nil, err
-	case mayPush:
+	case onlyWarns:
 		return unsigned, nil
 	case err != nil:
 		return nil, err

@@ -168,7 +168,7 @@ func (u Upload) Commit(ctx context.Context, caller Caller, d digest.Digest, last
 	}
 
 	cmd := fsm.LinkBlob{Repo: u.repo, Digest: d, Size: u.Size(), Origin: u.blobs.id}
-	err := u.blobs.propose(context.WithoutCancel(ctx), caller, 0, cmd)
+	err := u.blobs.link(context.WithoutCancel(ctx), caller, cmd)
 
 	// Linked ends the file's protection from garbage collection. A blob that a quota has rejected must lose that
 	// protection too, because it occupies disk space without counting toward any quota.

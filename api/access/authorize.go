@@ -24,6 +24,8 @@ type Session struct {
 	// Stale holds the error that made Wait fall back on the local state because it couldn't reach a quorum. It is nil
 	// if that hasn't happened.
 	Stale error
+	// Scanning is set if the request says that it is part of a scan. See images.Caller.
+	Scanning bool
 
 	control *Control
 	caller  auth.Caller
@@ -153,6 +155,23 @@ func (s *Session) MayPull(repo fsm.Repo) bool { return s.may(auth.Pull, repo) }
 
 // MayPush reports whether the caller may push to the repository, regardless of its token's scopes.
 func (s *Session) MayPush(repo fsm.Repo) bool { return s.may(auth.Push, repo) }
+
+// MayScan reports whether the caller may scan the repository's images, regardless of its token's scopes.
+func (s *Session) MayScan(repo fsm.Repo) bool { return s.may(auth.Scan, repo) }
+
+// MayScanAny reports whether the caller has the scan permission on any pattern, regardless of its token's scopes.
+func (s *Session) MayScanAny() bool {
+	if s.snapshot == nil {
+		return s.IsOperator()
+	}
+
+	return !s.snapshot.Permissions.On() || s.snapshot.Permissions.HasOnAny(s.caller, auth.Scan)
+}
+
+// ReadsOnlyToScan reports whether each of the caller's reads from the repository counts as part of a scan.
+func (s *Session) ReadsOnlyToScan(repo fsm.Repo) bool {
+	return s.snapshot != nil && s.snapshot.Permissions.ReadsOnlyToScan(s.caller, string(repo))
+}
 
 // MayDelete reports whether the caller may delete from the repository, regardless of its token's scopes.
 func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo) }

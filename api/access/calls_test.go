@@ -28,7 +28,8 @@ const (
 	repoAdmins = admins + "chief owner team-robot "
 	deleters   = repoAdmins + "deleter personal-token "
 	pushers    = repoAdmins + "pusher member robot job person personal-token "
-	pullers    = pushers + "deleter puller read-only-token "
+	scanners   = pushers + "scanner "
+	pullers    = scanners + "deleter puller read-only-token "
 	accounts   = pullers + "nothing neighbour other-owner monitor backup "
 	anyToken   = accounts + "anonymous-token "
 	everybody  = anyToken + "nobody disabled expired forged "
@@ -41,10 +42,10 @@ var calls = map[string]string{
 	"GET tags": pullers, "HEAD tags": pullers,
 	"GET referrers": pullers, "HEAD referrers": pullers,
 	"GET history": pushers, "HEAD history": pushers,
-	"GET manifest": pullers, "HEAD manifest": pullers, "PUT manifest": pushers, "DELETE manifest": deleters,
+	"GET manifest": pullers, "HEAD manifest": pullers, "PUT manifest": scanners, "DELETE manifest": deleters,
 	"GET blob": pullers, "HEAD blob": pullers, "DELETE blob": deleters,
-	"POST uploads": pushers,
-	"GET upload":   pushers, "PATCH upload": pushers, "PUT upload": pushers, "DELETE upload": pushers,
+	"POST uploads": scanners,
+	"GET upload":   scanners, "PATCH upload": scanners, "PUT upload": scanners, "DELETE upload": scanners,
 
 	"GET /ca":           everybody,
 	"GET /login":        everybody,
@@ -52,6 +53,7 @@ var calls = map[string]string{
 
 	"GET /repositories":        anyToken,
 	"GET /find":                anyToken,
+	"GET /scan/targets":        anyToken,
 	"GET /why":                 anyToken,
 	"GET /host":                anyToken,
 	"GET /digest":              pullers,
@@ -225,6 +227,7 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 	out := map[string][]string{
 		"nobody": {"Accept: */*"}, "anonymous-token": {token()}, "forged": {token(f.As("root")) + "x"},
 		"root": both(f.As("root")), "robot": addRobot("robot", "", "push", "team/app"),
+		"scanner": addRobot("scanner", "", "scan", "team/**"),
 		"expired": addRobot("expired", "1s", "admin", "**"),
 		"monitor": addRobot("monitor", "", "monitor", "**"), "backup": addRobot("backup", "", "backup", "**"),
 		"personal-token":  both(personalToken(f, "root", f.As("root"), client.TokenRequest{Name: "all"})),

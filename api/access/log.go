@@ -70,7 +70,7 @@ func (s *Session) currentSnapshot() (*Snapshot, error) {
 
 // Who returns the session's caller in the form that the functions of package images expect.
 func (s *Session) Who() images.Caller {
-	caller := images.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed}
+	caller := images.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed, Scanning: s.Scanning}
 	if s.Request != nil {
 		caller.Source = s.Request.Source
 		caller.Request = s.Request

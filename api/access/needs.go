@@ -33,6 +33,9 @@ const (
 
 	// Push requires the push permission on the repository.
 	Push
+	// PushOrScan requires the push or the scan permission on the repository. Package images limits what a caller without
+	// the push permission can store. Challenges and denials name the push permission.
+	PushOrScan
 	// Delete requires the delete permission on the repository.
 	Delete
 	// Purge is for changes that can't be undone, and requires the admin permission on the repository. While access
@@ -81,7 +84,7 @@ func (p Permission) right() auth.Right {
 	switch p.Need {
 	case Pull:
 		return auth.Pull
-	case Push:
+	case Push, PushOrScan:
 		return auth.Push
 	case Delete:
 		return auth.Delete
@@ -134,6 +137,9 @@ func (p Permission) allowsOnRepository(perms *auth.Permissions, caller auth.Call
 	case Purge:
 		_, granted := perms.Decide(caller, auth.Admin, string(p.Repo))
 		return granted || !perms.On()
+	case PushOrScan:
+		_, granted := perms.Decide(caller, auth.Scan, string(p.Repo))
+		return granted && p.allowsMount(perms, caller)
 	case Pull, Push, Delete:
 		_, granted := perms.Decide(caller, p.right(), string(p.Repo))
 		return granted && p.allowsMount(perms, caller)
@@ -197,7 +203,7 @@ func (p Permission) scope() string {
 		return auth.CatalogScope().String() + " " + auth.ClusterScope().String()
 	case Catalog, Report:
 		return auth.CatalogScope().String()
-	case Pull, Push, Delete, Purge:
+	case Pull, Push, PushOrScan, Delete, Purge:
 		scope := auth.RepositoryScope(string(p.Repo), p.right()).String()
 		if p.MountFrom != "" && p.MountFrom != p.Repo {
 			scope = auth.RepositoryScope(string(p.MountFrom), auth.Pull).String() + " " + scope

@@ -137,6 +137,7 @@ func New(
 		inUse.routes(),
 		pulls.routes(),
 		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),
+		scanTargets{state: state, scans: all.Scans}.routes(),
 		scrub{node: node, state: state, blobs: blobs}.routes(),
 		compaction{node: node, state: state}.routes(),
 		ownerLimits{accessGuard: a.guard, webhooks: o.Webhooks}.routes(),

@@ -130,14 +130,8 @@ func (p *Permissions) find(caller Caller, want Right, repo string) (Grant, bool)
 	}
 
 	if caller.Kind != KindAnonymous {
-		if grant, ok := p.granted(caller.Name, want, repo); ok {
+		if grant, ok := p.findOwn(caller, want, repo); ok {
 			return grant, true
-		}
-
-		for _, group := range caller.Groups {
-			if grant, ok := p.granted(GroupSubject(group), want, repo); ok {
-				return grant, true
-			}
 		}
 
 		if grant, ok := p.granted(Authenticated, want, repo); ok {
@@ -152,6 +146,35 @@ func (p *Permissions) find(caller Caller, want Right, repo string) (Grant, bool)
 func (p *Permissions) IsGranted(subject string, want Right, repo string) bool {
 	_, ok := p.granted(subject, want, repo)
 	return ok
+}
+
+// findOwn searches the grants of the caller's account and groups, but not those for everybody.
+func (p *Permissions) findOwn(caller Caller, want Right, repo string) (Grant, bool) {
+	if grant, ok := p.granted(caller.Name, want, repo); ok {
+		return grant, true
+	}
+
+	for _, group := range caller.Groups {
+		if grant, ok := p.granted(GroupSubject(group), want, repo); ok {
+			return grant, true
+		}
+	}
+
+	return Grant{}, false
+}
+
+// ReadsOnlyToScan reports whether Scan is the only permission to read a repository that the caller's account and groups
+// have. Grants for everybody don't count, or else a scanner would keep all public images in use.
+func (p *Permissions) ReadsOnlyToScan(caller Caller, repo string) bool {
+	if p.open || !caller.IsLoggedIn() {
+		return false
+	}
+	if _, mayUse := p.findOwn(caller, use, repo); mayUse {
+		return false
+	}
+
+	_, mayScan := p.findOwn(caller, Scan, repo)
+	return mayScan
 }
 
 // granted searches the grants of a single subject.
@@ -272,7 +295,11 @@ func (r Right) Includes(want Right) bool {
 		return true
 	case Admin:
 		return want != Owner
+	case Push:
+		return want == Pull || want == Scan || want == use
+	case Scan:
+		return want == Pull
 	default:
-		return r == Push && want == Pull
+		return r == Pull && want == use
 	}
 }

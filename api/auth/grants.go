@@ -15,6 +15,7 @@ type Right uint16
 // administering the cluster. Backup and Monitor apply to the whole cluster, and can only be granted on **. Report
 // allows reporting images as in use, which protects them from retention policies and garbage collection. Owner is
 // granted on PREFIX/**. It implies Admin, and allows managing the robots, grants and rules of that namespace.
+// Scan lies between Pull and Push: it also allows reading unsigned images, and attaching SBOMs and reports.
 const (
 	Pull Right = 1 << iota
 	Push
@@ -24,10 +25,14 @@ const (
 	Monitor
 	Report
 	Owner
+	Scan
+
+	// use is never granted. It is implied by every permission that implies Pull, except Scan.
+	use
 )
 
 // rightNames lists the permissions as they are spelled in commands and in the API, in the order of the constants.
-var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report", "owner"}
+var rightNames = []string{"pull", "push", "delete", "admin", "backup", "monitor", "report", "owner", "scan"}
 
 // repositoryRights lists the permissions that a token's repository scope can name, in the order of the constants.
 var repositoryRights = []string{"pull", "push", "delete", "admin"}
@@ -37,7 +42,7 @@ func ParseRight(s string) (Right, error) {
 	if i := slices.Index(rightNames, s); i >= 0 {
 		return 1 << i, nil
 	}
-	return 0, fmt.Errorf("permission %q: want pull, push, delete, admin, owner, backup, monitor or report", s)
+	return 0, fmt.Errorf("permission %q: want pull, push, delete, scan, admin, owner, backup, monitor or report", s)
 }
 
 // String returns the permission's name, or "none" if r isn't exactly one known permission.
@@ -89,7 +94,7 @@ func (g Grant) Validate() error {
 		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
 	case g.Subject == Anonymous && g.Right == Report:
 		errs = append(errs, errors.New("anonymous can't have report, because each in-use list needs an owner"))
-	case isEverybody(g.Subject) && (g.Right == Admin || g.Right == Owner || g.Right == Backup):
+	case isEverybody(g.Subject) && slices.Contains([]Right{Admin, Owner, Backup, Scan}, g.Right):
 		errs = append(errs, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
 	}
 

@@ -9,7 +9,7 @@ import (
 )
 
 // PersonalToken is a secret that a user has created for a script or tool. It carries the user's current pull, push,
-// delete and report permissions, but no others.
+// delete, scan and report permissions, but no others.
 type PersonalToken struct {
 	Secret
 	Name string
@@ -28,7 +28,7 @@ func (c Caller) permits(want Right) bool {
 		return true
 	}
 
-	return !c.ReadOnly && (want == Push || want == Delete || want == Report)
+	return !c.ReadOnly && (want == Push || want == Delete || want == Report || want == Scan)
 }
 
 // matches compares text with the secret in constant time. It doesn't check whether the secret has expired.

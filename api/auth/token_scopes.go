@@ -117,6 +117,9 @@ type TokenScope struct {
 }
 
 func (s *TokenScope) allows(want Right, repo string) bool {
+	if want == Scan {
+		return s.Repositories[repo]&(Scan|Push) != 0
+	}
 	return s.Repositories[repo]&want == want
 }
 
@@ -188,8 +191,16 @@ func (p *Permissions) filterScope(caller Caller, scope Scope) Scope {
 			continue
 		}
 
-		if _, ok := p.Decide(caller, Right(1<<i), scope.Name); ok {
-			narrowed.Actions = append(narrowed.Actions, action)
+		right := Right(1 << i)
+		_, ok := p.Decide(caller, right, scope.Name)
+		if !ok && right == Push {
+			// Clients ask for the push action before any upload. A scanner gets the part of it that it may use.
+			right = Scan
+			_, ok = p.Decide(caller, right, scope.Name)
+		}
+
+		if ok {
+			narrowed.Actions = append(narrowed.Actions, right.String())
 		}
 	}
 

@@ -63,13 +63,13 @@ type Secret struct {
 }
 
 // RightNames lists the permissions that a grant can give.
-var RightNames = []string{"pull", "push", "delete", "admin", "owner", "backup", "monitor", "report"}
+var RightNames = []string{"pull", "push", "delete", "admin", "owner", "backup", "monitor", "report", "scan"}
 
 // Grant gives a subject one permission on the repositories that match a pattern.
 type Grant struct {
 	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
 	Subject string `json:"subject"`
-	// Right is the permission: `pull`, `push`, `delete`, `admin`, `owner`, `backup`, `monitor` or `report`.
+	// Right is the permission: `pull`, `push`, `delete`, `admin`, `owner`, `backup`, `monitor`, `report` or `scan`.
 	Right string `json:"right"`
 	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`

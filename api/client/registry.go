@@ -200,7 +200,11 @@ func (c *Client) MountBlob(ctx context.Context, repo, from string, d digest.Dige
 // PushBlob uploads a blob in a single request, calling open to read the content for each attempt. If the content
 // doesn't match the digest, PushBlob returns an *Error with status 400.
 func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, open func() (io.ReadCloser, error)) error {
-	request := registryRequest{
+	return discard(c.sendWithRetries(ctx, newBlobRequest(repo, blob, open)))
+}
+
+func newBlobRequest(repo string, blob model.Blob, open func() (io.ReadCloser, error)) registryRequest {
+	return registryRequest{
 		method: http.MethodPost,
 		repo:   repo,
 		path:   "blobs/uploads/?digest=" + blob.Digest.String(),
@@ -208,7 +212,6 @@ func (c *Client) PushBlob(ctx context.Context, repo string, blob model.Blob, ope
 		size:   blob.Size,
 		open:   open,
 	}
-	return discard(c.sendWithRetries(ctx, request))
 }
 
 // PushManifest uploads a manifest, and tags it if push.Tag is set. If the repository lacks content that the manifest

@@ -85,7 +85,7 @@ type ScanAttachment struct {
 // repositories on which the caller has the scan or the push permission, and fetches nothing from an upstream.
 var ListScanTargets = Call[ScanTargetsRequest, ScanTargets]{Path: "/scan/targets", Right: LoggedIn, Read: true}
 
-// scanning holds the header for the reads of a scan.
+// scanning holds the header for the requests of a scan.
 var scanning = http.Header{model.HeaderScan: {"true"}}
 
 // ScanManifest is like PullManifest, but doesn't count as a use of the image, and fetches nothing from an upstream.
@@ -160,7 +160,12 @@ func (c *Client) AttachScanResult(ctx context.Context, target ScanTarget, result
 	}
 
 	push := model.ManifestPush{Digest: digest.FromBytes(body), MediaType: v1.MediaTypeImageManifest, Body: body}
-	return push.Digest, c.PushManifest(ctx, target.Repository, push)
+	return push.Digest, c.pushForScan(ctx, newManifestRequest(target.Repository, push))
+}
+
+func (c *Client) pushForScan(ctx context.Context, request registryRequest) error {
+	maps.Copy(request.header, scanning)
+	return discard(c.sendWithRetries(ctx, request))
 }
 
 // pushIfMissing uploads a blob of a scan's result unless the repository has it, and returns its descriptor.
@@ -175,5 +180,5 @@ func (c *Client) pushIfMissing(ctx context.Context, repo, mediaType string, cont
 	}
 
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }
-	return descriptor, c.PushBlob(ctx, repo, blob, open)
+	return descriptor, c.pushForScan(ctx, newBlobRequest(repo, blob, open))
 }

@@ -36,7 +36,7 @@ func (h *base) endpoints() map[kind]map[string]endpoint {
 		kindManifest: {
 			"GET":    {access.Pull, manifest.get},
 			"HEAD":   {access.Pull, manifest.get},
-			"PUT":    {access.Push, manifest.put},
+			"PUT":    {access.PushOrScan, manifest.put},
 			"DELETE": {access.Delete, manifest.delete},
 		},
 		kindBlob: {
@@ -45,13 +45,13 @@ func (h *base) endpoints() map[kind]map[string]endpoint {
 			"DELETE": {access.Delete, blob.delete},
 		},
 		kindUploads: {
-			"POST": {access.Push, upload.post},
+			"POST": {access.PushOrScan, upload.post},
 		},
 		kindUpload: {
-			"GET":    {access.Push, upload.withUpload(upload.get)},
-			"PATCH":  {access.Push, upload.withUpload(upload.patch)},
-			"PUT":    {access.Push, upload.withUpload(upload.put)},
-			"DELETE": {access.Push, upload.withUpload(deleteUpload)},
+			"GET":    {access.PushOrScan, upload.withUpload(upload.get)},
+			"PATCH":  {access.PushOrScan, upload.withUpload(upload.patch)},
+			"PUT":    {access.PushOrScan, upload.withUpload(upload.put)},
+			"DELETE": {access.PushOrScan, upload.withUpload(deleteUpload)},
 		},
 	}
 }

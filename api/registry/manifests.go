@@ -45,7 +45,7 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	if found.Stale != nil {
 		warnStale(w, found.Stale)
 	}
-	if found.Unsigned != nil {
+	if found.Unsigned != nil && !s.Who().Scans(rt.repo) {
 		s.Request.Warn("only callers with the push permission can pull this image: " + found.Unsigned.Error())
 	}
 

@@ -16,6 +16,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 const (
@@ -116,8 +117,13 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 		return h.access.Challenge(r, err, permission)
 	}
 
-	// The permission can be revoked while the handler runs, so its error may need an authentication challenge too.
+	session.Scanning = r.Header.Get(model.HeaderScan) != ""
 	err = h.dispatch(w, r, rt, session, target)
+	if _, isReadOnly := errors.AsType[*mirror.ReadOnlyError](err); isReadOnly {
+		w.Header().Set("Allow", "GET, HEAD")
+	}
+
+	// The permission can be revoked while the handler runs, so its error may need an authentication challenge too.
 	return h.access.Challenge(r, err, permission)
 }
 
@@ -126,11 +132,8 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 func (h *Registry) dispatch(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, target endpoint,
 ) error {
-	// images.Gate would refuse the content too, but only after the client has uploaded it.
-	addsContent := target.needs == access.Push && (r.Method == http.MethodPost || r.Method == http.MethodPut)
-	if addsContent {
-		if err := h.mirror.CheckPush(r.Context(), rt.repo); err != nil {
-			w.Header().Set("Allow", "GET, HEAD")
+	if target.needs == access.PushOrScan {
+		if err := h.admitPush(r, rt, s); err != nil {
 			return err
 		}
 	}
@@ -153,6 +156,21 @@ func (h *Registry) dispatch(
 	}
 
 	return err
+}
+
+// admitPush decides whether a request runs under the push or the scan permission. It also refuses content early that
+// images.Gate would refuse only after the client has uploaded it.
+func (h *Registry) admitPush(r *http.Request, rt route, s *access.Session) error {
+	if !s.MayPush(rt.repo) {
+		s.Scanning = true
+	} else if err := s.Also(access.Push, rt.repo); err != nil {
+		return err
+	}
+
+	if r.Method != http.MethodPost && r.Method != http.MethodPut {
+		return nil
+	}
+	return h.images.Gate.CheckUpload(r.Context(), s.Who(), rt.repo)
 }
 
 // findEndpoint looks up a request in the routing table. If the route doesn't support the method, findEndpoint sets the
@@ -191,6 +209,7 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	session.Scanning = r.Header.Get(model.HeaderScan) != ""
 
 	target, err := h.findEndpoint(w, r, rt)
 	if err != nil {

@@ -280,6 +280,9 @@ func (h *base) relayRequest(
 	out.Header.Set(request.HeaderID, s.Request.ID)
 	removeHopHeaders(out.Header)
 	s.Relay(out.Header)
+	if s.Scanning {
+		out.Header.Set(model.HeaderScan, "true")
+	}
 
 	if r.ContentLength == 0 {
 		out.Body = http.NoBody

@@ -15,11 +15,11 @@ import (
 
 // This file hides the difference between ordinary and mirrored repositories from the handlers. Reads of an ordinary
 // repository go to package images. Reads of a mirrored repository go to the pull-through cache in package mirror, which
-// may contact the upstream registry.
+// may contact the upstream registry. A scan reads every repository like an ordinary one.
 
 // resolve looks up the manifest that the route's tag or digest refers to.
 func (h *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (images.Resolved, error) {
-	mirrored := h.mirror.Repository(rt.repo)
+	mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo)
 	if mirrored == nil {
 		caller := s.Who()
 		caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
@@ -55,7 +55,7 @@ type blobOpener func(
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
 func (h *base) findBlob(r *http.Request, rt route, s *access.Session) (model.Blob, blobOpener, error) {
-	if mirrored := h.mirror.Repository(rt.repo); mirrored != nil {
+	if mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo); mirrored != nil {
 		blob, err := mirrored.Stat(r.Context(), s.Who(), rt.digest)
 		return blob, mirrored.Open, err
 	}
@@ -92,7 +92,7 @@ func (h *base) listRemote(r *http.Request, rt route, s *access.Session) remoteLi
 		return remoteList{}
 	}
 
-	mirrored := h.mirror.Repository(rt.repo)
+	mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo)
 	if mirrored == nil || s.Stale != nil {
 		return remoteList{}
 	}

@@ -70,6 +70,8 @@ func newGrant(o *controlOptions) *cobra.Command {
 			"(every client).\n\n" +
 			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier in-use set`), or\n" +
 			"admin (which includes all of these).\n" +
+			"scan is the part of push that `pier scan` needs. It allows reading images, even unsigned ones, without\n" +
+			"counting as a pull, and attaching SBOMs and reports.\n" +
 			"owner can be granted on a namespace, such as team/**. It includes admin, and allows managing the\n" +
 			"namespace's grants, robots, trust rules, policies, webhooks and signers.\n" +
 			"Two more permissions can be granted only on the pattern **: backup allows `pier backup`, and monitor\n" +

@@ -377,7 +377,11 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		for _, b := range img.Blobs {
 			users[b.Digest]++
 		}
-		candidates = append(candidates, candidate{StoredImage: img, repo: r, users: users})
+
+		// A local attachment still counts as a user, so that it keeps the blobs that it shares with the upstream.
+		if !img.Local {
+			candidates = append(candidates, candidate{StoredImage: img, repo: r, users: users})
+		}
 	}
 	return candidates, nil
 }
@@ -398,6 +402,9 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 		}
 
 		_, err := r.upstream.registry.StatBlob(ctx, r.remoteName(), b.Digest)
+		if errors.Is(err, remote.ErrNotFound) && img.Digest == "" {
+			continue // The unreferenced blobs include replaced reports, which say nothing about the others.
+		}
 		if errors.Is(err, remote.ErrNotFound) {
 			return 0, nil
 		}

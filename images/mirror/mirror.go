@@ -189,6 +189,15 @@ func (m *Mirror) Repository(name fsm.Repo) *Repository {
 	return &Repository{m: m, upstream: s.clients[u.Name], name: name, exists: err == nil}
 }
 
+// RepositoryFor is like Repository, for a client's read. It returns nil for a scan, which sees only what is stored.
+func (m *Mirror) RepositoryFor(caller images.Caller, name fsm.Repo) *Repository {
+	r := m.Repository(name)
+	if r == nil || caller.Scans(name) {
+		return nil
+	}
+	return r
+}
+
 // Repository is a mirrored repository: one whose content comes from an upstream. It captures the upstream's current
 // settings, so get a new one for each request.
 type Repository struct {

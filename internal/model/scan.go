@@ -1,8 +1,8 @@
 package model
 
-// HeaderScan marks a read of a manifest, a blob or a list as part of a scan. Such a read doesn't count as a use of the
-// image, and fetches nothing from an upstream. Any value that isn't empty has this effect. The header is implied for a
-// caller that may read the repository only through the scan permission.
+// HeaderScan marks a request as part of a scan. A read then doesn't count as a use of the image, and fetches nothing
+// from an upstream. A pushed attachment replaces the caller's earlier result. Any value that isn't empty has this
+// effect. The header is implied for a caller that has only the scan permission.
 const HeaderScan = "Pier-Scan"
 
 // These are the manifest annotations of the attachments that a scanner pushes. An attachment with a tool and a role

@@ -44,6 +44,7 @@ var ownerCalls = map[string][]string{
 
 	"GET /repositories":        {``, `"pattern":"$pattern","reclaimable":"true"`},
 	"GET /find":                {`"text":"openssl","pattern":"$pattern"`},
+	"GET /scan/targets":        {`"tool":"grype"`, `"tool":"grype","pattern":"$repo","reference":"$tag"`},
 	"GET /why":                 {`"digest":"$blob"`, byDigest, byTag},
 	"GET /host":                {`"host":"registry.example"`},
 	"GET /digest":              {byDigest},
@@ -178,7 +179,7 @@ var fixedArguments = map[string]argument{
 		[]string{"team-ci", "team-sub-ci", "bob", "olga", "group:ops"},
 		[]string{"anonymous", "other-ci", "team-b-ci", "team-global", "root"},
 	},
-	"right":  {[]string{"pull", "push", "delete", "admin", "admin"}, []string{"owner", "backup", "monitor", "report"}},
+	"right":  {[]string{"pull", "push", "delete", "admin", "admin"}, []string{"owner", "backup", "monitor", "report", "scan"}},
 	"signer": {[]string{"qa", "team/qa", "release"}, []string{"other/qa", "/release", "team/../release", "team-b/qa"}},
 	"undo":   {[]string{"90d"}, []string{"1h", "31d"}},
 	"quota":  {[]string{"1000000"}, []string{"-1", "1000000000000"}},

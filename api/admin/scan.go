@@ -1,0 +1,148 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/access"
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
+	"pier/internal/pattern"
+)
+
+// scanTargets tells scanners which images there are to scan.
+type scanTargets struct {
+	state *fsm.State
+	scans *images.Scans
+}
+
+func (st scanTargets) routes() []route {
+	return []route{callRoute(client.ListScanTargets, latest(st.list))}
+}
+
+func (st scanTargets) list(
+	ctx context.Context, s *access.Session, in client.ScanTargetsRequest,
+) (client.ScanTargets, error) {
+	selected, err := st.checkRequest(s, in)
+	if err != nil {
+		return client.ScanTargets{}, err
+	}
+
+	query := images.TargetQuery{Author: s.Caller().Name, Tool: in.Tool, OnlyInUse: in.InUse}
+	page, err := st.scans.NewTargetPage(ctx, query)
+	if err != nil {
+		return client.ScanTargets{}, err
+	}
+
+	if in.Reference != "" {
+		err = addNamedTarget(page, fsm.Repo(selected), in.Reference)
+	} else {
+		err = addMatchingTargets(ctx, s, page, selected, in.After)
+	}
+	if err != nil {
+		return client.ScanTargets{}, err
+	}
+
+	return client.ScanTargets{
+		Targets:   convertAll(page.Targets, clientScanTarget),
+		NotStored: page.NotStored,
+		Now:       time.Now().UTC(),
+		Next:      page.Next,
+	}, nil
+}
+
+// checkRequest returns the request's pattern. It refuses a request that could only get an empty list, which a scanner
+// would mistake for having nothing to do.
+func (st scanTargets) checkRequest(s *access.Session, in client.ScanTargetsRequest) (pattern.Pattern, error) {
+	selected, err := access.ParsePattern(in.Pattern)
+	if err != nil {
+		return "", err
+	}
+
+	isOneRepository := selected.IsLiteral()
+	switch {
+	case in.Tool == "":
+		return "", invalid(errors.New("tool is missing; name the scanner, such as grype"))
+	case in.Reference != "" && !isOneRepository:
+		return "", invalid(errors.New("a tag or a digest needs the name of one repository, not a pattern"))
+	case !s.MayScanAny() || (isOneRepository && !s.MayScan(fsm.Repo(selected))):
+		return "", apierr.New(403, apierr.Denied,
+			"scanning %s needs the scan or push permission; `pier access grant NAME scan '%[1]s'` grants it", selected)
+	case isOneRepository:
+		_, err = st.state.RepoInfo(fsm.Repo(selected))
+	}
+	return selected, err
+}
+
+func addNamedTarget(page *images.TargetPage, repo fsm.Repo, reference string) error {
+	image := images.Reference{Repo: repo}
+
+	var err error
+	if strings.Contains(reference, ":") {
+		image.Digest, err = fsm.ParseDigest(reference)
+	} else {
+		image.Tag, err = fsm.ParseTag(reference)
+	}
+	if err != nil {
+		return err
+	}
+
+	return page.Image(image)
+}
+
+func addMatchingTargets(
+	ctx context.Context, s *access.Session, page *images.TargetPage, selected pattern.Pattern, after string,
+) error {
+	// Finish the repository in which the previous page ended.
+	name, position, isUnfinished := strings.Cut(after, "@")
+	if isUnfinished && selected.Match(name) && s.MayScan(fsm.Repo(name)) {
+		more, err := page.Repository(ctx, fsm.Repo(name), digest.Digest(position))
+		if err != nil || !more {
+			return err
+		}
+	}
+
+	return s.EachRepository(ctx, string(selected), name, func(repo fsm.Repo) (bool, error) {
+		if !s.MayScan(repo) {
+			return true, nil
+		}
+		return page.Repository(ctx, repo, "")
+	})
+}
+
+func clientScanTarget(target images.ScanTarget) client.ScanTarget {
+	attachment := func(role string) *client.ScanAttachment {
+		result, ok := target.Results[role]
+		if !ok {
+			return nil
+		}
+
+		return &client.ScanAttachment{
+			Manifest:    result.Digest.String(),
+			Blob:        result.Document.Digest.String(),
+			MediaType:   result.Document.MediaType,
+			Pushed:      result.Created,
+			Annotations: result.Annotations,
+		}
+	}
+
+	return client.ScanTarget{
+		Repository: string(target.Repo),
+		Digest:     target.Digest.String(),
+		MediaType:  target.MediaType,
+		Size:       target.Size,
+		Tags:       toStrings(target.Tags),
+		Platform:   target.Platform,
+		InUse:      target.InUse,
+		SBOM:       attachment(model.ScanSBOM),
+		Report:     attachment(model.ScanReport),
+		Failure:    attachment(model.ScanFailure),
+	}
+}

@@ -1,0 +1,206 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/report"
+	"pier/internal/model"
+)
+
+const (
+	// maxResultManifest is the size in bytes of the largest manifest that a scan may attach.
+	maxResultManifest = 16 << 10
+	// maxOwnResults is how many attachments an account with only the scan permission may have on one image.
+	maxOwnResults = 12
+)
+
+// Clients and pages classify an attachment by keywords in its artifact type. The type of a scanner's document must name
+// a format of SBOMs or reports, and nothing else.
+var (
+	resultTypes = regexp.MustCompile(`(?i)cyclonedx|spdx|sarif|sbom|syft|grype|trivy`)
+	otherTypes  = regexp.MustCompile(`(?i)sig|notary|vex|slsa|in-toto|dsse`)
+)
+
+// Scans lists the images that scanners should scan, and decides what they may attach. It is safe for concurrent use.
+type Scans struct {
+	*shared
+	inspector *inspect.Reader
+	reports   *report.Reader
+}
+
+// ScanResult is an attachment that a scanner has pushed.
+type ScanResult struct {
+	fsm.ManifestInfo
+	Document    fsm.Descriptor
+	Annotations map[string]string
+}
+
+// series identifies the results of one author that replace one another. The zero value replaces nothing.
+type series struct{ tool, role, name string }
+
+func (s series) replaces(old series) bool {
+	endsFailure := s.role == model.ScanReport && old == series{tool: s.tool, role: model.ScanFailure}
+	return s.role != "" && (s == old || endsFailure)
+}
+
+// declaredSeries returns the series that a manifest's annotations name, if any.
+func declaredSeries(annotations map[string]string) series {
+	declared := series{tool: annotations[model.AnnotationScanTool], role: annotations[model.AnnotationScanRole]}
+	roles := []string{model.ScanSBOM, model.ScanReport, model.ScanFailure}
+	if declared.tool == "" || !slices.Contains(roles, declared.role) {
+		return series{}
+	}
+	return declared
+}
+
+// seriesOf returns the series of a result. For a result without annotations, as from `oras attach`, the document's own
+// tool, kind and name decide.
+func (s *Scans) seriesOf(ctx context.Context, repo fsm.Repo, result ScanResult) series {
+	if declared := declaredSeries(result.Annotations); declared.role != "" {
+		return declared
+	}
+
+	document, err := s.reports.Read(ctx, repo, result.Document)
+	if err != nil || !isScanOutput(document) {
+		return series{}
+	}
+
+	// The prefix keeps these series apart from the declared ones.
+	role := "document " + string(document.Kind)
+	if document.Failed {
+		role = "failed " + role
+	}
+	return series{tool: document.ToolName, role: role, name: document.Name}
+}
+
+func isScanOutput(document *report.Report) bool {
+	kinds := []report.Kind{report.KindScan, report.KindSBOM, report.KindAnalysis}
+	return slices.Contains(kinds, document.Kind) && len(document.Statements) == 0
+}
+
+// admitResult checks an attachment against the limits for scans, and returns the attachments that it replaces. An
+// ordinary push replaces nothing, so an import or a restore keeps the results of all scanners.
+func (s *Scans) admitResult(
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, manifest inspect.Manifest,
+) ([]digest.Digest, error) {
+	isScanner := caller.isScanner(cmd.Repo)
+	if !isScanner && !caller.Scanning {
+		return nil, nil
+	}
+
+	if len(manifest.Layers) != 1 || len(cmd.Body) > maxResultManifest {
+		return nil, refuse(Forbidden, "the result of a scan must have one file, and a manifest of at most %d KiB; "+
+			"attach each document separately", maxResultManifest>>10)
+	}
+	if isScanner {
+		if err := s.checkResult(ctx, cmd.Repo, manifest); err != nil {
+			return nil, err
+		}
+	}
+
+	earlier, err := s.resultsOf(cmd.Repo, manifest.Subject.Digest, caller.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	current := s.seriesOf(ctx, cmd.Repo, ScanResult{Document: manifest.Layers[0], Annotations: manifest.Annotations})
+	var replaced []digest.Digest
+	for _, old := range earlier {
+		if current.replaces(s.seriesOf(ctx, cmd.Repo, old)) {
+			replaced = append(replaced, old.Digest)
+		}
+	}
+
+	if isScanner && len(replaced) == 0 && len(earlier) >= maxOwnResults {
+		return nil, refuse(Forbidden, "%s already has %d attachments on %s@%s; use the same tool and document name "+
+			"for each scan, or have the old attachments deleted", caller.Name, len(earlier), cmd.Repo, manifest.Subject.Digest)
+	}
+	return replaced, nil
+}
+
+// checkResult returns an error unless a manifest with one layer is an SBOM, a report or the mark of a failure.
+// Allowing no other references also keeps a result from protecting an image or its layers from garbage collection.
+func (s *Scans) checkResult(ctx context.Context, repo fsm.Repo, manifest inspect.Manifest) error {
+	layer := manifest.Layers[0]
+	empty := v1.DescriptorEmptyJSON.Digest
+	subject := s.inspector.Manifest(repo, manifest.Subject.Digest, inspect.MaxListed)
+
+	switch {
+	case manifest.Config.Digest != empty || isForeign(layer):
+		return refuseResult("it has a configuration or a foreign layer")
+	case subject.Subject.Digest != "" && subject.Config.Digest == empty:
+		return refuseResult("its subject is another attachment")
+	case hasSigstoreAnnotations(manifest):
+		return refuseResult("it has the annotations of a signature")
+	case manifest.ArtifactType == model.TypeScanFailure && layer.Digest == empty:
+		return nil
+	case !resultTypes.MatchString(manifest.ArtifactType) || otherTypes.MatchString(manifest.ArtifactType):
+		return refuseResult("its artifact type names no format of SBOMs or reports")
+	}
+
+	document, err := s.reports.Read(ctx, repo, layer)
+	switch {
+	case errors.Is(err, report.ErrPending):
+		return &model.UnavailableError{Reason: "the attached document can't be read right now; try again", Err: err}
+	case err != nil:
+		return refuseResult("its document can't be read (" + err.Error() + ")")
+	case !isScanOutput(document):
+		return refuseResult("its document is of another kind, such as VEX or provenance")
+	}
+	return nil
+}
+
+func hasSigstoreAnnotations(manifest inspect.Manifest) bool {
+	for name := range manifest.Annotations {
+		if strings.HasPrefix(name, "dev.sigstore.") {
+			return true
+		}
+	}
+	return false
+}
+
+func refuseResult(reason string) error {
+	return refuse(Forbidden,
+		"the scan permission only allows SBOMs and reports; this attachment needs the push permission, because %s", reason)
+}
+
+// resultsOf returns an author's attachments of an image that have the form of a scan's result, oldest first.
+func (s *Scans) resultsOf(repo fsm.Repo, image digest.Digest, author string) ([]ScanResult, error) {
+	var referrers []digest.Digest
+	err := s.state.Referrers(repo, image, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
+		referrers = append(referrers, referrer.Digest)
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var results []ScanResult
+	for _, d := range referrers {
+		info, err := s.state.StatManifest(repo, d)
+		if err := ignoreUnknown(err); err != nil {
+			return nil, err
+		}
+		if info.By != author {
+			continue
+		}
+
+		manifest := s.inspector.Manifest(repo, d, maxResultManifest)
+		if len(manifest.Layers) == 1 && manifest.Subject.Digest == image {
+			result := ScanResult{ManifestInfo: info, Document: manifest.Layers[0], Annotations: manifest.Annotations}
+			results = append(results, result)
+		}
+	}
+
+	slices.SortStableFunc(results, func(a, b ScanResult) int { return a.Created.Compare(b.Created) })
+	return results, nil
+}

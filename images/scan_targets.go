@@ -1,0 +1,247 @@
+package images
+
+import (
+	"context"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+)
+
+const (
+	// A page of targets ends once it has maxPageTargets entries, or soon after maxPageManifests have been examined.
+	maxPageTargets   = 200
+	maxPageManifests = 5000
+	// maxTargetTags is how many tags are listed for one target.
+	maxTargetTags = 10
+)
+
+// ScanTarget is a container image for one platform, whose layers are all stored.
+type ScanTarget struct {
+	fsm.ManifestInfo
+	Repo fsm.Repo
+	// Tags holds a few of the tags that lead to the image, directly or through an index.
+	Tags []fsm.Tag
+	// Platform is empty unless an index names the image's platform.
+	Platform string
+	InUse    bool
+	// Results maps each role, such as model.ScanReport, to the latest result of the query's author and tool.
+	Results map[string]ScanResult
+}
+
+// TargetQuery says who is about to scan, and with which tool.
+type TargetQuery struct {
+	Author, Tool string
+	// OnlyInUse leaves out the images that no in-use list names.
+	OnlyInUse bool
+}
+
+// TargetPage collects one page of scan targets. Call Repository until the page is full, or Image once, and then read
+// the fields. The caller must check permissions. A TargetPage is not safe for concurrent use.
+type TargetPage struct {
+	Targets []ScanTarget
+	// NotStored counts the images that were left out because some of their layers aren't stored.
+	NotStored int
+	// Next is empty unless the page is full. It is then the last target as REPOSITORY@DIGEST, or the name of the last
+	// repository if that is finished.
+	Next string
+
+	scans    *Scans
+	query    TargetQuery
+	usage    Usage
+	examined int
+}
+
+// NewTargetPage returns an empty page. It returns the errors of ReadUsage and Log.CheckLevel, so that no scanner starts
+// work whose results the cluster would refuse.
+func (s *Scans) NewTargetPage(ctx context.Context, query TargetQuery) (*TargetPage, error) {
+	if err := s.log.log.CheckLevel(ctx, fsm.Attach{}.Level()); err != nil {
+		return nil, err
+	}
+
+	usage, err := ReadUsage(s.state)
+	if err != nil {
+		return nil, err
+	}
+	return &TargetPage{scans: s, query: query, usage: usage}, nil
+}
+
+// Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty. It
+// reports whether the page can take more. It fails if ctx ends or the state can't be read.
+func (p *TargetPage) Repository(ctx context.Context, repo fsm.Repo, after digest.Digest) (bool, error) {
+	isExcluded := p.scans.gate.mirrors().CheckPull(repo) != nil
+	if isExcluded || (p.query.OnlyInUse && !p.usage.namesRepository(repo)) {
+		return true, nil
+	}
+
+	for d, err := range p.scans.state.ManifestsAfter(repo, after) {
+		if err != nil {
+			return false, err
+		}
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
+
+		added, err := p.add(repo, d, false)
+		if err != nil {
+			return false, err
+		}
+
+		// Any position other than a target could reveal the digest of a deleted image.
+		if added && p.isFull() {
+			p.Next = Reference{Repo: repo, Digest: d}.String()
+			return false, nil
+		}
+	}
+
+	if p.isFull() {
+		p.Next = string(repo)
+	}
+	return p.Next == "", nil
+}
+
+func (p *TargetPage) isFull() bool {
+	return len(p.Targets) >= maxPageTargets || p.examined >= maxPageManifests
+}
+
+// Image adds one image, or the stored platforms of an index, even without a tag. It returns fsm.ErrManifestUnknown if
+// the image isn't stored, and the errors of Mirrors.CheckPull.
+func (p *TargetPage) Image(ref Reference) error {
+	state, inspector := p.scans.state, p.scans.inspector
+	if err := p.scans.gate.mirrors().CheckPull(ref.Repo); err != nil {
+		return err
+	}
+
+	if ref.Tag != "" {
+		d, err := state.ResolveTag(ref.Repo, ref.Tag)
+		if err != nil {
+			return err
+		}
+		ref.Digest = d
+	}
+	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
+		return err
+	}
+
+	digests := []digest.Digest{ref.Digest}
+	index := inspector.Manifest(ref.Repo, ref.Digest, fsm.MaxManifest)
+	for entry := range inspector.Entries(ref.Repo, index, fsm.MaxManifest) {
+		digests = append(digests, entry.Digest)
+	}
+
+	seen := make(map[digest.Digest]bool)
+	for _, d := range digests {
+		if seen[d] {
+			continue
+		}
+		seen[d] = true
+
+		if _, err := p.add(ref.Repo, d, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add adds a manifest to the page if it is a target, and reports whether it is. isNamed is true if the client has asked
+// for this very image.
+func (p *TargetPage) add(repo fsm.Repo, d digest.Digest, isNamed bool) (bool, error) {
+	p.examined++
+	state := p.scans.state
+
+	info, err := state.StatManifest(repo, d)
+	if err != nil {
+		return false, ignoreUnknown(err)
+	}
+	if info.MediaType != fsm.TypeOCIManifest && info.MediaType != fsm.TypeDockerManifest {
+		return false, nil
+	}
+
+	indexes, err := state.IndexesOf(repo, d, maxUsedIndexes)
+	if err != nil {
+		return false, err
+	}
+
+	target := ScanTarget{ManifestInfo: info, Repo: repo}
+	if err := p.findTagsAndUse(&target, indexes); err != nil {
+		return false, err
+	}
+
+	isReachable := isNamed || len(target.Tags) > 0
+	isWanted := target.InUse || (isReachable && !p.query.OnlyInUse)
+	if !isWanted || p.scans.inspector.Manifest(repo, d, fsm.MaxManifest).Kind() != inspect.KindImage {
+		return false, nil
+	}
+	if !state.IsComplete(repo, d) {
+		p.NotStored++
+		return false, nil
+	}
+
+	target.Platform = p.platformOf(target, indexes)
+	target.Results, err = p.latestResults(target)
+	if err != nil {
+		return false, err
+	}
+
+	p.Targets = append(p.Targets, target)
+	return true, nil
+}
+
+// findTagsAndUse sets the Tags and InUse fields of a target that the given indexes contain.
+func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest) error {
+	for _, d := range append([]digest.Digest{target.Digest}, indexes...) {
+		if len(p.usage.Of(target.Repo, "", d)) > 0 {
+			target.InUse = true
+		}
+
+		tags, err := p.scans.state.TagsOf(target.Repo, d, maxTargetTags)
+		if err != nil {
+			return err
+		}
+
+		for _, tag := range slices.DeleteFunc(tags, inspect.IsAttachmentTag) {
+			if len(target.Tags) < maxTargetTags && !slices.Contains(target.Tags, tag) {
+				target.Tags = append(target.Tags, tag)
+			}
+		}
+	}
+	return nil
+}
+
+// platformOf returns the platform under which the first of the indexes lists a target, or "".
+func (p *TargetPage) platformOf(target ScanTarget, indexes []digest.Digest) string {
+	if len(indexes) == 0 {
+		return ""
+	}
+
+	for _, entry := range p.scans.inspector.Manifest(target.Repo, indexes[0], inspect.MaxListed).Manifests {
+		if entry.Digest == target.Digest && entry.IsPlatform() {
+			return entry.Platform.String()
+		}
+	}
+	return ""
+}
+
+func (p *TargetPage) latestResults(target ScanTarget) (map[string]ScanResult, error) {
+	results, err := p.scans.resultsOf(target.Repo, target.Digest, p.query.Author)
+	if err != nil {
+		return nil, err
+	}
+
+	latest := make(map[string]ScanResult)
+	for _, result := range results {
+		if declared := declaredSeries(result.Annotations); declared.tool == p.query.Tool {
+			latest[declared.role] = result
+		}
+	}
+	return latest, nil
+}
+
+// namesRepository reports whether any list has a tag or a digest in the repository.
+func (u Usage) namesRepository(repo fsm.Repo) bool {
+	return slices.ContainsFunc(u.lists, func(list InUseList) bool {
+		return len(list.Tags[repo]) > 0 || len(list.Digests[repo]) > 0
+	})
+}
