@@ -179,7 +179,10 @@ var fixedArguments = map[string]argument{
 		[]string{"team-ci", "team-sub-ci", "bob", "olga", "group:ops"},
 		[]string{"anonymous", "other-ci", "team-b-ci", "team-global", "root"},
 	},
-	"right":  {[]string{"pull", "push", "delete", "admin", "admin"}, []string{"owner", "backup", "monitor", "report", "scan"}},
+	"right": {
+		[]string{"pull", "push", "delete", "admin", "admin"},
+		[]string{"owner", "backup", "monitor", "report", "scan"},
+	},
 	"signer": {[]string{"qa", "team/qa", "release"}, []string{"other/qa", "/release", "team/../release", "team-b/qa"}},
 	"undo":   {[]string{"90d"}, []string{"1h", "31d"}},
 	"quota":  {[]string{"1000000"}, []string{"-1", "1000000000000"}},

@@ -89,6 +89,25 @@ func pushManifest(tr *trial) error {
 	return tr.checkTagged(err)
 }
 
+// report returns the same report for the image each time.
+func (tr *trial) report() harness.Image {
+	const document = `{"matches":[],"descriptor":{"name":"grype"}}`
+	return harness.NewAttachment(tr.image, "application/vnd.grype.report+json", []byte(document))
+}
+
+func attachReport(tr *trial) error   { return tr.registry.Push(tr.report()) }
+func attachManifest(tr *trial) error { return tr.putReport(tr.report().Digest.String()) }
+func attachWithTag(tr *trial) error {
+	return tr.putReport("sha256-" + tr.image.Digest.Encoded() + ".att")
+}
+
+// putReport pushes the report's manifest without its blobs.
+func (tr *trial) putReport(reference string) error {
+	report := named(tr.report(), tr.repo, reference)
+	report.Blobs = nil
+	return tr.registry.Push(report)
+}
+
 func mountIn(tr *trial) error  { return tr.mountLayer(tr.other, tr.repo) }
 func mountOut(tr *trial) error { return tr.mountLayer(tr.repo, tr.other) }
 

@@ -48,6 +48,11 @@ func elsewhere(tr *trial) {
 	tr.must(tr.owner.Push(named(tr.image, tr.other, tag)))
 }
 
+func pushedAndElsewhere(tr *trial) {
+	tagTaken(tr)
+	elsewhere(tr)
+}
+
 func trashedElsewhere(tr *trial) {
 	elsewhere(tr)
 	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.other}))
@@ -58,6 +63,24 @@ func asReader(state func(*trial)) func(*trial) {
 	return func(tr *trial) {
 		state(tr)
 		mayOnlyPull(tr)
+	}
+}
+
+// asScanner returns a state in which the user may only scan.
+func asScanner(state func(*trial)) func(*trial) {
+	return func(tr *trial) {
+		state(tr)
+		mayOnlyScan(tr)
+	}
+}
+
+// withReportBlobs returns a state in which the blobs of the image's report have been uploaded.
+func withReportBlobs(state func(*trial)) func(*trial) {
+	return func(tr *trial) {
+		state(tr)
+		for d, blob := range tr.report().Blobs {
+			tr.must(tr.owner.PushBlob(tr.repo, d, blob))
+		}
 	}
 }
 
@@ -151,6 +174,13 @@ func movedAndDeleted(tr *trial) {
 // These functions put a rule into effect.
 
 func mayOnlyPull(tr *trial) { tr.revoke(tr.repo, "delete", "push") }
+
+func mayOnlyScan(tr *trial) {
+	noAccess(tr)
+
+	grant := client.Grant{Subject: tr.login.Robot, Right: "scan", Pattern: tr.repo}
+	tr.must(client.AddGrant.Run(tr.T.Context(), tr.operator, grant))
+}
 
 func noAccess(tr *trial) { tr.revoke(tr.repo, "delete", "push", "pull") }
 

@@ -6,6 +6,7 @@ type path string
 const (
 	push          path = "push"
 	mount         path = "mount"
+	attach        path = "attach"
 	pullByHEAD    path = "pull by HEAD"
 	pullByGET     path = "pull by GET"
 	pullThrough   path = "pull-through"
@@ -21,7 +22,7 @@ const (
 )
 
 var paths = []path{
-	push, mount, pullByHEAD, pullByGET, pullThrough, scheduledSync, importing, exporting,
+	push, mount, attach, pullByHEAD, pullByGET, pullThrough, scheduledSync, importing, exporting,
 	fromTrash, fromBackup, rename, webUI, adminAPI, mirrorPort,
 }
 
@@ -53,6 +54,11 @@ var table = []row{
 		tests: []testCase{
 			{push, empty, mayOnlyPull, pushImage, "403 .*no push permission"},
 			{push, untagged, mayOnlyPull, pushManifest, "403 .*no push permission"},
+			{push, untagged, mayOnlyScan, pushManifest, "403 .*no push permission"},
+			{attach, cached, mayOnlyPull, attachReport, "403 .*no push permission"},
+			{mount, pushedAndElsewhere, mayOnlyScan, mountIn, "202 Accepted"},
+			{adminAPI, untagged, mayOnlyScan, setTag, "no push permission"},
+			{adminAPI, pushed, mayOnlyScan, deleteTag, "no delete permission"},
 			{mount, elsewhere, mayOnlyPull, mountIn, "403 .*no push permission"},
 			{mount, pushed, noAccess, mountOut, "202 Accepted"},
 			{pullByHEAD, pushed, noAccess, headTag, "403 Forbidden"},
@@ -99,6 +105,7 @@ var table = []row{
 		},
 		exempt: map[path]string{
 			mount:      "A mount adds a blob, and changes no tag.",
+			attach:     "An attachment is pushed by digest, and changes no tag.",
 			fromBackup: "A restore refuses to move any tag, immutable or not; see TestRestoreMovesNoTag in test/recovery.",
 		},
 	},
@@ -107,6 +114,8 @@ var table = []row{
 		tests: []testCase{
 			{push, empty, fullQuota, pushImage, "403 .*reached its quota"},
 			{push, untagged, fullQuota, pushManifest, "403 .*reached its quota"},
+			{attach, asScanner(pushed), fullQuota, attachReport, "403 .*reached its quota"},
+			{attach, cachedWithoutLayers, fullQuota, attachReport, "403 .*reached its quota"},
 			{mount, elsewhere, fullQuota, mountIn, "403 .*reached its quota"},
 			{pullByHEAD, movedAndWithdrawn, fullQuota, headTag, "the old image.*reached its quota"},
 			{pullByGET, movedAndWithdrawn, fullQuota, getTag, "the old image.*reached its quota"},
@@ -152,7 +161,8 @@ var table = []row{
 			{mirrorPort, asReader(cached), signers, getAtMirrorPort, "403 .*not signed by vendor"},
 		},
 		exempt: map[path]string{
-			mount: "A signature policy protects manifests and tags, but not blobs; see the limits in docs/signatures.md.",
+			attach: "Unsigned images take attachments, because a signature is one.",
+			mount:  "A signature policy protects manifests and tags, but not blobs; see the limits in docs/signatures.md.",
 		},
 	},
 	{
@@ -170,7 +180,8 @@ var table = []row{
 			{mirrorPort, moved, delayed, getAtMirrorPort, "the old image"},
 		},
 		exempt: map[path]string{
-			push:       "Only mirrored tags are delayed, and a mirrored repository refuses every push.",
+			push:       "Only mirrored tags are delayed, and a mirrored repository refuses every push of a tag.",
+			attach:     "An attachment is pushed by digest, and changes no tag.",
 			mount:      "A mount adds a blob, and changes no tag.",
 			importing:  "Only mirrored tags are delayed, and a mirrored repository refuses every import.",
 			fromBackup: "Only mirrored tags are delayed, and nothing can be restored into a mirrored repository.",
@@ -179,6 +190,7 @@ var table = []row{
 	{
 		name: "purge",
 		tests: []testCase{
+			{attach, withReportBlobs(movedAndCached), purged, attachManifest, "404 .*stored here"},
 			{mount, pushed, purged, mountOut, "202 Accepted"},
 			{pullByHEAD, pushed, purged, headDigest, "404 Not Found"},
 			{pullByHEAD, cached, purged, headTag, "403 Forbidden"},
@@ -206,6 +218,7 @@ var table = []row{
 		tests: []testCase{
 			{push, mirroredName(empty), keepUpstream, pushImage, "405 .*is mirrored from an upstream"},
 			{push, movedAndCached, keepUpstream, pushManifest, "405 .*is mirrored from an upstream"},
+			{attach, withReportBlobs(cached), keepUpstream, attachWithTag, "405 .*is mirrored from an upstream"},
 			{mount, mirroredName(elsewhere), keepUpstream, mountIn, "405 .*is mirrored from an upstream"},
 			{importing, mirroredName(empty), keepUpstream, importLayout, "is mirrored from an upstream"},
 			{fromTrash, mirroredName(trashedElsewhere), keepUpstream, restoreIn, "is mirrored from an upstream"},

@@ -18,6 +18,7 @@ type guest struct {
 func (s *simulation) addAccounts() {
 	s.cluster.Must(call(s, s.nodes[0], client.AddUser, client.UserRequest{Name: "root", Password: "root's password"}))
 	s.guest.credentials = s.addRobot("guest")
+	s.scanner = s.addRobot("scanner", client.Grant{Right: "scan", Pattern: "**"})
 	credentials := s.addRobot("ci", client.Grant{Right: "push", Pattern: "**"})
 
 	impatient := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{DialContext: s.cluster.DialContext}}

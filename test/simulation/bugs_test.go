@@ -71,6 +71,9 @@ var bugs = []bug{
 	{"undo-trusts-an-outdated-trash", []edit{
 		{"api/admin/restore_tags.go", "images.Latest)", "images.LatestOrStale)"},
 	}},
+	{"report-ends-the-mirroring", []edit{
+		{"fsm/attachments.go", "rec.Upstream = upstream", `rec.Upstream = ""`},
+	}},
 	{"last-replica-is-not-verified", []edit{
 		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
 	}},

@@ -22,6 +22,7 @@
 //   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
 //     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
+//   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
 //   - After the run, the replicated states of all nodes are equal.
 //
 // # Running it

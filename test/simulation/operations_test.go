@@ -54,6 +54,10 @@ var operations = []operation{
 	{"mirror-rate-limit", 1, moveTagUnderRateLimit},
 	{"pull-withheld", 3, pullWithheld},
 
+	// scans_test.go
+	{"scan", 1, scanPushedImage},
+	{"scan-mirrored", 2, scanMirroredImage},
+
 	// faults_test.go
 	{"crash", 3, crashNode},
 	{"power-cut", 1, cutPower},

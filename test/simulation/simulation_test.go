@@ -74,6 +74,7 @@ type simulation struct {
 	tags      *tagModel
 	trash     trash
 	guest     guest
+	scanner   string // the credentials of a robot with the scan permission
 	owner     owner
 	audit     auditModel
 	settings  client.Replication

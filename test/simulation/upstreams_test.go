@@ -20,7 +20,7 @@ const evictionTime = 11 * time.Second
 type hub struct {
 	upstream.Registry
 	cached        []image // Pier may evict these only if the whole cluster is out of space
-	irreplaceable []image // the hub has deleted these, so Pier must never evict them
+	irreplaceable []image // the hub has deleted these or never had them, so Pier must never evict them
 
 	withheld []withheldImage
 	key      cosign.Key // signs the hub's images

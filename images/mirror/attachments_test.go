@@ -1,0 +1,155 @@
+package mirror_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/images/mirror"
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// cacheWithReport pulls a new image through the cache, and attaches a report to it through the last node.
+func (s *site) cacheWithReport() (img, report harness.Image) {
+	img = s.publish("app", "1", 100_000)
+	s.Must(s.Nodes[0].Pull(img))
+
+	report = harness.NewReport(img)
+	s.Must(s.Nodes[len(s.Nodes)-1].Push(report))
+	return img, report
+}
+
+func TestMirroredImageTakesAttachments(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 3, nil)
+		img, report := s.cacheWithReport()
+		theirs := s.attach(img)
+		expire()
+
+		referrers := "/v2/hub/app/referrers/" + img.Digest.String()
+		s.get(referrers, http.StatusOK, report.Digest.String())
+		s.get(referrers, http.StatusOK, theirs.Digest.String())
+
+		tagged := report
+		tagged.Tag = "sha256-" + img.Digest.Encoded() + ".sig"
+		runnable := edit(harness.NewImage("hub/app", "", 100), func(m *v1.Manifest) { m.Subject = new(describe(img)) })
+		runnable.Tag = runnable.Digest.String()
+		uncached := s.publish("app", "2", 100)
+
+		for want, refused := range map[string]harness.Image{
+			"read-only mirror": tagged, "could be run": runnable, "stored here": harness.NewReport(uncached),
+		} {
+			if err := s.Nodes[1].Push(refused); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+
+		delivered, err := s.Leader().State().HasFromUpstream(hubName, "hub", largest(report))
+		if delivered || err != nil {
+			t.Errorf("the report counts as the upstream's content (error: %v)", err)
+		}
+		s.Must(s.Nodes[1].Pull(uncached))
+	})
+}
+
+// A HEAD request finds the blobs of the upstream too, so clients don't upload them.
+func TestAttachmentMayUseABlobOfTheUpstream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.publish("app", "1", 100)
+		s.Must(s.Nodes[0].Pull(img))
+
+		theirs := harness.NewReport(img)
+		s.hub.Put("app", "", theirs.Manifest, theirs.Blobs)
+
+		report := harness.NewReport(img)
+		delete(report.Blobs, digest.FromString("{}"))
+		s.Must(s.Nodes[0].Push(report))
+		if !s.has(report) {
+			t.Error("the report lacks its configuration")
+		}
+	})
+}
+
+func TestLocalAttachmentStaysUntilItsSubjectGoes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x := s.Nodes[0]
+		img, report := s.cacheWithReport()
+
+		s.set(func(u *mirror.Upstream) { u.Limit = 50_000 })
+		s.Eventually("the image is evicted", func() bool { return !s.has(img) })
+
+		s.set(func(u *mirror.Upstream) {
+			u.Limit = 0
+			u.Ahead = []string{"app"}
+		})
+		s.sync()
+		s.Must(x.Pull(img))
+		s.Must(client.Collect.Run(t.Context(), x.Control(), client.CollectRequest{}))
+
+		s.Must(x.PullDigests(report))
+		if n := s.hub.Count("manifests/" + report.Digest.String()); n > 0 {
+			t.Errorf("the upstream got %d requests for the report", n)
+		}
+
+		noProgress := func(int64, int64) {}
+		target, err := backup.Open(t.TempDir(), backup.Options{})
+		s.Must(err)
+		point, err := target.Run(t.Context(), x.Control(), noProgress)
+		s.Must(err)
+
+		s.purge(img)
+		s.Eventually("the report is gone", func() bool { return !s.has(report) })
+
+		_, err = target.RestoreRepositories(t.Context(), point, img.Repo, "restored", x.Control(), noProgress)
+		s.Must(err)
+		report.Repo = "restored"
+		s.Must(x.PullDigests(report))
+	})
+}
+
+func TestScanFetchesNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x := s.Nodes[0]
+		index, parts := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
+		s.pullPlatforms(index, parts[0])
+		s.get("/v2/hub/app/manifests/"+parts[1].Digest.String(), http.StatusOK, "")
+		expire()
+		requests := s.hub.Count()
+
+		page, err := client.ListScanTargets.Do(t.Context(), x.Control(), client.ScanTargetsRequest{Tool: "grype"})
+		s.Must(err)
+		if len(page.Targets) != 1 || page.Targets[0].Platform != "linux/amd64" || page.NotStored == 0 {
+			t.Fatalf("got %+v", page)
+		}
+
+		for path, status := range map[string]int{
+			tagPath(index):                        200,
+			"/v2/hub/app/tags/list":               200,
+			"/v2/hub/app/manifests/2":             404,
+			blobPath(parts[0], largest(parts[0])): 200,
+			blobPath(parts[1], largest(parts[1])): 404,
+		} {
+			_, _, err := x.Want(status, http.MethodGet, path, nil, model.HeaderScan, "true")
+			s.Must(err)
+		}
+
+		result := client.ScanResult{Tool: "grype", Role: model.ScanFailure}
+		_, err = x.Control().AttachScanResult(t.Context(), page.Targets[0], result)
+		s.Must(err)
+
+		if n := s.hub.Count() - requests; n > 0 {
+			t.Errorf("the scan has caused %d requests to the upstream", n)
+		}
+	})
+}

@@ -1,0 +1,72 @@
+package simulation
+
+import (
+	"encoding/json"
+	"net/http"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/test/kit/harness"
+)
+
+// scanPushedImage scans a new image, and has the scanner try to move its tag.
+func scanPushedImage(s *simulation) {
+	img := newImage(s.newName("team/scanned"), "latest")
+	if s.push(s.anyNode(), img) != nil {
+		return
+	}
+	s.scanTwice(img)
+
+	via := s.anyNode()
+	if via.registry.As(s.scanner).Push(newImage(img.Repo, img.Tag)) == nil {
+		s.failf("%s lets the scanner move %s", via, nameOf(img))
+	}
+}
+
+// scanMirroredImage scans a cached image. Its repository must stay mirrored, and its report must survive all later
+// faults, because the upstream can't supply it.
+func scanMirroredImage(s *simulation) {
+	img := newImage(s.newName("hub/scanned"), "latest")
+	if s.cache(img) != nil {
+		return
+	}
+
+	if result, ok := s.scanTwice(img); ok {
+		s.hub.irreplaceable = append(s.hub.irreplaceable, result)
+	}
+
+	via := s.anyNode()
+	if via.registry.Push(newImage(img.Repo, img.Tag)) == nil {
+		s.failf("%s accepts a push to the mirrored tag %s after a scan", via, nameOf(img))
+	}
+}
+
+// scanTwice attaches two reports through random nodes. If both are acknowledged, it returns the second one, which must
+// have replaced the first.
+func (s *simulation) scanTwice(img image) (result image, ok bool) {
+	for range 2 {
+		via := s.anyNode()
+		result = harness.NewReport(img)
+
+		err := via.registry.As(s.scanner).Push(result)
+		s.notef("attach a report to %s via %s: %s", nameOf(img), via, outcome(err))
+		if err != nil {
+			return image{}, false
+		}
+		s.checkReplicas(result, s.nodes, minWriteQuorum, "when the report was acknowledged")
+	}
+
+	via := s.anyNode()
+	path := "/v2/" + img.Repo + "/referrers/" + img.Digest.String()
+	body, response, err := via.registry.As(s.scanner).Want(http.StatusOK, http.MethodGet, path, nil)
+	if err != nil || response.Header.Get("Warning") != "" {
+		return result, true
+	}
+
+	var listed v1.Index
+	s.cluster.Must(json.Unmarshal(body, &listed))
+	if len(listed.Manifests) != 1 || listed.Manifests[0].Digest != result.Digest {
+		s.failf("%s lists the reports %s for %s, but the latest is %s", via, body, nameOf(img), result.Digest)
+	}
+	return result, true
+}
