@@ -68,7 +68,13 @@ func (f securityFixture) scan(repo string, d digest.Digest, role string) {
 	artifact.Manifest.ArtifactType = mediaType
 	artifact.Manifest.Subject = new(f.Describe(repo, d))
 	artifact.Manifest.Annotations = annotations
-	f.PushArtifact(repo, artifact)
+	f.PushArtifact(repo, artifact, f.As("root"))
+}
+
+// addAdministrator turns access control on, but leaves all images public.
+func (f securityFixture) addAdministrator() {
+	f.User("root", "admin:**")
+	f.Grant("anonymous", "pull:**")
 }
 
 func (f securityFixture) use(names ...string) {
@@ -179,12 +185,13 @@ func TestVulnerabilityPage(t *testing.T) {
 func TestSecurityPageFollowsSigners(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const path = "/-/security?tab=unsigned"
+		d := f.push("app", "1")
+		f.addAdministrator()
 		key := f.AddSigner("release")
 		f.AddSigner("audit")
-		d := f.push("app", "1")
 		f.see(path, "Unsigned <span>1<", "not signed")
 
-		f.PushArtifact("app", key.SignWithTag(d))
+		f.PushArtifact("app", key.SignWithTag(d), f.As("root"))
 		f.see(path, "Every image is signed")
 
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Signers: []string{"audit"}}})
@@ -238,19 +245,21 @@ func TestMonitoringOfScans(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		want := func(text string, isPresent bool) {
 			f.Helper()
-			findings := f.Want(f.Do("GET", client.Prefix+client.Diagnose.Path, nil), 200, "")
-			output := string(f.Do("GET", "/metrics", nil).Content) + string(findings.Content)
+			findings := f.Want(f.Do("GET", client.Prefix+client.Diagnose.Path, nil, f.As("root")), 200, "")
+			output := string(f.Do("GET", "/metrics", nil, f.As("root")).Content) + string(findings.Content)
 			if strings.Contains(output, text) != isPresent {
 				f.Errorf("want %q in the metrics or the findings: %v", text, isPresent)
 			}
 		}
 
 		d := f.pushCritical("app", "1")
+		old := f.push("old", "1")
+		f.addAdministrator()
 		want("pier_scan_", false)
 		want(`"scans"`, false)
 
 		f.LogEpoch = time.Now().AddDate(0, 0, -9).UnixMilli()
-		f.scan("old", f.push("old", "1"), model.ScanReport)
+		f.scan("old", old, model.ScanReport)
 		want("the last successful scan was made at", true)
 
 		f.LogEpoch = time.Now().UnixMilli()
