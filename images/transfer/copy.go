@@ -59,8 +59,8 @@ type Destination interface {
 	PushBlob(ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error)) error
 }
 
-// contentReader is implemented by a Destination whose content can be read back.
-type contentReader interface {
+// ContentReader reads content by digest. A Destination implements it if its content can be read back.
+type ContentReader interface {
 	// ReadManifest returns a manifest without counting that as a pull.
 	ReadManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
 	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
@@ -173,7 +173,7 @@ type strategy interface {
 type copier struct {
 	from         ManifestSource
 	to           strategy
-	stored       contentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
+	stored       ContentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
 	selection    Selection
 	platforms    []string // If this is empty, all platforms are copied.
 	dryRun       bool
@@ -228,7 +228,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 	}
 
 	if _, isRegistry := from.(*registry); isRegistry {
-		c.stored, _ = to.(contentReader)
+		c.stored, _ = to.(ContentReader)
 	}
 
 	result, err := c.run(ctx)
