@@ -57,6 +57,7 @@ var calls = map[string]string{
 	"GET /why":                 anyToken,
 	"GET /host":                anyToken,
 	"GET /digest":              pullers,
+	"GET /scan/counts":         pullers,
 	"GET /images/inspect":      pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,

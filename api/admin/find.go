@@ -17,7 +17,10 @@ import (
 type Finder struct{ images *images.Images }
 
 func (f Finder) routes() []route {
-	return []route{callRoute(client.Find, latest(f.Find))}
+	return []route{
+		callRoute(client.Find, latest(f.Find)),
+		callRoute(client.CountScanFindings, latest(f.countScan)),
+	}
 }
 
 // Find returns one page of the packages and vulnerabilities that match a query, from the repositories that the caller

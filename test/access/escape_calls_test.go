@@ -49,6 +49,7 @@ var ownerCalls = map[string][]string{
 	"GET /host":                {`"host":"registry.example"`},
 	"GET /digest":              {byDigest},
 	"GET /images/inspect":      {byDigest, byTag},
+	"GET /scan/counts":         {byDigest + `,"report":"$digest"`},
 	"GET /verify":              {byDigest, byTag},
 	"GET /tags":                {`"repository":"$repo","in_use":"true"`},
 	"GET /tag/history":         {byTag},

@@ -1,0 +1,46 @@
+package client
+
+// ScanCountsRequest names a scan report, and the image that it is attached to.
+type ScanCountsRequest struct {
+	// Repository is the name of the image's repository.
+	Repository string `json:"repository"`
+	// Digest is the digest of the image that was scanned.
+	Digest string `json:"digest"`
+	// Report is the digest of the report's manifest.
+	Report string `json:"report"`
+}
+
+func (r ScanCountsRequest) repo() string { return r.Repository }
+
+// ScanFindings is what a report says about its image.
+type ScanFindings struct {
+	// Counts is omitted if the report isn't among the image's current vulnerability scans, for example because a newer
+	// report has replaced it. That doesn't mean that the image has no findings.
+	Counts *ScanCounts `json:"counts,omitempty"`
+}
+
+// ScanCounts counts the findings of one report.
+type ScanCounts struct {
+	// Critical is the number of critical findings.
+	Critical int `json:"critical"`
+	// High is the number of findings of high severity.
+	High int `json:"high"`
+	// Medium is the number of findings of medium severity.
+	Medium int `json:"medium"`
+	// Low is the number of findings of low or negligible severity.
+	Low int `json:"low"`
+	// Unknown is the number of findings that have no rating.
+	Unknown int `json:"unknown"`
+	// Dismissed is the number of findings that a VEX statement or the scanner's configuration dismisses. The other
+	// numbers don't include them.
+	Dismissed int `json:"dismissed"`
+}
+
+// CountScanFindings counts the findings of a scan report, after applying the VEX statements that are attached to the
+// image or to its index.
+var CountScanFindings = Call[ScanCountsRequest, ScanFindings]{
+	Path:  "/scan/counts",
+	Right: MayPull,
+	Repo:  ScanCountsRequest.repo,
+	Read:  true,
+}
