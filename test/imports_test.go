@@ -89,11 +89,12 @@ var arrows = map[string][]string{
 	},
 	"cmd/pier/demo":      {"api/client"},
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
+	"cmd/pier/scan":      {"api/client", "images/report", "images/transfer"},
 	"cmd/pier/workloads": {},
 	"cmd/pier": {
 		"cmd/pier/demo",
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
-		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/workloads", "images/transfer",
+		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/scan", "cmd/pier/workloads", "images/transfer",
 	},
 	"test/kit/bubble":   {},
 	"test/kit/cosign":   {"test/kit/image"},

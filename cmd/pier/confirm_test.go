@@ -61,7 +61,7 @@ var (
 
 	// scheduledCommands are made to run unattended, and each run supersedes the data of earlier ones.
 	scheduledCommands = map[string]string{
-		"pier":        "backup",
+		"pier":        "backup scan",
 		"pier in-use": "set",
 	}
 )

@@ -166,7 +166,7 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Run Pier:", newDev(), newServe(), newVersion())
 	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
 		newInUse(), newInspect())
-	addGroup(root, "Check images:", newSigner(), newVerify(), newFind())
+	addGroup(root, "Check images:", newSigner(), newVerify(), newScan(), newFind())
 	addGroup(root, "Cache, mirror and migrate images:", newUpstream(), newImport(), newExport())
 	addGroup(root, "Notify other systems:", newWebhook(), newEvents())
 	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),

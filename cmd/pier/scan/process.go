@@ -1,0 +1,117 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"pier/images/report"
+	"pier/internal/units"
+)
+
+const (
+	// maxQuote is how many bytes of a scanner's standard error appear in an error message.
+	maxQuote = 500
+	// quoteIntro precedes any output of the scanner in an error message.
+	quoteIntro = "; its output: "
+	// outputGrace is how long a scanner's children may keep its output open after it has exited.
+	outputGrace = 5 * time.Second
+)
+
+// inherited holds patterns for the environment variables that a scanner receives. Credentials can have any name,
+// especially in CI, so all other variables are withheld.
+var inherited = []string{
+	"PATH", "HOME", "USER", "LANG", "LC_*", "TZ", "XDG_*", "SSL_CERT_*", "GOMAXPROCS", "GOMEMLIMIT",
+	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy",
+	"GRYPE_*", "SYFT_*", "TRIVY_*",
+}
+
+var errTooMuchOutput = fmt.Errorf("printed more than %s, which is the limit for a report",
+	units.FormatSize(report.MaxSize))
+
+// environment returns the variables of this process that are inherited, or named in extra.
+func environment(extra []string) []string {
+	return slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		isInherited := slices.ContainsFunc(inherited, func(pattern string) bool {
+			matched, _ := path.Match(pattern, name)
+			return matched
+		})
+
+		return !isInherited && !slices.Contains(extra, name)
+	})
+}
+
+// runProgram runs a program, and returns its standard output. Afterwards, or as soon as ctx ends, it kills the
+// program's whole process group. An error is phrased to follow the program's name.
+func runProgram(ctx context.Context, env []string, program string, args ...string) ([]byte, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+
+	stdout := &limitedOutput{stop: stop}
+	stderr := &lastOutput{}
+
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = env
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
+	cmd.WaitDelay = outputGrace
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("can't be started: %w", err)
+	}
+
+	err := cmd.Wait()
+	_ = cmd.Cancel() // This fails unless the program has left children behind.
+
+	switch {
+	case ctx.Err() != nil:
+		return nil, fmt.Errorf("%w%s", context.Cause(ctx), stderr.quote())
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
+		return nil, fmt.Errorf("failed with %w%s", err, stderr.quote())
+	}
+	return stdout.data, nil
+}
+
+// limitedOutput collects a program's output, and stops the program when the output is too large for a report.
+type limitedOutput struct {
+	data []byte
+	stop context.CancelCauseFunc
+}
+
+func (o *limitedOutput) Write(p []byte) (int, error) {
+	if len(o.data)+len(p) > report.MaxSize {
+		o.stop(errTooMuchOutput)
+		return 0, errTooMuchOutput
+	}
+
+	o.data = append(o.data, p...)
+	return len(p), nil
+}
+
+// lastOutput keeps the end of a program's output, which usually says why the program has failed.
+type lastOutput struct{ data []byte }
+
+func (o *lastOutput) Write(p []byte) (int, error) {
+	o.data = append(o.data, p...)
+	o.data = slices.Delete(o.data, 0, max(0, len(o.data)-maxQuote))
+	return len(p), nil
+}
+
+// quote returns the output as the end of an error message, or "" if there was no output.
+func (o *lastOutput) quote() string {
+	line := strings.Join(strings.Fields(string(o.data)), " ")
+	if line == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s%q", quoteIntro, line)
+}
