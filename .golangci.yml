@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  build-tags: [docker, disks, slapd, ceph, browser, upgrade, release, planted]
+  build-tags: [docker, disks, slapd, ceph, browser, upgrade, release, planted, scanners]
 
 formatters:
   enable: [gofmt]

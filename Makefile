@@ -13,6 +13,8 @@ DISTRIBUTION_VERSION := v3.1.3
 HELM3_VERSION := v3.22.1
 NFPM_VERSION := v2.48.0
 CYCLONEDX_VERSION := v1.10.0
+GRYPE_VERSION := v0.121.3
+TRIVY_VERSION := v0.74.0
 BENCHTIME ?= 1s
 
 .PHONY: help
@@ -193,6 +195,17 @@ test-ldap: ## run the tests that need Debian's slapd
 .PHONY: test-s3
 test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
 	go test -tags ceph -count=1 -timeout 10m ./test/s3
+
+MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name)),,$(BIN)/$(name)))
+.PHONY: test-scanners
+test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqlite3; ARGS=-update records their output
+	PATH="$$PATH:$(abspath $(BIN))" go test -tags scanners -count=1 -timeout 15m ./test/scanners $(ARGS)
+
+$(BIN)/grype:
+	GOBIN=$(abspath $(BIN)) go install github.com/anchore/grype/cmd/grype@$(GRYPE_VERSION)
+
+$(BIN)/trivy:
+	GOBIN=$(abspath $(BIN)) GOEXPERIMENT=jsonv2 go install github.com/aquasecurity/trivy/cmd/trivy@$(TRIVY_VERSION)
 
 .PHONY: test-browser
 test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker

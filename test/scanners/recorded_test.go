@@ -1,0 +1,61 @@
+package scanners
+
+import (
+	"maps"
+	"testing"
+
+	"pier/api/client"
+	"pier/cmd/pier/scan"
+	"pier/images/report"
+)
+
+// exampleCounts is what the advisories amount to in the example image.
+var exampleCounts = client.ScanCounts{Critical: 2, High: 2, Medium: 1, Low: 2, Unknown: 1}
+
+// extensions are those of the recorded formats: the scanner's own, CycloneDX and SARIF.
+var extensions = []string{".json", ".cdx.json", ".sarif.json"}
+
+func TestRecordedOutput(t *testing.T) {
+	for _, tool := range scan.Tools {
+		want := ownFindings(t, recorded(t, tool+".json"))
+		if counts := countsOf(want); counts != exampleCounts {
+			t.Fatalf("%s has found %+v, want %+v", tool, counts, exampleCounts)
+		}
+
+		for _, extension := range extensions {
+			t.Run(tool+extension, func(t *testing.T) {
+				parsed, err := report.Parse(recorded(t, tool+extension))
+				must(t, err)
+
+				got := map[finding]int{}
+				for _, f := range parsed.Findings {
+					got[finding{f.ID, f.Package, f.Version, f.Severity.String(), f.Fixed}]++
+				}
+
+				want := want
+				if tool == "grype" && parsed.Format == "SARIF" {
+					want = unknownAsLow(want)
+				}
+
+				if !maps.Equal(got, want) {
+					t.Errorf("Pier reads\n%v, but the scanner has found\n%v", got, want)
+				}
+				if !parsed.Scanned || parsed.ToolName != tool {
+					t.Errorf("Pier takes it for a document of the kind %q by %q", parsed.Kind, parsed.ToolName)
+				}
+			})
+		}
+	}
+}
+
+// unknownAsLow does what Grype 0.121.3 does when it writes SARIF.
+func unknownAsLow(findings map[finding]int) map[finding]int {
+	rated := map[finding]int{}
+	for f, count := range findings {
+		if f.severity == "unknown" {
+			f.severity = "low"
+		}
+		rated[f] = count
+	}
+	return rated
+}

@@ -1,0 +1,333 @@
+package scanners
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/cmd/pier/scan"
+	"pier/internal/model"
+	"pier/test/kit/harness"
+	"pier/test/kit/image"
+)
+
+// replay is a scanner that always finds exampleCounts.
+const replay = "cat testdata/grype.json"
+
+// site is a node with one image, and a client that scans it.
+type site struct {
+	*harness.Node
+	t     *testing.T
+	api   *client.Client
+	image harness.Image
+}
+
+func newSite(t *testing.T) *site {
+	node := startNode(t)
+	s := &site{Node: node, t: t, api: node.Control(), image: harness.NewImage("team/app", "1", 100)}
+	must(t, node.Push(s.image))
+	return s
+}
+
+func (s *site) useRobot(name string) {
+	login := client.Login{Robot: name, Token: addRobot(s.t, s.Node, name)}
+	s.api = client.New(client.Options{Server: s.URL(), Login: login})
+}
+
+func (s *site) options(command string) scan.Options {
+	return scan.Options{
+		Selectors: []scan.Selector{{Pattern: "**"}},
+		Scanner:   scan.Command("script", command),
+		Timeout:   time.Minute,
+		Warn:      func(text string) { s.t.Log("warning:", text) },
+	}
+}
+
+func (s *site) run(o scan.Options) (results []scan.Result) {
+	s.t.Helper()
+
+	o.OnResult = func(result scan.Result) { results = append(results, result) }
+	_, err := scan.Run(s.t.Context(), s.api, o)
+	must(s.t, err)
+	return results
+}
+
+// want runs a scan, and checks the findings of every image.
+func (s *site) want(o scan.Options, counts client.ScanCounts) []scan.Result {
+	s.t.Helper()
+
+	results := s.run(o)
+	if len(results) == 0 {
+		s.t.Fatal("nothing was scanned")
+	}
+	for _, result := range results {
+		if result.Findings == nil || *result.Findings != counts {
+			s.t.Fatalf("got %+v with %+v, want %+v", result, result.Findings, counts)
+		}
+	}
+	return results
+}
+
+// target returns what the registry knows about the scripts' scans of the image.
+func (s *site) target() client.ScanTarget {
+	page, err := client.ListScanTargets.Do(s.t.Context(), s.api, client.ScanTargetsRequest{Tool: "script"})
+	must(s.t, err)
+	return page.Targets[0]
+}
+
+func (s *site) putManifest(reference string, manifest image.Blob) {
+	path := "/v2/team/app/manifests/" + reference
+	_, _, err := s.Want(http.StatusCreated, "PUT", path, manifest.Body, "Content-Type", manifest.MediaType)
+	must(s.t, err)
+}
+
+func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
+	s := newSite(t)
+	s.useRobot("scanner")
+	s.want(s.options(replay), exampleCounts)
+	old := s.target().Report.Manifest
+
+	temporary := t.TempDir()
+	t.Setenv("TMPDIR", temporary)
+
+	const failedRun = `{"runs":[{"tool":{"driver":{"name":"grype"}},"invocations":[{"executionSuccessful":false}]}]}`
+	for command, want := range map[string]string{
+		"no-such-scanner":                    "not found",
+		"sleep 600 & mktemp; wait":           "didn't finish within",
+		"true":                               "printed nothing",
+		"echo secret":                        "printed no readable report",
+		"echo {}":                            "printed no readable report",
+		"yes":                                "printed more than 32",
+		"head -c 999 testdata/grype.json":    "printed no readable report",
+		replay + "; echo secret >&2; exit 7": `exit status 7; its output: "secret"`,
+		`echo '{"bomFormat":"CycloneDX"}'`:   "isn't a vulnerability scan",
+		"echo '" + failedRun + "'":           "its scan didn't finish",
+	} {
+		o := s.options(command)
+		if strings.HasPrefix(command, "sleep") {
+			o.Timeout = 300 * time.Millisecond
+		}
+
+		if result := s.run(o)[0]; result.Status != scan.Failed || !strings.Contains(result.Error, want) {
+			t.Errorf("%s: got %+v, want the error %q", command, result, want)
+		}
+
+		target := s.target()
+		if target.Report.Manifest != old || target.Failure == nil {
+			t.Fatalf("%s: want the old report and a failure, got %+v", command, target)
+		}
+		if reason := target.Failure.Annotations[model.AnnotationScanError]; strings.Contains(reason, "secret") {
+			t.Errorf("the scanner's output was published: %s", reason)
+		}
+	}
+
+	if left, _ := os.ReadDir(temporary); len(left) > 0 {
+		t.Errorf("the scans left %v behind", left)
+	}
+
+	s.want(s.options(replay), exampleCounts)
+	if s.target().Failure != nil {
+		t.Error("the failure outlives a successful scan")
+	}
+}
+
+func TestCleanScansInEveryFormat(t *testing.T) {
+	s := newSite(t)
+	s.useRobot("scanner")
+
+	for _, tool := range scan.Tools {
+		for _, extension := range extensions {
+			s.want(s.options("cat testdata/"+tool+"-clean"+extension), client.ScanCounts{})
+		}
+	}
+	s.want(s.options(`echo '{"runs":[{"tool":{"driver":{"name":"other"}},"results":[]}]}'`), client.ScanCounts{})
+}
+
+func TestNamesKeepReportsApart(t *testing.T) {
+	s := newSite(t)
+	first := s.options(replay)
+	s.want(first, exampleCounts)
+
+	second := s.options("cat testdata/grype-clean.json")
+	second.Scanner.Name = "second"
+	s.want(second, client.ScanCounts{})
+
+	first.Every = time.Hour
+	first.IncludeCurrent = true
+	if result := s.want(first, exampleCounts)[0]; result.Status != scan.Current {
+		t.Errorf("the first report is gone: %+v", result)
+	}
+}
+
+func TestScannerGetsTheImageButNoCredentials(t *testing.T) {
+	s := newSite(t)
+	t.Setenv("PIER_TOKEN", "hunter2")
+	t.Setenv("CI_JOB_TOKEN", "hunter2")
+	t.Setenv("REPORT", "testdata/grype.json")
+
+	o := s.options(`! env | grep hunter2 && grep -q "$PIER_SCAN_DIGEST" "$PIER_SCAN_LAYOUT/index.json" && ` +
+		`test -s "$PIER_SCAN_LAYOUT/blobs/sha256/` + s.image.AnyBlob().Encoded() + `" && cat "$REPORT"`)
+	o.Scanner.Env = []string{"REPORT"}
+	s.want(o, exampleCounts)
+}
+
+func TestOnlyOwnFaithfulSBOMsAreReused(t *testing.T) {
+	s := newSite(t)
+	t.Setenv("PATH", absolute(t, "testdata/bin")+":"+os.Getenv("PATH"))
+	grype, err := scan.Installed("grype")
+	must(t, err)
+
+	o := s.options("")
+	o.Scanner = grype
+	check := func(when, reportForSBOM string, want bool) {
+		t.Helper()
+		t.Setenv("GRYPE_REPORT_FOR_SBOM", reportForSBOM)
+		if got := s.want(o, exampleCounts)[0].FromSBOM; got != want {
+			t.Errorf("%s: FromSBOM is %t", when, got)
+		}
+	}
+
+	s.useRobot("first")
+	check("the first scan", "grype.json", false)
+	check("the second scan", "grype.json", true)
+	check("the scanner can't read the SBOM", "missing.json", false)
+
+	o.Full = true
+	check("a full scan", "grype.json", false)
+	o.Full = false
+	check("after a full scan", "grype.json", true)
+
+	s.useRobot("second")
+	check("another account", "grype-clean.json", false)
+	check("the SBOM gave other findings", "grype-clean.json", false)
+
+	referrers, _, err := s.api.Referrers(t.Context(), s.image.Repo, s.image.Digest)
+	if err != nil || len(referrers) != 4 {
+		t.Errorf("want one SBOM and one report for each account, got %v, %v", referrers, err)
+	}
+}
+
+func absolute(t *testing.T, path string) string {
+	path, err := filepath.Abs(path)
+	must(t, err)
+	return path
+}
+
+func TestVEXOnTheIndexDismissesFindings(t *testing.T) {
+	s := newSite(t)
+
+	platform := image.Describe(v1.MediaTypeImageManifest, s.image.Manifest)
+	platform.Platform = &v1.Platform{OS: "linux", Architecture: "arm64"}
+	index := image.Index{Manifests: []v1.Descriptor{platform}}.Build()
+	s.putManifest("multi", index)
+
+	config := image.NewBlob(v1.MediaTypeEmptyJSON, []byte("{}"))
+	vex := image.NewBlob("application/openvex+json", []byte(`{"@context":"https://openvex.dev/ns/v0.2.0","statements":[
+		{"vulnerability":{"name":"CVE-2099-0001"},"products":[{"@id":"pkg:oci/app"}],"status":"fixed"}]}`))
+	for d, body := range image.ByDigest(config, vex) {
+		must(t, s.PushBlob("team/app", d, body))
+	}
+
+	attachment := image.Manifest{
+		ArtifactType: vex.MediaType, Config: config.Descriptor, Layers: image.Descriptors(vex), Subject: &index.Descriptor,
+	}.Build()
+	s.putManifest(attachment.Digest.String(), attachment)
+
+	want := exampleCounts
+	want.Dismissed, want.Critical = want.Critical, 0
+
+	o := s.options(replay)
+	o.Selectors = []scan.Selector{{Pattern: "team/app", Reference: "multi"}}
+	s.want(o, want)
+}
+
+func TestEachDigestIsScannedOnceAndThoseInUseFirst(t *testing.T) {
+	s := newSite(t)
+
+	mirrored := s.image
+	mirrored.Repo = "hub/app"
+	hub := addUpstream(t, s.Node)
+	hub.Put("app", "1", mirrored.Manifest, mirrored.Blobs)
+	must(t, s.Pull(mirrored))
+
+	running := harness.NewImage("team/web", "1", 100)
+	must(t, s.Push(running))
+	must(t, client.SetInUse.Run(t.Context(), s.api, client.InUseRequest{Name: "prod", Images: []string{"team/web:1"}}))
+
+	// The first scan fails, which must not affect the others.
+	log := filepath.Join(t.TempDir(), "log")
+	results := s.run(s.options("echo $PIER_SCAN_DIGEST >>" + log + "; test $(wc -l <" + log + ") -gt 1 && " + replay))
+
+	var got []string
+	for _, result := range results {
+		got = append(got, result.Repository+" "+string(result.Status))
+	}
+	if !slices.Equal(got, []string{"team/web failed", "hub/app scanned", "team/app scanned"}) {
+		t.Errorf("got %+v", results)
+	}
+
+	if scanned, _ := os.ReadFile(log); len(strings.Fields(string(scanned))) != 2 {
+		t.Errorf("the scanner ran for %s", scanned)
+	}
+}
+
+func TestFollow(t *testing.T) {
+	follow := func(s *site, every time.Duration, afterFirst func()) (second scan.Result) {
+		ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer stop()
+
+		count := 0
+		o := s.options(replay)
+		o.Every = every
+		o.OnResult = func(result scan.Result) {
+			if count++; count == 1 {
+				afterFirst()
+			} else if result.Status == scan.Scanned {
+				second = result
+				stop()
+			}
+		}
+
+		if err := scan.Follow(ctx, s.api, o); !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		return second
+	}
+
+	s := newSite(t)
+	push := func() { must(t, s.Push(harness.NewImage("team/new", "1", 100))) }
+	if result := follow(s, time.Hour, push); result.Repository != "team/new" {
+		t.Errorf("after a push, got %+v", result)
+	}
+
+	// A report that expires is renewed, even if the registry has restarted in the meantime.
+	s = newSite(t)
+	follow(s, 50*time.Millisecond, func() {
+		s.Stop()
+		s.Start()
+	})
+}
+
+func TestOnlyAbandonedDirectoriesAreRemoved(t *testing.T) {
+	s := newSite(t)
+	temporary := t.TempDir()
+	t.Setenv("TMPDIR", temporary)
+
+	// The copy has the mark of a scan's directory, but nobody has locked it.
+	must(t, os.Mkdir(filepath.Join(temporary, "pier-scan-notes"), 0o700))
+	s.want(s.options(`cp -R "$TMPDIR" "$TMPDIR-killed" && `+replay), exampleCounts)
+	s.want(s.options(replay), exampleCounts)
+
+	if left, _ := os.ReadDir(temporary); len(left) != 1 || left[0].Name() != "pier-scan-notes" {
+		t.Errorf("the temporary directory has %v", left)
+	}
+}
