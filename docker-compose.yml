@@ -58,9 +58,25 @@ services:
       PIER_CLUSTER_ADVERTISE: node3:7000
     ports: ["127.0.0.1:5003:5000"]
     volumes: ["node3:/data", "secret:/secret"]
+  # `docker compose --profile scan up -d` adds a vulnerability scanner, once the image pier exists. See docs/scanning.md.
+  scan:
+    profiles: [scan]
+    build: {context: deploy/compose, dockerfile: Dockerfile.scan}
+    command: [scan, "**", --with, grype, --every, 24h, --follow]
+    depends_on: [node1]
+    restart: unless-stopped
+    logging: {driver: local}
+    read_only: true
+    init: true
+    network_mode: host # because a token is sent without TLS only to a loopback address
+    environment:
+      PIER_SERVER: http://127.0.0.1:5001
+      PIER_TOKEN: ${SCAN_TOKEN:-}
+    volumes: ["scan:/data"]
 
 volumes:
   node1:
   node2:
   node3:
   secret:
+  scan:

@@ -75,3 +75,16 @@ inUse:
   enabled: false
   schedule: "*/15 * * * *"
   existingSecret: ""
+
+# Runs `pier scan --follow` in a pod of its own; see docs/scanning.md. The Secret is like that of a job, and its robot needs
+# the scan permission.
+scan:
+  enabled: false
+  image: "" # built from deploy/compose/Dockerfile.scan
+  existingSecret: ""
+  with: grype # or trivy
+  every: 24h
+  patterns: ["**"]
+  args: [] # further flags, such as [--timeout, 1h]
+  resources:
+    requests: {cpu: 100m, memory: 1Gi, ephemeral-storage: 10Gi}

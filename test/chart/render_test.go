@@ -71,15 +71,19 @@ func decode(t *testing.T, rendered string) (o objects) {
 		var head struct{ Kind string }
 		must(t, yaml.Unmarshal([]byte(document), &head))
 		job, custom := new(batchv1.CronJob), new(map[string]any)
+		scanner := new(appsv1.Deployment)
 		into := map[string]any{
 			"StatefulSet": &o.nodes, "ConfigMap": &o.settings, "CronJob": job, "Service": new(corev1.Service),
 			"PodDisruptionBudget": new(policyv1.PodDisruptionBudget), "Ingress": new(networkingv1.Ingress),
 			"ServiceAccount": new(corev1.ServiceAccount), "ClusterRole": new(rbacv1.ClusterRole),
 			"ClusterRoleBinding": new(rbacv1.ClusterRoleBinding), "NetworkPolicy": &o.network,
-			"HTTPRoute": custom, "PodMonitor": custom, "PrometheusRule": custom,
+			"HTTPRoute": custom, "PodMonitor": custom, "PrometheusRule": custom, "Deployment": scanner,
 		}[head.Kind]
 		if err := yaml.UnmarshalStrict([]byte(document), into); err != nil || into == nil {
 			t.Fatalf("%v in\n%s", err, document)
+		}
+		if head.Kind == "Deployment" {
+			o.pods = append(o.pods, scanner.Spec.Template)
 		}
 		if head.Kind == "CronJob" {
 			o.pods = append(o.pods, job.Spec.JobTemplate.Spec.Template)
@@ -189,6 +193,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 	for value, want := range map[string]string{
 		"replica=5": "replica", "replicas=2": "replicas", "hostname=": "hostname", "settings.join=a": "sets join itself",
 		"ingress.enabled=true": "trusted-proxies", "inUse.enabled=true": "needs an existingSecret",
+		"scan.enabled=true,scan.existingSecret=s": "scan.image",
 	} {
 		out, err := exec.Command("helm", "template", "pier", chart, oldestKubernetes, "-f", threeNodes, "--set", value).
 			CombinedOutput()

@@ -6,6 +6,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "pier.image" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{ include "pier.container" . }}
+{{- end }}
+
+{{- define "pier.container" -}}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -92,17 +96,27 @@ spec:
             - name: pier
               {{- include "pier.image" $root | nindent 14 }}
               args: {{ toJson .args }}
-              envFrom: [{secretRef: {name: {{ $secret | quote }}}}]
-              env:
-                - name: PIER_SERVER
-                  {{- if eq (toString $root.Values.settings.tls) "auto" }}
-                  value: https://{{ $root.Release.Name }}:{{ $root.Values.service.port }}
-                  {{- else }}
-                  value: {{ include "pier.publicURL" $root }}
-                  {{- end }}
-                - {name: SSL_CERT_DIR, value: /ca}
-              volumeMounts: [{name: temporary, mountPath: /data}, {name: ca, mountPath: /ca}]
-          volumes:
-            - {name: temporary, emptyDir: {}}
-            - {name: ca, secret: {secretName: {{ $secret | quote }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}}
+              {{- include "pier.client" (dict "root" $root "secret" $secret) | nindent 14 }}
+          {{- include "pier.clientVolumes" $secret | nindent 10 }}
+{{- end }}
+
+{{/* What a container needs to call the registry. It takes the root context and the name of a Secret. */}}
+{{- define "pier.client" -}}
+envFrom: [{secretRef: {name: {{ .secret | quote }}}}]
+env:
+  - name: PIER_SERVER
+    {{- if eq (toString .root.Values.settings.tls) "auto" }}
+    value: https://{{ .root.Release.Name }}:{{ .root.Values.service.port }}
+    {{- else }}
+    value: {{ include "pier.publicURL" .root }}
+    {{- end }}
+  - {name: SSL_CERT_DIR, value: /ca}
+volumeMounts: [{name: temporary, mountPath: /data}, {name: ca, mountPath: /ca}]
+{{- end }}
+
+{{/* The volumes that pier.client mounts. It takes the name of the Secret. */}}
+{{- define "pier.clientVolumes" -}}
+volumes:
+  - {name: temporary, emptyDir: {}}
+  - {name: ca, secret: {secretName: {{ . | quote }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}}
 {{- end }}
