@@ -262,10 +262,10 @@ func TestMonitoringOfScans(t *testing.T) {
 		f.scan("old", old, model.ScanReport)
 		want("the last successful scan was made at", true)
 
-		f.LogEpoch = time.Now().UnixMilli()
+		f.LogEpoch = time.Now().Truncate(time.Second).UnixMilli()
 		f.scan("app", d, model.ScanReport)
 		want("there is a recent scan", true)
-		want("pier_scan_last_success_timestamp_seconds 9.466848e+08", true)
+		want(fmt.Sprint("pier_scan_last_success_timestamp_seconds ", float64(f.LogEpoch/1000)), true)
 
 		f.scan("app", d, model.ScanFailure)
 		want("pier_scan_failed_images 1", true)
