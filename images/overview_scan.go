@@ -81,7 +81,7 @@ func (o *Overview) readScan(ctx context.Context, repo fsm.Repo, d digest.Digest)
 
 	summary := report.Combine(o.reports.Summarize(ctx, repo, d))
 	scans := summary.OfKind(report.KindScan)
-	isUnreadable := summary.IsPending() || len(summary.Unreadable) > 0 || summary.OmittedCount() > 0
+	isUnreadable := !summary.IsComplete()
 	if len(scans) == 0 && summary.Failure == nil && !isUnreadable {
 		return nil
 	}

@@ -67,12 +67,6 @@ func (t *Tally) Add(other Tally) {
 // UsesScanner reports whether `pier scan` has scanned one of the images, or has tried to.
 func (t Tally) UsesScanner() bool { return !t.LastScan.IsZero() || t.Failed > 0 }
 
-// IsClean reports whether a page may say "no findings": every image was scanned and counted, and none has a finding.
-func (t Tally) IsClean() bool {
-	isComplete := t.Incomplete == 0 && t.Counting == 0
-	return t.Images > 0 && isComplete && t.Worst == report.Counts{}
-}
-
 // tally returns the counts for this image alone.
 func (i *countedImage) tally() Tally {
 	if !i.isCounted() {

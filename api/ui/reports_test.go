@@ -58,6 +58,11 @@ func TestPagesOfReports(t *testing.T) {
 		f.See(n, broken, 200, session, "invalid document", "report.json")
 
 		attach(cycloneDX, document(f, "grype-none.cdx.json"))
+		for _, path := range []string{"/team/app:1.0", "/team/app"} {
+			f.See(n, path, 200, session, "1 report can&#39;t be read", "!no findings")
+		}
+
+		f.Want(f.Do("DELETE", "/v2"+strings.Replace(broken, "@", "/manifests/", 1), nil, f.As("root")), 202, "")
 		f.See(n, "/team/app:1.0", 200, session, "no findings", "!CVE-2026-1234", "3 packages")
 	})
 }

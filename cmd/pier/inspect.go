@@ -113,8 +113,12 @@ func printImageFindings(w io.Writer, findings client.ImageFindings) {
 		parts = append(parts, fmt.Sprintf("%d %s", count.Count, count.Severity))
 	}
 
+	isComplete := findings.Unreadable == 0 && findings.Omitted == 0
+
 	switch {
-	case findings.Scanned && len(parts) == 0:
+	case len(parts) == 0 && !isComplete:
+		parts = append(parts, "unknown")
+	case len(parts) == 0 && findings.Scanned:
 		parts = append(parts, "no findings")
 	case len(parts) == 0:
 		parts = append(parts, "not scanned")

@@ -125,6 +125,7 @@ func TestWhichDocumentsCount(t *testing.T) {
 		"alias":            {[]upload{critical, scanBy("trivy", aliasOfCritical)}, "critical"},
 		"two places":       {[]upload{scanBy("trivy", lowFlaw, lowFlaw), scanBy("grype", lowFlaw)}, "low low"},
 		"unknown format":   {[]upload{critical, {content: `{"a":1}`}, {content: "<bom/>"}}, "critical unreadable unreadable"},
+		"clean or not":     {[]upload{scanBy("grype"), {content: "<bom/>"}}, "unreadable"},
 		"unmarked scan":    {[]upload{scanBy("trivy")}, ""},
 		"marked scan":      {[]upload{scanBy("trivy", lowFlaw), finished}, "clean"},
 		"marked SBOM":      {[]upload{critical.as(model.ScanSBOM)}, ""},

@@ -70,7 +70,12 @@ func (s Summary) IsPending() bool { return len(s.Pending) > 0 }
 
 // IsClean reports whether the image may be described as having no findings.
 func (s Summary) IsClean() bool {
-	return s.Scanned && len(s.Findings) == 0 && !s.IsPending()
+	return s.Scanned && len(s.Findings) == 0 && s.IsComplete()
+}
+
+// IsComplete reports whether all documents were read. Any that weren't may have further findings.
+func (s Summary) IsComplete() bool {
+	return !s.IsPending() && len(s.Unreadable) == 0 && s.OmittedCount() == 0
 }
 
 // OmittedCount returns the number of reports that limits have left out. It is a lower bound if Truncated is set.
