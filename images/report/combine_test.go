@@ -231,6 +231,29 @@ func TestDailyReportsCrowdOutNothingElse(t *testing.T) {
 	})
 }
 
+func TestHugeDocumentsCrowdOutNoOtherAuthor(t *testing.T) {
+	packages := make([]string, 100_000)
+	for i := range packages {
+		packages[i] = fmt.Sprintf(`{"name":"%05d"}`, i)
+	}
+	list := strings.Join(packages, ",")
+
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root", "admin:**")
+		f.User("alice", "push:**")
+
+		d := f.PushArtifact("app", apitest.Runnable(""), f.As("root"))
+		attachAll(f, d, scanBy("grype", criticalFlaw).by("root"))
+		for i := range 4 {
+			content := fmt.Sprintf(`{"spdxVersion":"SPDX-2.3","name":"%d","packages":[%s]}`, i, list)
+			attachAll(f, d, upload{mediaType: "application/spdx+json", content: content, user: "alice"})
+		}
+
+		wantSummary(f, "400,000 packages", d, "critical omitted")
+	})
+}
+
 func TestFindWithFilters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)

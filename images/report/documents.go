@@ -54,7 +54,7 @@ type attachment struct {
 	inspect.Attachment
 	info     fsm.ManifestInfo
 	manifest inspect.Manifest
-	// rank is the number of newer attachments that have the same author and type.
+	// rank is the number of newer attachments in the same group; see takeTurns.
 	rank int
 }
 
@@ -139,19 +139,10 @@ func (s *subject) read(ctx context.Context) {
 	}
 }
 
-// selectAttachments decodes as many attachments as the limits allow, and returns them newest first. Authors and types
-// take turns, so that one scanner's daily reports can't crowd out an older SBOM or another scanner's report.
+// selectAttachments decodes as many attachments as the limits allow, and returns each author's newest first. Authors
+// and types take turns, so that one scanner's daily reports can't crowd out an older SBOM or another scanner's report.
 func (s *subject) selectAttachments() []attachment {
-	newestFirst := func(a, b attachment) int { return b.info.Created.Compare(a.info.Created) }
-	slices.SortStableFunc(s.attachments, newestFirst)
-
-	counts := make(map[[3]string]int)
-	for i, a := range s.attachments {
-		series := [3]string{a.info.By, a.Kind, a.Declared}
-		s.attachments[i].rank = counts[series]
-		counts[series]++
-	}
-	slices.SortStableFunc(s.attachments, func(a, b attachment) int { return cmp.Compare(a.rank, b.rank) })
+	takeTurns(s.attachments, func(a attachment) [3]string { return [3]string{a.info.By, a.Kind, a.Declared} })
 
 	var selected []attachment
 	documentsLeft := maxDocuments
@@ -174,8 +165,23 @@ func (s *subject) selectAttachments() []attachment {
 		selected = append(selected, a)
 	}
 
-	slices.SortStableFunc(selected, newestFirst)
+	// Otherwise, a few huge documents from one author could use up maxImageEntries.
+	takeTurns(selected, func(a attachment) string { return a.info.By })
 	return selected
+}
+
+// takeTurns sorts attachments so that the newest of each group come first, then the second newest, and so on.
+func takeTurns[Group comparable](attachments []attachment, groupOf func(attachment) Group) {
+	slices.SortStableFunc(attachments, func(a, b attachment) int { return b.info.Created.Compare(a.info.Created) })
+
+	counts := make(map[Group]int)
+	for i, a := range attachments {
+		group := groupOf(a)
+		attachments[i].rank = counts[group]
+		counts[group]++
+	}
+
+	slices.SortStableFunc(attachments, func(a, b attachment) int { return cmp.Compare(a.rank, b.rank) })
 }
 
 // readLayer adds the document in a layer, unless a newer document has replaced it.
