@@ -148,6 +148,11 @@ func (w stampWalk) add(h hash) error {
 	record := valueOf(w.tx, bucketManifests, manifestKey)
 	w.write(manifestKey, record)
 
+	// Tags decide which indexes an image inherits from, and which VEX statements name it.
+	for _, tag := range keysBelow[string](w.tx, bucketTagged, manifestKey, maxStamped) {
+		w.write(prefix(tag))
+	}
+
 	related, err := w.addReferences(record)
 	if err != nil {
 		return err

@@ -65,6 +65,12 @@ func TestImageStamp(t *testing.T) {
 	push(t, s, "app", []int{1, 3}, "", "v2")
 	wantChange("another image", false)
 
+	push(t, s, "app", []int{1}, "", "latest")
+	wantChange("a second tag", true)
+
+	push(t, s, "app", []int{1, 3}, "", "latest")
+	wantChange("the move of that tag", true)
+
 	for _, blob := range []int{4, 5} {
 		push(t, s, "app", []int{blob}, "", attachedTag(hashOf(d), ".att"))
 		wantChange("a push to an attachment tag", true)
