@@ -85,7 +85,19 @@ func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
 	if repo == 0 {
 		return nil, ErrNameUnknown
 	}
-	return c.applyAsAttachment(repo, cmd.Link)
+
+	h := hashOf(cmd.Link.Digest)
+	isNewInMirror := c.peekRepo(repo).Upstream != "" && !c.hasLink(repo, h)
+
+	result, err := c.applyAsAttachment(repo, cmd.Link)
+	if err != nil {
+		return nil, err
+	}
+
+	if isNewInMirror {
+		c.put(bucketUploaded, repo.key(string(h)), nil)
+	}
+	return result, nil
 }
 
 // applyAsAttachment applies a push, but keeps the repository's upstream and the time of its last push.

@@ -154,6 +154,9 @@ func (c *change) unlink(repo repoID, h hash) {
 
 	c.endLease(linkItem(repo, h))
 	c.del(bucketLinks, repo.key(string(h)))
+	if k := repo.live().key(string(h)); c.has(bucketUploaded, k) {
+		c.del(bucketUploaded, k)
+	}
 
 	rec := c.repo(repo)
 	rec.Bytes -= blob.Size

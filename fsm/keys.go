@@ -48,6 +48,9 @@ var (
 	bucketBlobs = []byte("blobs")
 	// bucketLinks lists the blobs of each repository. It maps (repo, digest) to the blob's lease, which may be empty.
 	bucketLinks = []byte("links")
+	// bucketUploaded has the key (repo, digest) for each blob of a mirrored repository that came from a client instead
+	// of the upstream. The key stays the same while the blob is in the trash, and is removed with the link.
+	bucketUploaded = []byte("uploaded")
 	// bucketNeeds indexes manifests by what they reference. Its keys are (repo, referenced digest, creation time of the
 	// manifest, digest of the manifest).
 	bucketNeeds = []byte("needs")
@@ -100,7 +103,7 @@ var (
 	sharedBuckets = [][]byte{
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
-		bucketDocuments, bucketEvents, bucketLarge, bucketAudit, bucketDescriptions,
+		bucketDocuments, bucketEvents, bucketLarge, bucketAudit, bucketDescriptions, bucketUploaded,
 	}
 )
 

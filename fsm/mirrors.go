@@ -161,9 +161,8 @@ func (s *State) DeletedImage(name Repo, tag Tag) (digest.Digest, error) {
 	})
 }
 
-// HasFromUpstream reports whether any repository that mirrors the upstream has a blob, other than as a part of a
-// client's attachment. It searches the repositories whose names start with namePrefix, and fails only if the state
-// can't be read.
+// HasFromUpstream reports whether any repository that mirrors the upstream has a blob that no client has uploaded
+// there. It searches the repositories whose names start with namePrefix, and fails only if the state can't be read.
 func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (bool, error) {
 	h := hashOf(d)
 	keyPrefix := []byte(namePrefix)
@@ -180,7 +179,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 			if err != nil {
 				return false, err
 			}
-			if rec.Upstream == upstream && !isLocalAttachment(tx, repo, newestParent(tx, repo, h)) {
+			if rec.Upstream == upstream && !hasPrefix(tx, bucketUploaded, repo.key(string(h))) {
 				return true, nil
 			}
 		}
@@ -272,19 +271,15 @@ func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []strin
 // fails only if the state can't be read.
 func (s *State) NewestParent(name Repo, d digest.Digest) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
-		return newestParent(tx, findRepo(tx, name), hashOf(d)).digest(), nil
+		keyPrefix := findRepo(tx, name).key(string(hashOf(d)))
+
+		k, _ := seekPastParents(tx, keyPrefix).Prev()
+		if !bytes.HasPrefix(k, keyPrefix) {
+			return "", nil
+		}
+
+		return hash(k[len(keyPrefix)+createdBytes:]).digest(), nil
 	})
-}
-
-func newestParent(tx *bolt.Tx, repo repoID, h hash) hash {
-	keyPrefix := repo.key(string(h))
-
-	k, _ := seekPastParents(tx, keyPrefix).Prev()
-	if !bytes.HasPrefix(k, keyPrefix) {
-		return ""
-	}
-
-	return hash(k[len(keyPrefix)+createdBytes:])
 }
 
 // seekPastParents returns a cursor on bucketNeeds that is positioned just after the keys for one repository and digest.
