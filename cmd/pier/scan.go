@@ -167,7 +167,7 @@ func parseSelector(arg string) (scan.Selector, error) {
 }
 
 func (o *scanOptions) chooseScanner() error {
-	scanner := scan.Command("exec", o.command)
+	scanner := scan.Command(scan.UnnamedCommand, o.command)
 	if o.command == "" {
 		installed, err := scan.Installed(o.tool)
 		if err != nil {

@@ -23,6 +23,9 @@ import (
 // replay is a scanner that always finds exampleCounts.
 const replay = "cat testdata/grype.json"
 
+// unknownTool prints an empty report, which could come from a scanner or from a linter.
+const unknownTool = `echo '{"runs":[{"tool":{"driver":{"name":"Other"}},"results":[]}]}'`
+
 // site is a node with one image, and a client that scans it.
 type site struct {
 	*harness.Node
@@ -101,6 +104,7 @@ func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 
 	const failedRun = `{"runs":[{"tool":{"driver":{"name":"grype"}},"invocations":[{"executionSuccessful":false}]}]}`
 	for command, want := range map[string]string{
+		unknownTool:                          "may be a linter",
 		"no-such-scanner":                    "not found",
 		"sleep 600 & mktemp; wait":           "didn't finish within",
 		"true":                               "printed nothing",
@@ -149,7 +153,25 @@ func TestCleanScansInEveryFormat(t *testing.T) {
 			s.want(s.options("cat testdata/"+tool+"-clean"+extension), client.ScanCounts{})
 		}
 	}
-	s.want(s.options(`echo '{"runs":[{"tool":{"driver":{"name":"other"}},"results":[]}]}'`), client.ScanCounts{})
+
+	confirmed := s.options(unknownTool)
+	confirmed.Scanner.Name = "other"
+	s.want(confirmed, client.ScanCounts{})
+}
+
+func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
+	s := newSite(t)
+	unnamed := func(command string) scan.Options {
+		o := s.options(command)
+		o.Scanner.Name = scan.UnnamedCommand
+		return o
+	}
+
+	s.want(unnamed(replay), exampleCounts)
+	if result := s.run(unnamed("cat testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
+		t.Errorf("another tool: got %+v", result)
+	}
+	s.want(unnamed("cat testdata/grype-clean.json"), client.ScanCounts{})
 }
 
 func TestNamesKeepReportsApart(t *testing.T) {

@@ -26,6 +26,8 @@ const (
 	sbomLifetime = 30 * 24 * time.Hour
 	// annotationReusable is "true" on an SBOM that gave the same findings as its image.
 	annotationReusable = "pier.scan.reusable"
+	// annotationProducer holds the tool that a report itself names, if any.
+	annotationProducer = "pier.scan.producer"
 )
 
 // mediaTypes maps the format of a report to its media type.
@@ -190,12 +192,16 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 	if out.failure != nil {
 		return out.failure
 	}
+	if err := r.checkSameTool(target.Report, out.report.ToolName); err != nil {
+		return err
+	}
 
 	// The report goes first, because it matters more if a quota has room for only one document.
 	attachment, err := r.attach(ctx, target, client.ScanResult{
-		Role:      model.ScanReport,
-		MediaType: mediaTypes[out.report.Format],
-		Document:  out.report.data,
+		Role:        model.ScanReport,
+		MediaType:   mediaTypes[out.report.Format],
+		Document:    out.report.data,
+		Annotations: map[string]string{annotationProducer: out.report.ToolName},
 	})
 	if err != nil {
 		return fmt.Errorf("attach the report: %w", err)
@@ -210,6 +216,19 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 	result := resultFor(target, Scanned)
 	result.FromSBOM = out.fromSBOM
 	r.OnResult(r.withCounts(ctx, result, attachment.String()))
+	return nil
+}
+
+// checkSameTool keeps commands that run different tools from replacing each other's reports, just because the user has
+// named neither. The earlier report may be nil.
+func (r *runner) checkSameTool(earlier *client.ScanAttachment, tool string) error {
+	if r.Scanner.Name != UnnamedCommand || earlier == nil || tool == "" {
+		return nil
+	}
+
+	if other := earlier.Annotations[annotationProducer]; other != "" && other != tool {
+		return fmt.Errorf("the report of %q would replace that of %q; give each command its own --name", tool, other)
+	}
 	return nil
 }
 

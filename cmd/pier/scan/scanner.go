@@ -18,6 +18,9 @@ import (
 // Tools lists the scanners that Installed supports, in order of preference.
 var Tools = []string{"grype", "trivy"}
 
+// UnnamedCommand is the name of a Command that the user hasn't named.
+const UnnamedCommand = "exec"
+
 // Scanner says how to run one vulnerability scanner. Create it with Installed or Command.
 type Scanner struct {
 	// Name identifies the scanner's reports among those of the same account.
@@ -106,7 +109,7 @@ func (j job) scan(ctx context.Context, step func(context.Context, job) ([]byte, 
 		return scanned{}, fmt.Errorf("the scanner %q %w", j.Name, err)
 	}
 
-	parsed, err := parseScan(data)
+	parsed, err := j.parseScan(data)
 	if err != nil {
 		return scanned{}, fmt.Errorf("the scanner %q %w", j.Name, err)
 	}
@@ -114,7 +117,7 @@ func (j job) scan(ctx context.Context, step func(context.Context, job) ([]byte, 
 }
 
 // parseScan parses a scanner's output. It refuses any document that would be mistaken for a scan without findings.
-func parseScan(data []byte) (*report.Report, error) {
+func (s Scanner) parseScan(data []byte) (*report.Report, error) {
 	const advice = "it must print only a report in CycloneDX, SARIF, or the JSON of Grype or Trivy"
 
 	if len(bytes.TrimSpace(data)) == 0 {
@@ -130,6 +133,9 @@ func parseScan(data []byte) (*report.Report, error) {
 	case !parsed.Scanned && !isEmptyScan(parsed, data):
 		return nil, fmt.Errorf("printed a %s document that isn't a vulnerability scan; check the scanner's options",
 			parsed.Format)
+	case parsed.Kind == report.KindAnalysis && !strings.EqualFold(s.Name, parsed.ToolName):
+		return nil, fmt.Errorf("printed an empty report of the tool %q, which may be a linter; if that tool looks for "+
+			"vulnerabilities, confirm this with --name %[1]q", parsed.ToolName)
 	}
 	return parsed, nil
 }
