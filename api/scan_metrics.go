@@ -15,7 +15,8 @@ func scanCollector(overview *images.Overview) collectorFunc {
 			return
 		}
 
-		out.gauge("pier_scan_last_success_timestamp_seconds", float64(max(tally.LastScan.Unix(), 0)),
+		lastSuccess := max(tally.LastScan.Unix(), 0)
+		out.gauge("pier_scan_last_success_timestamp_seconds", float64(lastSuccess),
 			"Time of the newest report from `pier scan`, or 0 if all scans have failed.")
 		out.gauge("pier_scan_images", float64(tally.Images), "Images that have a tag or are in use.")
 		out.gauge("pier_scan_unscanned_images", float64(tally.Unscanned), "Images without a successful vulnerability scan.")
