@@ -40,11 +40,10 @@ func examples() []example {
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
 	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples(), ownerExamples())
-	features = append(features, securityExamples()...)
+	features = slices.Concat(features, securityExamples(), namespaceExamples())
 	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", home(), nil},
-		{"namespace-access", namespaceWith(platformAccess()), nil},
 		{"search", html.Repositories{
 			Totals: html.Totals{Count: 2}, View: html.ListView{Search: "api"}, Rows: found, Found: tags()[:3],
 		}, func(f *html.Frame) { f.Query = "api" }},

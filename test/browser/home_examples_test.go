@@ -51,6 +51,20 @@ func home() html.Repositories {
 	}
 }
 
+// namespaceExamples are the tabs that the owners of a namespace get.
+func namespaceExamples() []example {
+	policy := html.PolicyRow{Pattern: "platform/**", Rules: client.RulesOf(client.Policy{KeepLast: 20})}
+	webhook := client.Webhook{Name: "argo", Host: "argocd.lan", Format: "harbor", Repositories: []string{"platform/**"}}
+
+	return []example{
+		{"namespace-access", namespaceWith(platformAccess()), nil},
+		{"namespace-policies", namespaceWith(html.Policies{MayChange: true, Rows: []html.PolicyRow{policy}}), nil},
+		{"namespace-webhooks", namespaceWith(html.Webhooks{Rows: []client.Webhook{webhook}}), nil},
+		{"namespace-signers", namespaceWith(html.Signers{MayChange: true}), nil},
+		{"namespace-activity", namespaceWith(html.Activity{Events: activity().Events[:1], Older: "7"}), nil},
+	}
+}
+
 func namespaceWith(tab html.Body) html.Namespace {
 	return html.Namespace{Name: "platform", MayManage: true, Quotas: platformQuotas(), Content: tab}
 }
