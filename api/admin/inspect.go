@@ -124,7 +124,8 @@ func addFindings(image *client.Image, summary report.Summary) {
 	image.Findings = findings
 
 	if failure := summary.Failure; failure != nil {
-		findings.Failure = cmp.Or(failure.Tool, "scanner") + ": " + cmp.Or(failure.Reason, "the run didn't finish")
+		scanner := cmp.Or(failure.Tool, "a scanner") + ", run by " + cmp.Or(failure.By, "anonymous")
+		findings.Failure = cmp.Or(failure.Reason, "the run didn't finish") + " (" + scanner + ")"
 	}
 
 	for severity := report.Critical; severity >= report.Unknown; severity-- {

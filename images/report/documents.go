@@ -75,6 +75,8 @@ type subject struct {
 	attachments []attachment
 	// latest maps each identity to the manifest that holds its newest document.
 	latest map[identity]digest.Digest
+	// failures holds the scans that have failed since their author and tool last succeeded.
+	failures []*Failure
 	// found holds the documents, and lists those that are missing. It has no findings.
 	found Summary
 }
@@ -135,6 +137,12 @@ func (s *subject) read(ctx context.Context) {
 		}
 		for _, layer := range layers {
 			s.readLayer(ctx, a, layer)
+		}
+	}
+
+	for _, failure := range s.failures {
+		if !s.isSuperseded(failure) {
+			s.found.addFailure(failure)
 		}
 	}
 }
@@ -220,8 +228,22 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer fsm.Descrip
 // addFailure records a failed scan, unless the same author and tool have succeeded since.
 func (s *subject) addFailure(a attachment, tool, reason string) {
 	if !s.isReplaced(a, a.document(&Report{Kind: KindScan, ToolName: tool})) {
-		s.found.addFailure(&Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: tool, Reason: reason})
+		failure := &Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: tool, Reason: reason}
+		s.failures = append(s.failures, failure)
 	}
+}
+
+// isSuperseded reports whether another scanner has succeeded since a failure, and the scanner that failed has no report
+// that is going stale. A CI job or an experiment may never be repeated, so its failure would otherwise count forever.
+func (s *subject) isSuperseded(failure *Failure) bool {
+	hasOwnReport := slices.ContainsFunc(s.found.Documents, func(document *Attached) bool {
+		return document.Scanned && document.By == failure.By && document.ToolName == failure.Tool
+	})
+	hasLaterScan := slices.ContainsFunc(s.found.Documents, func(document *Attached) bool {
+		return document.Scanned && document.Pushed.After(failure.Pushed)
+	})
+
+	return hasLaterScan && !hasOwnReport
 }
 
 // scanner returns the tool that `pier scan` has named in the attachment, or "".
