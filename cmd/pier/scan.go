@@ -17,6 +17,12 @@ import (
 	"pier/internal/units"
 )
 
+// The column of image names is padded to a width between these limits.
+const (
+	minScanNameWidth = 26
+	maxScanNameWidth = 60
+)
+
 // scanSeverities lists the values of --fail-on, in the order of bySeverity.
 var scanSeverities = []string{"critical", "high", "medium", "low", "unknown"}
 
@@ -38,6 +44,8 @@ type scanOptions struct {
 	statuses map[scan.Status]int
 	// rejected counts the images that have a finding at or above --fail-on.
 	rejected int
+	// nameWidth is the width of the first column. Results are printed as they arrive, so it grows with the names.
+	nameWidth int
 }
 
 func newScan() *cobra.Command {
@@ -207,7 +215,9 @@ func (o *scanOptions) record(cmd *cobra.Command, result scan.Result) {
 	if result.Status == scan.Failed {
 		out = cmd.ErrOrStderr()
 	}
-	fmt.Fprintf(out, "%-26s  %s\n", name, describeScan(result))
+
+	o.nameWidth = min(max(o.nameWidth, len(name), minScanNameWidth), maxScanNameWidth)
+	fmt.Fprintf(out, "%-*s  %s\n", o.nameWidth, name, describeScan(result))
 }
 
 func describeScan(result scan.Result) string {
@@ -269,8 +279,17 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 	case len(problems) > 0:
 		return errors.New(strings.Join(problems, "\npier: "))
 	case o.rejected > 0:
-		return &exitError{exitDegraded, fmt.Errorf("%s failed --fail-on %s; list the findings with `pier find --severity %s`",
-			counted(o.rejected, "image"), o.failOn, o.failOn)}
+		return &exitError{exitDegraded, fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
+			counted(o.rejected, "image"), o.failOn, o.findCommand())}
 	}
 	return nil
+}
+
+// findCommand returns the command that lists the findings that failed --fail-on. `pier find` takes only one pattern.
+func (o *scanOptions) findCommand() string {
+	command := "pier find --severity " + o.failOn
+	if len(o.scan.Selectors) > 1 {
+		return command
+	}
+	return fmt.Sprintf("%s '' '%s'", command, o.scan.Selectors[0].Pattern)
 }
