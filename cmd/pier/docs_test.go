@@ -43,6 +43,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	// The documents name these flags of other programs without their commands.
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
+		"--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 	}
 	paths, err := filepath.Glob("../../docs/*.md")
 	if err != nil || len(paths) == 0 {
