@@ -29,6 +29,7 @@ func TestAccess(t *testing.T) {
 		}
 		b.logIn(first, "root")
 		b.follow("Settings")
+		b.press("Check someone's access")
 		b.fill("User, robot or group", "alice")
 		b.enter("Repository", repo)
 		b.see("No: no grant allows it")

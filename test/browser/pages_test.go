@@ -3,6 +3,7 @@
 package browser
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,10 +11,13 @@ import (
 	"testing"
 
 	"github.com/chromedp/cdproto/accessibility"
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	"golang.org/x/sync/errgroup"
 )
 
 // TestPages checks the accessibility of every page on a desk and on a phone, light and dark, in English and Korean. It
@@ -112,8 +116,24 @@ func (b *tab) focusFaults() []string {
 		})
 		return left.length
 	})()`)
-	for range stops {
-		run(b, "press Tab", chromedp.KeyEvent(kb.Tab))
-	}
+	b.holdTab(stops)
 	return evaluate[[]string](b, "faults.concat(left.map(e => 'never focused: ' + e.outerHTML.slice(0, 120)))")
+}
+
+// holdTab repeats the Tab key. It sends all key events at once, because the pages have thousands of controls, and the
+// browser would otherwise draw the focus on each of them.
+func (b *tab) holdTab(repeats int) {
+	b.Helper()
+	keyDown := *kb.Encode('\t')[0]
+
+	run(b, "hold Tab", chromedp.Func(func(ctx context.Context, target *chromedp.Target) error {
+		var group errgroup.Group
+		for range repeats {
+			group.Go(func() error {
+				_, err := cdp.Call(ctx, target, input.DispatchKeyEvent, keyDown)
+				return err
+			})
+		}
+		return group.Wait()
+	}))
 }
