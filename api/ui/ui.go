@@ -276,7 +276,7 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		frame.Admin = !frame.Closed || snapshot.Permissions.IsAdmin(caller)
 		frame.Monitor = snapshot.Permissions.HasOnCluster(caller, auth.Monitor)
 		frame.Owner = snapshot.Permissions.OwnsAny(caller)
-		frame.MayPull = len(snapshot.Permissions.Prefixes(caller, auth.Pull)) > 0
+		frame.MayPull = snapshot.Permissions.HasOnAny(caller, auth.Pull)
 		frame.MayPush = snapshot.Permissions.HasOnAny(caller, auth.Push)
 		frame.Account = caller.OwnsAccount()
 
