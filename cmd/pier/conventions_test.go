@@ -149,7 +149,7 @@ func TestSuggestions(t *testing.T) {
 		"uesr":                           "did you mean user?",
 		"list robots":                    "did you mean robot list?",
 		"trash delete":                   "did you mean trash empty?",
-		"repo set":                       "use one of ls, mv, rm",
+		"token set":                      "use one of add, ls, rm",
 		"policy define ci --keep-last 3": `unknown command "define"`,
 		"du --repo team":                 "unknown flag: --repo (see --help)",
 		"undo":                           "did you mean trash restore or tag rollback?",
