@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"hash/maphash"
+	"math"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -26,6 +27,7 @@ type countedRepo struct {
 	images           []countedImage
 	tagged, untagged Tally
 	indexed          int       // how many vulnerability IDs the images hold
+	attachmentTags   uint64    // how many tags such as sha256-….sig the repository has
 	retry            time.Time // when to read unavailable content again; zero if there is none
 }
 
@@ -99,6 +101,12 @@ func (c *overviewCounter) count(ctx context.Context, name fsm.Repo) (*countedRep
 
 	if err := counter.addAll(ctx); err != nil {
 		return nil, err
+	}
+
+	attachmentTags, isCounted := countAttachmentTags(c.state, name, math.MaxInt)
+	counter.result.attachmentTags = attachmentTags
+	if !isCounted {
+		counter.scheduleRetry()
 	}
 
 	// The repository was read by name. If it was deleted or renamed meanwhile, images are missing from the result.

@@ -34,6 +34,9 @@ type Tally struct {
 	// scan`. They are zero if no image has such a report.
 	LastScan, OldestScan time.Time
 
+	// AttachmentTags counts the tags such as sha256-….sig, which lists of tags leave out.
+	AttachmentTags uint64
+
 	// Counting is the number of repositories whose counts are still missing or out of date.
 	Counting int
 }
@@ -47,6 +50,7 @@ func (t *Tally) Add(other Tally) {
 	t.Failed += other.Failed
 	t.Incomplete += other.Incomplete
 	t.Unsigned += other.Unsigned
+	t.AttachmentTags += other.AttachmentTags
 	t.Counting += other.Counting
 
 	for severity, count := range other.BySeverity {
@@ -126,6 +130,7 @@ type viewedRepo struct {
 
 func (r *viewedRepo) tally() Tally {
 	tally := r.counted.tagged
+	tally.AttachmentTags = r.counted.attachmentTags
 	tally.Counting = oneIf(r.counting)
 	if r.showsUntagged {
 		tally.Add(r.counted.untagged)

@@ -30,9 +30,14 @@ func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
 // CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't
 // be read, or if there are more than 1,000.
 func (c *Catalog) CountAttachmentTags(repo fsm.Repo) (count uint64, ok bool) {
+	return countAttachmentTags(c.state, repo, maxScannedTags)
+}
+
+// countAttachmentTags reports false if the tags can't be read, or if it would have to read more than limit tags.
+func countAttachmentTags(state *fsm.State, repo fsm.Repo, limit int) (count uint64, ok bool) {
 	scanned := 0
 	for _, prefix := range []string{"sha256-", "sha512-"} {
-		for tag, err := range c.state.AllTags(repo, prefix) {
+		for tag, err := range state.AllTags(repo, prefix) {
 			if err != nil {
 				return 0, false
 			}
@@ -41,7 +46,7 @@ func (c *Catalog) CountAttachmentTags(repo fsm.Repo) (count uint64, ok bool) {
 			}
 
 			scanned++
-			if scanned > maxScannedTags {
+			if scanned > limit {
 				return 0, false
 			}
 			if inspect.IsAttachmentTag(tag) {

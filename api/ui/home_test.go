@@ -114,6 +114,22 @@ func TestHomeShowsOnlyWhatVisitorsMayPull(t *testing.T) {
 	})
 }
 
+func TestHomeDoesNotCountAttachmentTags(t *testing.T) {
+	testSecurity(t, func(f securityFixture) {
+		d := f.push("team/app", "1")
+		f.push("team/app", "sha256-ordinary")
+		f.push("team/web", "1")
+
+		for _, suffix := range []string{".sig", ".att", ".sbom"} {
+			tag := "sha256-" + d.Encoded() + suffix
+			f.PushFile("team/app", apitest.File{Type: "text/plain", Content: []byte(suffix), Tag: tag})
+
+			f.see("/", "2 repositories, 3 tags", `"number desktop soft">3<`, `"number desktop">2<`)
+			f.see("/team/", "2 repositories, 3 tags", `"number desktop">2<`)
+		}
+	})
+}
+
 func TestLongListsOfRepositories(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

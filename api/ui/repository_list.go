@@ -94,7 +94,7 @@ func (p homePage) list(
 		return html.Repositories{}, err
 	}
 
-	if err := l.addFindings(ctx, entries); err != nil {
+	if err := l.addCounts(ctx, entries); err != nil {
 		return html.Repositories{}, err
 	}
 	if view.Show == "critical" {
@@ -180,8 +180,9 @@ func (l *repositoryList) entry(repo fsm.ListedRepo) *listEntry {
 	return entry
 }
 
-// addFindings fills in the image counts of the entries. It may wait for the overview, so it holds no slot of Scans.
-func (l *repositoryList) addFindings(ctx context.Context, entries []*listEntry) error {
+// addCounts fills in the image counts of the entries, and subtracts the attachment tags from their tag counts. It may
+// wait for the overview, so it holds no slot of Scans.
+func (l *repositoryList) addCounts(ctx context.Context, entries []*listEntry) error {
 	names := make([]fsm.Repo, len(entries))
 	for i, entry := range entries {
 		names[i] = fsm.Repo(entry.name)
@@ -193,7 +194,9 @@ func (l *repositoryList) addFindings(ctx context.Context, entries []*listEntry) 
 	}
 
 	for i, entry := range entries {
-		entry.Images = imageCountsOf(findings.Of(names[i]))
+		tally := findings.Of(names[i])
+		entry.Images = imageCountsOf(tally)
+		entry.Tags -= min(tally.AttachmentTags, entry.Tags) // The two numbers were read at different times.
 		l.page.Counting = l.page.Counting || entry.Images.Counting
 	}
 	return nil
