@@ -182,6 +182,26 @@ func TestVulnerabilityPage(t *testing.T) {
 	})
 }
 
+// An alias applies only to the image whose report names it, both on the page and in the search behind `pier find`.
+func TestVulnerabilityPageFollowsAliasesLikeTheSearch(t *testing.T) {
+	testSecurity(t, func(f securityFixture) {
+		const ghsa, cve = "GHSA-aaaa-bbbb-cccc", "CVE-2026-1234"
+		for tag, scan := range map[string]string{
+			"ghsa-first": criticalScan,
+			"cve-first":  strings.NewReplacer(ghsa, cve, cve, ghsa).Replace(criticalScan),
+			"ghsa-only":  strings.ReplaceAll(criticalScan, cve, ghsa),
+			"cve-only":   strings.ReplaceAll(criticalScan, ghsa, cve),
+		} {
+			f.attach("app", f.push("app", tag), scan)
+		}
+
+		for _, path := range []string{"/-/vulnerability?id=", "/-/find?text="} {
+			f.see(path+ghsa, "/app:ghsa-first", "/app:cve-first", "/app:ghsa-only", "!/app:cve-only")
+			f.see(path+cve, "/app:ghsa-first", "/app:cve-first", "/app:cve-only", "!/app:ghsa-only")
+		}
+	})
+}
+
 func TestSecurityPageFollowsSigners(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const path = "/-/security?tab=unsigned"
