@@ -6,6 +6,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -32,7 +33,7 @@ func (im imageViews) artifact(
 	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
 	for i, layer := range manifest.Layers[:min(len(manifest.Layers), maxRows)] {
 		view.Files = append(view.Files, html.File{
-			Name:    fileName(layer),
+			Name:    im.fileName(ctx, repo, manifest.Layers, i),
 			Type:    layer.MediaType,
 			Bytes:   layer.Size,
 			Address: fmt.Sprintf("%s%s@%s?layer=%d", filePath, repo, info.Digest, i),
@@ -52,21 +53,44 @@ func (im imageViews) artifact(
 }
 
 // fileName returns the name under which a layer is listed and downloaded: its title annotation without any directories,
-// or else its short digest.
-func fileName(layer fsm.Descriptor) string {
+// or else NAME-VERSION.tgz for a Helm chart, or else its short digest.
+func (im imageViews) fileName(ctx context.Context, repo fsm.Repo, layers []fsm.Descriptor, index int) string {
+	layer := layers[index]
 	if name := inspect.FileName(layer); name != "" {
 		return apierr.OneLine(name)
 	}
 
+	// A chart has only one archive. A manifest that lists many must not make the page unpack them all.
+	if isChartArchive(layer) && !slices.ContainsFunc(layers[:index], isChartArchive) {
+		if name := im.chartFileName(ctx, repo, layer); name != "" {
+			return apierr.OneLine(name)
+		}
+	}
+
 	name := html.Short(layer.Digest.String())
 	switch {
-	case layer.MediaType == report.ChartType:
+	case isChartArchive(layer):
 		return name + ".tgz"
 	case strings.HasSuffix(layer.MediaType, "json"):
 		return name + ".json"
 	default:
 		return name
 	}
+}
+
+func isChartArchive(layer fsm.Descriptor) bool { return layer.MediaType == report.ChartType }
+
+// chartFileName names a chart's archive after its Chart.yaml. It returns "" if the archive can't be read in time, or
+// has no usable name.
+func (im imageViews) chartFileName(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) string {
+	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	defer cancel()
+
+	document, err := im.reports.Read(ctx, repo, layer)
+	if err != nil || document.Chart == nil {
+		return ""
+	}
+	return document.Chart.ArchiveName()
 }
 
 // fileDownloads lets browsers download the files of artifacts. Browsers can't use the /v2 API for that, because the API
@@ -120,7 +144,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 	if err != nil {
 		return err
 	}
-	name := fileName(layers[index])
+	name := p.images.fileName(r.Context(), repo, layers, index)
 
 	endTransfer, err := s.Request.BeginTransfer(r.Context(), blob.Size)
 	if err != nil {

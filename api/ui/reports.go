@@ -141,7 +141,14 @@ func documentOf(repo fsm.Repo, attached *report.Attached, from, limit int) *html
 	}
 
 	doc := originOf(repo, attached)
-	doc.Chart = (*html.Chart)(attached.Chart)
+	if chart := attached.Chart; chart != nil {
+		doc.Chart = &html.Chart{
+			Description: chart.Description,
+			AppVersion:  chart.AppVersion,
+			Readme:      chart.Readme,
+			Values:      chart.Values,
+		}
+	}
 	doc.Counts = severityCountsOf(attached.Counts)
 
 	summary := attached.Summary()

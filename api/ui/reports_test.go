@@ -11,6 +11,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
+	"pier/api/html"
 	"pier/fsm"
 	"pier/images/report"
 	"pier/test/kit/apitest"
@@ -126,6 +127,27 @@ func TestReportsOfAnIndex(t *testing.T) {
 		f.See(n, "/app?filter=both", 200, "", "1 critical")
 		f.See(n, "/app@"+built.String(), 200, "", "c0ffee", `Attached to <a href="/app:both">`)
 		f.See(n, "/app@"+scan.String(), 200, "", "CVE-2026-1234", `Attached to <a href="/app:arm">`)
+	})
+}
+
+func TestNameOfChartArchive(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		chart := document(f, "chart.tgz")
+		invalid := []byte("not an archive")
+		shortDigest := html.Short(digest.FromBytes(invalid).String())
+
+		for want, file := range map[string]apitest.File{
+			"web-1.2.3.tgz":      {Type: report.ChartType, Content: chart, Tag: "plain"},
+			"own.tgz":            {Type: report.ChartType, Content: chart, Tag: "titled", Name: "own.tgz"},
+			shortDigest + ".tgz": {Type: report.ChartType, Content: invalid, Tag: "invalid"},
+		} {
+			d := f.PushFile("charts", file)
+
+			download := f.Want(f.Do("GET", "/-/file/charts@"+d.String()+"?layer=0", nil), 200, "")
+			f.WantHeader(download, "Content-Disposition: attachment; filename="+want)
+			f.See(f.Nodes[0], "/charts:"+file.Tag, 200, "", ">"+want+"</a>")
+		}
 	})
 }
 

@@ -40,7 +40,7 @@ func (p parsed) size() int {
 		size += s.size()
 	}
 	if chart := p.report.Chart; chart != nil {
-		size += len(chart.Readme) + len(chart.Values)
+		size += textSize(chart.Name, chart.Version, chart.Readme, chart.Values)
 	}
 	return size
 }

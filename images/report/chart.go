@@ -22,10 +22,22 @@ const (
 
 // Chart describes a Helm chart. A field that was truncated ends with an ellipsis.
 type Chart struct {
+	Name        string
+	Version     string
 	Description string
 	AppVersion  string
 	Readme      string // the content of README.md
 	Values      string // the content of values.yaml
+}
+
+// ArchiveName returns NAME-VERSION.tgz, which is how Helm names the packaged chart. It returns "" if the name or the
+// version is missing, or contains a path separator.
+func (c *Chart) ArchiveName() string {
+	name := c.Name + "-" + c.Version + ".tgz"
+	if c.Name == "" || c.Version == "" || strings.ContainsAny(name, `/\`) {
+		return ""
+	}
+	return name
 }
 
 // ParseChart parses a packaged Helm chart (a .tgz archive), ignoring its dependencies. It returns ErrInvalid if the
@@ -55,6 +67,8 @@ func readChart(data []byte) (*Chart, error) {
 	}
 
 	return &Chart{
+		Name:        field(metadata, "name"),
+		Version:     field(metadata, "version"),
 		Description: field(metadata, "description"),
 		AppVersion:  field(metadata, "appVersion"),
 		Readme:      files["readme.md"],

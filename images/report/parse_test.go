@@ -161,8 +161,25 @@ func archive(t *testing.T, files ...string) []byte {
 	return out.Bytes()
 }
 
+func TestChartArchiveName(t *testing.T) {
+	for chart, want := range map[Chart]string{
+		{Name: "web", Version: "1.2.3+build"}: "web-1.2.3+build.tgz",
+		{Name: "web"}:                         "",
+		{Version: "1"}:                        "",
+		{Name: "../web", Version: "1"}:        "",
+		{Name: "web", Version: `..\1`}:        "",
+	} {
+		if got := chart.ArchiveName(); got != want {
+			t.Errorf("%+v: got %q, want %q", chart, got, want)
+		}
+	}
+}
+
 func TestParseChart(t *testing.T) {
-	want := Chart{"The shop's web server", "1.0", "# Web\n\nSet `replicas` to <b>2</b> or more.\n", "replicas: 1\n"}
+	want := Chart{
+		Name: "web", Version: "1.2.3", Description: "The shop's web server", AppVersion: "1.0",
+		Readme: "# Web\n\nSet `replicas` to <b>2</b> or more.\n", Values: "replicas: 1\n",
+	}
 	if r, err := ParseChart([]byte(file(t, "chart.tgz"))); err != nil || *r.Chart != want {
 		t.Errorf("got %+v, %v", r, err)
 	}
