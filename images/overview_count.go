@@ -213,7 +213,7 @@ func (c *repoCounter) examine(ctx context.Context, d digest.Digest) (countedImag
 	if known := c.known[image.key]; known != nil {
 		image = *known
 	} else {
-		image.isArtifact = c.inspector.Manifest(c.name, d, inspect.MaxListed).Kind() != inspect.KindImage
+		image.isArtifact = c.inspector.IsArtifact(c.name, d)
 	}
 
 	if stamp == 0 {

@@ -80,14 +80,13 @@ func (o *Overview) readScan(ctx context.Context, repo fsm.Repo, d digest.Digest)
 	defer cancel()
 
 	summary := report.Combine(o.reports.Summarize(ctx, repo, d))
-	scans := summary.OfKind(report.KindScan)
-	isUnreadable := !summary.IsComplete()
-	if len(scans) == 0 && summary.Failure == nil && !isUnreadable {
+	if !summary.MayHaveScan() {
 		return nil
 	}
 
+	scans := summary.OfKind(report.KindScan)
 	scan := &countedScan{
-		ScanState: ScanState{Counts: summary.Counts, Scanned: summary.Scanned, Unreadable: isUnreadable},
+		ScanState: ScanState{Counts: summary.Counts, Scanned: summary.Scanned, Unreadable: !summary.IsComplete()},
 		pending:   summary.IsPending(),
 		byScanner: o.lastByScanner(repo, scans),
 	}

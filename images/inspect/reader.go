@@ -47,6 +47,11 @@ func (r *Reader) Manifest(repo fsm.Repo, d digest.Digest, limit int64) Manifest 
 	return DecodeManifest(body)
 }
 
+// IsArtifact reports whether a stored manifest is a chart or another file, rather than a container image or an index.
+func (r *Reader) IsArtifact(repo fsm.Repo, d digest.Digest) bool {
+	return r.Manifest(repo, d, MaxListed).Kind() != KindImage
+}
+
 // Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is
 // larger than limit bytes, or can't be read before ctx ends.
 func (r *Reader) Config(ctx context.Context, repo fsm.Repo, image Manifest, limit int64) Config {

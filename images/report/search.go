@@ -160,7 +160,7 @@ func (s *Search) searchTagged(ctx context.Context, repo fsm.Repo, image fsm.Tagg
 		return ctx.Err()
 	}
 	if !image.MayHaveAttachments {
-		s.Coverage.add(nil)
+		s.count(repo, image.Digest, Summary{})
 		return ctx.Err()
 	}
 
@@ -187,7 +187,7 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	defer cancel()
 
 	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
-	s.Coverage.add(summaries)
+	s.count(image.Repo, image.Digest, combineDocuments(summaries))
 
 	limit := maxImageMatches
 	if s.Complete {
@@ -235,9 +235,18 @@ func (m Match) with(result Result) Match {
 	return m
 }
 
-// add counts one image, given its summaries.
-func (c *Coverage) add(summaries []Summary) {
-	image := combineDocuments(summaries)
+// count adds a manifest to the coverage. Scanners skip charts and other artifacts, so their lack of a scan is no gap.
+func (s *Search) count(repo fsm.Repo, d digest.Digest, summary Summary) {
+	switch {
+	case summary.MayHaveScan() || !s.reader.inspector.IsArtifact(repo, d):
+		s.Coverage.add(summary)
+	case summary.Newest(KindSBOM) != nil:
+		s.Coverage.Images++ // The artifact's SBOM is searched, and can have matches.
+	}
+}
+
+// add counts one image, given the documents of all its platforms.
+func (c *Coverage) add(image Summary) {
 	unreadable := len(union(image.Pending, image.Unreadable))
 
 	c.Images++

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/report"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -83,6 +84,30 @@ func TestFind(t *testing.T) {
 		}
 		for _, query := range []string{"text=+", "text=a&pattern=Team"} {
 			f.Want(f.Do("GET", client.Prefix+"/find?"+query, nil, f.As("alice")), 400, "INVALID")
+		}
+	})
+}
+
+func TestFindDoesNotCountArtifactsAsUnscanned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		pushDescribed(f, "app", "image", nil)
+		f.PushFile("app", apitest.File{Type: "text/plain", Content: []byte("notes"), Tag: "notes"})
+
+		for tag, uploads := range map[string][]upload{
+			"bare":    nil,
+			"signed":  {{mediaType: "application/vnd.cncf.notary.signature", content: "{}"}},
+			"sbom":    {sbomNamed("chart", "openssl")},
+			"scanned": {scanBy("grype", criticalFlaw)},
+		} {
+			chart := f.PushFile("app", apitest.File{Type: report.ChartType, Content: []byte(tag), Tag: tag})
+			attachAll(f, chart, uploads...)
+		}
+
+		found, _ := findAll(f, "text=openssl")
+		want := client.Searched{Images: 3, NotScanned: 1, NoReport: 1}
+		if len(found.Matches) != 2 || found.Searched != want {
+			t.Errorf("got %d matches and %+v, want 2 and %+v", len(found.Matches), found.Searched, want)
 		}
 	})
 }

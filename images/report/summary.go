@@ -78,6 +78,12 @@ func (s Summary) IsComplete() bool {
 	return !s.IsPending() && len(s.Unreadable) == 0 && s.OmittedCount() == 0
 }
 
+// MayHaveScan reports whether there is a scan report, a failed scan, or an unread document that could be a report.
+// Without any of these, a chart or another artifact doesn't count as unscanned.
+func (s Summary) MayHaveScan() bool {
+	return s.Newest(KindScan) != nil || s.Failure != nil || !s.IsComplete()
+}
+
 // OmittedCount returns the number of reports that limits have left out. It is a lower bound if Truncated is set.
 func (s Summary) OmittedCount() int {
 	if s.Truncated {
