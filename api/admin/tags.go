@@ -15,6 +15,8 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/images/report"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -23,6 +25,8 @@ const (
 	platformsPageSize = 50
 	// platformsTimeout is how long a page waits for image configurations that must be fetched from other nodes.
 	platformsTimeout = 2 * time.Second
+	// kindScanFailed stands for the mark of a failed scan in client.Tag.Attached.
+	kindScanFailed = "scan-failed"
 )
 
 func (rs Repositories) listTags(ctx context.Context, s *access.Session, in client.ListRequest) (client.Tags, error) {
@@ -71,7 +75,25 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 			page.Tags = append(page.Tags, rs.describeTag(ctx, in, tag, usage))
 		}
 	}
+
+	// This comes last, so that reading reports can't use up the time for platforms and signatures.
+	rs.dropPastFailures(ctx, repo, page.Tags)
 	return page, nil
+}
+
+// dropPastFailures removes kindScanFailed from the tags whose failed scans a later scan has superseded.
+func (rs Repositories) dropPastFailures(ctx context.Context, repo fsm.Repo, tags []client.Tag) {
+	for i, tag := range tags {
+		position := slices.Index(tag.Attached, kindScanFailed)
+		if position < 0 {
+			continue
+		}
+
+		summaries := rs.images.Reports.Summarize(ctx, repo, digest.Digest(tag.Digest))
+		if report.Combine(summaries).Failure == nil {
+			tags[i].Attached = slices.Delete(tag.Attached, position, position+1)
+		}
+	}
 }
 
 // describeTag converts a tag, and adds the optional details that the request asks for.
@@ -110,7 +132,10 @@ func attachedKinds(attachments []inspect.Attachment) []string {
 	var kinds []string
 	for _, attachment := range attachments {
 		kind := strings.ToLower(attachment.Kind)
-		if kind == "other" {
+		switch {
+		case attachment.Type == model.TypeScanFailure:
+			kind = kindScanFailed
+		case kind == "other":
 			kind = string(inspect.RoleReferrers)
 		}
 
