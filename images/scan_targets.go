@@ -2,12 +2,14 @@ package images
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/pattern"
 )
 
 const (
@@ -36,6 +38,8 @@ type TargetQuery struct {
 	Author, Tool string
 	// OnlyInUse leaves out the images that no in-use list names.
 	OnlyInUse bool
+	// TagPattern, unless it is empty, leaves out the images to which no matching tag leads.
+	TagPattern string
 }
 
 // TargetPage collects one page of scan targets. Call Repository until the page is full, or Image once, and then read
@@ -168,6 +172,9 @@ func (p *TargetPage) add(repo fsm.Repo, d digest.Digest, isNamed bool) (bool, er
 	if err := p.findTagsAndUse(&target, indexes); err != nil {
 		return false, err
 	}
+	if p.query.TagPattern != "" && len(target.Tags) == 0 {
+		return false, nil
+	}
 
 	isReachable := isNamed || len(target.Tags) > 0
 	isWanted := target.InUse || (isReachable && !p.query.OnlyInUse)
@@ -196,7 +203,7 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 			target.InUse = true
 		}
 
-		tags, err := p.scans.state.TagsOf(target.Repo, d, maxTargetTags)
+		tags, err := p.selectedTags(target.Repo, d)
 		if err != nil {
 			return err
 		}
@@ -208,6 +215,21 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 		}
 	}
 	return nil
+}
+
+// selectedTags returns the tags of a manifest that match the query's pattern, or the first few if there is no pattern.
+func (p *TargetPage) selectedTags(repo fsm.Repo, d digest.Digest) ([]fsm.Tag, error) {
+	if p.query.TagPattern == "" {
+		return p.scans.state.TagsOf(repo, d, maxTargetTags)
+	}
+
+	tags, err := p.scans.state.TagsOf(repo, d, math.MaxInt)
+	if err != nil {
+		return nil, err
+	}
+
+	isExcluded := func(tag fsm.Tag) bool { return !pattern.MatchTag(string(tag), p.query.TagPattern) }
+	return slices.DeleteFunc(tags, isExcluded), nil
 }
 
 // platformOf returns the platform under which the first of the indexes lists a target, or "".

@@ -381,10 +381,13 @@ func TestScanTargets(t *testing.T) {
 		}
 
 		for query, want := range map[string][]v1.Descriptor{
-			"&in_use=true":                                          {amd, running},
-			"&pattern=team/app":                                     {amd, arm, running},
-			"&pattern=team/app&reference=both":                      {amd, arm},
-			"&pattern=team/app&reference=file":                      nil,
+			"&tag=b*":                          {amd, arm},
+			"&tag=o*":                          {amd},
+			"&tag=b*&in_use=true":              {amd},
+			"&in_use=true":                     {amd, running},
+			"&pattern=team/app":                {amd, arm, running},
+			"&pattern=team/app&reference=both": {amd, arm},
+			"&pattern=team/app&reference=file": nil,
 			"&pattern=team/app&reference=" + unused.Digest.String(): {unused},
 		} {
 			got, _ := listTargets(f, query)
@@ -396,6 +399,7 @@ func TestScanTargets(t *testing.T) {
 
 		for query, want := range map[string]int{
 			"other/app": 403, "team/none": 404, "team/app&reference=none": 404, "team/**&reference=one": 400,
+			"team/app&tag=.*": 400,
 		} {
 			path := client.Prefix + client.ListScanTargets.Path + "?tool=grype&pattern=" + query
 			if got := f.Do("GET", path, nil, f.As("scanner")); got.StatusCode != want {

@@ -35,7 +35,7 @@ func (st scanTargets) list(
 		return client.ScanTargets{}, err
 	}
 
-	query := images.TargetQuery{Author: s.Caller().Name, Tool: in.Tool, OnlyInUse: in.InUse}
+	query := images.TargetQuery{Author: s.Caller().Name, Tool: in.Tool, OnlyInUse: in.InUse, TagPattern: in.Tag}
 	page, err := st.scans.NewTargetPage(ctx, query)
 	if err != nil {
 		return client.ScanTargets{}, err
@@ -64,6 +64,12 @@ func (st scanTargets) checkRequest(s *access.Session, in client.ScanTargetsReque
 	selected, err := access.ParsePattern(in.Pattern)
 	if err != nil {
 		return "", err
+	}
+
+	if in.Tag != "" {
+		if err := pattern.CheckTag(in.Tag); err != nil {
+			return "", invalid(err)
+		}
 	}
 
 	isOneRepository := selected.IsLiteral()

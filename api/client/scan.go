@@ -25,6 +25,8 @@ type ScanTargetsRequest struct {
 	Pattern string `json:"pattern,omitempty"`
 	// Reference selects one image by its tag or its complete digest. The pattern must then name a single repository.
 	Reference string `json:"reference,omitempty"`
+	// Tag is a tag pattern, such as `v*`. It selects only the images with a matching tag, and lists only those tags.
+	Tag string `json:"tag,omitempty"`
 	// InUse lists only the images on in-use lists.
 	InUse bool `json:"in_use,string,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.

@@ -54,7 +54,8 @@ func newScan() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scan PATTERN...",
 		Short: "Scan images for vulnerabilities with Grype or Trivy",
-		Long: "A PATTERN selects repositories, such as 'team/**', or one image by its tag or digest. The scanner runs\n" +
+		Long: "A PATTERN selects repositories, such as 'team/**', or one image by its tag or digest. In\n" +
+			"REPOSITORY:TAG, both parts can be patterns with *, as in 'team/*:v*'. The scanner runs\n" +
 			"on this machine, and each report replaces your previous one from that scanner. You need the scan or\n" +
 			"the push permission. A scan doesn't count as a pull, and fetches nothing from an upstream.\n\n" +
 			"--exec runs another scanner. The shell command finds the image as an OCI layout in the directory\n" +
@@ -168,10 +169,16 @@ func parseSelector(arg string) (scan.Selector, error) {
 	switch {
 	case strings.HasSuffix(arg, ":") || strings.HasSuffix(arg, "@"):
 		return selector, usageError("%q has an empty tag or digest; check that your shell variables are set", arg)
-	case selector.Reference != "" && hasWildcard:
-		return selector, usageError("%q: want a repository pattern without a tag, or one image such as team/app:1.4", arg)
+	case selector.Reference == "" || !hasWildcard:
+		return selector, nil
+	case name.digest != "":
+		return selector, usageError("%q: a digest can't be combined with a pattern; use REPOSITORY@DIGEST", arg)
 	}
-	return selector, nil
+
+	if err := pattern.CheckTag(name.tag); err != nil {
+		return selector, usageError("%w", err)
+	}
+	return scan.Selector{Pattern: name.repo, TagPattern: name.tag}, nil
 }
 
 func (o *scanOptions) chooseScanner() error {

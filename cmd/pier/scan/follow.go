@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -120,7 +121,8 @@ func (f *follower) watch(ctx context.Context) {
 
 func (f *follower) selects(push client.Event) bool {
 	return push.Tag != "" && slices.ContainsFunc(f.Selectors, func(s Selector) bool {
-		return pattern.Pattern(s.Pattern).Match(push.Repository) && (s.Reference == "" || s.Reference == push.Tag)
+		tags := cmp.Or(s.TagPattern, s.Reference, "*")
+		return pattern.Pattern(s.Pattern).Match(push.Repository) && pattern.MatchTag(push.Tag, tags)
 	})
 }
 

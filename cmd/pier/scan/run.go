@@ -17,12 +17,15 @@ import (
 const requestTimeout = 5 * time.Minute
 
 // Selector selects the images in the repositories that match Pattern. If Reference is a tag or a digest, it selects
-// only that image, and Pattern must name a single repository.
-type Selector struct{ Pattern, Reference string }
+// only that image, and Pattern must name a single repository. Alternatively, TagPattern selects only the images with a
+// matching tag.
+type Selector struct{ Pattern, Reference, TagPattern string }
 
 // String returns the selector as it is written on the command line.
 func (s Selector) String() string {
 	switch {
+	case s.TagPattern != "":
+		return s.Pattern + ":" + s.TagPattern
 	case s.Reference == "":
 		return s.Pattern
 	case strings.Contains(s.Reference, ":"):
@@ -148,6 +151,7 @@ func (r *runner) list(ctx context.Context, selector Selector, p *plan) error {
 		Tool:      r.Scanner.Name,
 		Pattern:   selector.Pattern,
 		Reference: selector.Reference,
+		Tag:       selector.TagPattern,
 		InUse:     r.InUse,
 	}
 
