@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -272,6 +273,21 @@ func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
 	})
 }
 
+// blobsOnDisk runs garbage collection, and returns the number and the total size of the remaining blob files.
+func (s *scanSite) blobsOnDisk() (files int, bytes int64) {
+	_, err := s.node.Blobs().Collect(s.T.Context())
+	s.Must(err)
+
+	for d := range s.node.Files() {
+		info, err := os.Stat(s.node.BlobPath(d))
+		s.Must(err)
+
+		files++
+		bytes += info.Size()
+	}
+	return files, bytes
+}
+
 // footprint describes all that scans could accumulate. The repository's size and the quota include the trash.
 func (s *scanSite) footprint() string {
 	state := s.node.State()
@@ -283,8 +299,10 @@ func (s *scanSite) footprint() string {
 	s.Must(err)
 	history, err := state.History("team/app", "1", 10)
 	s.Must(err)
+	files, bytes := s.blobsOnDisk()
 
-	return fmt.Sprintf("%+v, %+v, quota use %d, %d moves", counts, info, policies[0].Used, len(history))
+	return fmt.Sprintf("%+v, %+v, quota use %d, %d moves, %d bytes in %d files",
+		counts, info, policies[0].Used, len(history), bytes, files)
 }
 
 func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
@@ -326,6 +344,9 @@ func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
 		s.Must(err)
 		if counts.Manifests != 1 || int(counts.Blobs) != len(next.Blobs) {
 			t.Errorf("more than the new image is left: %+v", counts)
+		}
+		if files, _ := s.blobsOnDisk(); files != len(next.Blobs) {
+			t.Errorf("the disk has %d blobs, want only the %d of the new image", files, len(next.Blobs))
 		}
 	})
 }
