@@ -65,15 +65,26 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		return client.Tags{}, err
 	}
 
+	_, rules, err := rs.state.PoliciesOf(repo)
+	if err != nil {
+		return client.Tags{}, err
+	}
+	mayAdmin := s.MayAdmin(repo)
+
 	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
 	defer cancel()
 
 	page := client.Tags{Tags: make([]client.Tag, 0, len(tags)), Next: encodeCursor(next)}
 	for _, tag := range tags {
 		isFolded := in.Fold && rs.images.Inspector.HasSubjectOf(repo, tag.Tag)
-		if !isFolded {
-			page.Tags = append(page.Tags, rs.describeTag(ctx, in, tag, usage))
+		if isFolded {
+			continue
 		}
+
+		described := rs.describeTag(ctx, in, tag, usage)
+		described.Immutable = rules.IsImmutable(tag.Tag)
+		described.Locked = described.Immutable && !mayAdmin
+		page.Tags = append(page.Tags, described)
 	}
 
 	// This comes last, so that reading reports can't use up the time for platforms and signatures.

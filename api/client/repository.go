@@ -86,6 +86,10 @@ type Tag struct {
 	MissingSigners []string `json:"missing_signers,omitempty"`
 	// SignaturesUnread is true if `missing_signers` is unknown, because the signatures couldn't be read in time.
 	SignaturesUnread bool `json:"signatures_unread,omitempty"`
+	// Immutable is true if a policy makes the tag immutable.
+	Immutable bool `json:"immutable,omitempty"`
+	// Locked is true if the tag is immutable, and the caller lacks the `admin` permission that deleting it requires.
+	Locked bool `json:"locked,omitempty"`
 	// Moved is when the tag was last set, whether by a push, a rollback or a restore.
 	Moved time.Time `json:"moved"`
 	// Pushed is when the tag was last pushed. Restoring a tag doesn't change this time.

@@ -70,10 +70,14 @@ func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	if !o.confirmed() {
+		found.noteTagsOfImages()
+	}
+
 	summary := found.summary()
 	planned := effect{
 		details:  found.names,
-		summary:  fmt.Sprintf("%s would be deleted, and can be restored for %s", summary, undo),
+		summary:  found.outcome(undo),
 		question: "Delete " + summary + "?",
 		preview:  requests,
 	}
@@ -123,6 +127,10 @@ type deletion struct {
 	names []string
 	// images is the number of names that are digests.
 	images int
+	// tagged lists the images that were selected by digest and that a tag keeps.
+	tagged []image
+	// locked lists the immutable tags that the caller may not delete, and overridden lists those that the caller may.
+	locked, overridden []string
 }
 
 func newDeletion(cmd *cobra.Command, o *controlOptions) *deletion {
@@ -140,6 +148,62 @@ func (d *deletion) summary() string {
 	}
 
 	return strings.Join(parts, " and ")
+}
+
+// outcome says what the deletion would do, and names the immutable tags. undo is how long deleted images are kept.
+func (d *deletion) outcome(undo string) string {
+	var lines []string
+	if len(d.overridden) > 0 {
+		lines = append(lines, "immutable, but you have permission to delete: "+joinFirst(d.overridden))
+	}
+
+	if len(d.locked) > 0 {
+		lines = append(lines,
+			"immutable, and will be refused without the admin permission: "+joinFirst(d.locked),
+			"the command would stop at the first refusal; leave out the immutable tags to delete the rest")
+	} else {
+		lines = append(lines, fmt.Sprintf("%s would be deleted, and can be restored for %s", d.summary(), undo))
+	}
+
+	return strings.Join(lines, "\n")
+}
+
+// joinFirst joins as many names as may precede a question, and counts the rest.
+func joinFirst(names []string) string {
+	if omitted := len(names) - maxPromptDetails; omitted > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxPromptDetails], ", "), omitted)
+	}
+
+	return strings.Join(names, ", ")
+}
+
+// noteIfImmutable remembers an immutable tag for the preview.
+func (d *deletion) noteIfImmutable(repo string, tag client.Tag) {
+	switch {
+	case tag.Locked:
+		d.locked = append(d.locked, repo+":"+tag.Name)
+	case tag.Immutable:
+		d.overridden = append(d.overridden, repo+":"+tag.Name)
+	}
+}
+
+// noteTagsOfImages remembers the immutable tags of the images that were selected by digest. It has to list all tags of
+// their repositories, because a client.Reason names only a few.
+func (d *deletion) noteTagsOfImages() {
+	listed := map[string][]client.Tag{}
+
+	for _, img := range d.tagged {
+		if _, ok := listed[img.repo]; !ok {
+			// The tags only add to the preview, so a failed request must not prevent the deletion.
+			listed[img.repo], _ = d.matchingTags(img.repo, image{tag: "*"}, func(int) {})
+		}
+
+		for _, tag := range listed[img.repo] {
+			if tag.Digest == img.digest {
+				d.noteIfImmutable(img.repo, tag)
+			}
+		}
+	}
 }
 
 // deleteBatch is the maximum number of tags that one request deletes. All their names must fit into one line of the
@@ -174,6 +238,10 @@ func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
 	d.names = append(d.names, withTags(img, reasons))
 	d.images++
 
+	if slices.ContainsFunc(reasons, func(r client.Reason) bool { return len(r.Tags) > 0 }) {
+		d.tagged = append(d.tagged, img)
+	}
+
 	return []client.DeleteRequest{{Repository: img.repo, Digest: digest}}, nil
 }
 
@@ -204,6 +272,7 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 		for _, tag := range tags {
 			matching = append(matching, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
 			d.names = append(d.names, repo.Name+":"+tag.Name)
+			d.noteIfImmutable(repo.Name, tag)
 			d.warnIfInUse(image{repo: repo.Name, tag: tag.Name}, tag.InUse)
 		}
 
