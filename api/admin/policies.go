@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/pattern"
 )
 
 // policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
@@ -80,8 +81,18 @@ func (ps policies) plan(
 
 	if setsRules {
 		warnOfUnmatched(ctx, s, in.Pattern)
+		warnOfRegularExpressions(s, edit)
 	}
 	return plan, nil
+}
+
+// warnOfRegularExpressions adds a warning to the response for each tag pattern that looks like a regular expression.
+func warnOfRegularExpressions(s *access.Session, edit fsm.EditPolicy) {
+	for _, text := range edit.Requested().TagPatterns() {
+		if warning := pattern.TagWarning(text); warning != "" {
+			s.Request.Warn(warning)
+		}
+	}
 }
 
 func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {

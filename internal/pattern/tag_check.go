@@ -29,6 +29,22 @@ func CheckTag(text string) error {
 	return nil
 }
 
+// wordBeforeDotStar matches the start of patterns such as v.* and release-.*. It leaves out v1.* and v*.*, in which the
+// dot probably separates the parts of a version.
+var wordBeforeDotStar = regexp.MustCompile(`^([A-Za-z_-]+)\.\*`)
+
+// TagWarning returns a warning if a pattern that CheckTag accepts was probably meant as a regular expression.
+// Otherwise, it returns "".
+func TagWarning(text string) string {
+	match := wordBeforeDotStar.FindStringSubmatch(text)
+	if match == nil {
+		return ""
+	}
+
+	return fmt.Sprintf("tag patterns are globs, not regular expressions, so %s matches only tags with a dot after %s; "+
+		"did you mean %s?", text, match[1], strings.ReplaceAll(text, ".*", "*"))
+}
+
 // canMatchTag reports whether at least one valid tag matches a well-formed pattern.
 func canMatchTag(text string) bool {
 	length := 0

@@ -25,3 +25,17 @@ func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestGlobsThatLookLikeRegularExpressionsGetAWarning(t *testing.T) {
+	for text, glob := range map[string]string{"v.*": "v*", "release-.*": "release-*", "v.*-rc.*": "v*-rc*"} {
+		if warning := TagWarning(text); !strings.HasSuffix(warning, "did you mean "+glob+"?") {
+			t.Errorf("%s: got %q, want the suggestion %s", text, warning, glob)
+		}
+	}
+
+	for _, text := range strings.Fields(`v* 1.* v1.* v*.* v[0-9].* *-rc.* v[.]*`) {
+		if warning := TagWarning(text); warning != "" {
+			t.Errorf("%s: got %q, want no warning", text, warning)
+		}
+	}
+}
