@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -74,12 +75,12 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 
 	from, err := openBackups(args[0], o.keys)
 	if err != nil {
-		return err
+		return withTrashHint(err, args[0])
 	}
 
 	point, err := from.Find(cmd.Context(), before)
 	if err != nil {
-		return err
+		return withTrashHint(err, args[0])
 	}
 
 	if len(args) == 1 {
@@ -87,6 +88,18 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	return o.restoreRepositories(cmd, from, point, args[1])
+}
+
+// withTrashHint adds a hint to the error about a missing backup, if the target looks like the name of an image.
+func withTrashHint(err error, target string) error {
+	img := parseImage(target)
+	namesImage := img.tag != "" || (img.digest != "" && !strings.Contains(img.digest, "/"))
+	isExplicitPath := filepath.IsAbs(target) || strings.HasPrefix(target, ".")
+	if !namesImage || isExplicitPath || !isDirectoryTarget(target) || !isMissing(target) {
+		return err
+	}
+
+	return usageError("%w; to restore a deleted image instead of a backup, run `pier trash restore %s`", err, target)
 }
 
 // parseAt returns the time in the --at flag, or the zero time if the flag is missing.
