@@ -24,7 +24,15 @@ type auditOptions struct {
 	follow  bool
 }
 
+// newAudit returns `pier audit`, which also accepts the verb ls, as other lists do.
 func newAudit() *cobra.Command {
+	cmd := newAuditList()
+	cmd.AddCommand(asVerb(newAuditList(), "audit", "ls"))
+
+	return cmd
+}
+
+func newAuditList() *cobra.Command {
 	o := &auditOptions{}
 
 	cmd := &cobra.Command{

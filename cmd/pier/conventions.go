@@ -26,6 +26,7 @@ var verbAliases = map[string][]string{
 var standardVerbs = map[string][]string{
 	"pier access grant":          {"add"},
 	"pier access revoke":         {"rm"},
+	"pier audit ls":              {"show"},
 	"pier cluster remove":        {"rm"},
 	"pier cluster status":        {"ls", "show"},
 	"pier cluster secret status": {"show"},
