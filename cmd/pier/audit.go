@@ -169,6 +169,12 @@ func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLin
 		user = line.Kind
 	}
 
+	// The client of a Unix socket has no address, which Linux reports as "@".
+	address := cmp.Or(line.Address, "-")
+	if line.Kind == "operator" && (line.Address == "@" || line.Address == "") {
+		address = "local"
+	}
+
 	object := line.Repository
 	switch {
 	case line.Reference != "":
@@ -187,7 +193,7 @@ func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLin
 	}
 
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
-		line.Time.Local().Format(time.DateTime), cmp.Or(line.Node, "-"), user, cmp.Or(line.Address, "-"),
+		line.Time.Local().Format(time.DateTime), cmp.Or(line.Node, "-"), user, address,
 		line.Status, line.Action, object)
 	return err
 }
