@@ -172,7 +172,7 @@ func (r *Repository) prepareOrDelegate(ctx context.Context, b model.Blob) (inClu
 func (r *Repository) prepare(ctx context.Context, b model.Blob) (inCluster bool, err error) {
 	existing, ok := r.delivered(b.Digest)
 	if !ok {
-		return false, r.m.evictor.makeSpace(ctx, b)
+		return false, r.m.evictor.makeSpace(ctx, r.name, b)
 	}
 
 	if existing.Size != b.Size {

@@ -72,7 +72,7 @@ func (e *evictor) run(ctx context.Context) {
 			_ = e.removeGarbage(ctx) // After a failure, the regular garbage collection removes the files.
 		}
 
-		attempt(budget{}, func() error { return e.keepFree(ctx, 0) })
+		attempt(budget{}, func() error { return e.keepFree(ctx, 0, nil) })
 		if !e.m.cfg.Log.Leading() {
 			return
 		}
@@ -110,7 +110,7 @@ func (e *evictor) makeSpaceForState(ctx context.Context, size int64) error {
 		return nil
 	}
 
-	_ = e.keepFree(ctx, size) // All that matters is whether the bytes fit afterwards.
+	_ = e.keepFree(ctx, size, nil) // All that matters is whether the bytes fit afterwards.
 	if !fits() {
 		return disk.ErrNoSpace
 	}
@@ -119,7 +119,7 @@ func (e *evictor) makeSpaceForState(ctx context.Context, size int64) error {
 
 // makeSpace tries to free space if downloading a blob would bring this disk close to its reserve. It returns
 // disk.ErrNoSpace if the blob still doesn't fit.
-func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
+func (e *evictor) makeSpace(ctx context.Context, repo fsm.Repo, b model.Blob) error {
 	blobs := e.m.cfg.Blobs
 	usage, err := blobs.Usage()
 	if err != nil || spareBytes(usage) >= b.Size || blobs.IsArriving(b) {
@@ -131,7 +131,7 @@ func (e *evictor) makeSpace(ctx context.Context, b model.Blob) error {
 	futile := leavesSpaceForPushes(usage, b.Size) && e.futile.Load()
 	couldEverFit := b.Size < usage.Size-usage.Reserve
 	if couldEverFit && !futile {
-		_ = e.keepFree(ctx, b.Size) // All that matters is whether the blob fits afterwards.
+		_ = e.keepFree(ctx, b.Size, e.imageOf(repo, b.Digest)) // All that matters is whether the blob fits afterwards.
 	}
 
 	usage, err = blobs.Usage()
@@ -145,8 +145,9 @@ var errNothingToEvict = errors.New(
 	"the remaining layers belong to a scheduled sync, or their upstream is down or no longer has them")
 
 // keepFree frees space if storing size more bytes would leave this disk low on space. It first removes this node's
-// files of deleted blobs, and evicts layers only if the cluster as a whole is out of space.
-func (e *evictor) keepFree(ctx context.Context, size int64) error {
+// files of deleted blobs, and evicts layers only if the cluster as a whole is out of space. Unless spares is nil, it
+// selects images that must not be evicted.
+func (e *evictor) keepFree(ctx context.Context, size int64, spares func(candidate) bool) error {
 	release, err := acquire(ctx, e.lock)
 	if err != nil {
 		return err
@@ -170,25 +171,26 @@ func (e *evictor) keepFree(ctx context.Context, size int64) error {
 
 	// While other nodes have space, evict cached layers only if doing so raises this disk's free space above its
 	// reserve.
-	var least int64
+	want := goal{onThisDisk: true, spares: spares}
 	if size > 0 || extent == quorumShortage {
-		least = size + usage.Reserve - usage.Free
+		want.least = size + usage.Reserve - usage.Free
 	}
 
 	// Free a little more than necessary, so that the next download needs no eviction.
-	err = e.evictUntilSpare(ctx, usage, size+usage.Reserve/4, least)
+	err = e.evictUntilSpare(ctx, usage, size+usage.Reserve/4, want)
 	e.futile.Store(err != nil)
 	return err
 }
 
 // evictUntilSpare evicts layers until this disk has the given number of spare bytes. usage is the disk's current usage.
-// The parameter least is the smallest number of bytes worth freeing: if fewer can be freed, nothing is evicted.
-func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare, least int64) error {
+// The goal says what may be evicted; its number of bytes is computed anew for each round.
+func (e *evictor) evictUntilSpare(ctx context.Context, usage disk.Usage, spare int64, want goal) error {
 	upstreams := slices.Collect(maps.Values(e.m.settings().clients))
 
 	for spareBytes(usage) < spare {
-		evictErr := e.evict(ctx, upstreams, goal{bytes: spare - spareBytes(usage), least: least, onThisDisk: true})
-		least = 0
+		want.bytes = spare - spareBytes(usage)
+		evictErr := e.evict(ctx, upstreams, want)
+		want.least = 0
 
 		var err error
 		usage, err = e.collect(ctx) // Even a failed eviction may have unlinked some layers.
@@ -256,6 +258,20 @@ type goal struct {
 	onThisDisk bool  // Only images with layers on this node's disk are evicted.
 	// spares, unless it is nil, selects images that must not be evicted.
 	spares func(candidate) bool
+}
+
+// imageOf returns a function that selects the image to which a blob or manifest belongs. An eviction that makes space
+// for one part of an image must spare the other parts, or the pull would leave the image incomplete. The order of
+// eviction doesn't guarantee that, because the times of pulls are only approximate.
+func (e *evictor) imageOf(repo fsm.Repo, part digest.Digest) func(candidate) bool {
+	if part == "" {
+		return func(candidate) bool { return false }
+	}
+
+	image := e.m.topImage(repo, part)
+	return func(img candidate) bool {
+		return img.repo.name == repo && img.Digest == image
+	}
 }
 
 // evict unlinks layers until it reaches a goal. It returns errNothingToEvict if too few layers can be evicted, and

@@ -182,16 +182,13 @@ func (q *quotas) release(a addition) {
 // that the addition belongs to, and evicts nothing unless that can be enough.
 func (q *quotas) evict(ctx context.Context, lacking shortfall, neededFor addition) error {
 	want := goal{bytes: lacking.bytes + lacking.policy.Quota/quotaHeadroom}
-
-	var ownImage digest.Digest
 	if neededFor.digest != "" {
 		want.least = lacking.bytes
-		ownImage = q.m.topImage(neededFor.repo, neededFor.digest)
 	}
 
+	isOwnImage := q.m.evictor.imageOf(neededFor.repo, neededFor.digest)
 	want.spares = func(img candidate) bool {
-		isOwnImage := img.repo.name == neededFor.repo && img.Digest == ownImage
-		return isOwnImage || !pattern.Pattern(lacking.policy.Pattern).Match(string(img.repo.name))
+		return isOwnImage(img) || !pattern.Pattern(lacking.policy.Pattern).Match(string(img.repo.name))
 	}
 
 	usedBefore := q.usage(lacking.policy)

@@ -43,7 +43,16 @@ func TestFullDiskEvictsCopies(t *testing.T) {
 				hub.Delete("app", img.Digest.String())
 			}
 		}
-		c.Must(errors.Join(x.PullDigests(all[0]), x.Pull(pushed), x.Pull(all[1])))
+		c.Must(errors.Join(x.PullDigests(all[0]), x.Pull(pushed)))
+
+		// Like Docker, fetch an evicted image's config first. Making space for the layer must not evict the config.
+		for d, data := range all[1].Blobs {
+			if len(data) < 1<<20 {
+				_, _, err := x.Want(http.StatusOK, http.MethodGet, "/v2/hub/app/blobs/"+d.String(), nil)
+				c.Must(err)
+			}
+		}
+		c.Must(x.Pull(all[1]))
 
 		huge := harness.NewImage("hub/app", "huge", 70<<20)
 		hub.Put("app", huge.Tag, huge.Manifest, huge.Blobs)
