@@ -58,7 +58,7 @@ services:
       PIER_CLUSTER_ADVERTISE: node3:7000
     ports: ["127.0.0.1:5003:5000"]
     volumes: ["node3:/data", "secret:/secret"]
-  # `docker compose --profile scan up -d` adds a vulnerability scanner, once the image pier exists. See docs/scanning.md.
+  # `docker compose --profile scan up -d` adds a vulnerability scanner, once the image pier exists. See docs/guides/scanning.md.
   scan:
     profiles: [scan]
     build: {context: deploy/compose, dockerfile: Dockerfile.scan}

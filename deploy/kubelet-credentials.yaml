@@ -1,4 +1,4 @@
-# Lets a kubelet (1.34 or later) pull from Pier with the service account token of each pod. See docs/clients.md.
+# Lets a kubelet (1.34 or later) pull from Pier with the service account token of each pod. See docs/guides/clients.md.
 # Give this file to the kubelet with --image-credential-provider-config. Put the program pier in the directory of
 # --image-credential-provider-bin-dir.
 apiVersion: kubelet.config.k8s.io/v1

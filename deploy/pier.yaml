@@ -1,4 +1,4 @@
-# An example for `pier serve --config pier.yaml`. docs/configuration.md describes all settings.
+# An example for `pier serve --config pier.yaml`. docs/reference/configuration.md describes all settings.
 
 # With the systemd unit, another directory must be in its ReadWritePaths.
 data-dir: /var/lib/pier

@@ -20,7 +20,7 @@ import (
 	"pier/api/client"
 )
 
-var update = flag.Bool("update", false, "write openapi.json and docs/api-reference.md")
+var update = flag.Bool("update", false, "write openapi.json and docs/reference/api.md")
 
 func TestOpenAPIIsUpToDate(t *testing.T) {
 	g := &generator{T: t, comments: map[string]string{}, names: map[string]string{}, schemas: object{}}
@@ -34,7 +34,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"openapi.json": string(want), "../../docs/api-reference.md": page} {
+	for name, text := range map[string]string{"openapi.json": string(want), "../../docs/reference/api.md": page} {
 		if *update {
 			if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 				t.Fatal(err)

@@ -14,7 +14,7 @@ const referenceHead = `# API reference
 
 <!-- Generated from api/admin/openapi.json by: go test ./api/admin -run OpenAPI -update -->
 
-All paths are below ` + "`/api/v1`" + `. [Admin API](api.md) shows how to log in and make a call.
+All paths are below ` + "`/api/v1`" + `. [Admin API](../guides/admin-api.md) shows how to log in and make a call.
 An error response is an [ErrorBody](#errorbody). A request may omit any field.
 A response always has the fields in **bold**.
 `
@@ -84,7 +84,7 @@ func item(name string, typ fmt.Stringer, description string) string {
 	return strings.TrimSuffix(fmt.Sprintf("- %s: %s — %s", name, typ, description), " — ") + "\n"
 }
 
-// reference returns docs/api-reference.md for an OpenAPI document.
+// reference returns docs/reference/api.md for an OpenAPI document.
 func reference(openAPI []byte) (string, error) {
 	var doc struct {
 		Paths      map[string]map[string]apiOperation

@@ -4,7 +4,7 @@
 // Start with Call in call.go and Client in client.go. Authentication is in login.go, and registry.go pushes and pulls
 // through the OCI distribution API. Most other files declare the calls for one kind of object.
 //
-// The comments on calls, types and fields are published in the OpenAPI document and in docs/api-reference.md. They are
+// The comments on calls, types and fields are published in the OpenAPI document and in docs/reference/api.md. They are
 // therefore written for users of the HTTP API, and refer to other fields by their JSON names. After changing one, run:
 //
 //	go test ./api/admin -run OpenAPI -update

@@ -45,10 +45,11 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
 		"--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 	}
-	paths, err := filepath.Glob("../../docs/*.md")
+	paths, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(paths) == 0 {
 		t.Fatal("no pages in docs:", err)
 	}
+	paths = append(paths, "../../docs/README.md", "../../docs/upgrade.md")
 	paths = append(paths, "../../README.md", "../../CHANGELOG.md", "../../SECURITY.md")
 	for _, path := range paths {
 		text, err := os.ReadFile(path)

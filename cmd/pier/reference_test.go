@@ -13,7 +13,7 @@ import (
 
 var update = flag.Bool("update", false, "write the reference of the commands")
 
-// docs/commands.md is generated: go test ./cmd/pier -run Reference -update
+// docs/reference/commands.md is generated: go test ./cmd/pier -run Reference -update
 func TestReferenceIsUpToDate(t *testing.T) {
 	// Some defaults come from variables.
 	for _, variable := range os.Environ() {
@@ -32,7 +32,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 	}
 	r.writePage(root)
 
-	const path = "../../docs/commands.md"
+	const path = "../../docs/reference/commands.md"
 	if *update {
 		if err := os.WriteFile(path, []byte(r.String()), 0o644); err != nil {
 			t.Fatal(err)

@@ -39,7 +39,7 @@ affinity: {} # replaces the rule of one pod for each machine
 # On OpenShift, set it to null.
 userID: 65532
 
-# Both need settings.tls "" and settings.trusted-proxies. The proxy must allow large and long uploads; see docs/proxies.md.
+# Both need settings.tls "" and settings.trusted-proxies. The proxy must allow large and long uploads; see docs/guides/proxies.md.
 ingress:
   enabled: false
   className: ""
@@ -70,13 +70,13 @@ backup:
   schedule: "0 3 * * *"
   existingSecret: ""
   args: [] # of `pier backup`, such as [s3://bucket/pier, --encrypt-to, age1…, --keep, "7d,4w,12m"]
-# This job's robot needs the report permission; see docs/in-use.md.
+# This job's robot needs the report permission; see docs/guides/in-use.md.
 inUse:
   enabled: false
   schedule: "*/15 * * * *"
   existingSecret: ""
 
-# Runs `pier scan --follow` in a pod of its own; see docs/scanning.md. The Secret is like that of a job, and its robot needs
+# Runs `pier scan --follow` in a pod of its own; see docs/guides/scanning.md. The Secret is like that of a job, and its robot needs
 # the scan permission.
 scan:
   enabled: false

@@ -36,14 +36,14 @@ func declaredMetrics(t *testing.T) map[string]string {
 
 func TestReferenceOfMetrics(t *testing.T) {
 	var page strings.Builder
-	page.WriteString("# Metrics\n\n[Monitoring](monitoring.md) says how to collect them. Names that end in `_total` are " +
+	page.WriteString("# Metrics\n\n[Monitoring](../guides/monitoring.md) says how to collect them. Names that end in `_total` are " +
 		"counters. A node also has the usual\n`go_` and `process_` metrics. This page is generated.\n\n" +
 		"| metric | meaning |\n|---|---|\n")
 	help := declaredMetrics(t)
 	for _, name := range slices.Sorted(maps.Keys(help)) {
 		fmt.Fprintf(&page, "| `%s` | %s |\n", name, help[name])
 	}
-	wantFile(t, "../../docs/metrics.md", page.String())
+	wantFile(t, "../../docs/reference/metrics.md", page.String())
 }
 
 // An alert with a misspelled metric passes its own test, and never fires.
@@ -57,7 +57,7 @@ func TestAlertsUseRealMetrics(t *testing.T) {
 }
 
 func TestEachAlertIsTestedAndDocumented(t *testing.T) {
-	cases, manual := readFile(t, "testdata/alerts.yaml"), readFile(t, "../../docs/monitoring.md")
+	cases, manual := readFile(t, "testdata/alerts.yaml"), readFile(t, "../../docs/guides/monitoring.md")
 	for _, m := range alertName.FindAllStringSubmatch(readFile(t, alertsFile), -1) {
 		if !strings.Contains(cases, "alertname: "+m[1]+"\n") || !strings.Contains(manual, "`"+m[1]+"`") {
 			t.Errorf("%s lacks a test, or its line in the manual", m[1])

@@ -149,9 +149,9 @@ func (c *Config) mirrorSection() Section {
 			{"credential-helper", &c.CredentialHelpers,
 				"Docker credential helpers for upstreams, each as HOST=PROGRAM"},
 		},
-		Note: "Other clients don't need a separate port; see [Pull-through cache](mirror.md). This port serves only\n" +
+		Note: "Other clients don't need a separate port; see [Pull-through cache](../guides/pull-through-cache.md). This port serves only\n" +
 			"pulls, with the same HTTPS and access control as `--listen`.\n\n" +
-			"Give all nodes the same [credential helpers](mirror.md#credential-helpers).",
+			"Give all nodes the same [credential helpers](../guides/pull-through-cache.md#credential-helpers).",
 	}
 }
 
@@ -163,7 +163,7 @@ func (c *Config) limitsSection() Section {
 				"maximum concurrent requests, excluding layer transfers; 0 is automatic (up to 1024)"},
 		},
 		Note: "Pier derives its limits for clients from the memory and the number of open files that the process may\n" +
-			"use. [Security](security.md#overload) lists these limits.",
+			"use. [Security](../concepts/security.md#overload) lists these limits.",
 	}
 }
 

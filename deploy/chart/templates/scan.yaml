@@ -1,7 +1,7 @@
 {{- if .Values.scan.enabled }}
 {{- $scan := .Values.scan }}
 {{- $secret := required "scan needs an existingSecret" $scan.existingSecret }}
-{{- $image := required "scan.image must name an image that contains pier and the scanner; see docs/scanning.md" $scan.image }}
+{{- $image := required "scan.image must name an image that contains pier and the scanner; see docs/guides/scanning.md" $scan.image }}
 {{- /* The labels differ from those of the nodes, so that the Services don't select this pod. */}}
 {{- $labels := dict "app.kubernetes.io/name" "pier-scan" "app.kubernetes.io/instance" .Release.Name }}
 apiVersion: apps/v1

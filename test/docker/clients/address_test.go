@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Each name of docs/clients.md leads to all nodes, but in a different way.
+// Each name of docs/guides/clients.md leads to all nodes, but in a different way.
 const (
 	severalAddresses = "several.lan:5000"
 	virtualAddress   = "virtual.lan:5000"
@@ -22,7 +22,7 @@ const (
 )
 
 // TestOneAddress checks that clients can push and pull by the same name after a node has died, for each way that
-// docs/clients.md describes. The node that dies is the first one that the name leads to. The log says how long each
+// docs/guides/clients.md describes. The node that dies is the first one that the name leads to. The log says how long each
 // client took.
 func TestOneAddress(t *testing.T) {
 	if !inLAN(t) {

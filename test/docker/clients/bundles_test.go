@@ -12,7 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// TestAirGap follows docs/air-gap.md: three bundles carry images and signatures from one cluster to another.
+// TestAirGap follows docs/guides/air-gap.md: three bundles carry images and signatures from one cluster to another.
 func TestAirGap(t *testing.T) {
 	dir, base := t.TempDir(), baseLayer(t)
 	office, factory := startCluster(t, 1).Nodes[0], startCluster(t, 3).Nodes

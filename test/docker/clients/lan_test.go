@@ -56,7 +56,7 @@ func names() []string {
 	return []string{"registry1.lan:5000", "registry2.lan:5000", "registry3.lan:5000"}
 }
 
-// startNodes runs pier serve on the three machines, as in docs/install.md, and waits until they accept pushes. Their
+// startNodes runs pier serve on the three machines, as in docs/guides/install.md, and waits until they accept pushes. Their
 // certificates are also valid for the other names.
 func startNodes(t *testing.T, others ...string) {
 	t.Helper()

@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestSecure follows "Secure it" of docs/install.md on three machines and a separate client. Then it tests each
+// TestSecure follows "Secure it" of docs/guides/install.md on three machines and a separate client. Then it tests each
 // client program with the secured cluster.
 func TestSecure(t *testing.T) {
 	if !inLAN(t) {

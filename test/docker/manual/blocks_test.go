@@ -5,8 +5,8 @@ package manual
 import (
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,11 +15,11 @@ import (
 
 const repository = "../../.."
 
-var update = flag.Bool("update", false, "write docs/not-run.md")
+var update = flag.Bool("update", false, "write docs/reference/testing.md")
 
 // page is a file of the manual that has command blocks.
 type page struct {
-	name   string // without .md
+	name   string // the path below docs, without .md
 	blocks []block
 }
 
@@ -46,13 +46,21 @@ var (
 
 // pages reads the manual. It leaves out commands.md, which has the help texts of the program.
 func pages(t *testing.T) (all []page) {
-	paths, _ := filepath.Glob(repository + "/docs/*.md") // the pattern is valid
-	for _, path := range paths {
-		p := page{strings.TrimSuffix(filepath.Base(path), ".md"), parseBlocks(read(t, path))}
-		if len(p.blocks) > 0 && p.name != "commands" {
-			all = append(all, p)
+	const docs = repository + "/docs/"
+
+	err := fs.WalkDir(os.DirFS(docs), ".", func(path string, _ fs.DirEntry, err error) error {
+		name, isPage := strings.CutSuffix(path, ".md")
+		if err != nil || !isPage || name == "reference/commands" {
+			return err
 		}
-	}
+
+		if blocks := parseBlocks(read(t, docs+path)); len(blocks) > 0 {
+			all = append(all, page{name, blocks})
+		}
+		return nil
+	})
+	must(t, err)
+
 	if len(all) == 0 {
 		t.Fatal("the manual has no command blocks")
 	}
@@ -147,16 +155,16 @@ func TestNotRunListIsUpToDate(t *testing.T) {
 				what = "the block `" + strings.Join(words[:min(3, len(words))], " ") + " …`"
 			}
 			anchor := strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(b.heading), ""), " ", "-")
-			want += fmt.Sprintf("| %s: [%s](%[1]s.md#%[3]s) | %s | %s |\n", p.name, b.heading, anchor, what, b.reason)
+			want += fmt.Sprintf("| %s: [%s](../%[1]s.md#%[3]s) | %s | %s |\n", p.name, b.heading, anchor, what, b.reason)
 		}
 	}
 	t.Logf("%d blocks run, %d run with stand-ins, and %d don't run", whole, partly, never)
-	const path = repository + "/docs/not-run.md"
+	const path = repository + "/docs/reference/testing.md"
 	if *update {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	} else if read(t, path) != want {
-		t.Error("docs/not-run.md is out of date; run `go test -tags docker ./test/docker/manual -run NotRun -update`")
+		t.Error("docs/reference/testing.md is out of date; run `go test -tags docker ./test/docker/manual -run NotRun -update`")
 	}
 }

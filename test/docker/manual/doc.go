@@ -15,13 +15,13 @@
 //	<!-- not run: REASON -->                  the block doesn't run
 //	<!-- not run (kubectl, ssh): REASON -->   the block runs with stubs for these programs
 //
-// docs/not-run.md lists the exceptions. After you change one, regenerate that page with -run NotRun -update.
+// docs/reference/testing.md lists the exceptions. After you change one, regenerate that page with -run NotRun -update.
 //
 // # Setup scripts
 //
-// testdata/PAGE.sh creates whatever a page takes for granted, using the functions in testdata/shell.sh. The beginning
-// of the script runs before the page. Each further section has a heading, which refers to the page's next command that
-// begins with TEXT:
+// testdata/FOLDER/PAGE.sh creates whatever a page takes for granted, using the functions in testdata/shell.sh.
+// The beginning of the script runs before the page. Each further section has a heading, which refers to the page's
+// next command that begins with TEXT:
 //
 //	#> before TEXT       the section runs before the command
 //	#> after TEXT        the section runs after the command

@@ -51,7 +51,7 @@ func must(t *testing.T, err error) {
 
 // Each proxy carries a login, a push and a pull. The test changes only ports and paths in the manual's text.
 func TestProxies(t *testing.T) {
-	manual, err := os.ReadFile("../../../docs/proxies.md")
+	manual, err := os.ReadFile("../../../docs/guides/proxies.md")
 	must(t, err)
 	node := strings.TrimPrefix(startNode(t).URL, "http://")
 	ca := testca.NewCA("test", time.Hour)
