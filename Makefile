@@ -108,7 +108,7 @@ $(BIN)/cyclonedx-gomod:
 
 .PHONY: test-release
 test-release: clients ## build a release twice into dist/, and install and run its files
-	$(MAKE) release VERSION=v0.1.0
+	$(MAKE) release VERSION=v0.2.0
 	go test -tags release -count=1 -timeout 20m -v ./test/release
 
 .PHONY: fuzz

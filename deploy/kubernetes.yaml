@@ -57,7 +57,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pier
     app.kubernetes.io/instance: "pier"
-    app.kubernetes.io/version: "v0.1.0"
+    app.kubernetes.io/version: "v0.2.0"
 spec:
   serviceName: pier-nodes
   replicas: 3
