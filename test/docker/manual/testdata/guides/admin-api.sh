@@ -1,9 +1,8 @@
-start a pier serve
-ready
+node
 user root
+pier ca install registry.lan:5000 --fingerprint "$(pier ca -o json | jq -r .fingerprint)"
 #> after export PIER_SERVER
 unset PIER_DATA_DIR
-REGISTRY=127.0.0.1:5000
 log_in ops "$PIER_TOKEN"
 push team/app:1.0
 #> background api '/events/stream
