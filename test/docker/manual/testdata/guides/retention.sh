@@ -1,11 +1,11 @@
 node
-push team/app:{0.{6..9},1.0,1.1} ci/app:pr-{0,1,2,3,4}
-crane tag registry.lan:5000/team/app:1.1 latest
-pier rm --purge --yes ci/app:pr-0
-pier rm --yes ci/app:pr-1
-fill sha256:1db10e2dbc9163c851bd88936b207a2a719f4ed8d0975f649c56cc7e445979ca \
-  "$(crane manifest registry.lan:5000/team/app:1.1 | jq -r '.layers[0].digest')"
-await prints 'It has freed' pier gc
-#> before pier gc --now
-push ci/app:pr-5
-pier rm --yes ci/app:pr-5
+push ci/app:pr-{1,2,3}
+#> before pier policy test team/api
+push team/api:build-{1,2,3}
+pier tag add team/api:build-3 latest
+push team/sdk:{debug,1.3,1.4,1.4-alpine,2.0-rc1,1.2.1}
+push web/shop:{prod,pr-1,pr-2,pr-3,v1.0}
+#> before pier policy set 'prod/**'
+user root
+openssl ecparam -name prime256v1 -genkey | openssl pkey -pubout >release.pub
+pier signer add release --key release.pub
