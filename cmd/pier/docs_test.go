@@ -44,6 +44,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
 		"--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
+		"--ca-file": true, "--plain-http": true,
 	}
 	paths, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(paths) == 0 {

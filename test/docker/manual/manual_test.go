@@ -45,7 +45,7 @@ func programs(t *testing.T) []string {
 		t.Fatalf("%v: %s", err, out)
 	}
 	paths := []string{filepath.Join(dir, "pier"), filepath.Join(dir, "age-keygen")}
-	for _, name := range []string{"crane", "oras", "regctl", "cosign", "registry", "compose-v5"} {
+	for _, name := range []string{"crane", "oras", "regctl", "helm", "cosign", "registry", "compose-v5"} {
 		path, err := exec.LookPath(filepath.Join(repository, ".build", "bin", name))
 		if err != nil {
 			path, err = exec.LookPath(name)
