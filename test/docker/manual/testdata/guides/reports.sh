@@ -6,3 +6,5 @@ instead_of_syft() { cat "$REPORTS/syft.spdx.json"; }
 #> before pier find
 instead_of_syft >web.json
 oras attach --artifact-type application/spdx+json registry.lan:5000/team/web:3 web.json
+#> before oras attach --artifact-type application/openvex
+fenced json >vex.json

@@ -5,7 +5,7 @@ push prod/api:{1.4,debug}
 export COSIGN_PASSWORD=
 instead_of_grype() { true; }
 #> before pier signer add checked
-for name in checked old new; do cosign generate-key-pair --output-key-prefix $name; done
+for name in old new; do cosign generate-key-pair --output-key-prefix $name; done
 fenced sh >check.sh
 chmod +x check.sh
 #> background pier events
