@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"syscall"
 
@@ -124,10 +123,10 @@ func (o *devOptions) serve(cmd *cobra.Command, logger *slog.Logger) error {
 	}
 
 	return runAll(cmd, nodes, func(ctx context.Context) error {
-		if awaitNodes(ctx, nodes) {
-			announce(cmd, nodes, dir, pushInvitation(nodes))
+		if !awaitNodes(ctx, nodes) {
+			return nil
 		}
-		return nil
+		return announce(cmd.OutOrStdout(), nodes, dir, pushInvitation(nodes))
 	})
 }
 
@@ -156,8 +155,7 @@ func (o *devOptions) serveDemo(cmd *cobra.Command, dir string, logger *slog.Logg
 			return fmt.Errorf("prepare the examples: %w", err)
 		}
 
-		announce(cmd, nodes, dir, demoInvitation(nodes[0].URL(), password))
-		return nil
+		return announce(cmd.OutOrStdout(), nodes, dir, demoInvitation(nodes[0].URL(), password))
 	})
 }
 
@@ -269,50 +267,4 @@ func awaitNodes(ctx context.Context, nodes []*node.Node) bool {
 		}
 	}
 	return true
-}
-
-// announce prints how to use the cluster whose data is in dir. invitation suggests a first step.
-func announce(cmd *cobra.Command, nodes []*node.Node, dir, invitation string) {
-	headline := fmt.Sprintf("%d nodes are ready:", len(nodes))
-	if len(nodes) == 1 {
-		headline = "1 node is ready:"
-	}
-
-	out := cmd.OutOrStdout()
-	fmt.Fprintln(out, headline)
-	for _, n := range nodes {
-		fmt.Fprintln(out, "  "+n.URL())
-	}
-
-	fmt.Fprintf(out, "\n%s\n\nManage them:\n  export PIER_DATA_DIR=%s\n  pier cluster status\n\nPress Ctrl-C to stop.\n",
-		invitation, shellQuote(filepath.Join(dir, nodeName(1))))
-}
-
-func pushInvitation(nodes []*node.Node) string {
-	invitation := "Open one in a browser. Push to one, pull from another:"
-	if len(nodes) == 1 {
-		invitation = "Open it in a browser. Push to it, pull from it:"
-	}
-
-	first := nodes[0].Address()
-	last := nodes[len(nodes)-1].Address()
-	return fmt.Sprintf("%s\n  printf 'FROM scratch\\nLABEL from=pier\\n' | docker build -q -t %s/hello:1 - && "+
-		"docker push %s/hello:1 && docker pull %s/hello:1", invitation, first, first, last)
-}
-
-func demoInvitation(url, password string) string {
-	return "All images, teams and vulnerabilities in this demo are made-up examples.\n" +
-		"Open " + url + "/-/login, and log in with the password " + password + " as one of:\n" +
-		"  " + demo.Admin + "  the administrator, who sees everything\n" +
-		"  " + demo.ShopOwner + "  the owner of the shop team\n" +
-		"  " + demo.PaymentsOwner + "    the owner of the payments team\n" +
-		"  " + demo.Developer + "  a developer who can only pull"
-}
-
-// shellQuote quotes a path if necessary, so that a shell reads it as a single word.
-func shellQuote(path string) string {
-	if !strings.ContainsAny(path, " \t\n!\"#$&'()*;<>?[\\]`{|}~") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

@@ -378,6 +378,17 @@ func (n *Node) Blobs() *blobsync.Sync { return n.parts.blobs }
 // Mirror returns the part of the node that caches and syncs images from upstream registries.
 func (n *Node) Mirror() *mirror.Mirror { return n.parts.mirror }
 
+// RequiresAuthentication reports whether access control is on. It reports false while the node doesn't know the access
+// rules, so use it only for hints, and never to authorize a request.
+func (n *Node) RequiresAuthentication() bool {
+	rules, err := n.parts.state.Access()
+	if err != nil || rules.Mode == "" {
+		return false
+	}
+
+	return rules.RequiresAuthentication(n.cfg.StartsClosed())
+}
+
 // Exposure returns a warning if other machines can access the node in an insecure way, and "" otherwise. See
 // doctor.Exposure.
 func (n *Node) Exposure() string {
