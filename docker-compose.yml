@@ -1,6 +1,6 @@
 # Pier as three containers on one machine: registries on 127.0.0.1:5001, :5002 and :5003, one cluster behind them.
 #
-#   docker compose up -d
+#   docker compose up -d --wait
 #   docker push 127.0.0.1:5001/team/app:1 && docker pull 127.0.0.1:5003/team/app:1
 #   docker compose exec node1 pier cluster status
 #

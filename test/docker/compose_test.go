@@ -289,7 +289,7 @@ func (d deployment) wantHardened(t *testing.T, node, image string) {
 	}
 }
 
-// part is a part of a scenario. It leaves three healthy nodes for the next one.
+// part is a part of a scenario. It leaves the deployment in the state that the next part expects.
 type part struct {
 	name string
 	run  func(*testing.T)
@@ -310,7 +310,9 @@ func shortScenario(t *testing.T, d deployment) {
 
 func fullScenario(t *testing.T, d deployment) {
 	small, large := layered(t, 10, 300<<10), layered(t, 1, 40<<20)
-	runParts(t, d.starts(), d.moves(large), d.moves(small),
+	runParts(t,
+		part{"the commands of the README", d.followReadme},
+		d.starts(), d.moves(large), d.moves(small),
 		part{"every request to a random node", func(t *testing.T) { throughProxy(t, layered(t, 10, 300<<10), debian(t)) }},
 		part{"the node that took the push dies at once", func(t *testing.T) {
 			d.dieAfterPush(t, layered(t, 10, 300<<10))
