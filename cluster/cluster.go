@@ -304,7 +304,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.raft.Run(running) })
 	group.Go(func() error { return c.gossip.Run(running) })
 	group.Go(func() error { return c.servePeers(running, c.handler()) })
-	group.Go(func() error { return serveInvites(running, c.port.Listener(transport.ProtoJoin), c.redeemInvite) })
+	group.Go(func() error { return serveInvites(running, c.port.Listener(transport.ProtoJoin), c.serveInvite) })
 	group.Go(func() error { return c.bootstrap.run(running) })
 	group.Go(func() error { return c.bootstrap.joinGossip(running) })
 	group.Go(func() error { return c.bootstrap.rememberAddresses(running) })

@@ -183,6 +183,10 @@ type Config struct {
 	// TrailingBytes limits the total size of the log entries that are kept after a snapshot. It defaults to 64 MiB.
 	TrailingBytes int64
 
+	// InviteSettings, if set, returns the settings that an invited node should copy; see PreviewInvite. withReplication
+	// is true while the cluster has no replication settings, so that each node follows its own ReplicationFlags.
+	InviteSettings func(withReplication bool) map[string]string
+
 	// Version is the version of Pier that this node reports.
 	Version string
 	// PeerHandler serves requests from other members, except for this package's RPCs under /cluster/.

@@ -81,6 +81,7 @@ var (
 
 // These errors mean that an invite can't be used to join a cluster.
 var (
+	ErrNoContact    = errors.New("can't connect to a node of the inviting cluster")
 	ErrTokenInvalid = errors.New("not an invite; use the whole line that `pier cluster invite` prints")
 	ErrTokenExpired = errors.New("the invite has expired; make a new one with `pier cluster invite`")
 	ErrOwnInvite    = errors.New("the invite names this node's own address; " +

@@ -72,6 +72,19 @@ func keyHash(key []byte, secrets transport.Secrets) []byte {
 
 // parseToken decodes an invite. It returns ErrTokenInvalid or ErrTokenExpired if the invite can't be used.
 func parseToken(text string, now time.Time) (token, error) {
+	t, err := decodeToken(text)
+	if err != nil {
+		return t, err
+	}
+	if now.Unix() > t.Expires {
+		return t, ErrTokenExpired
+	}
+
+	return t, nil
+}
+
+// decodeToken is like parseToken, but accepts an expired invite.
+func decodeToken(text string) (token, error) {
 	encoded, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	if !ok || len(encoded) > maxTokenSize {
 		return token{}, ErrTokenInvalid
@@ -89,9 +102,6 @@ func parseToken(text string, now time.Time) (token, error) {
 
 	if len(t.Addresses) == 0 || len(t.Key) != inviteKeySize || t.Fingerprint == "" {
 		return t, ErrTokenInvalid
-	}
-	if now.Unix() > t.Expires {
-		return t, ErrTokenExpired
 	}
 
 	return t, nil
@@ -204,14 +214,21 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 // joinRequest is the message with which a new node redeems its invite.
 type joinRequest struct {
 	Key []byte `json:"key"`
+	// Preview holds the invite's key, in place of Key, if the node only asks for the cluster's settings. Version 0.1.0
+	// then sees an empty key, and refuses the request without consuming the invite.
+	Preview []byte `json:"preview,omitempty"`
 }
 
-// joinReply is the response to a joinRequest. If Refused is set, the other fields are empty.
+// joinReply is the response to a joinRequest. If Refused is set, the other fields except Previewed are empty.
 type joinReply struct {
 	Refused   *remoteError `json:"refused,omitempty"`
 	Secrets   [][]byte     `json:"secrets,omitempty"`
 	ClusterID string       `json:"cluster_id,omitempty"`
 	Peers     []string     `json:"peers,omitempty"`
+
+	// Previewed is true if the member has understood joinRequest.Preview. Settings is the response to that request.
+	Previewed bool              `json:"previewed,omitempty"`
+	Settings  map[string]string `json:"settings,omitempty"`
 }
 
 // redeem presents an invite to the member at address, and returns the member's response. It runs on the new node.
@@ -225,10 +242,15 @@ func redeem(ctx context.Context, network transport.Network, address string, invi
 	}
 	defer func() { _ = conn.Close() }()
 
+	return sendJoinRequest(ctx, conn, joinRequest{Key: invite.Key})
+}
+
+// sendJoinRequest sends a request and waits for the response until the deadline of ctx. A refusal is also an error.
+func sendJoinRequest(ctx context.Context, conn net.Conn, request joinRequest) (joinReply, error) {
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
 
-	if err := json.NewEncoder(conn).Encode(joinRequest{Key: invite.Key}); err != nil {
+	if err := json.NewEncoder(conn).Encode(request); err != nil {
 		return joinReply{}, err
 	}
 
@@ -243,8 +265,8 @@ func redeem(ctx context.Context, network transport.Network, address string, invi
 	return reply, nil
 }
 
-// redeemFunc consumes the invite with the given key, and returns the response for the new node.
-type redeemFunc func(ctx context.Context, key []byte) (joinReply, error)
+// redeemFunc redeems or previews the invite in a request, and returns the response for the new node.
+type redeemFunc func(ctx context.Context, request joinRequest) (joinReply, error)
 
 // serveInvites serves nodes that redeem an invite, until ctx is canceled. It handles at most maxJoins requests at a
 // time. A connection counts toward that limit only after it has sent its request, because anyone who can reach the port
@@ -284,7 +306,7 @@ func serveInvites(ctx context.Context, listener net.Listener, redeem redeemFunc)
 			select {
 			case slots <- struct{}{}:
 				defer func() { <-slots }()
-				answerInvite(ctx, conn, request.Key, redeem)
+				answerInvite(ctx, conn, request, redeem)
 			default: // Too many joins are in progress, so the connection is closed without a response.
 			}
 		})
@@ -299,18 +321,19 @@ func readJoinRequest(conn net.Conn) (joinRequest, error) {
 	return request, err
 }
 
-// answerInvite redeems the invite with the given key, and writes the outcome to conn.
-func answerInvite(ctx context.Context, conn net.Conn, key []byte, redeem redeemFunc) {
+// answerInvite passes a request to redeem, and writes the outcome to conn.
+func answerInvite(ctx context.Context, conn net.Conn, request joinRequest, redeem redeemFunc) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
 
-	reply, err := redeem(ctx, key)
+	reply, err := redeem(ctx, request)
 	if err != nil {
 		reply = joinReply{Refused: newRemoteError(err)}
 	}
 
+	reply.Previewed = len(request.Preview) > 0
 	_ = json.NewEncoder(conn).Encode(reply)
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,9 +27,9 @@ const stagedFile = "join.json"
 // JoinConfig describes a node that joins a cluster with an invite.
 type JoinConfig struct {
 	DataDir   string
-	Token     string // the invite, as returned by Cluster.Invite
-	Advertise string // the cluster address of the joining node
-	Network   transport.Network
+	Token     string            // the invite, as returned by Cluster.Invite
+	Advertise string            // the cluster address of the joining node
+	Network   transport.Network // defaults to the machine's real network
 }
 
 // Joined is the result of Join: the node's new ID, and the ID of the cluster that invited it.
@@ -58,7 +59,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 		return Joined{}, ErrOwnInvite
 	}
 
-	reply, err := redeemAtAny(ctx, cfg.Network, invite)
+	reply, err := redeemAtAny(ctx, cmp.Or(cfg.Network, transport.System()), invite)
 	if err != nil {
 		return Joined{}, fmt.Errorf("join: %w", err)
 	}
@@ -101,7 +102,7 @@ func stage(dir string, staged stagedJoin) error {
 	return nil
 }
 
-// FinishJoin completes a preceding Join or Dissolve in the data directory dir, and does nothing if neither is pending.
+// FinishJoin completes a preceding Join, Found or Dissolve in the data directory dir, if one is pending.
 // It calls drop to delete the caller's old data, deletes the old Raft log, and installs the new identity and secrets.
 //
 // FinishJoin fails if drop or a file operation fails. After an error or a crash, the next call starts over.

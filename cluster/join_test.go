@@ -22,8 +22,8 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		served := make(chan error, 1)
 		go func() {
-			served <- serveInvites(ctx, lis, func(_ context.Context, key []byte) (joinReply, error) {
-				return joinReply{ClusterID: string(key)}, nil
+			served <- serveInvites(ctx, lis, func(_ context.Context, request joinRequest) (joinReply, error) {
+				return joinReply{ClusterID: string(request.Key)}, nil
 			})
 		}()
 		dial := func() net.Conn {

@@ -65,3 +65,6 @@ func (n *node) hasPredecessor() bool {
 	self := memberHealth{id: n.id, address: n.advertise}
 	return slices.ContainsFunc(n.expectedHealth(), self.replaces)
 }
+
+// IsPlaceholder reports whether a member's address only stands in for one that another node has taken over.
+func IsPlaceholder(address string) bool { return strings.HasSuffix(address, replacedSuffix) }

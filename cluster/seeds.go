@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"pier/cluster/transport"
@@ -36,8 +35,7 @@ func (b *bootstrap) seeds() []string {
 
 	slices.Sort(addresses)
 	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool {
-		isPlaceholder := strings.HasSuffix(address, replacedSuffix)
-		return address == b.advertise || isPlaceholder
+		return address == b.advertise || IsPlaceholder(address)
 	})
 }
 

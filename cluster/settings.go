@@ -9,7 +9,7 @@ import (
 
 // addLater is the advice for a single node that was started with a flag that only works in a larger cluster.
 const addLater = "start it without that setting, and add the setting when it is in a cluster with other nodes; " +
-	"a new node can also start with --join and the cluster's secret"
+	"a new node can also join with `pier init --invite`, or start with --join and the cluster's secret"
 
 var (
 	errAloneAsNonVoter = errors.New("this node is alone, so with --voter=false no node could lead; " + addLater)

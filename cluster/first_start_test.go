@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+)
+
+func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		member := h.startNodes(1)[0]
+		guest := h.newNode(nil)
+
+		text, _, err := member.cluster.Invite(t.Context(), time.Minute, model.Inviter{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		invite, _ := decodeToken(text)
+		cfg := JoinConfig{DataDir: guest.dir, Token: text, Network: h.net.Of(guest.name)}
+
+		reply, _, err := previewAt(t.Context(), cfg.Network, member.address, invite)
+		if err != nil || len(reply.Secrets) > 0 {
+			t.Fatalf("the preview returns %+v, %v", reply, err)
+		}
+
+		if err := guest.use(text); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := PreviewInvite(t.Context(), cfg); !errors.Is(err, ErrTokenUsed) {
+			t.Errorf("the preview of a used invite returns %v", err)
+		}
+
+		time.Sleep(2 * time.Minute)
+		if joined, err := HasJoined(cfg); !joined {
+			t.Errorf("the node doesn't recognize its expired invite: %v", err)
+		}
+	})
+}
