@@ -1,4 +1,7 @@
 # An example for `pier serve --config pier.yaml`. docs/reference/configuration.md describes all settings.
+#
+# You don't have to edit this file. `pier init --hostnames registry.lan` replaces it with the settings for a first node with
+# TLS, and `pier init --invite TOKEN` with those for a further node. Once you add a setting here, `pier init` leaves it alone.
 
 # With the systemd unit, another directory must be in its ReadWritePaths.
 data-dir: /var/lib/pier
@@ -11,8 +14,8 @@ data-dir: /var/lib/pier
 #tls: auto
 #hostnames: [registry.lan]
 
-# A cluster of three machines. These lines are the same on each, except cluster-advertise. Before the first start, all three
-# need the same secret in /var/lib/pier/cluster.secret, which the user pier must own. `openssl rand -base64 32` makes one.
+# A cluster without `pier init`. These lines are the same on each machine, except cluster-advertise. Before the first start,
+# all need the same secret in /var/lib/pier/cluster.secret, which the user pier must own. `openssl rand -base64 32` makes one.
 #cluster-listen: 0.0.0.0:7000
 #cluster-advertise: node1.example.net:7000
 #join: [node1.example.net:7000, node2.example.net:7000, node3.example.net:7000]

@@ -87,12 +87,16 @@ var arrows = map[string][]string{
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
 		"cmd/pier/datadir", "fsm",
 	},
-	"cmd/pier/demo":      {"api/client"},
+	"cmd/pier/demo": {"api/client"},
+	"cmd/pier/provision": {
+		"api/auth", "api/client", "cluster", "cmd/pier/config", "cmd/pier/datadir",
+		"cmd/pier/node", // Only the tests start nodes.
+	},
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier/scan":      {"api/client", "images/report", "images/transfer"},
 	"cmd/pier/workloads": {},
 	"cmd/pier": {
-		"cmd/pier/demo",
+		"cmd/pier/demo", "cmd/pier/provision",
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/scan", "cmd/pier/workloads", "images/transfer",
 	},

@@ -25,7 +25,9 @@ func newCreateInvite(o *controlOptions, name string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   name,
 		Short: "Print a token that lets one new node join",
-		Long: "The invite is revoked if the account that created it is removed or changed, or loses the admin\n" +
+		Long: "On a new machine, pass the token to `pier init --invite`. On a node that is already running, pass it\n" +
+			"to `pier cluster join`.\n\n" +
+			"The invite is revoked if the account that created it is removed or changed, or loses the admin\n" +
 			"permission.",
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
 		Args:    cobra.NoArgs,

@@ -18,7 +18,8 @@ func newJoin(o *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join TOKEN",
 		Short: "Join another cluster with a token from `pier cluster invite`",
-		Long: "The node restarts as a member of that cluster.\n\n" +
+		Long: "The node restarts as a member of that cluster, and keeps its own settings. For a new machine or a\n" +
+			"cache node, use `pier init --invite` instead.\n\n" +
 			"Pass - as TOKEN to read the token from standard input. That is safer, because other users of this\n" +
 			"machine can see arguments in the process list.",
 		Example: "  ssh node1 pier cluster invite | pier cluster join -\n  pier cluster join pier1-…",

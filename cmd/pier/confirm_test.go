@@ -35,7 +35,7 @@ var (
 	// harmlessCommands only read, only add, or make a change that another command takes back.
 	harmlessCommands = map[string]string{
 		"pier": "audit dev doctor du events export find fsck health import inspect kubelet-credentials login logout " +
-			"restore scrub serve setup verify version whoami why",
+			"init restore scrub serve setup verify version whoami why",
 		"pier access":         "enable explain grant inventory limits revoke",
 		"pier acme":           "renew",
 		"pier backup":         "verify",

@@ -155,6 +155,7 @@ func newRoot() *cobra.Command {
 		Long:  "Run Pier on a single machine or as a cluster. You can push to and pull from any node.",
 		Example: "  pier dev                try a cluster of three nodes on this machine\n" +
 			"  pier serve              run a registry on 127.0.0.1:5000\n" +
+			"  pier init               set up this machine as a node with TLS\n" +
 			"  pier cluster status     show the nodes of the cluster",
 		Version:       versionText(),
 		SilenceUsage:  true,
@@ -163,7 +164,7 @@ func newRoot() *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	root.SetVersionTemplate("pier {{.Version}}\n")
 
-	addGroup(root, "Run Pier:", newDev(), newServe(), newVersion())
+	addGroup(root, "Run Pier:", newDev(), newInit(), newServe(), newVersion())
 	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
 		newInUse(), newInspect())
 	addGroup(root, "Check images:", newSigner(), newVerify(), newScan(), newFind())

@@ -32,6 +32,7 @@ type Config struct {
 	ClusterAdvertise  string
 	Join              []string
 	BootstrapExpect   int
+	RequireInit       bool
 	ClusterSecretFile string
 	InitialSecretFile string
 	Zone              string

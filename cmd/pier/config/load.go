@@ -63,7 +63,7 @@ func (f *flagValue) Set(text string) error {
 // The error lists every invalid or unknown setting under the name that the user wrote. Even then, the returned Config
 // contains the valid settings.
 func Load(flags *pflag.FlagSet, environment []string) (Config, error) {
-	l := &loader{cfg: Default(), source: make(map[string]string), invalid: make(map[string]bool)}
+	l := newLoader()
 	variables := pierVariables(environment)
 
 	path := variables["PIER_CONFIG"]
@@ -144,7 +144,13 @@ type loader struct {
 	source map[string]string
 	// invalid marks the settings whose values couldn't be parsed, so that validation doesn't report them again.
 	invalid map[string]bool
-	errs    []error
+	// values holds the text of each setting that a source has set.
+	values Values
+	errs   []error
+}
+
+func newLoader() *loader {
+	return &loader{cfg: Default(), source: make(map[string]string), invalid: make(map[string]bool), values: Values{}}
 }
 
 func (l *loader) report(name string, err error) {
@@ -158,6 +164,7 @@ func (l *loader) set(setting Setting, source, value string) {
 		l.report(source, err)
 	}
 
+	l.values[setting.Name] = value
 	l.source[setting.Name] = source
 	l.invalid[setting.Name] = err != nil
 }

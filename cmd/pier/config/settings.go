@@ -39,6 +39,8 @@ func (c *Config) clusterSection() Section {
 			{"join", &c.Join, "other nodes to join, such as a:7000,b:7000; a DNS name may list several nodes"},
 			{"bootstrap-expect", &c.BootstrapExpect,
 				"number of nodes, including this one, to wait for before forming a new cluster"},
+			{"require-init", &c.RequireInit,
+				"refuse to create a new registry if the data directory is empty; pier init sets this"},
 			{"cluster-listen", &c.ClusterListen, "address to listen on for other nodes (TCP and UDP)"},
 			{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
 			{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},

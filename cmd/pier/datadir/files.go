@@ -25,6 +25,22 @@ const (
 // LostState is the advice that is appended to the error message when a node can't read its state file.
 const LostState = cluster.RepairAdvice + "; if that fails, restore a backup"
 
+// LostData is the advice for a machine that has been set up, but whose data directory is empty.
+const LostData = "if a disk isn't mounted, mount it; to join the cluster as a new node, run `pier cluster invite` " +
+	"on another node and `pier init --invite TOKEN` here; if no node is left, run `pier restore`"
+
+// HasNode reports whether a node has run in a data directory, or has been prepared to run there. The result is also
+// true if the directory can't be read.
+func HasNode(dir string) bool {
+	for _, name := range append(cluster.NodeFiles(), StateFile, FormerFile) {
+		if _, err := os.Stat(filepath.Join(dir, name)); !os.IsNotExist(err) {
+			return true
+		}
+	}
+
+	return false
+}
+
 // HasFormer reports whether a data directory still holds the state from before `pier cluster rejoin`. See FormerFile.
 func HasFormer(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, FormerFile))

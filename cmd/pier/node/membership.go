@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -11,7 +10,6 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/cluster"
-	"pier/cluster/transport"
 	"pier/cmd/pier/repair"
 	"pier/internal/model"
 )
@@ -68,7 +66,7 @@ func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (clus
 		DataDir:   l.cfg.DataDir,
 		Token:     r.Token,
 		Advertise: l.parts.cluster.Advertised(),
-		Network:   cmp.Or(l.opts.Network, transport.System()),
+		Network:   l.opts.Network,
 	})
 	if err != nil {
 		return joined, joinError(err)

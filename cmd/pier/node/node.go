@@ -152,6 +152,11 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 
 // open acquires the node's lock, files and listeners. If open fails, Close releases whatever was acquired so far.
 func (n *Node) open() error {
+	wouldCreateRegistry := len(n.cfg.Join) == 0 && !datadir.HasNode(n.cfg.DataDir)
+	if n.cfg.RequireInit && wouldCreateRegistry {
+		return fmt.Errorf("%s has no node's data, and require-init is set; %s", n.cfg.DataDir, datadir.LostData)
+	}
+
 	unlock, err := datadir.Open(n.cfg.DataDir, n.cfg.BlobDir, n.cfg.FilesInDataDir()...)
 	if err != nil {
 		return err

@@ -80,6 +80,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		MaxVoters:        p.cfg.MaxVoters,
 		RepairDelay:      p.cfg.RepairDelay,
 		ReplicationFlags: p.cfg.ReplicationFlags(),
+		InviteSettings:   p.cfg.Inheritable,
 
 		DataDir:       p.cfg.DataDir,
 		Disk:          p.disks.data.disk,

@@ -1,0 +1,165 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"pier/cmd/pier/config"
+	"pier/internal/disk"
+)
+
+// Service describes how a node runs on this machine. With the zero value, the current user starts the node by hand.
+type Service struct {
+	// Systemctl runs systemctl and returns its output. It is nil if systemd doesn't run the node.
+	Systemctl func(ctx context.Context, args ...string) (string, error)
+	// Writable lists the directories to which the systemd unit may write.
+	Writable []string
+	// User is the account under which the node runs. It is nil for the current user.
+	User *user.User
+}
+
+// FindService looks for the user and the systemd unit that the package installs. Both apply only to the configuration
+// file config.ServiceFile, and FindService fails if a user other than root asks for that file.
+func FindService(ctx context.Context, file string) (Service, error) {
+	if file != config.ServiceFile {
+		return Service{}, nil
+	}
+	if os.Geteuid() != 0 {
+		return Service{}, errors.New("only root can set up the service; use sudo, " +
+			"or choose your own paths with --config and --data-dir")
+	}
+
+	var service Service
+	if account, err := user.Lookup("pier"); err == nil {
+		service.User = account
+	}
+
+	// Without systemd, the command fails and prints no properties.
+	properties, _ := systemctl(ctx, "show", "pier", "--property=LoadState,ReadWritePaths")
+	service.readProperties(properties)
+
+	return service, nil
+}
+
+// readProperties fills in what the output of `systemctl show` says about the unit.
+func (s *Service) readProperties(output string) {
+	s.Writable = []string{DataDir}
+
+	for line := range strings.Lines(output) {
+		if strings.TrimSpace(line) == "LoadState=loaded" {
+			s.Systemctl = systemctl
+		}
+
+		if paths, ok := strings.CutPrefix(line, "ReadWritePaths="); ok {
+			for path := range strings.FieldsSeq(paths) {
+				s.Writable = append(s.Writable, strings.TrimLeft(path, "-+"))
+			}
+		}
+	}
+}
+
+func systemctl(ctx context.Context, args ...string) (string, error) {
+	output, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput()
+	return string(output), err
+}
+
+// start enables and starts the unit. If restart is true, it also restarts the running node.
+func (s Service) start(ctx context.Context, restart bool) error {
+	commands := []string{"enable --now pier"}
+	if restart {
+		commands = []string{"restart pier", "enable pier"}
+	}
+
+	for _, command := range commands {
+		if output, err := s.Systemctl(ctx, strings.Fields(command)...); err != nil {
+			return fmt.Errorf("systemctl %s: %w\n%s`journalctl -u pier` shows the node's log; "+
+				"fix the cause, and run this command again to continue", command, err, output)
+		}
+	}
+
+	return nil
+}
+
+// startCommand returns the command line with which the user can start the node.
+func (s Service) startCommand(file string) string {
+	switch {
+	case s.Systemctl != nil:
+		return "systemctl enable --now pier"
+	case s.User != nil:
+		return "runuser -u " + s.User.Username + " -- pier serve --config " + file
+	}
+
+	return "pier serve --config " + file
+}
+
+// directories returns the directories to which a node writes.
+func directories(cfg config.Config) []string {
+	if cfg.BlobDir == "" {
+		return []string{cfg.DataDir}
+	}
+	return []string{cfg.DataDir, cfg.BlobDir}
+}
+
+// checkDirectories returns an error if the service couldn't write to the node's directories.
+func (s Service) checkDirectories(cfg config.Config) error {
+	for _, dir := range directories(cfg) {
+		containsDir := func(parent string) bool {
+			relative, err := filepath.Rel(parent, dir)
+			return err == nil && filepath.IsLocal(relative)
+		}
+		if s.Systemctl != nil && !slices.ContainsFunc(s.Writable, containsDir) {
+			return fmt.Errorf("the service may not write to %s; mount the disk at %s instead, or add these lines with "+
+				"`systemctl edit pier`; then run this command again:\n\n"+
+				"[Unit]\nRequiresMountsFor=%[1]s\n[Service]\nReadWritePaths=%[1]s", dir, DataDir)
+		}
+
+		if s.needsOwner(dir) && !isEmpty(dir) {
+			return fmt.Errorf("%s has files, and doesn't belong to the user %s; choose an empty directory, "+
+				"or run `chown -R %[2]s: %[1]s` if the files are Pier's", dir, s.User.Username)
+		}
+	}
+
+	return nil
+}
+
+// needsOwner reports whether dir has yet to be given to the service's user. It follows a symbolic link.
+func (s Service) needsOwner(dir string) bool {
+	return s.User != nil && strconv.Itoa(disk.Owner(dir+"/.")) != s.User.Uid
+}
+
+// isEmpty reports whether a directory is missing, or has no more in it than a new file system has.
+func isEmpty(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	return !slices.ContainsFunc(entries, func(entry os.DirEntry) bool { return entry.Name() != "lost+found" })
+}
+
+// createDirectories creates the node's directories for the service's user. datadir.Open then gives each new file to
+// the owner of its directory.
+func (s Service) createDirectories(cfg config.Config) error {
+	for _, dir := range directories(cfg) {
+		if !s.needsOwner(dir) {
+			continue
+		}
+
+		if err := createPublicDir(dir); err != nil {
+			return err
+		}
+
+		// IDs are numbers on all systems that Pier supports.
+		uid, _ := strconv.Atoi(s.User.Uid)
+		gid, _ := strconv.Atoi(s.User.Gid)
+		if err := errors.Join(os.Chmod(dir, 0o700), os.Chown(dir, uid, gid)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
