@@ -25,7 +25,10 @@ scripts:
 contents:
   - {src: "bin/pier-linux-${ARCH}", dst: /usr/bin/pier, expand: true, file_info: {mode: 0755}}
   - {dst: /etc/pier, type: dir, file_info: {mode: 0755}}
-  - {src: deploy/pier.yaml, dst: /etc/pier/pier.yaml, type: config|noreplace, file_info: &text {mode: 0644}}
+  # In the deb, the file is no conffile, because dpkg would interrupt upgrades to ask about the one that `pier init` wrote.
+  # postinstall copies the example instead.
+  - {packager: rpm, src: deploy/pier.yaml, dst: /etc/pier/pier.yaml, type: config|noreplace, file_info: &text {mode: 0644}}
+  - {packager: deb, src: deploy/pier.yaml, dst: /usr/share/pier/pier.yaml, file_info: *text}
   - {src: "${WORK}/*.service", dst: /usr/lib/systemd/system/, expand: true, file_info: *text}
   - {src: "${WORK}/*.timer", dst: /usr/lib/systemd/system/, expand: true, file_info: *text}
   - {src: "${WORK}/*.1.gz", dst: /usr/share/man/man1/, expand: true, file_info: *text}

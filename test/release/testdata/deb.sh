@@ -22,9 +22,9 @@ timeout 120 sh -c 'until pier policy set "kept/**" --keep-last 3; do sleep 0.2; 
 # The next version has another example of the configuration.
 dpkg-deb -R /pier.deb /next
 sed -i 's/^Version: .*/Version: 99.0.0/' /next/DEBIAN/control
-echo '# new' >>/next/etc/pier/pier.yaml
+echo '# new' >>/next/usr/share/pier/pier.yaml
 dpkg-deb -Znone -b /next /next.deb
-dpkg --force-confold -i /next.deb
+dpkg -i /next.deb </dev/null # fails if dpkg asks about the edited file
 grep -q '^log-format: json' /etc/pier/pier.yaml
 pier policy ls | grep kept/ # the old process still runs
 stop
