@@ -10,7 +10,7 @@ machines=1
 example() {
   local line=$1 text
   for text in "${!placeholders[@]}"; do line=${line//"$text"/${placeholders[$text]}}; done
-  eval "$line"
+  if [ -n "${current_machine:-}" ]; then on "$current_machine" eval "$line"; else eval "$line"; fi
 }
 
 # fill TEXT VALUE replaces a placeholder or an example's digest, key or time in the following commands.
@@ -64,6 +64,74 @@ machine() {
   ip -n "$1" link set lo up
   ip -n "$1" addr add "$address/24" dev eth0
   ip -n "$1" link set eth0 up
+}
+
+# on NAME COMMAND… runs a command or a function on a machine, with that machine's host name, /etc/pier and /var/lib/pier.
+# From here, these directories are /etc/pier-NAME and /var/lib/NAME. A name without a `machine` means this machine.
+on() {
+  local enter=(nsenter --target 1 --mount --net --uts --wd="$PWD") prepare=
+  if [ -e "/run/netns/$1" ]; then
+    enter+=(ip netns exec "$1" unshare --uts)
+    prepare="hostname $1 && mkdir -p /etc/pier{,-$1} /var/lib/{pier,$1} &&
+      mount --bind /etc/pier-$1 /etc/pier && mount --bind /var/lib/$1 /var/lib/pier || exit"
+  fi
+  "${enter[@]}" bash -o pipefail -c "$(declare -f)"$'\n'"$prepare"$'\n"$@"' bash "${@:2}"
+}
+
+# at NAME runs the page's following commands on that machine, each in a shell of its own. `at` alone returns here.
+at() { current_machine=${1:-}; }
+
+# package does what installing the deb does, and provides a systemctl. Use `on NAME package` for another machine.
+package() {
+  install -D -m 644 "$SOURCE/deploy/pier.yaml" /usr/share/pier/pier.yaml
+  mkdir -p /etc/pier
+  sh "$SOURCE/deploy/package/postinstall"
+  install -d -o pier -g pier -m 700 /var/lib/pier # `on` has created it for root
+  printf '#!/bin/bash\n%s\nunit_control "$@"\n' "$(declare -f)" | install /dev/stdin /run/bin/systemctl
+}
+
+# unit_control stands in for systemctl. It runs the command of pier.service as the user pier, and ignores other units.
+unit_control() {
+  local unit=unit-$HOSTNAME
+  [[ " $* " =~ \ pier(\.service)?\  ]] || return 0
+  case "$*" in
+  show*) echo LoadState=loaded ;;
+  is-active*) ! flock -n "/run/$unit.lock" true ;;
+  restart*) unit_control stop pier && unit_control start pier ;;
+  stop* | "disable --now"*)
+    if unit_control is-active pier; then kill "$(cat "/run/$unit.pid")"; fi
+    flock "/run/$unit.lock" true
+    ;;
+  start* | "enable --now"*)
+    exec 9>"/run/$unit.lock" # The node inherits the lock, and holds it until it exits.
+    flock -n 9 || return 0
+    env -i PATH="$PATH" setsid setpriv --reuid pier --regid pier --clear-groups \
+      $(sed -n 's|^ExecStart=/usr/local/bin/||p' "$SOURCE/deploy/systemd/pier.service") >>"/run/log/$unit.log" 2>&1 &
+    echo $! >"/run/$unit.pid"
+    exec 9>&-
+    for _ in {1..25}; do # A node reports to systemd when it is ready, or after five seconds.
+      if pier health --push --data-dir /var/lib/pier &>/dev/null; then break; fi
+      sleep 0.2
+    done
+    unit_control is-active pier
+    ;;
+  esac
+}
+
+# service_cluster FLAG… sets up a on this machine, and b and c on two others, with `pier init`. The user is admin.
+service_cluster() {
+  local name
+  here a a.lan registry.lan
+  machine b b.lan
+  machine c c.lan
+  package
+  pier init --hostnames registry.lan --nodes 1 --password-stdin "$@" <<<"$PASSWORD"
+  for name in b c; do
+    on $name package
+    pier cluster invite | on $name pier init --invite -
+  done
+  healthy
+  pier ca | trust
 }
 
 # trust adds the certificate on the standard input to the system's CAs.
