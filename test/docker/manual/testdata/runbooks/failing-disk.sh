@@ -1,0 +1,4 @@
+node
+user admin
+log_in admin
+push team/app:1
