@@ -1,3 +1,4 @@
+here a
 fenced yaml >pier.yaml
 start a pier serve --config pier.yaml
 ready
