@@ -4,6 +4,8 @@
 //
 //	go test ./test/monitoring -update
 //
-// With the build tag docker, the package also tests the alerts and the dashboard's queries against Debian's Prometheus.
+// The package also checks that every alert has a runbook in docs/runbooks.
+//
+// With the build tag docker, it tests the alerts and the dashboard's queries against Debian's Prometheus.
 // No test runs Grafana itself.
 package monitoring

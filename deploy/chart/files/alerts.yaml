@@ -1,4 +1,5 @@
 # Alerts for Prometheus. Add this file to its rule_files. Give each cluster a job of its own.
+# The runbook annotation of each alert is a path in Pier's source repository.
 groups:
   - name: pier
     rules:
@@ -9,6 +10,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
           remedy: Start the node. If it is lost, run `pier cluster remove NODE` and add a new one.
+          runbook: docs/runbooks/node-down.md#symptoms
 
       - alert: PierNoLeader
         expr: max by (job) (pier_raft_has_leader) == 0
@@ -17,6 +19,7 @@ groups:
         annotations:
           summary: The cluster has no leader, so pushes fail and tags may be old.
           remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
+          runbook: docs/runbooks/lost-quorum.md#symptoms
 
       - alert: PierCannotLoseNode
         expr: max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_voters) >= 3
@@ -25,6 +28,7 @@ groups:
         annotations:
           summary: Pushes stop if one more node fails.
           remedy: Run `pier cluster status`, and start or replace the nodes that are down.
+          runbook: docs/runbooks/node-down.md#symptoms
 
       - alert: PierLayersUnavailable
         expr: max by (job) (pier_tolerated_node_failures{operation="pull"}) < 0
@@ -33,6 +37,7 @@ groups:
         annotations:
           summary: Some layers may have no replica on the nodes that answer, so pulls may fail.
           remedy: Start the nodes that are down. `pier doctor` names the images that have lost a layer.
+          runbook: docs/runbooks/missing-replicas.md#symptoms
 
       - alert: PierUnderReplicated
         expr: max by (job) (pier_cluster_under_replicated + pier_cluster_replicas_unknown) > 0
@@ -41,6 +46,7 @@ groups:
         annotations:
           summary: Some layers have too few confirmed replicas, or have all of them in one zone.
           remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
+          runbook: docs/runbooks/missing-replicas.md#symptoms
 
       # With --replicas, a small disk may be full while others keep its share. PierUnderReplicated fires if that is unsafe.
       - alert: PierDiskFillsUp
@@ -50,6 +56,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day."
           remedy: Find the largest repositories with `pier du`, delete images and run `pier gc --now`, or enlarge the disk.
+          runbook: docs/runbooks/full-disk.md#symptoms
 
       - alert: PierErrors
         expr: >-
@@ -60,6 +67,7 @@ groups:
         annotations:
           summary: "More than 5 % of the requests to {{ $labels.instance }} fail."
           remedy: Run `pier doctor`, and read the node's log.
+          runbook: docs/runbooks/server-errors.md#symptoms
 
       - alert: PierReplicationLags
         expr: pier_replication_lag_seconds > 900
@@ -67,6 +75,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lacked a layer for more than 15 minutes."
           remedy: Run `pier cluster status`. If the copying makes no progress, run `pier doctor`.
+          runbook: docs/runbooks/missing-replicas.md#symptoms
 
       - alert: PierWebhookLags
         expr: max by (job, webhook) (pier_webhook_lag_seconds) > 900
@@ -74,6 +83,7 @@ groups:
         annotations:
           summary: "Events have waited for the webhook {{ $labels.webhook }} for more than 15 minutes."
           remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
+          runbook: docs/runbooks/failed-webhooks.md#symptoms
 
       # PierReplicationLags covers the check replication, which also fails while a new node makes its first copies.
       - alert: PierDoctorProblem
@@ -83,6 +93,7 @@ groups:
         annotations:
           summary: "The check {{ $labels.check }} has found a problem on {{ $labels.node }}."
           remedy: Run `pier doctor`, which prints the cause and its remedy.
+          runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
 
       - alert: PierDoctorWarning
         expr: max by (job, node, check) (pier_doctor_findings{level="warning", check!~"backup|certificate|client-ca|expiry|scans"}) > 0
@@ -91,6 +102,7 @@ groups:
         annotations:
           summary: "The check {{ $labels.check }} has a warning for {{ $labels.node }}."
           remedy: Run `pier doctor`, which prints the cause and its remedy.
+          runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
 
       - alert: PierCertificateExpires
         expr: max by (job, node) (pier_doctor_findings{level="warning", check=~"certificate|client-ca"}) > 0
@@ -99,6 +111,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.node }} expires soon."
           remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
+          runbook: docs/runbooks/expiry.md#symptoms
 
       - alert: PierCredentialsExpire
         expr: max by (job) (pier_doctor_findings{level="warning", check="expiry"}) > 0
@@ -106,6 +119,7 @@ groups:
         annotations:
           summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
           remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
+          runbook: docs/runbooks/expiry.md#symptoms
 
       - alert: PierBackupOld
         expr: time() - max by (job) (pier_backup_last_success_timestamp_seconds) > 2 * 86400
@@ -113,6 +127,7 @@ groups:
         annotations:
           summary: The last complete backup is more than two days old.
           remedy: Run `pier backup`, and see why its timer or job fails.
+          runbook: docs/runbooks/failed-backups.md#symptoms
 
       - alert: PierScansStopped
         expr: time() - max by (job) (pier_scan_last_success_timestamp_seconds) > 2 * 86400
@@ -121,6 +136,7 @@ groups:
         annotations:
           summary: No image has been scanned successfully for two days.
           remedy: Check that `pier scan` is still running, and read its log.
+          runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierScansFail
         expr: min by (job) (pier_scan_failed_images) > 0
@@ -129,6 +145,7 @@ groups:
         annotations:
           summary: The last scan of some images has failed.
           remedy: Read the errors on the Security page, or in the log of `pier scan`.
+          runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierDamagedBlobs
         expr: increase(pier_blobs_damaged_total[1h]) > 0
@@ -136,3 +153,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing."
           remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
+          runbook: docs/runbooks/failing-disk.md#symptoms
