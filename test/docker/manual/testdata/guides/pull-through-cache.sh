@@ -1,21 +1,20 @@
 other_registry registry-1.docker.io
-other_registry b.example.org
 hub() { "$@" --data-dir /var/lib/registry-1.docker.io; }
 hub user acme
 echo "$PASSWORD" >hub.txt
 REGISTRY=registry-1.docker.io log_in acme
-REGISTRY=registry-1.docker.io push library/alpine:3
-REGISTRY=b.example.org push b/{app,web}:{1,2}
+REGISTRY=registry-1.docker.io push library/alpine:3 library/busybox:1.{36,37}
 cluster
-#> before pier upstream ls
+user root
+engine
+#> before docker pull
 pier upstream set docker.io --timeout 30s # for a busy machine
-crane pull registry.lan:5000/docker.io/library/alpine:3 alpine.tar
 #> before sudo pier setup
 pier upstream add quay.io --offline
 mkdir /etc/containerd
 keys yes
 #> before pier upstream ls docker.io
-pier upstream set docker.io --delay 3d --fresh 1s
+pier upstream set docker.io --fresh 1s
 REGISTRY=registry-1.docker.io push library/alpine:3
 moved() { crane digest registry.lan:5000/docker.io/library/alpine:3 && prints WAITING pier upstream ls docker.io; }
 await moved
