@@ -18,10 +18,14 @@ import (
 )
 
 const (
-	// fullInterval is the shortest time between two polls of the other nodes' disks, and fullTimeout is how long a poll
-	// waits for their responses.
+	// fullInterval is how long the results of a poll of the other nodes' disks stay valid, and fullTimeout is how long a
+	// poll waits for their responses.
 	fullInterval = 5 * time.Second
 	fullTimeout  = time.Second
+
+	// fullBytes is how many bytes pushes may add to the state before the results of a poll expire early. Large
+	// manifests could otherwise use up the other nodes' reserves within one fullInterval.
+	fullBytes = 1 << 20
 
 	// fullResponse is the text with which a node reports that its disk is full or refuses writes.
 	fullResponse = "full"
@@ -34,6 +38,8 @@ var errFewNodes = errors.New("too few nodes are reachable and able to store blob
 type fullNodes struct {
 	// asked is the time of the last poll, in Unix nanoseconds.
 	asked atomic.Int64
+	// added is how many bytes pushes have asked to add to the state since the last poll.
+	added atomic.Int64
 	// all maps a node's ID to true if its disk is full, and to false if the node didn't respond. A node that has
 	// reported free space has no entry.
 	all sync.Map
@@ -122,7 +128,7 @@ func (s *Sync) checkDisks() error {
 //
 // EnsureSpace returns disk.ErrNoSpace if the bytes don't fit on this node's disk, and disk.ErrFaulty if that disk
 // refuses writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the
-// other nodes at most once every five seconds.
+// other nodes if the last poll was more than five seconds or 1 MiB of pushes ago.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	// Fault is called on a full disk too, because it schedules the disk's next probe.
 	spaceErr := s.cfg.StateSpace.Ensure(n)
@@ -139,7 +145,9 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 		return &FewHoldersError{Nodes: layout.WithCapacity(), Replicas: max(1, layout.Settings().Replicas)}
 	}
 
+	s.full.added.Add(n)
 	s.refreshFull(ctx, layout)
+
 	storing := layout.Storing()
 	notFull, _ := s.full.split(storing)
 
@@ -175,11 +183,12 @@ func (c *cluster) LowOnSpace() bool {
 	return c.cfg.Replication().Replicas > 0 && c.lacksSpace(c.layout(), 0)
 }
 
-// refreshFull asks the other nodes whether their disks are full, unless that was done within the last fullInterval.
+// refreshFull asks the other nodes whether their disks are full, unless the last poll's results are still valid.
 func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 	lastPoll := c.full.asked.Load()
 	now := time.Now()
-	if now.Sub(time.Unix(0, lastPoll)).Abs() <= fullInterval {
+	isRecent := now.Sub(time.Unix(0, lastPoll)).Abs() <= fullInterval
+	if isRecent && c.full.added.Load() < fullBytes {
 		return
 	}
 
@@ -187,6 +196,7 @@ func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 	if !c.full.asked.CompareAndSwap(lastPoll, now.UnixNano()) {
 		return
 	}
+	c.full.added.Store(0)
 
 	// Later requests use the results too, so the poll must continue even if this client disconnects.
 	c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {

@@ -408,18 +408,44 @@ func TestFullNodesWithAWrongClock(t *testing.T) {
 	})
 }
 
+// A burst of manifests causes a new poll of the other nodes' disks, even if the last one was a moment ago.
+func TestFullNodesAfterManyBytes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 3, Config{}, 0)
+		s := c.nodes[0]
+		if err := s.EnsureSpace(t.Context(), fullBytes); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, n := range c.nodes[1:] {
+			n.answerWith(reportFullDisk)
+		}
+
+		if err := s.EnsureSpace(t.Context(), fullBytes-1); err != nil {
+			t.Errorf("the nodes were polled too early: %v", err)
+		}
+		if err := s.EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
+			t.Errorf("two of three disks are full: %v", err)
+		}
+	})
+}
+
+// reportFullDisk responds to a poll as a node with a full disk does. It returns false for other requests.
+func reportFullDisk(w http.ResponseWriter, r *http.Request) bool {
+	if r.URL.Path != "/blobs/space" {
+		return false
+	}
+
+	_, _ = io.WriteString(w, fullResponse)
+	return true
+}
+
 // A client that hangs up doesn't make the other nodes' disks look free to the next ones.
 func TestFullNodesOfAClientThatHangsUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, Config{}, 0)
 		for _, n := range c.nodes[1:] {
-			n.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-				if r.URL.Path != "/blobs/space" {
-					return false
-				}
-				_, _ = io.WriteString(w, fullResponse)
-				return true
-			})
+			n.answerWith(reportFullDisk)
 		}
 		gone, hangUp := context.WithCancel(t.Context())
 		hangUp()
