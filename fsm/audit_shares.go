@@ -29,6 +29,16 @@ var auditLimits = map[string]struct{ class, group uint64 }{
 	AuditUsers:          {class: 8 << 20, group: 1 << 20},
 }
 
+// MaxAuditBytes returns how many bytes of audit records the state keeps at most, in all classes together.
+func MaxAuditBytes() int64 {
+	var total int64
+	for _, limits := range auditLimits {
+		total += int64(limits.class)
+	}
+
+	return total
+}
+
 const (
 	// These limit the parts of a record. They are far above what a request can cause.
 	maxAuditBody  = 256 << 10

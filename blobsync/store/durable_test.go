@@ -124,7 +124,7 @@ func TestFullDiskPurgesRemovedFiles(t *testing.T) {
 	if err := s.Space.Ensure(1); err != nil || leftovers(t, s, "removed") != 1 {
 		t.Fatalf("with enough space: %v", err)
 	}
-	s.Space.MinReserve = func() int64 { return 1 << 62 }
+	s.Space.MinReserve = func(int64) int64 { return 1 << 62 }
 	if err := s.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "removed") != 0 {
 		t.Errorf("without space: %v, and removed/ is not empty", err)
 	}

@@ -328,7 +328,7 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Space.MinReserve = func() int64 { return math.MaxInt64 / 2 }
+	s.Space.MinReserve = func(int64) int64 { return math.MaxInt64 / 2 }
 	if _, err := s.Uploads.New("r", ""); !errors.Is(err, disk.ErrNoSpace) {
 		t.Errorf("begun on a full disk: %v", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/blobsync/store"
 	"pier/cmd/pier/config"
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
@@ -14,9 +15,9 @@ import (
 
 // The nodes of startInZones are low on space when fewer than lowSpace bytes are free.
 const (
-	diskSize    = 100 << 20
-	diskReserve = 2 << 20
-	lowSpace    = 11 << 20
+	diskSize    = 40 << 20
+	diskReserve = diskSize / 4 // the smallest reserve that a disk of this size can have
+	lowSpace    = diskReserve + store.UploadSpace + diskSize/100
 )
 
 // startInZones starts one node with a small disk for each letter, which names its zone. A "-" is a cache node.
@@ -113,7 +114,7 @@ func TestClusterOutOfSpaceEvicts(t *testing.T) {
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			s := startInZones(t, test.zones, 0)
-			cached := s.cacheImages(5, 600_000)
+			cached := s.cacheImages(5, 1<<20)
 
 			test.fault(s)
 			time.Sleep(time.Minute)

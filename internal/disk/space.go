@@ -38,8 +38,8 @@ type Reserve struct {
 // leave the reserve untouched. Writes to the Raft log and the state file can't be refused, so they may use the reserve,
 // and call MakeRoom if even the reserve is exhausted.
 type Space struct {
-	// MinReserve returns a lower bound for the reserve, in bytes. It may be nil.
-	MinReserve func() int64
+	// MinReserve returns a lower bound for the reserve of a disk with the given size, in bytes. It may be nil.
+	MinReserve func(diskSize int64) int64
 	// Borrowed returns how many bytes of the reserve a temporary file is using. The reserve shrinks by that amount, so
 	// that the file doesn't cause pushes to be refused. Borrowed may be nil.
 	Borrowed func() int64
@@ -127,7 +127,7 @@ func (s *Space) measure() (Usage, error) {
 		usage.Reserve = int64(float64(usage.Size) * s.reserve.Share)
 	}
 	if s.MinReserve != nil {
-		usage.Reserve = max(usage.Reserve, s.MinReserve())
+		usage.Reserve = max(usage.Reserve, s.MinReserve(usage.Size))
 	}
 	if s.Borrowed != nil {
 		usage.Reserve = max(usage.Reserve-s.Borrowed(), 0)

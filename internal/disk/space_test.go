@@ -20,7 +20,7 @@ func TestReserve(t *testing.T) {
 		{Reserve{Bytes: 100}, 101, 101},
 	} {
 		s := NewSpace(dir, c.reserve, nil)
-		s.MinReserve = func() int64 { return c.min }
+		s.MinReserve = func(int64) int64 { return c.min }
 		if u, err := s.Usage(); err != nil || u.Reserve != c.want {
 			t.Errorf("%+v: %+v, %v", c, u, err)
 		}
@@ -31,7 +31,7 @@ func TestReserve(t *testing.T) {
 func TestEnsureReclaims(t *testing.T) {
 	s := NewSpace(t.TempDir(), Reserve{}, nil)
 	needed, calls := int64(1<<60), 0
-	s.MinReserve = func() int64 { return needed }
+	s.MinReserve = func(int64) int64 { return needed }
 	s.Reclaim = func(lacks func(int64) bool) {
 		if calls++; lacks(0) {
 			needed = 0

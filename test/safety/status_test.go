@@ -44,12 +44,19 @@ func TestStatusRightAfterARemoval(t *testing.T) {
 	})
 }
 
+// nearlyFill leaves a node enough free space for manifests, but so little that it leaves layers to other nodes.
+func nearlyFill(x *harness.Node) {
+	const reserve = 272 << 20 // what the logs may take on a disk of this size
+
+	x.Disk.Resize(10 << 30)
+	x.Disk.Fill(reserve + 50<<20)
+}
+
 func TestStatusOfAFullSecondSite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3 --zone=main", "", "", "", "--zone=second --voter=false")
 		second := c.Nodes[3]
-		second.Disk.Resize(10 << 30)
-		second.Disk.Fill(50 << 20) // enough for manifests, but the node leaves layers to others
+		nearlyFill(second)
 		push(c, 3, 1000)
 		time.Sleep(15 * time.Second)
 
@@ -67,8 +74,7 @@ func TestStatusOfAFullSecondSite(t *testing.T) {
 func TestSmallDiskIsNoFault(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "--capacity=900TiB")
-		c.Nodes[2].Disk.Resize(10 << 30)
-		c.Nodes[2].Disk.Fill(50 << 20)
+		nearlyFill(c.Nodes[2])
 		images := push(c, 3, 1000)
 
 		if s := settle(c); s.PullsCanFail != 1 || s.CanFail != 0 {
@@ -157,7 +163,8 @@ func TestLastReplicaIsVerified(t *testing.T) {
 func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
-		c.Nodes[0].Disk.Fill(6 << 20)
+		c.Nodes[0].Disk.Resize(16 << 20)
+		c.Nodes[0].Disk.Fill(10 << 20) // 6 MiB above the reserve, which is a quarter of this disk
 
 		if !status(c, c.Nodes[0]).Nodes[0].DiskFull {
 			t.Fatal("the status doesn't call the disk full")

@@ -86,8 +86,8 @@ func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
 		settle(c)
 
 		small, leaver := c.Nodes[1], c.Nodes[2]
-		small.Disk.Resize(50 << 20)
-		small.Disk.Fill(11 << 20)
+		small.Disk.Resize(48 << 20)
+		small.Disk.Fill(23 << 20) // 11 MiB above the reserve, which is a quarter of this disk
 		defer small.Disk.Free()
 
 		ctx, interrupt := context.WithCancel(t.Context())

@@ -86,7 +86,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Disk:          p.disks.data.disk,
 		MakeRoom:      p.disks.data.space.MakeRoom,
 		TrailingLogs:  p.opts.TrailingLogs,
-		TrailingBytes: p.raftLogBytes(),
+		TrailingBytes: raftLogBytes(p.disks.dataSize),
 
 		Stats:  p.clusterStats,
 		Fatal:  n.end,

@@ -109,7 +109,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		Name:   p.cfg.Name,
 		Pulls:  p.cfg.AuditPulls,
 		Space:  p.disks.data.space.Check,
-		Max:    p.auditLogBytes(),
+		Max:    auditLogBytes(p.disks.dataSize),
 		Logger: p.opts.Logger,
 	})
 
@@ -193,9 +193,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
 
-	// Keep at least the size of the state file free. Even deleting images makes that file grow, and a node that has
-	// been down for a long time needs space to receive a snapshot alongside the file.
-	p.disks.data.space.MinReserve = p.state.Size
+	p.disks.data.space.MinReserve = p.minReserve
 	p.disks.data.space.Borrowed = p.state.CompactionSpace
 
 	nodes, err := p.state.Nodes()
