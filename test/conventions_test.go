@@ -212,7 +212,7 @@ func usesBubbles(s source) bool {
 func corpusViolations(root string, all []source) []string {
 	var violations []string
 	for _, s := range all {
-		for _, target := range s.fuzzTargets() {
+		for _, target := range s.testFunctions("Fuzz") {
 			name := target.Name.Name
 			corpus := filepath.Join(root, filepath.FromSlash(path.Dir(s.path)), "testdata", "fuzz", name)
 
@@ -229,7 +229,8 @@ func corpusViolations(root string, all []source) []string {
 	return violations
 }
 
-func (s source) fuzzTargets() []*ast.FuncDecl {
+// testFunctions returns the functions of a test file whose names begin with prefix.
+func (s source) testFunctions(prefix string) []*ast.FuncDecl {
 	if !s.test {
 		return nil
 	}
@@ -237,7 +238,7 @@ func (s source) fuzzTargets() []*ast.FuncDecl {
 	var targets []*ast.FuncDecl
 	for _, decl := range s.file.Decls {
 		function, ok := decl.(*ast.FuncDecl)
-		if ok && function.Recv == nil && strings.HasPrefix(function.Name.Name, "Fuzz") {
+		if ok && function.Recv == nil && strings.HasPrefix(function.Name.Name, prefix) {
 			targets = append(targets, function)
 		}
 	}

@@ -225,7 +225,7 @@ func TestFullDisksEverywhere(t *testing.T) {
 
 // Two of three disks are full up to the reserve. The third node refuses manifests before the others can no longer store
 // the log, so an image can still be deleted.
-func TestFullMajorityTakesNoManifest(t *testing.T) {
+func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 96<<20, 8<<20, harness.Options{})
 		img := harness.NewImage("team/app", "1", 10)
@@ -264,7 +264,7 @@ func TestFullMajorityTakesNoManifest(t *testing.T) {
 }
 
 // A full disk takes pushes again after a deletion, without a restart.
-func TestDeletionMakesRoom(t *testing.T) {
+func TestFullDiskAfterADeletion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 64<<20, 8<<20, harness.Options{})
 		x := c.Nodes[0]
@@ -293,7 +293,7 @@ func TestDeletionMakesRoom(t *testing.T) {
 }
 
 // Pushes leave enough space to delete all tags, however many there are.
-func TestDeletionOfManyTagsOnAFullDisk(t *testing.T) {
+func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 128<<20, 1<<20, harness.Options{})
 		x := c.Nodes[0]
@@ -325,12 +325,15 @@ func TestDeletionOfManyTagsOnAFullDisk(t *testing.T) {
 		}
 		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
 		c.Must(err)
+
+		// The deletions have enlarged the state file, and the reserve is as large as that file until it is compacted.
+		c.Eventually("the state file is compacted", func() bool { return x.State().CompactionStats().Count > 0 })
 		c.Must(x.Push(img))
 	})
 }
 
 // Deletions write to the Raft log and the audit log. However many there are, the logs leave space on the disk.
-func TestLogsOnAFullDisk(t *testing.T) {
+func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 128<<20, 16<<20, harness.Options{})
 		x := c.Nodes[0]
@@ -364,6 +367,13 @@ func TestLogsOnAFullDisk(t *testing.T) {
 		if !hasSpare(x) {
 			t.Error("the disk was full")
 		}
+
+		// Deleting the layers frees the disk. The harness needs that space too, because its final check copies the state.
+		large := client.DeleteRequest{Repository: "team/large", Tags: []client.TagAt{{Tag: "1"}}}
+		c.Must(client.DeleteImages.Run(t.Context(), x.Control(), large))
+		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
+		c.Must(err)
+		c.Must(x.Push(img))
 	})
 }
 
@@ -398,11 +408,11 @@ func TestFullDiskReceivesTheState(t *testing.T) {
 	})
 }
 
-// turnover is how many times the size of the disks TestPushesBeyondTheDisks pushes.
+// turnover is how many times the size of the disks TestFullDiskIsAvoidedByRetention pushes.
 var turnover = flag.Int("turnover", 5, "how many times the size of the disks is pushed")
 
 // Far more is pushed than the disks can hold, while old tags go by a policy. No push is refused.
-func TestPushesBeyondTheDisks(t *testing.T) {
+func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const disk, layer = 64 << 20, 512 << 10
 		c := harness.StartOnDisks(t, 3, disk, 4<<20, harness.Options{Configure: calm})
