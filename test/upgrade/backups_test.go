@@ -11,9 +11,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"pier/test/process"
 )
 
-var update = flag.Bool("update", false, "add a backup of the previous version to testdata, if it has none")
+var update = flag.Bool("update", false, "add the backup and metrics of the previous version to testdata")
 
 // firstBackup predates createRecords.
 const firstBackup = "c7a92af4dbe6.tar"
@@ -52,14 +54,23 @@ func saveBackup(t *testing.T, p program, archive string) {
 	must(t, os.WriteFile(archive, []byte(backup), 0o644))
 }
 
-func testRestore(t *testing.T, p program, archive string) {
-	ctx, backup, dir := t.Context(), t.TempDir(), t.TempDir()
-	unpack(t, archive, backup)
+// restore verifies the backup in a directory, and starts a single node from it.
+func (p program) restore(t *testing.T, backup string) *process.Node {
+	t.Helper()
+
+	ctx, dir := t.Context(), t.TempDir()
 	_, err := p.run(ctx, "", "backup", "verify", backup)
 	must(t, err)
 	_, err = p.run(ctx, "", "restore", backup, "--data-dir", filepath.Join(dir, "n1"))
 	must(t, err)
-	n := p.start(t, dir, 1).Nodes[0]
+
+	return p.start(t, dir, 1).Nodes[0]
+}
+
+func testRestore(t *testing.T, p program, archive string) {
+	ctx, backup := t.Context(), t.TempDir()
+	unpack(t, archive, backup)
+	n := p.restore(t, backup)
 
 	wantRecords(t, n, configuredRecords)
 	if filepath.Base(archive) == firstBackup {

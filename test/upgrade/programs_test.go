@@ -70,6 +70,7 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.path, args...)
 	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
+	cmd.Env = append(cmd.Env, "PATH="+os.Getenv("PATH")) // `pier scan --exec` needs a shell.
 	out, err := output(cmd)
 	if err != nil {
 		return out, fmt.Errorf("the %s version: %w", p.version, err)

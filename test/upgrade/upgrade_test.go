@@ -13,22 +13,34 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api/client"
+	"pier/test/kit/ports"
 	"pier/test/kit/wait"
 	"pier/test/process"
 )
 
 // Three nodes of the previous version are replaced one by one, and one goes back halfway. Meanwhile the commands of
-// both versions and a common library push. Each version leads the other. After each step all states are equal, and at
-// the end every node has all that was acknowledged.
+// both versions and a common library push. Each version leads the other. The upgraded cluster then uses the new
+// features under the same load. After each step all states are equal. At the end, the cluster still exports all
+// released metrics, and every node serves every acknowledged image.
 func TestRollingUpgrade(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
 	server := httptest.NewServer(events)
 	t.Cleanup(server.Close)
-	nodes := previous.start(t, t.TempDir(), 3).Nodes
+
+	var hosts []process.Host
+	for _, zone := range []string{"north", "south", "west"} {
+		hosts = append(hosts, process.Host{
+			Listen: ports.Address(t), ClusterListen: ports.Address(t), Args: []string{"--zone", zone},
+		})
+	}
+	nodes := previous.start(t, t.TempDir(), len(hosts), hosts...).Nodes
+
 	robot := login{"ci", configure(t, nodes[0], server.URL)}
 	createRecords(t, nodes[0], robot)
+	vendor := mirrorImage(t, nodes[0])
 	wantEveryKind(t, nodes[0])
+	wantPreviousMetrics(t, nodes)
 	wantEqualStates(t, nodes)
 
 	r := &rollout{t: t, nodes: nodes, robot: robot, programs: []program{previous, current}, pushers: []*pusher{
@@ -51,6 +63,13 @@ func TestRollingUpgrade(t *testing.T) {
 		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords)
 	}
 
+	backup := t.TempDir()
+	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
+	r.step("a team manages its namespace", func() { r.useNamespace(current) })
+	r.step("scan images", func() { r.useScanner(current, vendor) })
+	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
+	wantReleasedMetrics(t, nodes)
+
 	for _, p := range slices.Concat(r.pushers, r.finished) {
 		t.Logf("%s has pushed %d images", p.name, len(p.images))
 		for tag, id := range p.images {
@@ -60,6 +79,9 @@ func TestRollingUpgrade(t *testing.T) {
 			events.await(t, tag)
 		}
 	}
+
+	restored := current.restore(t, backup)
+	wantRecords(t, restored, configuredRecords, lastingRecords, teamRecords)
 }
 
 // rollout is a cluster with its clients.
