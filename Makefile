@@ -208,8 +208,12 @@ $(BIN)/trivy:
 	GOBIN=$(abspath $(BIN)) GOEXPERIMENT=jsonv2 go install github.com/aquasecurity/trivy/cmd/trivy@$(TRIVY_VERSION)
 
 .PHONY: test-browser
-test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker
+test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
 	go test -tags browser -count=1 -timeout 5m ./test/browser
+
+.PHONY: docs
+docs: ## build the manual as a searchable site in .build/site; needs Debian's mkdocs and mkdocs-material
+	mkdocs build --strict
 
 .PHONY: screenshots
 screenshots: ## save pictures of every page of the web UI in .build/screenshots

@@ -23,6 +23,23 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// A page that is missing from the index or from the site's navigation can't be found by browsing.
+func TestManualListsEveryPage(t *testing.T) {
+	index := readFile(t, "../docs/README.md")
+	navigation := readFile(t, "../mkdocs.yml")
+
+	for _, path := range findFiles(t, "../docs", ".md") {
+		page := strings.TrimPrefix(path, "../docs/")
+
+		if page != "README.md" && !strings.Contains(index, "("+page+")") {
+			t.Errorf("docs/README.md doesn't link to %s", page)
+		}
+		if !strings.Contains(navigation, ": "+page+"\n") {
+			t.Errorf("the nav section of mkdocs.yml lacks %s", page)
+		}
+	}
+}
+
 // checkLink checks a link to file#anchor on a page. An empty file refers to the page itself.
 func checkLink(t *testing.T, page, file, anchor string) {
 	target := page

@@ -1,0 +1,73 @@
+"""MkDocs hooks that let the manual link to files outside the docs folder.
+
+The pages use ordinary relative links, so that they can be read in the repository. On the site, the Markdown files in
+PAGES become pages, and the files below deploy/ are served as plain text. A link to any other source file is reduced to
+its label. TestLinks in the test folder checks that all these targets exist.
+"""
+
+import posixpath
+import re
+from pathlib import Path
+
+from mkdocs.structure.files import File
+
+REPOSITORY = Path(__file__).resolve().parent.parent
+
+# PAGES maps a path in the repository to a path in the site.
+PAGES = {
+    "ARCHITECTURE.md": "project/architecture.md",
+    "CHANGELOG.md": "project/changelog.md",
+    "CONTRIBUTING.md": "project/contributing.md",
+    "SECURITY.md": "project/security.md",
+    "deploy/chart/README.md": "reference/helm-chart.md",
+}
+
+RELATIVE_LINK = re.compile(r"\[(?P<label>[^\[\]]*)\]\((?P<path>[^):#]+)(?P<anchor>#[^)]*)?\)")
+
+
+def site_path(source):
+    """Return the path in the site for a path in the repository, or None if the site doesn't include that file."""
+    if source in PAGES:
+        return PAGES[source]
+
+    if (REPOSITORY / source).is_dir():
+        return None
+
+    if source.startswith("docs/"):
+        return source.removeprefix("docs/")
+
+    if source.startswith("deploy/"):
+        return source + ".txt"
+
+    return None
+
+
+def source_path(path):
+    return Path(path).resolve().relative_to(REPOSITORY).as_posix()
+
+
+def on_files(files, config):
+    """Add the files from outside the docs folder to the site."""
+    examples = [source_path(path) for path in REPOSITORY.glob("deploy/**/*") if path.is_file()]
+
+    for source in sorted({*PAGES, *examples}):
+        file = File(site_path(source), config["docs_dir"], config["site_dir"], config["use_directory_urls"])
+        file.abs_src_path = str(REPOSITORY / source)
+        files.append(file)
+
+    return files
+
+
+def on_page_markdown(markdown, page, **_):
+    """Point a page's relative links to where their targets are in the site."""
+    source_folder = posixpath.dirname(source_path(page.file.abs_src_path))
+    site_folder = posixpath.dirname(page.file.src_uri) or "."
+
+    def rewrite(link):
+        target = site_path(posixpath.normpath(posixpath.join(source_folder, link["path"])))
+        if target is None:
+            return link["label"]
+
+        return f"[{link['label']}]({posixpath.relpath(target, site_folder)}{link['anchor'] or ''})"
+
+    return RELATIVE_LINK.sub(rewrite, markdown)

@@ -1,0 +1,126 @@
+# The manual as a searchable site. `make docs` builds it into .build/site.
+site_name: Pier
+site_description: A highly available container registry in a single binary
+site_dir: .build/site
+
+hooks:
+  - .ci/mkdocs_hooks.py
+
+theme:
+  name: material
+  logo: images/icon.svg
+  favicon: images/icon.svg
+  font: false # The site loads nothing from other hosts, so it also works without internet access.
+  features:
+    - navigation.tabs
+    - navigation.sections
+    - navigation.top
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: teal
+      accent: teal
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: teal
+      accent: teal
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
+
+extra:
+  generator: false
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+
+nav:
+  - Home: README.md
+  - Tutorials:
+      - Your first cluster: tutorials/first-cluster.md
+      - Three machines with TLS: tutorials/production.md
+  - Guides:
+      - Install:
+          - Install Pier: guides/install.md
+          - Kubernetes and k3s: guides/kubernetes.md
+          - Connect clients: guides/clients.md
+          - Reverse proxies: guides/proxies.md
+      - Other registries:
+          - Migrate from registry:2: guides/migrate-from-distribution.md
+          - Migrate from Harbor: guides/migrate-from-harbor.md
+          - Import images: guides/import.md
+          - Pull-through cache: guides/pull-through-cache.md
+          - Upstream registries: guides/upstream-registries.md
+          - Replicate to another registry: guides/replication.md
+          - Air-gapped sites: guides/air-gap.md
+      - People and access:
+          - Onboard a team: guides/teams.md
+          - Access control: guides/access.md
+          - Single sign-on: guides/single-sign-on.md
+          - Push from CI: guides/ci.md
+          - Audit log: guides/audit-log.md
+      - Images:
+          - Manage images: guides/images.md
+          - Helm charts and artifacts: guides/artifacts.md
+          - Retention policies: guides/retention.md
+          - Protect images in use: guides/in-use.md
+          - Quotas and immutable tags: guides/quotas.md
+          - Large layers: guides/large-layers.md
+      - Supply chain security:
+          - Vulnerability scanning: guides/scanning.md
+          - Find vulnerable images: guides/vulnerabilities.md
+          - Scan reports and SBOMs: guides/reports.md
+          - Require signed images: guides/signatures.md
+      - Automation:
+          - Configuration as code: guides/configuration-as-code.md
+          - Webhooks and events: guides/webhooks.md
+          - Use the admin API: guides/admin-api.md
+      - Operations:
+          - Back up and restore: guides/backup.md
+          - Monitoring: guides/monitoring.md
+          - Manage nodes: guides/operations.md
+          - Upgrade: upgrade.md
+          - Configure zones: guides/zones.md
+          - Cache nodes: guides/cache-nodes.md
+  - Runbooks:
+      - Troubleshooting: runbooks/troubleshooting.md
+      - A node is down: runbooks/node-down.md
+      - Replace a dead machine: runbooks/dead-machine.md
+      - Lost quorum: runbooks/lost-quorum.md
+      - Total loss: runbooks/total-loss.md
+      - Full disk: runbooks/full-disk.md
+      - Break-in: runbooks/break-in.md
+      - Failing disk: runbooks/failing-disk.md
+      - Missing replicas: runbooks/missing-replicas.md
+      - Server errors: runbooks/server-errors.md
+      - Expiring credentials: runbooks/expiry.md
+      - Failed backups: runbooks/failed-backups.md
+      - Failed scans: runbooks/failed-scans.md
+      - Failed webhooks: runbooks/failed-webhooks.md
+  - Concepts:
+      - High availability and replication: concepts/replication.md
+      - Garbage collection: concepts/garbage-collection.md
+      - Zones: concepts/zones.md
+      - Security model: concepts/security.md
+      - Storage: concepts/storage.md
+      - Promises: concepts/promises.md
+      - Scaling and sizing: concepts/scaling.md
+      - Performance: concepts/speed.md
+      - Glossary: concepts/glossary.md
+  - Reference:
+      - Cheat sheet: reference/cheat-sheet.md
+      - Commands: reference/commands.md
+      - Command-line conventions: reference/conventions.md
+      - Settings: reference/configuration.md
+      - Helm chart: reference/helm-chart.md
+      - Metrics: reference/metrics.md
+      - Admin API: reference/api.md
+      - What has been tested: reference/testing.md
+  - Project:
+      - Changelog: project/changelog.md
+      - Architecture: project/architecture.md
+      - Contributing: project/contributing.md
+      - Report a vulnerability: project/security.md
