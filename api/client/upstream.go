@@ -219,8 +219,9 @@ type Pass struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Complete reports whether the sync run had neither an error nor a failed tag. It doesn't check that the run has ended.
-func (p Pass) Complete() bool { return p.Error == "" && p.Failed == 0 }
+// Complete reports whether the sync run had no error, no failed tag, and no repository that it skipped because of a
+// name collision. It doesn't check that the run has ended.
+func (p Pass) Complete() bool { return p.Error == "" && p.Failed == 0 && len(p.Collisions) == 0 }
 
 // Remaining estimates the time left in the sync run from its average time per tag. It returns 0 until the first tag has
 // been processed.

@@ -89,6 +89,8 @@ func upstreamActivity(u client.Upstream) string {
 		return "the last copy ended early"
 	case last != nil && last.Failed > 0:
 		return fmt.Sprintf("last copy %s; %s failed", ago(last.Ended), counted(last.Failed, "tag"))
+	case last != nil && len(last.Collisions) > 0:
+		return fmt.Sprintf("last copy %s; skipped repositories that were pushed here", ago(last.Ended))
 	case last != nil:
 		return "last copy " + ago(last.Ended)
 	case u.Asked.IsZero():

@@ -23,7 +23,8 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 		Long: "The sync runs in the cluster, so it continues if you interrupt this command. Images that the cluster\n" +
 			"already has are not downloaded again. If a sync is already running, a new one starts after it, and\n" +
 			"the summary describes the new run.\n\n" +
-			"The exit code is 0 if all images were synced, and 1 if some are missing.",
+			"The exit code is 0 if all images were synced, and 1 if some are missing. It is also 1 if the sync\n" +
+			"skipped a selected repository because that repository was pushed to this registry.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

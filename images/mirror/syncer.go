@@ -276,9 +276,9 @@ func (s *Syncer) runAndRecord(ctx context.Context, current *syncRun) {
 	if ctx.Err() != nil {
 		return
 	}
-	if result.Error != "" || result.Failed > 0 {
+	if result.Error != "" || result.Failed > 0 || len(result.Collisions) > 0 {
 		s.m.cfg.Logger.Warn("can't copy all images of an upstream",
-			"upstream", u.Name, "failed", result.Failed, "err", result.Error)
+			"upstream", u.Name, "failed", result.Failed, "collisions", len(result.Collisions), "err", result.Error)
 	}
 
 	record := previous.after(result, u.Generation, current.retry)
