@@ -21,8 +21,8 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 		Use:   "sync NAME",
 		Short: "Sync the repositories that --ahead selects now, and show the progress",
 		Long: "The sync runs in the cluster, so it continues if you interrupt this command. Images that the cluster\n" +
-			"already has are not downloaded again. If a sync is already running, a new one starts after it, and\n" +
-			"the summary describes the new run.\n\n" +
+			"already has are not downloaded again. If a sync is already running, a new one starts after it.\n" +
+			"The summary shows how many tags are mirrored in total, and what the new run did.\n\n" +
 			"The exit code is 0 if all images were synced, and 1 if some are missing. It is also 1 if the sync\n" +
 			"skipped a selected repository because that repository was pushed to this registry.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
@@ -51,11 +51,17 @@ func (o *controlOptions) syncAndReport(cmd *cobra.Command, name string) error {
 	}
 
 	result := upstream.LastPass
-	err = o.print(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", upstream.Name, syncSummary(*result))
-		printSyncProblems(w, *result)
-	})
+	err = o.print(cmd, result, func(w io.Writer) { printSyncResult(w, upstream) })
 	return exitUnless(result.Complete(), exitFailure, err)
+}
+
+// printSyncResult prints how much is mirrored from an upstream, and then what its latest sync run did. The totals come
+// first, because a run in the background may have left nothing for the requested run to copy.
+func printSyncResult(w io.Writer, u client.Upstream) {
+	fmt.Fprintf(w, "%s: the mirror now has %s in %s\n", u.Name, counted(u.Tags, "tag"),
+		counted(u.Repositories, "repository"))
+	fmt.Fprintf(w, "the latest sync run checked %s\n", syncSummary(*u.LastPass))
+	printSyncProblems(w, *u.LastPass)
 }
 
 // syncUpstream requests a sync run, and shows the progress until the run ends. The result is the upstream's new status,
