@@ -128,7 +128,7 @@ func New(
 		backup{state: state, blobs: all.Blobs}.routes(),
 		garbageCollection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
 		grants{accessGuard: a.guard, mirror: m}.routes(),
-		grantChecker{a.guard}.routes(),
+		grantChecker{accessGuard: a.guard, mirror: m}.routes(),
 		groups{a.guard}.routes(),
 		explainer{accessGuard: a.guard, mirror: m}.routes(),
 		names{state: state, catalog: all.Catalog, access: control}.routes(),

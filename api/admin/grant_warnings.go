@@ -8,6 +8,7 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/internal/pattern"
 	"pier/internal/spelling"
 )
@@ -20,7 +21,10 @@ const (
 
 // grantChecker finds the groups and patterns in grants that match nothing. Such grants are valid, because permissions
 // are often granted before a team's first push.
-type grantChecker struct{ accessGuard }
+type grantChecker struct {
+	accessGuard
+	mirror *mirror.Mirror
+}
 
 func (c grantChecker) routes() []route {
 	return []route{callRoute(client.CheckGrants, latest(c.checkStored))}
@@ -57,7 +61,7 @@ func (c grantChecker) check(
 	}
 
 	if name, isGroup := strings.CutPrefix(checked[0].Subject, fsm.SubjectGroup); isGroup {
-		all, err := groups(c).list(ctx)
+		all, err := groups{c.accessGuard}.list(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -67,27 +71,30 @@ func (c grantChecker) check(
 	}
 
 	patterns := convertAll(checked, func(grant client.Grant) string { return grant.Pattern })
-	unmatched, err := unmatchedPatterns(ctx, s, patterns)
+	unmatched, err := unmatchedPatterns(ctx, s, c.mirror.Upstreams(), patterns)
 	return append(warnings, unmatched...), err
 }
 
 // warnOfUnmatched adds warnings about patterns that match nothing to the response, unless the check fails.
-func warnOfUnmatched(ctx context.Context, s *access.Session, patterns ...string) {
-	warnings, _ := unmatchedPatterns(ctx, s, patterns)
+func warnOfUnmatched(ctx context.Context, s *access.Session, upstreams mirror.Upstreams, patterns ...string) {
+	warnings, _ := unmatchedPatterns(ctx, s, upstreams, patterns)
 	for _, warning := range warnings {
 		s.Request.Warn(warning.String())
 	}
 }
 
-// unmatchedPatterns returns a warning for each pattern that matches no repository that the caller manages.
-func unmatchedPatterns(ctx context.Context, s *access.Session, patterns []string) ([]client.GrantWarning, error) {
+// unmatchedPatterns returns a warning for each pattern that matches no repository that the caller manages. It skips
+// the patterns that an upstream covers, because mirrored repositories appear only with their first pull or sync.
+func unmatchedPatterns(
+	ctx context.Context, s *access.Session, upstreams mirror.Upstreams, patterns []string,
+) ([]client.GrantWarning, error) {
 	var warnings []client.GrantWarning
 	for _, text := range slices.Compact(slices.Sorted(slices.Values(patterns))) {
 		matches, err := managedRepositories(ctx, s, text, 1)
 		if err != nil {
 			return nil, err
 		}
-		if len(matches) > 0 || text == pattern.All {
+		if len(matches) > 0 || text == pattern.All || upstreams.CoversPattern(text) {
 			continue
 		}
 

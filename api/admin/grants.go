@@ -136,7 +136,7 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 		return client.None{}, err
 	}
 
-	grantChecker{gs.accessGuard}.warn(ctx, s, g)
+	grantChecker{accessGuard: gs.accessGuard, mirror: gs.mirror}.warn(ctx, s, g)
 	return client.None{}, nil
 }
 

@@ -80,7 +80,7 @@ func (ps policies) plan(
 	}
 
 	if setsRules {
-		warnOfUnmatched(ctx, s, in.Pattern)
+		warnOfUnmatched(ctx, s, ps.mirror.Upstreams(), in.Pattern)
 		warnOfRegularExpressions(s, edit)
 	}
 	return plan, nil

@@ -52,7 +52,7 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		return client.RobotSecret{}, err
 	}
 
-	grantChecker{r.accessGuard}.warn(ctx, s, grants...)
+	grantChecker{accessGuard: r.accessGuard, mirror: r.mirror}.warn(ctx, s, grants...)
 	return response, nil
 }
 

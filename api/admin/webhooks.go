@@ -180,7 +180,7 @@ func (ws webhooks) add(ctx context.Context, s *access.Session, in client.Webhook
 		return client.WebhookAdded{}, err
 	}
 
-	warnOfUnmatched(ctx, s, hook.Repositories...)
+	warnOfUnmatched(ctx, s, ws.mirror.Upstreams(), hook.Repositories...)
 
 	if in.Secret != nil {
 		return client.WebhookAdded{}, nil
@@ -210,7 +210,7 @@ func (ws webhooks) set(ctx context.Context, s *access.Session, in client.Webhook
 	}
 
 	if in.Repositories != nil {
-		warnOfUnmatched(ctx, s, hook.Repositories...)
+		warnOfUnmatched(ctx, s, ws.mirror.Upstreams(), hook.Repositories...)
 	}
 	return client.None{}, nil
 }

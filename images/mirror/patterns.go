@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/pattern"
@@ -21,6 +22,26 @@ func (all Upstreams) CheckPatterns(patterns ...string) error {
 	}
 
 	return nil
+}
+
+// CoversPattern reports whether a pattern is aimed at repositories that an upstream creates on demand: the pattern lies
+// below the upstream's prefix, or selects a namespace that includes the prefix. Allow lists are checked only for a
+// pattern without wildcards. Offline upstreams don't count, and neither do upstreams without a prefix, which would
+// cover even a mistyped pattern.
+func (all Upstreams) CoversPattern(text string) bool {
+	fetchesBelowPrefix := func(u Upstream) bool { return !u.Offline && u.As != "" }
+
+	if pattern.Pattern(text).IsLiteral() {
+		u, found := all.Covering(fsm.Repo(text))
+		return found && fetchesBelowPrefix(u)
+	}
+
+	selected, isNamespace := pattern.Pattern(text).Namespace()
+	return slices.ContainsFunc(all, func(u Upstream) bool {
+		prefix := pattern.Namespace(u.As)
+		overlaps := prefix.Contains(text) || (isNamespace && selected.Includes(prefix))
+		return overlaps && fetchesBelowPrefix(u)
+	})
 }
 
 // ResolvePattern does for a repository pattern what Resolve does for the name in a pull: it replaces Docker Hub's other

@@ -42,3 +42,30 @@ func TestAllowListAcceptsEveryNameOfAnImage(t *testing.T) {
 		}
 	}
 }
+
+func TestCoversPattern(t *testing.T) {
+	upstreams := Upstreams{
+		{Name: DockerHub, As: DockerHub, Allow: []string{"library/*"}},
+		{Name: "hq.lan/team", As: "hq.lan/team"},
+		{Name: "old.lan"},
+		{Name: "quay.io", As: "quay.io", Offline: true},
+	}
+
+	for text, want := range map[string]bool{
+		"docker.io/**":             true,
+		"docker.io/library/*":      true,
+		"docker.io/library/alpine": true,
+		"docker.io/acme/app":       false,
+		"docker.io":                false,
+		"dokcer.io/**":             false,
+		"hq.lan/**":                true,
+		"hq.lan/other/**":          false,
+		"quay.io/**":               false,
+		"quay.io/app":              false,
+		"**/app":                   false,
+	} {
+		if got := upstreams.CoversPattern(text); got != want {
+			t.Errorf("CoversPattern(%q) = %t, want %t", text, got, want)
+		}
+	}
+}
