@@ -27,7 +27,7 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 			case resp.Header.Get("OCI-Namespace") == "":
 				warnings = append(warnings, fmt.Sprintf("%s is not an upstream; `pier upstream add %[1]s` adds it", registry))
 			case resp.StatusCode == http.StatusUnauthorized:
-				warnings = append(warnings, fmt.Sprintf("clients don't send credentials to a mirror; "+
+				warnings = append(warnings, fmt.Sprintf("some clients don't send their Pier credentials to a mirror; "+
 					"unless anonymous pulls are already allowed, run `pier access grant anonymous pull '%s/**'`", registry))
 			}
 		}
