@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -73,8 +74,9 @@ type ruleEvaluator struct {
 	newest map[digest.Digest]bool
 	// lowest is the lowest version that KeepVersions keeps.
 	lowest Version
-	// highest holds the images that KeepVersions keeps, with all their tags.
-	highest map[digest.Digest]bool
+	// highest holds the images that KeepVersions keeps, with all their tags. Each image maps to a version for which it
+	// is kept, which is a release if there is one.
+	highest map[digest.Digest]Version
 }
 
 // newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
@@ -83,7 +85,7 @@ func newRuleEvaluator(rule RetentionRule, versions []versionedTag) *ruleEvaluato
 		RetentionRule: rule,
 		newest:        make(map[digest.Digest]bool),
 		lowest:        Version{bare: true, prerelease: true}, // This value is lower than any real version.
-		highest:       make(map[digest.Digest]bool),
+		highest:       make(map[digest.Digest]Version),
 	}
 
 	if !slices.Equal(rule.Tags, allTags) {
@@ -112,8 +114,12 @@ func (e *ruleEvaluator) findHighest(versions []versionedTag) {
 	}
 
 	for _, tag := range versions {
-		if tag.version.Compare(e.lowest) >= 0 {
-			e.highest[tag.Digest] = true
+		if tag.version.Compare(e.lowest) < 0 {
+			continue
+		}
+
+		if known, found := e.highest[tag.Digest]; !found || known.prerelease {
+			e.highest[tag.Digest] = tag.version
 		}
 	}
 }
@@ -156,8 +162,8 @@ func (e *ruleEvaluator) decide(info TagInfo) (keep bool, reason string) {
 		return true, among(e.KeepLast, "newest image")
 	}
 
-	if e.KeepVersions > 0 && e.isHighVersion(info) {
-		return true, among(e.KeepVersions, "highest version")
+	if version, isKept := e.keptVersion(info); isKept {
+		return true, e.versionReason(version)
 	}
 
 	unusedFor := english.Plural(int(info.Unused/24), "day", "")
@@ -168,12 +174,28 @@ func (e *ruleEvaluator) decide(info TagInfo) (keep bool, reason string) {
 	return false, deletionReason(e.RetentionRule, unusedFor)
 }
 
-func (e *ruleEvaluator) isHighVersion(info TagInfo) bool {
-	if e.highest[info.Digest] {
-		return true
+// keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
+func (e *ruleEvaluator) keptVersion(info TagInfo) (Version, bool) {
+	if e.KeepVersions <= 0 {
+		return Version{}, false
+	}
+	if version, found := e.highest[info.Digest]; found {
+		return version, true
 	}
 
 	// The tag may have been pushed after the versions were read.
 	version, isVersion := ParseVersion(info.Tag)
-	return isVersion && version.Compare(e.lowest) >= 0
+	return version, isVersion && version.Compare(e.lowest) >= 0
+}
+
+// versionReason explains to users why KeepVersions keeps a version. A pre-release has its own reason, because it
+// doesn't count as one of the highest versions.
+func (e *ruleEvaluator) versionReason(version Version) string {
+	switch {
+	case !version.prerelease:
+		return among(e.KeepVersions, "highest version")
+	case e.KeepVersions == 1:
+		return "a pre-release with no higher release"
+	}
+	return fmt.Sprintf("a pre-release with fewer than %d higher releases", e.KeepVersions)
 }

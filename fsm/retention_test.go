@@ -80,12 +80,7 @@ func TestRetentionOfVersions(t *testing.T) {
 		{Policy{KeepLast: 1}, "1.2.3=1.2 1.2.2", "1.2.3 1.2", ""},
 		{Policy{KeepLast: 1}, "1234567 1.2", "1234567", ""},
 	} {
-		var tags []TagAt
-		for _, image := range strings.Fields(test.images) {
-			for name := range strings.SplitSeq(image, "=") {
-				tags = append(tags, TagAt{Tag: Tag(name), Digest: digest.FromString(image)})
-			}
-		}
+		tags := tagsOfImages(test.images)
 		retention := newRetention(test.policy, tags)
 		var kept []string
 		for _, tag := range tags {
@@ -99,6 +94,40 @@ func TestRetentionOfVersions(t *testing.T) {
 		}
 		if strings.Join(kept, " ") != test.kept || inversion != test.inversion {
 			t.Errorf("%+v keeps %q of %q, with the inversion %q", test.policy, kept, test.images, inversion)
+		}
+	}
+}
+
+// tagsOfImages returns the tags in a list such as "1.1=latest 1.0", in which = joins the tags of one image.
+func tagsOfImages(images string) []TagAt {
+	var tags []TagAt
+	for image := range strings.FieldsSeq(images) {
+		for name := range strings.SplitSeq(image, "=") {
+			tags = append(tags, TagAt{Tag: Tag(name), Digest: digest.FromString(image)})
+		}
+	}
+	return tags
+}
+
+// Each case checks the reason for the first tag.
+func TestReasonsForPrereleases(t *testing.T) {
+	for _, test := range []struct {
+		keepVersions int
+		images, want string
+	}{
+		{2, "2.0-rc1 1.4 1.3", "a pre-release with fewer than 2 higher releases"},
+		{2, "1.4-rc1 1.4 1.3", "a pre-release with fewer than 2 higher releases"},
+		{2, "edge=2.0-rc1 1.4 1.3", "a pre-release with fewer than 2 higher releases"},
+		{2, "1.3-rc1 1.4 1.3", "not one of the 2 highest versions"},
+		{2, "1.4=2.0-rc1=1.4-rc1 1.3", "one of the 2 highest versions"},
+		{1, "2.0-rc1 1.4", "a pre-release with no higher release"},
+	} {
+		tags := tagsOfImages(test.images)
+		retention := newRetention(Policy{KeepVersions: test.keepVersions}, tags)
+
+		_, got := retention.Keeps(TagInfo{Tag: tags[0].Tag, Move: Move{Digest: tags[0].Digest}})
+		if got != test.want {
+			t.Errorf("keeping %d of %q: got the reason %q, want %q", test.keepVersions, test.images, got, test.want)
 		}
 	}
 }
