@@ -99,7 +99,7 @@ func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.Colle
 }
 
 func printGCStatus(w io.Writer, c client.Collection) {
-	fmt.Fprint(w, "Collection runs by itself. ")
+	fmt.Fprint(w, "Garbage collection runs automatically. ")
 	if c.Since.IsZero() {
 		fmt.Fprintln(w, "It has freed nothing yet.")
 	} else {
