@@ -1,3 +1,4 @@
 node
 push team/app:1
 user root
+pier robot add prod --grant 'pull:**'
