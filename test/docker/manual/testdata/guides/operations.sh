@@ -1,10 +1,38 @@
-here d
-for name in a b c; do machine $name; done
-for name in a b c; do member $name; done
-for name in a b c; do ready /var/lib/$name; done
-healthy --data-dir /var/lib/a
-#> background pier serve
-ready
-keys "$(pier cluster invite --data-dir /var/lib/a)"
-#> after pier cluster join
-await prints ': healthy.* of 4 nodes' pier cluster status
+unset PIER_DATA_DIR
+export TZ=UTC
+machine d
+machine e
+service_cluster
+on d package
+log_in admin
+push team/app:1
+has_nodes() { await prints ": healthy.*1 of $1 nodes can fail" pier cluster status; }
+has_nodes 3
+prints $'\na +leader' pier cluster status || pier cluster transfer a
+await prints ': healthy.* leader .* voter .* voter ' pier cluster status
+#> before sudo pier init --invite
+fill pier1-… "$(pier cluster invite)"
+at d
+#> before sudo pier cluster status
+at
+has_nodes 4
+#> before sudo systemctl restart
+at c
+#> before sudo pier cluster drain
+at
+has_nodes 4
+#> before sudo pier cluster set
+has_nodes 4
+#> before sudo pier cluster leave
+on d has_nodes 4
+at d
+#> before sudo pier cluster status
+at
+has_nodes 3
+#> before sudo pier serve
+at e
+#> background sudo pier serve
+ready /var/lib/e
+keys "$(pier cluster invite)"
+#> after sudo pier cluster join
+has_nodes 4

@@ -1,16 +1,20 @@
-# The page starts the first node.
-#> background pier serve --zone rack-1
-ready
-pids[rack]=$!
-prints rack-1 pier cluster status
-stop rack
-rm -r /var/lib/pier
-#> before pier serve --zone office
-here office
-usual_settings office
-for name in a b c; do machine $name; done
-for name in a b c; do member $name --zone rack-$name --replicas 3; done
-healthy --data-dir /var/lib/a
-install -D -m 600 /run/cluster.secret /var/lib/pier/cluster.secret
-#> background pier serve --zone office
-await prints 'office .* never votes +alive' pier cluster status --data-dir /var/lib/a
+unset PIER_DATA_DIR
+service_cluster
+log_in admin
+push team/app:1
+pier cluster ok-to-stop a --wait
+#> before sudo pier cluster ok-to-stop b
+at b
+#> before sudo pier cluster ok-to-stop c
+at c
+#> before sudo pier cluster set
+at
+await prints ': healthy.*rack-3' pier cluster status
+#> before sudo pier cluster status
+await prints ': healthy(.*pushes work, pulls work){3}' pier cluster status
+#> after sudo pier init --capacity
+await prints 'rack-1 +1 +500 GiB' pier cluster status
+# The section about two sites has this command in a sentence.
+pier cluster ok-to-stop c --wait
+on c pier init --voter=false
+await prints ' c +never votes +alive' pier cluster status
