@@ -22,8 +22,8 @@ const (
 )
 
 // TestOneAddress checks that clients can push and pull by the same name after a node has died, for each way that
-// docs/guides/clients.md describes. The node that dies is the first one that the name leads to. The log says how long each
-// client took.
+// docs/guides/clients.md describes. The node that dies is the first one that the name leads to. The log says how long
+// each client took.
 func TestOneAddress(t *testing.T) {
 	if !inLAN(t) {
 		return
@@ -132,7 +132,7 @@ func startKeepalived(t *testing.T) {
 	program := must(t)(attempt("/", nil, "", "which", "pier"))
 	for _, m := range machines() {
 		conf := strings.NewReplacer("10.0.0.100/24", "10.99.0.100/24", "script_user pier ", "script_user root ",
-			"/usr/local/bin/pier", program, "/var/lib/pier", filepath.Join(home(m), "data")).Replace(string(text))
+			"/usr/bin/pier", program, "/var/lib/pier", filepath.Join(home(m), "data")).Replace(string(text))
 		file := filepath.Join(home(m), "keepalived.conf")
 		if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
 			t.Fatal(err)
