@@ -1,5 +1,5 @@
 # Three nodes in Kubernetes: the output of deploy/chart for its example three-nodes.yaml.
-# Change the image and the host name, and create the Secret first, as docs/guides/install.md shows.
+# Change the image and the host name, and create the Secret first, as docs/guides/kubernetes.md shows.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -47,8 +47,8 @@ var inputCheckers = []string{
 // invalidValueCodes lists the error codes with which a node rejects a value in a request.
 var invalidValueCodes = []string{"INVALID", "NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID", "TOKEN_INVALID"}
 
-// finalize applies the conventions in docs/reference/conventions.md to a command and all its subcommands, so that a new command
-// follows them without any code of its own.
+// finalize applies the conventions in docs/reference/conventions.md to a command and all its subcommands, so that a new
+// command follows them without any code of its own.
 func finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
 	aliasFlags(cmd.Flags())

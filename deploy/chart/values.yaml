@@ -10,7 +10,8 @@ hostname: ""
 # Required: a Secret with the keys cluster.secret and admin-password.
 existingSecret: ""
 
-# 1, or at least 3. Run `pier cluster leave` in the last pod before you lower it.
+# The number of pods: 1, or at least 3. Run `pier cluster leave` in the last pod before you lower it; see
+# "Remove a node" in docs/guides/kubernetes.md.
 replicas: 3
 
 # This becomes pier.yaml, so it takes all of Pier's settings. Behind a proxy, or if service.port isn't 5000, the chart
@@ -20,7 +21,7 @@ settings:
   admin-user: root
   log-format: json
 
-# Kubernetes can't change these two later; see README.md.
+# `helm upgrade` alone can't change these two values. See "Enlarge the volumes" in docs/guides/kubernetes.md.
 storage:
   size: 100Gi
   className: ""

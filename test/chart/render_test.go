@@ -208,7 +208,7 @@ func TestCopiesAreUpToDate(t *testing.T) {
 	lines := strings.Split(render(t, chart, threeNodes, "--set=image.tag=latest"), "\n")
 	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" || strings.HasPrefix(line, "# Source:") })
 	want := "# Three nodes in Kubernetes: the output of deploy/chart for its example three-nodes.yaml.\n" +
-		"# Change the image and the host name, and create the Secret first, as docs/guides/install.md shows.\n" +
+		"# Change the image and the host name, and create the Secret first, as docs/guides/kubernetes.md shows.\n" +
 		strings.Join(lines[1:], "\n") + "\n"
 	alerts, err := os.ReadFile("../../deploy/monitoring/alerts.yaml")
 	must(t, err)

@@ -1,6 +1,6 @@
 // Package monitoring generates the Grafana dashboard in deploy/monitoring/dashboard.json and the reference page
-// docs/reference/metrics.md, and tests that both are up to date. Start reading in dashboard_test.go. To regenerate the files,
-// run:
+// docs/reference/metrics.md, and tests that both are up to date. Start reading in dashboard_test.go. To regenerate the
+// files, run:
 //
 //	go test ./test/monitoring -update
 //

@@ -115,7 +115,8 @@ type Access struct {
 // LetsEncrypt is the URL of Let's Encrypt's production directory, which is the default for --acme-directory.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
-// Section is a group of related settings, which appear under one heading in the help and in docs/reference/configuration.md.
+// Section is a group of related settings, which appear under one heading in the help and in
+// docs/reference/configuration.md.
 type Section struct {
 	Title    string
 	Settings []Setting

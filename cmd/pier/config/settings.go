@@ -151,9 +151,9 @@ func (c *Config) mirrorSection() Section {
 			{"credential-helper", &c.CredentialHelpers,
 				"Docker credential helpers for upstreams, each as HOST=PROGRAM"},
 		},
-		Note: "Other clients don't need a separate port; see [Pull-through cache](../guides/pull-through-cache.md). This port serves only\n" +
-			"pulls, with the same HTTPS and access control as `--listen`.\n\n" +
-			"Give all nodes the same [credential helpers](../guides/pull-through-cache.md#credential-helpers).",
+		Note: "Other clients don't need a separate port; see [Pull-through cache](../guides/pull-through-cache.md).\n" +
+			"This port serves only pulls, with the same HTTPS and access control as `--listen`.\n\n" +
+			"Give all nodes the same [credential helpers](../guides/upstream-registries.md#credential-helpers).",
 	}
 }
 

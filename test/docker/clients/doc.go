@@ -2,10 +2,10 @@
 // TestClients, in which each client pushes to one node and must get the same bytes back from another. The parent
 // package covers Docker with a registry that requires no authentication.
 //
-// TestSecure repeats this with access control and HTTPS. It first follows the section "Secure it" of docs/guides/install.md,
-// as a person would. It uses its own namespaces to simulate three servers and a client machine with its own Docker
-// engine and containerd, so `pier ca install` can write to /etc without leaving anything behind. The clients' output is
-// in the test's log.
+// TestSecure repeats this with access control and HTTPS. It first adds users and connects a client, as described in
+// docs/guides/install.md and docs/guides/access.md. It uses its own namespaces to simulate three servers and a client
+// machine with its own Docker engine and containerd, so `pier ca install` can write to /etc without leaving anything
+// behind. The clients' output is in the test's log.
 //
 // TestMoveIn and TestAirGap follow the manual's guides to migration and to air-gapped sites, with distribution, cosign,
 // Helm and Skopeo.

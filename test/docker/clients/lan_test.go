@@ -56,8 +56,8 @@ func names() []string {
 	return []string{"registry1.lan:5000", "registry2.lan:5000", "registry3.lan:5000"}
 }
 
-// startNodes runs pier serve on the three machines, as in docs/guides/install.md, and waits until they accept pushes. Their
-// certificates are also valid for the other names.
+// startNodes runs pier serve on the three machines, as in "Use configuration management" of docs/guides/install.md,
+// and waits until they accept pushes. Their certificates are also valid for the other names.
 func startNodes(t *testing.T, others ...string) {
 	t.Helper()
 	run(t, nil, "sh", "-c", "umask 077 && head -c 32 /dev/urandom | base64 >"+secretFile)

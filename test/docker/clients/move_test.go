@@ -321,7 +321,8 @@ func wantMovedIn(t *testing.T, node *process.Node, here account, dir string, dig
 	check(t, here.push("team/app1:new", release(t, baseLayer(t), 1)))
 }
 
-// TestMoveIn follows docs/guides/import.md: a distribution with 1,000 tags moves in from its directory, and then live.
+// TestMoveIn follows docs/guides/migrate-from-distribution.md. It imports a distribution registry with 1,000 tags,
+// first from its directory and then over the network.
 func TestMoveIn(t *testing.T) {
 	dir := t.TempDir()
 	old := startDistribution(t, dir)

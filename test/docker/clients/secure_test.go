@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestSecure follows "Secure it" of docs/guides/install.md on three machines and a separate client. Then it tests each
-// client program with the secured cluster.
+// TestSecure follows "Secure the registry" and "Connect a client" in docs/guides/install.md, on three machines and a
+// separate client. Then it tests each client program with the secured cluster.
 func TestSecure(t *testing.T) {
 	if !inLAN(t) {
 		return
