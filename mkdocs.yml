@@ -30,7 +30,11 @@ theme:
 extra:
   generator: false
 
+extra_css:
+  - site.css
+
 markdown_extensions:
+  - admonition
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:

@@ -1,10 +1,11 @@
-"""MkDocs hooks that let the manual link to files outside the docs folder.
+"""MkDocs hooks that turn the manual's plain Markdown into a site.
 
 The pages use ordinary relative links, so that they can be read in the repository. On the site, the Markdown files in
 PAGES become pages, and the files below deploy/ are served as plain text. A link to any other source file is reduced to
 its label. TestLinks in the test folder checks that all these targets exist.
 """
 
+import json
 import posixpath
 import re
 from pathlib import Path
@@ -23,6 +24,7 @@ PAGES = {
 }
 
 RELATIVE_LINK = re.compile(r"\[(?P<label>[^\[\]]*)\]\((?P<path>[^):#]+)(?P<anchor>#[^)]*)?\)")
+CALLOUT = re.compile(r"^> \*\*(?P<kind>Note|Warning):\*\*(?P<text>.*(?:\n>.*)*)", re.MULTILINE)
 
 
 def site_path(source):
@@ -59,6 +61,19 @@ def on_files(files, config):
 
 
 def on_page_markdown(markdown, page, **_):
+    markdown = rewrite_links(markdown, page)
+
+    return CALLOUT.sub(admonition, markdown)
+
+
+def admonition(callout):
+    """Convert a quotation that begins with "Note:" or "Warning:" to a colored box."""
+    text = callout["text"].replace("\n>", "\n   ")
+
+    return f"!!! {callout['kind'].lower()}\n\n   {text}"
+
+
+def rewrite_links(markdown, page):
     """Point a page's relative links to where their targets are in the site."""
     source_folder = posixpath.dirname(source_path(page.file.abs_src_path))
     site_folder = posixpath.dirname(page.file.src_uri) or "."
@@ -71,3 +86,19 @@ def on_page_markdown(markdown, page, **_):
         return f"[{link['label']}]({posixpath.relpath(target, site_folder)}{link['anchor'] or ''})"
 
     return RELATIVE_LINK.sub(rewrite, markdown)
+
+
+def on_post_build(config):
+    """Rank a page whose title matches a search above the pages that only have a matching section.
+
+    Material 8.2 has no setting for this, but it ranks tags highest. So each page gets its title as a tag.
+    """
+    path = Path(config["site_dir"], "search", "search_index.json")
+    index = json.loads(path.read_text())
+
+    for entry in index["docs"]:
+        is_whole_page = "#" not in entry["location"]
+        if is_whole_page:
+            entry["tags"] = re.findall(r"\w+", entry["title"])
+
+    path.write_text(json.dumps(index))
