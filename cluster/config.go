@@ -60,8 +60,9 @@ type Metadata interface {
 	// expired, and ErrTokenUsed if it is unknown or has already been used.
 	RedeemInvite(ctx context.Context, hash []byte) error
 
-	// Invited reports whether an unused invite with this hash exists, even if it has expired.
-	Invited(hash []byte) (bool, error)
+	// InviteExpiry returns the expiry time of the unused invite with this hash, which may be in the past. It returns the
+	// zero time if there is no such invite.
+	InviteExpiry(hash []byte) (time.Time, error)
 
 	// SetClusterID sets the ID of the cluster. It has no effect if the cluster already has an ID.
 	SetClusterID(ctx context.Context, id string) error

@@ -87,8 +87,13 @@ func (m *membership) serveInvite(ctx context.Context, request joinRequest) (join
 	if err != nil {
 		return joinReply{}, err
 	}
-	if err := m.checkInvite(ctx, keyHash(request.Preview, secrets)); err != nil {
+
+	expires, err := m.findInvite(ctx, keyHash(request.Preview, secrets))
+	if err != nil {
 		return joinReply{}, err
+	}
+	if time.Now().After(expires) {
+		return joinReply{}, ErrTokenExpired
 	}
 
 	if m.cfg.InviteSettings == nil {
@@ -108,8 +113,11 @@ func Found(dir string) error {
 // NodeFiles returns the names of the files that show that a data directory belongs to a node.
 func NodeFiles() []string { return []string{stagedFile, identityFile, logFile} }
 
-// HasJoined reports whether the node in cfg.DataDir already has the secret of the cluster that issued cfg.Token, even
-// if that invite has expired. It returns ErrTokenInvalid or ErrOwnInvite as Join does.
+// HasJoined reports whether the node in cfg.DataDir already belongs to the cluster that issued cfg.Token, even if that
+// invite has expired. It returns ErrTokenInvalid or ErrOwnInvite as Join does.
+//
+// The node must have the cluster's secret, and know one of the members in the invite. The secret alone isn't enough,
+// because a node that was restored from a backup may have it too, and forms a separate cluster.
 func HasJoined(cfg JoinConfig) (bool, error) {
 	invite, err := decodeToken(cfg.Token)
 	if err != nil {
@@ -119,13 +127,20 @@ func HasJoined(cfg JoinConfig) (bool, error) {
 		return false, ErrOwnInvite
 	}
 
-	// A file that is missing or damaged simply contributes no secrets.
+	// A file that is missing or damaged simply contributes no secrets or peers.
 	var staged stagedJoin
 	data, _ := os.ReadFile(filepath.Join(cfg.DataDir, stagedFile))
 	_ = json.Unmarshal(data, &staged)
 
 	secrets, _ := transport.LoadSecrets(filepath.Join(cfg.DataDir, secretFile))
 	secrets = append(secrets, staged.Secrets...)
+	hasSecret := slices.Contains(secrets.Fingerprints(), invite.Fingerprint)
 
-	return slices.Contains(secrets.Fingerprints(), invite.Fingerprint), nil
+	id, _ := loadIdentity(cfg.DataDir)
+	peers := slices.Concat(id.Peers, staged.Identity.Peers)
+	knowsMember := slices.ContainsFunc(invite.Addresses, func(address string) bool {
+		return address != cfg.Advertise && slices.Contains(peers, address)
+	})
+
+	return hasSecret && knowsMember, nil
 }

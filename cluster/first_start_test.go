@@ -40,3 +40,26 @@ func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
 		}
 	})
 }
+
+// The holder of an invite can change the expiry time in the token, so the member has to check its own record.
+func TestExpiredInviteHasNoPreview(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		member := h.startNodes(1)[0]
+		guest := h.newNode(nil)
+
+		text, _, err := member.cluster.Invite(t.Context(), time.Minute, model.Inviter{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+
+		forged, _ := decodeToken(text)
+		forged.Expires = time.Now().Add(time.Hour).Unix()
+
+		cfg := JoinConfig{Token: forged.String(), Network: h.net.Of(guest.name)}
+		if _, err := PreviewInvite(t.Context(), cfg); !errors.Is(err, ErrTokenExpired) {
+			t.Errorf("the preview of an expired invite returns %v", err)
+		}
+	})
+}

@@ -145,31 +145,31 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inv
 	return invite.String(), expires, nil
 }
 
-// checkInvite returns ErrTokenUsed if no invite has the given hash. It doesn't write to the Raft log, because anyone
-// who can reach the cluster port can trigger it.
-func (m *membership) checkInvite(ctx context.Context, hash []byte) error {
-	exists, err := m.records.Invited(hash)
+// findInvite returns the expiry time of the invite with the given hash, or ErrTokenUsed if there is no such invite. It
+// doesn't write to the Raft log, because anyone who can reach the cluster port can trigger it.
+func (m *membership) findInvite(ctx context.Context, hash []byte) (time.Time, error) {
+	expires, err := m.records.InviteExpiry(hash)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
-	if exists {
-		return nil
+	if !expires.IsZero() {
+		return expires, nil
 	}
 
 	// Another node may have created the invite a moment ago, so catch up and look again.
 	if err := m.reads.ReadIndex(ctx); err != nil {
-		return err
+		return time.Time{}, err
 	}
 
-	exists, err = m.records.Invited(hash)
+	expires, err = m.records.InviteExpiry(hash)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
-	if !exists {
-		return ErrTokenUsed
+	if expires.IsZero() {
+		return time.Time{}, ErrTokenUsed
 	}
 
-	return nil
+	return expires, nil
 }
 
 // redeemInvite consumes an invite, and returns the secrets and addresses that the new node needs to join the cluster.
@@ -180,7 +180,7 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 	}
 
 	hash := keyHash(key, secretsBefore)
-	if err := m.checkInvite(ctx, hash); err != nil {
+	if _, err := m.findInvite(ctx, hash); err != nil {
 		return joinReply{}, err
 	}
 	if err := m.records.RedeemInvite(ctx, hash); err != nil {

@@ -377,11 +377,10 @@ func (r *mapRecords) CreateInvite(ctx context.Context, hash []byte, expires time
 func (r *mapRecords) RedeemInvite(ctx context.Context, hash []byte) error {
 	return r.do(ctx, command{Op: "redeem", Hash: hash})
 }
-func (r *mapRecords) Invited(hash []byte) (bool, error) {
+func (r *mapRecords) InviteExpiry(hash []byte) (time.Time, error) {
 	r.state.mu.Lock()
 	defer r.state.mu.Unlock()
-	_, ok := r.state.data.Invites[string(hash)]
-	return ok, nil
+	return r.state.data.Invites[string(hash)], nil
 }
 func (r *mapRecords) Rotation() (rotation.State, uint64, error) {
 	r.state.mu.Lock()

@@ -99,7 +99,7 @@ func TestInviteAndClocks(t *testing.T) {
 		}
 		// Creating an invite removes the expired ones.
 		err := s.at(now.Add(c.redeemed), CreateInvite{Hash: []byte("next")})
-		if kept, failed := s.HasInvite(hash); kept || errors.Join(err, failed) != nil {
+		if expires, failed := s.InviteExpiry(hash); !expires.IsZero() || errors.Join(err, failed) != nil {
 			t.Errorf("the invite is kept: %v, %v", err, failed)
 		}
 	}

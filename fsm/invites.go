@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -18,6 +19,9 @@ type Invite struct {
 	Lifetime uint64 // in milliseconds
 	By       model.Inviter
 }
+
+// Expires returns the end of the invite's lifetime.
+func (i Invite) Expires() time.Time { return FromMillis(int64(i.Created + i.Lifetime)) }
 
 // isExpired reports whether now is outside the invite's lifetime. An invite that seems to come from the future, because
 // a clock was wrong, counts as expired.
@@ -112,11 +116,17 @@ func (cmd RedeemInvite) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-// HasInvite reports whether an unused invite has the given key hash, without checking whether the invite has expired.
-// It fails only if the state can't be read.
-func (s *State) HasInvite(keyHash []byte) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
-		return tx.Bucket(bucketInvites).Get(keyHash) != nil, nil
+// InviteExpiry returns the expiry time of the unused invite with the given key hash, or the zero time if there is no
+// such invite. It fails only if the state can't be read.
+func (s *State) InviteExpiry(keyHash []byte) (time.Time, error) {
+	return query(s, func(tx *bolt.Tx) (time.Time, error) {
+		// All hashes have the same length, so at most one key has this prefix.
+		invites, err := recordsOf[Invite](tx, bucketInvites, keyHash)
+		if err != nil || len(invites) == 0 {
+			return time.Time{}, err
+		}
+
+		return invites[0].Expires(), nil
 	})
 }
 

@@ -110,7 +110,7 @@ func (v invites) list(context.Context, *access.Session, client.None) ([]client.O
 
 	open := []client.OpenInvite{}
 	for _, invite := range all {
-		expires := fsm.FromMillis(int64(invite.Created + invite.Lifetime))
+		expires := invite.Expires()
 		if !v.now().Before(expires) {
 			continue
 		}

@@ -105,8 +105,9 @@ func (r Records) RedeemInvite(ctx context.Context, hash []byte) error {
 	return err
 }
 
-// Invited reports whether an unused invite with this hash exists. It fails if the state can't be read.
-func (r Records) Invited(hash []byte) (bool, error) { return r.State.HasInvite(hash) }
+// InviteExpiry returns the expiry time of the unused invite with this hash, or the zero time if there is no such
+// invite. It fails if the state can't be read.
+func (r Records) InviteExpiry(hash []byte) (time.Time, error) { return r.State.InviteExpiry(hash) }
 
 // rotationName is the name of the fsm.Document that stores the progress of secret rotation.
 const rotationName = "secret"
