@@ -235,6 +235,13 @@ func (p *parts) prepareJoin(n *Node) error {
 
 // dropOldData removes the blobs and the state of the cluster that this node was in before it joined another one.
 func (p *parts) dropOldData() error {
+	// Without a state, there is no old cluster to discard. Any blobs have outlived a lost data directory, and may be the
+	// last replicas of their layers. The state is removed last, so an interrupted call is still repeated.
+	_, err := os.Stat(filepath.Join(p.cfg.DataDir, datadir.StateFile))
+	if errors.Is(err, os.ErrNotExist) && !datadir.HasFormer(p.cfg.DataDir) {
+		return nil
+	}
+
 	if err := p.disks.store.ReleaseAll(context.Background()); err != nil {
 		return fmt.Errorf("remove the old cluster's blobs: %w", err)
 	}

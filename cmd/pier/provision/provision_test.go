@@ -11,6 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync/store"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/node"
 	"pier/test/kit/ports"
@@ -189,5 +192,47 @@ func TestEditedFileIsKept(t *testing.T) {
 
 	if got, _ := os.ReadFile(m.File); string(got) != edited {
 		t.Errorf("the file has changed:\n%s", got)
+	}
+}
+
+// Two machines have the same secret but separate clusters if a backup was restored on both.
+func TestSameSecretIsNotMembership(t *testing.T) {
+	t.Parallel()
+	a := newMachine(t, "name=a")
+	first := a.succeeds()
+
+	b := newMachine(t, "name=b")
+	b.Settings["initial-secret-file"] = first.SecretFile
+	if second := b.succeeds(); second.CAFingerprint != first.CAFingerprint {
+		t.Fatal("the clusters have different secrets")
+	}
+
+	b.Invite = first.Invites[0].Token
+	b.fails("another registry")
+}
+
+// A disk with blobs may outlive the data directory, and may hold the last replica of a layer.
+func TestJoinKeepsSurvivingBlobs(t *testing.T) {
+	t.Parallel()
+	first := newMachine(t, "name=a").succeeds()
+
+	b := newMachine(t, "name=b")
+	b.Settings["blob-dir"] = filepath.Join(filepath.Dir(b.File), "layers")
+	b.succeeds()
+	b.stop()
+	b.stop = nil
+
+	layer := store.Path(b.Settings["blob-dir"], digest.FromString("a layer"))
+	must(t, os.MkdirAll(filepath.Dir(layer), 0o700))
+	must(t, os.WriteFile(layer, []byte("a layer"), 0o600))
+	must(t, os.RemoveAll(b.Settings["data-dir"]))
+
+	b.Invite = first.Invites[0].Token
+	b.fails("to let this node take it over")
+	must(t, os.Remove(filepath.Join(b.Settings["blob-dir"], "owner")))
+	b.succeeds()
+
+	if _, err := os.Stat(layer); err != nil {
+		t.Errorf("the first start has deleted the layer: %v", err)
 	}
 }
