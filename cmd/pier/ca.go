@@ -162,10 +162,20 @@ func findCA(chain []*x509.Certificate, address, host string, system *x509.CertPo
 // caFiles returns the files in which container tools look for the CA certificate of a registry. containerd reads its
 // ca.crt even if there is no hosts.toml beside it.
 func caFiles(address string, ca []byte) []clientFile {
-	return []clientFile{
-		{"Docker", "/etc/docker/certs.d/" + address + "/ca.crt", ca},
-		{"Podman, Buildah, Skopeo, CRI-O", "/etc/containers/certs.d/" + address + "/ca.crt", ca},
-		{"containerd", "/etc/containerd/certs.d/" + address + "/ca.crt", ca},
-		{"pier", installedPath(address), ca},
+	// The tools look for the host as the image name spells it, and image names usually leave out the default port.
+	hosts := []string{address}
+	if host, ok := strings.CutSuffix(address, ":443"); ok {
+		hosts = append(hosts, host)
 	}
+
+	var files []clientFile
+	for _, host := range hosts {
+		files = append(files,
+			clientFile{"Docker", "/etc/docker/certs.d/" + host + "/ca.crt", ca},
+			clientFile{"Podman, Buildah, Skopeo, CRI-O", "/etc/containers/certs.d/" + host + "/ca.crt", ca},
+			clientFile{"containerd", "/etc/containerd/certs.d/" + host + "/ca.crt", ca},
+		)
+	}
+
+	return append(files, clientFile{"pier", installedPath(address), ca})
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"slices"
 	"testing"
 
 	"pier/test/kit/testca"
@@ -44,5 +45,22 @@ func TestFindCA(t *testing.T) {
 	}
 	if _, err := findCA([]*x509.Certificate{short, root.Certificate}, "other.lan:443", "other.lan", system); err == nil {
 		t.Error("a certificate for another name will do")
+	}
+}
+
+func TestCAFilesCoverTheDefaultPort(t *testing.T) {
+	for address, wantsBareHost := range map[string]bool{"registry.lan:443": true, "registry.lan:8443": false} {
+		var paths []string
+		for _, f := range caFiles(address, nil) {
+			paths = append(paths, f.path)
+		}
+
+		for _, tool := range []string{"docker", "containers", "containerd"} {
+			hasAddress := slices.Contains(paths, "/etc/"+tool+"/certs.d/"+address+"/ca.crt")
+			hasBareHost := slices.Contains(paths, "/etc/"+tool+"/certs.d/registry.lan/ca.crt")
+			if !hasAddress || hasBareHost != wantsBareHost {
+				t.Errorf("%s has the wrong files for %s: %q", address, tool, paths)
+			}
+		}
 	}
 }

@@ -208,7 +208,7 @@ func printStepsAfterInit(w io.Writer, result provision.Result) {
 	if result.CAFingerprint != "" {
 		fmt.Fprintf(w, "  sudo pier ca install %s --fingerprint %s\n", address, result.CAFingerprint)
 	}
-	fmt.Fprintf(w, "  docker login %s\n", address)
+	fmt.Fprintf(w, "  docker login %s\n", strings.TrimSuffix(address, ":443"))
 
 	fmt.Fprintf(w, "\nKeep a copy of %s in a safe place. Backups don't include it.\n", result.SecretFile)
 }
