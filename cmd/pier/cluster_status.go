@@ -46,7 +46,7 @@ func printStatus(w io.Writer, s client.Status) {
 		return
 	}
 
-	fmt.Fprintf(w, "%s: %s, term %d\n", strings.TrimSpace("cluster "+s.ClusterID), describeHealth(s), s.Term)
+	fmt.Fprintf(w, "%s: %s\n", strings.TrimSpace("cluster "+s.ClusterID), describeHealth(s))
 	for _, problem := range s.Problems {
 		fmt.Fprintln(w, "  - "+problem)
 	}
@@ -75,14 +75,14 @@ func printStatus(w io.Writer, s client.Status) {
 func describeHealth(s client.Status) string {
 	switch {
 	case !s.Quorum && s.LacksLayers:
-		return "NO QUORUM: tags may be old, and pushes fail"
+		return fmt.Sprintf("NO QUORUM, term %d: tags may be old, and pushes fail", s.Term)
 	case !s.Quorum:
-		return "NO QUORUM: pulls work but tags may be old, and pushes fail"
+		return fmt.Sprintf("NO QUORUM, term %d: pulls work but tags may be old, and pushes fail", s.Term)
 	case !s.Healthy:
-		return "degraded"
+		return fmt.Sprintf("degraded, term %d", s.Term)
 	}
 
-	return "healthy"
+	return fmt.Sprintf("healthy, term %d", s.Term)
 }
 
 // printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.

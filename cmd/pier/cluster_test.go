@@ -58,3 +58,10 @@ func TestStatusText(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusLineWithoutQuorum(t *testing.T) {
+	want := "NO QUORUM, term 2: pulls work but tags may be old, and pushes fail"
+	if got := describeHealth(client.Status{Term: 2}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
