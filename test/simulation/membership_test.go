@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/repair"
 )
 
@@ -157,10 +158,11 @@ func runTwoOperators(s *simulation) {
 	s.takeOut(first(nodes[0]), second(nodes[1]))
 }
 
-// joinByInvite lets a node leave, start as a registry of its own, and come back with an invite.
+// joinByInvite lets a node leave, and come back with an invite. The node either joins before its first start, or first
+// runs as a registry of its own, which a cache node or another non-voter can't do.
 func joinByInvite(s *simulation) {
 	s.heal()
-	x := pick(s, filter(s.nodes, (*node).mayLead))
+	x := s.anyNode()
 	s.takeOut(s.leaveRequest(x))
 	if x.Running() {
 		return
@@ -169,6 +171,11 @@ func joinByInvite(s *simulation) {
 	invite, err := query(s.anyNode(), client.CreateInvite, client.InviteRequest{})
 	s.cluster.Must(err)
 
+	if !x.mayLead() || s.oneIn(2) {
+		s.joinBeforeFirstStart(x, invite.Token)
+		return
+	}
+
 	flags := x.Flags
 	s.restartWith(x, "--join= --bootstrap-expect=0 --cluster-secret-file=")
 	s.cluster.WaitReady()
@@ -176,6 +183,24 @@ func joinByInvite(s *simulation) {
 
 	s.notef("%s joins with an invite", x)
 	s.cluster.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+}
+
+// joinBeforeFirstStart previews and redeems an invite on an empty disk, as `pier init` does. The node then starts with
+// only the secret and the addresses that it has received for the invite.
+func (s *simulation) joinBeforeFirstStart(x *node, token string) {
+	s.notef("%s joins with an invite before its first start", x)
+	cfg := cluster.JoinConfig{DataDir: x.Dir, Token: token, Network: s.cluster.Net.Of(x.Name)}
+
+	_, err := cluster.PreviewInvite(s.t.Context(), cfg)
+	s.cluster.Must(err)
+
+	s.cluster.Must(datadir.Claim(x.Dir))
+	_, err = cluster.Join(s.t.Context(), cfg)
+	s.cluster.Must(err)
+
+	flags := x.Flags
+	s.restartWith(x, "--join= --bootstrap-expect=0 --cluster-secret-file= --require-init=true")
+	x.Flags = flags
 }
 
 // replaceDisk restarts a node with an empty, reset or copied disk. A crash may interrupt the replacement, and the old
