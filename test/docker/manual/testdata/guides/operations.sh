@@ -29,10 +29,22 @@ at d
 #> before sudo pier cluster status
 at
 has_nodes 3
+#> before sudo pier cluster secret rotate
+# These are the steps of "Reuse a removed node".
+on d pier cluster rejoin --data-dir /var/lib/pier --yes
+on d systemctl enable --now pier
+on d has_nodes 4
+on d pier cluster leave
+on d systemctl disable --now pier
+has_nodes 3
 #> before sudo pier serve
+export OUTPUT # The command runs in a shell of its own.
 at e
 #> background sudo pier serve
 ready /var/lib/e
 keys "$(pier cluster invite)"
 #> after sudo pier cluster join
 has_nodes 4
+# A node that was removed before the rotation needs an invite.
+find /var/lib/d -mindepth 1 -delete
+prints 'now has 5 nodes' on d pier init --invite "$(pier cluster invite)"
