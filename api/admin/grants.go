@@ -136,7 +136,7 @@ func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Gran
 		return client.None{}, err
 	}
 
-	grantChecker{accessGuard: gs.accessGuard, mirror: gs.mirror}.warn(ctx, s, g)
+	grantChecker(gs).warn(ctx, s, g)
 	return client.None{}, nil
 }
 

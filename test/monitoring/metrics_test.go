@@ -36,7 +36,8 @@ func declaredMetrics(t *testing.T) map[string]string {
 
 func TestReferenceOfMetrics(t *testing.T) {
 	var page strings.Builder
-	page.WriteString("# Metrics\n\n[Monitoring](../guides/monitoring.md) says how to collect them. Names that end in `_total` are " +
+	page.WriteString("# Metrics\n\n[Monitoring](../guides/monitoring.md) says how to collect them. " +
+		"Names that end in `_total` are " +
 		"counters. A node also has the usual\n`go_` and `process_` metrics. This page is generated.\n\n" +
 		"| metric | meaning |\n|---|---|\n")
 	help := declaredMetrics(t)

@@ -162,7 +162,7 @@ var table = []row{
 		},
 		exempt: map[path]string{
 			attach: "Unsigned images take attachments, because a signature is one.",
-			mount:  "A signature policy protects manifests and tags, but not blobs; see the limits in docs/guides/signatures.md.",
+			mount:  "A signature policy protects manifests and tags, but not blobs; see docs/guides/signatures.md.",
 		},
 	},
 	{

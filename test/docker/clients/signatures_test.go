@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestSignatures follows docs/guides/signatures.md. Cosign signs at one node, in both formats. Docker and Podman pull at
-// another one, as a user that may not push.
+// TestSignatures follows docs/guides/signatures.md. Cosign signs at one node, in both formats. Docker and Podman
+// pull at another one, as a user that may not push.
 func TestSignatures(t *testing.T) {
 	if !inLAN(t) {
 		return
