@@ -22,7 +22,10 @@ func checkPlacement(s client.Status) []client.Finding {
 		}
 	}
 
-	usesZones := len(s.Zones) > 0
+	// The zone of a cache node that never votes affects neither the placement of replicas nor the choice of voters.
+	usesZones := slices.ContainsFunc(s.Nodes, func(node client.NodeStatus) bool {
+		return node.Zone != "" && (node.Capacity > 0 || !node.NeverVotes)
+	})
 	for _, node := range s.Nodes {
 		if usesZones && node.Zone == "" {
 			finding := client.Warning("zone",

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -34,5 +35,26 @@ func TestRotationFinding(t *testing.T) {
 	if f := rotationFinding(client.SecretStatus{Step: "roll", Waiting: []string{"n2"}}); f.Level != client.LevelWarning ||
 		!strings.Contains(f.Message, "n2") || f.Remedy == "" {
 		t.Errorf("%+v", f)
+	}
+}
+
+func TestZoneOfNonVotingCacheRequiresNoOtherZones(t *testing.T) {
+	for _, test := range []struct {
+		node         client.NodeStatus
+		wantsWarning bool
+	}{
+		{client.NodeStatus{Zone: "office", NeverVotes: true}, false},
+		{client.NodeStatus{Zone: "office", NeverVotes: true, Capacity: 1}, true},
+		{client.NodeStatus{Zone: "office"}, true},
+	} {
+		findings := checkPlacement(client.Status{
+			Nodes: []client.NodeStatus{{Name: "a", Capacity: 1}, test.node},
+			Zones: []client.ZoneStatus{{Name: "office"}},
+		})
+
+		warns := slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "zone" })
+		if warns != test.wantsWarning {
+			t.Errorf("with the node %+v, the findings are %+v", test.node, findings)
+		}
 	}
 }
