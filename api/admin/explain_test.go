@@ -111,6 +111,35 @@ func TestGrantsThatMatchNothingGetWarnings(t *testing.T) {
 	})
 }
 
+func TestOwnerGrantWarnsOfWiderGrants(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := withPaymentsTeam(t)
+		wantWarning := func(caller, right, want string) {
+			t.Helper()
+
+			body := `{"subject":"bob","right":"` + right + `","pattern":"payments/**"}`
+			response := f.Want(f.Do("POST", "/api/v1/access/grant", body, f.As(caller)), 200, "")
+
+			got := response.Header.Get("Warning")
+			if !strings.Contains(got, want) || (want == "" && got != "") {
+				t.Errorf("%s grants %s: got the warning %q, want %q", caller, right, got, want)
+			}
+		}
+
+		f.Grant("bob", "pull:**")
+		f.User("carol", "monitor:**")
+		wantWarning("root", "owner", "")
+
+		f.Grant("carol", "push:**")
+		wantWarning("root", "owner", "wider grants also apply in payments/**: carol push **;")
+		wantWarning("root", "push", "")
+		wantWarning("olga", "pull", "")
+
+		f.User("dave", "pull:*/api", "push:**/api", "delete:**")
+		wantWarning("root", "owner", ", and 1 more;")
+	})
+}
+
 func TestRobotOfNamespaceKnowsItsLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)

@@ -2,10 +2,12 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/access"
+	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
@@ -18,6 +20,9 @@ const (
 	maxSuggestions          = 10
 	maxComparedRepositories = 10_000
 )
+
+// maxWiderGrants is how many grants the warning about wider grants names.
+const maxWiderGrants = 3
 
 // grantChecker finds the groups and patterns in grants that match nothing. Such grants are valid, because permissions
 // are often granted before a team's first push.
@@ -49,6 +54,54 @@ func (c grantChecker) warn(ctx context.Context, s *access.Session, added ...fsm.
 	for _, warning := range warnings {
 		s.Request.Warn(warning.String())
 	}
+
+	for _, grant := range added {
+		// Only administrators may see the grants that reach outside a namespace.
+		if grant.Right == auth.Owner.String() && s.IsAdmin() {
+			c.warnOfWiderGrants(s, grant)
+		}
+	}
+}
+
+// warnOfWiderGrants adds a warning to the response if others have access to an owner's namespace through grants that
+// the owner can't revoke.
+func (c grantChecker) warnOfWiderGrants(s *access.Session, owner fsm.Grant) {
+	stored, err := c.state.Access()
+	if err != nil {
+		return
+	}
+
+	wider := widerGrants(stored.Grants, owner)
+	if len(wider) == 0 {
+		return
+	}
+
+	if more := len(wider) - maxWiderGrants; more > 0 {
+		wider = append(wider[:maxWiderGrants], fmt.Sprintf("and %d more", more))
+	}
+	s.Request.Warn(fmt.Sprintf("wider grants also apply in %s: %s; review them with `pier access ls`",
+		owner.Pattern, strings.Join(wider, ", ")))
+}
+
+// widerGrants describes the grants to other subjects that apply both inside and outside an owner's namespace. It omits
+// the grants for operating the cluster, which can't be narrowed.
+func widerGrants(all []fsm.Grant, owner fsm.Grant) []string {
+	namespace, _ := pattern.Pattern(owner.Pattern).Namespace()
+	clusterRights := []string{auth.Admin.String(), auth.Backup.String(), auth.Monitor.String()}
+
+	var wider []string
+	for _, grant := range all {
+		operatesCluster := grant.Pattern == pattern.All && slices.Contains(clusterRights, grant.Right)
+		if operatesCluster || grant.Subject == owner.Subject || namespace.Contains(grant.Pattern) {
+			continue
+		}
+
+		if len(namespace.Narrow(pattern.Pattern(grant.Pattern))) > 0 {
+			wider = append(wider, grant.Subject+" "+grant.Right+" "+grant.Pattern)
+		}
+	}
+
+	return wider
 }
 
 // check returns the warnings about grants that all have the same subject.
