@@ -34,7 +34,7 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, "fewer than three nodes vote")
 	}
 
-	if s.UnderReplicated || s.PullsCanFail < 0 {
+	if (s.UnderReplicated && s.mayHaveBlobs()) || s.PullsCanFail < 0 {
 		problem := "some layers have too few replicas"
 		if len(s.Zones) > 0 {
 			problem += ", or have all of them in one zone"
@@ -51,6 +51,15 @@ func (s Status) clusterProblems() []string {
 	}
 
 	return problems
+}
+
+// mayHaveBlobs reports whether any node that responded stores blobs, lacks blobs, or can't tell yet.
+func (s Status) mayHaveBlobs() bool {
+	if s.ReplicasUnknown || len(s.now.census.Groups) > 0 {
+		return true
+	}
+
+	return slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Blobs > 0 || n.BlobsMissing > 0 })
 }
 
 // nodeProblems lists the most important problem of each node that has one.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -100,4 +101,25 @@ func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 			startAll(m)
 		}
 	})
+}
+
+func TestEmptyRegistryLacksNoReplicas(t *testing.T) {
+	for blobs, want := range map[int64][]string{
+		0: {"c does not answer"},
+		1: {"some layers have too few replicas", "c does not answer"},
+	} {
+		s := Status{Quorum: true}
+		for _, id := range []model.NodeID{"a", "b", "c"} {
+			n := NodeStatus{Member: Member{Node: model.Node{ID: id, Capacity: 1}}, answers: id != "c", fit: id != "c"}
+			n.Votes = true
+			s.Nodes = append(s.Nodes, n)
+		}
+		s.Nodes[0].Blobs = blobs
+		s.now = newScenario(s.Nodes, model.Replication{})
+
+		s.summarize()
+		if s.Healthy || !slices.Equal(s.Problems, want) {
+			t.Errorf("with %d blobs, the problems are %q, want %q", blobs, s.Problems, want)
+		}
+	}
 }
