@@ -150,7 +150,7 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 			return nil
 		}
 
-		m.waits.set(d.Nodes[0], "other nodes to verify the blobs of which they will have the last replica")
+		m.waits.set(d.Nodes[0], waitForReplicaCheck)
 		result, err := m.reassess(ctx, d, verifying)
 		if err != nil || result.stranded.Blobs == 0 {
 			return err

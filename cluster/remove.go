@@ -11,6 +11,10 @@ import (
 	"pier/internal/model"
 )
 
+// waitForReplicaCheck says what a departure is waiting for while it is assessed again. The assessment verifies replicas
+// only in some cases, so the text doesn't promise that.
+const waitForReplicaCheck = "a check that the remaining nodes can do without it"
+
 // removeRequest asks the leader to remove a node from the cluster.
 type removeRequest struct {
 	ID    model.NodeID
@@ -40,7 +44,7 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 
 		// The leader always checks that other replicas exist. Verifying their contents first is useful only if the
 		// departing node is still up, so that a damaged replica can be repaired from it.
-		m.waits.set(id, "other nodes to verify the blobs of which they will have the last replica")
+		m.waits.set(id, waitForReplicaCheck)
 		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.answers(id)})
 		if err != nil {
 			return err

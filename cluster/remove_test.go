@@ -410,3 +410,29 @@ func TestLeaderThatJoinedDuringAbsence(t *testing.T) {
 		away.mustGet("new", "leader")
 	})
 }
+
+func TestRemovalOfDeadNodeMentionsNoLastReplica(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		ldr := leader(t, nodes)
+		dead := others(nodes, ldr)[0]
+		id := dead.cluster.ID()
+		dead.stop()
+
+		removed := make(chan error, 1)
+		go func() { removed <- ldr.cluster.Remove(t.Context(), id, false) }()
+
+		seen := make(map[string]bool)
+		for len(removed) == 0 {
+			seen[ldr.cluster.waits.all()[id]] = true
+			time.Sleep(100 * time.Microsecond)
+		}
+
+		if err := <-removed; err != nil {
+			t.Fatal(err)
+		}
+		if !seen[waitForReplicaCheck] || strings.Contains(fmt.Sprint(seen), "last replica") {
+			t.Errorf("the removal waited for %v", seen)
+		}
+	})
+}
