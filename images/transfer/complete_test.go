@@ -39,6 +39,21 @@ func (s site) keeps(repo string, o object, want bool) {
 	}
 }
 
+func TestOverwrittenTagSuggestsNoDatabase(t *testing.T) {
+	old := image(2020)
+	files := tree{}.distribution("app", map[string]object{"1": image(2021), "@": old})
+	files[top+"repositories/app/_manifests/tags/1/index/sha256/"+old.Digest.Encoded()+"/link"] = []byte(old.Digest)
+	dir := files.write(t)
+
+	inBubble(t, func(t *testing.T, s site) {
+		result := s.imports(dir, transfer.Options{})
+		if len(result.Notes) > 0 {
+			t.Errorf("got the notes %v, want none", result.Notes)
+		}
+		s.keeps("app", old, true)
+	})
+}
+
 func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 	platform := image(2020, layer())
 	pinned := index(platform)

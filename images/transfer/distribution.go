@@ -133,7 +133,29 @@ func (s *distribution) Referrers(ctx context.Context, repo string, d digest.Dige
 
 func (s *distribution) Untagged(_ context.Context, repo string) ([]Image, error) {
 	manifests, err := s.revisions(repo)
-	return imagesOfDigests(manifests), err
+	history := s.tagHistory(repo)
+
+	images := imagesOfDigests(manifests)
+	for i := range images {
+		images[i].wasTagged = history[images[i].Digest]
+	}
+	return images, err
+}
+
+// tagHistory returns the manifests to which the repository's tags have ever pointed. It skips directories that it can't
+// read, because the history only decides whether the user sees a note.
+func (s *distribution) tagHistory(repo string) map[digest.Digest]bool {
+	history := make(map[digest.Digest]bool)
+
+	tags, _ := s.list(s.path(repo, "_manifests/tags"))
+	for _, tag := range tags {
+		entries, _ := s.list(s.path(repo, "_manifests/tags", tag.Name(), "index/sha256"))
+		for _, entry := range entries {
+			history[digest.NewDigestFromEncoded(digest.SHA256, entry.Name())] = true
+		}
+	}
+
+	return history
 }
 
 // revisions returns the digests of all manifests that have been pushed to a repository.

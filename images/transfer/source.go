@@ -90,7 +90,9 @@ type Image struct {
 	// Err explains why the source can't read this tag.
 	Err error `json:"-"`
 
-	discovered      bool // The image comes from an UntaggedLister.
+	discovered bool // The image comes from an UntaggedLister.
+	// wasTagged is true if the source directory records that a tag has pointed to the image.
+	wasTagged       bool
 	onlyWithSubject bool // The attachment is wanted only if its subject is copied.
 }
 

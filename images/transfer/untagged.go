@@ -136,7 +136,7 @@ func (r *repository) keep(ctx context.Context, image Image) error {
 		}
 	}
 
-	if _, isDirectory := r.from.(*distribution); isDirectory && image.discovered {
+	if _, isDirectory := r.from.(*distribution); isDirectory && image.discovered && !image.wasTagged {
 		r.note("", databaseNote)
 	}
 
