@@ -43,7 +43,8 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	// The documents name these flags of other programs without their commands.
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
-		"--image": true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
+		"--insecure": true,
+		"--image":    true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true,
 	}
 	paths, err := filepath.Glob("../../docs/*/*.md")

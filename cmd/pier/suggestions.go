@@ -29,13 +29,13 @@ var synonyms = map[string]string{
 	"grant": "access grant", "permission": "access", "role": "access", "account": "user", "passwd": "user password",
 	"ldap": "provider", "oidc": "provider", "sso": "provider", "hook": "webhook", "notification": "webhook",
 	"start": "serve", "run": "serve", "cert": "ca", "config": "apply",
-	"install": "init", "bootstrap": "init", "join": "init --invite or cluster join", "invite": "cluster invite",
+	"install": "init", "bootstrap": "init", "join": "init or cluster join", "invite": "cluster invite",
 
 	"cluster add": "cluster invite", "cluster node": "cluster status", "access check": "access explain",
 	"repo tag": "tag ls", "tag restore": "trash restore", "tag undo": "trash restore or tag rollback",
 	"repo restore": "trash restore", "repo undo": "trash restore", "repo undelete": "trash restore",
 	"trash rm": "trash empty", "trash purge": "trash empty", "user passwd": "user password",
-	"webhook disable": "webhook pause", "webhook enable": "webhook resume", "cluster init": "pier init",
+	"webhook disable": "webhook pause", "webhook enable": "webhook resume", "cluster init": "init",
 }
 
 // flagSynonyms maps flags that users know from similar tools to the flags to suggest, if the command has one of them.
