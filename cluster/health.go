@@ -34,7 +34,7 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, "fewer than three nodes vote")
 	}
 
-	if (s.UnderReplicated && s.mayHaveBlobs()) || s.PullsCanFail < 0 {
+	if s.UnderReplicated || s.PullsCanFail < 0 {
 		problem := "some layers have too few replicas"
 		if len(s.Zones) > 0 {
 			problem += ", or have all of them in one zone"
@@ -53,9 +53,10 @@ func (s Status) clusterProblems() []string {
 	return problems
 }
 
-// mayHaveBlobs reports whether any node that responded stores blobs, lacks blobs, or can't tell yet.
+// mayHaveBlobs reports whether any node that responded stores blobs, lacks blobs, or can't tell yet. It is also true if
+// so many nodes are down that they could hold all replicas of a blob.
 func (s Status) mayHaveBlobs() bool {
-	if s.ReplicasUnknown || len(s.now.census.Groups) > 0 {
+	if s.ReplicasUnknown || s.PullsCanFail < 0 || len(s.now.census.Groups) > 0 {
 		return true
 	}
 

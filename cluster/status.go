@@ -300,6 +300,9 @@ func (s *Status) summarize() {
 	if !s.Quorum { // The cluster can be without a leader even though all nodes respond.
 		s.CanFail = -1
 	}
+	if !s.mayHaveBlobs() { // An empty registry lacks no replicas, even while a node is down.
+		s.UnderReplicated = false
+	}
 
 	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems())
 	s.Healthy = len(s.Problems) == 0

@@ -121,5 +121,8 @@ func TestEmptyRegistryLacksNoReplicas(t *testing.T) {
 		if s.Healthy || !slices.Equal(s.Problems, want) {
 			t.Errorf("with %d blobs, the problems are %q, want %q", blobs, s.Problems, want)
 		}
+		if s.UnderReplicated != (blobs > 0) {
+			t.Errorf("with %d blobs, UnderReplicated is %t", blobs, s.UnderReplicated)
+		}
 	}
 }
