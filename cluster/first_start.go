@@ -137,6 +137,10 @@ func HasJoined(cfg JoinConfig) (bool, error) {
 	hasSecret := slices.Contains(secrets.Fingerprints(), invite.Fingerprint)
 
 	id, _ := loadIdentity(cfg.DataDir)
+	if id.Phase == phaseRecovered {
+		id.Peers = nil // A recovered node remembers its former peers, but is the only member of its cluster.
+	}
+
 	peers := slices.Concat(id.Peers, staged.Identity.Peers)
 	knowsMember := slices.ContainsFunc(invite.Addresses, func(address string) bool {
 		return address != cfg.Advertise && slices.Contains(peers, address)

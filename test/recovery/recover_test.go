@@ -496,3 +496,29 @@ func TestRecoverFromADamagedState(t *testing.T) {
 		c.Whole(last)
 	})
 }
+
+// A recovered node still has the secret and the addresses of its former cluster. `pier init --invite` must not mistake
+// it for a member of that cluster.
+func TestRecoveredNodeHasNotJoined(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
+		c.Must(err)
+
+		x := c.StartAlone()
+		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+		c.WaitReady()
+		x.Stop()
+
+		cfg := cluster.JoinConfig{DataDir: x.Dir, Token: invite.Token}
+		if joined, err := cluster.HasJoined(cfg); !joined {
+			t.Fatalf("a member doesn't recognize its invite: %v", err)
+		}
+
+		recoverNode(c, x)
+
+		if joined, err := cluster.HasJoined(cfg); joined || err != nil {
+			t.Errorf("after the recovery, HasJoined returns %t, %v", joined, err)
+		}
+	})
+}

@@ -151,8 +151,9 @@ func (p *plan) checkSameCluster(dir, address string) error {
 	}
 
 	if !joined {
-		return fmt.Errorf("%s holds a node of another registry, a restored backup, or a node that has missed a change "+
-			"of the cluster's secret or addresses; if you don't need its data, stop the node (`systemctl stop pier`), "+
+		return fmt.Errorf("%s holds a node of another registry, a recovered node, a restored backup, "+
+			"or a node that has missed a change of the cluster's secret or addresses; "+
+			"if you don't need its data, stop the node (`systemctl stop pier`), "+
 			"empty that directory, delete %s, and run this command again", dir, p.File)
 	}
 
