@@ -219,7 +219,8 @@ func (c *Client) connectionError(err error) error {
 
 	case c.usesSocket:
 		return fmt.Errorf("no answer from the node at %s "+
-			"(is `pier serve` running, and is --data-dir its directory? for another machine, set --server): %w",
+			"(is `pier serve` running, and is --data-dir its directory? "+
+			"for a registry on another machine, run `pier login HOST:PORT` or set --server): %w",
 			c.address, err)
 
 	default:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -299,8 +300,8 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// importUsers adds the users in an htpasswd file. It continues after a line fails, and returns the errors of all failed
-// lines at the end.
+// importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all such
+// lines at the end. Any other error, such as an unreachable node, ends the import.
 func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []string) error {
 	if file == "" {
 		return usageError("add --htpasswd with the file to import")
@@ -319,11 +320,17 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []s
 			continue
 		}
 
-		if err := o.importUser(cmd, text, groups); err != nil {
-			failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
+		err := o.importUser(cmd, text, groups)
+		if err == nil {
+			added++
 			continue
 		}
-		added++
+
+		if !isBadEntry(err) {
+			failed = append(failed, fmt.Errorf("the import stopped at line %d: %w", n+1, err))
+			break
+		}
+		failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
 	}
 
 	if err := o.show(cmd, map[string]int{"added": added}, "added %s", counted(added, "user")); err != nil {
@@ -333,11 +340,22 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []s
 	return errors.Join(failed...)
 }
 
+var errNotHtpasswd = errors.New("not an htpasswd entry; want NAME:HASH")
+
+// isBadEntry reports whether an error from importUser concerns only that line, so that the next line may succeed.
+func isBadEntry(err error) bool {
+	if refusal, ok := errors.AsType[*client.Error](err); ok {
+		return refusal.Status == http.StatusBadRequest || refusal.Status == http.StatusConflict
+	}
+
+	return errors.Is(err, errNotHtpasswd)
+}
+
 // importUser adds the user in one line of an htpasswd file.
 func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []string) error {
 	name, hash, ok := strings.Cut(line, ":")
 	if !ok {
-		return errors.New("not an htpasswd entry; want NAME:HASH")
+		return errNotHtpasswd
 	}
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
