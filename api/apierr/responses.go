@@ -256,7 +256,7 @@ func fromCluster(err error) *Error {
 		return &Error{
 			Status:     503,
 			Code:       Unavailable,
-			Message:    "too few nodes have copies of the image's blobs yet; replication continues, so push the manifest again",
+			Message:    "too few nodes have replicas of the image's blobs yet; replication continues, so push the manifest again",
 			Detail:     digestDetail("digests", short.Digests),
 			RetryAfter: retrySoon,
 		}

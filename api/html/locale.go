@@ -147,7 +147,7 @@ func valuesOf(format, message string) ([]string, bool) {
 
 // settingLabels maps the name of each upstream or webhook setting to the label of its form field.
 var settingLabels = map[string]string{
-	"ahead":    "Copy ahead",
+	"ahead":    "Scheduled sync",
 	"as":       "Prefix here",
 	"ca":       "CA certificate (PEM)",
 	"delay":    "Delay",
@@ -155,7 +155,7 @@ var settingLabels = map[string]string{
 	"format":   "Body",
 	"fresh":    "Tags stay fresh for",
 	"limit":    "Size limit",
-	"platform": "Platforms to copy ahead",
+	"platform": "Platforms to sync",
 	"registry": "Registry",
 	"timeout":  "Timeout",
 	"types":    "Events",

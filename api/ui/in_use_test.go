@@ -45,7 +45,7 @@ func TestRemovingAnAccountWarnsAboutItsList(t *testing.T) {
 		f.Must(nil, err)
 
 		root := logIn(f, n, "root")
-		f.See(n, "/-/access/alice", 200, root, "The in-use list of this account ends")
-		f.See(n, "/-/access/bob", 200, root, "!The in-use list of this account ends")
+		f.See(n, "/-/access/alice", 200, root, "The in-use list of this account is removed")
+		f.See(n, "/-/access/bob", 200, root, "!The in-use list of this account is removed")
 	})
 }

@@ -122,13 +122,13 @@ func printTolerance(w io.Writer, s client.Status) {
 // printReplicas prints the free space, the replication settings, and the progress of any replication under way.
 func printReplicas(w io.Writer, s client.Status) {
 	if s.TakesPushes {
-		fmt.Fprintf(w, "room for %s more, with %s of each layer\n", size(s.Room), counted(s.Replicas, "copy"))
+		fmt.Fprintf(w, "space for %s more, with %s of each layer\n", size(s.Room), counted(s.Replicas, "replica"))
 	}
 	if s.MissingNodes > 0 && !s.RefusesPushes {
-		fmt.Fprintf(w, "layers have fewer copies than --replicas asks for: add %s\n", counted(s.MissingNodes, "node"))
+		fmt.Fprintf(w, "layers have fewer replicas than --replicas asks for: add %s\n", counted(s.MissingNodes, "node"))
 	}
 	if s.HasOneCopy() {
-		fmt.Fprintln(w, "a push waits for only one copy, so an acknowledged push may not survive the loss of a node or zone")
+		fmt.Fprintln(w, "a push waits for only one replica, so an acknowledged push may not survive the loss of a node or zone")
 	}
 	if s.Settings != nil {
 		printReplication(w, *s.Settings)
@@ -143,7 +143,7 @@ func printReplicas(w io.Writer, s client.Status) {
 
 	for _, n := range s.Nodes {
 		if n.Displaced > 0 {
-			fmt.Fprintf(w, "other nodes keep %s for %s, which has no room\n", counted(int(n.Displaced), "blob"), n.Name)
+			fmt.Fprintf(w, "other nodes keep %s for %s, which has no space\n", counted(int(n.Displaced), "blob"), n.Name)
 		}
 	}
 }

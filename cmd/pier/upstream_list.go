@@ -79,20 +79,20 @@ func upstreamActivity(u client.Upstream) string {
 	case u.Offline():
 		return "offline; takes pushes"
 	case u.Failure != "":
-		return fmt.Sprintf("fails since %s (%s); what is here is served", localTime(u.FailsSince), u.Failure)
+		return fmt.Sprintf("fails since %s (%s); cached images are still served", localTime(u.FailsSince), u.Failure)
 	case current != nil:
-		return fmt.Sprintf("copying: %d of %s to go, %s so far%s",
+		return fmt.Sprintf("syncing: %d of %s to go, %s so far%s",
 			current.Tags-current.Done, counted(current.Tags, "tag"), size(current.Bytes), timeLeft(*current))
 	case u.Due:
-		return "about to copy"
+		return "about to sync"
 	case last != nil && last.Error != "":
-		return "the last copy ended early"
+		return "the last sync ended early"
 	case last != nil && last.Failed > 0:
-		return fmt.Sprintf("last copy %s; %s failed", ago(last.Ended), counted(last.Failed, "tag"))
+		return fmt.Sprintf("last sync %s; %s failed", ago(last.Ended), counted(last.Failed, "tag"))
 	case last != nil && len(last.Collisions) > 0:
-		return fmt.Sprintf("last copy %s; skipped repositories that were pushed here", ago(last.Ended))
+		return fmt.Sprintf("last sync %s; skipped repositories that were pushed here", ago(last.Ended))
 	case last != nil:
-		return "last copy " + ago(last.Ended)
+		return "last sync " + ago(last.Ended)
 	case u.Asked.IsZero():
 		return "not asked yet"
 	}
@@ -122,7 +122,7 @@ func printUpstream(w io.Writer, u client.Upstream) {
 	printUpstreamSettings(w, u.Settings)
 
 	if p := u.LastPass; p != nil {
-		fmt.Fprintf(w, "\nlast copy, %s: %s\n", localTime(p.Ended), syncSummary(*p))
+		fmt.Fprintf(w, "\nlast sync, %s: %s\n", localTime(p.Ended), syncSummary(*p))
 		printSyncProblems(w, *p)
 	}
 

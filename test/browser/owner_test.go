@@ -109,7 +109,7 @@ func (b *tab) grant(subject, right, pattern string) {
 	b.follow("Settings")
 	b.press("Add grant")
 	b.fill("User, robot or group", subject)
-	evaluate[string](b, fmt.Sprintf("%s.value = %q", visible("select", "Right"), right))
+	evaluate[string](b, fmt.Sprintf("%s.value = %q", visible("select", "Permission"), right))
 
 	if status := b.enter("Repositories", pattern); status != http.StatusOK {
 		b.Fatalf("granting %s to %s: status %d", right, subject, status)

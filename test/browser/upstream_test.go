@@ -50,11 +50,11 @@ func TestUpstream(t *testing.T) {
 	b.see("hq/app:1 points at " + moved.Hex[:12] + " now")
 	b.follow("Repositories below hq")
 	b.follow("hq/app")
-	b.see("Copy of", there+"/app")
+	b.see("Mirror of", there+"/app")
 	b.follow(there + "/app")
 
 	b.follow("Edit")
-	b.enter("Copy ahead", "**")
+	b.enter("Scheduled sync", "**")
 	as(other, "root").pushRandom(there + "/late:1")
 	b.follow("Remove…")
 	wait.Until(t, time.Minute, "the last pass has ended", func() error {

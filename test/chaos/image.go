@@ -71,7 +71,7 @@ func (r response) hasStatus(code int) bool { return r.err == nil && r.code == co
 
 // earlyRejections are substrings of the 503 responses that a node sends before it has proposed any change.
 var earlyRejections = []string{
-	"too few nodes have copies",
+	"too few nodes have replicas",
 	"disk of this node is full",
 	"has not joined its cluster yet",
 	"no node that has this blob",
