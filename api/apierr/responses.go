@@ -254,9 +254,10 @@ func fromCluster(err error) *Error {
 
 	if short, ok := errors.AsType[*blobsync.TooFewReplicasError](err); ok {
 		return &Error{
-			Status:     503,
-			Code:       Unavailable,
-			Message:    "too few nodes have replicas of the image's blobs yet; replication continues, so push the manifest again",
+			Status: 503,
+			Code:   Unavailable,
+			Message: "too few nodes have replicas of the image's blobs yet; " +
+				"replication continues, so push the manifest again",
 			Detail:     digestDetail("digests", short.Digests),
 			RetryAfter: retrySoon,
 		}

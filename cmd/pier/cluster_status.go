@@ -128,7 +128,8 @@ func printReplicas(w io.Writer, s client.Status) {
 		fmt.Fprintf(w, "layers have fewer replicas than --replicas asks for: add %s\n", counted(s.MissingNodes, "node"))
 	}
 	if s.HasOneCopy() {
-		fmt.Fprintln(w, "a push waits for only one replica, so an acknowledged push may not survive the loss of a node or zone")
+		fmt.Fprintln(w,
+			"a push waits for only one replica, so an acknowledged push may not survive the loss of a node or zone")
 	}
 	if s.Settings != nil {
 		printReplication(w, *s.Settings)

@@ -41,7 +41,10 @@ func TestStatusText(t *testing.T) {
 		status client.Status
 		want   []string // ! means absent
 	}{
-		{plain, []string{"and 1 before pulls stop\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME", "!CAPACITY"}},
+		{plain, []string{
+			"and 1 before pulls stop\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME",
+			"!CAPACITY",
+		}},
 		{zoned, []string{
 			"may not survive", "70% in place, 3 to fetch (2.0 KiB), 4 to hand over", "keep 5 blobs for n3",
 			"far\t1\tcache\tpushes STOP, pulls work", "far\tn3\tnever votes", "-\tn1",

@@ -300,8 +300,8 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-// importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all such
-// lines at the end. Any other error, such as an unreachable node, ends the import.
+// importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all
+// such lines at the end. Any other error, such as an unreachable node, ends the import.
 func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []string) error {
 	if file == "" {
 		return usageError("add --htpasswd with the file to import")
