@@ -5,9 +5,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Unlike a push, these commands never create a repository, and leave a mirrored repository mirrored. Scanners use them
-// everywhere, and all other clients use them in mirrored repositories.
-var attachmentCommands = numbered{100: Attach{}, 101: LinkAttachmentBlob{}}
+// Unlike a push, the commands below never create a repository, and leave a mirrored repository mirrored. Scanners use
+// them everywhere, and all other clients use them in mirrored repositories.
 
 // Attach stores an untagged manifest whose subject is in the repository, and removes the attachments that it replaces.
 // The result and the errors are those of PutManifest. The command is also refused with ErrManifestUnknown if the

@@ -39,8 +39,6 @@ func auditNumber(tx *bolt.Tx, k []byte) uint64 {
 
 const auditedNumber = 90
 
-var auditCommands = numbered{auditedNumber: Audited{}, 91: AuditMembers{}}
-
 // AuditRecord is an entry of the replicated audit log.
 type AuditRecord struct {
 	// ID identifies the request. A record replaces an earlier one with the same ID.

@@ -18,8 +18,6 @@ type blobRecord struct {
 	First  uint64       // log index of the upload that created this record
 }
 
-var blobCommands = numbered{8: LinkBlob{}, 9: MountBlob{}, 10: DeleteBlob{}}
-
 // LinkBlob adds a blob to a repository after an upload, and records the command's log index in the blob's Since field.
 // The command is refused with ErrSizeMismatch if the registry already has the blob with a different size, and with
 // ErrQuota if the blob would exceed a quota.

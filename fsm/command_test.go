@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -114,7 +113,7 @@ func TestGoldenBytes(t *testing.T) {
 			t.Errorf("%T reads back as %+v, %+v, %v", c, id, back, err)
 		}
 	}
-	for _, k := range slices.Concat(commandTypes...) {
+	for _, k := range commandTypes {
 		if k != nil && !covered[reflect.TypeOf(k)] {
 			t.Errorf("%T has no golden bytes", k)
 		}

@@ -18,8 +18,6 @@ const (
 	fieldReadme      = "readme"
 )
 
-var descriptionCommands = numbered{105: DescribeRepository{}}
-
 // DescribeRepository changes a repository's description, its README, or both. A nil text stays unchanged, and an empty
 // one is removed. The texts follow the repository when it is renamed, deleted or restored, and are removed with it.
 //

@@ -90,8 +90,6 @@ func (c *change) documentChanged(kind, name string) {
 	}
 }
 
-var documentCommands = numbered{26: PutDocument{}, 27: DeleteDocument{}, 75: AddDocument{}, 76: PauseWebhook{}}
-
 // PutDocument creates or replaces a document, and returns a DocumentResult. The command is refused with
 // ErrDocumentTooBig if the body exceeds 256 KiB. If Expected doesn't match the stored document's Generation, the error
 // is ErrDocumentExists, ErrDocumentUnknown or ErrDocumentChanged, all of which IsDocumentConflict recognizes.

@@ -12,22 +12,13 @@ import (
 )
 
 // numbered assigns numbers to the types of commands or results. The element at index n is a value of the type that is
-// encoded as n. These numbers are stored, so they must never change. TestGoldenBytes fails if two commands share a
-// number.
+// encoded as n. These numbers are stored, so they must never change.
 type numbered []any
 
-var (
-	commandTypes = []numbered{
-		attachmentCommands, auditCommands, blobCommands, documentCommands, groupCommands, namespaceCommands, sweepCommands,
-		purgeCommands, holdCommands, inviteCommands, manifestCommands, nodeCommands, descriptionCommands,
-		policyCommands, principalCommands, repositoryCommands, restoreCommands, settingCommands, tagCommands, renewCommands,
-		tokenCommands, mirrorCommands, replicationCommands,
-	}
-	resultTypes = []numbered{{
-		nil, Done{}, PutManifestResult{}, DeleteTagsResult{}, SweepResult{}, PrincipalResult{}, DocumentResult{},
-		errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyResult{}, SweepBatchResult{},
-	}}
-)
+var resultTypes = numbered{
+	nil, Done{}, PutManifestResult{}, DeleteTagsResult{}, SweepResult{}, PrincipalResult{}, DocumentResult{},
+	errorNumber(0), &MissingError{}, &ReferencedError{}, &EpochError{}, PolicyResult{}, SweepBatchResult{},
+}
 
 // errorNumber is the stored form of an error with which a command was refused: an index into numberedErrors. The
 // message isn't stored, because all nodes must store the same bytes, and messages change between versions of Pier and
@@ -60,14 +51,11 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// encodeTyped encodes the number that the tables assign to v's type, then the header values, and then v.
-func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
+// encodeTyped encodes the number that the table assigns to v's type, then the header values, and then v.
+func encodeTyped(table numbered, v any, header ...any) ([]byte, error) {
 	hasSameType := func(known any) bool { return reflect.TypeOf(known) == reflect.TypeOf(v) }
 
-	typeNumber := 0
-	for _, table := range tables {
-		typeNumber = max(typeNumber, slices.IndexFunc(table, hasSameType))
-	}
+	typeNumber := slices.IndexFunc(table, hasSameType)
 	if typeNumber <= 0 {
 		return nil, fmt.Errorf("%T is not a known type of command or result", v)
 	}
@@ -78,17 +66,14 @@ func encodeTyped(tables []numbered, v any, header ...any) ([]byte, error) {
 }
 
 // decodeTyped is the inverse of encodeTyped. The elements of header must be pointers. decodeTyped returns an
-// *UnknownCommandError if none of the tables has the encoded type number.
-func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
+// *UnknownCommandError if the table lacks the encoded type number.
+func decodeTyped(table numbered, data []byte, header ...any) (any, error) {
 	if len(data) == 0 {
 		return nil, errors.New("can't decode a command or result from empty data")
 	}
 
 	typeNumber := data[0]
-	i := slices.IndexFunc(tables, func(table numbered) bool {
-		return int(typeNumber) < len(table) && table[typeNumber] != nil
-	})
-	if i < 0 {
+	if int(typeNumber) >= len(table) || table[typeNumber] == nil {
 		return nil, &UnknownCommandError{Type: typeNumber}
 	}
 
@@ -96,7 +81,7 @@ func decodeTyped(tables []numbered, data []byte, header ...any) (any, error) {
 	defer msgpack.PutDecoder(decoder)
 	decoder.Reset(bytes.NewReader(data[1:]))
 
-	target := reflect.New(reflect.TypeOf(tables[i][typeNumber]))
+	target := reflect.New(reflect.TypeOf(table[typeNumber]))
 	if err := decoder.DecodeMulti(append(header, target.Interface())...); err != nil {
 		return nil, fmt.Errorf("decode a %s: %w", target.Type().Elem(), err)
 	}

@@ -195,8 +195,6 @@ func isReferenced(tx *bolt.Tx, it item) bool {
 	return isNeeded(tx, it.repo, hash(it.name))
 }
 
-var sweepCommands = numbered{12: Sweep{}, 51: SweepBatch{}}
-
 // Sweep runs one step of garbage collection: it removes about a thousand unreferenced items whose leases have expired.
 // Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
 // them expire. The command returns a SweepResult. It may read all leases, so SweepBatch replaces it once all nodes

@@ -2,8 +2,6 @@ package fsm
 
 import "slices"
 
-var groupCommands = numbered{97: ChangeGroup{}}
-
 // ChangeGroup adds accounts to a group or removes them from it, and leaves their other groups alone. Each account whose
 // groups change gets a new Generation. If one of the accounts doesn't exist, the command is refused with
 // ErrPrincipalUnknown, and changes none of them.

@@ -28,8 +28,6 @@ type hold struct {
 	Renewed uint64 // time of the last renewal, in Unix milliseconds
 }
 
-var holdCommands = numbered{13: Hold{}}
-
 // Hold pauses garbage collection while a backup is running. Each backup has its own pause, called a hold, which lapses
 // unless the backup repeats the command within ten minutes. The command is refused with ErrCommandInvalid if a field
 // exceeds its limit, or if there are too many holds.

@@ -29,8 +29,6 @@ func (i Invite) isExpired(now uint64) bool {
 	return now < i.Created || now-i.Created > i.Lifetime
 }
 
-var inviteCommands = numbered{19: CreateInvite{}, 20: RedeemInvite{}}
-
 // CreateInvite stores a new invite, and removes the expired ones. An invite is revoked when its creator's credentials
 // become invalid, or when the creator loses the admin permission on all repositories. If either has already happened,
 // the command is refused with ErrAccessChanged.

@@ -57,8 +57,6 @@ type manifestRecord struct {
 	By      string
 }
 
-var manifestCommands = numbered{1: PutManifest{}, 2: DeleteManifest{}, 50: ImportManifest{}}
-
 // PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
 // manifests that the manifest requires. The command returns a PutManifestResult.
 //

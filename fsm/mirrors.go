@@ -21,8 +21,6 @@ import (
 // cacheLease is how many hours a pull-through cache keeps an untagged manifest: ten years.
 const cacheLease = 10 * 365 * 24
 
-var mirrorCommands = numbered{41: CopyManifest{}, 42: CopyBlob{}, 43: EvictBlobs{}, 44: SeparateMirrorQuotas{}}
-
 // checkMirrored returns ErrNotMirrored if the upstream doesn't exist, or if the repository exists but doesn't mirror
 // it.
 func (c *change) checkMirrored(upstream string, name Repo) error {

@@ -9,7 +9,6 @@ import (
 
 // The records of accounts and grants can't get new fields, so documents hold what namespaces add to them. Only commands
 // of level 2 create those documents. Older commands clean them up, which changes nothing while a member has level 1.
-var namespaceCommands = numbered{70: SetOwnerLimits{}, 71: AddNamespaceRobot{}, 72: PutDelegatedGrant{}}
 
 // OwnerLimitsName is the name of the only document of the kind KindLimits.
 const OwnerLimitsName = "owners"

@@ -8,8 +8,6 @@ import (
 	"pier/internal/model"
 )
 
-var nodeCommands = numbered{16: BootNode{}, 17: ForgetNode{}, 18: MarkNode{}}
-
 // BootNode records that a node has started, with the fields that model.Node describes. The command is refused with an
 // *EpochError if the node has started before with a higher Epoch, or with the same Epoch and a different Nonce. Either
 // means that the node's disk was rolled back to an older copy.

@@ -23,8 +23,6 @@ type PersonalToken struct {
 // MaxTokens is the maximum number of personal tokens per user.
 const MaxTokens = 32
 
-var tokenCommands = numbered{31: PutToken{}, 32: DeleteToken{}}
-
 // PutToken adds a personal token to a user, or updates one.
 //
 // The command is refused with:

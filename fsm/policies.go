@@ -256,8 +256,6 @@ func matchesTag(patterns []string, t Tag) bool {
 	return pattern.MatchTag(string(t), patterns...)
 }
 
-var policyCommands = numbered{14: PutPolicy{}, 15: DeletePolicy{}, 80: EditPolicy{}}
-
 // PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules
 // named in Unset, then applies the rules that Policy sets, and leaves all other rules unchanged. If no rules remain,
 // the policy is removed. The command is refused with ErrPolicyInvalid if a pattern or a rule is invalid.

@@ -155,10 +155,6 @@ func checkPrincipal(name string) error {
 	return checkID(name)
 }
 
-var principalCommands = numbered{
-	22: PutPrincipal{}, 23: DeletePrincipal{}, 24: PutGrant{}, 25: DeleteGrant{}, 108: RecordRobotUses{},
-}
-
 // PutPrincipal creates or replaces a user or robot, and returns a PrincipalResult. Creating the first user of a new
 // registry makes that user an administrator and turns on access control.
 //

@@ -55,8 +55,6 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 	}
 }
 
-var purgeCommands = numbered{40: Purge{}}
-
 // Purge permanently removes a manifest and its tags, even from the trash. The next sweeps remove the layers, manifests
 // and referrers that were only kept for this manifest. A tag that used to point at another image stays in the trash,
 // and can be restored to that image.

@@ -9,8 +9,6 @@ import (
 	"pier/internal/model"
 )
 
-var replicationCommands = numbered{60: RecordFlags{}, 61: SetReplication{}}
-
 // SettingReplication is the cluster setting that holds the encoded replicationRecord.
 const SettingReplication = "replication"
 

@@ -137,8 +137,6 @@ func (c *change) countTags(repo repoID, delta int) {
 	}
 }
 
-var repositoryCommands = numbered{5: DeleteRepository{}, 7: RenameRepository{}}
-
 // DeleteRepository deletes a repository, which can then be restored during the undo period. The command is refused with
 // ErrNameUnknown if the repository doesn't exist, and with ErrDeletesImmutable if it has immutable tags and Force is
 // false.

@@ -9,8 +9,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-var restoreCommands = numbered{4: RestoreManifest{}, 6: RestoreRepository{}, 95: UndeleteManifest{}, 96: UndeleteTags{}}
-
 // RestoreRepository restores the deleted repository Repo under the name As. If several deleted repositories were named
 // Repo, the command restores the one that was deleted last.
 //

@@ -2,8 +2,6 @@ package fsm
 
 import bolt "go.etcd.io/bbolt"
 
-var settingCommands = numbered{21: SetSetting{}}
-
 // SetSetting changes a cluster setting, or removes the setting if Value is empty. The command is refused with
 // ErrIDInvalid if it would set SettingAccess to anything other than AccessOn or AccessOpen.
 type SetSetting struct {

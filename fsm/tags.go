@@ -197,8 +197,6 @@ func (c *change) expireTag(repo repoID, tag Tag) bool {
 	return c.dropTrashedTag(repo, tag)
 }
 
-var tagCommands = numbered{3: DeleteTags{}}
-
 // DeleteTags moves tags to the trash, and returns a DeleteTagsResult. It considers only the first 10,000 tags, and
 // skips those that no longer exist or have moved. The command is refused with ErrManifestUnknown if that leaves nothing
 // to delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.

@@ -11,8 +11,6 @@ import (
 // that an image that is pulled once a day never expires.
 const pullLease = 2*24 + 1
 
-var renewCommands = numbered{11: Renew{}}
-
 // Renew postpones garbage collection of the blobs and manifests that clients have used, by extending their leases. This
 // keeps an item from being removed right after a client was told that it exists. It also records when manifests were
 // pulled. Unknown items are ignored.
