@@ -98,6 +98,7 @@ nav:
       - Full disk: runbooks/full-disk.md
       - Break-in: runbooks/break-in.md
       - Failing disk: runbooks/failing-disk.md
+      - Damaged state: runbooks/damaged-state.md
       - Missing replicas: runbooks/missing-replicas.md
       - Server errors: runbooks/server-errors.md
       - Expiring credentials: runbooks/expiry.md

@@ -72,6 +72,7 @@ type API struct {
 	cfg      Config
 	access   *access.Control
 	registry *registry.Registry
+	state    *fsm.State
 	admin    *admin.Admin
 	metrics  *metrics
 	pools    *request.Pools
@@ -105,6 +106,7 @@ func New(
 
 	a := &API{
 		cfg:      cfg,
+		state:    state,
 		access:   control,
 		metrics:  newMetrics(cfg, imgs.Signatures, cluster.Status),
 		registry: registry.New(cfg.Node, state, imgs, m, control, cfg.Resources),
@@ -140,7 +142,7 @@ func New(
 		CA:      cfg.CA,
 		Images:  imgs,
 		Status:  cluster.Status,
-		Ready:   func() error { return a.cfg.Ready(false) },
+		Ready:   a.checkIntact,
 	}
 
 	var err error
@@ -165,7 +167,7 @@ func (a *API) Peer() http.Handler {
 	tracked := func(next http.Handler) http.Handler {
 		return a.track(false, route(request.RoutePeer, next))
 	}
-	relayed := a.whenReady(request.Handle(a.registry.ServePeer))
+	relayed := a.require(a.checkReady, request.Handle(a.registry.ServePeer))
 
 	mux := http.NewServeMux()
 	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
@@ -189,18 +191,18 @@ func (a *API) router(operator bool) http.Handler {
 		r.Method(method, "/metrics", route("metrics", a.limitConcurrency(request.Handle(a.getMetrics))))
 	}
 
-	token := route("token", a.whenReady(a.limitConcurrency(request.Handle(a.access.ServeToken))))
+	token := route("token", a.require(a.checkReady, a.limitConcurrency(request.Handle(a.access.ServeToken))))
 	r.Method(http.MethodGet, access.TokenPath, token)
 	r.Method(http.MethodPost, access.TokenPath, token)
 
-	v2 := a.whenReady(a.limitConcurrency(request.Handle(a.registry.Serve)))
+	v2 := a.require(a.checkReady, a.limitConcurrency(request.Handle(a.registry.Serve)))
 	r.Handle(registry.Prefix, v2)
 	r.Handle(registry.Prefix+"/*", v2)
 
 	r.Route(client.Prefix, func(r chi.Router) {
 		r.Use(adminRoute, a.limitConcurrency)
 		if !operator {
-			r.Use(a.whenReady)
+			r.Use(func(next http.Handler) http.Handler { return a.require(a.checkIntact, next) })
 		}
 		a.admin.Route(r)
 	})

@@ -41,6 +41,9 @@ type NodeStats struct {
 	RaftApplyTime time.Duration
 	StateInstalls uint64 // how many snapshots from other nodes were installed
 	StateChecked  bool   // whether the state file has passed its check since the start
+	StateDamaged  bool   // whether the state is damaged or disputed
+	StateCompared bool   // whether the cluster has the command level that comparing states requires
+	StateAgreed   time.Time
 	RaftRole      string // "leader", "voter" or "nonvoter"
 	RaftVoting    bool   // the node is a voter and currently takes part in elections
 	HasLeader     bool
@@ -169,7 +172,8 @@ func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 		return nil
 	}
 
-	if err := a.cfg.Ready(false); err != nil {
+	// A node with a damaged state isn't ready, but its metrics must still raise the alert.
+	if err := a.checkReady(); err != nil && a.state.Damage() == nil {
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"time"
@@ -13,11 +14,19 @@ import (
 // ErrStarting is the error that Config.Ready returns until this node has received the cluster's state.
 var ErrStarting = errors.New("this node has not joined its cluster yet")
 
-// whenReady is middleware that responds with status 503 while this node can't serve clients. For example, a node can't
-// authenticate anyone before it has received the cluster's state.
-func (a *API) whenReady(next http.Handler) http.Handler {
+// checkReady returns an error while this node can't serve clients. For example, a node can't authenticate anyone before
+// it has received the cluster's state.
+func (a *API) checkReady() error { return a.cfg.Ready(false) }
+
+// checkIntact is like checkReady, but also fails on a single node that still serves pulls from a damaged state.
+func (a *API) checkIntact() error { return cmp.Or(a.state.Damage(), a.checkReady()) }
+
+// require is middleware that responds with status 503 while check fails. The control socket stays open on a node with a
+// damaged state, so that the operator can export the images.
+func (a *API) require(check func() error, next http.Handler) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		if err := a.cfg.Ready(false); err != nil {
+		isRescue := request.Of(w).Operator() && a.state.Damage() != nil
+		if err := check(); err != nil && !isRescue {
 			return &model.UnavailableError{Reason: err.Error(), Err: err}
 		}
 
@@ -59,6 +68,9 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 		err = a.cfg.Ready(purpose == "push")
 	case "restart":
 		err = a.checkRestart()
+		if a.state.Damage() != nil {
+			err = a.checkReady()
+		}
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)

@@ -70,10 +70,6 @@ func (c *collector) isPinned(d digest.Digest) bool {
 
 // run collects garbage every collectInterval, and more often while the disk is full, until ctx ends.
 func (c *collector) run(ctx context.Context) {
-	if err := c.cfg.WaitChecked(ctx); err != nil {
-		return
-	}
-
 	timer := time.NewTimer(diskCheckInterval)
 	defer timer.Stop()
 
@@ -111,6 +107,9 @@ func (c *collector) cleanQuarantine(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 
+	if err := c.cfg.WaitChecked(ctx); err != nil {
+		return
+	}
 	if err := c.index.Current(ctx); err != nil {
 		return
 	}
@@ -171,6 +170,9 @@ func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, erro
 	}
 
 	if since == AllFiles || !complete {
+		if err := c.cfg.VerifyState(ctx); err != nil {
+			return 0, err
+		}
 		return last, c.store.Aside.Hide(ctx, c.isGarbage)
 	}
 

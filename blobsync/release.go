@@ -79,13 +79,12 @@ func (s *surplusBlobs) count() int64 {
 
 // run releases surplus replicas until ctx ends.
 func (s *surplusBlobs) run(ctx context.Context) {
-	if err := s.cfg.WaitChecked(ctx); err != nil {
-		return
-	}
-
 	for {
 		if err := wait.Sleep(ctx, minReleaseBackoff); err != nil {
 			return
+		}
+		if err := s.cfg.WaitChecked(ctx); err != nil {
+			continue
 		}
 
 		due, next := s.takeDue()

@@ -97,7 +97,7 @@ func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress)
 	}
 }
 
-// scrubNextFolder verifies the blobs in the next directory. Before the first directory, it also checks the manifests.
+// scrubNextFolder verifies the blobs in the next directory. Before the first directory, it also checks the state.
 func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	folder := int(c.folder.Load() % store.Folders)
 	if folder == 0 {
@@ -123,7 +123,7 @@ func (c *scrubber) scrubState(ctx context.Context) {
 
 	if err != nil && ctx.Err() == nil {
 		c.failed = true
-		c.s.cfg.Logger.Error("can't check or repair all manifests", "err", err)
+		c.s.cfg.Logger.Error("the state has not passed its check", "err", err)
 	}
 }
 

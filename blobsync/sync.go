@@ -144,6 +144,9 @@ type Config struct {
 	// WaitChecked blocks until the state's file is known to be intact, and fails if it isn't. No blob is removed or
 	// released before then, because a damaged state could make a needed blob look like garbage.
 	WaitChecked func(context.Context) error
+	// VerifyState is like WaitChecked, but checks the file again. It precedes each search for files that the state
+	// doesn't list. It defaults to WaitChecked.
+	VerifyState func(context.Context) error
 
 	// StateDisk and StateSpace describe the disk that holds the Raft log and the replicated state. A push writes to
 	// that disk too. Both fields default to the store's disk.
@@ -159,6 +162,9 @@ func (cfg Config) withDefaults(st *store.Store) Config {
 	}
 	if cfg.WaitChecked == nil {
 		cfg.WaitChecked = func(context.Context) error { return nil }
+	}
+	if cfg.VerifyState == nil {
+		cfg.VerifyState = cfg.WaitChecked
 	}
 	if cfg.CheckState == nil {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }

@@ -29,6 +29,7 @@ type Cluster struct {
 	*reader
 	*voteKeeper
 	*membership
+	*stateComparer
 
 	bootstrap  *bootstrap
 	reconciler *reconciler
@@ -72,6 +73,7 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 		return nil, err
 	}
 
+	c.stateComparer = &stateComparer{node: n, reads: c.reader}
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	c.disk = &diskWatch{node: n, members: c.membership}
@@ -102,15 +104,7 @@ func (n *node) open() error {
 		return err
 	}
 
-	n.port, err = transport.New(transport.Config{
-		ID:       id.ID,
-		Listen:   n.cfg.Listen,
-		Secrets:  n.cfg.Secrets,
-		Network:  n.cfg.Network,
-		Resolver: n.cfg.Resolver,
-		Logger:   n.cfg.Logger,
-		Admit:    n.admit,
-	})
+	n.port, err = transport.New(n.cfg.portConfig(id.ID, n.admit))
 	if err != nil {
 		return err
 	}
@@ -149,6 +143,7 @@ func (n *node) raftConfig(logPath string) raftnet.Config {
 			Path:        logPath,
 			Disk:        n.cfg.Disk,
 			Fatal:       n.cfg.Fatal,
+			StateDamage: n.state.Damage,
 			MakeRoom:    n.cfg.MakeRoom,
 			BeforeWrite: n.cfg.beforeLogWrite,
 		},
@@ -259,6 +254,7 @@ func (n *node) Close() {
 func (c *Cluster) handler() http.Handler {
 	parts := []interface{ register(*http.ServeMux) }{
 		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch, c.disk,
+		c.stateComparer,
 	}
 
 	mux := http.NewServeMux()
@@ -313,6 +309,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })
 	group.Go(func() error { return c.disk.run(running) })
+	group.Go(func() error { return c.stateComparer.run(running) })
 	group.Go(func() error { return c.rotator.Run(running) })
 
 	select {

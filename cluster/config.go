@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"io"
 	"log/slog"
 	"net/http"
 	"path/filepath"
@@ -33,6 +34,20 @@ type State interface {
 
 	// WaitApplied blocks until AppliedIndex is at least index. It fails if ctx is canceled first.
 	WaitApplied(ctx context.Context, index uint64) error
+
+	// WaitChecked blocks until the state has checked its file, and fails if the state is damaged or disputed.
+	WaitChecked(ctx context.Context) error
+	// OpenSnapshot returns a copy of the state for another node, and fails if the state is damaged or disputed.
+	OpenSnapshot() (io.ReadCloser, error)
+	// Checksums returns the checksums of the latest commits from the log index since onwards, oldest first. The list is
+	// empty if the state has no checksum, or isn't known to match it.
+	Checksums(since uint64) []model.StateChecksum
+	// MarkDamaged stops a state that is known to be wrong. Damage returns an error from then on.
+	MarkDamaged(reason error)
+	Damage() error
+	// SetDispute records why nobody can tell whether the state is right, or nil. Dispute returns that reason.
+	SetDispute(reason error)
+	Dispute() error
 }
 
 // Metadata gives access to the cluster's own records in the replicated state.
@@ -128,6 +143,13 @@ type Stats struct {
 	Compacting bool `json:",omitempty"`
 	// CompactionFailed is true if the last attempt to compact the state file has failed.
 	CompactionFailed bool `json:",omitempty"`
+
+	// StateDamaged is true if the node's state is damaged, or differs from that of a majority.
+	StateDamaged bool `json:",omitempty"`
+	// StateDisputed is true if the node's state differs from a voter's state, and no majority agrees.
+	StateDisputed bool `json:",omitempty"`
+	// StateAgreed is when a majority of the voters was last found to have the same state as the node.
+	StateAgreed time.Time `json:",omitzero"`
 }
 
 // Config describes how a node takes part in a cluster. Fields left at their zero value use the documented default, if
@@ -188,6 +210,9 @@ type Config struct {
 	// is true while the cluster has no replication settings, so that each node follows its own ReplicationFlags.
 	InviteSettings func(withReplication bool) map[string]string
 
+	// StateRepaired is true if the state has been replaced with the result of FetchState since the node last ran.
+	StateRepaired bool
+
 	// Version is the version of Pier that this node reports.
 	Version string
 	// PeerHandler serves requests from other members, except for this package's RPCs under /cluster/.
@@ -221,4 +246,17 @@ func (c Config) withDefaults() Config {
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 64<<20)
 
 	return c
+}
+
+// portConfig returns the settings of the cluster port for the node with the given ID. admit may be nil.
+func (c Config) portConfig(id model.NodeID, admit func(string, model.NodeID) error) transport.Config {
+	return transport.Config{
+		ID:       id,
+		Listen:   c.Listen,
+		Secrets:  c.Secrets,
+		Network:  c.Network,
+		Resolver: c.Resolver,
+		Logger:   c.Logger,
+		Admit:    admit,
+	}
 }

@@ -19,6 +19,7 @@ const deadDiskSeconds = 60
 
 // diskWatch makes this node give up leadership if its disk is full, hangs or rejects writes. Such a leader blocks every
 // change, but Raft would keep it, because heartbeats don't touch the disk (hashicorp/raft v1.7.3, issue 503).
+// A damaged state counts as a disk that rejects writes.
 type diskWatch struct {
 	*node
 	members *membership
@@ -54,7 +55,7 @@ func (w *diskWatch) run(ctx context.Context) error {
 		w.stalled = load.Stalled
 
 		switch {
-		case w.cfg.Disk.Failure() != nil:
+		case w.raft.Log.Failed():
 			if w.raft.Leading() {
 				// Writing the barrier to the log fails, which makes Raft step down.
 				_ = w.raft.Await(ctx, w.raft.Barrier(time.Second))

@@ -14,6 +14,11 @@ import (
 
 // clusterProblems lists what keeps the cluster as a whole from being healthy.
 func (s Status) clusterProblems() []string {
+	isDamagedSelf := func(n NodeStatus) bool { return n.Self && n.StateDamaged }
+	if slices.ContainsFunc(s.Nodes, isDamagedSelf) {
+		return nil // A node with a damaged state can judge neither the quorum nor the replicas.
+	}
+
 	var problems []string
 	if !s.Quorum {
 		problems = append(problems, "no majority of the voters answers")
@@ -94,6 +99,10 @@ func (n NodeStatus) fault() string {
 	switch {
 	case !n.answers:
 		return "does not answer"
+	case n.StateDamaged:
+		return "has a damaged state; " + model.DamagedStateRunbook
+	case n.StateDisputed:
+		return "has another state than a voter, and no majority agrees; " + model.DamagedStateRunbook
 	case n.Full:
 		return "has a full disk"
 	case n.DiskFault != "":

@@ -342,6 +342,9 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 
 	for !isClosed(v.booted) {
 		leaderChanged := v.raft.LeaderChange.Wait()
+		if err := v.state.Damage(); err != nil {
+			return 0, err
+		}
 		if v.identity.isRemoved() {
 			return 0, ErrNotMember
 		}
@@ -509,6 +512,12 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
 	}
 
+	if n.cfg.StateRepaired {
+		if err := n.raft.Log.AdoptState(); err != nil {
+			return "", err
+		}
+	}
+
 	complete, err := n.raft.Log.CheckComplete()
 	if err != nil {
 		return "", err
@@ -547,6 +556,8 @@ func (n *node) NotVoting() string {
 	switch {
 	case n.cfg.Disk.Failure() != nil:
 		return "its disk has refused a write; it votes again when the disk works"
+	case n.state.Damage() != nil:
+		return "its state is damaged; it votes again after a repair"
 	case n.Voting() || !n.inCluster() || n.identity.isRemoved():
 		return ""
 	case own.outdated():

@@ -63,6 +63,11 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, ind
 // If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. Append returns
 // ErrNotMember if this node was removed from the cluster.
 func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	// A command that was derived from a damaged state would carry the damage to all nodes.
+	if err := f.state.Damage(); err != nil {
+		return nil, 0, err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 

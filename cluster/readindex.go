@@ -51,8 +51,12 @@ func (r *reader) register(mux *http.ServeMux) {
 //   - *BehindError if this node can reach a majority, but doesn't catch up within five seconds. ReadIndex fails without
 //     waiting if this node's disk is full or rejects writes, or if the disk hangs while another node is the leader.
 //   - ErrNotMember if this node was removed from the cluster.
-//   - *model.UnavailableError if this node is still trying to form or join a cluster.
+//   - *model.UnavailableError if this node is still trying to form or join a cluster, or its state is damaged.
 func (r *reader) ReadIndex(ctx context.Context) error {
+	if err := r.state.Damage(); err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 

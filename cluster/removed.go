@@ -50,7 +50,7 @@ func (n *node) trackRemovals() error {
 	// A configuration that is older than the saved one, as in a restored state, lacks the nodes that joined later.
 	isStale := index < stored.MembersIndex
 	awaitsSecondClusterCheck := stored.Phase == phaseRecovered && !stored.wasMember()
-	if len(servers) == 0 || isStale || awaitsSecondClusterCheck {
+	if len(servers) == 0 || isStale || awaitsSecondClusterCheck || n.state.Damage() != nil {
 		return nil
 	}
 

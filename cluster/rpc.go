@@ -181,18 +181,24 @@ func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []b
 // callAddress sends an RPC to whichever node listens at address. A node needs this before it has joined, when it
 // doesn't know the IDs of the other nodes yet.
 func (p *peers) callAddress(ctx context.Context, address, name string, request, response any) error {
-	client := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return p.port.Dial(ctx, transport.ProtoPeer, "", address)
-	})
-
-	// CloseIdleConnections misses the connection of a canceled request that is still being torn down. The short idle
-	// timeout closes that connection later.
-	client.IdleConnTimeout = time.Second
+	client := newAddressTransport(p.port, address)
 	defer client.CloseIdleConnections()
 
 	return callJSON(name, request, response, func(path string) ([]byte, error) {
 		return post(ctx, client, "http://peer/cluster/"+path, nil)
 	})
+}
+
+// newAddressTransport returns an HTTP transport that sends all requests to whichever node listens at address.
+func newAddressTransport(port *transport.Port, address string) *http.Transport {
+	client := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return port.Dial(ctx, transport.ProtoPeer, "", address)
+	})
+
+	// CloseIdleConnections misses the connection of a canceled request that is still being torn down. The short idle
+	// timeout closes that connection later.
+	client.IdleConnTimeout = time.Second
+	return client
 }
 
 // callJSON encodes an RPC as a path with a query string, passes that to send, and decodes the result into response.

@@ -100,7 +100,7 @@ func (n *node) ownReport() report {
 		AppliedIndex:  n.state.AppliedIndex(),
 		Version:       n.cfg.Version,
 		Started:       n.started,
-		Member:        n.IsReady() && n.Voting() && !n.identity.isRemoved() && n.cfg.Disk.Failure() == nil,
+		Member:        n.IsReady() && n.Voting() && !n.identity.isRemoved() && !n.raft.Log.Failed(),
 		Secrets:       n.rotator.Secrets().Fingerprints(),
 		WaitsForSpace: n.state.WaitsForSpace(),
 		NotVoting:     n.NotVoting(),

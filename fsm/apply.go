@@ -52,6 +52,7 @@ type applier struct {
 	waitsForSpace atomic.Bool
 	forecasts     forecastCache
 	contents      contentChanges
+	checksums     checksumHistory
 
 	// writing is held while entries are applied or committed.
 	writing writeLock
@@ -161,7 +162,9 @@ func (a *applier) scheduleCommit() {
 }
 
 func (u *uncommitted) isFull() bool {
-	return len(u.logs) >= maxEntries || u.size >= maxBytes || u.change.writes >= maxWrites
+	// Ending at fixed log indexes gives even busy nodes common points at which to compare their checksums.
+	isAtBoundary := len(u.logs) > 0 && u.last%maxEntries == 0
+	return isAtBoundary || len(u.logs) >= maxEntries || u.size >= maxBytes || u.change.writes >= maxWrites
 }
 
 // apply applies log entries in the open transaction, which it begins if necessary, and returns their encoded results.
@@ -184,6 +187,7 @@ func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 		if open.change == nil {
 			open.change = newChange(open.tx)
 			open.change.leaveOut = a.cfg.LeaveOut
+			open.change.logger = a.cfg.Logger
 			open.term = readNumber(open.tx, keyTerm)
 		}
 
@@ -286,6 +290,7 @@ func (a *applier) commit() {
 		return
 	}
 
+	a.recordChecksum()
 	a.noteRemovals(attempt.last, attempt.change.removedBlobs)
 	a.compaction.record(attempt)
 	a.advance(attempt.last, attempt.change.uploads)
@@ -302,8 +307,8 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 	defer func() { _ = open.tx.Rollback() }()
 
 	err := boltfile.Guard(a.cfg.Path, func() error {
-		putNumber(open.tx, keyApplied, open.last)
-		putNumber(open.tx, keyTerm, open.term)
+		open.change.putNumber(keyApplied, open.last)
+		open.change.putNumber(keyTerm, open.term)
 		if err := open.change.store(); err != nil {
 			return err
 		}

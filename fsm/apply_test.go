@@ -89,7 +89,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 		wants uint64
 	}{
 		{"a layer", 1, 1}, {"a manifest", 2, 1}, {"a snapshot", 2, 3}, {"another manifest", 3, 3}, {"a setting", 4, 5},
-		{"many manifests", maxEntries + 3, 5}, {"too many manifests", maxEntries + 4, maxEntries + 5},
+		{"many manifests", maxEntries - 2, 5}, {"too many manifests", maxEntries + 4, maxEntries},
 	} {
 		if step.what == "a snapshot" {
 			_, err := s.Snapshot()

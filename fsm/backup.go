@@ -17,7 +17,8 @@ type Checksum interface {
 }
 
 // OpenCopy returns a consistent copy of the state file, preceded by its checksum. The copy takes up space next to the
-// state file until the caller closes it. OpenCopy fails if the state is empty or the copy can't be written.
+// state file until the caller closes it. OpenCopy fails if the state is empty, damaged or disputed, or if the copy
+// can't be written.
 func (s *State) OpenCopy(checksum Checksum) (io.ReadCloser, error) {
 	_, file, err := s.openOwn(checksum)
 	return file, err

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"errors"
+	"log/slog"
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
@@ -48,6 +49,7 @@ type change struct {
 
 	rules    cachedRules
 	leaveOut func(error)
+	logger   *slog.Logger
 }
 
 // Counts holds the totals for the whole registry. Commands keep them up to date.
@@ -86,7 +88,8 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 
 	if entry.Type == raft.LogConfiguration {
 		c.urgent = true
-		return nil, c.tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(entry.Index), entry.Data...))
+		c.put(bucketMeta, keyConfiguration, append(number(entry.Index), entry.Data...))
+		return nil, c.err
 	}
 	if entry.Type != raft.LogCommand {
 		return nil, nil
@@ -97,6 +100,9 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 		return nil, err
 	}
 	if err != nil {
+		// Stopping would take down all nodes for good if the entry itself is malformed. If only this node fails to decode
+		// it, the comparison of the nodes' states finds the difference.
+		c.logger.Error("refused a command in the Raft log that can't be decoded", "index", entry.Index, "err", err)
 		return encodeResult(nil, err), nil
 	}
 
@@ -145,10 +151,10 @@ func (c *change) setTime(stamp uint64) {
 
 // store writes the values that the transaction has been keeping in memory. It returns the transaction's first error.
 func (c *change) store() error {
-	putNumber(c.tx, keyLatest, c.latest)
-	putNumber(c.tx, keyTime, c.now)
-	putNumber(c.tx, keyLastEvent, c.lastEvent)
-	putNumber(c.tx, keyHour, uint64(c.hour))
+	c.putNumber(keyLatest, c.latest)
+	c.putNumber(keyTime, c.now)
+	c.putNumber(keyLastEvent, c.lastEvent)
+	c.putNumber(keyHour, uint64(c.hour))
 	c.putRecord(bucketMeta, keyCounts, &c.counts)
 
 	for repo, open := range c.repos {
@@ -158,7 +164,7 @@ func (c *change) store() error {
 	}
 
 	c.results.store()
-	return c.err
+	return c.storeChecksum()
 }
 
 // openRepo is a repository record that a transaction keeps in memory.

@@ -24,6 +24,7 @@ func (s *State) CheckContext(ctx context.Context, progress func(done, total int6
 		c := &checker{tx: tx, repos: map[repoID]*repoRecord{}, seed: maphash.MakeSeed()}
 
 		steps := []func() error{
+			func() error { return checkChecksum(ctx, s.cfg.Path, tx) },
 			c.names,
 			c.largeValues,
 			c.manifests,

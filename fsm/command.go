@@ -78,6 +78,7 @@ var commandTypes = numbered{
 	101: LinkAttachmentBlob{},
 	105: DescribeRepository{},
 	108: RecordRobotUses{},
+	110: Finalize{},
 
 	auditedNumber: Audited{},
 }

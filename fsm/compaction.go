@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,29 +31,19 @@ const (
 )
 
 // copyTo copies the committed state with boltfile.Copy, and returns the index of the copy's last log entry.
-// It stops the state if the file is damaged, because no later check could find the damage in the well-formed copy.
+// It checks the original, whose damaged pages would become well-formed in the copy, and then the copy itself.
 func (s *State) copyTo(ctx context.Context, target *bolt.DB, commit func(*bolt.Tx, int64) error) (uint64, error) {
 	var index uint64
-	var damage error
-
-	err := s.tryView(func(tx *bolt.Tx) error {
-		err := boltfile.CheckTree(ctx, s.cfg.Path, tx)
-		if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
-			damage = err
-			return err
-		}
-		if err != nil {
-			return context.Cause(ctx)
-		}
-
+	err := s.viewVerified(ctx, func(tx *bolt.Tx) error {
 		index = readNumber(tx, keyApplied)
 		return boltfile.Copy(target, tx, s.budget.Piece(), commit)
 	})
-	if damage != nil {
-		s.stop(damage)
+	if err != nil {
+		return 0, err
 	}
 
-	return index, err
+	err = checkRecords(ctx, target)
+	return index, cmp.Or(context.Cause(ctx), err)
 }
 
 // CompactOnline replaces the state file with a compacted copy. Queries continue throughout, and log entries wait only
@@ -169,7 +160,7 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 	}
 
 	replica := &applier{
-		stateFile:   stateFile{cfg: Config{Path: path}, db: db, budget: s.budget},
+		stateFile:   stateFile{cfg: Config{Path: path, Logger: s.cfg.Logger}, db: db, budget: s.budget},
 		progress:    progress{applied: index},
 		commitTimer: time.NewTimer(commitDelay), // Nothing listens, because replayBacklog commits by itself.
 	}

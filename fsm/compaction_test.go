@@ -111,7 +111,7 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 	expect(errNoSpaceForCopy, func() { s.cfg.DiskStats = fullDisk })
 	expect(context.Canceled, func() { s.compaction.cancel(nil) })
 	expect(errCopyTooSlow, func() { s.compaction.record(&uncommitted{size: maxBacklogBytes + 1}) })
-	expect(errCopyOutdated, func() { succeed(t, s.RepairManifest("app", manifest, body)) })
+	expect(errCopyOutdated, func() { succeed(t, s.RepairManifest(manifest, body)) })
 
 	expect(errCopyOutdated, func() { interruptWith(func() error { return install(s, snapshot) }) })
 	succeed(t, <-results)

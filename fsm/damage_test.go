@@ -150,7 +150,7 @@ func TestUnreadableManifestIsReplaced(t *testing.T) {
 	found := 0
 	err := s.DamagedManifests(t.Context(), true, func(damaged *DamagedManifestError) error {
 		found++
-		return s.RepairManifest(damaged.Repo, damaged.Digest, m.Body)
+		return s.RepairManifest(damaged.Digest, m.Body)
 	})
 	if _, failed := s.Manifest(m.Repo, m.Digest); found != 1 || errors.Join(err, failed, *fatal) != nil {
 		t.Errorf("%d damaged manifests, %v, %v, fatal: %v", found, err, failed, *fatal)

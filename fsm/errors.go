@@ -65,6 +65,8 @@ func (e *ManifestError) Is(target error) bool { return target == ErrManifestInva
 type DamagedManifestError struct {
 	Repo   Repo
 	Digest digest.Digest
+	// Deleted is set by DamagedManifests if the manifest or its repository is in the trash.
+	Deleted bool
 }
 
 func (e *DamagedManifestError) Error() string {

@@ -299,11 +299,9 @@ const PausedByRestore = "restore"
 // PauseWebhooks pauses all webhooks as part of restoring a backup. It bypasses the log, so call it only while Raft
 // isn't running. It fails if the state file can't be written.
 func (s *State) PauseWebhooks() error {
-	return s.db.Update(func(tx *bolt.Tx) error {
-		w := &writer{tx: tx}
-		for _, name := range keysBelow[string](tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
-			isPaused := tx.Bucket(bucketDocuments).Get(key(KindPaused, name)) != nil
-			if isPaused {
+	return s.updateOffline(func(w *writer) {
+		for _, name := range keysBelow[string](w.tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
+			if w.has(bucketDocuments, key(KindPaused, name)) {
 				continue
 			}
 
@@ -311,11 +309,9 @@ func (s *State) PauseWebhooks() error {
 				Kind:       KindPaused,
 				Name:       name,
 				Body:       []byte(PausedByRestore),
-				Generation: readNumber(tx, keyApplied),
+				Generation: readNumber(w.tx, keyApplied),
 			}
 			w.putRecord(bucketDocuments, key(marker.Kind, marker.Name), &marker)
 		}
-
-		return w.err
 	})
 }

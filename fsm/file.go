@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -17,6 +18,9 @@ import (
 	"pier/internal/disk"
 )
 
+// lockTimeout is how long Open waits for another process to close the file.
+const lockTimeout = 5 * time.Second
+
 // stateFile is the bbolt file that holds the state. A snapshot can replace the file while queries are running.
 type stateFile struct {
 	cfg     Config
@@ -24,6 +28,9 @@ type stateFile struct {
 	stopped atomic.Bool
 	fatal   sync.Once
 	check   *fileCheck
+
+	damage  atomic.Pointer[boltfile.DamagedError] // see MarkDamaged
+	dispute atomic.Pointer[error]                 // see SetDispute
 
 	// swap guards db. It is read-locked to begin a transaction, and write-locked to replace the file with a snapshot.
 	swap sync.RWMutex
@@ -46,16 +53,16 @@ func initialMmap() int {
 	return int(min(addressSpace/32, 64<<30))
 }
 
-// formatVersion is the version of the file's layout. A release that changes the layout increments it. Version
-// 2 is recorded by change.recordLevel.
-const formatVersion = 2
-
-// openFile opens or creates a state file. It also returns the index of the last applied log entry and the version of
-// the access rules.
+// openFile opens or creates a state file, and checks it. It also returns the index of the last applied log entry and
+// the version of the access rules.
 func openFile(path string) (db *bolt.DB, applied, accessVersion uint64, err error) {
 	db, err = openBolt(path, boltfile.Open)
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)
+	}
+
+	if err := checkRecords(context.Background(), db); err != nil {
+		return nil, 0, 0, errors.Join(err, db.Close())
 	}
 
 	applied, accessVersion, err = prepareFile(db)
@@ -77,7 +84,7 @@ func prepareFile(db *bolt.DB) (applied, accessVersion uint64, err error) {
 			}
 		}
 
-		if readNumber(tx, keyFormat) > formatVersion {
+		if storedLevel(tx) > Level {
 			return ErrNewerState
 		}
 
@@ -98,7 +105,7 @@ func prepareFile(db *bolt.DB) (applied, accessVersion uint64, err error) {
 func openBolt(path string, open func(string, *bolt.Options) (*bolt.DB, error)) (*bolt.DB, error) {
 	for size := initialMmap(); ; size /= 8 {
 		db, err := open(path, &bolt.Options{
-			Timeout:         5 * time.Second,
+			Timeout:         lockTimeout,
 			NoFreelistSync:  true,
 			FreelistType:    bolt.FreelistMapType,
 			InitialMmapSize: size,

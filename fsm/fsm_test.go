@@ -400,7 +400,7 @@ func TestNewerStateIsRefused(t *testing.T) {
 	}
 	configure(newer)
 	err = newer.db.Update(func(tx *bolt.Tx) error {
-		putNumber(tx, keyFormat, formatVersion+1)
+		(&writer{tx: tx}).putNumber(keyFormat, Level+1)
 		return nil
 	})
 	if err != nil {

@@ -5,12 +5,22 @@ import (
 	"strings"
 )
 
+// isImmutable is Policy.IsImmutable for commands. Versions before level 3 exempt every tag that starts with "sha256-",
+// and all nodes must follow the same rule for as long as such a version may apply the log.
+func (c *change) isImmutable(policy Policy, tag Tag) bool {
+	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(c.tx) < 3 {
+		return false
+	}
+
+	return policy.IsImmutable(tag)
+}
+
 // checkTagsMovable returns ErrTagImmutable if pointing the tags at the manifest h would change an immutable tag.
 func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
 	for _, tag := range tags {
 		_, current := c.tag(repo, tag)
 		wouldMove := current != "" && current != h
-		if wouldMove && c.policyOf(c.repo(repo).Name).IsImmutable(tag) {
+		if wouldMove && c.isImmutable(c.policyOf(c.repo(repo).Name), tag) {
 			return ErrTagImmutable
 		}
 	}
@@ -21,7 +31,7 @@ func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
 // anyImmutable reports whether a policy makes any of the tags immutable.
 func (c *change) anyImmutable(repo repoID, tags []Tag) bool {
 	policy := c.policyOf(c.peekRepo(repo).Name)
-	return slices.ContainsFunc(tags, policy.IsImmutable)
+	return slices.ContainsFunc(tags, func(tag Tag) bool { return c.isImmutable(policy, tag) })
 }
 
 // hasImmutable reports whether a repository has an immutable tag. The search blocks all other commands, so it gives up

@@ -113,7 +113,8 @@ var (
 	keyTerm          = []byte("term")
 	keyTime          = []byte("time")
 	keyLatest        = []byte("latest")
-	keyFormat        = []byte("format") // absent for as long as version 0.1.0 can read the file
+	keyFormat        = []byte("format")   // the state's command level; absent at level 1
+	keyChecksum      = []byte("checksum") // see checksum.go
 	keyConfiguration = []byte("configuration")
 	keyCounts        = []byte("counts")
 	keyLastRepo      = []byte("lastRepo")
@@ -161,10 +162,6 @@ func readNumber(tx *bolt.Tx, k []byte) uint64 {
 	}
 
 	return binary.BigEndian.Uint64(value)
-}
-
-func putNumber(tx *bolt.Tx, k []byte, n uint64) {
-	_ = tx.Bucket(bucketMeta).Put(k, number(n))
 }
 
 // repoID identifies a repository. Keys contain the ID instead of the name, so they don't change when the repository is

@@ -68,7 +68,7 @@ func TestLargeManifests(t *testing.T) {
 	if m, err := s.Manifest(large.Repo, large.Digest); err != nil || string(m.Body) != string(large.Body) {
 		t.Errorf("the manifest has %d bytes, %v; want %d", len(m.Body), err, len(large.Body))
 	}
-	if err := s.RepairManifest(large.Repo, large.Digest, large.Body); err != nil {
+	if err := s.RepairManifest(large.Digest, large.Body); err != nil {
 		t.Error(err)
 	}
 	if _, err := do(t, s, DeleteManifest{Repo: large.Repo, Digest: large.Digest}); err != nil {

@@ -1,8 +1,21 @@
 package fsm
 
+import (
+	"slices"
+	"strconv"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
+)
+
 // Level is the version of the command set that this build can apply. A release that adds commands increments it. Each
 // node records its level with BootNode when it starts, so that a new command isn't used until all members can apply it.
-const Level = 2
+const Level = 3
+
+// FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
+// soon as all its members support that level.
+const FirstFinalizedLevel = 3
 
 // LevelOf returns the lowest Level at which a node can apply a command. The level is 1 unless the command has a Level
 // method.
@@ -16,13 +29,84 @@ func LevelOf(c Command) int {
 	return 1
 }
 
-// recordLevel marks the file once a command of level 2 has been applied, so that version 0.1.0 refuses to open it. An
-// unknown command doesn't stop that version if it starts on this file or on a snapshot of it. It would then ignore the
-// limits of namespaces, and delete tags that scoped retention rules keep.
-func (c *change) recordLevel(level int) {
-	const levelTwoFormat = 2
+// storedLevel returns the highest level among the commands that the state has applied.
+func storedLevel(tx *bolt.Tx) uint64 {
+	return max(1, readNumber(tx, keyFormat))
+}
 
-	if level >= 2 && readNumber(c.tx, keyFormat) < levelTwoFormat {
-		c.put(bucketMeta, keyFormat, number(levelTwoFormat))
+// recordLevel raises the file's format to the level of a command, so that older versions refuse to open the file. An
+// unknown command doesn't stop such a version if it starts on this file or on a snapshot of it. It would then ignore
+// the records that it doesn't know, and apply commands by the old rules.
+func (c *change) recordLevel(level int) {
+	if level > Level {
+		c.noteError(ErrNewerState)
 	}
+
+	if level == 1 || uint64(level) <= storedLevel(c.tx) {
+		return
+	}
+
+	if storedLevel(c.tx) < ChecksumLevel {
+		c.startsChecksum = level >= ChecksumLevel
+	}
+	c.putNumber(keyFormat, uint64(level))
+}
+
+// Level returns the command level that the cluster has reached. A version with a lower Level can't open the state. The
+// result is 0 if the state can't be read.
+func (s *State) Level() int {
+	level, _ := query(s, func(tx *bolt.Tx) (uint64, error) { return storedLevel(tx), nil })
+	return int(level)
+}
+
+// Finalize ends an upgrade by raising the state to the command level To. From then on, the cluster may use the commands
+// and rules of that level, and can't go back to an older version.
+type Finalize struct {
+	To int
+}
+
+// Level returns the command level that every node must support before this command can be used. See LevelOf.
+func (cmd Finalize) Level() int { return max(cmd.To, FirstFinalizedLevel) }
+
+func (Finalize) apply(c *change) (Result, error) {
+	// The level itself is stored by recordLevel, as for any other command.
+	c.del(bucketSettings, []byte(SettingFinalizeHour))
+	return Done{}, nil
+}
+
+// SettingFinalizeHour is the cluster setting that holds the cluster hour at which an upgrade is finalized
+// automatically. It is a setting because the previous version must still be able to apply every command.
+const SettingFinalizeHour = "finalize_hour"
+
+// Upgrade describes how far a cluster is from this build's Level.
+type Upgrade struct {
+	// Pending is true until the state has reached Level.
+	Pending bool
+	// IsNewCluster is true until the first node has recorded its start.
+	IsNewCluster bool
+	// HasOldNodes is true if a node last started with a version that doesn't support Level.
+	HasOldNodes bool
+	// Hour is the current cluster hour.
+	Hour int
+	// FinalizeHour is the value of SettingFinalizeHour. It is valid only if IsScheduled is true.
+	FinalizeHour int
+	IsScheduled  bool
+}
+
+// Upgrade returns the progress of the upgrade to this build's Level. It fails only if the state can't be read.
+func (s *State) Upgrade() (Upgrade, error) {
+	return query(s, func(tx *bolt.Tx) (Upgrade, error) {
+		settings := tx.Bucket(bucketSettings)
+		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
+		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
+
+		return Upgrade{
+			Pending:      storedLevel(tx) < Level,
+			IsNewCluster: settings.Get([]byte(SettingAccess)) == nil,
+			HasOldNodes:  slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Level < Level }),
+			Hour:         int(readNumber(tx, keyHour)),
+			FinalizeHour: finalizeHour,
+			IsScheduled:  parseErr == nil,
+		}, err
+	})
 }

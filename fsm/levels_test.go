@@ -1,8 +1,13 @@
 package fsm
 
 import (
+	"errors"
+	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/opencontainers/go-digest"
 )
 
 // Version 0.1.0 refuses a file or a snapshot whose format is above 1.
@@ -19,5 +24,57 @@ func TestLevelTwoRaisesTheFormat(t *testing.T) {
 	must(t, s, EditPolicy{Put: put, Namespace: "team"})
 	if got := format(); got != string(number(2)) {
 		t.Errorf("a command of level 2 has recorded the format %q", got)
+	}
+}
+
+func TestFinalizeRaisesTheLevel(t *testing.T) {
+	s, fatal := stopping(t, filepath.Join(t.TempDir(), "state.db"))
+
+	must(t, s, Finalize{To: Level})
+	must(t, s, SeparateMirrorQuotas{})
+	if got := s.Level(); got != Level {
+		t.Errorf("the state has the level %d, want %d", got, Level)
+	}
+
+	next := entries(t, Finalize{To: Level + 1})[0]
+	next.Index = s.AppliedIndex() + 1
+	s.Apply(next)
+	if !errors.Is(*fatal, ErrNewerState) {
+		t.Errorf("the finalization of a later release has stopped the state with %v, want ErrNewerState", *fatal)
+	}
+}
+
+func TestOrdinarySha256TagIsImmutableOnceFinalized(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	must(t, s, PutPolicy{Policy: Policy{Pattern: "app", Immutable: []string{"*"}}})
+
+	const ordinary = "sha256-3f9a1c2"
+	signature := Tag("sha256-" + blobDigest(9).Encoded() + ".sig")
+
+	// Version 0.2.0 moves both tags.
+	push(t, s, "app", []int{1}, "", ordinary, signature)
+	push(t, s, "app", []int{2}, "", ordinary, signature)
+
+	must(t, s, Finalize{To: Level})
+	push(t, s, "app", []int{3}, "", signature)
+
+	_, err := do(t, s, image("app", []digest.Digest{blobDigest(3)}, "", ordinary))
+	if !errors.Is(err, ErrTagImmutable) {
+		t.Errorf("moving the ordinary tag: got %v, want ErrTagImmutable", err)
+	}
+}
+
+func TestUndecodableCommandIsLogged(t *testing.T) {
+	var log strings.Builder
+	s, err := Open(Config{Path: filepath.Join(t.TempDir(), "state.db"), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	succeed(t, err)
+
+	entry := entries(t, SetSetting{Key: "key", Value: "value"})[0]
+	entry.Data = entry.Data[:len(entry.Data)-1]
+	s.Apply(entry)
+	succeed(t, s.Close())
+
+	if !strings.Contains(log.String(), "SetSetting") {
+		t.Errorf("the log doesn't name the command: %q", log.String())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -580,10 +581,39 @@ func checkedBody(tx *bolt.Tx, location repoID, name Repo, d digest.Digest) ([]by
 	return body, nil
 }
 
-// RepairManifest overwrites the damaged body of a manifest in this node's state file. It bypasses the Raft log, which
-// is safe because the new body must match the digest. It returns ErrDigestInvalid if the body doesn't match, and
-// ErrManifestUnknown if the repository doesn't have the manifest.
-func (s *State) RepairManifest(name Repo, d digest.Digest, body []byte) error {
+// locationsOf lists the repositories and trashes that store a manifest, including those of deleted repositories.
+func locationsOf(tx *bolt.Tx, d digest.Digest) []repoID {
+	var locations []repoID
+	for _, k := range keysBelow[string](tx, bucketRepos, nil, math.MaxInt) {
+		repo := leadingRepo([]byte(k))
+		locations = append(locations, repo, repo.trash())
+	}
+
+	h := string(hashOf(d))
+	return slices.DeleteFunc(locations, func(id repoID) bool { return !hasPrefix(tx, bucketBodies, id.key(h)) })
+}
+
+// IntactManifest searches all repositories and the trash for the body of a manifest, so that another node can repair
+// its own copy. It returns ErrManifestUnknown if there is no intact body.
+func (s *State) IntactManifest(d digest.Digest) ([]byte, error) {
+	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+		for _, location := range locationsOf(tx, d) {
+			if body, err := checkedBody(tx, location, "", d); err == nil {
+				return bytes.Clone(body), nil
+			}
+		}
+
+		return nil, ErrManifestUnknown
+	})
+}
+
+// RepairManifest overwrites the body of a manifest wherever this node's state file stores it. It bypasses the Raft log,
+// which is safe because the new body must match the digest. It returns ErrDigestInvalid if the body doesn't match, and
+// the error of Damage if the whole state is damaged.
+func (s *State) RepairManifest(d digest.Digest, body []byte) error {
+	if err := s.Damage(); err != nil {
+		return err
+	}
 	if !matchesDigest(body, d) {
 		return ErrDigestInvalid
 	}
@@ -602,16 +632,17 @@ func (s *State) RepairManifest(name Repo, d digest.Digest, body []byte) error {
 
 	return boltfile.Guard(s.cfg.Path, func() error {
 		return s.db.Update(func(tx *bolt.Tx) error {
-			if _, err := manifestInfo(tx, name, d); err != nil {
-				return err
+			for _, location := range locationsOf(tx, d) {
+				if err := putLarge(tx, bucketBodies, location.key(string(hashOf(d))), body); err != nil {
+					return err
+				}
 			}
-
-			return putLarge(tx, bucketBodies, findRepo(tx, name).key(string(hashOf(d))), body)
+			return nil
 		})
 	})
 }
 
-// DamagedManifests verifies all manifests in this node's state file, except deleted ones, and calls found for each
+// DamagedManifests verifies all manifests in this node's state file, including deleted ones, and calls found for each
 // damaged one. If throttle is true, the scan sleeps after each manifest for as long as the read took, to leave disk
 // bandwidth for clients.
 //
@@ -659,12 +690,13 @@ func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
 	if err != nil {
 		return next, err
 	}
-	if repo.isTrash() || rec.Deleted != 0 {
-		return next, nil
+
+	d := hash(k[repoBytes:]).digest()
+	if _, err := checkedBody(tx, repo, rec.Name, d); err != nil {
+		return next, &DamagedManifestError{Repo: rec.Name, Digest: d, Deleted: repo.isTrash() || rec.Deleted != 0}
 	}
 
-	_, err = manifestBody(tx, rec.Name, hash(k[repoBytes:]).digest())
-	return next, err
+	return next, nil
 }
 
 // Manifests lists the digests of up to limit manifests in a repository, in sorted order, and reports whether there are

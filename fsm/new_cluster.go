@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"errors"
+	"math"
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
@@ -15,21 +15,19 @@ import (
 func (s *State) Detach(server raft.Server) (term uint64, err error) {
 	cfg := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}})
 
-	err = s.db.Update(func(tx *bolt.Tx) error {
-		term = readNumber(tx, keyTerm)
-		applied := readNumber(tx, keyApplied)
+	err = s.updateOffline(func(w *writer) {
+		term = readNumber(w.tx, keyTerm)
+		applied := readNumber(w.tx, keyApplied)
 
 		for _, bucket := range [][]byte{bucketNodes, bucketSenders, bucketAnswers, bucketInvites} {
-			if err := clearBucket(tx, bucket); err != nil {
-				return err
+			for _, k := range keysBelow[string](w.tx, bucket, nil, math.MaxInt) {
+				w.del(bucket, []byte(k))
 			}
 		}
 
-		return errors.Join(
-			tx.Bucket(bucketMeta).Put(keyConfiguration, append(number(applied), cfg...)),
-			tx.Bucket(bucketMeta).Delete(keyHolds),
-			tx.Bucket(bucketSettings).Delete([]byte(SettingClusterID)),
-		)
+		w.put(bucketMeta, keyConfiguration, append(number(applied), cfg...))
+		w.del(bucketMeta, keyHolds)
+		w.del(bucketSettings, []byte(SettingClusterID))
 	})
 
 	return term, err
@@ -38,16 +36,14 @@ func (s *State) Detach(server raft.Server) (term uint64, err error) {
 // ForgetRotation deletes the stored progress of a cluster secret rotation, as part of restoring a backup. It bypasses
 // the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (s *State) ForgetRotation() error {
-	return s.db.Update(func(tx *bolt.Tx) error {
-		return tx.Bucket(bucketDocuments).Delete(key(KindRotation, "secret"))
-	})
+	return s.updateOffline(func(w *writer) { w.del(bucketDocuments, key(KindRotation, "secret")) })
 }
 
-func clearBucket(tx *bolt.Tx, bucket []byte) error {
-	if err := tx.DeleteBucket(bucket); err != nil {
-		return err
-	}
-
-	_, err := tx.CreateBucket(bucket)
-	return err
+// updateOffline changes the state without a log entry.
+func (s *State) updateOffline(update func(*writer)) error {
+	return s.db.Update(func(tx *bolt.Tx) error {
+		w := &writer{tx: tx}
+		update(w)
+		return w.storeChecksum()
+	})
 }

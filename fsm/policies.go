@@ -246,10 +246,11 @@ type cachedRules struct {
 	policy Policy
 }
 
-// IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that start with "sha256-"
-// are exempt, because clients update them to attach signatures.
+// IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that are named after a
+// digest are exempt, because clients update them to attach signatures.
 func (p Policy) IsImmutable(t Tag) bool {
-	return !strings.HasPrefix(string(t), "sha256-") && matchesTag(p.Immutable, t)
+	_, isAttachment := SubjectOfTag(t)
+	return !isAttachment && matchesTag(p.Immutable, t)
 }
 
 func matchesTag(patterns []string, t Tag) bool {

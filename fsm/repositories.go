@@ -66,7 +66,7 @@ func (c *change) addRepo(name Repo) repoID {
 
 	// Each repository takes two IDs: one for itself and one for its trash.
 	repo := repoID(readNumber(c.tx, keyLastRepo) + 2)
-	putNumber(c.tx, keyLastRepo, uint64(repo))
+	c.putNumber(keyLastRepo, uint64(repo))
 
 	c.repo(repo).Name = name
 	c.put(bucketNames, []byte(name), repo.key())

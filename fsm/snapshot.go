@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -127,7 +129,7 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // time.
 func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	// Damage must not spread to other nodes or into a backup.
-	if err := a.check.finish(); err != nil {
+	if err := cmp.Or(a.check.finish(), a.Damage(), a.Dispute()); err != nil {
 		return nil, nil, err
 	}
 
@@ -154,7 +156,7 @@ func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser,
 func (a *applier) writeSnapshot(file *os.File, checksum Checksum) (*raft.SnapshotMeta, error) {
 	var meta *raft.SnapshotMeta
 
-	err := a.view(func(tx *bolt.Tx) error {
+	err := a.viewVerified(context.Background(), func(tx *bolt.Tx) error {
 		meta = ownMeta(tx)
 		if meta == nil {
 			return errors.New("the state is empty")
@@ -299,6 +301,7 @@ func (a *applier) Restore(io.ReadCloser) error {
 	// AccessVersion promises to change before queries can see the new permissions.
 	a.accessVersion.Store(accessVersion)
 	old := a.replaceFile(db)
+	a.recordChecksum()
 	a.install(index)
 
 	return old.Close()
@@ -340,7 +343,10 @@ func removeLeftovers(statePath string) error {
 		isIncoming := entry.Name() == stateName+nextSuffix
 		isCompacting := entry.Name() == stateName+compactingSuffix
 
-		if isIncoming || isOutgoing || isCompacting {
+		// A node installs its repair before it opens the state. After a rejoin or a recovery, the repair would be wrong.
+		isUnusedRepair := entry.Name() == stateName+repairedSuffix
+
+		if isIncoming || isOutgoing || isCompacting || isUnusedRepair {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, entry.Name())))
 		}
 	}

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +33,23 @@ type Config struct {
 	DeferCheckSize int64
 	// DiskStats measures the disk of a directory, so that a compaction doesn't fill it.
 	DiskStats func(dir string) (disk.Stats, error)
+	// KnownDamage is the error with which an earlier Open has refused the file. If it is set, Open opens the file for
+	// queries only, as after MarkDamaged.
+	KnownDamage error
+	// Logger receives the errors that no caller would see.
+	Logger *slog.Logger
+}
+
+func (cfg Config) withDefaults() Config {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Fatal == nil {
+		cfg.Fatal = func(error) {}
+	}
+	if cfg.MakeRoom == nil {
+		cfg.MakeRoom = func(bool) bool { return false }
+	}
+
+	return cfg
 }
 
 // State is one node's copy of the replicated state. Raft applies log entries to it from a single goroutine. Queries are
@@ -48,13 +67,7 @@ type State struct {
 // and ErrNewerState if a newer version of Pier wrote it. If another process has locked the file, Open fails after five
 // seconds.
 func Open(cfg Config) (*State, error) {
-	if cfg.Fatal == nil {
-		cfg.Fatal = func(error) {}
-	}
-	if cfg.MakeRoom == nil {
-		cfg.MakeRoom = func(bool) bool { return false }
-	}
-
+	cfg = cfg.withDefaults()
 	if err := removeLeftovers(cfg.Path); err != nil {
 		return nil, err
 	}
@@ -78,6 +91,7 @@ func Open(cfg Config) (*State, error) {
 	s.removalsFrom = applied
 	s.accessVersion.Store(accessVersion)
 	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
+	s.recordChecksum()
 
 	return s, nil
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +14,7 @@ import (
 	"pier/internal/wait"
 )
 
-// Open normally checks every page of the state file, which takes long in a large registry. If the file was intact when
+// Open normally checks the whole state file, which takes long in a large registry. If the file was intact when
 // it was closed, and nothing has touched it since, damage is no more likely than if the node had kept running. The
 // state is then usable at once, and the check runs in the background. Whatever would spread damage or make it
 // permanent, such as sending a snapshot or removing blobs, must wait for the check.
@@ -35,6 +36,11 @@ type fileCheck struct {
 // load opens the state file, and either checks it or defers the check. Its results are those of prepareFile.
 func (f *stateFile) load() (applied, accessVersion uint64, err error) {
 	f.check = &fileCheck{start: func() {}, cancel: func() {}, done: make(chan struct{})}
+
+	if f.cfg.KnownDamage != nil {
+		close(f.check.done)
+		return f.loadDamaged()
+	}
 
 	mayDefer := f.cfg.DeferCheckSize > 0 && boltfile.TakeClean(f.cfg.Path)
 	if !mayDefer {
@@ -78,10 +84,14 @@ func (f *stateFile) deferCheck() error {
 
 		_ = wait.Sleep(delay, maxCheckDelay)
 		f.check.err = deferred.Run(ctx)
+		if f.check.err == nil {
+			f.check.err = checkRecords(ctx, f.db)
+		}
 
 		if errors.Is(f.check.err, context.Canceled) {
 			f.check.err = fmt.Errorf("%w: the file was closed before its check ended", ErrHalted)
 		} else if f.check.err != nil {
+			f.MarkDamaged(f.check.err)
 			f.stop(f.check.err)
 		}
 	}()
@@ -92,29 +102,61 @@ func (f *stateFile) deferCheck() error {
 // StartCheck lets a deferred check of the state file begin, and doesn't wait for it. See Config.DeferCheckSize.
 func (s *State) StartCheck() { s.check.start() }
 
-// Checked reports whether all pages of the state file have been checked since Open, and were intact.
+// Checked reports whether the state file has been checked since Open, and no damage has been found.
 func (s *State) Checked() bool {
 	select {
 	case <-s.check.done:
-		return s.check.err == nil
+		return s.check.err == nil && s.Damage() == nil
 	default:
 		return false
 	}
 }
 
-// WaitChecked blocks until Checked is true. It returns a *boltfile.DamagedError if the check has found damage,
-// ErrHalted if the state was closed first, and the context's error if ctx ends first.
+// WaitChecked blocks until the first check of the file has ended, and returns nil if the state can be trusted to decide
+// what to delete. Otherwise it returns the error of Damage or Dispute, ErrHalted if the state was closed first, or the
+// context's error if ctx ends first.
 func (s *State) WaitChecked(ctx context.Context) error {
 	if s.Checked() {
-		return nil
+		return s.Dispute()
 	}
 
 	select {
 	case <-s.check.done:
-		return s.check.err
+		return cmp.Or(s.Damage(), s.check.err, s.Dispute())
 	case <-ctx.Done():
 		return fmt.Errorf("this node is still checking its state file; try again shortly: %w", ctx.Err())
 	}
+}
+
+// Verify checks the file's pages and its checksum again, and calls MarkDamaged if they are wrong. It reads the whole
+// file, but holds up neither queries nor commands. It returns the same errors as WaitChecked.
+func (s *State) Verify(ctx context.Context) error {
+	if err := s.WaitChecked(ctx); !s.Checked() {
+		return err
+	}
+
+	return s.viewVerified(ctx, func(*bolt.Tx) error { return nil })
+}
+
+// viewVerified runs fn in a read transaction whose pages and records have just been checked. It is for work that would
+// spread damage or hide it. Instead of calling fn, it returns the error of Damage or Dispute if there is one.
+func (f *stateFile) viewVerified(ctx context.Context, fn func(*bolt.Tx) error) error {
+	return f.tryView(func(tx *bolt.Tx) error {
+		err := boltfile.Guard(f.cfg.Path, func() error {
+			if err := boltfile.CheckTree(ctx, f.cfg.Path, tx); err != nil {
+				return err
+			}
+			return checkChecksum(ctx, f.cfg.Path, tx)
+		})
+		if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
+			f.MarkDamaged(err)
+		}
+
+		if err := cmp.Or(f.Damage(), f.Dispute(), context.Cause(ctx), err); err != nil {
+			return err
+		}
+		return fn(tx)
+	})
 }
 
 // finish starts the check if necessary, and waits for its result.
@@ -126,6 +168,10 @@ func (c *fileCheck) finish() error {
 
 // closeFile closes the file, and records its condition for the next Open. The check must have ended.
 func (f *stateFile) closeFile() error {
+	if damage := f.damage.Load(); damage != nil {
+		return f.closeDamaged(damage)
+	}
+
 	// This empty transaction writes bbolt's list of free pages. Without the list, the next Open has to read all pages.
 	f.db.NoFreelistSync = false
 	writeErr := f.db.Update(func(*bolt.Tx) error { return nil })
@@ -139,9 +185,7 @@ func (f *stateFile) closeFile() error {
 
 	// If a marker can't be written, the next Open checks the whole file.
 	f.check.recorded.Do(func() {
-		if damage, ok := errors.AsType[*boltfile.DamagedError](f.check.err); ok {
-			_ = boltfile.MarkDamaged(damage)
-		} else if clean && f.cfg.DeferCheckSize > 0 {
+		if clean && f.cfg.DeferCheckSize > 0 {
 			_ = boltfile.MarkClean(f.cfg.Path, f.cfg.DeferCheckSize)
 		}
 	})

@@ -4,7 +4,7 @@ import bolt "go.etcd.io/bbolt"
 
 // writer reads and writes values in a transaction. Instead of returning errors, it remembers the first one, which
 // aborts the transaction after the current command. Commands write through a writer so that they can't overlook an
-// error.
+// error. Any write that bypassed it would also make the state's checksum wrong.
 type writer struct {
 	tx     *bolt.Tx
 	writes int // estimated number of pages that the transaction changes
@@ -12,10 +12,17 @@ type writer struct {
 
 	touched forecastChanges
 	changed changedRepos
+
+	// checksumChange is what the writes so far add to the state's checksum.
+	checksumChange uint64
+	// startsChecksum is true if the transaction has raised the state to ChecksumLevel.
+	startsChecksum bool
 }
 
-// noteWrite records that a key was written or deleted, for the caches that depend on it.
-func (w *writer) noteWrite(bucket, k []byte) {
+// noteWrite updates the checksum and the caches for a key that is about to get a new value, or to be deleted if the
+// value is nil.
+func (w *writer) noteWrite(bucket, k, value []byte) {
+	w.checksumChange += hashRecord(bucket, k, value) - hashRecord(bucket, k, w.get(bucket, k))
 	w.touched.noteWrite(bucket, k)
 	w.changed.noteWrite(bucket, k)
 }
@@ -31,14 +38,17 @@ func (w *writer) put(bucket, k, v []byte) {
 	}
 
 	w.writes += 1 + len(v)/pageSize
-	w.noteWrite(bucket, k)
+	w.noteWrite(bucket, k, v)
 	w.noteError(w.tx.Bucket(bucket).Put(k, v))
 }
+
+// putNumber stores a number in bucketMeta.
+func (w *writer) putNumber(k []byte, n uint64) { w.put(bucketMeta, k, number(n)) }
 
 // putLarge stores a value that may be large. The key must not exist yet.
 func (w *writer) putLarge(bucket, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
-	w.noteWrite(bucket, k)
+	w.noteWrite(bucket, k, v)
 	w.noteError(putLarge(w.tx, bucket, k, v))
 }
 
@@ -75,6 +85,6 @@ func (w *writer) getRecord(bucket, k []byte, v any) bool {
 
 func (w *writer) del(bucket, k []byte) {
 	w.writes++
-	w.noteWrite(bucket, k)
+	w.noteWrite(bucket, k, nil)
 	w.noteError(deleteValue(w.tx, bucket, k))
 }

@@ -30,6 +30,10 @@ func (x BlobIndex) Blob(d digest.Digest) (model.Blob, error) {
 // blob, the link stays and the returned error includes an *fsm.ReferencedError. This applies to mirrored repositories
 // too, because a node that rejoins later may bring the blob back.
 func (x BlobIndex) Drop(ctx context.Context, blob model.Blob) error {
+	if err := x.WaitChecked(ctx); err != nil {
+		return err
+	}
+
 	reasons, err := x.Why(blob.Digest)
 	errs := []error{err}
 

@@ -38,8 +38,8 @@ type Log interface {
 	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches ErrBehind.
 	Current(ctx context.Context) error
 
-	// CheckLevel returns the error of model.NeedsUpgrade unless every member runs a version of Pier that can apply
-	// commands of the given level (see fsm.LevelOf).
+	// CheckLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use commands of the given
+	// level (see fsm.LevelOf).
 	CheckLevel(ctx context.Context, level int) error
 
 	// Leading reports whether this node is the leader.

@@ -41,12 +41,15 @@ type Proposer struct {
 // Propose returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be
 // committed.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	if err := p.CheckLevel(ctx, p.levelToCheck(cmd)); err != nil {
+	checkLevel := p.CheckLevel
+	if _, finalizes := fsm.Unwrap(cmd).(fsm.Finalize); finalizes {
+		checkLevel = p.checkMembers
+	}
+	if err := checkLevel(ctx, p.levelToCheck(cmd)); err != nil {
 		return nil, err
 	}
 
-	// BootNode carries a nonce instead of an ID, because a node with a restored disk would reuse its earlier IDs.
-	if _, isBoot := cmd.(fsm.BootNode); isBoot {
+	if isPartOfBoot(cmd) {
 		return p.submit(ctx, fsm.CommandID{}, cmd)
 	}
 
@@ -62,6 +65,18 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 	defer p.end(id.Seq)
 
 	return p.submit(ctx, id, cmd)
+}
+
+// isPartOfBoot reports whether a node proposes a command while it records its start. Such a command is safe to repeat,
+// and has no ID, because a node with a restored disk would reuse its earlier IDs until its start is recorded.
+func isPartOfBoot(cmd fsm.Command) bool {
+	switch c := cmd.(type) {
+	case fsm.BootNode, fsm.Finalize:
+		return true
+	case fsm.SetSetting:
+		return c.Key == fsm.SettingFinalizeHour
+	}
+	return false
 }
 
 // levelToCheck returns the level that all members must have recorded before cmd is proposed. In a cluster that has
@@ -115,10 +130,31 @@ func affectsLocalReads(cmd fsm.Command) bool {
 	return false
 }
 
-// CheckLevel returns the error of model.NeedsUpgrade unless every member can apply commands of the given level. This
-// matters during upgrades, because a node stops when it meets an unknown command. A member that hasn't recorded its
-// level yet counts as too old. Without a quorum, CheckLevel returns model.ErrUnavailable for levels above 1.
+// CheckLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use commands of the given
+// level: every member must be able to apply them, and the upgrade to that level must have been finalized. CheckLevel
+// returns model.ErrUnavailable if it needs a quorum to find out, and there is none.
 func (p *Proposer) CheckLevel(ctx context.Context, level int) error {
+	if level < fsm.FirstFinalizedLevel {
+		return p.checkMembers(ctx, level)
+	}
+	if p.State.Level() >= level {
+		return nil
+	}
+
+	// Catch up, because the upgrade may have been finalized a moment ago.
+	if err := p.Current(ctx); err != nil {
+		return err
+	}
+	if p.State.Level() < level {
+		return model.ErrNotFinalized
+	}
+	return nil
+}
+
+// checkMembers returns the error of model.NeedsUpgrade unless every member can apply commands of the given level. This
+// matters during upgrades, because a node stops when it meets an unknown command. A member that hasn't recorded its
+// level yet counts as too old.
+func (p *Proposer) checkMembers(ctx context.Context, level int) error {
 	if level == 1 {
 		return nil
 	}

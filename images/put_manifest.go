@@ -368,7 +368,7 @@ func (m *Manifests) store(
 
 	// If the manifest already existed and this node's copy is damaged, the pushed content can repair it.
 	if _, err := m.state.ManifestBody(cmd.Repo, cmd.Digest); isDamaged(err) {
-		return stored, m.state.RepairManifest(cmd.Repo, cmd.Digest, cmd.Body)
+		return stored, m.state.RepairManifest(cmd.Digest, cmd.Body)
 	}
 	return stored, nil
 }

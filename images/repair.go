@@ -77,5 +77,5 @@ func (m *Manifests) replaceFrom(ctx context.Context, peer model.NodeID, damaged 
 	if err != nil {
 		return err
 	}
-	return m.state.RepairManifest(damaged.Repo, damaged.Digest, body)
+	return m.state.RepairManifest(damaged.Digest, body)
 }

@@ -109,6 +109,15 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		return nil
 	}
 
+	// A new hour lets leases expire, which is only safe if this node has read the images in use from an intact state.
+	checkState := c.state.WaitChecked
+	if startNextHour {
+		checkState = c.state.Verify
+	}
+	if err := checkState(ctx); err != nil {
+		return err
+	}
+
 	cmd := fsm.Sweep{Hour: c.hour}
 	if startNextHour {
 		cmd.Hour++

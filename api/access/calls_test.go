@@ -162,6 +162,7 @@ var calls = map[string]string{
 	"POST /cluster/remove":        admins,
 	"POST /cluster/drain":         admins,
 	"POST /cluster/set":           admins,
+	"POST /cluster/finalize":      admins,
 	"POST /cluster/transfer":      admins,
 	"GET /cluster/secret/status":  admins,
 	"POST /cluster/secret/rotate": admins,

@@ -66,6 +66,17 @@ func checkVersions(nodes []model.Node) client.Finding {
 	return client.Fine("versions", "all nodes run the same version")
 }
 
+// checkUpgrade reminds the administrators of an upgrade that hasn't been finalized.
+func checkUpgrade(status client.Status) []client.Finding {
+	if status.Upgrade == nil {
+		return nil
+	}
+
+	return []client.Finding{
+		client.Warning("upgrade", "the upgrade is not finalized, and can still be rolled back", status.Upgrade.NextStep()),
+	}
+}
+
 // checkRotation warns if a rotation of the cluster secret is waiting for some nodes. If the rotation's status is
 // unavailable, there is no finding, because checkQuorum reports the cause.
 func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Finding {

@@ -3,7 +3,9 @@ package admin
 import (
 	"context"
 
+	"pier/api/access"
 	"pier/api/client"
+	"pier/fsm"
 	"pier/internal/model"
 )
 
@@ -49,8 +51,14 @@ func clusterRoutes(c Cluster) []route {
 		callRoute(client.CheckStop, do(c.CheckStop)),
 		callRoute(client.SetReplication, do(c.SetReplication)),
 		callRoute(client.TransferLeadership, run(c.Transfer)),
+		callRoute(client.FinalizeUpgrade, finalizeUpgrade),
 		callRoute(client.GetSecretStatus, get(c.SecretStatus)),
 		callRoute(client.DropSecret, get(c.DropSecret)),
 		callRoute(client.RenewCertificates, do(c.RenewCertificates)),
 	}
+}
+
+func finalizeUpgrade(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
+	_, err := s.Propose(ctx, fsm.Finalize{To: fsm.Level})
+	return client.None{}, err
 }

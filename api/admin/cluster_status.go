@@ -74,6 +74,9 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		StateBytes:       n.StateBytes,
 		Compacting:       n.Compacting,
 		CompactionFailed: n.CompactionFailed,
+		StateDamaged:     n.StateDamaged,
+		StateDisputed:    n.StateDisputed,
+		StateAgreed:      n.StateAgreed,
 	}
 }
 

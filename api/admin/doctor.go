@@ -113,6 +113,9 @@ func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
 // appear to be down.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
+		if d.state.Damage() != nil {
+			return nil // This node can't tell whether the others have a quorum.
+		}
 		return []client.Finding{checkQuorum(ctx, s)}
 	})
 }
@@ -181,6 +184,7 @@ func (d Doctor) findings(
 		d.checkScans(ctx),
 		quorum,
 		[]client.Finding{checkVersions(nodes)},
+		checkUpgrade(status),
 		rotation,
 		checkSilentMembers(status, nodes),
 		checkPlacement(status),

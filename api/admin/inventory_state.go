@@ -14,10 +14,11 @@ import (
 
 // settingConfersTrust classifies every cluster setting. TestInventoryClassifiesTheState fails if one is missing.
 var settingConfersTrust = map[string]bool{
-	fsm.SettingAccess:      true,
-	fsm.SettingClusterID:   false,
-	fsm.SettingLastBackup:  false,
-	fsm.SettingReplication: false,
+	fsm.SettingAccess:       true,
+	fsm.SettingClusterID:    false,
+	fsm.SettingFinalizeHour: false,
+	fsm.SettingLastBackup:   false,
+	fsm.SettingReplication:  false,
 }
 
 // addState lists the contents of the replicated state, except for the nodes.

@@ -23,6 +23,7 @@ import (
 // unknown, and with status 409 if several nodes share the name.
 type RaftCluster struct {
 	Cluster *cluster.Cluster
+	State   *fsm.State
 	Certs   *certs.Set
 	Lifecycle
 }
@@ -55,7 +56,17 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	if c.Cluster.MembershipError() != nil {
 		return client.Status{}, Conflict("this node was removed from its cluster; to use it again, %s", cluster.RejoinAdvice)
 	}
-	return describeCluster(s), nil
+
+	status := describeCluster(s)
+	upgrade, err := c.State.Upgrade()
+
+	// A new cluster is scheduled for hour 0, and is only waiting for its nodes to start.
+	if upgrade.Pending && (upgrade.HasOldNodes || upgrade.FinalizeHour > 0) {
+		hoursLeft := max(0, upgrade.FinalizeHour-upgrade.Hour)
+		status.Upgrade = &client.PendingUpgrade{HasOldNodes: upgrade.HasOldNodes, HoursLeft: hoursLeft}
+	}
+
+	return status, err
 }
 
 // Invite creates a token with which one new node can join. It fails with status 400 if the lifetime is invalid.

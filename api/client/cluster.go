@@ -55,10 +55,30 @@ type Status struct {
 	RefusesPushes bool `json:"refuses_pushes,omitempty"`
 	// Copying shows the progress of replication. It is omitted when there is nothing to replicate.
 	Copying *Copying `json:"copying,omitempty"`
+	// Upgrade describes an upgrade that can still be rolled back. It is omitted once the upgrade is finalized.
+	Upgrade *PendingUpgrade `json:"upgrade,omitempty"`
 	// Zones lists the zones that nodes have been assigned to.
 	Zones []ZoneStatus `json:"zones,omitempty"`
 	// Nodes lists the cluster's members, sorted by zone and name.
 	Nodes []NodeStatus `json:"nodes"`
+}
+
+// PendingUpgrade describes an upgrade that hasn't been finalized yet.
+type PendingUpgrade struct {
+	// HasOldNodes is true while some nodes have yet to start with the new version.
+	HasOldNodes bool `json:"has_old_nodes"`
+	// HoursLeft is the number of hours after which the cluster finalizes the upgrade by itself. They begin to count once
+	// all nodes run the new version.
+	HoursLeft int `json:"hours_left"`
+}
+
+// NextStep tells an administrator how to finish the upgrade.
+func (u PendingUpgrade) NextStep() Text {
+	if u.HasOldNodes {
+		return Textf("upgrade the remaining nodes, then run `pier cluster finalize`")
+	}
+
+	return Textf("run `pier cluster finalize` to enable the new features, or the cluster does so in %d h", u.HoursLeft)
 }
 
 // Replication holds the cluster-wide settings for replicating layers.
@@ -192,6 +212,13 @@ type NodeStatus struct {
 	Compacting bool `json:"compacting,omitempty"`
 	// CompactionFailed is true if the node's last attempt to compact its state file has failed.
 	CompactionFailed bool `json:"compaction_failed,omitempty"`
+	// StateDamaged is true if the node's state is damaged, or differs from that of a majority, and awaits its repair.
+	StateDamaged bool `json:"state_damaged,omitempty"`
+	// StateDisputed is true if the node's state differs from a voter's state, and no majority agrees.
+	StateDisputed bool `json:"state_disputed,omitempty"`
+	// StateAgreed is when a majority of the voters was last found to have the same state as the node. It is omitted if
+	// that hasn't happened since the node started.
+	StateAgreed time.Time `json:"state_agreed,omitzero"`
 	// WaitingFor explains what is holding up the node while it is being drained, is leaving or is being removed.
 	WaitingFor string `json:"waiting_for,omitempty"`
 }
@@ -380,6 +407,10 @@ var (
 	SetReplication = Call[ReplicationRequest, Replication]{
 		Path: "/cluster/set", Target: ReplicationRequest.target, Audit: AuditAhead,
 	}
+
+	// FinalizeUpgrade enables the features of the version that all nodes run. Afterwards, the previous version can no
+	// longer open the nodes' data. The call fails with status 503 while a node runs an older version.
+	FinalizeUpgrade = Call[None, None]{Path: "/cluster/finalize"}
 
 	// TransferLeadership makes another node the leader.
 	TransferLeadership = Call[TransferRequest, None]{

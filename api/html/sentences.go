@@ -127,6 +127,7 @@ var predicates = map[string]predicate{
 	"/cluster/drain":           {"drain", "drained", "the node `1`|a node"},
 	"/cluster/drain end":       {"stop", "stopped", "draining the node `1`"},
 	"/cluster/set":             {"change", "changed", "the replication settings to `1`|the replication settings"},
+	"/cluster/finalize":        {"finalize", "finalized", "the upgrade"},
 	"/cluster/transfer":        {"make", "made", "`1` the leader|another node the leader"},
 	"/cluster/secret/rotate":   {"begin", "began", "to replace the cluster's secret"},
 	"/cluster/secret/drop":     {"drop", "dropped", "the cluster's previous secrets"},

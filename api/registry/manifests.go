@@ -86,6 +86,11 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 // node serves the request with ServePeer.
 func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error) {
 	return func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error) {
+		if body, err := self.Get(ctx, from, "/manifests/"+d.String(), fsm.MaxManifest); err == nil {
+			return body, nil
+		}
+
+		// Version 0.2.0 only answers a relayed pull, which doesn't find deleted manifests.
 		manifest := route{kind: kindManifest, repo: repo, digest: d}
 		return self.Get(ctx, from, "/relay"+manifest.path(), fsm.MaxManifest)
 	}

@@ -87,6 +87,11 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	}
 	info.Route = string(rt.kind)
 
+	// A damaged state could resolve a tag to the wrong image, whereas a client verifies what it pulls by digest.
+	if err := h.state.Damage(); err != nil && !rt.isPullByDigest(r.Method) && !info.Operator() {
+		return err
+	}
+
 	rt, err = h.resolveName(w, r, rt)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package registry
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -41,6 +42,13 @@ type route struct {
 	// resolveName sets these fields when it maps the requested name to a local repository.
 	requested fsm.Repo // the repository name as the client sent it
 	ns        string   // the upstream's host, if the client uses Pier as a mirror
+}
+
+// isPullByDigest reports whether a request is one of those that a client needs to pull an image by its digest.
+func (rt route) isPullByDigest(method string) bool {
+	reads := method == http.MethodGet || method == http.MethodHead
+	namesContent := rt.digest != "" && rt.kind != kindReferrers
+	return reads && (namesContent || rt.kind == kindRoot)
 }
 
 // Prefix is the URL path under which the registry API is served.

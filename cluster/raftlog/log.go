@@ -37,6 +37,9 @@ type Config struct {
 	Fatal func(error)
 	// Snapshot returns the index and term of the last entry that the state machine has durably applied.
 	Snapshot func() (index, term uint64)
+	// StateDamage returns an error if the state machine is damaged. The log is then read-only, as after a disk failure,
+	// so the node can neither vote nor lead.
+	StateDamage func() error
 	// Leads reports whether this node is the leader.
 	Leads func() bool
 	// Stored is called with the index and the size in bytes of every entry: during Open for the existing entries, and
@@ -73,6 +76,9 @@ func Remove(path string) error {
 // damaged. A damaged journal doesn't make Open fail; the Damage method reports it instead.
 func Open(cfg Config) (*Store, error) {
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(filepath.Dir(cfg.Path), nil))
+	if cfg.StateDamage == nil {
+		cfg.StateDamage = func() error { return nil }
+	}
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
 	}
@@ -215,6 +221,30 @@ func (s *Store) reachesState() (bool, error) {
 	return replacedAt == applied, err
 }
 
+// AdoptState makes the log fit a state that has been replaced with another node's newer state. It follows Raft's rule
+// for installing a snapshot: the log is kept if it includes the state's last entry, and is emptied otherwise. Call it
+// before CheckComplete. It fails if the log can't be read or emptied.
+func (s *Store) AdoptState() error {
+	first, last, err := s.bounds()
+	if err != nil {
+		return err
+	}
+
+	applied, term := s.cfg.Snapshot()
+	var entry raft.Log
+	includesState := s.read(applied, &entry) == nil && entry.Term == term
+	if includesState || first > applied {
+		return nil
+	}
+
+	return s.write("empty the raft log", false, func() error {
+		if err := s.db.SetUint64([]byte(keyReplaced), applied); err != nil {
+			return err
+		}
+		return s.deleteRange(first, last)
+	})
+}
+
 // contradictsState reports whether the log and the state disagree about the last applied entry. That happens if a torn
 // journal record had overwritten earlier entries: dropping the record brings those entries back, although the state
 // has applied their replacements.
@@ -273,7 +303,7 @@ func (s *Store) write(operation string, waitForSpace bool, do func() error) erro
 	}
 
 	for {
-		if err := s.cfg.Disk.Failure(); err != nil {
+		if err := s.failure(); err != nil {
 			return err
 		}
 
@@ -297,8 +327,10 @@ func (s *Store) write(operation string, waitForSpace bool, do func() error) erro
 	}
 }
 
-// Failed reports whether the disk has rejected a write, after which the log is read-only.
-func (s *Store) Failed() bool { return s.cfg.Disk.Failure() != nil }
+// Failed reports whether the log is read-only, because the disk has rejected a write or the state is damaged.
+func (s *Store) Failed() bool { return s.failure() != nil }
+
+func (s *Store) failure() error { return cmp.Or(s.cfg.Disk.Failure(), s.cfg.StateDamage()) }
 
 // die passes the first fatal error to Config.Fatal.
 func (s *Store) die(err error) {

@@ -16,6 +16,10 @@ import (
 // Log commits commands to the replicated log. It is implemented by images.Proposer.
 type Log interface {
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
+	// Current waits until the local state includes every change that was acknowledged before the call.
+	Current(ctx context.Context) error
+	// Leading reports whether this node is the leader.
+	Leading() bool
 }
 
 // Records implements cluster.Metadata on top of package fsm. The methods that take a context propose a command, and
@@ -23,6 +27,8 @@ type Log interface {
 type Records struct {
 	State *fsm.State
 	Log   Log
+	// Level is the command level that this node records as its own. It is fsm.Level, except in tests of upgrades.
+	Level int
 	// DefaultCapacity is true if this node's capacity wasn't configured, but derived from the size of its disk.
 	DefaultCapacity bool
 	// Booted is called after this node's start has been recorded. If it fails, Boot returns its error.
@@ -32,6 +38,13 @@ type Records struct {
 // Boot records that this node has started, and then calls r.Booted. It returns cluster.ErrOutdatedDisk if the state
 // already has a later start of this node.
 func (r Records) Boot(ctx context.Context, node model.Node) error {
+	// BootNode erases the evidence that the cluster is new, or that this node ran an older version until now. A node
+	// that can't catch up, as on a full disk, must still be able to start.
+	upgradeErr := r.advanceUpgrade(ctx)
+	if upgradeErr != nil && !errors.Is(upgradeErr, cluster.ErrBehind) {
+		return upgradeErr
+	}
+
 	_, err := r.Log.Propose(ctx, fsm.BootNode{
 		ID:              node.ID,
 		Name:            node.Name,
@@ -40,7 +53,7 @@ func (r Records) Boot(ctx context.Context, node model.Node) error {
 		Version:         node.Version,
 		Epoch:           node.Epoch,
 		Nonce:           node.Nonce,
-		Level:           fsm.Level,
+		Level:           r.Level,
 		Zone:            node.Zone,
 		Capacity:        node.Capacity,
 		DefaultCapacity: r.DefaultCapacity,
@@ -53,6 +66,11 @@ func (r Records) Boot(ctx context.Context, node model.Node) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	// The last node of a new cluster finalizes it before becoming ready. After a failure, FinalizeWhenDue does that.
+	if upgradeErr == nil {
+		_ = r.advanceUpgrade(ctx)
 	}
 
 	return r.Booted(ctx)

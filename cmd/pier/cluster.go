@@ -14,7 +14,7 @@ func newCluster() *cobra.Command {
 	return o.group("cluster", "Manage the nodes of the cluster",
 		"  pier cluster status\n  pier cluster remove node3 --data-dir /var/lib/pier",
 		newStatus(o), newInvite(o), newJoin(o), newRemove(o), newDrain(o), newUndrain(o), newSecret(o), newRecover(o),
-		newRejoin(o), newLeave(o), newOKToStop(o), newClusterSet(o), newTransfer(o), newCompact(o))
+		newRejoin(o), newLeave(o), newOKToStop(o), newClusterSet(o), newTransfer(o), newCompact(o), newFinalize(o))
 }
 
 func newTransfer(o *controlOptions) *cobra.Command {
@@ -29,6 +29,20 @@ func newTransfer(o *controlOptions) *cobra.Command {
 			return client.TransferRequest{Node: optionalArg(args)}, "transferred the leadership"
 		}),
 	}
+}
+
+func newFinalize(o *controlOptions) *cobra.Command {
+	return o.asksAbout(o.finalization, &cobra.Command{
+		Use:   "finalize",
+		Short: "Finish an upgrade, so that its new features can be used",
+		Long: "Until an upgrade is finalized, you can restart the nodes with the previous version. The cluster\n" +
+			"finalizes an upgrade by itself after all nodes have run the new version for seven days.",
+		Example: "  pier cluster finalize",
+		Args:    cobra.NoArgs,
+		RunE: runAction(o, client.FinalizeUpgrade, func([]string) (client.None, string) {
+			return client.None{}, "the upgrade is finalized"
+		}),
+	})
 }
 
 // completeNodes offers the names of the cluster's nodes as shell completions for a command's first argument.

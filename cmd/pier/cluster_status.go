@@ -6,7 +6,9 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -46,6 +48,13 @@ func printStatus(w io.Writer, s client.Status) {
 		return
 	}
 
+	isDamagedSelf := func(n client.NodeStatus) bool { return n.Name == s.Name && n.StateDamaged }
+	if slices.ContainsFunc(s.Nodes, isDamagedSelf) {
+		fmt.Fprintf(w, "%s has a DAMAGED STATE, and can't judge its cluster; %s\n", s.Name, model.DamagedStateRunbook)
+		printNodes(w, s)
+		return
+	}
+
 	fmt.Fprintf(w, "%s: %s\n", strings.TrimSpace("cluster "+s.ClusterID), describeHealth(s))
 	for _, problem := range s.Problems {
 		fmt.Fprintln(w, "  - "+problem)
@@ -60,6 +69,10 @@ func printStatus(w io.Writer, s client.Status) {
 		}
 	}
 
+	if s.Upgrade != nil {
+		fmt.Fprintln(w, "the upgrade can still be rolled back;", s.Upgrade.NextStep())
+	}
+
 	printTolerance(w, s)
 	for _, n := range s.Nodes {
 		if n.Draining && n.State == "alive" {
@@ -68,6 +81,7 @@ func printStatus(w io.Writer, s client.Status) {
 	}
 
 	printReplicas(w, s)
+	printAgreement(w, s)
 	printZones(w, s)
 	printNodes(w, s)
 }
@@ -88,6 +102,7 @@ func describeHealth(s client.Status) string {
 // printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.
 func printTolerance(w io.Writer, s client.Status) {
 	onlyCacheNodes := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 })
+	anyDamaged := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.StateDamaged })
 	allAlive := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" })
 
 	switch {
@@ -103,6 +118,8 @@ func printTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
 	case s.Quorum:
 		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
+	case anyDamaged:
+		fmt.Fprintln(w, "pushes fail until the damaged state is replaced")
 	case allAlive:
 		fmt.Fprintln(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`")
 	default:
@@ -146,6 +163,21 @@ func printReplicas(w io.Writer, s client.Status) {
 		if n.Displaced > 0 {
 			fmt.Fprintf(w, "other nodes keep %s for %s, which has no space\n", counted(int(n.Displaced), "blob"), n.Name)
 		}
+	}
+}
+
+// printAgreement prints how many nodes have found that a majority has their state, and the oldest of those results.
+func printAgreement(w io.Writer, s client.Status) {
+	var times []time.Time
+	for _, n := range s.Nodes {
+		if !n.StateAgreed.IsZero() && !n.StateDamaged && !n.StateDisputed {
+			times = append(times, n.StateAgreed)
+		}
+	}
+
+	if len(times) > 1 {
+		oldest := slices.MinFunc(times, time.Time.Compare)
+		fmt.Fprintf(w, "the states of %d of %d nodes last agreed %s\n", len(times), len(s.Nodes), humanize.Time(oldest))
 	}
 }
 

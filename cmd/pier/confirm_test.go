@@ -15,7 +15,7 @@ var (
 	askingCommands = map[string]string{
 		"pier":                "rm gc apply",
 		"pier access":         "disable",
-		"pier cluster":        "join leave recover rejoin remove",
+		"pier cluster":        "finalize join leave recover rejoin remove",
 		"pier cluster secret": "drop rotate",
 		"pier in-use":         "rm",
 		"pier policy":         "rm run set unset",

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/images/transfer"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -310,7 +311,7 @@ func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
 		switch {
 		case entry.Tag == "" || r.newName != "":
 			single = append(single, entry)
-		case strings.HasPrefix(entry.Tag, "sha256-"):
+		case transfer.Image{Tag: entry.Tag}.IsAttachment():
 			attachments = append(attachments, entry)
 		default:
 			others = append(others, entry)

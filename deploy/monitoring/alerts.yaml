@@ -154,3 +154,21 @@ groups:
           summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing."
           remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
           runbook: docs/runbooks/failing-disk.md#symptoms
+
+      - alert: PierStateDamaged
+        expr: pier_state_damaged == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} is damaged or differs from other nodes, and has not been repaired."
+          remedy: Start all voting nodes, because a repair needs an intact majority. Run `pier doctor` on the node.
+          runbook: docs/runbooks/damaged-state.md#symptoms
+
+      - alert: PierStateNotCompared
+        expr: time() - pier_state_last_agreement_timestamp_seconds > 300
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "No majority has confirmed the state of {{ $labels.instance }} for half an hour."
+          remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
+          runbook: docs/runbooks/damaged-state.md#symptoms

@@ -406,6 +406,9 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 // upstream confirms that it still has the image and those blobs.
 func (img candidate) evict(ctx context.Context) (int64, error) {
 	r := img.repo
+	if err := r.m.cfg.State.WaitChecked(ctx); err != nil {
+		return 0, err
+	}
 	if ok, err := img.isAtUpstream(ctx); !ok {
 		return 0, err
 	}

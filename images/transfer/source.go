@@ -119,6 +119,9 @@ func (i Image) nameIn(repo string) string {
 	return fmt.Sprintf("%.255s:%.128s", repo, i.Tag)
 }
 
+// IsAttachment reports whether the image is a referrer, or has a tag such as sha256-….sig.
+func (i Image) IsAttachment() bool { return i.subject() != "" }
+
 // subject returns the image to which a referrer or a tag such as sha256-….sig is attached, or "" for other images.
 func (i Image) subject() digest.Digest {
 	if d, attached := fsm.SubjectOfTag(fsm.Tag(i.Tag)); attached {

@@ -37,6 +37,12 @@ func (e *UnavailableError) Unwrap() []error {
 // ErrNeedsUpgrade matches the errors that NeedsUpgrade returns.
 var ErrNeedsUpgrade = errors.New("a node needs a newer version of pier")
 
+// ErrNotFinalized refuses a feature that would keep an upgrade from being rolled back. It matches ErrNeedsUpgrade.
+var ErrNotFinalized error = &UnavailableError{
+	Reason: "this feature is available once the upgrade is finalized; upgrade all nodes, then run `pier cluster finalize`",
+	Err:    ErrNeedsUpgrade,
+}
+
 // NeedsUpgrade returns an *UnavailableError for a change that can't be made until the named node runs a newer version
 // of Pier.
 func NeedsUpgrade(node string) error {

@@ -66,6 +66,7 @@ var changingCalls = []string{
 	`/cluster/invite {}`,
 	`/cluster/invite/revoke {"name":"INVITE"}`,
 	`/cluster/set {"replicas":2}`,
+	`/cluster/finalize {}`,
 	`/cluster/transfer {}`,
 	`/cluster/secret/rotate {}`,
 	`/cluster/secret/drop {}`,

@@ -480,7 +480,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 				at := b.Cursor()
 				for k, v := at.First(); k != nil; k, v = at.Next() {
 					if bytes.Equal(v, img.Manifest) {
-						return b.Put(bytes.Clone(k), []byte("{}"))
+						return b.Put(bytes.Clone(k), bytes.ToUpper(v))
 					}
 				}
 				return nil

@@ -305,6 +305,10 @@ func (w stepWriter) Write(p []byte) (int, error) {
 // the summary.
 func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.State, progress Progress) error {
 	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
+		if m.Deleted {
+			return nil // No client can pull a manifest from the trash. Verify reports the damage.
+		}
+
 		if err := r.repairManifest(ctx, from, state, m.Repo, m.Digest); err != nil {
 			r.point.Missing = append(r.point.Missing, m.Digest)
 			r.damagedRepos = append(r.damagedRepos, m.Repo)
@@ -343,7 +347,7 @@ func (r *run) repairManifest(
 ) error {
 	_, body, err := from.PullManifest(ctx, string(repo), d)
 	if err == nil {
-		return state.RepairManifest(repo, d, body)
+		return state.RepairManifest(d, body)
 	}
 	if !r.known.get(d).stored {
 		return err
@@ -354,7 +358,7 @@ func (r *run) repairManifest(
 		return err
 	}
 
-	return state.RepairManifest(repo, d, stored.Bytes())
+	return state.RepairManifest(d, stored.Bytes())
 }
 
 // spool stores what fill writes under name in the backup's folder. The data goes through a file in

@@ -130,7 +130,9 @@ func restoreBlobs(
 	ctx context.Context, state *fsm.State, progress Progress, restore func(context.Context, model.Blob) error,
 ) (lost []digest.Digest, err error) {
 	err = state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		lost = append(lost, m.Digest)
+		if !m.Deleted {
+			lost = append(lost, m.Digest)
+		}
 		return nil
 	})
 	if err != nil {

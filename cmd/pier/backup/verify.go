@@ -126,6 +126,11 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 		return
 	}
 
+	// Opening the state has verified its checksum, but the backups of older versions have none.
+	v.note("the state of "+name, state.CheckContext(ctx, func(done, total int64) {
+		v.target.OnStep.report(done, total, "checking the records of "+name)
+	}))
+
 	// The listed blobs were checked above. A blob that the state needs but the list omits counts as lost even if its
 	// file exists, because expiring other backups would delete that file.
 	checkListed := func(_ context.Context, blob model.Blob) error {

@@ -7,6 +7,7 @@ import (
 
 	"pier/cluster"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 const (
@@ -23,7 +24,8 @@ const (
 )
 
 // LostState is the advice that is appended to the error message when a node can't read its state file.
-const LostState = cluster.RepairAdvice + "; if that fails, restore a backup"
+const LostState = "if a majority of the cluster's nodes are running, start this node, and it repairs itself; " +
+	"if not, run `pier cluster recover`; if that fails, " + model.DamagedStateRunbook
 
 // LostData is the advice for a machine that has been set up, but whose data directory is empty.
 const LostData = "if a disk isn't mounted, mount it; to join the cluster as a new node, run `pier cluster invite` " +

@@ -24,6 +24,8 @@ func (d *Doctor) checkMembership() client.Finding {
 	reason := d.Cluster.NotVoting()
 	diskErr := d.Cluster.DiskFailure()
 	switch {
+	case d.State.Damage() != nil:
+		return client.Finding{} // checkStateVerified explains why the node doesn't vote.
 	case diskErr != nil:
 		return client.Warning(check, client.Textf("the node does not vote: %s", reason), disk.Remedy(diskErr))
 	case reason != "":

@@ -1,12 +1,35 @@
 package doctor
 
-import "pier/api/client"
+import (
+	"os"
+	"path/filepath"
 
-// checkStateVerified says so if the node is still checking its state file in the background.
+	"pier/api/client"
+	"pier/cmd/pier/datadir"
+	"pier/fsm"
+	"pier/internal/model"
+)
+
+// checkStateVerified reports a state that is damaged, disputed or still being checked, and one that was repaired.
 func (d *Doctor) checkStateVerified() client.Finding {
-	if d.State.Checked() {
+	const check = "state"
+
+	switch {
+	case d.State.Damage() != nil:
+		return client.Problem(check, "the state is damaged, and has not been repaired from an intact majority yet",
+			model.DamagedStateRunbook)
+	case d.State.Dispute() != nil:
+		return client.Problem(check, "the nodes' states differ and no majority agrees, so cleanup and backups are paused",
+			model.DamagedStateRunbook)
+	case !d.State.Checked():
+		return client.Fine(check, "the state file is being checked; backups and cleanup wait for the result")
+	}
+
+	damagedFile := filepath.Join(d.Config.DataDir, datadir.StateFile+fsm.DamagedSuffix)
+	if _, err := os.Stat(damagedFile); err != nil {
 		return client.Finding{}
 	}
 
-	return client.Fine("state", "the state file is being checked; backups and the removal of blobs wait for the result")
+	return client.Warning(check, "the state was damaged, and has been repaired from another node",
+		client.Textf("check this machine's disk and memory, then delete %s", damagedFile))
 }

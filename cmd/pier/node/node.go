@@ -44,6 +44,8 @@ type Options struct {
 	Resources limits.Resources
 	// Version is the version of Pier that the node reports in its status and metrics.
 	Version string
+	// Level makes the node record a lower command level than fsm.Level, so that tests can imitate an older version.
+	Level int
 	// Clock replaces time.Now for logins, tokens and certificates. Tests advance it when they can't use synctest's
 	// fake clock, because they need real sockets or because months must pass.
 	Clock func() time.Time
@@ -93,7 +95,8 @@ var (
 	// single-node cluster whose data it would lose by joining.
 	ErrFoundedAlone = cluster.ErrFoundedAlone
 	// ErrRestart asks the caller of Run to start the node again with the same settings. This is needed after the node
-	// has joined another cluster, after a failed attempt to leave its cluster, and when a failed disk works again.
+	// has joined another cluster, after a failed attempt to leave its cluster, when a failed disk works again, and to
+	// complete the repair of a damaged state.
 	ErrRestart = errors.New("the node must be started again")
 
 	errKilled = errors.New("the node was killed")
@@ -174,6 +177,9 @@ func (n *Node) open() error {
 
 	n.parts = &parts{cfg: n.cfg, opts: n.opts}
 	if err := n.parts.open(n); err != nil {
+		if n.parts.state != nil {
+			err = errors.Join(n.parts.state.Damage(), err) // A damaged state is the likely cause of any other error.
+		}
 		return withRemedy(err)
 	}
 	n.public.server, n.public.lis = n.parts.api.Server(lis, n.parts.certs.TLS())
@@ -248,6 +254,12 @@ func (n *Node) Run(ctx context.Context) error {
 	group, runCtx := errgroup.WithContext(runCtx)
 	group.Go(func() error { return n.parts.run(runCtx) })
 	group.Go(func() error { return n.watchReady(runCtx) })
+	group.Go(func() error {
+		if err := n.parts.repairState(runCtx); runCtx.Err() == nil {
+			n.end(err)
+		}
+		return nil
+	})
 
 	tlsCtx, stopTLS := context.WithCancel(runCtx)
 	defer stopTLS()

@@ -20,6 +20,7 @@ import (
 	"pier/api/certs/acme"
 	"pier/blobsync"
 	"pier/cluster"
+	"pier/cluster/records"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
@@ -38,6 +39,7 @@ type parts struct {
 	disks    disks
 	state    *fsm.State
 	cluster  *cluster.Cluster
+	records  records.Records
 	blobs    *blobsync.Sync
 	audit    *audit.Log
 	proposer *images.Proposer
@@ -47,6 +49,11 @@ type parts struct {
 	certs    *certs.Set
 	keys     atomic.Pointer[auth.Keys]
 	api      *api.API
+
+	// stateStopped receives the error with which the state has stopped applying the log.
+	stateStopped chan error
+	// stateRepaired is true if a damaged state file was replaced during this start.
+	stateRepaired bool
 
 	// joined is set once the replicated state is known to list this node as a member.
 	joined atomic.Bool
@@ -87,6 +94,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		MakeRoom:      p.disks.data.space.MakeRoom,
 		TrailingLogs:  p.opts.TrailingLogs,
 		TrailingBytes: raftLogBytes(p.disks.dataSize),
+		StateRepaired: p.stateRepaired,
 
 		Stats:  p.clusterStats,
 		Fatal:  n.end,
@@ -237,6 +245,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.audit.Run,
 		fsm.NewCompactor(p.state, p.opts.Logger).Run,
 		p.cluster.Run,
+		p.records.FinalizeWhenDue,
 		p.images.Run,
 		p.images.Reports.Run,
 		p.images.Overview.Run,
@@ -244,7 +253,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.hooks.Sender.Run,
 		p.api.Run,
 		p.addFirstUser,
-		p.checkStateFile,
+		p.checkState,
 	)
 
 	group, ctx := errgroup.WithContext(ctx)
@@ -315,6 +324,9 @@ func (p *parts) clusterStats() cluster.Stats {
 		StateBytes:       stateFile.Size,
 		Compacting:       stateFile.Total > 0,
 		CompactionFailed: stateFile.Err != nil,
+		StateDamaged:     p.state.Damage() != nil,
+		StateDisputed:    p.state.Dispute() != nil,
+		StateAgreed:      p.cluster.StateAgreed(),
 	}
 
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
@@ -373,6 +385,9 @@ func (p *parts) apiStats() api.NodeStats {
 		RaftApplyTime: p.state.ApplyTime(),
 		StateInstalls: p.state.Installs(),
 		StateChecked:  p.state.Checked(),
+		StateDamaged:  p.state.Damage() != nil || p.state.Dispute() != nil,
+		StateCompared: p.state.Level() >= fsm.ChecksumLevel,
+		StateAgreed:   p.cluster.StateAgreed(),
 		StateFile:     p.state.CompactionStats(),
 
 		Stats:        blobs,

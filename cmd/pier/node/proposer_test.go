@@ -19,7 +19,7 @@ type futureCommand struct{ fsm.SetSetting }
 
 func (futureCommand) Level() int { return fsm.Level + 1 }
 
-// A command of a higher level waits until every member has recorded that level.
+// A command of a higher level waits for the finalization, which waits until every member has recorded that level.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
@@ -33,9 +33,9 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		wantError := func(text string) {
+		wantError := func(command fsm.Command, text string) {
 			t.Helper()
-			for _, cmd := range []fsm.Command{futureCommand{}, fsm.Guarded{Command: futureCommand{}}} {
+			for _, cmd := range []fsm.Command{command, fsm.Guarded{Command: command}} {
 				if _, err := a.proposer.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
 					t.Errorf("%T: %v, want %q", cmd, err, text)
 				}
@@ -45,17 +45,19 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 			t.Helper()
 			propose(fsm.BootNode{ID: n.ID, Name: n.Name, Epoch: n.Epoch, Nonce: n.Nonce, Level: fsm.Level + 1})
 		}
-		wantError("on node a; upgrade")
+
+		finalize := fsm.Finalize{To: fsm.Level + 1}
+		wantError(finalize, "on node a; upgrade")
 		nodes, err := a.state.Nodes()
 		if err != nil || len(nodes) != 2 || nodes[0].Level != fsm.Level || nodes[1].Level != fsm.Level {
 			t.Fatalf("the nodes have recorded %+v, %v", nodes, err)
 		}
 		slices.SortFunc(nodes, func(x, y model.Node) int { return strings.Compare(x.Name, y.Name) })
 		upgrade(nodes[0])
-		wantError("on node b; upgrade")
+		wantError(finalize, "on node b; upgrade")
 		propose(fsm.ForgetNode{ID: nodes[1].ID}) // like a member that has only just joined
-		wantError("; upgrade")
+		wantError(finalize, "; upgrade")
 		upgrade(nodes[1])
-		wantError("encode the command") // it has passed the check
+		wantError(futureCommand{}, "run `pier cluster finalize`")
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"pier/api"
 	"pier/internal/model"
@@ -13,6 +12,11 @@ import (
 // ready returns nil if this node can serve pulls, and otherwise the reason why it can't. If push is true, the node must
 // also be able to accept pushes.
 func (p *parts) ready(push bool) error {
+	// A node with a damaged state leaves its clients to the other nodes. If there are none, it serves pulls by digest.
+	if damage := p.state.Damage(); damage != nil && (push || len(p.cluster.Members()) > 1) {
+		return damage
+	}
+
 	if err := p.checkMember(); err != nil {
 		return err
 	}
@@ -61,28 +65,6 @@ func (p *parts) checkMember() error {
 	}
 
 	p.joined.Store(true)
-	return nil
-}
-
-// stateCheckDelay is how long a node serves clients before it begins a deferred check of its state file, so that the
-// check doesn't compete with the start.
-const stateCheckDelay = 500 * time.Millisecond
-
-// checkStateFile runs the check of the state file, if it was deferred. It always returns nil, because the state itself
-// stops the node if the file is damaged.
-func (p *parts) checkStateFile(ctx context.Context) error {
-	if p.state.Checked() {
-		return nil
-	}
-
-	p.opts.Logger.Info("checking the state file in the background")
-	timer := time.AfterFunc(stateCheckDelay, p.state.StartCheck)
-	defer timer.Stop()
-
-	if err := p.state.WaitChecked(ctx); err == nil {
-		p.opts.Logger.Info("the state file is intact")
-	}
-
 	return nil
 }
 

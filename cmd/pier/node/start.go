@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,13 +41,14 @@ func (p *parts) open(n *Node) error {
 	replicas := new(struct{ *blobsync.Sync })
 	peerMux := http.NewServeMux()
 
-	metadata := records.Records{
+	p.records = records.Records{
 		State:           p.state,
 		Log:             images.AuditedLog{Log: p.proposer},
+		Level:           cmp.Or(p.opts.Level, fsm.Level),
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
 	}
-	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, metadata, replicas)
+	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, p.records, replicas)
 	if err != nil {
 		return fmt.Errorf("set up the cluster: %w%s", err, portInUseHint(err, "cluster-listen"))
 	}
@@ -68,6 +70,7 @@ func (p *parts) open(n *Node) error {
 	}
 
 	peerMux.Handle("/blobs/", p.blobs.Handler())
+	peerMux.HandleFunc("GET /manifests/{digest}", p.serveIntactManifest)
 	peerMux.Handle(mirror.PeerPrefix, p.mirror.Handler())
 	peerMux.Handle("/", p.api.Peer())
 	return nil
@@ -85,11 +88,11 @@ func (p *parts) openBlobs() error {
 		Rate:        int64(p.cfg.ReplicationRate),
 		Source:      source,
 		WaitChecked: p.state.WaitChecked,
+		VerifyState: p.state.Verify,
 		StateDisk:   p.disks.data.disk,
 		StateSpace:  p.disks.data.space,
 		Logger:      p.opts.Logger,
-		// This has to be a closure, because p.images is still nil.
-		CheckState: func(ctx context.Context) (int64, error) { return p.images.Manifests.Check(ctx) },
+		CheckState:  p.scrubState,
 	}
 	index := images.BlobIndex{State: p.state, Log: p.proposer}
 
@@ -159,7 +162,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 	}
 	p.keys.Store(keys)
 
-	members := admin.RaftCluster{Cluster: p.cluster, Certs: p.certs, Lifecycle: lifecycle{n}}
+	members := admin.RaftCluster{Cluster: p.cluster, State: p.state, Certs: p.certs, Lifecycle: lifecycle{n}}
 	p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, p.mirror, members)
 	if err != nil {
 		return fmt.Errorf("set up the API: %w", err)
@@ -179,17 +182,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		return nil, err
 	}
 
-	var err error
-	p.state, err = fsm.Open(fsm.Config{
-		Path:     filepath.Join(p.cfg.DataDir, datadir.StateFile),
-		Disk:     p.disks.data.disk,
-		Fatal:    n.end,
-		MakeRoom: p.disks.data.space.MakeRoom,
-
-		DeferCheckSize: p.opts.DeferCheckSize,
-		DiskStats:      p.disks.data.space.Stat,
-	})
-	if err != nil {
+	if err := p.openState(n); err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
 

@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -25,6 +24,7 @@ import (
 	"pier/cmd/pier/node"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/ports"
+	"pier/test/kit/statefile"
 	"pier/test/kit/wait"
 )
 
@@ -72,6 +72,8 @@ type Node struct {
 	// Flags are the settings for the next start, such as "--zone=a --voter=false". Later flags override earlier ones.
 	Flags string
 	Disk  *Disk
+	// Level is the command level that the node records at its next start; see node.Options.
+	Level int
 
 	cluster *Cluster
 	// The node listens for other nodes at address, and for clients at listen.
@@ -328,6 +330,7 @@ func (x *Node) TryStart() error {
 		Network:        x.cluster.network(x.Name),
 		Logger:         x.log.logger(x.Name),
 		Version:        "test",
+		Level:          x.Level,
 		Clock:          x.cluster.opts.Clock,
 		TrailingLogs:   x.cluster.opts.TrailingLogs,
 		DeferCheckSize: x.DeferCheckSize,
@@ -438,20 +441,19 @@ func (x *Node) RestoreDisk(from string) {
 	}
 }
 
-// DamageManifest stops the node, corrupts one byte of the image's manifest in its state file, and starts it again.
+// StatePath returns the path of the node's state file.
+func (x *Node) StatePath() string { return filepath.Join(x.Dir, datadir.StateFile) }
+
+// Quiesce lets the fake clock run until recent changes are in the state files, and returns at an instant at which no
+// timer of a node fires. Until the test blocks again, it can change a running node's files without racing with a write.
+func (c *Cluster) Quiesce() { <-time.After(time.Second + 137*time.Nanosecond) }
+
+// DamageManifest corrupts one byte of the image's manifest in the state file of the running node.
 func (x *Node) DamageManifest(img Image) {
 	x.cluster.T.Helper()
-	x.Stop()
 
-	path := filepath.Join(x.Dir, "state.db")
-	data, err := os.ReadFile(path)
-	x.cluster.Must(err)
-
-	damaged := append([]byte("x"), img.Manifest[1:]...)
-	x.cluster.Must(os.WriteFile(path, bytes.ReplaceAll(data, img.Manifest, damaged), 0o600))
-
-	x.Start()
-	x.cluster.WaitReady()
+	x.cluster.Quiesce()
+	statefile.Flip(x.cluster.T, x.StatePath(), "bodies", string(img.Manifest), 1)
 }
 
 // BlobPath returns the path of a blob on the node's disk.

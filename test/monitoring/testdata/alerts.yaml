@@ -235,3 +235,26 @@ tests:
               summary: Some layers have too few confirmed replicas, or have all of them in one zone.
               remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
               runbook: docs/runbooks/missing-replicas.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_state_damaged{job="bad", instance="a"}', values: '1x40'}
+      - {series: 'pier_state_damaged{job="good", instance="b"}', values: '0x37 1 1 1'}
+      - {series: 'pier_state_last_agreement_timestamp_seconds{job="bad", instance="a"}', values: '0x40'}
+      - {series: 'pier_state_last_agreement_timestamp_seconds{job="good", instance="b"}', values: '0+60x40'}
+    alert_rule_test:
+      - alertname: PierStateDamaged
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: The state of a is damaged or differs from other nodes, and has not been repaired.
+              remedy: Start all voting nodes, because a repair needs an intact majority. Run `pier doctor` on the node.
+              runbook: docs/runbooks/damaged-state.md#symptoms
+      - alertname: PierStateNotCompared
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: No majority has confirmed the state of a for half an hour.
+              remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
+              runbook: docs/runbooks/damaged-state.md#symptoms

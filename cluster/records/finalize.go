@@ -1,0 +1,67 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"pier/fsm"
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+// rollbackHours is how long all nodes must have run a new version before the cluster finalizes the upgrade by itself.
+// It counts cluster hours, so a wrong clock can't shorten it. The extra hour stands for the one that has already begun.
+const rollbackHours = 7*24 + 1
+
+// FinalizeWhenDue finalizes a pending upgrade once all nodes have run the new version for seven days. It acts only on
+// the leader, runs until ctx is canceled, and always returns nil.
+func (r Records) FinalizeWhenDue(ctx context.Context) error {
+	wait.Every(ctx, time.Minute, func() {
+		if r.Log.Leading() {
+			_ = r.advanceUpgrade(ctx) // After a failure, the status still shows the pending step.
+		}
+	})
+
+	return nil
+}
+
+// advanceUpgrade schedules the finalization of a pending upgrade, postpones it while a node is recorded with an older
+// version, and carries it out when it is due. A new cluster has no version to go back to, so it is due at once.
+func (r Records) advanceUpgrade(ctx context.Context) error {
+	if r.Level < fsm.Level || r.State.Level() == fsm.Level {
+		return nil
+	}
+	if err := r.Log.Current(ctx); err != nil {
+		return err
+	}
+
+	upgrade, err := r.State.Upgrade()
+	if err != nil || !upgrade.Pending {
+		return err
+	}
+
+	due := upgrade.FinalizeHour
+	switch {
+	case upgrade.IsNewCluster:
+		due = upgrade.Hour
+	case upgrade.HasOldNodes || !upgrade.IsScheduled:
+		due = upgrade.Hour + rollbackHours
+	}
+
+	if !upgrade.IsScheduled || due != upgrade.FinalizeHour {
+		_, err := r.Log.Propose(ctx, fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: strconv.Itoa(due)})
+		return err
+	}
+	if upgrade.Hour < due {
+		return nil
+	}
+
+	_, err = r.Log.Propose(ctx, fsm.Finalize{To: fsm.Level})
+	if errors.Is(err, model.ErrNeedsUpgrade) {
+		return nil // A member hasn't recorded its start yet, and will finalize the upgrade when it does.
+	}
+
+	return err
+}

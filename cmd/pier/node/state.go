@@ -1,0 +1,174 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/cluster"
+	"pier/cmd/pier/datadir"
+	"pier/fsm"
+	"pier/internal/boltfile"
+	"pier/internal/wait"
+)
+
+// A damaged state is never changed in place. The node saves an intact node's state next to it, and switches files when
+// it starts again, so that no cache keeps anything that came from the damaged file.
+
+const (
+	// stateCheckDelay is how long a node serves clients before it begins a deferred check of its state file, so that the
+	// check doesn't compete with the start.
+	stateCheckDelay = 500 * time.Millisecond
+	// stateCheckInterval is how often a running node checks its whole state file.
+	stateCheckInterval = time.Hour
+	// maxRepairBackoff limits the delay between attempts to get an intact state.
+	maxRepairBackoff = 30 * time.Second
+)
+
+func (p *parts) statePath() string { return filepath.Join(p.cfg.DataDir, datadir.StateFile) }
+
+func (p *parts) stageRepair(snapshot io.Reader) error {
+	return fsm.StageRepair(p.statePath(), snapshot)
+}
+
+// openState opens the state file. If the file is damaged, openState replaces it with an intact node's state. If that
+// isn't possible now, it opens the damaged file for queries only, and repairState keeps trying.
+func (p *parts) openState(n *Node) error {
+	p.stateStopped = make(chan error, 1)
+
+	err := p.openStateFile(nil)
+	damage, isDamaged := errors.AsType[*boltfile.DamagedError](err)
+	if !isDamaged {
+		return err
+	}
+
+	// Don't start Raft first, because the damaged record may be the one that lists the members.
+	secrets, err := loadSecrets(p.cfg, true)
+	if err != nil {
+		return errors.Join(damage, err)
+	}
+	if err := cluster.FetchState(context.Background(), p.clusterConfig(n, secrets, nil), p.stageRepair); err != nil {
+		return p.openStateFile(damage)
+	}
+
+	p.opts.Logger.Error("this node's state is damaged", "err", damage)
+	return p.openStateFile(nil)
+}
+
+// openStateFile installs a repair if one is waiting, and opens the state. See fsm.Config for knownDamage.
+func (p *parts) openStateFile(knownDamage error) (err error) {
+	data := p.disks.data
+	hasSpace := data.space.Check(0) == nil
+
+	p.stateRepaired, err = fsm.InstallRepair(p.statePath(), hasSpace)
+	if err != nil {
+		return err
+	}
+	if p.stateRepaired {
+		p.opts.Logger.Warn("replaced the damaged state with an intact node's state", "kept_damaged_file", hasSpace)
+	}
+
+	p.state, err = fsm.Open(fsm.Config{
+		Path:     p.statePath(),
+		Disk:     data.disk,
+		Fatal:    func(err error) { p.stateStopped <- err },
+		MakeRoom: data.space.MakeRoom,
+		Logger:   p.opts.Logger,
+
+		KnownDamage:    knownDamage,
+		DeferCheckSize: p.opts.DeferCheckSize,
+		DiskStats:      data.space.Stat,
+	})
+	return err
+}
+
+// checkState checks the state file after the start, and then every hour until ctx is canceled. It always returns nil,
+// because the state logs its own damage, and repairState reacts to it.
+func (p *parts) checkState(ctx context.Context) error {
+	if !p.state.Checked() && p.state.Damage() == nil {
+		p.opts.Logger.Info("checking the state file in the background")
+		timer := time.AfterFunc(stateCheckDelay, p.state.StartCheck)
+		defer timer.Stop()
+
+		if err := p.state.WaitChecked(ctx); err == nil {
+			p.opts.Logger.Info("the state file is intact")
+		}
+	}
+
+	// The checksum leaves out the manifests' bodies. Repairing them takes contact with the other nodes.
+	checkManifests := func() { _, _ = p.images.Manifests.Check(ctx) }
+	select {
+	case <-ctx.Done():
+	case <-p.cluster.Ready():
+		checkManifests()
+	}
+
+	wait.Every(ctx, stateCheckInterval, func() {
+		if err := p.state.Verify(ctx); err == nil {
+			checkManifests()
+		}
+	})
+	return nil
+}
+
+// scrubState is the scrub's check of the state, and returns the number of damaged manifests. Unlike checkState, it also
+// checks that the records agree with each other. A contradiction is only reported, because a bug would cause the same
+// one on all nodes.
+func (p *parts) scrubState(ctx context.Context) (int64, error) {
+	if err := p.state.Verify(ctx); err != nil {
+		return 0, err
+	}
+
+	damaged, err := p.images.Manifests.Check(ctx)
+	if err != nil {
+		return damaged, err
+	}
+
+	return damaged, p.state.CheckContext(ctx, func(_, _ int64) {})
+}
+
+// repairState waits until the state is damaged, and then tries to get an intact state. It returns ErrRestart once it
+// has one, the state's error if the state has stopped for another reason, or the context's error.
+func (p *parts) repairState(ctx context.Context) error {
+	for p.state.Damage() == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		case cause := <-p.stateStopped:
+			// A command or a query may have tripped over damage before a check found it.
+			_ = p.state.Verify(ctx)
+			if p.state.Damage() == nil {
+				return cause
+			}
+		}
+	}
+
+	for backoff := time.Second; ; backoff = min(2*backoff, maxRepairBackoff) {
+		err := p.cluster.FetchState(ctx, p.stageRepair)
+		if err == nil {
+			return ErrRestart
+		}
+
+		p.opts.Logger.Warn("can't repair the damaged state", "err", err)
+		if err := wait.Sleep(ctx, backoff); err != nil {
+			return err
+		}
+	}
+}
+
+// serveIntactManifest sends the body of a manifest to another node, whose own copy is damaged.
+func (p *parts) serveIntactManifest(w http.ResponseWriter, r *http.Request) {
+	body, err := p.state.IntactManifest(digest.Digest(r.PathValue("digest")))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
+	}
+
+	_, _ = w.Write(body)
+}

@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/cespare/xxhash/v2"
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/boltfile"
+)
+
+// The state's checksum is the sum of the hashes of all its records, modulo 2^64. A sum doesn't depend on the order of
+// the writes or on the file's layout, and a write can update it without reading any other record. The checksum is part
+// of the file format, so a release that computes it differently must store it under another key.
+
+// ChecksumLevel is the command level from which the state has a checksum. Older versions wouldn't keep it up to date.
+const ChecksumLevel = 3
+
+var errChecksum = errors.New("its records don't match its checksum")
+
+// hashRecord returns a record's share of the checksum. A nil value stands for a record that doesn't exist.
+func hashRecord(bucket, k, value []byte) uint64 {
+	if value == nil {
+		return 0
+	}
+
+	var lengths [8]byte
+	binary.BigEndian.PutUint32(lengths[:], uint32(len(k)))
+	binary.BigEndian.PutUint32(lengths[4:], uint32(len(value)))
+
+	// A manifest is verified against the digest in its key, and can be repaired without replacing the whole state.
+	if bytes.Equal(bucket, bucketBodies) {
+		value = nil
+	}
+
+	hasher := xxhash.New()
+	for _, part := range [][]byte{lengths[:], bucket, k, value} {
+		_, _ = hasher.Write(part) // Writing to a hash never fails.
+	}
+
+	return hasher.Sum64()
+}
+
+// computeChecksum reads all records and returns their checksum. It fails only if ctx ends first.
+func computeChecksum(ctx context.Context, tx *bolt.Tx) (uint64, error) {
+	// The stored checksum is a record too, but can't be part of itself.
+	sum := -hashRecord(bucketMeta, keyChecksum, valueOf(tx, bucketMeta, keyChecksum))
+
+	// The keys in bucketLarge add nothing, because bbolt gives a nested bucket the value nil.
+	err := tx.ForEach(func(name []byte, bucket *bolt.Bucket) error {
+		return bucket.ForEach(func(k, value []byte) error {
+			if bytes.Equal(value, largeMark) {
+				value = valueOf(tx, name, k)
+			}
+
+			sum += hashRecord(name, k, value)
+			return ctx.Err()
+		})
+	})
+
+	return sum, err
+}
+
+// checkChecksum returns a *boltfile.DamagedError if the records of the file at path don't match its stored checksum. A
+// file that has no checksum yet passes.
+func checkChecksum(ctx context.Context, path string, tx *bolt.Tx) error {
+	if firstBucket, _ := tx.Cursor().First(); firstBucket == nil {
+		return nil
+	}
+
+	// Either the level or the checksum could be the damaged record, so each of them is enough to require the check.
+	level := storedLevel(tx)
+	needsChecksum := level >= ChecksumLevel && level <= Level
+	if !needsChecksum && valueOf(tx, bucketMeta, keyChecksum) == nil {
+		return nil
+	}
+
+	sum, err := computeChecksum(ctx, tx)
+	if err == nil && sum != readNumber(tx, keyChecksum) {
+		return &boltfile.DamagedError{Path: path, Reason: errChecksum}
+	}
+
+	return err
+}
+
+// checkRecords calls checkChecksum for a database that is still at the path at which it was opened.
+func checkRecords(ctx context.Context, db *bolt.DB) error {
+	return boltfile.Guard(db.Path(), func() error {
+		return db.View(func(tx *bolt.Tx) error { return checkChecksum(ctx, db.Path(), tx) })
+	})
+}
+
+// storeChecksum brings the stored checksum up to date. It must follow all other writes of the transaction, and returns
+// the transaction's first error.
+func (w *writer) storeChecksum() error {
+	if w.err != nil || storedLevel(w.tx) < ChecksumLevel {
+		return w.err
+	}
+
+	sum := readNumber(w.tx, keyChecksum) + w.checksumChange
+	if w.startsChecksum {
+		sum, _ = computeChecksum(context.Background(), w.tx)
+	}
+
+	return w.tx.Bucket(bucketMeta).Put(keyChecksum, number(sum))
+}

@@ -1,0 +1,139 @@
+package fsm
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/boltfile"
+	"pier/internal/disk"
+	"pier/internal/model"
+)
+
+const (
+	// repairedSuffix is appended to the state file's path to name an intact copy that is waiting to replace the file.
+	repairedSuffix = ".repaired"
+	// DamagedSuffix is appended to the state file's path to name the damaged file that the last repair has replaced.
+	DamagedSuffix = ".damaged"
+)
+
+// MarkDamaged records that the state is wrong for the given reason. From then on, the state applies no entries and
+// provides no snapshots, but still answers queries.
+func (f *stateFile) MarkDamaged(reason error) {
+	damage, ok := errors.AsType[*boltfile.DamagedError](reason)
+	if !ok {
+		damage = &boltfile.DamagedError{Path: f.cfg.Path, Reason: reason}
+	}
+
+	if f.damage.CompareAndSwap(nil, damage) {
+		f.stopped.Store(true)
+		f.cfg.Logger.Error("this node's state is damaged", "err", damage, "remedy", model.DamagedStateRunbook)
+	}
+}
+
+// Damage returns nil unless the state is known to be damaged. The error matches model.ErrUnavailable, wraps a
+// *boltfile.DamagedError, and has a message that may be shown to any client.
+func (f *stateFile) Damage() error {
+	damage := f.damage.Load()
+	if damage == nil {
+		return nil
+	}
+
+	return &model.UnavailableError{Reason: "this node's state is damaged; " + model.DamagedStateRunbook, Err: damage}
+}
+
+// SetDispute records why nobody can tell whether this state is right, or clears that record if reason is nil. A
+// disputed state keeps applying entries, but provides no snapshots, and WaitChecked returns the reason.
+func (f *stateFile) SetDispute(reason error) { f.dispute.Store(&reason) }
+
+// Dispute returns the reason that was last passed to SetDispute, or nil.
+func (f *stateFile) Dispute() error {
+	if reason := f.dispute.Load(); reason != nil {
+		return *reason
+	}
+
+	return nil
+}
+
+// loadDamaged opens a damaged file for queries only. To prepare for writes, bbolt would read all pages, and crash.
+func (f *stateFile) loadDamaged() (applied, accessVersion uint64, err error) {
+	f.MarkDamaged(f.cfg.KnownDamage)
+
+	f.db, err = boltfile.OpenUnchecked(f.cfg.Path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if err != nil {
+		return 0, 0, f.cfg.KnownDamage
+	}
+
+	err = f.tryView(func(tx *bolt.Tx) error {
+		applied = readNumber(tx, keyApplied)
+		accessVersion = readNumber(tx, keyAccess)
+		return nil
+	})
+	if err != nil {
+		return 0, 0, errors.Join(f.cfg.KnownDamage, f.db.Close())
+	}
+
+	return applied, accessVersion, nil
+}
+
+// closeDamaged closes the file without writing to it, and marks it unless the next Open is sure to find the damage too.
+// A wrong checksum leaves no marker, so a restart is enough if only the file's copy in memory was damaged.
+func (f *stateFile) closeDamaged(damage *boltfile.DamagedError) error {
+	err := f.db.Close()
+
+	if f.cfg.KnownDamage == nil && !errors.Is(damage, errChecksum) {
+		f.check.recorded.Do(func() { _ = boltfile.MarkDamaged(damage) })
+	}
+
+	return err
+}
+
+// OpenSnapshot returns a copy of the state for another node's StageRepair. It fails in the same cases as OpenCopy.
+func (s *State) OpenSnapshot() (io.ReadCloser, error) { return s.OpenCopy(sha256.New()) }
+
+// StageRepair saves another node's snapshot next to the damaged state file at path, for InstallRepair. It fails, and
+// leaves no file behind, if the snapshot is incomplete or damaged, or can't be written.
+func StageRepair(path string, snapshot io.Reader) error {
+	cfg := Config{Path: path}.withDefaults()
+	incoming := &sink{state: &applier{stateFile: stateFile{cfg: cfg, budget: new(disk.Budget)}}}
+
+	if size, err := io.Copy(incoming, snapshot); err != nil || size == 0 {
+		return errors.Join(errors.New("can't save the whole snapshot"), err, incoming.Cancel())
+	}
+	if err := incoming.Close(); err != nil {
+		return err
+	}
+
+	db, _, _, err := openFile(path + nextSuffix)
+	if err != nil {
+		return errors.Join(err, os.Remove(path+nextSuffix))
+	}
+	if err := db.Close(); err != nil {
+		return err
+	}
+
+	return disk.Rename(path+nextSuffix, path+repairedSuffix)
+}
+
+// InstallRepair replaces the closed state file at path with the copy that StageRepair has saved, and reports whether
+// there was one. If keepDamaged is true, the old file gets the DamagedSuffix. An interrupted call can be repeated.
+// InstallRepair fails if a file can't be renamed.
+func InstallRepair(path string, keepDamaged bool) (bool, error) {
+	if _, err := os.Stat(path + repairedSuffix); errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+
+	if keepDamaged {
+		_ = os.Rename(path, path+DamagedSuffix) // The repair matters more than the diagnosis.
+	}
+
+	if err := disk.Rename(path+repairedSuffix, path); err != nil {
+		return false, fmt.Errorf("replace the damaged state: %w", err)
+	}
+
+	return true, nil
+}

@@ -1,0 +1,419 @@
+package recovery
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/fsm"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/long"
+	"pier/test/kit/statefile"
+)
+
+// These are the messages with which a node reports damage.
+const (
+	logStateDamaged    = `msg="this node's state is damaged"`
+	logManifestDamaged = "a manifest in the state file is damaged"
+)
+
+// startPopulated starts a cluster that has a policy, a webhook, an image in the trash, and the returned images.
+func startPopulated(t *testing.T, size int) (*harness.Cluster, []harness.Image) {
+	c := harness.Start(t, size)
+	x := c.Leader()
+
+	c.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "app", KeepLast: 17}))
+
+	var pushed []harness.Image
+	for i := range 5 {
+		img := harness.NewImage("app", fmt.Sprint("release-", i), 100)
+		c.Must(x.PushPatiently(img))
+		pushed = append(pushed, img)
+	}
+
+	deletion := client.DeleteRequest{Repository: "app", Digest: string(pushed[0].Digest)}
+	c.Must(client.DeleteImages.Run(t.Context(), x.Control(), deletion))
+
+	hook := client.WebhookRequest{Name: "deploy", URL: new("http://127.0.0.1:9/"), Registry: new("registry.example")}
+	c.Must(client.AddWebhook.Run(t.Context(), x.Control(), hook))
+
+	c.Whole(pushed[1:]...)
+	c.Quiesce()
+	return c, pushed[1:]
+}
+
+// damagePolicy turns the policy's --keep-last 17 into 1.
+func damagePolicy(c *harness.Cluster, x *harness.Node) {
+	c.Quiesce()
+	statefile.Flip(c.T, x.StatePath(), "policies", "\x11", 0x10)
+}
+
+// diverge changes a stopped node's state together with its checksum, as a bug in a command would.
+func diverge(c *harness.Cluster, x *harness.Node) {
+	state, err := fsm.Open(fsm.Config{Path: x.StatePath()})
+	c.Must(err)
+	c.Must(state.PauseWebhooks())
+	c.Must(state.Close())
+}
+
+// completeRepair waits until a node asks to be started again, and starts it as `pier serve` would.
+func completeRepair(c *harness.Cluster, x *harness.Node) {
+	c.T.Helper()
+	c.Eventually("the node has an intact copy of the state", x.Ended)
+
+	x.Start()
+	c.WaitReady()
+	waitForAgreement(c, x)
+}
+
+func waitForAgreement(c *harness.Cluster, x *harness.Node) {
+	c.T.Helper()
+
+	now := time.Now()
+	c.Eventually("a majority agrees with "+x.Name, func() bool { return x.Cluster().StateAgreed().After(now) })
+}
+
+func wantErrorWith(t *testing.T, action string, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("%s: got %v, want an error with %q", action, err, text)
+	}
+}
+
+// wantStateFinding fails the test unless the doctor's check of a node's state has the given level.
+func wantStateFinding(c *harness.Cluster, x *harness.Node, level string) {
+	c.T.Helper()
+
+	found := faults(c, x)
+	matches := func(f client.Finding) bool { return f.Node == x.Name && f.Check == "state" && f.Level == level }
+	if !slices.ContainsFunc(found, matches) {
+		c.T.Errorf("the doctor has no %s about the state of %s: %+v", level, x.Name, found)
+	}
+}
+
+func wantStatusProblem(c *harness.Cluster, x *harness.Node, text string) {
+	c.T.Helper()
+
+	status, err := client.GetStatus.Do(c.T.Context(), x.Control(), client.None{})
+	c.Must(err)
+	if status.Healthy || !strings.Contains(fmt.Sprint(status.Problems), text) {
+		c.T.Errorf("the status has the problems %q, want %q", status.Problems, text)
+	}
+}
+
+func damageReports(x *harness.Node) int {
+	return x.Logged(logStateDamaged) + x.Logged(logManifestDamaged)
+}
+
+func flipCount() int {
+	if long.Enabled() {
+		return 200
+	}
+	return 20
+}
+
+func TestClusterRepairsEveryFlippedBit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		random := rand.New(rand.NewPCG(1, 26))
+
+		for range flipCount() {
+			x := c.Nodes[random.IntN(len(c.Nodes))]
+			before := damageReports(x)
+
+			x.Stop()
+			place := statefile.FlipRandom(t, x.StatePath(), random)
+			x.Start()
+
+			c.Eventually("the node notices "+place, func() bool { return damageReports(x) > before })
+			c.WaitReady()
+			c.Eventually("the node repairs "+place, func() bool { return x.State().Check() == nil })
+			waitForAgreement(c, x)
+		}
+
+		c.Whole(pushed...)
+	})
+}
+
+func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := startPopulated(t, 1)
+		random := rand.New(rand.NewPCG(2, 26))
+
+		x := c.Nodes[0]
+		x.Stop()
+		intact := x.SaveDisk()
+
+		for range flipCount() {
+			before := damageReports(x)
+			place := statefile.FlipRandom(t, x.StatePath(), random)
+
+			// A node can't start without its own position in the log, or without the list of members.
+			if err := x.TryStart(); err != nil {
+				t.Logf("the node refuses to start after %s", place)
+				wantErrorWith(t, "start after "+place, err, "is damaged")
+			}
+			c.Eventually("the node notices "+place, func() bool { return damageReports(x) > before })
+
+			x.Stop()
+			x.RestoreDisk(intact)
+		}
+
+		x.Start()
+		c.WaitReady()
+	})
+}
+
+// Whatever would spread or hide the damage must find it first, even if it has only just happened.
+func TestDamagedLeaderDoesNoHarm(t *testing.T) {
+	actions := map[string]func(*harness.Cluster, *harness.Node) error{
+		"retention": func(c *harness.Cluster, x *harness.Node) error {
+			return client.RunPolicies.Run(c.T.Context(), x.Control(), client.PolicyRunRequest{})
+		},
+		"backup": func(c *harness.Cluster, x *harness.Node) error {
+			return x.Control().ReadState(c.T.Context(), io.Discard)
+		},
+		"compaction": func(c *harness.Cluster, x *harness.Node) error { return x.State().CompactOnline(c.T.Context()) },
+		"removal of blobs": func(c *harness.Cluster, x *harness.Node) error {
+			_, err := x.Blobs().Collect(c.T.Context())
+			return err
+		},
+	}
+
+	for name, action := range actions {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c, pushed := startPopulated(t, 3)
+				leader, other := c.Leader(), c.Follower()
+
+				damagePolicy(c, leader)
+				wantErrorWith(t, name, action(c, leader), "state is damaged")
+				wantErrorWith(t, "pull", leader.PullDigests(pushed[0]), "state is damaged")
+
+				later := harness.NewImage("app", "later", 100)
+				c.Must(other.PushPatiently(later))
+
+				completeRepair(c, leader)
+				c.Whole(append(pushed, later)...)
+				wantStateFinding(c, leader, client.LevelWarning)
+			})
+		})
+	}
+}
+
+func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		x := c.Follower()
+
+		damagePolicy(c, x)
+		x.Disk.Fill(0)
+		c.Must(client.StartScrub.Run(t.Context(), c.Leader().Control(), client.None{}))
+		completeRepair(c, x)
+
+		if _, err := os.Stat(x.StatePath() + fsm.DamagedSuffix); err == nil {
+			t.Error("the damaged file was kept although the disk is full")
+		}
+		c.Whole(pushed...)
+	})
+}
+
+// The comparison must find common log indexes while pushes keep the nodes committing at different moments.
+func TestMajorityOutvotesABusyLeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		leader, other := c.Leader(), c.Follower()
+
+		c.Quiesce()
+		c.Must(leader.State().PauseWebhooks())
+
+		c.Eventually("the leader finds that it differs", func() bool {
+			c.Must(other.PushPatiently(harness.NewImage("busy", "latest", 10)))
+			return leader.Logged(logStateDamaged) > 0
+		})
+
+		completeRepair(c, leader)
+		c.Whole(pushed...)
+
+		for _, x := range c.Others(leader) {
+			if damageReports(x) > 0 {
+				t.Errorf("the intact node %s has reported damage", x.Name)
+			}
+		}
+	})
+}
+
+func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		intact, differing, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+
+		// An unreachable node alone is no disagreement.
+		absent.Stop()
+		waitForAgreement(c, intact)
+
+		differing.Stop()
+		diverge(c, differing)
+		differing.Start()
+		c.WaitReady()
+		time.Sleep(time.Minute)
+
+		for _, x := range []*harness.Node{intact, differing} {
+			const reason = "no majority agrees"
+			wantStatusProblem(c, x, reason)
+			wantStateFinding(c, x, client.LevelProblem)
+
+			_, err := x.Blobs().Collect(t.Context())
+			wantErrorWith(t, "remove blobs", err, reason)
+			wantErrorWith(t, "back up", x.Control().ReadState(t.Context(), io.Discard), reason)
+			wantErrorWith(t, "retention", client.RunPolicies.Run(t.Context(), x.Control(), client.PolicyRunRequest{}), reason)
+
+			c.Must(x.Pull(pushed[0]))
+		}
+
+		// The third voter settles the dispute.
+		absent.Start()
+		completeRepair(c, differing)
+		waitForAgreement(c, intact)
+		c.Must(intact.State().WaitChecked(t.Context()))
+	})
+}
+
+func TestRepairWaitsForAnIntactMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		intact, damaged, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+
+		absent.Stop()
+		damaged.Stop()
+		damagePolicy(c, damaged)
+		damaged.Start()
+		time.Sleep(time.Minute)
+
+		wantStatusProblem(c, intact, "n2 has a damaged state")
+		for _, probe := range []string{"/readyz", "/readyz?for=restart"} {
+			_, _, err := damaged.Want(http.StatusServiceUnavailable, http.MethodGet, probe, nil)
+			c.Must(err)
+		}
+
+		absent.Start()
+		completeRepair(c, damaged)
+		c.Whole(pushed...)
+	})
+}
+
+// The repaired state is ahead of the node's log, whose last entries were never committed. Unlike a node with an
+// outdated disk, the node has lost nothing, and must vote again although another voter is down.
+func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 5)
+		leader := c.Leader()
+		others := c.Others(leader)
+
+		for _, x := range others {
+			x.Kill()
+		}
+
+		command, err := fsm.Encode(fsm.CommandID{}, fsm.SetSetting{Key: "never", Value: "committed"})
+		c.Must(err)
+
+		var proposals sync.WaitGroup
+		for range 50 {
+			proposals.Go(func() { _, _, _ = leader.Cluster().Append(t.Context(), command) })
+		}
+		proposals.Wait()
+
+		leader.Kill()
+		damagePolicy(c, leader)
+
+		for _, x := range others[1:] {
+			x.Start()
+		}
+		c.WaitReady()
+
+		leader.Start()
+		c.WaitReady()
+		c.Eventually("the repaired node votes", leader.Cluster().Voting)
+		c.Whole(pushed...)
+	})
+}
+
+func TestSingleNodeWithDamagedStateServesPullsByDigest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 1)
+		x := c.Nodes[0]
+
+		// The tag moves out of its place in the order of the keys, so bbolt can't even open the file for writing.
+		statefile.Flip(t, x.StatePath(), "tags", "release-1", 0x08)
+		c.Within(time.Hour, "the hourly check finds the damage", func() bool { return x.State().Damage() != nil })
+
+		checkService := func() {
+			c.Must(x.PullDigests(pushed[0]))
+			wantErrorWith(t, "pull by tag", x.Pull(pushed[3]), "damaged-state.md")
+			wantErrorWith(t, "push", x.Push(pushed[3]), "damaged-state.md")
+			wantStateFinding(c, x, client.LevelProblem)
+			wantStatusProblem(c, x, "has a damaged state")
+
+			metrics, _, err := x.Want(http.StatusOK, http.MethodGet, "/metrics", nil)
+			c.Must(err)
+			if !strings.Contains(string(metrics), "\npier_state_damaged 1") {
+				t.Error("the metrics don't show the damage")
+			}
+		}
+		checkService()
+
+		x.Stop()
+		x.Start()
+		checkService()
+
+		// The log of a small registry is still complete, so a recovery can rebuild the state.
+		x.Stop()
+		recoverNode(c, x)
+		x.Start()
+		c.WaitReady()
+		c.Whole(pushed...)
+	})
+}
+
+func TestManifestInTheTrashIsRepaired(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 2)
+		x := c.Nodes[0]
+		c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
+
+		x.DamageManifest(img)
+		wantErrorWith(t, "check", x.State().Check(), "is damaged")
+
+		c.Must(client.StartScrub.Run(t.Context(), x.Control(), client.None{}))
+		c.Eventually("the manifest is intact", func() bool { return x.State().Check() == nil })
+	})
+}
+
+// Until an upgrade is finalized, the state has no checksum, but its records must still agree with each other.
+func TestVerifyChecksABackupWithoutAChecksum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = fsm.ChecksumLevel - 1 })
+		x := c.Nodes[0]
+		c.Must(x.Push(harness.NewImage("app", "release", 100)))
+
+		c.Quiesce()
+		statefile.Flip(t, x.StatePath(), "tags", "release", 1)
+		saved, _ := save(c, t.TempDir())
+
+		result, err := saved.Verify(t.Context())
+		c.Must(err)
+		if !strings.Contains(fmt.Sprint(result.Faults), "bucket tags") {
+			t.Errorf("the faults are %q, want the damaged tag", result.Faults)
+		}
+	})
+}
