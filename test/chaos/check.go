@@ -330,6 +330,15 @@ func (w *workload) checkLeftovers() {
 	}
 }
 
+// checkAlarms records a violation for each node that has wrongly taken its state for damaged or disputed.
+func (w *workload) checkAlarms() {
+	for _, x := range w.cluster.nodes {
+		if alarm := x.StateAlarm(); alarm != "" && !x.mayReportDamage {
+			w.violate("%s has raised a false alarm: %s", x.Name, alarm)
+		}
+	}
+}
+
 // checkCrashes records a violation for each process that has exited unexpectedly.
 func (w *workload) checkCrashes() {
 	for _, x := range w.cluster.nodes {

@@ -188,6 +188,7 @@ func runOnce(ctx context.Context, o options, dir string, s scenario) (int, error
 		return 0, ctx.Err()
 	}
 
+	w.checkAlarms()
 	w.summary()
 	return len(w.violations), nil
 }

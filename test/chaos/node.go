@@ -25,6 +25,9 @@ type node struct {
 	diskImage, mount string
 	// zone is empty in a cluster without zones.
 	zone string
+
+	// mayReportDamage is true if a scenario damages the state file on purpose.
+	mayReportDamage bool
 }
 
 // panicked returns the first line of a Go panic that the node has logged since its last start, or "" if there is none.

@@ -630,6 +630,7 @@ func breakages() []breakage {
 // serve wrong data, or harm the other nodes.
 func brokenFiles(w *workload) {
 	run := brokenFilesRun{w: w, victim: w.others(w.leader())[0]}
+	run.victim.mayReportDamage = true
 
 	for _, b := range breakages() {
 		if !run.damage(b) {

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -206,6 +207,15 @@ func (n *Node) Log() string {
 	log, _ := os.ReadFile(n.logPath) // The file is missing if the node was never started.
 	start := max(0, bytes.LastIndex(log, []byte(startMark)))
 	return string(log[start:])
+}
+
+// stateAlarm matches the log lines with which a node reports that its state is damaged or disputed.
+var stateAlarm = regexp.MustCompile(`(this node's state is damaged|the nodes' states differ).*`)
+
+// StateAlarm returns the first report of a damaged or disputed state in any run of the node, or "" if there is none.
+func (n *Node) StateAlarm() string {
+	log, _ := os.ReadFile(n.logPath) // The file is missing if the node was never started.
+	return string(stateAlarm.Find(log))
 }
 
 // LastLines returns the last count lines of the node's log, joined by " | " for use in an error message.

@@ -46,6 +46,11 @@ func saveBackup(t *testing.T, p program, archive string) {
 
 	robot := login{"ci", configure(t, n, "http://127.0.0.1:1/hook")}
 	createRecords(t, n, robot)
+
+	r := &rollout{t: t, nodes: []*process.Node{n}, robot: robot}
+	vendor := mirrorImage(t, n)
+	r.useNamespace(p)
+	r.useScanner(p, vendor)
 	wantEveryKind(t, n)
 
 	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
@@ -73,10 +78,13 @@ func testRestore(t *testing.T, p program, archive string) {
 	n := p.restore(t, backup)
 
 	wantRecords(t, n, configuredRecords)
-	if filepath.Base(archive) == firstBackup {
+	switch filepath.Base(archive) {
+	case firstBackup:
 		wantRecords(t, n, map[string]string{"webhook ls": "deploy.example.org"})
-	} else {
+	case string(firstRelease) + ".tar":
 		wantRecords(t, n, lastingRecords)
+	default:
+		wantRecords(t, n, lastingRecords, teamRecords)
 	}
 
 	text, err := os.ReadFile(idFile(archive))

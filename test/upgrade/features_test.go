@@ -57,7 +57,7 @@ func publishImage(vendor *upstream.Registry, layer string) digest.Digest {
 
 // useClusterSettings changes the number of replicas, compacts a state file, and restarts a node when that is safe.
 func (r *rollout) useClusterSettings(current program) {
-	first, last := r.nodes[0], r.nodes[2]
+	first, last := r.nodes[0], r.nodes[len(r.nodes)-1]
 
 	change(r.t, first, "", "cluster set --replicas 2 --no-wait")
 	wait.Until(r.t, patience, "the cluster keeps two replicas", func() error {
@@ -79,38 +79,41 @@ func (r *rollout) useClusterSettings(current program) {
 }
 
 // useNamespace gives the existing repositories below team/ an owner, who then manages them.
-func (r *rollout) useNamespace(current program) {
-	first, last := r.nodes[0], r.nodes[2]
+func (r *rollout) useNamespace(p program) {
+	first, last := r.nodes[0], r.nodes[len(r.nodes)-1]
 	owner := r.addRobot("lead", "owner:team/**")
 
-	r.runAs(current, owner, "access", "grant", "group:reviewers", "pull", "team/app")
+	r.runAs(p, owner, "access", "grant", "group:reviewers", "pull", "team/app")
 	change(r.t, first, "", "group add reviewers alice")
 	wantAudited(r.t, last, client.AddGrant.Path, "group:reviewers", true)
 	owner.wantStatus(r.t, first, http.StatusForbidden,
 		`POST /api/v1/access/grant {"subject":"alice","right":"pull","pattern":"other/**"}`)
 
-	r.runAs(current, owner, "tag", "add", "team/app:running", "promoted")
-	r.runAs(current, owner, "repo", "set", "team/app", "--description", "storefront")
+	r.runAs(p, owner, "tag", "add", "team/app:running", "promoted")
+	r.runAs(p, owner, "repo", "set", "team/app", "--description", "storefront")
+
+	change(r.t, first, "", "access limits --allow-host 127.0.0.1")
+	change(r.t, first, "", "robot add team-ci --namespace team --grant push:team/**")
 
 	// The rule must delete pr-1, and spare all the tags that the clients push to the same repository.
 	for _, image := range []string{"team/app:pr-1", "team/app:pr-2"} {
 		must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return owner.pushNew(ctx, first, image) }))
 	}
-	r.runAs(current, owner, "policy", "set", "team/app", "--tags", "pr-*", "--keep-last", "1", "--yes")
+	r.runAs(p, owner, "policy", "set", "team/app", "--tags", "pr-*", "--keep-last", "1", "--yes")
 	change(r.t, first, "", "policy run")
 
 	wantRecords(r.t, last, teamRecords, map[string]string{"trash ls": "team/app:pr-1"})
 }
 
-// useScanner scans a pushed and a mirrored image that the previous version has stored.
-func (r *rollout) useScanner(current program, vendor *upstream.Registry) {
-	first, last := r.nodes[0], r.nodes[2]
+// useScanner scans a pushed and a mirrored image.
+func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
+	first, last := r.nodes[0], r.nodes[len(r.nodes)-1]
 	scanner := r.addRobot("scanner", "scan:**")
 
 	report := filepath.Join(r.t.TempDir(), "report.json")
 	must(r.t, os.WriteFile(report, []byte(scanReport), 0o600))
 
-	r.runAs(current, scanner, "scan", "team/app:running", "vendor.example.org/db:stable", "--exec", "cat "+report)
+	r.runAs(p, scanner, "scan", "team/app:running", "vendor.example.org/db:stable", "--exec", "cat "+report)
 	wantRecords(r.t, last, map[string]string{"find CVE-2099-1": "team/app vendor.example.org/db"})
 
 	if scanner.pushNew(r.t.Context(), first, "team/app:running") == nil {

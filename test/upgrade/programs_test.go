@@ -32,8 +32,14 @@ func previousCommit(t *testing.T) string {
 
 func buildPrevious(t *testing.T) program {
 	t.Helper()
+	return buildRelease(t, release(previousCommit(t)))
+}
+
+func buildRelease(t *testing.T, r release) program {
+	t.Helper()
+
 	source, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
-	if _, err := output(exec.Command("git", "-C", "../..", "archive", "-o", archive, previousCommit(t))); err != nil {
+	if _, err := output(exec.Command("git", "-C", "../..", "archive", "-o", archive, string(r))); err != nil {
 		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
 	}
 	unpack(t, archive, source)

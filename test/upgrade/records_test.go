@@ -103,8 +103,9 @@ func createUpstreamRecords(t *testing.T, n *process.Node) {
 	signature := cosign.NewKey().Sign(publish("base", "first"))
 	hub.Put("base", "", signature.Body(), signature.Blobs)
 	publish("tools", "tools")
-	change(t, n, "", "upstream add hub.example.org --ahead base,tools --delay 365d --fresh 0 --limit 7GiB --url "+
-		server.URL)
+	leaked := publish("leaked", "secret")
+	change(t, n, "", "upstream add hub.example.org --ahead base,tools,leaked --delay 365d --fresh 0 --limit 7GiB "+
+		"--url "+server.URL)
 	change(t, n, "", "upstream sync hub.example.org")
 
 	publish("base", "second")
@@ -113,6 +114,7 @@ func createUpstreamRecords(t *testing.T, n *process.Node) {
 		return checkOutput(t.Context(), n, "upstream ls hub.example.org", "base:stable")
 	})
 	change(t, n, "", "rm hub.example.org/tools:stable --yes")
+	change(t, n, "", "rm --purge --yes hub.example.org/leaked@"+leaked.String())
 }
 
 // change runs a command until it succeeds. An attempt that timed out may have had its effect, so a repeated attempt
@@ -198,10 +200,11 @@ func wantEveryKind(t *testing.T, n *process.Node) {
 	t.Helper()
 
 	prefixes := strings.Fields(`/blobs/ /events/ /grants/ /history/ /invites/ /manifests/ /nodes/ /policies/ /principals/
-		/referrers/ /repos/ /unwanted/ /meta/holds /settings/access /settings/cluster_id /settings/last_backup`)
+		/referrers/ /repos/ /unwanted/ /meta/holds /settings/access /settings/cluster_id /settings/last_backup
+		/audit/ /descriptions/ /uploaded/`)
 	kinds, err := os.ReadFile("../../fsm/testdata/formats/kinds.txt")
 	must(t, err)
-	for kind := range strings.FieldsSeq(string(kinds)) {
+	for kind := range strings.FieldsSeq(string(kinds) + " robot-namespace delegated limits purged robot-use") {
 		if kind != "acme" { // see TestACME
 			prefixes = append(prefixes, "/documents/"+kind+"\x00")
 		}

@@ -12,6 +12,9 @@ import (
 // release is the abbreviated commit of a released version.
 type release string
 
+// firstRelease is version 0.1.0.
+const firstRelease release = "060eb24217de"
+
 // releases returns every release since 0.1.0. Each of them has a list of its metrics in testdata.
 func releases(t *testing.T) []release {
 	t.Helper()
@@ -46,7 +49,7 @@ func (r release) read(t *testing.T, path string) string {
 func (r release) readReference(t *testing.T, page string) string {
 	t.Helper()
 
-	if r == "060eb24217de" { // The manual of version 0.1.0 had no folders.
+	if r == firstRelease { // The manual of version 0.1.0 had no folders.
 		return r.read(t, "docs/"+page)
 	}
 	return r.read(t, "docs/reference/"+page)

@@ -15,7 +15,7 @@ import (
 // The nodes of version 0.1.0 disagree about the replicas. During the upgrade, the first new node doesn't call that
 // healthy, and keeps stops safe although an old node leads. At the end, the safest values win.
 func TestUpgradeWithDisagreeingFlags(t *testing.T) {
-	previous, current := buildPrevious(t), buildCurrent(t)
+	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 
 	var hosts []process.Host
 	for _, flags := range []string{"--replicas=2", "--replicas=3 --write-quorum=1", "--replicas=1"} {

@@ -33,7 +33,7 @@ var (
 // version suffix no longer displaces a release. Owners, scoped retention and the replicated audit log become available
 // when the last node has been upgraded.
 func TestUpgradeToTeams(t *testing.T) {
-	previous, current := buildPrevious(t), buildCurrent(t)
+	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes
 	first, last := nodes[0], nodes[2]
 	r := &rollout{t: t, nodes: nodes, robot: root}

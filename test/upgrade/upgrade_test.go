@@ -18,10 +18,9 @@ import (
 	"pier/test/process"
 )
 
-// Three nodes of the previous version are replaced one by one, and one goes back halfway. Meanwhile the commands of
-// both versions and a common library push. Each version leads the other. The upgraded cluster then uses the new
-// features under the same load. After each step all states are equal. At the end, the cluster still exports all
-// released metrics, and every node serves every acknowledged image.
+// Three nodes of the previous version are upgraded one by one, rolled back, upgraded again, and finalized. Meanwhile
+// the commands of both versions and a common library push. Each version leads the other. After each step all states are
+// equal. At the end, the cluster still exports all released metrics, and every node serves every acknowledged image.
 func TestRollingUpgrade(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
@@ -39,9 +38,6 @@ func TestRollingUpgrade(t *testing.T) {
 	robot := login{"ci", configure(t, nodes[0], server.URL)}
 	createRecords(t, nodes[0], robot)
 	vendor := mirrorImage(t, nodes[0])
-	wantEveryKind(t, nodes[0])
-	wantPreviousMetrics(t, nodes)
-	wantEqualStates(t, nodes)
 
 	r := &rollout{t: t, nodes: nodes, robot: robot, programs: []program{previous, current}, pushers: []*pusher{
 		newPusher("previous", importWith(t, previous, robot.secret)),
@@ -50,23 +46,39 @@ func TestRollingUpgrade(t *testing.T) {
 	}}
 	a, b, c := nodes[0], nodes[1], nodes[2]
 
+	r.useNamespace(previous)
+	r.useScanner(previous, vendor)
+	wantEveryKind(t, a)
+	wantPreviousMetrics(t, nodes)
+
 	r.step("upgrade the first node", func() { r.replace(a, current) })
 	r.step("an old node leads", func() { r.lead(c) })
 	r.step("a new node leads", func() { r.lead(a) })
 	r.step("upgrade the second node", func() { r.replace(b, current) })
-	r.step("the first node goes back", func() { r.replace(a, previous) })
-	r.step("upgrade the first node again", func() { r.replace(a, current) })
+	wantNeedsUpgrade(t, a, "cluster finalize")
 	r.step("upgrade the last node", func() { r.replace(c, current) })
+	wantPendingUpgrade(t, a)
+
+	pendingBackup := t.TempDir()
+	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
+	r.step("back up the pending upgrade", func() { change(t, b, "", "backup "+pendingBackup) })
+
+	r.step("roll all nodes back", func() { r.replaceAll(previous) })
+	r.step("upgrade all nodes again", func() { r.replaceAll(current) })
+	wantPendingUpgrade(t, b)
+
+	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
+	r.step("the previous version is locked out", func() { r.wantLockedOut(a, previous, current) })
+	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
 
 	for _, n := range nodes {
 		wantEveryKind(t, n)
-		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords)
+wantNoAlarm(t, n)
 	}
 
 	backup := t.TempDir()
-	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
-	r.step("a team manages its namespace", func() { r.useNamespace(current) })
-	r.step("scan images", func() { r.useScanner(current, vendor) })
+	r.step("scan images again", func() { r.useScanner(current, vendor) })
 	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
 	wantReleasedMetrics(t, nodes)
 
@@ -80,8 +92,28 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 
-	restored := current.restore(t, backup)
-	wantRecords(t, restored, configuredRecords, lastingRecords, teamRecords)
+	wantRecords(t, previous.restore(t, pendingBackup), configuredRecords, lastingRecords, teamRecords)
+	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords)
+}
+
+// wantPendingUpgrade checks that the status succeeds, and that it names the remaining step, as does the doctor. The
+// doctor's exit code isn't checked, because the test's identity provider is unreachable.
+func wantPendingUpgrade(t *testing.T, n *process.Node) {
+	t.Helper()
+	wantRecords(t, n, map[string]string{"cluster status": "healthy finalize"})
+
+	if said := fmt.Sprint(n.Pier(t.Context(), "doctor")); !strings.Contains(said, "pier cluster finalize") {
+		t.Errorf("the doctor doesn't mention the pending step: %s", said)
+	}
+}
+
+// wantNoAlarm checks that a node has never taken its state for damaged or disputed.
+func wantNoAlarm(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	if alarm := n.StateAlarm(); alarm != "" {
+		t.Errorf("%s has raised a false alarm: %s", n.Name, alarm)
+	}
 }
 
 // rollout is a cluster with its clients.
@@ -139,6 +171,22 @@ func (r *rollout) replace(n *process.Node, p program) {
 		}
 		return err
 	})
+}
+
+func (r *rollout) replaceAll(p program) {
+	for _, n := range r.nodes {
+		r.replace(n, p)
+	}
+}
+
+// wantLockedOut checks that the previous version refuses a node's data directory, and does it no harm.
+func (r *rollout) wantLockedOut(n *process.Node, previous, current program) {
+	must(r.t, n.Stop())
+
+	_, err := previous.run(r.t.Context(), "", "serve", "--data-dir", n.DataDir, "--listen", "127.0.0.1:0")
+	wantProblem(r.t, "start the previous version", err, "a newer version of pier has written this state")
+
+	r.replace(n, current)
 }
 
 // lead makes a node the leader for at least one whole push. On a busy machine that may take several elections.
