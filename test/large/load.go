@@ -3,10 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -51,6 +53,35 @@ func measureLoad(ctx context.Context, t *trial) error {
 
 	err := sequence(steps...)(ctx)
 	return errors.Join(err, l.firstFailure)
+}
+
+// measureStateCheck pushes through each of three voters while they check their states, and fails if any request fails.
+func measureStateCheck(ctx context.Context, t *trial) error {
+	l := &load{trial: t, images: newGenerator("new", t.size)}
+	steps := []step{t.addVoter, t.addVoter, t.settle, l.phase("no check")}
+
+	// If the previous version has filled the registry, the finalization computes the first checksum.
+	if !t.lacksCommand(ctx, "cluster", "finalize") {
+		steps = append(steps, l.phase("finalization", pier(t.node, "cluster", "finalize")))
+	}
+	steps = append(steps, l.phase("state check", pier(t.node, "scrub", "--now"), t.awaitStateChecks))
+
+	err := sequence(steps...)(ctx)
+	return errors.Join(err, l.firstFailure)
+}
+
+// awaitStateChecks waits until the scrub of each node has checked the state, and has moved on to the blobs.
+func (t *trial) awaitStateChecks(ctx context.Context) error {
+	return wait.Retry(ctx, time.Second, func() bool {
+		out, err := t.node.Pier(ctx, "scrub", "-o", "json")
+
+		var scrubs []struct{ Files int }
+		if err != nil || json.Unmarshal([]byte(out), &scrubs) != nil {
+			return false
+		}
+
+		return !slices.Contains(scrubs, struct{ Files int }{})
+	})
 }
 
 // addVoter adds a node that already has all blobs, and waits until it votes.

@@ -28,6 +28,7 @@ var parts = []part{
 	{name: "trash", run: measureLargeTrash},
 	{name: "join", run: measureJoin, addsNodes: true},
 	{name: "load", run: measureLoad, addsNodes: true},
+	{name: "check", run: measureStateCheck, addsNodes: true},
 }
 
 func measureStart(ctx context.Context, t *trial) error {
