@@ -61,6 +61,10 @@ func TestUsageHoldsNoRepositories(t *testing.T) {
 
 // A blob is needed if any repository has a manifest that names it, also a deleted one.
 func TestNeeded(t *testing.T) {
+	withEachSweep(t, testNeeded)
+}
+
+func testNeeded(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	tagged := image("a", []digest.Digest{blobDigest(0)}, "", "t")
 	deleted := image("a", []digest.Digest{blobDigest(1)}, "", "gone")

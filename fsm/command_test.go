@@ -3,8 +3,6 @@ package fsm
 import (
 	"bytes"
 	"errors"
-	"flag"
-	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
@@ -12,9 +10,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/test/kit/golden"
 )
-
-var update = flag.Bool("update", false, "write the golden files anew")
 
 // goldens returns one command of each type.
 func goldens() []Command {
@@ -89,31 +86,23 @@ func goldens() []Command {
 // Logs outlive the process that wrote them, so the encoding of commands must not change.
 func TestGoldenBytes(t *testing.T) {
 	covered := map[reflect.Type]bool{}
-	for _, c := range goldens() {
-		covered[reflect.TypeOf(c)] = true
-		name := filepath.Join("testdata", "golden", reflect.TypeOf(c).Name())
-		data, err := Encode(CommandID{Node: "n1", Epoch: 2, Seq: 3, Done: 1}, c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if *update {
-			if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, data, 0o644)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		want, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(data, want) {
-			t.Errorf("%T is written as %x, was %x", c, data, want)
-		}
-		id, back, err := Decode(want)
-		again, againErr := Encode(id, back)
-		if err != nil || againErr != nil || reflect.TypeOf(back) != reflect.TypeOf(c) || !bytes.Equal(again, want) {
-			t.Errorf("%T reads back as %+v, %+v, %v", c, id, back, err)
+	for _, cmd := range goldens() {
+		covered[reflect.TypeOf(cmd)] = true
+
+		encoded, err := Encode(CommandID{Node: "n1", Epoch: 2, Seq: 3, Done: 1}, cmd)
+		succeed(t, err)
+		golden.Bytes(t, "command-"+reflect.TypeOf(cmd).Name(), encoded)
+
+		id, decoded, err := Decode(encoded)
+		succeed(t, err)
+		again, err := Encode(id, decoded)
+		succeed(t, err)
+
+		if !bytes.Equal(again, encoded) {
+			t.Errorf("%T is decoded as %+v with the ID %+v", cmd, decoded, id)
 		}
 	}
+
 	for _, k := range commandTypes {
 		if k != nil && !covered[reflect.TypeOf(k)] {
 			t.Errorf("%T has no golden bytes", k)

@@ -168,24 +168,45 @@ func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tag
 	return m.Digest
 }
 
-// pass advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks that
-// the state is consistent.
-func pass(t *testing.T, s *State, hours int) {
-	t.Helper()
+// passFunc advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks
+// that the state is consistent.
+type passFunc func(t *testing.T, s *State, hours int)
 
-	for range hours {
-		hour, err := s.Hour()
-		if err != nil {
-			t.Fatal(err)
+// withEachSweep runs a test with both commands for garbage collection. The leader uses SweepBatch, unless a node runs
+// version 0.1.0.
+func withEachSweep(t *testing.T, test func(t *testing.T, pass passFunc)) {
+	t.Run("Sweep", func(t *testing.T) { test(t, passWith(finishSweep)) })
+	t.Run("SweepBatch", func(t *testing.T) { test(t, passWith(finishSweepInBatches)) })
+}
+
+func passWith(finish func(*testing.T, *State, Sweep)) passFunc {
+	return func(t *testing.T, s *State, hours int) {
+		t.Helper()
+
+		for range hours {
+			hour, err := s.Hour()
+			succeed(t, err)
+			finish(t, s, Sweep{Hour: hour + 1})
 		}
 
-		for more := true; more; {
-			result := must(t, s, Sweep{Hour: hour + 1}).(SweepResult)
-			more = result.More
-		}
+		checkWhole(t, s)
 	}
+}
 
-	checkWhole(t, s)
+func finishSweep(t *testing.T, s *State, sweep Sweep) {
+	for more := true; more; {
+		more = must(t, s, sweep).(SweepResult).More
+	}
+}
+
+// finishSweepInBatches uses tiny batches, so that even a small test needs several.
+func finishSweepInBatches(t *testing.T, s *State, sweep Sweep) {
+	batch := SweepBatch{Sweep: sweep, Size: 2}
+	for more := true; more; {
+		result := must(t, s, batch).(SweepBatchResult)
+		batch.From = result.Next
+		more = result.Swept.More
+	}
 }
 
 // blobs returns the numbers of the test blobs, from 0 to 9, that a repository contains.

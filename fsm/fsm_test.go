@@ -71,6 +71,10 @@ func TestMissingDigestsAreBounded(t *testing.T) {
 }
 
 func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
+	withEachSweep(t, testHistoryKeepsWhatCanBeUndone)
+}
+
+func testHistoryKeepsWhatCanBeUndone(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	length := func() int {
 		h, err := s.History("a", "t", 1000)

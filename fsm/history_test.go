@@ -262,56 +262,62 @@ func FuzzHistory(f *testing.F) {
 	f.Add(uint64(50563), uint8(108), uint8(9)) // a manifest under another type, which names less
 	f.Fuzz(func(t *testing.T, seed uint64, length, cut uint8) {
 		n := int(length)%120 + 2
-		h := newHistory(seed, n)
-		logs := h.logs
-		at := int(cut) % len(logs)
-		dir := t.TempDir()
-		straight := open(t, filepath.Join(dir, "straight"))
-		configure(straight)
-		for _, l := range logs {
-			straight.Apply(l)
-		}
-		want := content(t, straight)
-		checkWhole(t, straight)
-		checkEvents(t, straight)
+		checkHistory(t, newHistory(seed, n), cut)
+		checkHistory(t, newFullHistory(seed, Level, n/3+5), cut)
+	})
+}
 
-		batched := open(t, filepath.Join(dir, "batched"))
-		configure(batched)
-		for done := 0; done < len(logs); {
-			next := min(done+1+h.rnd.IntN(10), len(logs))
-			batched.ApplyBatch(logs[done/2 : next]) // what is there already is passed over
-			done = next
-			if done%3 == 0 { // the batches in between share a transaction
-				if err := batched.Commit(); err != nil {
-					t.Fatal(err)
-				}
+// checkHistory applies a log in several ways, and compares the results. cut selects the position of the snapshot.
+func checkHistory(t *testing.T, h *history, cut uint8) {
+	logs := h.logs
+	at := int(cut) * len(logs) / 256
+	dir := t.TempDir()
+	straight := open(t, filepath.Join(dir, "straight"))
+	configure(straight)
+	for _, l := range logs {
+		straight.Apply(l)
+	}
+	want := content(t, straight)
+	checkWhole(t, straight)
+	checkEvents(t, straight)
+
+	batched := open(t, filepath.Join(dir, "batched"))
+	configure(batched)
+	for done := 0; done < len(logs); {
+		next := min(done+1+h.rnd.IntN(10), len(logs))
+		batched.ApplyBatch(logs[done/2 : next]) // what is there already is passed over
+		done = next
+		if done%3 == 0 { // the batches in between share a transaction
+			if err := batched.Commit(); err != nil {
+				t.Fatal(err)
 			}
 		}
-		compare(t, "batched", want, content(t, batched))
+	}
+	compare(t, "batched", want, content(t, batched))
 
-		restored := open(t, filepath.Join(dir, "restored"))
-		first := open(t, filepath.Join(dir, "first"))
-		configure(first)
-		first.ApplyBatch(logs[:at])
-		if err := first.Commit(); err != nil {
-			t.Fatal(err)
-		}
-		_, data := snapshotOf(t, first)
-		if err := install(restored, data); err != nil {
-			t.Fatal(err)
-		}
-		restored.ApplyBatch(logs[at:])
-		compare(t, "restored", want, content(t, restored))
+	restored := open(t, filepath.Join(dir, "restored"))
+	first := open(t, filepath.Join(dir, "first"))
+	configure(first)
+	first.ApplyBatch(logs[:at])
+	if err := first.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	_, data := snapshotOf(t, first)
+	if err := install(restored, data); err != nil {
+		t.Fatal(err)
+	}
+	restored.ApplyBatch(logs[at:])
+	compare(t, "restored", want, content(t, restored))
 
-		repeated := open(t, filepath.Join(dir, "repeated"))
-		configure(repeated)
-		repeated.ApplyBatch(h.repeated())
-		got := content(t, repeated)
-		for _, m := range []map[string]string{got, want} {
-			delete(m, string(bucketMeta)+"/"+string(keyApplied)) // the last entry may be a repetition
-		}
-		compare(t, "repeated", want, got)
-	})
+	repeated := open(t, filepath.Join(dir, "repeated"))
+	configure(repeated)
+	repeated.ApplyBatch(h.repeated())
+	got := content(t, repeated)
+	for _, m := range []map[string]string{got, want} {
+		delete(m, string(bucketMeta)+"/"+string(keyApplied))  // the last entry may be a repetition
+		delete(m, string(bucketMeta)+"/"+string(keyChecksum)) // it covers that index
+	}
+	compare(t, "repeated", want, got)
 }
 
 func TestFromMillis(t *testing.T) {

@@ -11,6 +11,10 @@ import (
 
 // Each backup has its own hold. A new cluster has none.
 func TestHolds(t *testing.T) {
+	withEachSweep(t, testHolds)
+}
+
+func testHolds(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, Hold{Backup: "one", Hours: 2})
 	must(t, s, Hold{Backup: "two", Hours: 2})

@@ -14,7 +14,7 @@ import (
 
 // The results of ParseManifest are replicated state, so all nodes must get the same ones, whatever version of Go built
 // them. testdata/manifests.txt has manifests as clients push them, and odd ones. Each takes four lines: name, media
-// type, body, result.
+// type, body, result. To add a manifest, leave out its result, and copy that from the test's failure.
 func TestParsingStaysTheSame(t *testing.T) {
 	path := filepath.Join("testdata", "manifests.txt")
 	data, err := os.ReadFile(path)
@@ -23,7 +23,7 @@ func TestParsingStaysTheSame(t *testing.T) {
 	}
 	invalid := encodeResult(nil, ErrManifestInvalid)
 	entries := strings.Split(strings.TrimSpace(string(data)), "\n\n")
-	for i, entry := range entries {
+	for _, entry := range entries {
 		lines := append(strings.Split(entry, "\n"), "")[:4]
 		mediaType, typeErr := strconv.Unquote(lines[1])
 		body, bodyErr := strconv.Unquote(lines[2])
@@ -38,14 +38,8 @@ func TestParsingStaysTheSame(t *testing.T) {
 		} else if answer := encodeResult(nil, err); !bytes.Equal(answer, invalid) {
 			t.Errorf("%s: the state would remember more than a code: %q", lines[0], answer)
 		}
-		if result != lines[3] && !*update {
+		if result != lines[3] {
 			t.Errorf("%s: now %s\nwas %s", lines[0], result, lines[3])
-		}
-		entries[i] = strings.Join(append(lines[:3], result), "\n")
-	}
-	if *update {
-		if err := os.WriteFile(path, []byte(strings.Join(entries, "\n\n")+"\n"), 0o644); err != nil {
-			t.Fatal(err)
 		}
 	}
 }

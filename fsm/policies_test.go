@@ -90,6 +90,10 @@ func TestTagsCountInQuotas(t *testing.T) {
 
 // The file of a deleted blob stays for a while. A client that uploads and deletes must not fill the disks.
 func TestDeletedBlobCountsUntilASweep(t *testing.T) {
+	withEachSweep(t, testDeletedBlobCountsUntilASweep)
+}
+
+func testDeletedBlobCountsUntilASweep(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 10 << 20}})
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 9 << 20})

@@ -23,6 +23,10 @@ func sweepAll(t *testing.T, s *State, sweep Sweep) {
 }
 
 func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
+	withEachSweep(t, testPurgeRemovesAllThatOnlyTheImageKept)
+}
+
+func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
 	removals := map[string]func(*testing.T, *State, digest.Digest){
 		"purge": func(t *testing.T, s *State, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})

@@ -74,6 +74,10 @@ func TestBriefReferrers(t *testing.T) {
 
 // Clients can keep signatures in a repository of their own, without the signed images.
 func TestSignatureInAnotherRepositoryStays(t *testing.T) {
+	withEachSweep(t, testSignatureInAnotherRepositoryStays)
+}
+
+func testSignatureInAnotherRepositoryStays(t *testing.T, pass passFunc) {
 	t.Parallel()
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	img := push(t, s, "app", []int{0}, "", "latest")

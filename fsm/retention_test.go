@@ -11,6 +11,10 @@ import (
 
 // Nodes may report pulls late. A policy must not delete an image that clients pull every hour.
 func TestPulledTagsAreInUse(t *testing.T) {
+	withEachSweep(t, testPulledTagsAreInUse)
+}
+
+func testPulledTagsAreInUse(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", KeepUsed: 12}})
 	d := push(t, s, "a", []int{1}, "", "latest")
@@ -37,6 +41,10 @@ func TestPulledTagsAreInUse(t *testing.T) {
 
 // A tag that is pushed again with the same image is the newest one, and in use.
 func TestPushingAgainKeepsATag(t *testing.T) {
+	withEachSweep(t, testPushingAgainKeepsATag)
+}
+
+func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{1}, "", "again")
 	push(t, s, "a", []int{2}, "", "other")

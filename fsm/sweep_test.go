@@ -17,6 +17,10 @@ import (
 
 // What a tag leads to stays, and the rest goes when its time is over.
 func TestSweep(t *testing.T) {
+	withEachSweep(t, testSweep)
+}
+
+func testSweep(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	old := push(t, s, "a", []int{0, 1}, "", "latest")
 	signature := push(t, s, "a", []int{2}, old)
@@ -47,6 +51,10 @@ func TestSweep(t *testing.T) {
 
 // BuildKit's caches are indexes that list layers. Foreign layers and artifacts of other types also keep what they name.
 func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
+	withEachSweep(t, testReferencesOfUnusualManifestsAreKept)
+}
+
+func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, m := range []struct{ mediaType, body string }{
 		{TypeOCIIndex, `{"schemaVersion":2,"manifests":[
@@ -72,6 +80,10 @@ func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 
 // A client that was told that a layer is there can push the manifest for half a day.
 func TestRenewedLease(t *testing.T) {
+	withEachSweep(t, testRenewedLease)
+}
+
+func testRenewedLease(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	pass(t, s, uploadLease/2)
@@ -223,6 +235,10 @@ func deletions(t *testing.T) map[string]deletion {
 
 // Each kind of deletion can be undone until its time is over, with all that belongs to it.
 func TestUndo(t *testing.T) {
+	withEachSweep(t, testUndo)
+}
+
+func testUndo(t *testing.T, pass passFunc) {
 	for name, test := range deletions(t) {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -319,6 +335,10 @@ func TestRestoreReadsFewDeletedRepositories(t *testing.T) {
 
 // What is in a deleted repository may go before the repository's own lease ends.
 func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
+	withEachSweep(t, testDeletedRepositoryBecomesEmpty)
+}
+
+func testDeletedRepositoryBecomesEmpty(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "b", []int{1}, "", "x")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -346,6 +366,10 @@ func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 
 // The same bytes name more digests as a manifest of an unknown type than as an index.
 func TestSameBytesUnderAnotherType(t *testing.T) {
+	withEachSweep(t, testSameBytesUnderAnotherType)
+}
+
+func testSameBytesUnderAnotherType(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
@@ -362,6 +386,10 @@ func TestSameBytesUnderAnotherType(t *testing.T) {
 
 // A backup copies what was there when it began, whatever clients delete meanwhile.
 func TestBackupKeepsDeletedBlobs(t *testing.T) {
+	withEachSweep(t, testBackupKeepsDeletedBlobs)
+}
+
+func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, MediaType: "x/y"}
@@ -399,6 +427,10 @@ func TestBackupKeepsDeletedBlobs(t *testing.T) {
 
 // An index can be pushed long after its images, also where deleted images go soon.
 func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
+	withEachSweep(t, testShortUndoKeepsPartsOfAPush)
+}
+
+func testShortUndoKeepsPartsOfAPush(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Undo: 1}})
 	image := push(t, s, "a", []int{0}, "")
@@ -410,6 +442,10 @@ func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
 }
 
 func TestPolicies(t *testing.T) {
+	withEachSweep(t, testPolicies)
+}
+
+func testPolicies(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Immutable: []string{"v*"}, Quota: 4_000_000}})
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 1, Quota: 2_000_000}})

@@ -43,6 +43,10 @@ func TestSweepRemovesManyRepositories(t *testing.T) {
 
 // In a deleted repository, nobody can pull an image to keep it. The time in the trash must not count against it.
 func TestRestoredRepositoryHasNotAged(t *testing.T) {
+	withEachSweep(t, testRestoredRepositoryHasNotAged)
+}
+
+func testRestoredRepositoryHasNotAged(t *testing.T, pass passFunc) {
 	t.Parallel()
 	for _, days := range []int{7, 10} { // the lease ends after the restoration, or before
 		s := open(t, filepath.Join(t.TempDir(), "s"))

@@ -1,0 +1,129 @@
+package fsm
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/test/kit/golden"
+)
+
+// layoutOf describes the encoded fields of a type, in order. Unlike the bytes of an example, the description changes
+// whichever two fields are swapped. If you only rename a field, rename it in the golden file too.
+func layoutOf(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.Pointer:
+		return "*" + layoutOf(t.Elem())
+	case reflect.Slice, reflect.Array:
+		return "[]" + layoutOf(t.Elem())
+	case reflect.Struct:
+		var fields []string
+		for field := range t.Fields() {
+			if field.IsExported() && field.Tag.Get("msgpack") != "-" {
+				fields = append(fields, field.Name+" "+layoutOf(field.Type))
+			}
+		}
+		return "{" + strings.Join(fields, ", ") + "}"
+	default:
+		return t.Kind().String()
+	}
+}
+
+// Each level has one golden file, so a command can't join or leave a released level.
+func TestReleasedCommandNumbersAndLevels(t *testing.T) {
+	for level := 1; level <= releasedLevel; level++ {
+		var lines []string
+		for number, cmd := range commandTypes {
+			if cmd != nil && LevelOf(cmd.(Command)) == level {
+				lines = append(lines, fmt.Sprintf("%d %T %s", number, cmd, layoutOf(reflect.TypeOf(cmd))))
+			}
+		}
+
+		golden.Names(t, fmt.Sprintf("commands-level-%d", level), lines...)
+	}
+}
+
+func TestReleasedLayouts(t *testing.T) {
+	records := releasedRecords()
+	maps.Copy(records, map[string]any{
+		"audit drop":         AuditDrop{},
+		"audit record":       AuditRecord{},
+		"command ID":         CommandID{},
+		"guard":              guard{},
+		"policy extension":   policyExtension{},
+		"roster":             roster{},
+		"sweep batch result": SweepBatchResult{},
+	})
+
+	var lines []string
+	for _, name := range slices.Sorted(maps.Keys(records)) {
+		lines = append(lines, name+" "+layoutOf(reflect.TypeOf(records[name])))
+	}
+	golden.Names(t, "layouts", lines...)
+}
+
+// The effects of commands depend on these values. The recorded logs are too small to reach most of the limits.
+func TestReleasedConstants(t *testing.T) {
+	constants := map[string]any{
+		"attachmentSuffixes":      attachmentSuffixes,
+		"auditLimits":             auditLimits,
+		"auditOverhead":           auditOverhead,
+		"cacheLease":              cacheLease,
+		"clockSlack":              clockSlack,
+		"defaultUndo":             defaultUndo,
+		"EntrySize":               EntrySize,
+		"genericTypes":            genericTypes,
+		"largeSize":               largeSize,
+		"maxAuditBody":            maxAuditBody,
+		"maxAuditDepth":           maxAuditDepth,
+		"maxAuditDrops":           maxAuditDrops,
+		"maxAuditName":            maxAuditName,
+		"maxBackup":               maxBackup,
+		"maxDepth":                maxDepth,
+		"maxDescription":          maxDescription,
+		"maxDocument":             maxDocument,
+		"MaxEvents":               MaxEvents,
+		"maxEventText":            maxEventText,
+		"maxFormerNodes":          maxFormerNodes,
+		"MaxHistory":              MaxHistory,
+		"maxHold":                 maxHold,
+		"maxHoldID":               maxHoldID,
+		"maxHolds":                maxHolds,
+		"maxID":                   maxID,
+		"maxImageSize":            int64(maxImageSize),
+		"maxIndexes":              maxIndexes,
+		"maxKeys":                 maxKeys,
+		"MaxManifest":             MaxManifest,
+		"maxMediaType":            maxMediaType,
+		"maxMissing":              maxMissing,
+		"maxNamespacePolicies":    maxNamespacePolicies,
+		"maxNamespacePolicyBytes": maxNamespacePolicyBytes,
+		"maxObjects":              maxObjects,
+		"maxParents":              maxParents,
+		"maxPolicyPatterns":       maxPolicyPatterns,
+		"maxPurging":              maxPurging,
+		"MaxReadme":               MaxReadme,
+		"maxReferences":           maxReferences,
+		"maxRenewal":              maxRenewal,
+		"maxRepo":                 maxRepo,
+		"maxRetentionRules":       maxRetentionRules,
+		"maxTagsDeleted":          maxTagsDeleted,
+		"MaxTokens":               MaxTokens,
+		"maxValues":               maxValues,
+		"pullLease":               pullLease,
+		"readsPerRemoval":         readsPerRemoval,
+		"recentMoves":             recentMoves,
+		"requestTimeout":          requestTimeout,
+		"sweepSize":               sweepSize,
+		"uploadLease":             uploadLease,
+	}
+
+	var lines []string
+	for _, name := range slices.Sorted(maps.Keys(constants)) {
+		lines = append(lines, fmt.Sprint(name, " ", constants[name]))
+	}
+	golden.Names(t, "constants", lines...)
+}
