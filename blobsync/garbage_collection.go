@@ -68,9 +68,10 @@ func (c *collector) isPinned(d digest.Digest) bool {
 	return slices.Contains(c.pinned, d)
 }
 
-// run collects garbage every collectInterval, and more often while the disk is full, until ctx ends.
+// run collects garbage every Config.CollectInterval, and more often while the disk is full, until ctx ends.
 func (c *collector) run(ctx context.Context) {
-	timer := time.NewTimer(diskCheckInterval)
+	checkInterval := min(diskCheckInterval, c.cfg.CollectInterval)
+	timer := time.NewTimer(checkInterval)
 	defer timer.Stop()
 
 	lastCollection := time.Now()
@@ -80,11 +81,11 @@ func (c *collector) run(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
-		timer.Reset(diskCheckInterval)
+		timer.Reset(checkInterval)
 
 		usage, err := c.store.Space.Usage()
 		hasSpace := err == nil && usage.Fits(store.UploadSpace)
-		if hasSpace && time.Since(lastCollection) < collectInterval {
+		if hasSpace && time.Since(lastCollection) < c.cfg.CollectInterval {
 			c.cleanQuarantine(ctx)
 			continue
 		}

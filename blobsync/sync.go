@@ -137,6 +137,9 @@ type Config struct {
 	// default is 64 MiB.
 	LargeLayer int64
 
+	// CollectInterval is how often garbage collection removes the files of deleted blobs. The default is an hour.
+	CollectInterval time.Duration
+
 	// CheckState checks and repairs this node's copy of the replicated state, and is called once per scrub. It returns
 	// the number of faults that it found, and an error if any may remain.
 	CheckState func(context.Context) (int64, error)
@@ -170,6 +173,7 @@ func (cfg Config) withDefaults(st *store.Store) Config {
 		cfg.CheckState = func(context.Context) (int64, error) { return 0, nil }
 	}
 
+	cfg.CollectInterval = cmp.Or(cfg.CollectInterval, collectInterval)
 	cfg.LargeLayer = cmp.Or(cfg.LargeLayer, defaultLargeLayer)
 	cfg.StateDisk = cmp.Or(cfg.StateDisk, st.Disk)
 	cfg.StateSpace = cmp.Or(cfg.StateSpace, st.Space)
@@ -208,7 +212,7 @@ const (
 	// compareInterval is how often a node checks for missing blobs when the replicated state doesn't change.
 	compareInterval = time.Minute
 
-	// collectInterval is how often garbage collection removes the files of deleted blobs.
+	// collectInterval is the default for Config.CollectInterval.
 	collectInterval = time.Hour
 
 	// pageSize is how many blobs are read from the state, or listed in a request to another node, in one batch.

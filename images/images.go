@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -32,7 +33,7 @@ const (
 	changeCost = 128 << 10
 )
 
-// Config holds the dependencies of Images. All fields except AuditRetention are required.
+// Config holds the dependencies of Images. All fields except AuditRetention and Hour are required.
 type Config struct {
 	ID    model.NodeID // the ID of this node
 	State *fsm.State
@@ -42,7 +43,10 @@ type Config struct {
 	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
 	// AuditRetention writes the tags that a retention policy has deleted to the audit log.
 	AuditRetention func(repo string, tags []string)
-	Logger         *slog.Logger
+	// Hour is the length of a cluster hour, and defaults to an hour. Tests shorten it so that leases expire sooner. The
+	// intervals for sweeps and for recording pulls shrink in proportion.
+	Hour   time.Duration
+	Logger *slog.Logger
 }
 
 // Images groups the services through which a node reads and changes the cluster's images. It is safe for concurrent
@@ -101,6 +105,9 @@ func New(cfg Config) *Images {
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 
+	hour := cmp.Or(cfg.Hour, time.Hour)
+	common.leases.pulls.resolution = hour / minutesPerHour
+
 	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
@@ -137,6 +144,8 @@ func New(cfg Config) *Images {
 			leases: common.leases,
 			audit:  cfg.AuditRetention,
 			logger: cfg.Logger,
+
+			hourLength: hour,
 		},
 	}
 }

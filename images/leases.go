@@ -11,9 +11,6 @@ import (
 )
 
 const (
-	// pullResolution is the precision of a manifest's last pull time. A pull within this interval of the stored time is
-	// not recorded.
-	pullResolution = time.Minute
 	// maxPulls limits how many pulls wait in memory to be reported. Further pulls are dropped.
 	maxPulls = 100_000
 	// pullBatch limits how many entries one fsm.Renew command contains.
@@ -88,6 +85,10 @@ func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
 // pendingPulls is the set of pulls that haven't been written to the replicated state yet. They are reported in batches,
 // because a Raft command for every pull would be too expensive.
 type pendingPulls struct {
+	// resolution is the precision of a manifest's last pull time, normally a minute. A pull within this interval of the
+	// stored time is not recorded.
+	resolution time.Duration
+
 	mu      sync.Mutex
 	waiting map[fsm.Use]struct{}
 }
@@ -95,7 +96,7 @@ type pendingPulls struct {
 // record adds a pull to the set, unless the manifest's stored pull time is recent or the set is full.
 func (p *pendingPulls) record(repo fsm.Repo, manifest fsm.ManifestInfo) {
 	// Use the absolute difference, because a leader with a wrong clock may have stored a time far in the future.
-	if time.Since(manifest.Pulled).Abs() < pullResolution {
+	if time.Since(manifest.Pulled).Abs() < p.resolution {
 		return
 	}
 

@@ -9,6 +9,9 @@ import (
 	"pier/internal/wait"
 )
 
+// minutesPerHour derives the length of a minute from Config.Hour.
+const minutesPerHour = 60
+
 // collector does the periodic background work. Every node reports its pulls. The leader also removes unreferenced
 // manifests and blobs from the state, applies retention policies, and advances the cluster hour, a replicated counter
 // that determines when leases expire. Each node then deletes the files of removed blobs on its own; see package
@@ -19,6 +22,8 @@ type collector struct {
 	leases *Leases
 	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger *slog.Logger
+
+	hourLength time.Duration // see Config.Hour
 
 	// Only the goroutine of run uses the following fields.
 	hour      uint32    // the cluster hour that this node last saw
@@ -32,7 +37,7 @@ func (c *collector) run(ctx context.Context) {
 	c.hourStart = time.Now()
 	minute := 0
 
-	wait.Every(ctx, time.Minute, func() {
+	wait.Every(ctx, c.hourLength/minutesPerHour, func() {
 		minute++
 		if minute%minutesPerPullReport == 0 {
 			if err := c.leases.ReportPulls(ctx); err != nil {
@@ -59,7 +64,7 @@ func (c *collector) collect(ctx context.Context) error {
 		return err
 	}
 
-	if time.Since(c.hourStart) < time.Hour {
+	if time.Since(c.hourStart) < c.hourLength {
 		return c.sweep(ctx, false)
 	}
 

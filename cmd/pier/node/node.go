@@ -49,6 +49,9 @@ type Options struct {
 	// Clock replaces time.Now for logins, tokens and certificates. Tests advance it when they can't use synctest's
 	// fake clock, because they need real sockets or because months must pass.
 	Clock func() time.Time
+	// Hour shortens the cluster hour, in which leases are measured, and the interval of the node's hourly work. Zero
+	// selects a real hour.
+	Hour time.Duration
 	// TrailingLogs is the number of Raft log entries that are kept after a snapshot. Zero selects the default.
 	TrailingLogs uint64
 	// DeferCheckSize is the size in bytes from which the state file is checked in the background after a clean stop.

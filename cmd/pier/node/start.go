@@ -93,6 +93,8 @@ func (p *parts) openBlobs() error {
 		StateSpace:  p.disks.data.space,
 		Logger:      p.opts.Logger,
 		CheckState:  p.scrubState,
+
+		CollectInterval: p.opts.Hour,
 	}
 	index := images.BlobIndex{State: p.state, Log: p.proposer}
 
@@ -123,6 +125,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		Log:            p.proposer,
 		FetchManifest:  registry.ManifestFetcher(p.self()),
 		AuditRetention: p.audit.RecordRetention,
+		Hour:           p.opts.Hour,
 		Logger:         p.opts.Logger,
 	})
 

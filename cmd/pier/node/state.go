@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -108,7 +109,7 @@ func (p *parts) checkState(ctx context.Context) error {
 		checkManifests()
 	}
 
-	wait.Every(ctx, stateCheckInterval, func() {
+	wait.Every(ctx, cmp.Or(p.opts.Hour, stateCheckInterval), func() {
 		if err := p.state.Verify(ctx); err == nil {
 			checkManifests()
 		}

@@ -41,8 +41,9 @@ type Options struct {
 	// Net is the in-memory network to use. Set it if the nodes must reach a server that the test has already started.
 	// By default, the cluster gets a new network.
 	Net *faultnet.Net
-	// Clock and TrailingLogs are passed on to each node; see node.Options.
+	// Clock, Hour and TrailingLogs are passed on to each node; see node.Options.
 	Clock        func() time.Time
+	Hour         time.Duration
 	TrailingLogs uint64
 }
 
@@ -332,6 +333,7 @@ func (x *Node) TryStart() error {
 		Version:        "test",
 		Level:          x.Level,
 		Clock:          x.cluster.opts.Clock,
+		Hour:           x.cluster.opts.Hour,
 		TrailingLogs:   x.cluster.opts.TrailingLogs,
 		DeferCheckSize: x.DeferCheckSize,
 		StatDisk:       x.Disk.stat,
