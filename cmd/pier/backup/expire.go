@@ -228,23 +228,48 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 		return nil, err
 	}
 
+	var expired []string
 	for name := range names {
 		folder := path.Join("points", name)
 
 		switch {
 		case !isPointName(name):
-			// A user may have renamed a backup to preserve it, so keep its blobs. The error is ignored because
-			// unrelated folders have no list of blobs.
-			_ = t.readList(ctx, path.Join(folder, listFile), markNeeded)
+			if err := t.readRenamedList(ctx, folder, markNeeded); err != nil {
+				return nil, fmt.Errorf("can't tell which layers the backup in %s needs: %w; if the error persists, "+
+					"no old backup is removed until you repair that folder or move it out of %s", folder, err, t.name)
+			}
 
 		case !keptFolders[folder]:
-			if err := t.removePoint(ctx, folder); err != nil {
-				return nil, err
-			}
+			expired = append(expired, folder)
+		}
+	}
+
+	for _, folder := range expired {
+		if err := t.removePoint(ctx, folder); err != nil {
+			return nil, err
 		}
 	}
 
 	return neededBlobs, nil
+}
+
+// readRenamedList calls fn for each blob of a backup that a user has renamed to preserve it. It does nothing for a file
+// or a folder that isn't a backup.
+func (t *Target) readRenamedList(ctx context.Context, folder string, fn func(digest.Digest, int64) error) error {
+	stored, err := listFolder(ctx, t, folder)
+	if errors.Is(err, syscall.ENOTDIR) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, name := range []string{listFile, stateFile, stateFile + ageSuffix} {
+		if _, isBackup := stored[name]; isBackup {
+			return t.readList(ctx, path.Join(folder, listFile), fn)
+		}
+	}
+	return nil
 }
 
 // removePoint deletes a backup's folder, but leaves any files in it that Pier didn't write. The summary is deleted

@@ -245,6 +245,11 @@ func (t *Target) readSummary(ctx context.Context, name string) (Point, error) {
 		return Point{}, ErrDamaged
 	}
 
+	// With a wrong time, a recent backup would expire as if it were an old one.
+	if path.Base(point.folder()) != name {
+		return Point{}, ErrDamaged
+	}
+
 	return point, nil
 }
 

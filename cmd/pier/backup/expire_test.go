@@ -1,0 +1,82 @@
+package backup
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// writePoint stores a backup with one blob, and returns the name of that blob's file. The summary has the given date.
+func writePoint(t *testing.T, at files, folder, date string) string {
+	if err := claim(t, at); err != nil {
+		t.Fatal(err)
+	}
+
+	encoder, err := newEncoder(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	blob := digest.FromString(folder)
+	writeAll(t, at, string(encoder.EncodeAll(appendListLine(nil, blob, 1), nil)), folder+listFile)
+	writeAll(t, at, `{"time":"`+date+`T00:00:00Z"}`, folder+summaryFile)
+	writeAll(t, at, "x", folder+stateFile, blobFile(blob))
+	return blobFile(blob)
+}
+
+func wantFiles(t *testing.T, at files, names ...string) {
+	t.Helper()
+
+	for _, name := range names {
+		if _, err := read(t.Context(), at, name); err != nil {
+			t.Errorf("%s wasn't kept: %v", name, err)
+		}
+	}
+}
+
+func TestUnreadableListOfARenamedBackupStopsExpiry(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		const renamed, old = "points/audit/", "points/2020-01-01T000000Z/"
+		blob := writePoint(t, at, renamed, "2019-01-01")
+		writePoint(t, at, old, "2020-01-01")
+		writePoint(t, at, "points/2021-01-01T000000Z/", "2021-01-01")
+
+		wantRefusal := func() {
+			t.Helper()
+
+			err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, "")
+			if err == nil || !strings.Contains(err.Error(), "points/audit") {
+				t.Errorf("got %v, want an error that names the folder", err)
+			}
+			wantFiles(t, at, blob, old+summaryFile)
+		}
+
+		list, err := read(t.Context(), at, renamed+listFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, length := range []int{0, 2, 4, 6, 20, len(list) - 1} {
+			writeAll(t, at, string(list[:length]), renamed+listFile)
+			wantRefusal()
+		}
+
+		if err := at.remove(t.Context(), renamed+listFile); err != nil {
+			t.Fatal(err)
+		}
+		wantRefusal()
+	})
+}
+
+func TestBackupWithAWrongTimeInItsSummaryIsKept(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		const newest = "points/2021-01-01T000000Z/"
+		writePoint(t, at, "points/2020-01-01T000000Z/", "2020-01-01")
+		blob := writePoint(t, at, newest, "2001-01-01")
+
+		if err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, ""); err != nil {
+			t.Fatal(err)
+		}
+		wantFiles(t, at, blob, newest+stateFile)
+	})
+}
