@@ -2,6 +2,7 @@ package repair
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,8 @@ import (
 type Contents struct {
 	Images, Users, Policies bool
 	ClusterID               string
+
+	readErr error // why Former had to guess
 }
 
 // Empty reports whether the state has no images, users or policies.
@@ -43,7 +46,7 @@ func ContentsOf(state *fsm.State, ignoredUser string) (Contents, error) {
 }
 
 // Former reports which kinds of data the node held before Rejoin reset it. The result is empty if Rejoin hasn't set a
-// state file aside in dir, or if that file can't be opened.
+// state file aside in dir. A file that can't be read counts as having images, so that it isn't deleted by mistake.
 func Former(dir string) Contents {
 	if !datadir.HasFormer(dir) {
 		return Contents{}
@@ -51,11 +54,15 @@ func Former(dir string) Contents {
 
 	state, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)})
 	if err != nil {
-		return Contents{}
+		return Contents{Images: true, readErr: err}
 	}
 	defer func() { _ = state.Close() }()
 
-	contents, _ := ContentsOf(state, "")
+	contents, err := ContentsOf(state, "")
+	if err != nil {
+		contents.Images = true
+		contents.readErr = err
+	}
 	return contents
 }
 
@@ -77,9 +84,18 @@ func DropFormer(dir string, latest *fsm.State) error {
 		// A cluster gets its ID shortly after it forms, so two empty IDs don't prove that it is the same cluster.
 		sameCluster := former.ClusterID != "" && former.ClusterID == current.ClusterID
 		if !sameCluster && (losesImages || losesUsers) {
-			return cluster.ErrNewCluster
+			return former.refuseLoss()
 		}
 	}
 
 	return os.Remove(filepath.Join(dir, datadir.FormerFile))
+}
+
+// refuseLoss returns the error that explains why a former state with these contents is kept.
+func (c Contents) refuseLoss() error {
+	if c.readErr == nil {
+		return cluster.ErrNewCluster
+	}
+	return fmt.Errorf("%s can't be read (%s), so Pier must assume that %w",
+		datadir.FormerFile, c.readErr.Error(), cluster.ErrNewCluster)
 }

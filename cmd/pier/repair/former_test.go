@@ -2,6 +2,7 @@ package repair
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -50,5 +51,22 @@ func TestDropFormer(t *testing.T) {
 		if !errors.Is(err, want) || datadir.HasFormer(dir) != (want != nil) {
 			t.Errorf("the IDs %q: %v, want %v; kept: %v", ids, err, want, datadir.HasFormer(dir))
 		}
+	}
+}
+
+func TestUnreadableFormerStateIsKeptInAnEmptyCluster(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, datadir.FormerFile), []byte("damaged"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	empty, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.StateFile)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	err = errors.Join(DropFormer(dir, empty), empty.Close())
+	if !errors.Is(err, cluster.ErrNewCluster) || !datadir.HasFormer(dir) {
+		t.Errorf("got %v, want ErrNewCluster and the file to be kept", err)
 	}
 }
