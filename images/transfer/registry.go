@@ -167,7 +167,7 @@ func (r *registry) resolve(ctx context.Context, repo, tag string) (remote.Manife
 }
 
 func (r *registry) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	content, size, err := r.client.OpenBlob(remote.InBackground(ctx), repo, d, 0)
+	content, size, err := r.client.DownloadBlob(remote.InBackground(ctx), repo, d)
 	return content, size, r.convertError(ctx, err)
 }
 
