@@ -23,6 +23,9 @@ const maxMounts = 5
 func (p *pusher) addBlobs(
 	ctx context.Context, r *repository, _ manifest, required, optional []fsm.Descriptor,
 ) (map[digest.Digest]error, error) {
+	r.blobs.forgetIfFull()
+	p.holders.forgetIfFull()
+
 	blobs := slices.Concat(required, optional)
 	failures := make([]error, len(blobs))
 

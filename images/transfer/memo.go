@@ -6,7 +6,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// maxRemembered bounds the number of results in a memo. A full memo forgets everything, so work may be repeated.
+// maxRemembered is the number of results at which memo.forgetIfFull empties a memo.
 const maxRemembered = 200_000
 
 // memo remembers one result for each digest. The zero value is ready to use, and is safe for concurrent use.
@@ -56,6 +56,17 @@ func (m *memo[T]) forget(d digest.Digest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.pending, fingerprintOf(d))
+}
+
+// forgetIfFull bounds the size of a memo that only saves work. Never call it for a memo that records what a transfer
+// has copied, because that record decides which images are pinned.
+func (m *memo[T]) forgetIfFull() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if len(m.results) >= maxRemembered {
+		m.results = nil
+	}
 }
 
 // offer sets the result for d and returns true, unless a result already exists or is being computed.
@@ -126,7 +137,7 @@ func (m *memo[T]) settle(key fingerprint, result *memoResult[T], value T) {
 	}
 	delete(m.pending, key)
 
-	if m.results == nil || len(m.results) == maxRemembered {
+	if m.results == nil {
 		m.results = make(map[fingerprint]T)
 	}
 	m.results[key] = value

@@ -36,6 +36,7 @@ type SkippedIndexes struct{ digests memo[struct{}] }
 
 func (s *SkippedIndexes) add(index digest.Digest) {
 	if s != nil {
+		s.digests.forgetIfFull()
 		s.digests.offer(index, struct{}{})
 	}
 }

@@ -1,0 +1,19 @@
+package transfer
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+)
+
+func TestFirstImageOfAVeryLargeRepositoryIsPinned(t *testing.T) {
+	r := &repository{contents: new(contents)}
+	for i := range maxRemembered + 100 {
+		r.complete.offer(digest.FromString(strconv.Itoa(i)), nil)
+	}
+
+	if !r.needsKeeping(Image{Digest: digest.FromString("0")}) {
+		t.Error("the transfer has forgotten that it copied the image")
+	}
+}
