@@ -137,6 +137,20 @@ func (us upstreams) checkExcluded() []client.Finding {
 	return findings
 }
 
+// checkAllowPatterns warns about the ambiguous patterns that earlier versions accepted in allow lists.
+func (us upstreams) checkAllowPatterns() []client.Finding {
+	var findings []client.Finding
+	for _, upstream := range us.mirror.Upstreams() {
+		if ambiguous := upstream.AmbiguousPatterns(); len(ambiguous) > 0 {
+			findings = append(findings, client.Warning("allow-pattern "+upstream.Name,
+				client.Textf("the allow list of %s may allow too much, because %s begins with the upstream's prefix",
+					upstream.Name, ambiguous[0]),
+				client.Textf("leave the prefix out, or write it twice if the names at the upstream begin with it too")))
+		}
+	}
+	return findings
+}
+
 // checkQuotas warns about quotas under which this node has recently been unable to store mirrored images.
 func (us upstreams) checkQuotas() []client.Finding {
 	var findings []client.Finding

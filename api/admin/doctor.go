@@ -190,6 +190,7 @@ func (d Doctor) findings(
 		checkPlacement(status),
 		syncRuns,
 		d.upstreams.checkExcluded(),
+		d.upstreams.checkAllowPatterns(),
 		d.upstreams.rules.check(),
 		d.upstreams.rules.checkTags(),
 		d.signers.check(d.access),

@@ -3,9 +3,13 @@ package mirror
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/remote"
+	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 // A narrower allow list doesn't turn the repositories that it excludes into ordinary ones. They would stay readable,
@@ -58,6 +62,41 @@ func (m *Mirror) Excluded(u Upstream, limit int) ([]fsm.Repo, error) {
 		return nil
 	})
 	return names, err
+}
+
+// AmbiguousPatterns returns the patterns of the allow list that begin with the upstream's custom prefix. A pattern is
+// matched against both the remote and the local name, so with the prefix acme, acme/** allows the whole upstream. The
+// pattern acme/acme/** isn't ambiguous, because it stays within the upstream's acme either way.
+func (u Upstream) AmbiguousPatterns() []string {
+	if u.As == remote.Name(u.Name).LocalPrefix() {
+		return nil
+	}
+
+	var ambiguous []string
+	for _, text := range u.Allow {
+		// A pattern such as acme*/** begins with the prefix too.
+		first, _, hasPath := strings.Cut(text, "/")
+		matchesPrefix := hasPath && strings.Trim(first, "*") != "" && pattern.Pattern(first).Match(u.As)
+
+		rest, hasPrefix := strings.CutPrefix(text, u.As+"/")
+		if (hasPrefix || matchesPrefix) && !strings.HasPrefix(rest, u.As+"/") {
+			ambiguous = append(ambiguous, text)
+		}
+	}
+	return ambiguous
+}
+
+// checkNewPatterns refuses an ambiguous pattern, unless it is already stored. A stored pattern must not stand in the
+// way of other changes, such as a new password.
+func (all Upstreams) checkNewPatterns(u Upstream) error {
+	stored, _ := all.Named(u.Name)
+	for _, text := range u.AmbiguousPatterns() {
+		if !slices.Contains(stored.Allow, text) {
+			return model.InvalidSetting("allow", "%s is ambiguous, because %s is also the prefix in Pier; "+
+				"leave the prefix out, or write %[2]s/%[2]s/** for the repositories below %[2]s at the upstream", text, u.As)
+		}
+	}
+	return nil
 }
 
 // forbid returns the error for content that a rule withholds, although the upstream may have it.

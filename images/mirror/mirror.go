@@ -218,7 +218,7 @@ func (r *Repository) Home() string { return r.upstream.home(r.name) }
 func (r *Repository) remoteName() string { return r.upstream.remoteName(r.name) }
 
 // CheckPush returns a *ReadOnlyError if a repository name belongs to an upstream, and so can't be pushed to. It may
-// query the upstream.
+// query the upstream, and returns a *remote.Error if the upstream can't tell for now whether it has the name.
 func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 	r := m.Repository(name)
 	if r == nil {
@@ -227,8 +227,12 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 
 	// An upstream without a prefix covers every name, so allow pushes to the names that don't exist at the upstream.
 	if !r.exists && r.upstream.As == "" {
-		if _, err := r.remoteTags(ctx); errors.Is(err, remote.ErrNotFound) {
+		_, err := r.remoteTags(ctx)
+		if errors.Is(err, remote.ErrNotFound) {
 			return nil
+		}
+		if err != nil && !remote.IsRefusal(err) {
+			return err
 		}
 	}
 

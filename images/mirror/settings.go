@@ -185,6 +185,9 @@ func (m *Mirror) checkAmong(all Upstreams, u Upstream) error {
 	if err := all.Admit(u); err != nil {
 		return err
 	}
+	if err := all.checkNewPatterns(u); err != nil {
+		return err
+	}
 
 	return m.checkTransition(u, all.With(u),
 		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
