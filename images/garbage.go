@@ -36,6 +36,11 @@ type Collected struct {
 func (r *Repositories) Collect(
 	ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
+	// A follower that lags behind may not know yet that an image is in use, or has lost its tag.
+	if err := r.log.waitLatest(ctx, caller); err != nil {
+		return Collected{}, err
+	}
+
 	usage, err := ReadUsage(r.state)
 	if err != nil {
 		return Collected{}, err

@@ -93,3 +93,28 @@ func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 	}
 	return skipped
 }
+
+// laggingLog is the log of a node that learns of a change only when it catches up.
+type laggingLog struct {
+	images.Log
+	change func()
+}
+
+func (l laggingLog) Current(ctx context.Context) error {
+	l.change()
+	return l.Log.Current(ctx)
+}
+
+func TestCollectReadsTheLatestInUseLists(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		node := r.Nodes[0]
+		replaced := r.push("latest")
+		r.push("latest")
+
+		log := laggingLog{Log: node.Log, change: func() { reportInUse(r, node, "app@"+replaced.String()) }}
+		follower := images.New(images.Config{State: node.State, Log: log})
+
+		_, err := follower.Repositories.Collect(ctx, r.caller, "", false, images.Step{})
+		r.expectRefusal(err, images.Conflict)
+	})
+}
