@@ -55,7 +55,7 @@ func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 	pass(t, s, 5)
 	push(t, s, "a", []int{1}, "", "again")
 	tags, _, err := s.TagsByTime("a", "", 10)
-	if err != nil || len(tags) != 2 || tags[0].Tag != "again" || tags[0].Unused != 0 || tags[1].Unused != 5 {
+	if err != nil || len(tags) != 2 || tags[0].Tag != "again" || tags[0].Unused != 0 || tags[1].Unused != 4 {
 		t.Errorf("%+v, %v", tags, err)
 	}
 	if moves, err := s.History("a", "again", 10); err != nil || len(moves) != 1 || moves[0] != before[0] {

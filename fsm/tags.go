@@ -361,7 +361,7 @@ type TagInfo struct {
 	Pushed time.Time
 	// Pulled is when the image was last pulled, accurate to ten minutes. It is zero if the image was never pulled.
 	Pulled time.Time
-	// Unused is the number of hours since the tag was last pushed or pulled, or since its repository was restored. Only
+	// Unused counts the whole hours since the tag was last pushed or pulled, or since its repository was restored. Only
 	// the hours in which the cluster was running count, so a wrong clock can't make an image look old.
 	Unused uint32
 }
@@ -418,12 +418,14 @@ func readTagInfo(tx *bolt.Tx, repo repoID, tag Tag, position sortKey, restored, 
 	}
 
 	info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed)}
-	lastUsed := max(lastMove.Hour, restored)
+
+	// A push or a restore may have happened at the very end of its hour.
+	lastUsed := max(lastMove.Hour, restored) + 1
 	if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
 		info.Pulled = FromMillis(pullTime(lastPull))
-		lastUsed = max(lastUsed, min(pullHour(lastPull)+pullHours, hour))
+		lastUsed = max(lastUsed, pullHour(lastPull)+pullHours)
 	}
-	info.Unused = hour - lastUsed
+	info.Unused = hour - min(lastUsed, hour)
 
 	return info, nil
 }

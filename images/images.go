@@ -33,7 +33,7 @@ const (
 	changeCost = 128 << 10
 )
 
-// Config holds the dependencies of Images. All fields except AuditRetention and Hour are required.
+// Config holds the dependencies of Images. All fields except RequestPulls, AuditRetention and Hour are required.
 type Config struct {
 	ID    model.NodeID // the ID of this node
 	State *fsm.State
@@ -41,6 +41,8 @@ type Config struct {
 	Log   Log
 	// FetchManifest downloads a manifest from another node, to repair a damaged one. It need not verify the digest.
 	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
+	// RequestPulls makes another node call Leases.ReportPulls. If it is nil, only this node's pulls are gathered.
+	RequestPulls func(ctx context.Context, from model.NodeID) error
 	// AuditRetention writes the tags that a retention policy has deleted to the audit log.
 	AuditRetention func(repo string, tags []string)
 	// Hour is the length of a cluster hour, and defaults to an hour. Tests shorten it so that leases expire sooner. The
@@ -96,12 +98,18 @@ type shared struct {
 // New creates the image services of a node. It starts no goroutines; call Run for the background work.
 func New(cfg Config) *Images {
 	common := &shared{
-		id:      cfg.ID,
-		state:   cfg.State,
-		sync:    cfg.Blobs,
-		log:     NewGuardedLog(cfg.Log),
-		logger:  cfg.Logger,
-		leases:  &Leases{state: cfg.State, log: cfg.Log, reporting: make(chan struct{}, 1)},
+		id:     cfg.ID,
+		state:  cfg.State,
+		sync:   cfg.Blobs,
+		log:    NewGuardedLog(cfg.Log),
+		logger: cfg.Logger,
+		leases: &Leases{
+			id:        cfg.ID,
+			state:     cfg.State,
+			log:       cfg.Log,
+			request:   cfg.RequestPulls,
+			reporting: make(chan struct{}, 1),
+		},
 		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 
@@ -159,10 +167,17 @@ func (i *Images) Run(ctx context.Context) error {
 
 // ApplyRetention deletes the tags that retention policies don't keep. On the leader, Run does the same once an hour.
 // ApplyRetention returns model.ErrUnavailable if the cluster can't make changes. Other failures in a single repository
-// are logged, and counted in the result.
+// are logged, and counted in the result. That includes the repositories whose rules depend on pulls, as long as a node
+// doesn't report its pulls.
 func (i *Images) ApplyRetention(ctx context.Context, step Step) (RetentionResult, error) {
 	var result RetentionResult
-	err := i.collector.applyRetention(ctx, step, &result)
+	var err error
+	step.silentNodes, err = i.collector.gatherPulls(ctx)
+	if err != nil {
+		return result, err
+	}
+
+	err = i.collector.applyRetention(ctx, step, &result)
 	return result, err
 }
 

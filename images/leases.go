@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pier/fsm"
@@ -11,8 +12,8 @@ import (
 )
 
 const (
-	// maxPulls limits how many pulls wait in memory to be reported. Further pulls are dropped.
-	maxPulls = 100_000
+	// gatherTimeout is how long GatherPulls waits for the nodes' reports.
+	gatherTimeout = 5 * time.Second
 	// pullBatch limits how many entries one fsm.Renew command contains.
 	pullBatch = 1000
 )
@@ -21,16 +22,18 @@ const (
 // keep it. A lease is the period during which unreferenced content is safe from garbage collection. Renewing a lease
 // needs no permission, because it neither removes nor reveals anything. Leases is safe for concurrent use.
 type Leases struct {
-	state *fsm.State
-	log   Log
-	pulls pendingPulls
+	id      model.NodeID
+	state   *fsm.State
+	log     Log
+	pulls   pendingPulls
+	request func(context.Context, model.NodeID) error // see Config.RequestPulls
 	// reporting is a lock that serializes ReportPulls. Without it, a call could return while a concurrent call is still
 	// proposing the pulls that it has taken from the set.
 	reporting chan struct{}
 }
 
 // ReportPulls writes this node's recent pulls to the replicated state. Images.Run calls it periodically. It is also
-// called before the admin API shows pull times, and before the node stops. If Log.Propose fails or ctx ends,
+// called for GatherPulls, and before the node stops. If Log.Propose fails or ctx ends,
 // ReportPulls returns the error and keeps the unreported pulls for the next call.
 func (l *Leases) ReportPulls(ctx context.Context) error {
 	select {
@@ -51,6 +54,37 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// GatherPulls makes all nodes write their recent pulls to the replicated state, and returns the names of the other
+// nodes that haven't done so in time. It fails if this node can't report its own pulls. To see the pulls, the caller
+// must then wait for the latest state.
+func (l *Leases) GatherPulls(ctx context.Context) (silent []string, err error) {
+	nodes, err := l.state.Nodes()
+	if err != nil {
+		return nil, err
+	}
+
+	peerCtx, cancel := context.WithTimeout(ctx, gatherTimeout)
+	defer cancel()
+
+	failures := make([]error, len(nodes))
+	var requests sync.WaitGroup
+	for i, node := range nodes {
+		if node.ID != l.id && l.request != nil {
+			requests.Go(func() { failures[i] = l.request(peerCtx, node.ID) })
+		}
+	}
+
+	err = l.ReportPulls(ctx)
+	requests.Wait()
+
+	for i, node := range nodes {
+		if failures[i] != nil {
+			silent = append(silent, node.Name)
+		}
+	}
+	return silent, err
 }
 
 // renew postpones the garbage collection of an unreferenced blob or manifest. Call it before telling a client that the
@@ -83,20 +117,24 @@ func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
 }
 
 // pendingPulls is the set of pulls that haven't been written to the replicated state yet. They are reported in batches,
-// because a Raft command for every pull would be too expensive.
+// because a Raft command for every pull would be too expensive. The set has at most one entry for each stored manifest.
 type pendingPulls struct {
 	// resolution is the precision of a manifest's last pull time, normally a minute. A pull within this interval of the
 	// stored time is not recorded.
 	resolution time.Duration
+	// urgent is set by the pull of a manifest that has no recorded pull in the last hour. Such a pull should be reported
+	// soon, because it may be all that protects the manifest, and a crash would lose it.
+	urgent atomic.Bool
 
 	mu      sync.Mutex
 	waiting map[fsm.Use]struct{}
 }
 
-// record adds a pull to the set, unless the manifest's stored pull time is recent or the set is full.
+// record adds a pull to the set, unless the manifest's stored pull time is recent.
 func (p *pendingPulls) record(repo fsm.Repo, manifest fsm.ManifestInfo) {
 	// Use the absolute difference, because a leader with a wrong clock may have stored a time far in the future.
-	if time.Since(manifest.Pulled).Abs() < p.resolution {
+	age := time.Since(manifest.Pulled).Abs()
+	if age < p.resolution {
 		return
 	}
 
@@ -106,8 +144,10 @@ func (p *pendingPulls) record(repo fsm.Repo, manifest fsm.ManifestInfo) {
 	if p.waiting == nil {
 		p.waiting = make(map[fsm.Use]struct{})
 	}
-	if len(p.waiting) < maxPulls {
-		p.waiting[fsm.Use{Repo: repo, Digest: manifest.Digest, Pull: true}] = struct{}{}
+	p.waiting[fsm.Use{Repo: repo, Digest: manifest.Digest, Pull: true}] = struct{}{}
+
+	if age > minutesPerHour*p.resolution {
+		p.urgent.Store(true)
 	}
 }
 

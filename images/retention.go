@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -74,6 +75,11 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 func (c *collector) applyRetentionToBatch(
 	ctx context.Context, repos []fsm.Repo, step Step, total *RetentionResult,
 ) error {
+	// The hourly run keeps this node from making its periodic reports.
+	if err := c.leases.ReportPulls(ctx); err != nil {
+		return err
+	}
+
 	usage, err := ReadUsage(c.state)
 	if err != nil {
 		return err
@@ -116,6 +122,11 @@ func (c *collector) applyRetentionTo(
 	}
 	if !rules.HasRetention() {
 		return nil
+	}
+
+	dependsOnPulls := func(rule fsm.RetentionRule) bool { return rule.KeepUsed > 0 }
+	if len(step.silentNodes) > 0 && slices.ContainsFunc(rules.RetentionRules(), dependsOnPulls) {
+		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
 	}
 
 	retention, err := usage.Retention(c.state, repo, rules)

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"pier/fsm"
@@ -11,6 +12,10 @@ import (
 
 // minutesPerHour derives the length of a minute from Config.Hour.
 const minutesPerHour = 60
+
+// maxPostponedHours is how long the leader postpones a cluster hour for nodes that don't report their pulls. Such a
+// node may be cut off and still serve pulls, but it may also be gone for good.
+const maxPostponedHours = 3
 
 // collector does the periodic background work. Every node reports its pulls. The leader also removes unreferenced
 // manifests and blobs from the state, applies retention policies, and advances the cluster hour, a replicated counter
@@ -28,6 +33,7 @@ type collector struct {
 	// Only the goroutine of run uses the following fields.
 	hour      uint32    // the cluster hour that this node last saw
 	hourStart time.Time // when this node first saw that hour
+	givenUp   []string  // the silent nodes that this leader no longer waits for
 }
 
 // run does the collector's work once a minute, until ctx ends.
@@ -39,10 +45,9 @@ func (c *collector) run(ctx context.Context) {
 
 	wait.Every(ctx, c.hourLength/minutesPerHour, func() {
 		minute++
-		if minute%minutesPerPullReport == 0 {
+		if c.leases.pulls.urgent.Swap(false) || minute%minutesPerPullReport == 0 {
 			if err := c.leases.ReportPulls(ctx); err != nil {
 				c.logFailure(ctx, "can't record which images were pulled", err)
-				return // Garbage collection could remove the images whose pulls weren't recorded.
 			}
 		}
 
@@ -58,20 +63,75 @@ func (c *collector) collect(ctx context.Context) error {
 	// Followers track the hour too, so that a change of leader doesn't restart it.
 	err := c.observeHour()
 	if !c.log.Leading() {
+		c.givenUp = nil
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 
-	if time.Since(c.hourStart) < c.hourLength {
-		return c.sweep(ctx, false)
-	}
-
-	// Leases expire only when a new hour starts, so the images in use have to be renewed just before that.
-	if err := c.leases.renewInUse(ctx); err != nil {
+	isDue, err := c.state.IsSweepDue()
+	if err != nil {
 		return err
 	}
+
+	// An hour starts just after a tick. Without rounding, its end would only be noticed after 61 ticks.
+	elapsed := time.Since(c.hourStart).Round(c.hourLength / minutesPerHour)
+	isHourOver := elapsed >= c.hourLength
+	if !isHourOver && !isDue && len(c.givenUp) == 0 {
+		return nil
+	}
+
+	silent, err := c.gatherPulls(ctx)
+	if err != nil {
+		return err
+	}
+
+	// Once a node has responded, it is worth waiting for again.
+	c.givenUp = slices.DeleteFunc(c.givenUp, func(name string) bool { return !slices.Contains(silent, name) })
+
+	switch {
+	case isHourOver && c.mayStartHour(silent, elapsed):
+		return c.startHour(ctx)
+	case isDue:
+		return c.sweep(ctx, false)
+	}
+	return nil
+}
+
+// gatherPulls is like Leases.GatherPulls, but also waits until this node's state includes the pulls.
+func (c *collector) gatherPulls(ctx context.Context) (silent []string, err error) {
+	silent, err = c.leases.GatherPulls(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	return silent, c.log.Current(ctx)
+}
+
+// mayStartHour decides whether leases and tags may expire, although the pulls of the silent nodes are unknown. elapsed
+// is the age of the current cluster hour. A leader waits only once for each outage of a node.
+func (c *collector) mayStartHour(silent []string, elapsed time.Duration) bool {
+	isAwaited := func(name string) bool { return !slices.Contains(c.givenUp, name) }
+	if !slices.ContainsFunc(silent, isAwaited) {
+		return true
+	}
+
+	if remaining := (1+maxPostponedHours)*c.hourLength - elapsed; remaining > 0 {
+		c.logger.Warn("postponing cleanup, because some nodes haven't reported their recent pulls",
+			"nodes", silent, "remaining", remaining)
+		return false
+	}
+
+	c.logger.Warn("resuming cleanup without the recent pulls of some nodes", "nodes", silent)
+	c.givenUp = silent
+	return true
+}
+
+// startHour advances the cluster hour, and removes the content and the tags that expire with it.
+func (c *collector) startHour(ctx context.Context) error {
 	if err := c.sweep(ctx, true); err != nil {
 		return err
 	}
@@ -106,20 +166,22 @@ func (c *collector) logFailure(ctx context.Context, message string, err error, a
 // sweep removes the unreferenced manifests and blobs whose leases have expired; see fsm.Sweep. If startNextHour is set,
 // it also advances the cluster hour.
 func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
-	isDue, err := c.state.IsSweepDue()
-	if err != nil {
-		return err
-	}
-	if !isDue && !startNextHour {
-		return nil
-	}
-
 	// A new hour lets leases expire, which is only safe if this node has read the images in use from an intact state.
 	checkState := c.state.WaitChecked
 	if startNextHour {
 		checkState = c.state.Verify
 	}
 	if err := checkState(ctx); err != nil {
+		return err
+	}
+
+	// The check of a large state takes a while, and clients have kept pulling.
+	if _, err := c.gatherPulls(ctx); err != nil {
+		return err
+	}
+
+	// A backup can delay a sweep, so images may have come into use since their leases expired.
+	if err := c.leases.renewInUse(ctx); err != nil {
 		return err
 	}
 
@@ -141,6 +203,10 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	for {
 		batch, err := sweepBatch(propose, cmd, from)
 		if err != nil {
+			return err
+		}
+
+		if err := c.observeHour(); err != nil {
 			return err
 		}
 

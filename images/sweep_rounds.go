@@ -45,6 +45,8 @@ type Step struct {
 	Resume string
 	// Until, unless it is zero, is when to stop. A step runs at least one batch.
 	Until time.Time
+
+	silentNodes []string // the nodes whose recent pulls are unknown to a retention run
 }
 
 func (s Step) isOverAt(t time.Time) bool { return !s.Until.IsZero() && t.After(s.Until) }

@@ -85,7 +85,7 @@ func New(
 	cluster Cluster,
 ) *Admin {
 	changes := all.Repositories
-	pulls := Pulls{node: node, state: state, report: all.Leases.ReportPulls}
+	pulls := Pulls{leases: all.Leases}
 	signers := signers{state: state, images: all}
 	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
 	hooks := webhooks{node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL}

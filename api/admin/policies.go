@@ -282,8 +282,7 @@ func (ps policies) change(
 func (ps policies) runPolicies(
 	ctx context.Context, s *access.Session, in client.PolicyRunRequest,
 ) (client.PolicyRun, error) {
-	// This node may be a follower, and must not decide by outdated policies, pulls or in-use lists.
-	ps.pulls.Gather(ctx)
+	// This node may be a follower, and must not decide by outdated policies or in-use lists.
 	if err := s.Wait(ctx, images.Latest); err != nil {
 		return client.PolicyRun{}, err
 	}

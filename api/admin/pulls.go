@@ -3,29 +3,27 @@ package admin
 import (
 	"context"
 	"net/http"
-	"sync"
 	"time"
 
 	"pier/api/access"
 	"pier/api/client"
-	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
 )
 
 // pullReportTimeout is how long a listing waits for the nodes to report their recent pulls. A node that is too slow
 // includes them in its next periodic report.
 const pullReportTimeout = time.Second
 
-// Pulls updates the last-pulled times in the replicated state on demand. Otherwise, the nodes report their pulls only
+// Pulls updates the last-pulled times in the replicated state on demand. Otherwise, the nodes report most pulls only
 // every ten minutes.
 type Pulls struct {
-	node   access.Node
-	state  *fsm.State
-	report func(context.Context) error
+	leases *images.Leases
 }
 
 func (p Pulls) routes() []route {
 	return []route{peerRoute("/pulls", func(r *http.Request) (client.None, error) {
-		return client.None{}, p.report(r.Context())
+		return client.None{}, p.leases.ReportPulls(r.Context())
 	})}
 }
 
@@ -35,17 +33,17 @@ func (p Pulls) Gather(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pullReportTimeout)
 	defer cancel()
 
-	nodes, _ := p.state.Nodes()
+	_, _ = p.leases.GatherPulls(ctx)
+}
 
-	var requests sync.WaitGroup
-	for _, node := range nodes {
-		if node.ID != p.node.ID && p.node.Alive(node.ID) {
-			requests.Go(func() { _ = getFromPeer(ctx, p.node, node.ID, "/pulls", &client.None{}) })
+// PullRequester returns the function for images.Config.RequestPulls. It fails at once for a node that seems to be down.
+func PullRequester(self access.Node) func(context.Context, model.NodeID) error {
+	return func(ctx context.Context, id model.NodeID) error {
+		if !self.Alive(id) {
+			return model.ErrUnavailable
 		}
+		return getFromPeer(ctx, self, id, "/pulls", &client.None{})
 	}
-
-	_ = p.report(ctx)
-	requests.Wait()
 }
 
 // withPulls wraps the handler of a listing that shows last-pulled times. It gathers the recent pulls of all nodes

@@ -58,7 +58,8 @@ func (m *Mirror) serveActivity(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(m.Activity())
 }
 
-// servePulls records this node's recent pulls in the state, and responds with whether that succeeded.
+// servePulls records this node's recent pulls in the state, and responds with whether that succeeded. Only nodes up to
+// version 0.2.0 send this request.
 func (m *Mirror) servePulls(w http.ResponseWriter, r *http.Request) {
 	err := m.cfg.Images.Leases.ReportPulls(r.Context())
 	_ = json.NewEncoder(w).Encode(err == nil)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/remote"
 	"pier/internal/model"
 )
@@ -173,10 +174,10 @@ func (m *Mirror) eachPeer(do func(model.NodeID)) {
 // reportPulls makes all nodes record their recent pulls in the state, so that an eviction sees which images are in use.
 // Errors are ignored, because they only make the order of eviction less exact.
 func (m *Mirror) reportPulls(ctx context.Context) {
-	m.eachPeer(func(id model.NodeID) {
-		_ = m.post(ctx, id, "pulls", peerTimeout, nil, new(any))
-	})
-	_ = m.cfg.Images.Leases.ReportPulls(ctx)
+	gatherCtx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+
+	_, _ = m.cfg.Images.Leases.GatherPulls(gatherCtx)
 	_ = m.cfg.Log.Current(ctx)
 }
 
@@ -209,8 +210,11 @@ func (m *Mirror) eachRepository(u Upstream, visit func(fsm.RepoInfo) error) erro
 		}
 
 		info, err := m.cfg.State.RepoInfo(name)
-		if err != nil {
+		if images.IsUnknown(err) {
 			continue // The repository was deleted after it was listed.
+		}
+		if err != nil {
+			return err
 		}
 
 		if err := visit(info); err != nil {

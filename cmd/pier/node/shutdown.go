@@ -21,14 +21,9 @@ func (n *Node) drain(servers ...*httpServer) {
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
 
-	reportCtx, cancelReport := context.WithTimeout(ctx, reportTimeout)
-	if err := n.parts.images.Leases.ReportPulls(reportCtx); err != nil {
-		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
-	}
-	if err := n.parts.api.ReportRobotUses(reportCtx); err != nil {
-		n.opts.Logger.Debug("can't report the latest uses of robots", "err", err)
-	}
-	cancelReport()
+	// The first report comes while the cluster still has its leader. The second covers the requests that end later.
+	n.reportUses()
+	defer n.reportUses()
 
 	var group sync.WaitGroup
 	group.Go(func() {
@@ -40,6 +35,19 @@ func (n *Node) drain(servers ...*httpServer) {
 		group.Go(func() { _ = s.server.Shutdown(ctx) })
 	}
 	group.Wait()
+}
+
+// reportUses writes the pulls and the uses of robots that this node has only in memory to the replicated state.
+func (n *Node) reportUses() {
+	ctx, cancel := context.WithTimeout(context.Background(), reportTimeout)
+	defer cancel()
+
+	if err := n.parts.images.Leases.ReportPulls(ctx); err != nil {
+		n.opts.Logger.Debug("can't report the latest pulls", "err", err)
+	}
+	if err := n.parts.api.ReportRobotUses(ctx); err != nil {
+		n.opts.Logger.Debug("can't report the latest uses of robots", "err", err)
+	}
 }
 
 // abandon runs cleanup after a fatal error. Because a broken disk could block cleanup forever, abandon stops waiting

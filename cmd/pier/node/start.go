@@ -124,6 +124,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		Blobs:          p.blobs,
 		Log:            p.proposer,
 		FetchManifest:  registry.ManifestFetcher(p.self()),
+		RequestPulls:   admin.PullRequester(p.self()),
 		AuditRetention: p.audit.RecordRetention,
 		Hour:           p.opts.Hour,
 		Logger:         p.opts.Logger,

@@ -127,6 +127,7 @@ func (n *Node) Renew() {
 		State:         n.State,
 		Blobs:         n.blobs,
 		Log:           n.log,
+		RequestPulls:  admin.PullRequester(n.Config.Node),
 		FetchManifest: registry.ManifestFetcher(n.Config.Node),
 		Logger:        n.Config.Logger,
 	})
