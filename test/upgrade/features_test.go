@@ -157,3 +157,9 @@ func (r *rollout) runAs(p program, robot login, args ...string) {
 		return err
 	})
 }
+
+// wantPullsOfAllNodes checks that a node can gather the pulls of its peers. Otherwise, a --keep-used rule fails to run.
+func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
+	change(t, n, "", "policy set "+repository+" --keep-used 30d")
+	change(t, n, "", "policy run")
+}

@@ -54,6 +54,7 @@ func TestRollingUpgrade(t *testing.T) {
 	r.step("upgrade the first node", func() { r.replace(a, current) })
 	r.step("an old node leads", func() { r.lead(c) })
 	r.step("a new node leads", func() { r.lead(a) })
+	wantPullsOfAllNodes(t, a)
 	r.step("upgrade the second node", func() { r.replace(b, current) })
 	wantNeedsUpgrade(t, a, "cluster finalize")
 	r.step("upgrade the last node", func() { r.replace(c, current) })
