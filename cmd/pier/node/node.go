@@ -54,6 +54,8 @@ type Options struct {
 	Hour time.Duration
 	// TrailingLogs is the number of Raft log entries that are kept after a snapshot. Zero selects the default.
 	TrailingLogs uint64
+	// LargeLayer is the size in bytes from which an upload is replicated while it arrives. Zero selects the default.
+	LargeLayer int64
 	// DeferCheckSize is the size in bytes from which the state file is checked in the background after a clean stop.
 	// Zero selects the default.
 	DeferCheckSize int64
@@ -385,6 +387,9 @@ func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 
 // State returns the node's copy of the replicated state. It is meant for tests.
 func (n *Node) State() *fsm.State { return n.parts.state }
+
+// Log returns the log through which the node proposes commands. It checks no permissions.
+func (n *Node) Log() images.Log { return n.parts.proposer }
 
 // Disk returns the disk that holds the data directory. It is meant for tests.
 func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }

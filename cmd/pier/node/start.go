@@ -95,6 +95,7 @@ func (p *parts) openBlobs() error {
 		CheckState:  p.scrubState,
 
 		CollectInterval: p.opts.Hour,
+		LargeLayer:      p.opts.LargeLayer,
 	}
 	index := images.BlobIndex{State: p.state, Log: p.proposer}
 

@@ -8,12 +8,14 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/test/kit/image"
@@ -25,6 +27,8 @@ type Image struct {
 	Blobs     map[digest.Digest][]byte
 	Manifest  []byte
 	Digest    digest.Digest
+	// Platforms holds the manifests that a multi-platform image lists. Blobs includes their blobs.
+	Platforms map[digest.Digest][]byte
 }
 
 // NewImage returns an image with a unique configuration and one random layer for each size in bytes.
@@ -44,6 +48,27 @@ func NewImage(repo, tag string, sizes ...int) Image {
 		Manifest: manifest.Body,
 		Digest:   manifest.Digest,
 	}
+}
+
+// NewMultiPlatformImage returns an index of two images, each of which has one random layer for each size in bytes.
+func NewMultiPlatformImage(repo, tag string, sizes ...int) Image {
+	img := Image{Repo: repo, Tag: tag, Blobs: map[digest.Digest][]byte{}, Platforms: map[digest.Digest][]byte{}}
+
+	var index image.Index
+	for _, architecture := range []string{"amd64", "arm64"} {
+		platform := NewImage(repo, "", sizes...)
+		maps.Copy(img.Blobs, platform.Blobs)
+		img.Platforms[platform.Digest] = platform.Manifest
+
+		entry := image.Describe(fsm.TypeOCIManifest, platform.Manifest)
+		entry.Platform = &v1.Platform{OS: "linux", Architecture: architecture}
+		index.Manifests = append(index.Manifests, entry)
+	}
+
+	built := index.Build()
+	img.Manifest = built.Body
+	img.Digest = built.Digest
+	return img
 }
 
 // AnyBlob returns the digest of an arbitrary layer or of the configuration. Each call may return a different one.
@@ -136,8 +161,26 @@ func (c *Client) Push(img Image) error {
 		}
 	}
 
-	path := fmt.Sprintf("/v2/%s/manifests/%s", img.Repo, img.Tag)
-	_, _, err := c.Want(http.StatusCreated, http.MethodPut, path, img.Manifest, "Content-Type", fsm.TypeOCIManifest)
+	return c.PushManifests(img)
+}
+
+// PushManifests completes the push of an image whose blobs have been uploaded.
+func (c *Client) PushManifests(img Image) error {
+	if len(img.Platforms) == 0 {
+		return c.putManifest(img.Repo, img.Tag, fsm.TypeOCIManifest, img.Manifest)
+	}
+
+	for d, manifest := range img.Platforms {
+		if err := c.putManifest(img.Repo, d.String(), fsm.TypeOCIManifest, manifest); err != nil {
+			return err
+		}
+	}
+	return c.putManifest(img.Repo, img.Tag, v1.MediaTypeImageIndex, img.Manifest)
+}
+
+func (c *Client) putManifest(repo, reference, mediaType string, manifest []byte) error {
+	path := fmt.Sprintf("/v2/%s/manifests/%s", repo, reference)
+	_, _, err := c.Want(http.StatusCreated, http.MethodPut, path, manifest, "Content-Type", mediaType)
 	return err
 }
 
@@ -176,6 +219,12 @@ func (c *Client) Pull(img Image) error {
 func (c *Client) PullDigests(img Image) error {
 	if err := c.pullDigest("/v2/"+img.Repo+"/manifests/", img.Digest, img.Manifest); err != nil {
 		return err
+	}
+
+	for d, manifest := range img.Platforms {
+		if err := c.pullDigest("/v2/"+img.Repo+"/manifests/", d, manifest); err != nil {
+			return err
+		}
 	}
 
 	for d, data := range img.Blobs {

@@ -41,9 +41,10 @@ type Options struct {
 	// Net is the in-memory network to use. Set it if the nodes must reach a server that the test has already started.
 	// By default, the cluster gets a new network.
 	Net *faultnet.Net
-	// Clock, Hour and TrailingLogs are passed on to each node; see node.Options.
+	// Clock, Hour, LargeLayer and TrailingLogs are passed on to each node; see node.Options.
 	Clock        func() time.Time
 	Hour         time.Duration
+	LargeLayer   int64
 	TrailingLogs uint64
 }
 
@@ -334,6 +335,7 @@ func (x *Node) TryStart() error {
 		Level:          x.Level,
 		Clock:          x.cluster.opts.Clock,
 		Hour:           x.cluster.opts.Hour,
+		LargeLayer:     x.cluster.opts.LargeLayer,
 		TrailingLogs:   x.cluster.opts.TrailingLogs,
 		DeferCheckSize: x.DeferCheckSize,
 		StatDisk:       x.Disk.stat,
