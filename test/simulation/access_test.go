@@ -2,10 +2,15 @@ package simulation
 
 import (
 	"net/http"
+	"time"
 
 	"pier/api/client"
 	"pier/test/kit/harness"
 )
+
+// propagationTime is long enough for all nodes of a healthy cluster to apply a change. Nodes check the credentials for
+// a read against their own state.
+const propagationTime = 300 * time.Millisecond
 
 // guest models a robot whose permission to pull the base images comes and goes.
 type guest struct {
@@ -17,14 +22,17 @@ type guest struct {
 // addAccounts turns access control on, and logs the clients in.
 func (s *simulation) addAccounts() {
 	s.cluster.Must(call(s, s.nodes[0], client.AddUser, client.UserRequest{Name: "root", Password: "root's password"}))
-	s.guest.credentials = s.addRobot("guest")
+	s.guest.credentials = s.addRobot("guest", client.Grant{Right: "pull", Pattern: "brief/**"})
 	s.scanner = s.addRobot("scanner", client.Grant{Right: "scan", Pattern: "**"})
 	credentials := s.addRobot("ci", client.Grant{Right: "push", Pattern: "**"})
 
 	impatient := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{DialContext: s.cluster.DialContext}}
 	s.t.Cleanup(impatient.CloseIdleConnections)
+	patient := &http.Client{Timeout: retryTimeout, Transport: impatient.Transport}
+
 	for _, x := range s.nodes {
 		x.registry = x.Over(impatient).As(credentials)
+		x.patient = x.registry.Over(patient)
 	}
 }
 
@@ -34,11 +42,12 @@ func (s *simulation) addRobot(name string, grants ...client.Grant) (credentials 
 	s.cluster.Must(err)
 
 	expectRecord(s, client.AddRobot, request, false)
+	s.sleep(propagationTime)
 	return harness.Basic(robot.Name, robot.Secret)
 }
 
 // toggleGrant grants or revokes the guest's permission.
-func toggleGrant(s *simulation) {
+func toggleGrant(s *simulation) bool {
 	change := client.AddGrant
 	if s.guest.mayPull {
 		change = client.RevokeGrant
@@ -47,11 +56,12 @@ func toggleGrant(s *simulation) {
 	via := s.anyNode()
 	if call(s, via, change, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}) != nil {
 		s.guest.inDoubt = true
-		return
+		return false
 	}
 
 	s.guest.mayPull = !s.guest.mayPull
 	s.checkGuest(via)
+	return true
 }
 
 // checkGuest checks that those of the nodes that are up to date enforce the guest's permission.

@@ -37,7 +37,8 @@ type auditModel struct {
 func expectRecord[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, byOwner bool) {
 	// These calls may propose no command that could carry the record, and Pier doesn't let them fail for the lack of a
 	// separate one. Their records are certain only in a step that has healed the cluster.
-	isSeparate := endpoint.Audit == client.AuditAhead || endpoint.Path == client.Collect.Path
+	isMaintenance := endpoint.Path == client.Collect.Path || endpoint.Path == client.CompactState.Path
+	isSeparate := endpoint.Audit == client.AuditAhead || isMaintenance
 	if endpoint.Read || endpoint.Audit == client.AuditLocally || isSeparate && s.healedInStep != s.step {
 		return
 	}

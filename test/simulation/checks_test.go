@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -28,6 +29,7 @@ func (s *simulation) checkRound() {
 
 	for _, img := range s.promisedImages() {
 		s.checkReplicas(img, s.nodes, s.wantedReplicas(), "although the cluster is healthy")
+		s.checkZones(img)
 	}
 
 	via := s.anyNode()
@@ -35,14 +37,82 @@ func (s *simulation) checkRound() {
 		s.require(retryTimeout, "a pull fails in a healthy cluster", func() error { return s.pull(via, name) })
 	}
 
+	s.checkListings()
+	s.checkTrash()
 	s.requirePushes("in a healthy cluster")
 	pullWithheld(s)
 	s.checkCachedImages()
 	s.checkWebhook()
 	s.checkGuest(s.nodes...)
+	s.checkTokenExpiry()
 	s.checkSettings()
 	s.checkOwner()
 	s.checkAudit()
+	s.checkClock()
+	s.checkStates()
+}
+
+// checkZones checks that the replicas of each blob are in as many zones as possible.
+func (s *simulation) checkZones(img image) {
+	want := min(s.wantedReplicas(), countZones(filter(s.nodes, (*node).stores)))
+
+	for d := range img.Blobs {
+		found := filter(s.nodes, func(x *node) bool { return x.Holds(d) })
+		if countZones(found) < want {
+			s.failf("a blob of %s is on %v, which are in fewer than %d zones", nameOf(img), found, want)
+		}
+	}
+}
+
+func countZones(nodes []*node) int {
+	zones := map[string]bool{}
+	for _, x := range nodes {
+		zones[x.zone()] = true
+	}
+	return len(zones)
+}
+
+// checkStates checks that the state's records agree with each other, and that no node has raised a false alarm.
+func (s *simulation) checkStates() {
+	s.must("check the state's records", s.anyNode().State().CheckContext(s.t.Context(), ignoreProgress))
+
+	for _, x := range s.nodes {
+		if x.Logged("this node's state is damaged") > 0 {
+			s.failf("%s has reported damage to its state", x)
+		}
+	}
+}
+
+// must ends the test if an action has failed that has to succeed at the first attempt.
+func (s *simulation) must(action string, err error) {
+	s.t.Helper()
+
+	if err != nil {
+		s.failf("can't %s: %v", action, err)
+		s.t.FailNow()
+	}
+}
+
+// await is like require, for a condition.
+func (s *simulation) await(timeout time.Duration, violation string, isMet func() bool) {
+	s.t.Helper()
+
+	s.require(timeout, violation, func() error {
+		if !isMet() {
+			return fmt.Errorf("gave up after %s", timeout)
+		}
+		return nil
+	})
+}
+
+// watch checks a condition often enough to notice a brief one, and reports whether it was met before the timeout.
+func (s *simulation) watch(timeout time.Duration, isMet func() bool) bool {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); s.sleep(20 * time.Millisecond) {
+		if isMet() {
+			return true
+		}
+	}
+	return false
 }
 
 // require retries something that must succeed. If it doesn't, require reports the violation and ends the test.

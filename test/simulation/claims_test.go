@@ -27,23 +27,24 @@ func (s *simulation) status(via *node) client.Status {
 }
 
 // loseToleratedNodes takes away as many nodes as the status says can fail.
-func loseToleratedNodes(s *simulation) {
+func loseToleratedNodes(s *simulation) bool {
 	repairNetwork(s)
-	s.loseNodes(s.status(s.anyNode()), len(s.nodes))
+	return s.loseNodes(s.status(s.anyNode()), len(s.nodes))
 }
 
 // loseNodes takes away the nodes that matter most, as many as the status allows for pushes or for pulls, up to limit.
-func (s *simulation) loseNodes(status client.Status, limit int) {
+func (s *simulation) loseNodes(status client.Status, limit int) bool {
 	count := min(limit, pick(s, []int{status.CanFail, status.PullsCanFail, status.PullsCanFail}))
 	if count < 1 {
-		return
+		return false
 	}
 	if count >= len(s.running()) {
 		s.failf("the status says that %d nodes can fail, but only %v are running", count, s.running())
-		return
+		return false
 	}
 
 	s.lose(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.PullsCanFail)
+	return true
 }
 
 // mostNeededFirst returns the running nodes, beginning with the holders of the least replicated blob.
@@ -61,14 +62,14 @@ func (s *simulation) mostNeededFirst() []*node {
 }
 
 // loseToleratedZone takes away the largest zone that the status says can fail.
-func loseToleratedZone(s *simulation) {
+func loseToleratedZone(s *simulation) bool {
 	repairNetwork(s)
 	status := s.status(s.anyNode())
 
 	tolerated := filter(status.Zones, func(z client.ZoneStatus) bool { return z.PushesSurvive || z.PullsSurvive })
 	if len(tolerated) == 0 {
 		s.loseNodes(status, len(s.nodes))
-		return
+		return false
 	}
 	zone := slices.MaxFunc(shuffled(s, tolerated), func(a, b client.ZoneStatus) int { return a.Nodes - b.Nodes })
 	s.notef("without zone %s: pushes_survive=%t pulls_survive=%t", zone.Name, zone.PushesSurvive, zone.PullsSurvive)
@@ -79,6 +80,7 @@ func loseToleratedZone(s *simulation) {
 		})
 	})
 	s.lose(victims, zone.PushesSurvive, zone.PullsSurvive)
+	return true
 }
 
 // lose kills nodes, and checks what Pier said would survive. If that is everything, their disks are destroyed too.
@@ -102,11 +104,11 @@ func (s *simulation) lose(victims []*node, pushesSurvive, pullsSurvive bool) {
 
 // loseNodeAfterRemoval acts like a script that replaces machines: it removes a node, and destroys the next one the
 // moment that the status is healthy.
-func loseNodeAfterRemoval(s *simulation) {
+func loseNodeAfterRemoval(s *simulation) bool {
 	s.heal()
 	removal := s.removeRequest(s.anyStorageNode())
 	if removal.ask() != nil {
-		return
+		return false
 	}
 	removal.carryOut()
 
@@ -118,36 +120,45 @@ func loseNodeAfterRemoval(s *simulation) {
 		}
 		return nil
 	})
-	s.loseNodes(status, 1)
+	return s.loseNodes(status, 1)
 }
 
 // loseNodesWithFullDisk pushes while a node, preferably that of the second site, has no space for its replicas. The
 // status must not count them.
-func loseNodesWithFullDisk(s *simulation) {
+func loseNodesWithFullDisk(s *simulation) bool {
 	s.fill(s.remoteNode())
 	_ = s.tryPush()
 	s.sleep(s.duration(30 * time.Second))
-	loseToleratedZone(s)
+	return loseToleratedZone(s)
 }
 
 // loseNodesAfterPartition believes the status of a node that has only just come back from a partition, and has missed
 // a push or a part of one.
-func loseNodesAfterPartition(s *simulation) {
+func loseNodesAfterPartition(s *simulation) bool {
 	lagging := s.anyNode()
 	clients := s.startClients()
 	s.separate([]*node{lagging}, without(s.nodes, lagging))
 	clients.Wait()
 
 	repairNetwork(s)
-	s.loseNodes(s.status(lagging), len(s.nodes))
+
+	var status client.Status
+	_ = s.retry(requestTimeout, func() error {
+		status = s.status(lagging)
+		if status.CanFail == 0 && status.PullsCanFail == 0 {
+			return errors.New("the node claims nothing yet")
+		}
+		return nil
+	})
+	return s.loseNodes(status, len(s.nodes))
 }
 
 // followRestartProbe acts like a rollout: it restarts a node, possibly with a new disk, and stops the next node the
 // moment that the restart probe succeeds.
-func followRestartProbe(s *simulation) {
+func followRestartProbe(s *simulation) bool {
 	s.heal()
 	if s.status(s.anyNode()).CanFail < 1 {
-		return
+		return false
 	}
 
 	nodes := shuffled(s, s.nodes)
@@ -162,6 +173,7 @@ func followRestartProbe(s *simulation) {
 	s.stop(next)
 	s.requirePushes("after the restart probe let the rollout continue")
 	s.boot(next)
+	return true
 }
 
 func (s *simulation) awaitRestartProbe(x *node) {

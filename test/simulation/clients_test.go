@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +55,53 @@ func call[In, Out any](s *simulation, via *node, endpoint client.Call[In, Out], 
 	return err
 }
 
+// mustCall makes an admin call that has to succeed at the first attempt.
+func mustCall[In, Out any](s *simulation, endpoint client.Call[In, Out], request In) {
+	s.must("call "+endpoint.Path, call(s, s.anyNode(), endpoint, request))
+}
+
+// forbidCall makes an admin call that must fail.
+func forbidCall[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, offense string) {
+	if call(s, s.anyNode(), endpoint, request) == nil {
+		s.failf("Pier accepts a call of %s that %s", endpoint.Path, offense)
+	}
+}
+
+// forbid sends a request that must fail.
+func (s *simulation) forbid(offense string, caller *harness.Client, method, path string, body []byte) {
+	response, _, err := caller.Do(method, path, body)
+	if err == nil && response.StatusCode < http.StatusBadRequest {
+		s.failf("%s %s gets %s, although %s", method, path, response.Status, offense)
+	}
+}
+
+// get returns the body of a response with status 200.
+func get(caller *harness.Client, path string) ([]byte, error) {
+	body, _, err := caller.Want(http.StatusOK, http.MethodGet, path, nil)
+	return body, err
+}
+
+// errorOf drops the first result of a call.
+func errorOf[T any](_ T, err error) error { return err }
+
+func tagPath(img image) string      { return "/v2/" + img.Repo + "/manifests/" + img.Tag }
+func digestPath(img image) string   { return "/v2/" + img.Repo + "/manifests/" + img.Digest.String() }
+func layerPath(img image) string    { return "/v2/" + img.Repo + "/blobs/" + layerOf(img).String() }
+func uploadPath(repo string) string { return "/v2/" + repo + "/blobs/uploads/" }
+
+// layerOf returns the digest of an image's largest blob.
+func layerOf(img image) digest.Digest {
+	bySize := func(a, b digest.Digest) int { return len(img.Blobs[a]) - len(img.Blobs[b]) }
+	return slices.MaxFunc(slices.Sorted(maps.Keys(img.Blobs)), bySize)
+}
+
+// mountLayer asks for an image's layer to be added to another repository without an upload.
+func mountLayer(caller *harness.Client, img image, to string) error {
+	path := uploadPath(to) + "?mount=" + layerOf(img).String() + "&from=" + img.Repo
+	_, _, err := caller.Want(http.StatusCreated, http.MethodPost, path, nil)
+	return err
+}
+
 // isRefusal reports whether Pier has rejected an admin call. After any other error, the call may still take effect.
 func isRefusal(err error) bool {
 	response, ok := errors.AsType[*client.Error](err)
@@ -60,9 +109,12 @@ func isRefusal(err error) bool {
 }
 
 // push pushes an image once. If Pier acknowledges the push, the image must already be on enough disks.
-func (s *simulation) push(via *node, img image) error {
+func (s *simulation) push(via *node, img image) error { return s.pushWith(via, img, via.registry.Push) }
+
+// pushWith is like push, but lets send make the requests.
+func (s *simulation) pushWith(via *node, img image, send func(image) error) error {
 	acknowledge := s.tags.begin(img)
-	err := via.registry.Push(img)
+	err := send(img)
 	s.notef("push %s (%.15s) via %s: %s", nameOf(img), img.Digest, via, outcome(err))
 	if err != nil {
 		return err
@@ -70,8 +122,15 @@ func (s *simulation) push(via *node, img image) error {
 
 	acknowledge()
 	s.receiver.expect(img)
-	s.checkReplicas(img, s.nodes, minWriteQuorum, "when its push was acknowledged")
+	s.checkReplicas(img, s.nodes, s.writeQuorum(), "when its push was acknowledged")
 	return nil
+}
+
+// mustPush pushes an image to a healthy cluster, and returns the image.
+func (s *simulation) mustPush(img image) image {
+	via := s.anyNode()
+	s.must("push to a healthy cluster", s.pushWith(via, img, via.patient.Push))
+	return img
 }
 
 // pull pulls a tag once. A wrong response is a violation, whereas an unavailable node only causes an error.
@@ -111,6 +170,9 @@ func resolve(via *node, name string) (digest.Digest, error) {
 // pullByDigest downloads an image, which needs no quorum. Wrong bytes are a violation.
 func (s *simulation) pullByDigest(via *node, img image) error {
 	contents := map[string][]byte{"manifests/" + img.Digest.String(): img.Manifest}
+	for d, manifest := range img.Platforms {
+		contents["manifests/"+d.String()] = manifest
+	}
 	for d, blob := range img.Blobs {
 		contents["blobs/"+d.String()] = blob
 	}

@@ -11,16 +11,23 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/test/kit/harness"
 )
 
 const (
-	diskSize    = 32 << 20
+	// diskSize must exceed the free space that a compaction insists on.
+	diskSize    = 128 << 20
 	repairDelay = 15 * time.Second
 	// healTimeout is longer than Pier's longest backoff between two attempts to copy or release a blob.
 	healTimeout = 7 * time.Minute
+
+	// shortLog is how many entries the Raft log keeps in most seeds.
+	shortLog = 16
+	// tailedSize is the size from which nodes replicate an upload while it arrives.
+	tailedSize = largeLayer / 4
 
 	nonVoter        = " --voter=false"
 	cacheOnly       = " --capacity=0"
@@ -46,6 +53,7 @@ var topologies = []topology{
 type node struct {
 	*harness.Node
 	registry *harness.Client // may push to and pull from all repositories
+	patient  *harness.Client // is like registry, but waits much longer for a response
 	full     bool
 	departed bool // it may have left the cluster, or have been removed
 }
@@ -56,6 +64,20 @@ func (x *node) stores() bool      { return !strings.Contains(x.Flags, cacheOnly)
 func (x *node) isThrottled() bool { return strings.Contains(x.Flags, slowReplication) }
 func (x *node) mayLead() bool     { return !strings.Contains(x.Flags, nonVoter) }
 
+// zone returns the node's zone. A node without the flag is a zone of its own.
+func (x *node) zone() string {
+	zone := x.Name
+	for flag := range strings.FieldsSeq(x.Flags) {
+		if value, found := strings.CutPrefix(flag, "--zone="); found {
+			zone = value
+		}
+	}
+	return zone
+}
+
+// secretFile returns the path of a node's own copy of the cluster secret, which outlives its disk.
+func secretFile(x *harness.Node) string { return x.Dir + ".secret" }
+
 func (s *simulation) startCluster(shape topology) {
 	common := fmt.Sprint("--ui=false --replicas=", shape.replicas)
 	if s.oneIn(2) {
@@ -65,14 +87,18 @@ func (s *simulation) startCluster(shape topology) {
 	s.settings.Replicas = shape.replicas
 	s.replicasFlag = shape.replicas
 
+	secrets := transport.Secrets{transport.NewSecret()}
 	configure := func(x *harness.Node, cfg *config.Config) {
 		cfg.RepairDelay = repairDelay
 		cfg.AccessLog = false
+		cfg.Access.TokenTTL = tokenLifetime
+		cfg.ClusterSecretFile = secretFile(x)
 
 		isFirstStart := len(s.nodes) < len(shape.nodes)
 		if isFirstStart {
 			x.Flags = common + " " + shape.nodes[len(s.nodes)]
 			x.Disk.Resize(diskSize)
+			s.must("save the secret", transport.SaveSecrets(secretFile(x), secrets))
 
 			// Every other node checks its state file in the background after a clean stop, however small the file is.
 			if len(s.nodes)%2 == 0 {
@@ -82,7 +108,13 @@ func (s *simulation) startCluster(shape topology) {
 			s.nodes = append(s.nodes, &node{Node: x})
 		}
 	}
-	s.cluster = harness.StartConfigured(quietTest{s.t, s.report}, len(shape.nodes), configure)
+
+	options := harness.Options{Configure: configure, Hour: hour, LargeLayer: tailedSize}
+	s.truncatesLog = !s.oneIn(3)
+	if s.truncatesLog {
+		options.TrailingLogs = shortLog
+	}
+	s.cluster = harness.StartWith(quietTest{s.t, s.report}, len(shape.nodes), options)
 }
 
 // serve starts a server outside the cluster, and returns its URL.
@@ -104,6 +136,14 @@ func (s *simulation) anyNode() *node {
 		s.boot(pick(s, s.nodes))
 	}
 	return pick(s, s.running())
+}
+
+// anyFollower returns a random running node other than the leader.
+func (s *simulation) anyFollower() *node { return pick(s, without(s.running(), s.leader())) }
+
+// voters returns the nodes that vote in a healthy cluster.
+func (s *simulation) voters() []*node {
+	return filter(s.nodes, func(x *node) bool { return x.Cluster().Role() != "nonvoter" })
 }
 
 func without(nodes []*node, excluded ...*node) []*node {

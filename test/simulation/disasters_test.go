@@ -17,7 +17,7 @@ func ignoreProgress(_, _ int64) {}
 
 // backUpAndRestore takes a backup whatever faults there are. If Pier says that it is complete, it must verify,
 // and must be able to replace the whole cluster.
-func backUpAndRestore(s *simulation) {
+func backUpAndRestore(s *simulation) bool {
 	target, err := backup.Open(s.t.TempDir(), backup.Options{})
 	s.cluster.Must(err)
 
@@ -28,21 +28,17 @@ func backUpAndRestore(s *simulation) {
 	point, err := target.Run(ctx, via.Control(), ignoreProgress)
 	s.notef("back up via %s: %s", via, outcome(err))
 	if err != nil {
-		return
+		return false
 	}
 
 	if len(point.Missing) > 0 {
 		s.notef("the backup says that it lacks %d blobs", len(point.Missing))
-		return
+		return false
 	}
 
-	verified, err := target.Verify(s.t.Context())
-	s.cluster.Must(err)
-	if len(verified.Faults) > 0 {
-		s.failf("the backup is damaged: %v", verified.Faults)
-	}
+	s.verifyBackups(target)
 	if s.oneIn(2) {
-		return
+		return true
 	}
 
 	s.destroy(s.nodes...)
@@ -57,12 +53,14 @@ func backUpAndRestore(s *simulation) {
 
 	s.boot(founder)
 	s.heal()
+	s.reach(clusterRestored)
 	s.cluster.Must(call(s, founder, client.ResumeWebhook, client.WebhookName{Name: webhookName}))
+	return true
 }
 
 // recoverFromLostMajority destroys as many nodes as it can without losing a blob. One survivor is recovered, and the
 // others rejoin it, possibly much later. No image may be lost.
-func recoverFromLostMajority(s *simulation) {
+func recoverFromLostMajority(s *simulation) bool {
 	s.heal()
 	deleteAtUpstream(s)
 
@@ -87,6 +85,7 @@ func recoverFromLostMajority(s *simulation) {
 		s.sleep(lateRejoin)
 	}
 	s.heal()
+	return true
 }
 
 // hasLastReplica reports whether a node holds a blob that no other node holds.

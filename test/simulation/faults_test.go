@@ -7,38 +7,45 @@ import (
 )
 
 // crashNode kills a node, which stays down.
-func crashNode(s *simulation) { s.crash(s.anyNode()) }
+func crashNode(s *simulation) bool {
+	s.crash(s.anyNode())
+	return true
+}
 
 // cutPower kills all nodes while clients push, and starts them again.
-func cutPower(s *simulation) {
+func cutPower(s *simulation) bool {
 	clients := s.startClients()
 	s.crash(s.nodes...)
 	clients.Wait()
 
 	s.boot(s.nodes...)
+	return true
 }
 
 // compactState compacts a node's state file while clients push. A node may refuse, for example if its disk is full.
-func compactState(s *simulation) {
+func compactState(s *simulation) bool {
 	x := s.anyNode()
 	clients := s.startClients()
-	_ = call(s, x, client.CompactState, client.None{})
-	clients.Wait()
+	defer clients.Wait()
+
+	return call(s, x, client.CompactState, client.None{}) == nil
 }
 
 // restartNode starts a node that is down, or else restarts a running one.
-func restartNode(s *simulation) {
+func restartNode(s *simulation) bool {
 	if len(s.running()) == len(s.nodes) {
 		s.stop(s.anyNode())
 	}
 	s.boot(pick(s, filter(s.nodes, (*node).isDown)))
+	return true
 }
 
 // partitionNetwork separates up to half of the nodes from the others. Clients still reach both sides.
-func partitionNetwork(s *simulation) {
+func partitionNetwork(s *simulation) bool {
 	nodes := shuffled(s, s.nodes)
 	size := 1 + s.random.IntN(len(nodes)/2)
 	s.separate(nodes[:size], nodes[size:])
+	return true
 }
 
 func (s *simulation) separate(some, others []*node) {
@@ -51,14 +58,15 @@ func (s *simulation) separate(some, others []*node) {
 }
 
 // cutLink drops the traffic between two nodes in one direction.
-func cutLink(s *simulation) {
+func cutLink(s *simulation) bool {
 	nodes := shuffled(s, s.nodes)
 	s.notef("the network drops traffic from %s to %s", nodes[0], nodes[1])
 	s.cluster.Net.CutOneWay(nodes[0].Name, nodes[1].Name)
+	return true
 }
 
 // slowDownLinks puts a node far away from the others, so that its state and its blobs lag behind.
-func slowDownLinks(s *simulation) {
+func slowDownLinks(s *simulation) bool {
 	distant := s.anyNode()
 	roundTrip := pick(s, []time.Duration{40 * time.Millisecond, 200 * time.Millisecond})
 
@@ -66,19 +74,27 @@ func slowDownLinks(s *simulation) {
 	for _, x := range without(s.nodes, distant) {
 		s.cluster.Net.RoundTrip(distant.Name, x.Name, roundTrip)
 	}
+	return true
 }
 
 // repairNetwork ends all partitions and delays.
-func repairNetwork(s *simulation) {
+func repairNetwork(s *simulation) bool {
 	s.notef("the network works")
 	s.cluster.Net.Heal()
+	return true
 }
 
 // slowDownReplication limits the rate at which a node copies blobs, for the rest of the run.
-func slowDownReplication(s *simulation) { s.restartWith(s.anyNode(), slowReplication) }
+func slowDownReplication(s *simulation) bool {
+	s.restartWith(s.anyNode(), slowReplication)
+	return true
+}
 
 // fillDisk lets another program fill the disk of a node.
-func fillDisk(s *simulation) { s.fill(s.anyNode()) }
+func fillDisk(s *simulation) bool {
+	s.fill(s.anyNode())
+	return true
+}
 
 func (s *simulation) fill(x *node) {
 	if s.oneIn(3) {
@@ -104,12 +120,20 @@ func (s *simulation) remoteNode() *node {
 }
 
 // freeDisks deletes the other program's files from all disks.
-func freeDisks(s *simulation) {
+func freeDisks(s *simulation) bool {
 	for _, x := range s.nodes {
+		if x.full {
+			s.disksFreed = time.Now()
+		}
+
 		x.Disk.Free()
 		x.full = false
 	}
+	return true
 }
 
 // outlastRepairDelay waits until the cluster replaces the replicas and the votes of nodes that are down.
-func outlastRepairDelay(s *simulation) { s.sleep(repairDelay + 5*time.Second) }
+func outlastRepairDelay(s *simulation) bool {
+	s.sleep(repairDelay + 5*time.Second)
+	return true
+}

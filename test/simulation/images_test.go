@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +19,44 @@ type trash struct {
 	inDoubt bool // a garbage collection has failed, and may still empty the trash
 }
 
+// checkTrash restores every image in the trash, and checks that it is complete. No round lasts as long as the default
+// undo period; see time_test.go for deletions that expire.
+func (s *simulation) checkTrash() {
+	for _, img := range s.trash.images {
+		s.require(retryTimeout, "a deletion can't be undone", func() error { return s.setTag(img) })
+		s.requirePulls([]image{img}, "after a deletion was undone")
+	}
+	s.trash.images = nil
+}
+
+// setTag points an image's tag at the image, which may be in the trash.
+func (s *simulation) setTag(img image) error {
+	acknowledge := s.tags.begin(img)
+	if err := call(s, s.anyNode(), client.SetTags, setTagRequest(img)); err != nil {
+		return err
+	}
+
+	acknowledge()
+	return nil
+}
+
+func setTagRequest(img image) client.SetTagsRequest {
+	return client.SetTagsRequest{Repository: img.Repo, Digest: img.Digest.String(), Tags: []string{img.Tag}, Replace: true}
+}
+
+// untag moves an image's tag to the trash.
+func (s *simulation) untag(img image) error {
+	acknowledge := s.tags.begin(deleted(img))
+	request := client.DeleteRequest{Repository: img.Repo, Tags: []client.TagAt{{Tag: img.Tag}}}
+	if err := call(s, s.anyNode(), client.DeleteImages, request); err != nil {
+		return err
+	}
+
+	acknowledge()
+	s.receiver.expect(deleted(img))
+	return nil
+}
+
 // pushBaseImages stores enough data that repairs take a while under slowReplication.
 func (s *simulation) pushBaseImages() {
 	for i := range 5 {
@@ -27,19 +67,28 @@ func (s *simulation) pushBaseImages() {
 
 // nextImage returns a new image for one of a few tags, so that operations often meet at the same tag.
 func (s *simulation) nextImage() image {
-	return newImage(s.repo, pick(s, []string{"dev", "test", "prod"}))
+	return s.anyImage(s.repo, pick(s, []string{"dev", "test", "prod"}))
+}
+
+// anyImage returns a new image, which may have several platforms.
+func (s *simulation) anyImage(repo, tag string) image {
+	if s.oneIn(4) {
+		return harness.NewMultiPlatformImage(repo, tag, smallLayer)
+	}
+	return newImage(repo, tag)
 }
 
 // pushImage pushes through one node, and at once pulls through all nodes.
-func pushImage(s *simulation) {
+func pushImage(s *simulation) bool {
 	img := s.nextImage()
-	_ = s.push(s.anyNode(), img)
+	err := s.push(s.anyNode(), img)
 
 	var clients sync.WaitGroup
 	for _, x := range s.running() {
 		clients.Go(func() { _ = s.pull(x, nameOf(img)) })
 	}
 	clients.Wait()
+	return err == nil
 }
 
 // startClients starts clients that push and pull the same few tags. It returns at a random point of their work.
@@ -62,60 +111,52 @@ func (s *simulation) startClients() *sync.WaitGroup {
 }
 
 // runConcurrentClients disturbs the cluster in the middle of several pushes and pulls.
-func runConcurrentClients(s *simulation) {
-	disturb := pick(s, []func(*simulation){pushImage, transferLeadership, restartNode, crashNode, cutLink})
+func runConcurrentClients(s *simulation) bool {
+	disturb := pick(s, []func(*simulation) bool{pushImage, transferLeadership, restartNode, crashNode, cutLink})
 
 	clients := s.startClients()
 	defer clients.Wait()
-	disturb(s)
+	return disturb(s)
 }
 
 // deleteTag moves a tag to the trash.
-func deleteTag(s *simulation) {
+func deleteTag(s *simulation) bool {
 	images := s.tags.certain(s.repo + ":")
 	if len(images) == 0 {
-		return
+		return false
 	}
 	img := pick(s, images)
-
-	acknowledge := s.tags.begin(deleted(img))
-	request := client.DeleteRequest{Repository: img.Repo, Tags: []client.TagAt{{Tag: img.Tag}}}
-	if call(s, s.anyNode(), client.DeleteImages, request) != nil {
-		return
+	if s.untag(img) != nil {
+		return false
 	}
-	acknowledge()
 
 	if !s.trash.inDoubt {
 		s.trash.images = append(s.trash.images, img)
 	}
+	return true
 }
 
 // undoDeletion restores the oldest tag in the trash, which Pier must not refuse.
-func undoDeletion(s *simulation) {
+func undoDeletion(s *simulation) bool {
 	if len(s.trash.images) == 0 {
 		deleteTag(s)
 	}
 	if len(s.trash.images) == 0 {
-		return
+		return false
 	}
 	img := s.trash.images[0]
 	s.trash.images = s.trash.images[1:]
 
-	acknowledge := s.tags.begin(img)
-	err := call(s, s.anyNode(), client.SetTags, client.SetTagsRequest{
-		Repository: img.Repo, Digest: img.Digest.String(), Tags: []string{img.Tag}, Replace: true,
-	})
+	err := s.setTag(img)
 	if isRefusal(err) {
 		s.failf("the deletion of %s can't be undone: %v", nameOf(img), err)
 	}
-	if err == nil {
-		acknowledge()
-	}
+	return err == nil
 }
 
 // undoBulkDeletion deletes several tags, pushes one of them again, and restores them all with one call. The new image
 // must keep its tag, and the other tags must return.
-func undoBulkDeletion(s *simulation) {
+func undoBulkDeletion(s *simulation) bool {
 	via, repo := s.anyNode(), s.newName("team/bulk")
 	images := []image{newImage(repo, "reused"), newImage(repo, "a"), newImage(repo, "b")}
 
@@ -123,7 +164,7 @@ func undoBulkDeletion(s *simulation) {
 	var deletions []image
 	for _, img := range images {
 		if s.push(via, img) != nil {
-			return
+			return false
 		}
 		tags = append(tags, client.TagAt{Tag: img.Tag, Digest: img.Digest.String()})
 		deletions = append(deletions, deleted(img))
@@ -137,12 +178,12 @@ func undoBulkDeletion(s *simulation) {
 
 	acknowledge := s.tags.begin(deletions...)
 	if call(s, via, client.DeleteImages, client.DeleteRequest{Repository: repo, Tags: tags}) != nil {
-		return
+		return false
 	}
 	acknowledge()
 
 	if s.push(via, newImage(repo, "reused")) != nil || s.trash.inDoubt {
-		return
+		return false
 	}
 
 	acknowledge = s.tags.begin(images[1:]...)
@@ -152,7 +193,7 @@ func undoBulkDeletion(s *simulation) {
 		s.failf("the deletion in %s can't be undone: %v", repo, err)
 	}
 	if err != nil {
-		return
+		return false
 	}
 	acknowledge()
 
@@ -161,18 +202,19 @@ func undoBulkDeletion(s *simulation) {
 		s.failf("undoing the deletion in %s returns %+v", repo, result)
 	}
 	expectRecord(s, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags[1:]}, false)
+	return true
 }
 
 // renameRepository gives the working repository a new name.
-func renameRepository(s *simulation) {
-	s.moveRepository(func(request client.RepositoryRequest) error {
+func renameRepository(s *simulation) bool {
+	return s.moveRepository(func(request client.RepositoryRequest) error {
 		return call(s, s.anyNode(), client.RenameRepository, request)
 	})
 }
 
 // deleteAndRestoreRepository deletes the working repository, and restores it under a new name.
-func deleteAndRestoreRepository(s *simulation) {
-	s.moveRepository(func(request client.RepositoryRequest) error {
+func deleteAndRestoreRepository(s *simulation) bool {
+	return s.moveRepository(func(request client.RepositoryRequest) error {
 		err := call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: request.Repository})
 		if err != nil {
 			return err
@@ -187,7 +229,7 @@ func deleteAndRestoreRepository(s *simulation) {
 }
 
 // moveRepository models a function that moves all tags of the working repository to a new one.
-func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) {
+func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) bool {
 	from, to := s.repo, s.newName("team/app")
 
 	var values []image
@@ -205,7 +247,7 @@ func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) {
 		// The move may still happen and take later pushes with it, so clients avoid both names from now on.
 		s.repo = s.newName("team/app")
 		s.trash.images = nil
-		return
+		return false
 	}
 	acknowledge()
 
@@ -213,18 +255,19 @@ func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) {
 	for i, img := range s.trash.images {
 		s.trash.images[i] = inRepo(to, img)
 	}
+	return true
 }
 
 // purgeSharedImage pushes an image to two repositories and purges it from one. The other must keep its blobs.
-func purgeSharedImage(s *simulation) {
+func purgeSharedImage(s *simulation) bool {
 	via := s.anyNode()
 	kept := s.nextImage()
 	purged := inRepo(s.newName("team/fork"), kept)
 	if s.push(via, kept) != nil || s.push(via, purged) != nil {
-		return
+		return false
 	}
 
-	_ = s.purge(via, purged)
+	return s.purge(via, purged) == nil
 }
 
 // purge removes an image for good.
@@ -239,15 +282,90 @@ func (s *simulation) purge(via *node, img image) error {
 
 // collectGarbage removes everything without a tag while a client pushes. The push may fail, but must be complete if it
 // succeeds.
-func collectGarbage(s *simulation) {
+func collectGarbage(s *simulation) bool {
+	deleteTag(s)
+
 	via, img := s.anyNode(), s.nextImage()
 	var pusher sync.WaitGroup
 	pusher.Go(func() { _ = s.push(via, img) })
 	defer pusher.Wait()
 
 	s.sleep(s.duration(100 * time.Millisecond))
+
+	// Collecting the garbage of another repository must leave the working repository's trash alone.
+	if s.oneIn(2) {
+		return call(s, s.anyNode(), client.Collect, client.CollectRequest{Repository: "base", Trash: s.oneIn(2)}) == nil
+	}
+
 	s.trash.images = nil
 	if call(s, s.anyNode(), client.Collect, client.CollectRequest{}) != nil {
 		s.trash.inDoubt = true
+		return false
 	}
+	return true
+}
+
+// overlapMaintenance starts a backup, a compaction, a scrub, retention and the removal of files at nearly the same
+// time, while clients push.
+func overlapMaintenance(s *simulation) bool {
+	target := s.openBackups(s.t.TempDir())
+	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
+	defer cancel()
+
+	jobs := []func(*node) error{
+		s.runRetention,
+		func(x *node) error { return call(s, x, client.CompactState, client.None{}) },
+		func(x *node) error { return errorOf(query(x, client.StartScrub, client.None{})) },
+		func(x *node) error { return errorOf(x.Blobs().Collect(ctx)) },
+		func(x *node) error { return errorOf(target.Run(ctx, x.Control(), ignoreProgress)) },
+	}
+
+	var running sync.WaitGroup
+	errs := make([]error, len(jobs))
+	for i, job := range jobs {
+		via, delay := s.anyNode(), s.duration(100*time.Millisecond)
+		running.Go(func() {
+			s.sleep(delay)
+			errs[i] = job(via)
+		})
+	}
+	s.startClients().Wait()
+	running.Wait()
+
+	if point, err := target.Find(s.t.Context(), time.Time{}); err == nil && len(point.Missing) == 0 {
+		s.verifyBackups(target)
+	}
+	return errors.Join(errs...) == nil
+}
+
+// rollBackTag moves a tag twice, and returns it to its first image. The history must show each move and its author.
+func rollBackTag(s *simulation) bool {
+	repo := s.newName("team/history")
+	first := s.mustPush(s.anyImage(repo, "latest"))
+	second := s.mustPush(newImage(repo, "latest"))
+	s.must("delete a tag", s.untag(second))
+
+	listed, err := query(s.anyNode(), client.ListTrash, client.ListRequest{Pattern: repo, Tag: second.Tag})
+	s.must("list the trash", err)
+	if len(listed.Deleted) != 1 || time.Until(listed.Deleted[0].Until) < 13*24*time.Hour {
+		s.failf("the trash should keep %s for two weeks, but lists %+v", nameOf(second), listed.Deleted)
+	}
+
+	s.skipHours(30)
+	s.must("roll a tag back", s.setTag(first))
+	s.must("pull after a rollback", s.pull(s.anyNode(), nameOf(first)))
+
+	second.Tag = "rescued"
+	s.must("tag a deleted image", s.setTag(second))
+	s.receiver.expect(second)
+
+	moves, err := query(s.anyNode(), client.TagHistory, client.TagRequest{Repository: repo, Tag: first.Tag})
+	s.must("read a tag's history", err)
+
+	want := []string{first.Digest.String(), "", second.Digest.String(), first.Digest.String()}
+	isComplete := slices.EqualFunc(moves, want, func(move client.Move, d string) bool { return move.Digest == d })
+	if !isComplete || moves[2].By != "ci" || moves[3].By != "ci" {
+		s.failf("the history of %s is %+v", nameOf(first), moves)
+	}
+	return true
 }

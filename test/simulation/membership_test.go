@@ -20,8 +20,8 @@ type stopRequest struct {
 }
 
 // takeOut makes the requests at the same time, and carries out those that Pier approves. All pushes and pulls that
-// worked before must still work.
-func (s *simulation) takeOut(requests ...stopRequest) {
+// worked before must still work. It reports whether Pier has approved a request.
+func (s *simulation) takeOut(requests ...stopRequest) bool {
 	repairNetwork(s)
 	pushesWorked := s.tryPush() == nil
 	available := s.availableImages()
@@ -33,7 +33,7 @@ func (s *simulation) takeOut(requests ...stopRequest) {
 	}
 	operators.Wait()
 	if !slices.Contains(approved, true) {
-		return
+		return false
 	}
 
 	for i, request := range requests {
@@ -48,6 +48,7 @@ func (s *simulation) takeOut(requests ...stopRequest) {
 	if pushesWorked {
 		s.requirePushes(when)
 	}
+	return true
 }
 
 func (s *simulation) drainRequest(x *node) stopRequest {
@@ -101,14 +102,18 @@ func (s *simulation) canShrink(leaving *node) bool {
 }
 
 // drainNodes drains and stops one node, and then tries a second one.
-func drainNodes(s *simulation) {
-	for range 2 {
-		s.takeOut(s.drainRequest(s.anyNode()))
-	}
+func drainNodes(s *simulation) bool {
+	first := s.takeOut(s.drainRequest(s.anyNode()))
+	second := s.takeOut(s.drainRequest(s.anyNode()))
+	return first || second
 }
 
 // stopIfOK asks whether one or two nodes can be stopped together.
-func stopIfOK(s *simulation) {
+func stopIfOK(s *simulation) bool {
+	if s.oneIn(3) {
+		s.heal()
+	}
+
 	via := s.anyNode()
 	nodes := s.mostNeededFirst()
 	nodes = nodes[:min(len(nodes), 1+s.random.IntN(2))]
@@ -126,46 +131,51 @@ func stopIfOK(s *simulation) {
 		s.notef("ok-to-stop %v via %s: %s", nodes, via, outcome(err))
 		return err
 	}
-	s.takeOut(stopRequest{ask: ask, carryOut: func() { s.crash(nodes...) }})
+	return s.takeOut(stopRequest{ask: ask, carryOut: func() { s.crash(nodes...) }})
 }
 
 // forceDrain drains and stops a node even if that is unsafe. Pushes and pulls may fail then, but no image may be lost.
-func forceDrain(s *simulation) {
+func forceDrain(s *simulation) bool {
 	x := s.anyNode()
-	if call(s, s.anyNode(), client.DrainNode, client.DrainRequest{Node: x.Name, Force: true}) == nil {
-		s.stop(x)
+	if call(s, s.anyNode(), client.DrainNode, client.DrainRequest{Node: x.Name, Force: true}) != nil {
+		return false
 	}
+
+	s.stop(x)
+	return true
 }
 
 // leaveCluster lets a node leave. Its machine joins as a new node when it is started again.
-func leaveCluster(s *simulation) { s.takeOut(s.leaveRequest(s.anyNode())) }
+func leaveCluster(s *simulation) bool {
+	return s.takeOut(s.leaveRequest(s.anyNode()))
+}
 
 // removeDeadNode removes a node that is down, or one that has only just crashed.
-func removeDeadNode(s *simulation) {
+func removeDeadNode(s *simulation) bool {
 	candidates := filter(s.nodes, func(x *node) bool { return x.isDown() && !x.departed })
 	if len(candidates) == 0 {
 		candidates = s.nodes
 	}
-	s.takeOut(s.removeRequest(pick(s, candidates)))
+	return s.takeOut(s.removeRequest(pick(s, candidates)))
 }
 
 // runTwoOperators takes two nodes out at once. Each request may be safe alone, although both together are not.
-func runTwoOperators(s *simulation) {
+func runTwoOperators(s *simulation) bool {
 	kinds := []func(*node) stopRequest{s.drainRequest, s.drainRequest, s.leaveRequest, s.removeRequest}
 	first, second := pick(s, kinds), pick(s, kinds)
 	nodes := shuffled(s, s.nodes)
 
-	s.takeOut(first(nodes[0]), second(nodes[1]))
+	return s.takeOut(first(nodes[0]), second(nodes[1]))
 }
 
 // joinByInvite lets a node leave, and come back with an invite. The node either joins before its first start, or first
 // runs as a registry of its own, which a cache node or another non-voter can't do.
-func joinByInvite(s *simulation) {
+func joinByInvite(s *simulation) bool {
 	s.heal()
 	x := s.anyNode()
 	s.takeOut(s.leaveRequest(x))
 	if x.Running() {
-		return
+		return false
 	}
 
 	invite, err := query(s.anyNode(), client.CreateInvite, client.InviteRequest{})
@@ -173,7 +183,7 @@ func joinByInvite(s *simulation) {
 
 	if !x.mayLead() || s.oneIn(2) {
 		s.joinBeforeFirstStart(x, invite.Token)
-		return
+		return true
 	}
 
 	flags := x.Flags
@@ -183,6 +193,7 @@ func joinByInvite(s *simulation) {
 
 	s.notef("%s joins with an invite", x)
 	s.cluster.Must(x.Join(client.JoinRequest{Token: invite.Token}))
+	return true
 }
 
 // joinBeforeFirstStart previews and redeems an invite on an empty disk, as `pier init` does. The node then starts with
@@ -205,10 +216,10 @@ func (s *simulation) joinBeforeFirstStart(x *node, token string) {
 
 // replaceDisk restarts a node with an empty, reset or copied disk. A crash may interrupt the replacement, and the old
 // member must be retired all the same.
-func replaceDisk(s *simulation) {
+func replaceDisk(s *simulation) bool {
 	s.heal()
 	if s.status(s.anyNode()).CanFail < 1 {
-		return
+		return false
 	}
 
 	x := s.anyNode()
@@ -227,7 +238,7 @@ func replaceDisk(s *simulation) {
 	leader := s.leader()
 	s.boot(x)
 	if s.oneIn(4) {
-		return
+		return true
 	}
 
 	s.awaitMembershipChange(leader)
@@ -235,6 +246,7 @@ func replaceDisk(s *simulation) {
 	victim := pick(s, []*node{x, x, leader})
 	s.crash(victim)
 	s.boot(victim)
+	return true
 }
 
 // leader waits until a node leads, and returns it.
@@ -257,7 +269,7 @@ func (s *simulation) awaitMembershipChange(leader *node) {
 }
 
 // changeAddress restarts a node at another address, which the others must learn.
-func changeAddress(s *simulation) {
+func changeAddress(s *simulation) bool {
 	s.heal()
 
 	x := s.anyNode()
@@ -265,9 +277,10 @@ func changeAddress(s *simulation) {
 	s.notef("%s gets a new address", x)
 	x.Move()
 	s.heal()
+	return true
 }
 
 // transferLeadership asks for another leader.
-func transferLeadership(s *simulation) {
-	_ = call(s, s.anyNode(), client.TransferLeadership, client.TransferRequest{Node: s.anyNode().Name})
+func transferLeadership(s *simulation) bool {
+	return call(s, s.anyNode(), client.TransferLeadership, client.TransferRequest{Node: s.anyNode().Name}) == nil
 }

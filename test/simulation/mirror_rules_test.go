@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/fsm"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -90,7 +91,7 @@ func (s *simulation) withhold(img image, reason string) {
 }
 
 // pullWithheld asks a node for the withheld images. No fault may make it serve one.
-func pullWithheld(s *simulation) {
+func pullWithheld(s *simulation) bool {
 	via := s.anyNode()
 	for _, withheld := range s.hub.withheld {
 		for _, method := range []string{http.MethodHead, http.MethodGet} {
@@ -99,38 +100,44 @@ func pullWithheld(s *simulation) {
 			}
 		}
 	}
+	return true
 }
 
 // moveImmutableTagAtUpstream moves a tag at the hub that is immutable in Pier.
-func moveImmutableTagAtUpstream(s *simulation) {
+func moveImmutableTagAtUpstream(s *simulation) bool {
 	release := s.cacheWithoutFaults("ruled/plain", "v1")
 
 	s.withhold(newImage(release.Repo, release.Tag), "replaces an immutable tag")
 	s.requireGuestPulls(release, "an immutable mirrored tag has lost its image")
+	return true
 }
 
 // moveDelayedTag moves a tag at an upstream with a delay. Deleting the tag in Pier must not end the delay.
-func moveDelayedTag(s *simulation) {
+func moveDelayedTag(s *simulation) bool {
 	trusted := s.cacheWithoutFaults("ruled/delayed", "latest")
 	s.withhold(newImage(trusted.Repo, trusted.Tag), "is still delayed")
 
 	_ = call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: trusted.Repo})
 	s.sleep(2 * freshness)
 	pullWithheld(s)
+	return true
 }
 
 // purgeMirroredImage purges an image that the hub still has.
-func purgeMirroredImage(s *simulation) {
+func purgeMirroredImage(s *simulation) bool {
 	img := s.cacheWithoutFaults("ruled/plain", "latest")
 
 	request := client.PurgeRequest{Repository: img.Repo, Digest: img.Digest.String()}
-	if call(s, s.anyNode(), client.Purge, request) == nil {
-		s.withhold(img, "was purged")
+	if call(s, s.anyNode(), client.Purge, request) != nil {
+		return false
 	}
+
+	s.withhold(img, "was purged")
+	return true
 }
 
 // mirrorUnsignedImage offers an unsigned and a signed image under a signature policy.
-func mirrorUnsignedImage(s *simulation) {
+func mirrorUnsignedImage(s *simulation) bool {
 	repo := s.newName("ruled/signed/lib")
 	s.withhold(newImage(repo, "debug"), "is not signed")
 
@@ -141,10 +148,11 @@ func mirrorUnsignedImage(s *simulation) {
 
 	s.heal()
 	s.requireGuestPulls(signed, "a signed mirrored image is refused")
+	return true
 }
 
 // fillQuotaByPulls lets the guest pull more than a quota allows. A push under the same quota must still work.
-func fillQuotaByPulls(s *simulation) {
+func fillQuotaByPulls(s *simulation) bool {
 	s.heal()
 	via := s.anyNode()
 
@@ -159,10 +167,11 @@ func fillQuotaByPulls(s *simulation) {
 		s.hub.neighbor = harness.NewImage("ruled/quota/app", "latest", quota/3)
 	}
 	s.require(retryTimeout, "pulls have stopped a push", func() error { return via.registry.Push(s.hub.neighbor) })
+	return true
 }
 
 // moveTagUnderRateLimit moves a cached tag while the hub answers only HEAD requests, as Docker Hub does at its limit.
-func moveTagUnderRateLimit(s *simulation) {
+func moveTagUnderRateLimit(s *simulation) bool {
 	old := s.cacheWithoutFaults("ruled/plain", "latest")
 	current := newImage(old.Repo, old.Tag)
 
@@ -173,4 +182,41 @@ func moveTagUnderRateLimit(s *simulation) {
 
 	s.hub.Fail(nil)
 	s.requireGuestPulls(current, "a tag doesn't follow its upstream after a rate limit")
+	return true
+}
+
+// outliveUpstream syncs an image without a pull. The image must stay available after its tag has become stale, however
+// the upstream fails. A repository that the allow list leaves out must never be served.
+func outliveUpstream(s *simulation) bool {
+	name, library := s.newName("synced"), s.newName("lib")
+	img, excluded := s.anyImage(name+"/"+library, "latest"), newImage(s.newName(name+"/lib"), "latest")
+	s.hub.publish(img)
+	s.hub.publish(excluded)
+
+	mustCall(s, client.AddUpstream, client.UpstreamRequest{Name: name + ".example", Settings: client.UpstreamSettings{
+		"url": s.hub.url, "as": name, "fresh": freshness.String(), "allow": library, "ahead": library,
+	}})
+	s.await(retryTimeout, "a sync doesn't copy an image", func() bool {
+		_, err := s.leader().State().ResolveTag(fsm.Repo(img.Repo), fsm.Tag(img.Tag))
+		return err == nil && len(holders(img, s.nodes)) >= minWriteQuorum
+	})
+	s.forbid("the allow list excludes it", s.anyNode().registry, http.MethodGet, tagPath(excluded), nil)
+
+	faults := shuffled(s, []upstream.Fault{
+		upstream.Silence,
+		upstream.Status(http.StatusServiceUnavailable),
+		upstream.Status(http.StatusTooManyRequests),
+		upstream.Status(http.StatusUnauthorized),
+		upstream.Status(http.StatusNotFound),
+	})
+	defer s.hub.Fail(nil)
+
+	// Each fault meets another node, because a node backs off after the first one.
+	for i, x := range s.nodes {
+		s.hub.Fail(faults[i])
+		s.sleep(2 * freshness)
+		s.must("pull a mirrored tag while its upstream fails", errorOf(get(x.patient, tagPath(img))))
+		s.must("pull a mirrored image while its upstream fails", x.patient.PullDigests(img))
+	}
+	return true
 }

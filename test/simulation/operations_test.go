@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -11,7 +12,8 @@ import (
 type operation struct {
 	name   string
 	weight int // how often it is chosen, relative to the others
-	run    func(*simulation)
+	// run reports whether the operation has succeeded. Faults may make it fail without breaking a promise.
+	run func(*simulation) bool
 }
 
 var operations = []operation{
@@ -22,16 +24,20 @@ var operations = []operation{
 	{"undo-deletion", 3, undoDeletion},
 	{"bulk-undo", 2, undoBulkDeletion},
 	{"rename-repository", 2, renameRepository},
-	{"restore-repository", 1, deleteAndRestoreRepository},
+	{"restore-repository", 2, deleteAndRestoreRepository},
 	{"purge-shared-image", 2, purgeSharedImage},
 	{"collect-garbage", 2, collectGarbage},
+	{"maintenance", 2, overlapMaintenance},
+
+	// time_test.go
+	{"late-undo", 2, undoAtLastMinute},
 
 	// policies_test.go, access_test.go and webhooks_test.go
 	{"retention", 2, applyRetention},
 	{"quota", 1, exceedQuota},
 	{"immutable-tag", 1, moveImmutableTag},
 	{"grant", 2, toggleGrant},
-	{"webhook-outage", 1, failReceiver},
+	{"webhook-outage", 2, failReceiver},
 
 	// retention_test.go and owners_test.go
 	{"scoped-retention", 4, applyScopedRetention},
@@ -55,7 +61,7 @@ var operations = []operation{
 	{"pull-withheld", 3, pullWithheld},
 
 	// scans_test.go
-	{"scan", 1, scanPushedImage},
+	{"scan", 2, scanPushedImage},
 	{"scan-mirrored", 2, scanMirroredImage},
 
 	// faults_test.go
@@ -74,8 +80,8 @@ var operations = []operation{
 
 	// membership_test.go
 	{"drain", 2, drainNodes},
-	{"force-drain", 1, forceDrain},
-	{"ok-to-stop", 2, stopIfOK},
+	{"force-drain", 2, forceDrain},
+	{"ok-to-stop", 4, stopIfOK},
 	{"leave", 2, leaveCluster},
 	{"remove", 2, removeDeadNode},
 	{"two-operators", 2, runTwoOperators},
@@ -89,38 +95,87 @@ var operations = []operation{
 	{"change-capacity", 2, changeCapacity},
 	{"set-replication", 2, setReplication},
 	{"change-flags", 1, changeFlagEverywhere},
-	{"last-replica", 1, keepOneReplicaOfDamagedBlob},
+	{"last-replica", 2, keepOneReplicaOfDamagedBlob},
 	{"contradicting-flag", 2, startWithContradictingFlag},
 
 	// claims_test.go
 	{"lose-nodes", 2, loseToleratedNodes},
-	{"lose-zone", 1, loseToleratedZone},
+	{"lose-zone", 2, loseToleratedZone},
 	{"lose-after-removal", 2, loseNodeAfterRemoval},
 	{"lose-with-full-disk", 2, loseNodesWithFullDisk},
 	{"lose-after-partition", 2, loseNodesAfterPartition},
 	{"rollout", 2, followRestartProbe},
 
 	// disasters_test.go
-	{"backup", 2, backUpAndRestore},
+	{"backup", 3, backUpAndRestore},
 	{"recover", 1, recoverFromLostMajority},
 }
 
-// weightedOperations lists each operation as many times as its weight says. The variable ONLY selects operations by
-// name.
-func weightedOperations(t *testing.T) []operation {
+// scenarios are operations that begin in a healthy cluster, so they can insist that a request succeeds at once.
+var scenarios = []operation{
+	// time_test.go, backups_test.go and images_test.go
+	{"late-use", 1, useAtLastMinute},
+	{"slow-push", 1, pushForHours},
+	{"revive-garbage", 1, reviveGarbage},
+	{"sweep-during-backup", 1, sweepDuringBackup},
+	{"rollback", 1, rollBackTag},
+
+	// protocol_test.go and quorum_test.go
+	{"load-balancer", 1, pushThroughLoadBalancer},
+	{"graceful-stop", 1, stopDuringUpload},
+	{"bad-input", 1, sendBadInput},
+	{"leader-change", 1, changeLeaderDuringPush},
+	{"isolate", 1, isolateNode},
+	{"outdated-disk", 1, voteWithOutdatedDisk},
+	{"fall-behind", 1, fallBehindLog},
+
+	// disks_test.go and settings_test.go
+	{"damage-blob", 1, damageBlob},
+	{"spread-damage", 1, spreadDamage},
+	{"damage-manifest", 1, damageManifest},
+	{"hang-disk", 1, hangDisk},
+	{"unwritable-disk", 1, refuseWrites},
+	{"foreign-files", 1, leaveForeignFiles},
+	{"too-few-disks", 1, pushWithTooFewDisks},
+	{"one-zone", 2, pushToOneZone},
+
+	// security_test.go and owners_test.go
+	{"trespass", 1, trespass},
+	{"signatures", 1, requireSignatures},
+	{"evade-rules", 1, evadeRules},
+	{"rotate-secret", 1, rotateSecret},
+	{"attack-teams", 1, attackOtherTeams},
+
+	// mirror_rules_test.go
+	{"outlive-upstream", 1, outliveUpstream},
+}
+
+// scenarioAt returns an element of an endless sequence that repeats the scenarios in changing order. Unlike random
+// choices, the sequence lets a few consecutive seeds run every scenario.
+func scenarioAt(rotation []operation, turn uint64) operation {
+	length := uint64(len(rotation))
+	order := rand.New(rand.NewPCG(turn/length, 2)).Perm(len(rotation))
+	return rotation[order[turn%length]]
+}
+
+// selected returns the rows of a table that the variable ONLY names, or all rows if it isn't set.
+func selected(t *testing.T, table []operation) []operation {
 	only := strings.Fields(strings.ReplaceAll(os.Getenv("ONLY"), ",", " "))
 	for _, name := range only {
-		known := slices.ContainsFunc(operations, func(op operation) bool { return op.name == name })
+		known := slices.ContainsFunc(slices.Concat(operations, scenarios), func(op operation) bool { return op.name == name })
 		if !known {
-			t.Fatalf("ONLY names the unknown operation %q; see the table in operations_test.go", name)
+			t.Fatalf("ONLY names the unknown operation %q; see the tables in operations_test.go", name)
 		}
 	}
 
+	return filter(table, func(op operation) bool { return len(only) == 0 || slices.Contains(only, op.name) })
+}
+
+// weighted lists each operation as many times as its weight says.
+func weighted(table []operation) []operation {
 	var choices []operation
-	for _, op := range operations {
-		if len(only) == 0 || slices.Contains(only, op.name) {
-			choices = append(choices, slices.Repeat([]operation{op}, op.weight)...)
-		}
+	for _, op := range table {
+		choices = append(choices, slices.Repeat([]operation{op}, op.weight)...)
 	}
 	return choices
 }

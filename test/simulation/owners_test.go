@@ -70,9 +70,12 @@ func callAsOwner[In, Out any](s *simulation, endpoint client.Call[In, Out], requ
 }
 
 // changeTeamRobots adds a robot as the owner, and may remove the oldest one.
-func changeTeamRobots(s *simulation) {
-	if s.addTeamRobot() != nil || s.owner.robots[0].removed || s.oneIn(2) {
-		return
+func changeTeamRobots(s *simulation) bool {
+	if s.addTeamRobot() != nil {
+		return false
+	}
+	if s.owner.robots[0].removed || s.oneIn(2) {
+		return true
 	}
 
 	robot := s.owner.robots[0]
@@ -81,6 +84,7 @@ func changeTeamRobots(s *simulation) {
 		robot.removed = true
 		s.owner.robots = append(s.owner.robots, robot)
 	}
+	return true
 }
 
 func (s *simulation) addTeamRobot() error {
@@ -98,18 +102,60 @@ func (s *simulation) addTeamRobot() error {
 }
 
 // overstepNamespace lets the owner try what no node may allow, however outdated its state is.
-func overstepNamespace(s *simulation) {
-	outside := client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}
-	if _, err := callAsOwner(s, client.AddGrant, outside); err == nil {
-		s.failf("the owner grants a permission outside the namespace")
-	}
-	if _, err := callAsOwner(s, client.RotateRobot, client.RotateRequest{Name: "ci"}); err == nil {
-		s.failf("the owner rotates an administrator's robot")
-	}
+func overstepNamespace(s *simulation) bool {
+	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"})
+	forbidOwner(s, client.RotateRobot, client.RotateRequest{Name: "ci"})
 
 	// The owner may set this policy, but its longer pattern must not replace the administrator's rule.
 	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: ownedRepo, Immutable: []string{"stable"}})
-	s.pushForbidden(newImage(ownedRepo, "v1"), "moves an immutable tag")
+	return s.pushForbidden(newImage(ownedRepo, "v1"), "moves an immutable tag")
+}
+
+// forbidOwner makes a call as the owner that must fail.
+func forbidOwner[In, Out any](s *simulation, endpoint client.Call[In, Out], request In) {
+	via := s.anyNode()
+	if _, err := queryAsOwner(s, via, endpoint, request); err == nil {
+		s.failf("%s lets the owner call %s with %+v", via, endpoint.Path, request)
+	}
+}
+
+// attackOtherTeams lets the owner try each kind of change outside the namespace.
+func attackOtherTeams(s *simulation) bool {
+	for _, pattern := range []string{"**", "team/**", namespace + "ping/**", namespace + "ping"} {
+		grant := client.Grant{Right: "pull", Pattern: pattern}
+		robot := client.RobotRequest{Name: s.newName(namespace + "-spy"), Grants: []client.Grant{grant}}
+		forbidOwner(s, client.AddRobot, robot)
+
+		grant.Subject = "guest"
+		forbidOwner(s, client.AddGrant, grant)
+		forbidOwner(s, client.SetPolicy, client.Policy{Pattern: pattern, KeepLast: 1})
+		forbidOwner(s, client.SetPolicy, client.Policy{Pattern: pattern, Namespace: namespace, KeepLast: 1})
+	}
+
+	forbidOwner(s, client.RevokeGrant, client.Grant{Subject: "ci", Right: "push", Pattern: "**"})
+	forbidOwner(s, client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
+	forbidOwner(s, client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)})
+	forbidOwner(s, client.RemovePolicy, client.Policy{Pattern: "base"})
+	forbidOwner(s, client.SetSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}})
+	forbidOwner(s, client.PauseWebhook, client.WebhookName{Name: webhookName})
+	forbidOwner(s, client.RemoveWebhook, client.WebhookName{Name: webhookName})
+	forbidOwner(s, client.CreateInvite, client.InviteRequest{})
+	forbidOwner(s, client.Collect, client.CollectRequest{})
+
+	own := s.mustPush(newImage(s.newName(namespace+"/tool"), "latest"))
+	foreign := s.mustPush(s.nextImage())
+	forbidOwner(s, client.DeleteRepository, client.RepositoryRequest{Repository: foreign.Repo})
+	forbidOwner(s, client.Purge, client.PurgeRequest{Repository: foreign.Repo, Digest: foreign.Digest.String()})
+	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: own.Repo, To: "team/planted"})
+	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: foreign.Repo, To: namespace + "/loot"})
+
+	// The owner's larger quota must not replace the administrator's.
+	limited := s.newName(namespace + "/limited")
+	mustCall(s, client.SetPolicy, client.Policy{Pattern: limited + "/**", Quota: quota})
+	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: limited + "/app", Quota: 10 * quota})
+	s.pushForbidden(harness.NewImage(limited+"/app", "large", 2*quota), "exceeds the administrator's quota")
+
+	return overstepNamespace(s)
 }
 
 // checkOwner checks that the owner can work in a healthy cluster, and that all nodes confine the owner's robots.

@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"fmt"
+
 	"pier/api/client"
 	"pier/test/kit/harness"
 )
@@ -12,6 +14,8 @@ func (s *simulation) addPolicies() {
 	policies := []client.Policy{
 		{Pattern: "builds/**", KeepLast: 1, Immutable: []string{"v*"}},
 		{Pattern: "limited/**", Quota: quota},
+		{Pattern: "brief/**", Undo: fmt.Sprint(briefUndo, "h")},
+		{Pattern: "brief/used/**", KeepUsed: "1h"},
 		{Pattern: "base", Immutable: []string{"*"}},
 	}
 	for _, policy := range policies {
@@ -20,29 +24,33 @@ func (s *simulation) addPolicies() {
 }
 
 // applyRetention pushes a release and two builds. The retention policy must delete only the older build.
-func applyRetention(s *simulation) {
+func applyRetention(s *simulation) bool {
 	via, repo := s.anyNode(), s.newName("builds/app")
 	release, older, newer := newImage(repo, "v1"), newImage(repo, "older"), newImage(repo, "newer")
 	if s.push(via, release) != nil || s.push(via, older) != nil {
-		return
+		return false
 	}
 
 	acknowledge := s.tags.begin(deleted(older))
 	if s.push(via, newer) != nil || s.pull(via, nameOf(newer)) != nil || s.runRetention(via) != nil {
 		s.tags.forget(nameOf(older)) // any later run of the policy may delete it
-		return
+		return false
 	}
 	acknowledge()
 
-	_ = s.pull(via, nameOf(older))
+	return s.pull(via, nameOf(older)) == nil
 }
 
-// runRetention does what `pier policy run` does, because a simulated hour costs more CPU time than ten whole runs.
+// runRetention does what `pier policy run` does, so that the model knows when the tags are gone.
 func (s *simulation) runRetention(via *node) error {
 	request := client.PolicyRunRequest{Stepwise: true}
 
 	for {
 		step, err := query(via, client.RunPolicies, request)
+		if err == nil && step.Failed > 0 {
+			err = fmt.Errorf("the run has skipped %d repositories", step.Failed)
+		}
+
 		s.notef("%s applies the retention policies: %s", via, outcome(err))
 		if err != nil || step.Resume == "" {
 			return err
@@ -53,18 +61,18 @@ func (s *simulation) runRetention(via *node) error {
 }
 
 // exceedQuota pushes an image that is larger than its repository's quota.
-func exceedQuota(s *simulation) {
-	s.pushForbidden(harness.NewImage("limited/app", "large", 2*quota), "exceeds the quota")
+func exceedQuota(s *simulation) bool {
+	return s.pushForbidden(harness.NewImage("limited/app", "large", 2*quota), "exceeds the quota")
 }
 
 // moveImmutableTag pushes another image to the tag of a base image.
-func moveImmutableTag(s *simulation) {
+func moveImmutableTag(s *simulation) bool {
 	base := pick(s, s.tags.certain("base:"))
-	s.pushForbidden(newImage(base.Repo, base.Tag), "moves an immutable tag")
+	return s.pushForbidden(newImage(base.Repo, base.Tag), "moves an immutable tag")
 }
 
 // pushForbidden makes a push that must fail. The model doesn't learn of it, so no pull may return the image either.
-func (s *simulation) pushForbidden(img image, offense string) {
+func (s *simulation) pushForbidden(img image, offense string) bool {
 	via := s.anyNode()
 	err := via.registry.Push(img)
 	s.notef("push %s via %s: %s", nameOf(img), via, outcome(err))
@@ -72,5 +80,5 @@ func (s *simulation) pushForbidden(img image, offense string) {
 		s.failf("%s accepts a push that %s", via, offense)
 	}
 
-	_ = s.pull(via, nameOf(img))
+	return s.pull(via, nameOf(img)) == nil
 }

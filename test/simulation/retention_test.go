@@ -36,7 +36,7 @@ func expiredTags(rules []client.RetentionRule, pushed []string) []string {
 		tags := filter(pushed, func(tag string) bool { return matchesAny(rule.Tags, tag) })
 		selected = append(selected, tags...)
 
-		// No run lasts long enough for a tag to count as unused.
+		// No run lasts 30 days. See useAtLastMinute for tags that do become unused.
 		isExempt := func(tag string) bool { return rule.KeepUsed != "" || matchesAny(rule.KeepTags, tag) }
 		counted := filter(tags, func(tag string) bool { return !isExempt(tag) })
 		kept = slices.Concat(kept, filter(tags, isExempt), lastOf(counted, rule.KeepLast))
@@ -65,14 +65,14 @@ func (s *simulation) anyRetentionRules() []client.RetentionRule {
 
 // applyScopedRetention pushes random tags, and lets the owner or an administrator set random rules for them. Retention
 // must delete exactly the tags that the model expects.
-func applyScopedRetention(s *simulation) {
+func applyScopedRetention(s *simulation) bool {
 	via, project := s.anyNode(), s.newName(namespace+"/project")
 	policy := client.Policy{Pattern: project + "/app", Retention: s.anyRetentionRules()}
 
 	tags := shuffled(s, retentionTags)[:7]
 	for _, tag := range tags {
 		if s.push(via, newImage(policy.Pattern, tag)) != nil {
-			return
+			return false
 		}
 	}
 
@@ -90,13 +90,14 @@ func applyScopedRetention(s *simulation) {
 		for _, img := range deletions {
 			s.tags.forget(nameOf(img)) // Any later run of the policy may delete it.
 		}
-		return
+		return false
 	}
 	acknowledge()
 
 	for _, tag := range tags {
 		_ = s.pull(via, policy.Pattern+":"+tag)
 	}
+	return true
 }
 
 // setPolicy sets a policy either as the owner or as an administrator.

@@ -10,28 +10,30 @@ import (
 )
 
 // scanPushedImage scans a new image, and has the scanner try to move its tag.
-func scanPushedImage(s *simulation) {
+func scanPushedImage(s *simulation) bool {
 	img := newImage(s.newName("team/scanned"), "latest")
 	if s.push(s.anyNode(), img) != nil {
-		return
+		return false
 	}
-	s.scanTwice(img)
+	_, scanned := s.scanTwice(img)
 
 	via := s.anyNode()
 	if via.registry.As(s.scanner).Push(newImage(img.Repo, img.Tag)) == nil {
 		s.failf("%s lets the scanner move %s", via, nameOf(img))
 	}
+	return scanned
 }
 
 // scanMirroredImage scans a cached image. Its repository must stay mirrored, and its report must survive all later
 // faults, because the upstream can't supply it.
-func scanMirroredImage(s *simulation) {
+func scanMirroredImage(s *simulation) bool {
 	img := newImage(s.newName("hub/scanned"), "latest")
 	if s.cache(img) != nil {
-		return
+		return false
 	}
 
-	if result, ok := s.scanTwice(img); ok {
+	result, scanned := s.scanTwice(img)
+	if scanned {
 		s.hub.irreplaceable = append(s.hub.irreplaceable, result)
 	}
 
@@ -39,6 +41,7 @@ func scanMirroredImage(s *simulation) {
 	if via.registry.Push(newImage(img.Repo, img.Tag)) == nil {
 		s.failf("%s accepts a push to the mirrored tag %s after a scan", via, nameOf(img))
 	}
+	return scanned
 }
 
 // scanTwice attaches two reports through random nodes. If both are acknowledged, it returns the second one, which must
@@ -53,7 +56,7 @@ func (s *simulation) scanTwice(img image) (result image, ok bool) {
 		if err != nil {
 			return image{}, false
 		}
-		s.checkReplicas(result, s.nodes, minWriteQuorum, "when the report was acknowledged")
+		s.checkReplicas(result, s.nodes, s.writeQuorum(), "when the report was acknowledged")
 	}
 
 	via := s.anyNode()

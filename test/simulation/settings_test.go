@@ -24,13 +24,73 @@ func (s *simulation) wantedReplicas() int {
 	return s.settings.Replicas
 }
 
+// writeQuorum returns how many replicas a push must wait for. It counts only the nodes that are certain to be members.
+func (s *simulation) writeQuorum() int {
+	members := len(filter(s.nodes, func(x *node) bool { return x.stores() && !x.departed })) - s.lostDisks
+	majority := min(members, s.wantedReplicas())/2 + 1
+
+	return max(minWriteQuorum, cmp.Or(s.settings.WriteQuorum, majority))
+}
+
+// pushWithTooFewDisks fills so many disks that the others form no write quorum. A push must not be acknowledged with
+// fewer replicas than the settings require.
+func pushWithTooFewDisks(s *simulation) bool {
+	settings := s.settings
+	stricter := client.Replication{Replicas: 0, WriteQuorum: pick(s, []int{0, 3})}
+	s.mustSet(stricter)
+	s.heal()
+
+	nodes := shuffled(s, filter(s.nodes, (*node).stores))
+	for _, x := range nodes[s.writeQuorum()-1:] {
+		s.fill(x)
+	}
+	s.hub.cached = nil
+	_ = s.push(nodes[0], s.nextImage())
+
+	s.heal()
+	s.mustSet(settings)
+	return true
+}
+
+// pushToOneZone fills all disks outside a zone that has two nodes. If the cluster would survive the loss of that zone,
+// a push must not be acknowledged until another zone has the image.
+func pushToOneZone(s *simulation) bool {
+	if len(filter(s.nodes, (*node).mayLead)) < 4 {
+		return false
+	}
+
+	inside := s.nodes[:2]
+	for _, x := range filter(inside, func(x *node) bool { return x.zone() != "a" }) {
+		s.restartWith(x, "--zone=a")
+		s.heal()
+	}
+
+	isOutside := func(x *node) bool { return x.zone() != "a" }
+	if voters := s.voters(); 2*len(filter(voters, isOutside)) <= len(voters) {
+		return false
+	}
+
+	outside := filter(s.nodes, isOutside)
+	for _, x := range outside {
+		s.fill(x)
+	}
+	s.sleep(pick(s, []time.Duration{0, noticeTime}))
+
+	img := s.nextImage()
+	if s.push(inside[0], img) == nil {
+		s.checkReplicas(img, outside, 1, "outside zone a when its push was acknowledged")
+	}
+	return true
+}
+
 // changeZone moves a node to another zone, which moves blobs and votes.
-func changeZone(s *simulation) {
+func changeZone(s *simulation) bool {
 	s.restartWith(s.anyStorageNode(), "--zone="+pick(s, []string{"a", "b", "c"}))
+	return true
 }
 
 // changeCapacity makes a node hold nearly all or nearly none of the blobs. Its disk may fill up before they move.
-func changeCapacity(s *simulation) {
+func changeCapacity(s *simulation) bool {
 	x := s.anyStorageNode()
 	s.restartWith(x, "--capacity="+pick(s, []string{"1MiB", "1GiB"}))
 
@@ -38,6 +98,7 @@ func changeCapacity(s *simulation) {
 		s.fill(x)
 	}
 	s.sleep(3 * time.Second)
+	return true
 }
 
 // anyReplicas returns a random value for the replicas setting other than the current one. 0 means all nodes.
@@ -46,12 +107,13 @@ func (s *simulation) anyReplicas(current int) int {
 }
 
 // setReplication changes the settings online. The following steps run while the blobs move.
-func setReplication(s *simulation) {
+func setReplication(s *simulation) bool {
 	s.heal()
 	s.mustSet(client.Replication{
 		Replicas:    s.anyReplicas(s.settings.Replicas),
 		WriteQuorum: pick(s, []int{0, minWriteQuorum}),
 	})
+	return true
 }
 
 func (s *simulation) mustSet(settings client.Replication) {
@@ -63,7 +125,7 @@ func (s *simulation) mustSet(settings client.Replication) {
 }
 
 // changeFlagEverywhere restarts one node after another with a new value of --replicas, as the Helm chart does.
-func changeFlagEverywhere(s *simulation) {
+func changeFlagEverywhere(s *simulation) bool {
 	s.heal()
 	s.replicasFlag = s.anyReplicas(s.replicasFlag)
 
@@ -74,14 +136,15 @@ func changeFlagEverywhere(s *simulation) {
 
 	s.settings.Replicas = s.replicasFlag
 	s.checkSettings()
+	return true
 }
 
 // keepOneReplicaOfDamagedBlob damages all replicas of a blob but one, and lowers the setting to one replica for a
 // while. The replica that remains must be intact.
-func keepOneReplicaOfDamagedBlob(s *simulation) {
+func keepOneReplicaOfDamagedBlob(s *simulation) bool {
 	s.heal()
 	if slices.ContainsFunc(s.nodes, (*node).isThrottled) {
-		return // the push would time out
+		return false // the push would time out
 	}
 
 	const size = 1<<20 + 1 // nodes verify smaller blobs whenever they count them
@@ -89,12 +152,7 @@ func keepOneReplicaOfDamagedBlob(s *simulation) {
 	s.require(retryTimeout, "pushes fail in a healthy cluster", func() error { return s.push(s.anyNode(), img) })
 	s.heal()
 
-	var layer digest.Digest
-	for d, blob := range img.Blobs {
-		if len(blob) == size {
-			layer = d
-		}
-	}
+	layer := layerOf(img)
 	holdsLayer := func(x *node) bool { return x.Holds(layer) }
 	isIntact := func(x *node) bool {
 		content, err := os.ReadFile(x.BlobPath(layer))
@@ -113,20 +171,22 @@ func keepOneReplicaOfDamagedBlob(s *simulation) {
 		s.failf("the intact replica of %s was given up for a damaged one", nameOf(img))
 	}
 
-	s.cluster.Must(s.purge(s.anyNode(), img)) // the other checks take every file for intact
+	// The other checks take every file for intact.
+	s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(s.anyNode(), img) })
 	s.mustSet(settings)
 	s.heal()
+	return true
 }
 
 // startWithContradictingFlag restarts one node with --replicas=1. Pushes through that node must still wait for the
 // cluster's write quorum.
-func startWithContradictingFlag(s *simulation) {
+func startWithContradictingFlag(s *simulation) bool {
 	x := s.nodes[1] // always the same node, because the flag would change the setting once all nodes had it
 	flags := x.Flags
 	s.restartWith(x, "--replicas=1 --write-quorum=1")
 	x.Flags = flags
 
-	_ = s.retry(3*time.Second, func() error { return s.push(x, s.nextImage()) })
+	return s.retry(3*time.Second, func() error { return s.push(x, s.nextImage()) }) == nil
 }
 
 // checkSettings checks that all nodes use the cluster's settings, whatever their flags say.

@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	rounds        = 2
-	stepsPerRound = 13
+	rounds            = 2
+	stepsPerRound     = 13
+	scenariosPerRound = 3
 )
 
 func TestMain(m *testing.M) {
@@ -30,11 +31,15 @@ func TestMain(m *testing.M) {
 
 func TestSimulation(t *testing.T) {
 	first, last := seedRange(t)
-	choices := weightedOperations(t)
+	choices := weighted(selected(t, operations))
+	rotation := weighted(selected(t, scenarios))
+
+	reached := &coverage{counts: map[string]int{}}
+	t.Cleanup(func() { reached.check(t) })
 
 	for seed := first; seed <= last; seed++ {
 		bubble.Run(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
-			start(t, seed).run(choices)
+			start(t, seed, reached).run(choices, rotation)
 		})
 	}
 }
@@ -62,6 +67,7 @@ func seedRange(t *testing.T) (first, last uint64) {
 // belongs to the test's goroutine.
 type simulation struct {
 	*report
+	*coverage
 	random *rand.Rand
 
 	// The cluster and the servers around it.
@@ -75,24 +81,29 @@ type simulation struct {
 	trash     trash
 	guest     guest
 	scanner   string // the credentials of a robot with the scan permission
+	token     bearerToken
 	owner     owner
 	audit     auditModel
 	settings  client.Replication
 	lostDisks int // since the cluster was last healthy
 
-	repo         string // the repository that most operations work on
-	replicasFlag int    // the value of --replicas that all nodes last had in common
-	healedInStep int    // the last step that has healed the cluster
-	names        int    // how many names newName has returned
+	repo         string    // the repository that most operations work on
+	replicasFlag int       // the value of --replicas that all nodes last had in common
+	healedInStep int       // the last step that has healed the cluster
+	skippedHours int       // see skipHours
+	truncatesLog bool      // whether the Raft log keeps only shortLog entries
+	disksFreed   time.Time // when a disk last stopped being full
+	names        int       // how many names newName has returned
 }
 
 // start returns a healthy cluster that has accounts, policies, upstreams, a webhook and a few images.
-func start(t *testing.T, seed uint64) *simulation {
+func start(t *testing.T, seed uint64, reached *coverage) *simulation {
 	s := &simulation{
-		report: newReport(t, seed),
-		random: rand.New(rand.NewPCG(seed, 0)),
-		tags:   newTagModel(),
-		repo:   "team/app",
+		report:   newReport(t, seed),
+		coverage: reached,
+		random:   rand.New(rand.NewPCG(seed, 0)),
+		tags:     newTagModel(),
+		repo:     "team/app",
 	}
 
 	s.beginStep("start")
@@ -103,31 +114,54 @@ func start(t *testing.T, seed uint64) *simulation {
 	s.addWebhook()
 	s.heal()
 
+	// In an old cluster, a lease that is mistakenly counted from hour 0 has already expired.
+	if s.oneIn(6) {
+		s.skipHours(oldAge)
+	}
+
 	s.pushBaseImages()
 	s.addOwner()
+	s.issueToken()
 	pullThrough(s)
 	return s
 }
 
-func (s *simulation) run(choices []operation) {
+func (s *simulation) run(choices, rotation []operation) {
 	// Each step has its own generator, so that a step that goes differently in a rerun doesn't change all later ones.
 	plan := rand.New(rand.NewPCG(s.seed, 1))
+	turn := s.seed * rounds * scenariosPerRound
 
 	for range rounds {
-		for range stepsPerRound {
+		for range min(scenariosPerRound, len(rotation)) {
 			s.random = rand.New(rand.NewPCG(s.seed, plan.Uint64()))
-			op := pick(s, choices)
+			s.heal()
+			s.sleep(time.Until(s.disksFreed.Add(noticeTime))) // Nodes remember full peers for a few seconds.
+			s.perform(scenarioAt(rotation, turn))
+			turn++
+		}
 
-			s.beginStep(op.name)
-			op.run(s)
-			s.sleep(s.duration(2 * time.Second))
-			s.checkStep()
+		for step := 0; step < stepsPerRound && len(choices) > 0; step++ {
+			s.random = rand.New(rand.NewPCG(s.seed, plan.Uint64()))
+			s.perform(pick(s, choices))
 		}
 
 		s.beginStep("end of the round")
 		s.heal()
 		s.checkRound()
 	}
+
+	s.countSeed(s.nodes)
+}
+
+// perform runs an operation or a scenario as the next step.
+func (s *simulation) perform(op operation) {
+	s.beginStep(op.name)
+	if op.run(s) {
+		s.reach(op.name)
+	}
+
+	s.sleep(s.duration(2 * time.Second))
+	s.checkStep()
 }
 
 // sleep lets simulated time pass.

@@ -19,6 +19,7 @@ const evictionTime = 11 * time.Second
 // into as tiny/. The upstreams under ruled/ have policies.
 type hub struct {
 	upstream.Registry
+	url           string
 	cached        []image // Pier may evict these only if the whole cluster is out of space
 	irreplaceable []image // the hub has deleted these or never had them, so Pier must never evict them
 
@@ -28,13 +29,19 @@ type hub struct {
 }
 
 // publish puts an image into the hub, under the last component of its repository's name.
-func (h *hub) publish(img image) { h.Put(path.Base(img.Repo), img.Tag, img.Manifest, img.Blobs) }
+func (h *hub) publish(img image) {
+	for _, manifest := range img.Platforms {
+		h.Put(path.Base(img.Repo), "", manifest, nil)
+	}
+	h.Put(path.Base(img.Repo), img.Tag, img.Manifest, img.Blobs)
+}
 
 func (h *hub) promised() []image { return slices.Concat(h.cached, h.irreplaceable) }
 
 func (s *simulation) addUpstreams() {
 	s.hub = &hub{}
 	url := s.serve("hub", s.hub)
+	s.hub.url = url
 
 	requests := []client.UpstreamRequest{
 		{Name: "hub.example", Settings: client.UpstreamSettings{"url": url, "as": "hub"}},
@@ -67,14 +74,15 @@ func (s *simulation) cache(img image) error {
 }
 
 // pullThrough adds an image to the pull-through cache.
-func pullThrough(s *simulation) {
-	img := newImage(s.newName("hub/lib"), "latest")
+func pullThrough(s *simulation) bool {
+	img := s.anyImage(s.newName("hub/lib"), "latest")
 	if s.cache(img) != nil {
-		return
+		return false
 	}
 
 	s.hub.cached = append(s.hub.cached, img)
 	s.allowEvictionIfOutOfSpace()
+	return true
 }
 
 // allowEvictionIfOutOfSpace stops expecting the cached images if the nodes with free space may form no write quorum.
@@ -88,9 +96,9 @@ func (s *simulation) allowEvictionIfOutOfSpace() {
 }
 
 // deleteAtUpstream deletes a cached image at the hub.
-func deleteAtUpstream(s *simulation) {
+func deleteAtUpstream(s *simulation) bool {
 	if len(s.hub.cached) == 0 {
-		return
+		return false
 	}
 	img := s.hub.cached[0]
 	s.hub.cached = s.hub.cached[1:]
@@ -101,22 +109,24 @@ func deleteAtUpstream(s *simulation) {
 	for d := range img.Blobs {
 		s.hub.Delete(path.Base(img.Repo), d.String())
 	}
+	return true
 }
 
 // failUpstream makes the hub fail or limit its rate until the cluster is healed.
-func failUpstream(s *simulation) {
+func failUpstream(s *simulation) bool {
 	status := pick(s, []int{http.StatusServiceUnavailable, http.StatusTooManyRequests})
 	s.notef("the hub answers all requests with %d", status)
 	s.hub.Fail(upstream.Status(status))
+	return true
 }
 
 // evictAtLimit lets Pier evict a cached image. A pushed image with the same layers must keep them, and Pier must not
 // turn the evicted image into an ordinary one that can't be pulled.
-func evictAtLimit(s *simulation) {
-	pushed := s.nextImage()
+func evictAtLimit(s *simulation) bool {
+	pushed := newImage(s.repo, "dev")
 	evicted := inRepo(s.newName("tiny/lib"), pushed)
 	if s.cache(evicted) != nil {
-		return
+		return false
 	}
 	if s.oneIn(2) {
 		_ = s.push(s.anyNode(), pushed)
@@ -129,17 +139,19 @@ func evictAtLimit(s *simulation) {
 	if call(s, s.anyNode(), client.RenameRepository, request) == nil {
 		acknowledge()
 	}
+	return true
 }
 
 // fillCacheBeforeOutage fills one disk, preferably that of a cache node. The cached images must survive that, and the
 // upstream outage that follows.
-func fillCacheBeforeOutage(s *simulation) {
+func fillCacheBeforeOutage(s *simulation) bool {
 	s.heal()
 	pullThrough(s)
 
 	s.fill(s.remoteNode())
 	s.sleep(evictionTime)
 	s.checkCachedImages()
+	return true
 }
 
 // checkCachedImages checks that the cached images can be pulled by tag and by digest while the hub is down.

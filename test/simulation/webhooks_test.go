@@ -15,10 +15,10 @@ const webhookName = "deploy"
 // receiver is the server behind the cluster's webhook. It is safe for concurrent use.
 type receiver struct {
 	report *report
-	down   atomic.Bool
+	outage atomic.Int32 // the status of all responses, or 0 while the receiver works
 
 	mu        sync.Mutex
-	expected  []string        // acknowledged pushes, as REPOSITORY:TAG@DIGEST
+	expected  []string        // acknowledged moves, as REPOSITORY:TAG@DIGEST; a deletion has no digest
 	announced map[string]bool // in the same form
 	sequence  uint64          // the highest one so far
 }
@@ -28,6 +28,7 @@ func (s *simulation) addWebhook() {
 	url := s.serve("receiver", s.receiver)
 
 	request := client.WebhookRequest{Name: webhookName, URL: &url, Registry: new("registry.example")}
+	request.Types = &[]string{"image.pushed", "tag.deleted"}
 	s.cluster.Must(call(s, s.nodes[0], client.AddWebhook, request))
 }
 
@@ -38,8 +39,12 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		Data    client.Event
 	}
 	err := json.NewDecoder(request.Body).Decode(&event)
-	if err != nil || r.down.Load() {
+	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+	if status := r.outage.Load(); status != 0 {
+		w.WriteHeader(int(status))
 		return
 	}
 
@@ -83,11 +88,15 @@ func (r *receiver) checkComplete() error {
 }
 
 // failReceiver takes the receiver down until the end of the round.
-func failReceiver(s *simulation) { s.receiver.down.Store(true) }
+func failReceiver(s *simulation) bool {
+	statuses := []int32{http.StatusInternalServerError, http.StatusServiceUnavailable, http.StatusTooManyRequests}
+	s.receiver.outage.Store(pick(s, statuses))
+	return true
+}
 
 // checkWebhook checks that every acknowledged push is announced.
 func (s *simulation) checkWebhook() {
-	wasDown := s.receiver.down.Swap(false)
+	wasDown := s.receiver.outage.Swap(0) != 0
 	if wasDown {
 		_ = call(s, s.anyNode(), client.SetWebhook, client.WebhookRequest{Name: webhookName}) // only cuts the backoff short
 	}

@@ -1,0 +1,207 @@
+package simulation
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"pier/api/client"
+	"pier/internal/disk"
+	"pier/test/kit/harness"
+	"pier/test/kit/stranger"
+)
+
+// streamedLayer is so large that nodes verify it while they send it, rather than beforehand.
+const streamedLayer = 1<<20 + 1
+
+// flipBit damages the middle of a file.
+func (s *simulation) flipBit(path string) {
+	content, err := os.ReadFile(path)
+	s.cluster.Must(err)
+
+	content[len(content)/2] ^= 1
+	s.cluster.Must(os.WriteFile(path, content, 0o600))
+}
+
+// damageBlob damages one replica each of several layers. No node may serve the damaged bytes, and a pull or a scrub
+// must lead to the repair.
+func damageBlob(s *simulation) bool {
+	sizes := []int{smallLayer, largeLayer}
+	if !slices.ContainsFunc(s.nodes, (*node).isThrottled) {
+		sizes = append(sizes, streamedLayer)
+	}
+
+	for _, size := range sizes {
+		img := s.mustPush(harness.NewImage(s.newName("team/rotten"), "latest", size))
+		s.heal()
+
+		layer := layerOf(img)
+		x := pick(s, filter(s.nodes, func(x *node) bool { return x.Holds(layer) }))
+		s.notef("the disk of %s damages the layer", x)
+		s.flipBit(x.BlobPath(layer))
+
+		if s.oneIn(3) {
+			s.must("start a scrub", errorOf(query(x, client.StartScrub, client.None{})))
+		} else {
+			s.pullDamaged(x, img)
+		}
+
+		s.await(healTimeout, "a damaged replica isn't repaired", func() bool {
+			content, err := os.ReadFile(x.BlobPath(layer))
+			return err == nil && bytes.Equal(content, img.Blobs[layer])
+		})
+		s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(x, img) })
+	}
+	return true
+}
+
+// pullDamaged pulls an image of which x has a damaged replica through every node. Nodes may break off the download.
+func (s *simulation) pullDamaged(x *node, img image) {
+	if s.oneIn(3) {
+		_ = s.pullRange(x, img)
+	}
+
+	for _, via := range shuffled(s, s.nodes) {
+		_ = s.pullByDigest(via, img)
+	}
+}
+
+// spreadDamage damages every replica of a layer, and lets a node without a replica fetch it. No node may pass the
+// damage on, and a backup must say that it is incomplete. Pushing the image again must repair it.
+func spreadDamage(s *simulation) bool {
+	size := smallLayer
+	if !slices.ContainsFunc(s.nodes, (*node).isThrottled) {
+		size = streamedLayer
+	}
+	img := s.mustPush(harness.NewImage(s.newName("team/rotten"), "latest", size))
+	s.heal()
+
+	layer := layerOf(img)
+	for _, x := range filter(s.nodes, func(x *node) bool { return x.Files()[layer] }) {
+		s.flipBit(x.BlobPath(layer))
+	}
+	empty := pick(s, filter(s.nodes, func(x *node) bool { return x.Holds(layer) }))
+	s.cluster.Must(os.Remove(empty.BlobPath(layer)))
+
+	_ = s.pullByDigest(empty, img)
+	s.pullDamaged(empty, img)
+
+	point, err := s.openBackups(s.t.TempDir()).Run(s.t.Context(), s.anyNode().Control(), ignoreProgress)
+	if err == nil && !slices.Contains(point.Missing, layer) {
+		s.failf("a backup doesn't say that it lacks a layer of %s", nameOf(img))
+	}
+	s.await(retryTimeout, "the cluster stays healthy without a layer", func() bool { return !s.status(empty).Healthy })
+
+	// Until a node has applied the new uploads, it trusts the replicas that were confirmed within the last minute.
+	s.uploadBlobs(empty, img)
+	s.sleep(propagationTime)
+	s.must("push a damaged image again", s.pushWith(empty, img, empty.patient.PushManifests))
+	s.requirePulls([]image{img}, "after a damaged image was pushed again")
+	s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(empty, img) })
+	return true
+}
+
+// damageManifest damages a manifest in one node's state file. The node must serve and store another node's copy.
+func damageManifest(s *simulation) bool {
+	img := s.mustPush(newImage(s.newName("team/rotten"), "latest"))
+	s.heal()
+
+	x := s.anyNode()
+	s.notef("the disk of %s damages the manifest", x)
+	x.DamageManifest(img)
+
+	s.require(retryTimeout, "a damaged manifest isn't repaired", func() error {
+		return errors.Join(s.pull(x, nameOf(img)), errorOf(x.State().IntactManifest(img.Digest)))
+	})
+	return true
+}
+
+// hangDisk lets a write to the leader's disk hang. Another node must take over.
+func hangDisk(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	x := s.leader()
+	s.notef("the disk of %s hangs", x)
+
+	responds := make(chan error)
+	defer close(responds)
+	hung := x.Node.Node.Disk()
+	go func() { _ = hung.Do(0, func() error { return <-responds }) }()
+
+	s.sleep(disk.HangTime)
+	s.await(retryTimeout, "a node with a hung disk keeps leading", func() bool { return s.leader() != x })
+	s.checkUnwritable(x)
+	return true
+}
+
+// refuseWrites fills or breaks a disk.
+func refuseWrites(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	x := s.anyStorageNode()
+	if s.oneIn(2) {
+		s.fill(x)
+	} else {
+		s.notef("the disk of %s fails", x)
+		x.Node.Node.Disk().Fail(syscall.EIO)
+		defer s.crash(x)
+	}
+
+	s.sleep(noticeTime)
+	s.checkUnwritable(x)
+	return true
+}
+
+// checkUnwritable checks that Pier reports a node that can't store blobs, that the node still serves pulls, and that
+// the other nodes still take pushes.
+func (s *simulation) checkUnwritable(x *node) {
+	other := pick(s, without(s.nodes, x))
+	s.forbid("the node can't write", x.registry, http.MethodGet, "/readyz?for=push", nil)
+	if s.status(other).Healthy {
+		s.failf("%s calls the cluster healthy while %s can't write", other, x)
+	}
+
+	s.must("pull from a node that can't write", x.patient.PullDigests(s.tags.certain(ownedRepo + ":")[0]))
+	s.requirePushVia(other, s.nextImage())
+}
+
+// leaveForeignFiles puts an old file into each folder of a node. The files must survive a restart, a scrub and garbage
+// collection.
+func leaveForeignFiles(s *simulation) bool {
+	x := s.anyStorageNode()
+	s.crash(x)
+
+	var files []string
+	s.cluster.Must(filepath.WalkDir(x.Dir, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			files = append(files, filepath.Join(path, "notes.tmp"))
+		}
+		return err
+	}))
+
+	lastYear := time.Now().AddDate(-1, 0, 0)
+	for _, file := range files {
+		s.cluster.Must(os.WriteFile(file, []byte(stranger.Content), 0o600))
+		s.cluster.Must(os.Chtimes(file, lastYear, lastYear))
+	}
+
+	s.heal()
+	s.must("start a scrub", errorOf(query(x, client.StartScrub, client.None{})))
+	s.must("collect garbage", errorOf(x.Blobs().Collect(s.t.Context())))
+	s.sleep(time.Second)
+
+	for _, file := range files {
+		s.must("find a file that Pier doesn't own", os.Remove(file))
+	}
+	return true
+}

@@ -1,0 +1,182 @@
+package simulation
+
+import (
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"pier/api/client"
+)
+
+const (
+	// noticeTime is long enough for an election, and for the nodes to measure their disks.
+	noticeTime = 6 * time.Second
+	// truncationTime is the longest time for which Raft puts off truncating its log.
+	truncationTime = time.Minute
+)
+
+func (s *simulation) toleratesFailure() bool { return s.status(s.anyNode()).CanFail > 0 }
+
+func (s *simulation) isolate(x *node) { s.separate([]*node{x}, without(s.nodes, x)) }
+
+// requirePushVia pushes an image through one node, and retries if necessary.
+func (s *simulation) requirePushVia(via *node, img image) {
+	s.require(retryTimeout, "pushes fail although a majority works", func() error { return s.push(via, img) })
+}
+
+// changeLeaderDuringPush replaces the leader while a client pushes through another node. No request may fail, and the
+// tag must move exactly once for each push.
+func changeLeaderDuringPush(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	const pushes = 4
+	leader, via := s.leader(), pick(s, filter(without(s.nodes, s.leader()), (*node).stores))
+	repo := s.newName("team/steady")
+
+	var pusher sync.WaitGroup
+	pusher.Go(func() {
+		for range pushes {
+			if err := s.pushWith(via, newImage(repo, "latest"), via.patient.Push); err != nil {
+				s.failf("a change of leader makes a push fail: %v", err)
+			}
+		}
+	})
+
+	s.sleep(s.duration(50 * time.Millisecond))
+	switch s.random.IntN(4) {
+	case 0:
+		transferLeadership(s)
+	case 1:
+		s.stop(leader)
+	default:
+		s.crash(leader)
+	}
+	pusher.Wait()
+
+	moves, err := query(via, client.TagHistory, client.TagRequest{Repository: repo, Tag: "latest"})
+	if err == nil && len(moves) != pushes {
+		s.failf("%d pushes have left the history %+v", pushes, moves)
+	}
+	return true
+}
+
+// isolateNode cuts a node off while a tag moves. The node must keep serving what it has, warn that the tag may be
+// stale, and admit that it can't take pushes.
+func isolateNode(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	x := pick(s, []*node{s.leader(), s.anyStorageNode()})
+	old := newImage(s.newName("team/island"), "latest")
+	s.requirePushVia(x, old)
+	s.must("pull", x.patient.Pull(old))
+
+	other := pick(s, without(s.nodes, x))
+	s.isolate(x)
+	s.requirePushVia(other, newImage(old.Repo, old.Tag))
+	_ = s.pull(x, nameOf(old))
+
+	if s.oneIn(2) {
+		s.stop(x)
+		s.boot(x)
+	}
+	s.sleep(noticeTime)
+
+	s.must("pull by digest without a quorum", x.patient.PullDigests(old))
+	s.must("pass the readiness probe without a quorum", errorOf(get(x.registry, "/readyz")))
+	if _, err := resolve(x, nameOf(old)); !errors.Is(err, errUnconfirmed) {
+		s.failf("%s doesn't serve a tag with a warning while it is cut off: %v", x, err)
+	}
+
+	if status := s.status(x); status.Healthy || status.Quorum || status.TakesPushes {
+		s.failf("%s is cut off, but reports %+v", x, status)
+	}
+	if s.status(other).Healthy {
+		s.failf("%s calls the cluster healthy while %s is cut off", other, x)
+	}
+	if x.Cluster().Role() != "nonvoter" {
+		s.forbid("the node is cut off", x.registry, http.MethodGet, "/readyz?for=push", nil)
+	}
+
+	page, err := query(other, client.ReadAudit, client.AuditRequest{Limit: 1})
+	if err == nil && len(page.Unreachable) == 0 {
+		s.failf("the audit log doesn't say that it lacks the entries of %s", x)
+	}
+	return true
+}
+
+// voteWithOutdatedDisk pushes to a bare majority, and lets one of its nodes forget the push while the rest are down.
+// That node must not help the voters that missed the push to elect a leader.
+func voteWithOutdatedDisk(s *simulation) bool {
+	voters := shuffled(s, s.voters())
+	minority := (len(voters) - 1) / 2
+	if minority == 0 {
+		return false
+	}
+	forgetful, behind := voters[0], voters[1:1+minority]
+
+	// The image is pushed in advance, because setting a tag needs no replicas.
+	img := s.mustPush(newImage(s.newName("team/forgotten"), "draft"))
+	s.heal()
+	s.stop(forgetful)
+	oldDisk := forgetful.SaveDisk()
+	s.heal()
+
+	s.crash(behind...)
+	img.Tag = "final"
+	s.require(retryTimeout, "a majority can't set a tag", func() error { return s.setTag(img) })
+	s.crash(s.nodes...)
+
+	s.destroy(forgetful)
+	if !s.oneIn(5) {
+		s.notef("%s gets an old copy of its disk", forgetful)
+		forgetful.RestoreDisk(oldDisk)
+	}
+
+	s.boot(voters[:1+minority]...)
+	s.sleep(noticeTime)
+	_ = s.pull(behind[0], nameOf(img))
+
+	s.heal()
+	return true
+}
+
+// fallBehindLog keeps a node away until the entries that it has missed are gone from the log. The snapshot that it then
+// installs must bring it the new tags, blobs and permissions.
+func fallBehindLog(s *simulation) bool {
+	if !s.truncatesLog || !s.toleratesFailure() {
+		return false
+	}
+
+	x, via := s.anyFollower(), s.leader()
+	name := s.newName("temp")
+	revoked := x.registry.As(s.addRobot(name, client.Grant{Right: "pull", Pattern: "base"}))
+	s.must("pull with a new robot", errorOf(get(revoked, "/v2/base/manifests/0")))
+
+	installs := x.State().Installs()
+	s.isolate(x)
+	if s.oneIn(3) {
+		s.crash(x)
+		installs = 0
+	}
+
+	img := s.nextImage()
+	s.requirePushVia(via, img)
+	s.must("remove a robot", call(s, via, client.RemovePrincipal, client.RemovalRequest{Name: name}))
+	s.skipHours(2 * shortLog)
+	s.sleep(truncationTime)
+
+	s.heal()
+	if x.State().Installs() > installs {
+		s.reach(snapshotInstalled)
+	}
+
+	s.require(retryTimeout, "a pull fails after a snapshot", func() error { return s.pull(x, nameOf(img)) })
+	s.checkReplicas(img, s.nodes, s.wantedReplicas(), "after a snapshot")
+	s.forbid("the robot was removed", revoked, http.MethodGet, "/v2/base/manifests/0", nil)
+	return true
+}

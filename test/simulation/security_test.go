@@ -1,0 +1,310 @@
+package simulation
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cluster/transport"
+	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
+)
+
+const tokenLifetime = time.Minute
+
+// bearerToken is a token for the base images, which is issued at the start of a run.
+type bearerToken struct {
+	value  string
+	issued time.Time
+}
+
+func (s *simulation) issueToken() {
+	s.token = bearerToken{value: s.requestToken(s.nodes[0].registry, image{Repo: "base"}), issued: time.Now()}
+}
+
+// checkTokenExpiry checks that the token is refused once it has expired, even allowing for differences between clocks.
+func (s *simulation) checkTokenExpiry() {
+	if time.Since(s.token.issued) > 2*tokenLifetime+time.Second {
+		bearer := s.anyNode().registry.As("Bearer " + s.token.value)
+		s.forbid("the token has expired", bearer, http.MethodGet, "/v2/base/manifests/0", nil)
+	}
+}
+
+// trespass lets strangers, and a robot with few permissions, try to reach what isn't theirs.
+func trespass(s *simulation) bool {
+	via, name := s.anyNode(), s.newName("visitor")
+	readable := s.mustPush(newImage(name+"/docs", "latest"))
+	writable := s.mustPush(newImage(name+"/own/app", "latest"))
+	private := s.mustPush(newImage(name+pick(s, []string{"/docs-private", "/docs/private", "/owner/app"}), "latest"))
+
+	robot := via.registry.As(s.addRobot(name,
+		client.Grant{Right: "pull", Pattern: readable.Repo}, client.Grant{Right: "push", Pattern: name + "/own/**"}))
+	s.must("pull with a new robot", robot.Pull(readable))
+
+	token := s.requestToken(robot, readable, writable, private)
+	bearer := via.registry.As("Bearer " + token)
+	s.must("pull with a token", bearer.Pull(readable))
+
+	for _, caller := range []*harness.Client{via.registry.As(""), robot, bearer} {
+		s.checkConfined(caller, readable, writable, private)
+	}
+	if slices.Contains(s.list(robot, "/v2/_catalog", 10), private.Repo) {
+		s.failf("the catalog reveals %s", private.Repo)
+	}
+
+	narrow := via.registry.As("Bearer " + s.requestToken(robot, readable))
+	s.forbid("the token is for another repository", narrow, http.MethodPost, uploadPath(writable.Repo), nil)
+
+	forged := token[:len(token)-10] + "AAAAAAAA" + token[len(token)-2:]
+	for _, credentials := range []string{"", harness.Basic(name, "guess"), "Bearer " + forged} {
+		s.forbid("the credentials are wrong", via.registry.As(credentials), http.MethodGet, tagPath(readable), nil)
+	}
+	s.forbid("the password is wrong", via.registry.As(harness.Basic("root", "guess")), http.MethodGet, "/v2/", nil)
+
+	s.lockOut(name, readable.Repo)
+	s.sleep(propagationTime)
+	s.forbid("the robot was locked out", robot, http.MethodGet, tagPath(readable), nil)
+	s.forbid("the token's robot was locked out", bearer, http.MethodGet, tagPath(readable), nil)
+
+	s.checkClusterPort(via)
+	return true
+}
+
+// requestToken asks for all permissions in the images' repositories.
+func (s *simulation) requestToken(caller *harness.Client, images ...image) string {
+	parameters := url.Values{}
+	for _, img := range images {
+		parameters.Add("scope", "repository:"+img.Repo+":pull,push,delete")
+	}
+
+	body, err := get(caller, "/token?"+parameters.Encode())
+	s.must("get a token", err)
+
+	var response struct{ Token string }
+	s.cluster.Must(json.Unmarshal(body, &response))
+	return response.Token
+}
+
+// checkConfined checks a caller that may at most pull the first image, and push to the second image's repository.
+func (s *simulation) checkConfined(caller *harness.Client, readable, writable, private image) {
+	const offense = "the caller lacks the permission"
+
+	if mountLayer(caller, private, writable.Repo) == nil {
+		s.failf("a caller mounts a layer that it may not pull")
+	}
+	if caller.PushManifests(readable) == nil {
+		s.failf("a caller pushes a manifest without the permission")
+	}
+
+	smuggled := inRepo(readable.Repo, private)
+	for _, path := range []string{
+		tagPath(private), digestPath(private), layerPath(private), digestPath(smuggled), layerPath(smuggled),
+		"/v2/" + private.Repo + "/tags/list",
+		"/v2/" + private.Repo + "/referrers/" + private.Digest.String(),
+		client.Prefix + client.ListTags.Path + "?repository=" + private.Repo,
+		client.Prefix + client.GetInventory.Path,
+		client.Prefix + client.ReadAudit.Path,
+		client.Prefix + "/backup/state",
+	} {
+		s.forbid(offense, caller, http.MethodGet, path, nil)
+		s.forbid(offense, caller, http.MethodHead, path, nil)
+	}
+
+	s.forbid(offense, caller, http.MethodPost, uploadPath(readable.Repo), nil)
+	s.forbid(offense, caller, http.MethodDelete, tagPath(writable), nil)
+	s.forbid(offense, caller, http.MethodDelete, digestPath(readable), nil)
+	s.forbid(offense, caller, http.MethodPost, client.Prefix+client.CreateInvite.Path, []byte("{}"))
+
+	for _, path := range []string{client.ListRepositories.Path, client.ListEvents.Path} {
+		if body, _ := get(caller, client.Prefix+path); bytes.Contains(body, []byte(private.Repo)) {
+			s.failf("%s reveals %s", path, private.Repo)
+		}
+	}
+}
+
+// lockOut ends a robot's access to a repository in one of several ways.
+func (s *simulation) lockOut(name, repo string) {
+	switch s.random.IntN(5) {
+	case 0:
+		mustCall(s, client.RevokeGrant, client.Grant{Subject: name, Right: "pull", Pattern: repo})
+	case 1:
+		mustCall(s, client.ChangePrincipal, client.PrincipalChange{Name: name, Disabled: new(true)})
+	case 2:
+		mustCall(s, client.RotateRobot, client.RotateRequest{Name: name})
+	case 3:
+		mustCall(s, client.ChangePrincipal, client.PrincipalChange{Name: name, TTL: new("2s")})
+		s.sleep(3 * time.Second)
+	default:
+		mustCall(s, client.RemovePrincipal, client.RemovalRequest{Name: name})
+	}
+}
+
+// checkClusterPort connects to a node's cluster port with a self-signed certificate in the name of another member.
+func (s *simulation) checkClusterPort(x *node) {
+	member := pick(s, without(s.nodes, x)).ID()
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: member}, DNSNames: []string{member}}
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	s.cluster.Must(err)
+
+	conn := tls.Client(s.cluster.Dial(x.ClusterAddress()), &tls.Config{
+		InsecureSkipVerify: true,
+		NextProtos:         []string{pick(s, []string{transport.ProtoRaft, transport.ProtoPeer})},
+		Certificates:       []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: key}},
+	})
+	defer func() { _ = conn.Close() }()
+	s.cluster.Must(conn.SetDeadline(time.Now().Add(time.Second)))
+
+	// In TLS 1.3, a client learns only from its first read that its certificate was refused.
+	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		s.failf("%s lets a stranger connect to its cluster port", x)
+	}
+}
+
+// requireSignatures sets a policy with two signers. The guest must get an image only while both have signed it.
+func requireSignatures(s *simulation) bool {
+	via, repo := s.anyNode(), s.newName("ruled/releases/app")
+	guest := via.registry.As(s.guest.credentials)
+	checkBlocked := func(img image, reason string) {
+		for _, method := range []string{http.MethodGet, http.MethodHead} {
+			s.forbid(reason, guest, method, tagPath(img), nil)
+			s.forbid(reason, guest, method, digestPath(img), nil)
+		}
+		for d := range img.Platforms {
+			s.forbid(reason, guest, http.MethodGet, digestPath(image{Repo: repo, Digest: d}), nil)
+		}
+	}
+
+	tester, key := s.newName("tester"), cosign.NewKey()
+	mustCall(s, client.AddSigner, client.Signer{Name: tester, Keys: []string{key.Public()}})
+	policy := client.Policy{Pattern: repo, Signers: []string{"vendor", tester}, SignedTags: []string{"stable"}}
+	mustCall(s, client.SetPolicy, policy)
+
+	signed, unsigned := s.pushUntracked(repo, "signed"), s.pushUntracked(repo, "unsigned")
+	checkBlocked(signed, "the image has no signature")
+
+	sign := pick(s, []func(cosign.Key, digest.Digest) cosign.Artifact{
+		cosign.Key.Sign, cosign.Key.SignWithTag, cosign.Key.SignWithReferrer,
+	})
+	s.attach(via, repo, s.hub.key.Sign(signed.Digest))
+	s.attach(via, repo, sign(key, signed.Digest))
+	s.must("pull a signed image", guest.Pull(signed))
+
+	s.attach(via, repo, s.hub.key.Sign(unsigned.Digest))
+	checkBlocked(unsigned, "only one of two signers has signed the image")
+	s.attach(via, repo, sign(cosign.NewKey(), unsigned.Digest))
+	checkBlocked(unsigned, "the signature was made with an unknown key")
+	s.attach(via, repo, sign(key, signed.Digest).AttachedTo(unsigned.Digest))
+	checkBlocked(unsigned, "the signature belongs to another image")
+	s.attach(via, repo, key.Attest(unsigned.Digest, "https://spdx.dev/Document"))
+	checkBlocked(unsigned, "an attestation is no signature")
+
+	unsigned.Tag = "stable"
+	s.pushForbidden(unsigned, "points a signed tag at an unsigned image")
+	forbidCall(s, client.SetTags, setTagRequest(unsigned), "points a signed tag at an unsigned image")
+
+	mustCall(s, client.SetSigner, client.Signer{Name: tester, Keys: []string{cosign.NewKey().Public()}})
+	s.sleep(propagationTime)
+	checkBlocked(signed, "the signer's key was replaced")
+	return true
+}
+
+func (s *simulation) attach(via *node, repo string, artifact cosign.Artifact) {
+	reference := cmp.Or(artifact.Tag, artifact.Digest().String())
+	img := image{Repo: repo, Tag: reference, Manifest: artifact.Body(), Blobs: artifact.Blobs}
+	s.must("push a signature", via.patient.Push(img))
+}
+
+// evadeRules tries to get around immutable tags, quotas and read-only mirrors on other paths than a plain push.
+func evadeRules(s *simulation) bool {
+	via, repo := s.anyNode(), s.newName(namespace+"/release")
+	release, other := s.mustPush(newImage(repo, "v1")), s.mustPush(newImage(repo, "next"))
+
+	other.Tag = release.Tag
+	s.pushForbidden(other, "moves an immutable tag")
+	forbidCall(s, client.SetTags, setTagRequest(other), "moves an immutable tag")
+
+	janitor := via.registry.As(s.addRobot(s.newName("janitor"), client.Grant{Right: "delete", Pattern: repo}))
+	s.forbid("the tag is immutable", janitor, http.MethodDelete, tagPath(release), nil)
+	s.forbid("the image has an immutable tag", janitor, http.MethodDelete, digestPath(release), nil)
+	s.forbid("an image needs the layer", janitor, http.MethodDelete, layerPath(release), nil)
+
+	large := s.mustPush(harness.NewImage(s.newName("team/large"), "latest", 2*quota))
+	for to, offense := range map[string]string{"limited/moved": "exceeds the quota", "hub/moved": "writes to a mirror"} {
+		s.pushForbidden(inRepo(to, large), offense)
+		forbidCall(s, client.RenameRepository, client.RepositoryRequest{Repository: large.Repo, To: to}, offense)
+		if mountLayer(via.registry, large, to) == nil {
+			s.failf("%s accepts a mount that %s", via, offense)
+		}
+	}
+
+	// A quota applies to the sum of its repositories.
+	group := s.newName("group")
+	mustCall(s, client.SetPolicy, client.Policy{Pattern: group + "/**", Quota: quota})
+	s.mustPush(harness.NewImage(group+"/first", "latest", quota*2/3))
+	return s.pushForbidden(harness.NewImage(group+"/second", "latest", quota*2/3), "exceeds a shared quota")
+}
+
+// rotateSecret replaces the cluster secret while clients push, and possibly while a node crashes.
+func rotateSecret(s *simulation) bool {
+	// A node that has joined with an invite keeps its secret elsewhere until its next start.
+	for _, x := range s.nodes {
+		if _, err := os.Stat(filepath.Join(x.Dir, "cluster.secret")); err == nil {
+			s.stop(x)
+			s.heal()
+		}
+	}
+
+	old := s.fingerprints(s.nodes[0])[0]
+	mustCall(s, client.RotateSecret, client.RotateSecretRequest{Grace: "0"})
+	s.startClients().Wait()
+	if s.oneIn(2) {
+		s.sleep(s.duration(noticeTime))
+		crashNode(s)
+		s.heal()
+	}
+
+	s.awaitSecrets(retryTimeout, "keep", func(fingerprints []string) bool { return fingerprints[0] != old })
+
+	// The nodes accept the old secret for six more minutes, which cost as much CPU time as a whole seed.
+	if s.oneIn(10) {
+		s.awaitSecrets(healTimeout, "done", func(fingerprints []string) bool { return !slices.Contains(fingerprints, old) })
+	}
+	return true
+}
+
+// awaitSecrets waits until the rotation has reached a step, and the secret file of every node is up to date.
+func (s *simulation) awaitSecrets(timeout time.Duration, step string, isUpToDate func(fingerprints []string) bool) {
+	isBehind := func(x *node) bool { return !isUpToDate(s.fingerprints(x)) }
+
+	s.await(timeout, "the rotation of the secret doesn't reach the step "+step, func() bool {
+		if slices.ContainsFunc(s.nodes, isBehind) {
+			return false
+		}
+
+		status, err := query(s.anyNode(), client.GetSecretStatus, client.None{})
+		return err == nil && status.Step == step
+	})
+}
+
+// fingerprints identifies the secrets in a node's file, beginning with the one in use.
+func (s *simulation) fingerprints(x *node) []string {
+	secrets, err := transport.LoadSecrets(secretFile(x.Node))
+	s.cluster.Must(err)
+	return secrets.Fingerprints()
+}
