@@ -77,6 +77,42 @@ var bugs = []bug{
 	{"last-replica-is-not-verified", []edit{
 		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
 	}},
+	{"undo-ends-an-hour-early", []edit{
+		{"fsm/trash.go", "cmp.Or(p.Undo, defaultUndo) + 1", "cmp.Or(p.Undo, defaultUndo)"},
+	}},
+	{"sweep-ignores-a-backup", []edit{
+		{"fsm/garbage_collection.go", "if !backupRunning {", "if true {"},
+	}},
+	{"hidden-file-is-not-put-back", []edit{
+		{"blobsync/garbage_collection.go", "return !c.isGarbage(d)", "return false"},
+	}},
+	{"garbage-is-removed-without-a-quorum", []edit{
+		{"blobsync/garbage_collection.go", "stateErr != nil", "stateErr != nil && false"},
+	}},
+	{"found-blob-keeps-its-old-lease", []edit{
+		{"images/leases.go", "!expiresSoon || !caller.Permissions.MayPush(use.Repo)", "!expiresSoon || use.Blob"},
+	}},
+	{"running-image-expires", []edit{
+		{"images/in_use.go", `if ref.Digest == "" {`, "if true {"},
+	}},
+	{"one-zone-is-enough", []edit{
+		{"blobsync/placement/quorum.go", "votersOutside > votersInside", "false"},
+	}},
+	{"write-quorum-is-at-most-two", []edit{
+		{"blobsync/placement/quorum.go", "len(replicas) >= l.Quorum()", "len(replicas) >= min(2, l.Quorum())"},
+	}},
+	{"outdated-disk-votes-at-once", []edit{
+		{"cluster/outdated_disk.go", "if own.outdated() {", "if false {"},
+	}},
+	{"hung-leader-stays", []edit{
+		{"cluster/disk_watch.go", "load.Waiting >= disk.HangTime", "false"},
+	}},
+	{"pull-by-digest-needs-no-signature", []edit{
+		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
+	}},
+	{"backup-hides-a-missing-layer", []edit{
+		{"cmd/pier/backup/backup.go", "if needed {", "if needed && false {"},
+	}},
 }
 
 // plant returns the contents of the files that the bug changes, by absolute path.
