@@ -163,7 +163,13 @@ func (s *simulation) checkOwner() {
 	s.require(retryTimeout, "the owner can't add a robot in a healthy cluster", s.addTeamRobot)
 
 	for _, robot := range s.owner.robots {
-		for _, x := range s.nodes {
+		// Refusing an unknown account takes as much CPU time as checking a password.
+		nodes := s.nodes
+		if robot.removed {
+			nodes = []*node{s.anyNode()}
+		}
+
+		for _, x := range nodes {
 			s.require(retryTimeout, "a robot of the namespace has the wrong permissions", func() error {
 				return robot.checkPermissions(x)
 			})

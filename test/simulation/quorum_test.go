@@ -164,6 +164,10 @@ func fallBehindLog(s *simulation) bool {
 		installs = 0
 	}
 
+	// The network delivers what it has held back when it heals, so the leader's connection must time out first.
+	s.skipHours(1)
+	s.sleep(2 * noticeTime)
+
 	img := s.nextImage()
 	s.requirePushVia(via, img)
 	s.must("remove a robot", call(s, via, client.RemovePrincipal, client.RemovalRequest{Name: name}))
