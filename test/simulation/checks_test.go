@@ -77,7 +77,7 @@ func (s *simulation) checkStates() {
 	s.must("check the state's records", s.anyNode().State().CheckContext(s.t.Context(), ignoreProgress))
 
 	for _, x := range s.nodes {
-		if x.Logged("this node's state is damaged") > 0 {
+		if x.stateAlarms() > x.justifiedAlarms {
 			s.failf("%s has reported damage to its state", x)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
+	"pier/fsm"
 	"pier/test/kit/harness"
 )
 
@@ -56,6 +57,8 @@ type node struct {
 	patient  *harness.Client // is like registry, but waits much longer for a response
 	full     bool
 	departed bool // it may have left the cluster, or have been removed
+
+	justifiedAlarms int // how many of its stateAlarms the simulation has caused
 }
 
 func (x *node) String() string    { return x.Name }
@@ -87,6 +90,12 @@ func (s *simulation) startCluster(shape topology) {
 	s.settings.Replicas = shape.replicas
 	s.replicasFlag = shape.replicas
 
+	level := fsm.Level
+	if s.oneIn(4) {
+		s.notef("the nodes claim to run the previous version")
+		level--
+	}
+
 	secrets := transport.Secrets{transport.NewSecret()}
 	configure := func(x *harness.Node, cfg *config.Config) {
 		cfg.RepairDelay = repairDelay
@@ -97,6 +106,7 @@ func (s *simulation) startCluster(shape topology) {
 		isFirstStart := len(s.nodes) < len(shape.nodes)
 		if isFirstStart {
 			x.Flags = common + " " + shape.nodes[len(s.nodes)]
+			x.Level = level
 			x.Disk.Resize(diskSize)
 			s.must("save the secret", transport.SaveSecrets(secretFile(x), secrets))
 

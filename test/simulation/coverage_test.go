@@ -17,6 +17,7 @@ const (
 	sweepMetBackup    = "a sweep meets a backup"
 	hiddenFileReturns = "garbage collection puts a hidden file back"
 	snapshotInstalled = "a member that fell behind the log installs a snapshot"
+	upgradeFinalized  = "an upgrade is finalized"
 	uploadTailed      = "a node copies an upload while it arrives"
 )
 
@@ -32,6 +33,8 @@ var rareBranches = []rareBranch{
 	{name: hiddenFileReturns},
 	{name: snapshotInstalled},
 	{name: uploadTailed},
+	{name: upgradeFinalized},
+	{"a majority outvotes a node's state", "it differs from the state of a majority"},
 	{"a state file is checked in the background", "the state file is intact"},
 	{"a routine sweep removes expired content", "removed unreferenced manifests and blobs"},
 	{"a node without a quorum keeps its garbage", "can't remove the files of deleted images now"},

@@ -7,7 +7,7 @@
 // A seed selects a topology, such as three racks and a cache node, and a sequence of steps from the table in
 // operations_test.go. Faults accumulate during a round of steps. At the end of the round all faults end, and the
 // cluster must become healthy by itself. Each round begins with a few scenarios, which are steps that start in a
-// healthy cluster and put one promise to a strict test. Any ten consecutive seeds run every scenario.
+// healthy cluster and put one promise to a strict test. Any twelve consecutive seeds run every scenario.
 //
 // A cluster hour lasts six seconds, so sweeps, retention and the removal of files run all the time. Scenarios skip
 // hours to reach the end of a lease, and some seeds start in a cluster that is two weeks old. Most seeds keep a very
@@ -31,6 +31,7 @@
 //     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
+//   - A node repairs its damaged or diverged state, and no node raises a false alarm.
 //   - After the run, the replicated states of all nodes are equal.
 //
 // # Running it
@@ -59,7 +60,8 @@
 //
 //   - A crash loses no unsynced writes, and no write to a full disk fails with ENOSPC. On a hung disk, only one write
 //     hangs, while those of Raft continue. Package chaos covers all three.
-//   - All nodes run the same version, and at least two of them store blobs whenever clients push.
+//   - All nodes run the same code, although some seeds begin at the previous command level. At least two nodes store
+//     blobs whenever clients push, and at most one has a damaged state.
 //   - Most checks allow a minute of retries, and none measures speed, so a stall of a few seconds goes unnoticed.
 //   - Only the cluster hour is shortened. No certificate, unfinished upload or removed file expires, no
 //     backup renews its hold, and all backups are from the same day.

@@ -139,6 +139,11 @@ var scenarios = []operation{
 	{"too-few-disks", 1, pushWithTooFewDisks},
 	{"one-zone", 2, pushToOneZone},
 
+	// state_test.go
+	{"flip-state-bit", 1, flipStateBit},
+	{"decay-state", 1, decayState},
+	{"diverge-state", 1, divergeState},
+
 	// security_test.go and owners_test.go
 	{"trespass", 1, trespass},
 	{"signatures", 1, requireSignatures},

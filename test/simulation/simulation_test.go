@@ -151,6 +151,7 @@ func (s *simulation) run(choices, rotation []operation) {
 		s.beginStep("end of the round")
 		s.heal()
 		s.checkRound()
+		s.finishUpgrade()
 	}
 
 	s.countSeed(s.nodes)

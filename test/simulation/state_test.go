@@ -1,0 +1,121 @@
+package simulation
+
+import (
+	"errors"
+	"fmt"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/test/kit/statefile"
+)
+
+// stateAlarms counts how often a node has reported a damaged or disputed state.
+func (x *node) stateAlarms() int {
+	return x.Logged(`msg="this node's state is damaged"`) + x.Logged(`msg="the nodes' states differ`)
+}
+
+// finishUpgrade upgrades and finalizes a cluster that has started with the previous command level, while clients push.
+func (s *simulation) finishUpgrade() {
+	if s.nodes[0].Level == fsm.Level {
+		return
+	}
+
+	for _, x := range s.nodes {
+		x.Level = fsm.Level
+		s.stop(x)
+		s.heal()
+	}
+	if s.leader().State().Level() == fsm.Level {
+		s.failf("the upgrade was finalized before anyone asked for it")
+	}
+
+	clients := s.startClients()
+	s.require(retryTimeout, "the upgrade can't be finalized", func() error {
+		return call(s, s.anyNode(), client.FinalizeUpgrade, client.None{})
+	})
+	clients.Wait()
+
+	s.heal()
+	s.reach(upgradeFinalized)
+}
+
+// flipStateBit flips any bit in the state of a crashed node, which may start while its repair is impossible.
+func flipStateBit(s *simulation) bool {
+	return s.damageState(func(x *node) {
+		s.crash(x)
+		s.notef("the disk of %s flips %s", x, statefile.FlipRandom(s.t, x.StatePath(), s.random))
+
+		others := without(s.nodes, x)
+		if s.oneIn(2) {
+			s.crash(others...)
+		}
+
+		// Some damage keeps a node from starting until the others can repair it.
+		s.require(retryTimeout, "a node with a damaged state doesn't start", func() error {
+			defer s.boot(others...)
+			return x.TryStart()
+		})
+	})
+}
+
+// decayState damages the state of a running node. Clients never see the damaged record, because a node may give wrong
+// answers until its next check.
+func decayState(s *simulation) bool {
+	return s.damageState(func(x *node) {
+		s.cluster.Quiesce()
+		s.must("commit the state", x.State().Commit())
+
+		s.notef("the disk of %s damages a tag's history", x)
+		statefile.Flip(s.t, x.StatePath(), "history", "decaying", 1)
+	})
+}
+
+// divergeState changes the state of a running node together with its checksum, as a bug in a command would.
+func divergeState(s *simulation) bool {
+	return s.damageState(func(x *node) {
+		s.cluster.Quiesce()
+
+		s.notef("%s alone pauses the webhooks", x)
+		s.must("change the state", x.State().PauseWebhooks())
+	})
+}
+
+// damageState damages the state of one node, which is often the leader. The node must repair itself while clients push,
+// and no other node may take its own state for damaged.
+func (s *simulation) damageState(damage func(*node)) bool {
+	s.finishUpgrade()
+	s.mustPush(newImage(s.newName("team/state"), "decaying"))
+	s.heal()
+	s.checkStates()
+	if len(s.voters()) < 3 {
+		return false
+	}
+
+	x := pick(s, []*node{s.leader(), s.anyNode()})
+	repairs := func() int {
+		return x.Logged("replaced the damaged state") + x.Logged("a manifest in the state file is damaged")
+	}
+	before := repairs()
+
+	damage(x)
+	clients := s.startClients()
+	s.require(healTimeout, "a damaged state isn't repaired", func() error {
+		for _, other := range without(s.nodes, x) {
+			s.must(fmt.Sprint("keep the intact state of ", other), other.State().Damage())
+		}
+
+		s.supervise()
+		if repairs() == before {
+			return errors.New("the node has logged no repair")
+		}
+		return x.State().Check()
+	})
+	clients.Wait()
+	s.heal()
+
+	// The other nodes may have seen a dispute, until a third node caught up.
+	for _, x := range s.nodes {
+		x.justifiedAlarms = x.stateAlarms()
+	}
+	return true
+}
