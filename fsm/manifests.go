@@ -643,7 +643,7 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 }
 
 // DamagedManifests verifies all manifests in this node's state file, including deleted ones, and calls found for each
-// damaged one. If throttle is true, the scan sleeps after each manifest for as long as the read took, to leave disk
+// damaged one. If throttle is true, the scan sleeps after each batch for as long as the read took, to leave disk
 // bandwidth for clients.
 //
 // DamagedManifests fails if found returns an error, if ctx is done, or if the manifests can't be listed. Unlike other
@@ -653,7 +653,7 @@ func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(
 	for next != nil {
 		start := time.Now()
 		err := s.tryView(func(tx *bolt.Tx) (err error) {
-			next, err = checkManifest(tx, next)
+			next, err = checkManifests(tx, next)
 			return err
 		})
 
@@ -676,27 +676,35 @@ func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(
 	return nil
 }
 
-// checkManifest verifies the first manifest at or after the given key in bucketBodies. It returns the key at which to
-// continue, even if it also returns an error. That key is nil if there are no more manifests.
-func checkManifest(tx *bolt.Tx, from []byte) (next []byte, err error) {
-	k, _ := tx.Bucket(bucketBodies).Cursor().Seek(from)
-	if k == nil {
-		return nil, nil
-	}
-	next = append(bytes.Clone(k), 0)
+// checkManifests verifies about a megabyte of manifests, from the given key in bucketBodies up to the first damaged
+// one. It returns the key at which to continue, even if it also returns an error. That key is nil if there are no more
+// manifests.
+func checkManifests(tx *bolt.Tx, from []byte) (next []byte, err error) {
+	remainingBytes := 1 << 20
 
-	repo := leadingRepo(k)
-	rec, err := repoOf(tx, repo.live())
-	if err != nil {
-		return next, err
+	cursor := tx.Bucket(bucketBodies).Cursor()
+	for k, _ := cursor.Seek(from); k != nil; k, _ = cursor.Next() {
+		if remainingBytes <= 0 {
+			return bytes.Clone(k), nil
+		}
+
+		repo := leadingRepo(k)
+		d := hash(k[repoBytes:]).digest()
+		if body, err := checkedBody(tx, repo, "", d); err == nil {
+			remainingBytes -= len(body)
+			continue
+		}
+
+		rec, err := repoOf(tx, repo.live())
+		if err != nil {
+			return nil, err
+		}
+
+		isDeleted := repo.isTrash() || rec.Deleted != 0
+		return append(bytes.Clone(k), 0), &DamagedManifestError{Repo: rec.Name, Digest: d, Deleted: isDeleted}
 	}
 
-	d := hash(k[repoBytes:]).digest()
-	if _, err := checkedBody(tx, repo, rec.Name, d); err != nil {
-		return next, &DamagedManifestError{Repo: rec.Name, Digest: d, Deleted: repo.isTrash() || rec.Deleted != 0}
-	}
-
-	return next, nil
+	return nil, nil
 }
 
 // Manifests lists the digests of up to limit manifests in a repository, in sorted order, and reports whether there are

@@ -75,7 +75,7 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, n := range nodes {
 		wantEveryKind(t, n)
 		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords)
-wantNoAlarm(t, n)
+		wantNoAlarm(t, n)
 	}
 
 	backup := t.TempDir()
