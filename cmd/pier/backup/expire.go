@@ -253,8 +253,8 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 	return neededBlobs, nil
 }
 
-// readRenamedList calls fn for each blob of a backup that a user has renamed to preserve it. It does nothing for a file
-// or a folder that isn't a backup.
+// readRenamedList calls fn for each blob of a backup that a user has renamed to preserve it. If the folder isn't a
+// backup itself, the backups may be in its subfolders.
 func (t *Target) readRenamedList(ctx context.Context, folder string, fn func(digest.Digest, int64) error) error {
 	stored, err := listFolder(ctx, t, folder)
 	if errors.Is(err, syscall.ENOTDIR) {
@@ -267,6 +267,12 @@ func (t *Target) readRenamedList(ctx context.Context, folder string, fn func(dig
 	for _, name := range []string{listFile, stateFile, stateFile + ageSuffix} {
 		if _, isBackup := stored[name]; isBackup {
 			return t.readList(ctx, path.Join(folder, listFile), fn)
+		}
+	}
+
+	for name := range stored {
+		if err := t.readRenamedList(ctx, path.Join(folder, name), fn); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -80,3 +80,16 @@ func TestBackupWithAWrongTimeInItsSummaryIsKept(t *testing.T) {
 		wantFiles(t, at, blob, newest+stateFile)
 	})
 }
+
+func TestBackupInASubfolderKeepsItsLayers(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		blob := writePoint(t, at, "points/audits/2019-01-01T000000Z/", "2019-01-01")
+		writeAll(t, at, "x", "points/audits/notes.txt")
+		writePoint(t, at, "points/2021-01-01T000000Z/", "2021-01-01")
+
+		if err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, ""); err != nil {
+			t.Fatal(err)
+		}
+		wantFiles(t, at, blob)
+	})
+}
