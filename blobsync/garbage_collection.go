@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -142,8 +143,8 @@ func (c *collector) collect(ctx context.Context, since uint64) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 
-	// Without the latest state, as when the cluster has no majority, all files are restored.
-	if stateErr := c.index.Current(ctx); stateErr != nil {
+	// Without the latest state, as when the cluster has no majority, or with a damaged one, all files are restored.
+	if stateErr := cmp.Or(c.index.Current(ctx), c.cfg.WaitChecked(ctx), ctx.Err()); stateErr != nil {
 		_, settleErr := c.store.Aside.Settle(func(digest.Digest) bool { return true })
 		return 0, errors.Join(hideErr, stateErr, settleErr)
 	}
@@ -171,13 +172,26 @@ func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, erro
 	}
 
 	if since == AllFiles || !complete {
-		if err := c.cfg.VerifyState(ctx); err != nil {
-			return 0, err
-		}
-		return last, c.store.Aside.Hide(ctx, c.isGarbage)
+		return last, c.hideUnlisted(ctx)
 	}
 
 	return covered, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
+}
+
+// hideUnlisted hides all files that the state doesn't list. If there are any, it has the state checked again, because a
+// damaged record makes its blob look unlisted too.
+func (c *collector) hideUnlisted(ctx context.Context) error {
+	foundAny := false
+	err := c.store.Aside.Hide(ctx, func(d digest.Digest) bool {
+		isGarbage := c.isGarbage(d)
+		foundAny = foundAny || isGarbage
+		return isGarbage
+	})
+	if !foundAny {
+		return err
+	}
+
+	return errors.Join(err, c.cfg.VerifyState(ctx))
 }
 
 // isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.
@@ -230,5 +244,9 @@ func (s *Sync) CollectSince(ctx context.Context, since uint64) (int64, error) {
 	}
 
 	freed, err := s.collector.collect(ctx, since)
+	if stateErr := s.cfg.WaitChecked(ctx); stateErr != nil {
+		return 0, stateErr // The files in removed/ may be there by mistake.
+	}
+
 	return freed, errors.Join(err, s.store.Removed.Purge())
 }

@@ -147,7 +147,7 @@ type Config struct {
 	// WaitChecked blocks until the state's file is known to be intact, and fails if it isn't. No blob is removed or
 	// released before then, because a damaged state could make a needed blob look like garbage.
 	WaitChecked func(context.Context) error
-	// VerifyState is like WaitChecked, but checks the file again. It precedes each search for files that the state
+	// VerifyState is like WaitChecked, but checks the file again. It precedes the removal of files that the state
 	// doesn't list. It defaults to WaitChecked.
 	VerifyState func(context.Context) error
 

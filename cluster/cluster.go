@@ -73,7 +73,9 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 		return nil, err
 	}
 
-	c.stateComparer = &stateComparer{node: n, reads: c.reader}
+	c.stateComparer = &stateComparer{node: n, reads: c.reader, comparing: make(chan struct{}, 1)}
+	c.setDispute(n.identity.get().Disputes)
+
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
 	c.disk = &diskWatch{node: n, members: c.membership}

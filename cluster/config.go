@@ -35,8 +35,10 @@ type State interface {
 	// WaitApplied blocks until AppliedIndex is at least index. It fails if ctx is canceled first.
 	WaitApplied(ctx context.Context, index uint64) error
 
-	// WaitChecked blocks until the state has checked its file, and fails if the state is damaged or disputed.
-	WaitChecked(ctx context.Context) error
+	// Checked reports whether the state has checked its file since the start, and has found no damage.
+	Checked() bool
+	// Verify checks the file again, and fails if the state is damaged or disputed.
+	Verify(ctx context.Context) error
 	// OpenSnapshot returns a copy of the state for another node, and fails if the state is damaged or disputed.
 	OpenSnapshot() (io.ReadCloser, error)
 	// Checksums returns the checksums of the latest commits from the log index since onwards, oldest first. The list is

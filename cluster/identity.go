@@ -83,6 +83,9 @@ type identity struct {
 	// Removed holds the former members. This node rejects them forever, which is safe because IDs are never reused.
 	Removed map[model.NodeID]bool `json:"removed,omitempty"`
 
+	// Disputes holds the voters whose state differs from this node's, for as long as no majority agrees with this node.
+	Disputes []model.NodeID `json:"disputes,omitempty"`
+
 	// copied is true if the identity was loaded from a copy of its file, which is detected because the file's ID
 	// differs from File.
 	copied bool

@@ -40,7 +40,7 @@ func (r *reconciler) run(ctx context.Context) error {
 			r.since = nil
 			return
 		}
-		if r.state.WaitsForSpace() {
+		if r.state.WaitsForSpace() || !r.state.Checked() {
 			return
 		}
 

@@ -149,6 +149,9 @@ func (m *membership) formerMembers() []model.NodeID {
 		return nil
 	}
 
+	// Raft's own copy of the configuration guards against a damaged copy in the state.
+	servers = append(servers, m.raft.Servers()...)
+
 	var former []model.NodeID
 	for _, record := range records {
 		if !containsServer(servers, record.ID) {

@@ -50,7 +50,7 @@ func (n *node) trackRemovals() error {
 	// A configuration that is older than the saved one, as in a restored state, lacks the nodes that joined later.
 	isStale := index < stored.MembersIndex
 	awaitsSecondClusterCheck := stored.Phase == phaseRecovered && !stored.wasMember()
-	if len(servers) == 0 || isStale || awaitsSecondClusterCheck || n.state.Damage() != nil {
+	if len(servers) == 0 || isStale || awaitsSecondClusterCheck || !n.state.Checked() {
 		return nil
 	}
 
@@ -73,9 +73,15 @@ func (n *node) trackRemovals() error {
 
 	var removed []model.NodeID
 	for id := range stored.Members {
-		if !members[id] && id != n.id {
-			removed = append(removed, id)
+		if members[id] || id == n.id {
+			continue
 		}
+
+		// IDs are never reused, so if Raft still knows the member, the state's copy of the configuration is damaged.
+		if _, isMember := n.raft.Server(id); isMember {
+			return fmt.Errorf("the state doesn't list the member %s", id)
+		}
+		removed = append(removed, id)
 	}
 
 	err := n.identity.update(func(id *identity) {

@@ -45,6 +45,7 @@ var sharedErrors = []error{
 	ErrWouldStopPushes,
 	ErrBadSetting,
 	ErrDeparting,
+	errStateDamaged,
 }
 
 // remoteError is the form in which an error is sent from one node to another.

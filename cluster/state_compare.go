@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"pier/internal/model"
@@ -23,6 +23,7 @@ const (
 
 var (
 	errNoComparison = errors.New("too few voters have reported a checksum for the same log entry")
+	errStateDamaged = errors.New("this node has no checksum to compare, because its state is damaged")
 	errOutvoted     = errors.New("it differs from the state of a majority of the voters")
 
 	errStatesDiffer = &model.UnavailableError{
@@ -37,14 +38,18 @@ type stateComparer struct {
 	*node
 	reads *reader
 
-	mu           sync.Mutex
-	decidedIndex uint64 // the log index of the last result; earlier checksums no longer matter
-	agreedAt     time.Time
+	agreedAt atomic.Pointer[time.Time]
+
+	comparing    chan struct{} // a lock that is held during a comparison
+	decidedIndex uint64        // the log index of the last result; earlier checksums no longer matter
 }
 
 func (c *stateComparer) register(mux *http.ServeMux) {
 	mux.HandleFunc("GET /cluster/state", c.serveState)
 	handle(mux, "checksums", func(_ context.Context, _ model.NodeID, since uint64) ([]model.StateChecksum, error) {
+		if c.state.Damage() != nil {
+			return nil, errStateDamaged
+		}
 		return c.state.Checksums(since), nil
 	})
 }
@@ -52,16 +57,24 @@ func (c *stateComparer) register(mux *http.ServeMux) {
 // StateAgreed returns when a majority of the voters was last found to have the same state as this node. The time is
 // zero if that hasn't happened since the node started.
 func (c *stateComparer) StateAgreed() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.agreedAt
+	if at := c.agreedAt.Load(); at != nil {
+		return *at
+	}
+
+	return time.Time{}
 }
 
 // run compares the states until ctx is canceled. After a start, it tries every second until they agree.
 func (c *stateComparer) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
-		if time.Since(c.StateAgreed()) >= compareInterval {
-			_ = c.compare(ctx)
+		if time.Since(c.StateAgreed()) < compareInterval {
+			return
+		}
+
+		wasDisputed := c.state.Dispute() != nil
+		if err := c.compare(ctx); errors.Is(err, errStatesDiffer) && !wasDisputed {
+			c.cfg.Logger.Error(err.Error(), "peers", c.identity.get().Disputes)
+			_ = c.state.Verify(ctx) // If this node's own file is damaged, that settles the dispute.
 		}
 	})
 
@@ -71,11 +84,10 @@ func (c *stateComparer) run(ctx context.Context) error {
 // compare asks the voters for their checksums, and acts on the result. It returns nil if a majority agrees with this
 // node, and if this node has no checksum to compare.
 func (c *stateComparer) compare(ctx context.Context) error {
-	c.mu.Lock()
-	since := c.decidedIndex
-	c.mu.Unlock()
+	c.comparing <- struct{}{}
+	defer func() { <-c.comparing }()
 
-	own := c.state.Checksums(since)
+	own := c.state.Checksums(c.decidedIndex)
 	if len(own) == 0 {
 		return nil
 	}
@@ -85,70 +97,85 @@ func (c *stateComparer) compare(ctx context.Context) error {
 
 	voters := votersOf(c.raft.Servers())
 	reports := make([][]model.StateChecksum, len(voters))
+	errs := make([]error, len(voters))
 	parallel(voters, func(i int, id model.NodeID) {
 		if id == c.id {
 			reports[i] = own
 			return
 		}
-		_ = c.peers.call(ctx, id, "checksums", own[0].Index, &reports[i]) // An unreachable voter abstains.
+		errs[i] = c.peers.call(ctx, id, "checksums", own[0].Index, &reports[i]) // An unreachable voter abstains.
 	})
 
-	index, err := tally(own, reports)
-	c.conclude(index, err)
+	decisive, err := tally(own, reports)
+
+	// A dispute with a voter outlasts its absence. It ends if a majority agrees, or if that voter turns out to be damaged.
+	var disputes []model.NodeID
+	for i, id := range voters {
+		_, differing := countVotes(decisive, reports[i:i+1])
+		hasDiffered := differing > 0 || slices.Contains(c.identity.get().Disputes, id)
+		if err != nil && hasDiffered && !errors.Is(errs[i], errStateDamaged) {
+			disputes = append(disputes, id)
+		}
+	}
+
+	c.conclude(decisive.Index, err, disputes)
 	return err
 }
 
-// conclude acts on a result of tally. A dispute outlasts the node that caused it, and ends only when a majority agrees
-// at a later log index, or at the same one.
-func (c *stateComparer) conclude(index uint64, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// conclude acts on a result of tally. It stores the disputes, so that a restart doesn't make the state trusted again.
+func (c *stateComparer) conclude(index uint64, result error, disputes []model.NodeID) {
+	c.decidedIndex = max(c.decidedIndex, index)
 
-	if index < c.decidedIndex {
-		return
+	if result == nil {
+		c.agreedAt.Store(new(time.Now()))
 	}
-	c.decidedIndex = index
+	if errors.Is(result, errOutvoted) {
+		c.state.MarkDamaged(fmt.Errorf("%w at log entry %d", result, index))
+	}
 
-	switch {
-	case err == nil:
-		c.agreedAt = time.Now()
-		c.state.SetDispute(nil)
-	case errors.Is(err, errOutvoted):
-		c.state.MarkDamaged(fmt.Errorf("%w at log entry %d", err, index))
-	case errors.Is(err, errStatesDiffer) && c.state.Dispute() == nil:
-		c.cfg.Logger.Error(err.Error(), "index", index)
-		c.state.SetDispute(err)
+	c.setDispute(disputes)
+	if !slices.Equal(disputes, c.identity.get().Disputes) {
+		_ = c.identity.update(func(id *identity) { id.Disputes = disputes }) // The next comparison tries again.
 	}
 }
 
-// tally compares this node's checksums with the reports of all voters, and returns the log index that decides. The
-// error is nil if a majority has this node's checksum there, and errOutvoted if a majority shares another checksum. It
+// setDispute tells the state whether it is disputed.
+func (c *stateComparer) setDispute(disputes []model.NodeID) {
+	if len(disputes) > 0 {
+		c.state.SetDispute(errStatesDiffer)
+	} else {
+		c.state.SetDispute(nil)
+	}
+}
+
+// tally compares this node's checksums with the reports of all voters, and returns the one that decides. The
+// error is nil if a majority has the same checksum, and errOutvoted if a majority shares another checksum. It
 // is errStatesDiffer if a voter differs after the last such majority, and otherwise errNoComparison.
-func tally(own []model.StateChecksum, reports [][]model.StateChecksum) (uint64, error) {
-	var differsAt uint64
+func tally(own []model.StateChecksum, reports [][]model.StateChecksum) (model.StateChecksum, error) {
+	var disputed model.StateChecksum
 
 	for _, mine := range slices.Backward(own) {
 		agreeing, differing := countVotes(mine, reports)
 		if 2*differing > len(reports) {
-			return mine.Index, errOutvoted
+			return mine, errOutvoted
 		}
 
 		if 2*agreeing > len(reports) {
-			if differsAt == 0 {
-				return mine.Index, nil
+			if disputed.Index == 0 {
+				return mine, nil
 			}
 			break
 		}
 
 		if differing > 0 {
-			differsAt = mine.Index
+			disputed = mine
 		}
 	}
 
-	if differsAt > 0 {
-		return differsAt, errStatesDiffer
+	if disputed.Index > 0 {
+		return disputed, errStatesDiffer
 	}
-	return 0, errNoComparison
+	return model.StateChecksum{}, errNoComparison
 }
 
 // countVotes returns how many voters have the given checksum, and the largest number that share another checksum for

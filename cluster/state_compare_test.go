@@ -51,9 +51,9 @@ func TestTally(t *testing.T) {
 			reports = append(reports, checksums(voter))
 		}
 
-		index, err := tally(checksums(c.own), reports)
-		if index != c.index || !errors.Is(err, c.err) {
-			t.Errorf("%s: got index %d and %v, want %d and %v", name, index, err, c.index, c.err)
+		decisive, err := tally(checksums(c.own), reports)
+		if decisive.Index != c.index || !errors.Is(err, c.err) {
+			t.Errorf("%s: got index %d and %v, want %d and %v", name, decisive.Index, err, c.index, c.err)
 		}
 	}
 }

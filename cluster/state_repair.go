@@ -39,8 +39,8 @@ func (c *stateComparer) openAgreedState(ctx context.Context, caller model.NodeID
 		return nil, ErrNodeUnknown
 	}
 
-	if err := c.state.WaitChecked(ctx); err != nil {
-		return nil, err
+	if !c.state.Checked() {
+		return nil, errors.New("this node is still checking its own state")
 	}
 	if err := c.compare(ctx); err != nil {
 		return nil, err

@@ -472,7 +472,8 @@ func (g *fakeReplicas) SetLeaving(leaving bool) {
 // A mapState has no checksum, so it is never damaged or disputed. test/recovery tests that with real states.
 
 func (s *mapState) Checksums(uint64) []model.StateChecksum { return nil }
-func (s *mapState) WaitChecked(context.Context) error      { return nil }
+func (s *mapState) Checked() bool                          { return true }
+func (s *mapState) Verify(context.Context) error           { return nil }
 func (s *mapState) OpenSnapshot() (io.ReadCloser, error)   { return nil, errors.ErrUnsupported }
 func (s *mapState) MarkDamaged(error)                      {}
 func (s *mapState) Damage() error                          { return nil }

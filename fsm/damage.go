@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -17,6 +18,9 @@ import (
 const (
 	// repairedSuffix is appended to the state file's path to name an intact copy that is waiting to replace the file.
 	repairedSuffix = ".repaired"
+	// replacedSuffix is appended to the state file's path to name a marker, which exists from InstallRepair until
+	// FinishRepair.
+	replacedSuffix = ".replaced"
 	// DamagedSuffix is appended to the state file's path to name the damaged file that the last repair has replaced.
 	DamagedSuffix = ".damaged"
 )
@@ -80,18 +84,6 @@ func (f *stateFile) loadDamaged() (applied, accessVersion uint64, err error) {
 	return applied, accessVersion, nil
 }
 
-// closeDamaged closes the file without writing to it, and marks it unless the next Open is sure to find the damage too.
-// A wrong checksum leaves no marker, so a restart is enough if only the file's copy in memory was damaged.
-func (f *stateFile) closeDamaged(damage *boltfile.DamagedError) error {
-	err := f.db.Close()
-
-	if f.cfg.KnownDamage == nil && !errors.Is(damage, errChecksum) {
-		f.check.recorded.Do(func() { _ = boltfile.MarkDamaged(damage) })
-	}
-
-	return err
-}
-
 // OpenSnapshot returns a copy of the state for another node's StageRepair. It fails in the same cases as OpenCopy.
 func (s *State) OpenSnapshot() (io.ReadCloser, error) { return s.OpenCopy(sha256.New()) }
 
@@ -119,14 +111,19 @@ func StageRepair(path string, snapshot io.Reader) error {
 	return disk.Rename(path+nextSuffix, path+repairedSuffix)
 }
 
-// InstallRepair replaces the closed state file at path with the copy that StageRepair has saved, and reports whether
-// there was one. If keepDamaged is true, the old file gets the DamagedSuffix. An interrupted call can be repeated.
-// InstallRepair fails if a file can't be renamed.
+// InstallRepair replaces the closed state file at path with the copy that StageRepair has saved, if there is one. If
+// keepDamaged is true, the old file gets the DamagedSuffix. InstallRepair reports whether this call or an interrupted
+// one has replaced the file, in which case the caller must adapt the Raft log and then call FinishRepair. It fails if
+// a file can't be created or renamed.
 func InstallRepair(path string, keepDamaged bool) (bool, error) {
 	if _, err := os.Stat(path + repairedSuffix); errors.Is(err, os.ErrNotExist) {
-		return false, nil
+		_, err := os.Stat(path + replacedSuffix)
+		return err == nil, nil
 	}
 
+	if err := disk.WriteFile(path+replacedSuffix, func(*os.File) error { return nil }); err != nil {
+		return false, err
+	}
 	if keepDamaged {
 		_ = os.Rename(path, path+DamagedSuffix) // The repair matters more than the diagnosis.
 	}
@@ -136,4 +133,13 @@ func InstallRepair(path string, keepDamaged bool) (bool, error) {
 	}
 
 	return true, nil
+}
+
+// FinishRepair records that the Raft log fits the repaired state at path. It fails if a file can't be removed.
+func FinishRepair(path string) error {
+	if err := os.Remove(path + replacedSuffix); err != nil {
+		return err
+	}
+
+	return disk.SyncDir(filepath.Dir(path))
 }

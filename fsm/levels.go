@@ -100,13 +100,17 @@ func (s *State) Upgrade() (Upgrade, error) {
 		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
 		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
 
+		// A restore or a recovery forgets the nodes, and with them the evidence of a rollback since the hour was set.
+		isNew := settings.Get([]byte(SettingAccess)) == nil
+		isRestored := len(nodes) == 0 && !isNew
+
 		return Upgrade{
 			Pending:      storedLevel(tx) < Level,
-			IsNewCluster: settings.Get([]byte(SettingAccess)) == nil,
+			IsNewCluster: isNew,
 			HasOldNodes:  slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Level < Level }),
 			Hour:         int(readNumber(tx, keyHour)),
 			FinalizeHour: finalizeHour,
-			IsScheduled:  parseErr == nil,
+			IsScheduled:  parseErr == nil && !isRestored,
 		}, err
 	})
 }

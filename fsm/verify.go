@@ -168,13 +168,12 @@ func (c *fileCheck) finish() error {
 
 // closeFile closes the file, and records its condition for the next Open. The check must have ended.
 func (f *stateFile) closeFile() error {
-	if damage := f.damage.Load(); damage != nil {
-		return f.closeDamaged(damage)
+	writeErr := f.Damage()
+	if writeErr == nil {
+		// This empty transaction writes bbolt's list of free pages. Without the list, the next Open reads all pages.
+		f.db.NoFreelistSync = false
+		writeErr = f.db.Update(func(*bolt.Tx) error { return nil })
 	}
-
-	// This empty transaction writes bbolt's list of free pages. Without the list, the next Open has to read all pages.
-	f.db.NoFreelistSync = false
-	writeErr := f.db.Update(func(*bolt.Tx) error { return nil })
 
 	if err := f.db.Close(); err != nil {
 		return err
@@ -185,7 +184,10 @@ func (f *stateFile) closeFile() error {
 
 	// If a marker can't be written, the next Open checks the whole file.
 	f.check.recorded.Do(func() {
-		if clean && f.cfg.DeferCheckSize > 0 {
+		// Writes may have hidden damaged pages in the meantime, but they can't hide a wrong checksum.
+		if damage, ok := errors.AsType[*boltfile.DamagedError](f.check.err); ok && !errors.Is(damage, errChecksum) {
+			_ = boltfile.MarkDamaged(damage)
+		} else if clean && f.cfg.DeferCheckSize > 0 {
 			_ = boltfile.MarkClean(f.cfg.Path, f.cfg.DeferCheckSize)
 		}
 	})

@@ -36,6 +36,15 @@ type Collected struct {
 func (r *Repositories) Collect(
 	ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
+	// The admin of one repository must not be able to make the node read its whole state again and again.
+	err := r.state.WaitChecked(ctx)
+	if repo == "" {
+		err = step.checkState(ctx, r.state)
+	}
+	if err != nil {
+		return Collected{}, err
+	}
+
 	// A follower that lags behind may not know yet that an image is in use, or has lost its tag.
 	if err := r.log.waitLatest(ctx, caller); err != nil {
 		return Collected{}, err

@@ -38,12 +38,7 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 		return nil
 	}
 
-	// One damaged policy on this node would delete tags on all nodes, so each run begins with a new check.
-	checkState := c.state.Verify
-	if step.Resume != "" {
-		checkState = c.state.WaitChecked
-	}
-	if err := checkState(ctx); err != nil {
+	if err := step.checkState(ctx, c.state); err != nil {
 		return err
 	}
 

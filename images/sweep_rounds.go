@@ -49,6 +49,15 @@ type Step struct {
 	silentNodes []string // the nodes whose recent pulls are unknown to a retention run
 }
 
+// checkState returns an error unless the state can be trusted to decide what to delete. One damaged policy or in-use
+// list on this node would delete images on all nodes, so the first step of a run checks the whole file again.
+func (s Step) checkState(ctx context.Context, state *fsm.State) error {
+	if s.Resume == "" {
+		return state.Verify(ctx)
+	}
+	return state.WaitChecked(ctx)
+}
+
 func (s Step) isOverAt(t time.Time) bool { return !s.Until.IsZero() && t.After(s.Until) }
 
 // sweepProgress says how far a requested sweep has come.

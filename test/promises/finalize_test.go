@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -119,5 +120,22 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 			skipClusterHours(c, 1)
 			wantLevel(c, "after seven days", fsm.Level)
 		}
+	})
+}
+
+func TestRecoveryAfterARollbackGetsItsOwnSevenDays(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startPreviousVersion(t, 1)
+		x := c.Nodes[0]
+		restartWithLevel(c, fsm.Level, x)
+		restartWithLevel(c, previousLevel, x)
+		skipClusterHours(c, 8*24)
+
+		x.Stop()
+		_, err := repair.Recover(x.Dir)
+		c.Must(err)
+
+		restartWithLevel(c, fsm.Level, x)
+		wantLevel(c, "after the recovery", previousLevel)
 	})
 }

@@ -1,8 +1,10 @@
 package recovery
 
 import (
+	"encoding/hex"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -185,8 +187,20 @@ func TestDamagedLeaderDoesNoHarm(t *testing.T) {
 		},
 		"compaction": func(c *harness.Cluster, x *harness.Node) error { return x.State().CompactOnline(c.T.Context()) },
 		"removal of blobs": func(c *harness.Cluster, x *harness.Node) error {
-			_, err := x.Blobs().Collect(c.T.Context())
+			// The last byte of a blob's key changes, so the state no longer lists the blob.
+			before := x.Files()
+			key, err := hex.DecodeString(slices.Collect(maps.Keys(before))[0].Encoded())
+			c.Must(err)
+			statefile.Flip(c.T, x.StatePath(), "blobs", string(key), 1)
+
+			_, err = x.Blobs().Collect(c.T.Context())
+			if !maps.Equal(x.Files(), before) {
+				c.T.Error("the node has removed a blob")
+			}
 			return err
+		},
+		"garbage collection": func(c *harness.Cluster, x *harness.Node) error {
+			return client.Collect.Run(c.T.Context(), x.Control(), client.CollectRequest{})
 		},
 	}
 
@@ -281,11 +295,57 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 			c.Must(x.Pull(pushed[0]))
 		}
 
+		// Neither a restart nor the absence of the other node ends the dispute.
+		intact.Stop()
+		differing.Stop()
+		differing.Start()
+		time.Sleep(time.Minute)
+		wantErrorWith(t, "after a restart", differing.State().WaitChecked(t.Context()), "no majority agrees")
+		intact.Start()
+
 		// The third voter settles the dispute.
 		absent.Start()
 		completeRepair(c, differing)
 		waitForAgreement(c, intact)
 		c.Must(intact.State().WaitChecked(t.Context()))
+	})
+}
+
+func TestDisputeEndsWhenOneSideFindsItsDamage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := startPopulated(t, 3)
+		intact, damaged, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+		absent.Stop()
+
+		// The push rewrites the damaged policy, which makes the stored checksums differ.
+		damagePolicy(c, damaged)
+		c.Must(intact.PushPatiently(harness.NewImage("app", "later", 100)))
+
+		c.Eventually("the damaged node checks its file", func() bool { return damaged.State().Damage() != nil })
+		time.Sleep(time.Minute)
+		c.Must(intact.State().WaitChecked(t.Context()))
+
+		absent.Start()
+		completeRepair(c, damaged)
+	})
+}
+
+func TestDamagedListOfMembersExpelsNobody(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		leader, victim := c.Leader(), c.Follower()
+
+		statefile.Flip(t, leader.StatePath(), "meta", victim.ID(), 1)
+		time.Sleep(time.Minute)
+		c.Must(victim.Cluster().MembershipError())
+
+		if nodes, err := victim.State().Nodes(); err != nil || len(nodes) != 3 {
+			t.Errorf("the state has the nodes %v (%v), want all three", nodes, err)
+		}
+
+		wantErrorWith(t, "check", leader.State().Verify(t.Context()), "is damaged")
+		completeRepair(c, leader)
+		c.Whole(pushed...)
 	})
 }
 
@@ -340,6 +400,14 @@ func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
 			x.Start()
 		}
 		c.WaitReady()
+
+		// An earlier start ended right after it had replaced the file.
+		snapshot, err := c.Leader().State().OpenSnapshot()
+		c.Must(err)
+		c.Must(fsm.StageRepair(leader.StatePath(), snapshot))
+		c.Must(snapshot.Close())
+		_, err = fsm.InstallRepair(leader.StatePath(), false)
+		c.Must(err)
 
 		leader.Start()
 		c.WaitReady()

@@ -54,6 +54,12 @@ func (p *parts) open(n *Node) error {
 	}
 	p.proposer.Cluster = p.cluster
 
+	if p.stateRepaired {
+		if err := fsm.FinishRepair(p.statePath()); err != nil {
+			return err
+		}
+	}
+
 	if err := p.openBlobs(); err != nil {
 		return err
 	}

@@ -48,16 +48,18 @@ func (p *parts) openState(n *Node) error {
 		return err
 	}
 
+	p.opts.Logger.Error("this node's state is damaged", "err", damage, "next", "asking the other nodes for theirs")
+
 	// Don't start Raft first, because the damaged record may be the one that lists the members.
 	secrets, err := loadSecrets(p.cfg, true)
 	if err != nil {
 		return errors.Join(damage, err)
 	}
 	if err := cluster.FetchState(context.Background(), p.clusterConfig(n, secrets, nil), p.stageRepair); err != nil {
+		p.opts.Logger.Warn("can't repair the damaged state", "err", err)
 		return p.openStateFile(damage)
 	}
 
-	p.opts.Logger.Error("this node's state is damaged", "err", damage)
 	return p.openStateFile(nil)
 }
 
@@ -144,6 +146,10 @@ func (p *parts) repairState(ctx context.Context) error {
 		case cause := <-p.stateStopped:
 			// A command or a query may have tripped over damage before a check found it.
 			_ = p.state.Verify(ctx)
+			if _, needsManifest := errors.AsType[*fsm.DamagedManifestError](cause); needsManifest {
+				p.state.MarkDamaged(cause)
+			}
+
 			if p.state.Damage() == nil {
 				return cause
 			}
