@@ -128,7 +128,7 @@ func (s *Sync) checkDisks() error {
 //
 // EnsureSpace returns disk.ErrNoSpace if the bytes don't fit on this node's disk, and disk.ErrFaulty if that disk
 // refuses writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the
-// other nodes if the last poll was more than five seconds or 1 MiB of pushes ago.
+// other nodes if the last poll was more than five seconds or 1 MiB of pushes ago, and before it refuses.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	// Fault is called on a full disk too, because it schedules the disk's next probe.
 	spaceErr := s.cfg.StateSpace.Ensure(n)
@@ -147,16 +147,26 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 
 	s.full.added.Add(n)
 	s.refreshFull(ctx, layout)
+	if !s.full.preventsPushes(layout) {
+		return nil
+	}
 
-	storing := layout.Storing()
-	notFull, _ := s.full.split(storing)
-
-	anyFull := len(notFull) < len(storing)
-	if anyFull && !layout.Durable(notFull) {
+	// Never refuse a push by an old poll. While another request is polling, the cached results can be of any age.
+	s.pollFull(ctx, layout)
+	if s.full.preventsPushes(layout) {
 		return ErrNodesFull
 	}
 
 	return nil
+}
+
+// preventsPushes reports whether so many disks were full at the last poll that a push can't get enough replicas.
+func (f *fullNodes) preventsPushes(layout *placement.Layout) bool {
+	storing := layout.Storing()
+	notFull, _ := f.split(storing)
+
+	anyFull := len(notFull) < len(storing)
+	return anyFull && !layout.Durable(notFull)
 }
 
 // lacksSpace reports whether this node should let another node store n bytes of blobs in its place.
@@ -198,6 +208,11 @@ func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 	}
 	c.full.added.Store(0)
 
+	c.pollFull(ctx, layout)
+}
+
+// pollFull asks the other nodes whether their disks are full, and caches the results.
+func (c *cluster) pollFull(ctx context.Context, layout *placement.Layout) {
 	// Later requests use the results too, so the poll must continue even if this client disconnects.
 	c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
 		if err == nil && !isFull {

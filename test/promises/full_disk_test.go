@@ -54,3 +54,20 @@ func TestFreedDiskFetchesItsShare(t *testing.T) {
 		c.Within(time.Minute, "the second site has its replica", func() bool { return second.Holds(img.AnyBlob()) })
 	})
 }
+
+func TestPushSucceedsAsSoonAsOtherDisksHaveSpace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
+
+		for _, other := range c.Others(x) {
+			other.Disk.Fill(0)
+		}
+		c.Eventually("the node refuses pushes", func() bool { return x.Blobs().EnsureSpace(t.Context(), 0) != nil })
+
+		for _, other := range c.Others(x) {
+			other.Disk.Free()
+		}
+		c.Must(x.Push(img))
+	})
+}
