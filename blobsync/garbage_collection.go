@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -143,8 +142,8 @@ func (c *collector) collect(ctx context.Context, since uint64) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 
-	// Without the latest state, as when the cluster has no majority, or with a damaged one, all files are restored.
-	if stateErr := cmp.Or(c.index.Current(ctx), c.cfg.WaitChecked(ctx), ctx.Err()); stateErr != nil {
+	// Without the latest state, as when the cluster has no majority, all files are restored.
+	if stateErr := c.index.Current(ctx); stateErr != nil {
 		_, settleErr := c.store.Aside.Settle(func(digest.Digest) bool { return true })
 		return 0, errors.Join(hideErr, stateErr, settleErr)
 	}
@@ -178,20 +177,22 @@ func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, erro
 	return covered, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
 }
 
-// hideUnlisted hides all files that the state doesn't list. If there are any, it has the state checked again, because a
-// damaged record makes its blob look unlisted too.
+// hideUnlisted hides all files that the state doesn't list. Before the first one, it has the state checked again,
+// because a damaged record makes its blob look unlisted too.
 func (c *collector) hideUnlisted(ctx context.Context) error {
-	foundAny := false
-	err := c.store.Aside.Hide(ctx, func(d digest.Digest) bool {
-		isGarbage := c.isGarbage(d)
-		foundAny = foundAny || isGarbage
-		return isGarbage
-	})
-	if !foundAny {
-		return err
-	}
+	var stateErr error
+	verifyOnce := sync.OnceFunc(func() { stateErr = c.cfg.VerifyState(ctx) })
 
-	return errors.Join(err, c.cfg.VerifyState(ctx))
+	err := c.store.Aside.Hide(ctx, func(d digest.Digest) bool {
+		if !c.isGarbage(d) {
+			return false
+		}
+
+		// The blob may have been linked during the check.
+		verifyOnce()
+		return stateErr == nil && c.isGarbage(d)
+	})
+	return errors.Join(err, stateErr)
 }
 
 // isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.
