@@ -113,6 +113,70 @@ var bugs = []bug{
 	{"backup-hides-a-missing-layer", []edit{
 		{"cmd/pier/backup/backup.go", "if needed {", "if needed && false {"},
 	}},
+	{"sweep-ignores-trashed-parents", []edit{
+		{
+			"fsm/garbage_collection.go",
+			"return isNeeded(tx, it.repo, hash(it.name))",
+			"return hasParent(tx, it.repo, hash(it.name))",
+		},
+	}},
+	{"shared-blob-link-count-off-by-one", []edit{
+		{"fsm/blobs.go", "if blob.Links > 0 {", "if blob.Links > 1 {"},
+	}},
+	{"webhook-interrupted-backoff-skips-event", []edit{
+		{
+			"images/webhook/sender.go",
+			"if err := wait.Sleep(ctx, delay); err != nil {\n\t\t\treturn false",
+			"if err := wait.Sleep(ctx, delay); err != nil {\n\t\t\treturn true",
+		},
+	}},
+	{"retag-skips-signed-tags-rule", []edit{
+		{
+			"images/gate.go",
+			"return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)",
+			"return nil",
+		},
+	}},
+	{"ensure-counts-replicas-not-zones", []edit{
+		{"blobsync/ensure.go", "return layout.Durable(replicas)", "return len(replicas) >= layout.Quorum()"},
+	}},
+	{"small-blob-checksum-skipped", []edit{
+		{"blobsync/store/checked_file.go", "if !complete || crc32.Checksum(", "if !complete && crc32.Checksum("},
+	}},
+	{"stop-check-counts-drained-nodes", []edit{
+		{
+			"cluster/departure.go",
+			"s.now.without(d).stop(isDrained).checkPushes()",
+			"s.now.without(d).checkPushes()",
+		},
+	}},
+	{"bad-disk-read-skips-catch-up", []edit{
+		{
+			"cluster/readindex.go",
+			"if err := r.diskError(); err != nil {\n\t\treturn behind(err)",
+			"if err := r.diskError(); err != nil {\n\t\treturn nil",
+		},
+	}},
+	{"old-tokens-survive-password-change", []edit{
+		{
+			"api/auth/revocation.go",
+			"principal.Former != 0 && caller.Generation == principal.Former",
+			"principal.Former == 0 || caller.Generation == principal.Former",
+		},
+	}},
+	{"incremental-backup-omits-reused-blobs", []edit{
+		{"cmd/pier/backup/backup.go", "\tstatus.listed = true\n", "\tstatus.stored = true\n"},
+	}},
+	{"checksum-is-not-verified", []edit{
+		{
+			"fsm/checksum.go",
+			"err == nil && sum != readNumber(tx, keyChecksum)",
+			"err != nil && sum != readNumber(tx, keyChecksum)",
+		},
+	}},
+	{"outvoted-node-carries-on", []edit{
+		{"cluster/state_compare.go", "if errors.Is(result, errOutvoted) {", "if false {"},
+	}},
 }
 
 // plant returns the contents of the files that the bug changes, by absolute path.

@@ -3,8 +3,11 @@ package simulation
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 )
 
 // minWriteQuorum is the lowest number of replicas that a push waits for in any of the simulation's clusters.
@@ -141,12 +144,23 @@ func (s *simulation) availableImages() []image {
 func holders(img image, nodes []*node) []*node {
 	fewest := nodes
 	for d := range img.Blobs {
-		found := filter(nodes, func(x *node) bool { return x.Holds(d) })
+		found := filter(nodes, func(x *node) bool { return x.keeps(d) })
 		if len(found) < len(fewest) {
 			fewest = found
 		}
 	}
 	return fewest
+}
+
+// keeps reports whether a node has a replica on its disk. Garbage collection hides a new replica for a moment if the
+// node's state doesn't list it yet. The file may move back between two looks, so keeps ends with a second look.
+func (x *node) keeps(d digest.Digest) bool {
+	if x.Holds(d) {
+		return true
+	}
+
+	hidden, _ := filepath.Glob(filepath.Join(x.Dir, "aside", "*"+d.Encoded()+"*"))
+	return len(hidden) > 0 || x.Holds(d)
 }
 
 // checkReplicas checks that at least want of the nodes hold each blob of an image.

@@ -43,6 +43,12 @@ func damageBlob(s *simulation) bool {
 
 		layer := layerOf(img)
 		x := pick(s, filter(s.nodes, func(x *node) bool { return x.Holds(layer) }))
+
+		// A node checks a file differently once it has verified it.
+		if s.oneIn(2) {
+			s.must("pull an intact image", x.patient.PullDigests(img))
+		}
+
 		s.notef("the disk of %s damages the layer", x)
 		s.flipBit(x.BlobPath(layer))
 
@@ -172,7 +178,10 @@ func (s *simulation) checkUnwritable(x *node) {
 	}
 
 	s.must("pull from a node that can't write", x.patient.PullDigests(s.tags.certain(ownedRepo + ":")[0]))
-	s.requirePushVia(other, s.nextImage())
+
+	img := s.nextImage()
+	s.requirePushVia(other, img)
+	_ = s.pull(x, nameOf(img)) // The node may refuse, but must not answer from its outdated state without a warning.
 }
 
 // leaveForeignFiles puts an old file into each folder of a node. The files must survive a restart, a scrub and garbage

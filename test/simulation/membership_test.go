@@ -101,6 +101,21 @@ func (s *simulation) canShrink(leaving *node) bool {
 	return len(remaining) >= minWriteQuorum
 }
 
+// drainBeforeStopping drains nodes for as long as Pier agrees, and only then stops them. Pushes must still work.
+func drainBeforeStopping(s *simulation) bool {
+	var drained []*node
+	for _, x := range shuffled(s, s.nodes) {
+		if s.drainRequest(x).ask() != nil {
+			break
+		}
+		drained = append(drained, x)
+	}
+
+	s.crash(drained...)
+	s.requirePushes("after the drained nodes have stopped")
+	return len(drained) > 0
+}
+
 // drainNodes drains and stops one node, and then tries a second one.
 func drainNodes(s *simulation) bool {
 	first := s.takeOut(s.drainRequest(s.anyNode()))

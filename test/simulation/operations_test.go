@@ -139,6 +139,9 @@ var scenarios = []operation{
 	{"too-few-disks", 1, pushWithTooFewDisks},
 	{"one-zone", 2, pushToOneZone},
 
+	// membership_test.go
+	{"drain-before-stopping", 1, drainBeforeStopping},
+
 	// state_test.go
 	{"flip-state-bit", 1, flipStateBit},
 	{"decay-state", 1, decayState},
@@ -146,6 +149,7 @@ var scenarios = []operation{
 
 	// security_test.go and owners_test.go
 	{"trespass", 1, trespass},
+	{"replace-password", 1, replacePassword},
 	{"signatures", 1, requireSignatures},
 	{"evade-rules", 1, evadeRules},
 	{"rotate-secret", 1, rotateSecret},

@@ -85,6 +85,37 @@ func trespass(s *simulation) bool {
 	return true
 }
 
+// replacePassword changes a user's password, or replaces the user with another of the same name. The old password and
+// the tokens that were issued for it must stop working.
+func replacePassword(s *simulation) bool {
+	const oldPassword, newPassword = "the first password", "the second password"
+
+	via, name := s.anyNode(), s.newName("user")
+	img := s.mustPush(newImage(name+"/app", "latest"))
+	addUser := func(password string) {
+		mustCall(s, client.AddUser, client.UserRequest{Name: name, Password: password})
+		mustCall(s, client.AddGrant, client.Grant{Subject: name, Right: "pull", Pattern: img.Repo})
+	}
+
+	addUser(oldPassword)
+	s.sleep(propagationTime)
+	user := via.registry.As(harness.Basic(name, oldPassword))
+	bearer := via.registry.As("Bearer " + s.requestToken(user, img))
+	s.must("pull with a user's token", bearer.Pull(img))
+
+	if s.oneIn(2) {
+		mustCall(s, client.ChangePrincipal, client.PrincipalChange{Name: name, Password: new(newPassword)})
+	} else {
+		mustCall(s, client.RemovePrincipal, client.RemovalRequest{Name: name})
+		addUser(newPassword)
+	}
+
+	s.sleep(propagationTime)
+	s.forbid("the password was replaced", user, http.MethodGet, tagPath(img), nil)
+	s.forbid("the token's password was replaced", bearer, http.MethodGet, tagPath(img), nil)
+	return true
+}
+
 // requestToken asks for all permissions in the images' repositories.
 func (s *simulation) requestToken(caller *harness.Client, images ...image) string {
 	parameters := url.Values{}

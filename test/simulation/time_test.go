@@ -186,6 +186,10 @@ func pushForHours(s *simulation) bool {
 	signature := s.hub.key.Sign(tagged.Digest)
 	s.attach(via, repo, signature)
 
+	// The layers of a deleted image outlive the leases of their uploads too.
+	trashed := s.pushUntracked(s.newName("team/trashed"), "latest")
+	mustCall(s, client.DeleteImages, client.DeleteRequest{Repository: trashed.Repo, Digest: trashed.Digest.String()})
+
 	s.skipHours(18)
 	deadline := s.clusterHour() + 12
 	s.heal()
@@ -202,6 +206,11 @@ func pushForHours(s *simulation) bool {
 	s.sleep(hour)
 	for _, img := range []image{found, repeated, uploaded} {
 		s.must("finish a push within twelve hours", s.pushWith(via, img, via.patient.PushManifests))
+	}
+
+	if !s.trash.inDoubt {
+		s.must("restore an image that was deleted a day ago", s.setTag(trashed))
+		s.must("pull the restored image", via.patient.Pull(trashed))
 	}
 
 	s.must("pull an image that is a day old", via.patient.Pull(tagged))
