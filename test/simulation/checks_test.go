@@ -55,15 +55,22 @@ func (s *simulation) checkRound() {
 	s.checkStates()
 }
 
-// checkZones checks that the replicas of each blob are in as many zones as possible.
+// checkZones checks that the replicas of each blob are in as many zones as possible. A healthy status vouches for
+// only two zones, because a node whose disk was full may not have taken its replicas back yet.
 func (s *simulation) checkZones(img image) {
 	want := min(s.wantedReplicas(), countZones(filter(s.nodes, (*node).stores)))
 
 	for d := range img.Blobs {
-		found := filter(s.nodes, func(x *node) bool { return x.Holds(d) })
-		if countZones(found) < want {
-			s.failf("a blob of %s is on %v, which are in fewer than %d zones", nameOf(img), found, want)
+		checkSpread := func(zones int) error {
+			found := filter(s.nodes, func(x *node) bool { return x.keeps(d) })
+			if countZones(found) < zones {
+				return fmt.Errorf("a blob of %s is on %v, which are in fewer than %d zones", nameOf(img), found, zones)
+			}
+			return nil
 		}
+
+		s.must("find the replicas that a healthy status promises", checkSpread(min(2, want)))
+		s.require(healTimeout, "the replicas don't spread", func() error { return checkSpread(want) })
 	}
 }
 
