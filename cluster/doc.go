@@ -11,6 +11,7 @@
 //   - voteKeeper (outdated_disk.go) decides when a restarted node may vote again.
 //   - membership (membership.go) carries out administrative commands, such as drain and remove.
 //   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
+//   - stateComparer (state_compare.go) compares this node's state with the voters' states.
 //
 // DESIGN.md gives the reasons for the main decisions.
 //

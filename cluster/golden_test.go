@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"pier/cluster/rotation"
+	"pier/internal/model"
 	"pier/test/kit/golden"
 )
 
@@ -22,6 +23,7 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[bootReply](t, "message-boot-reply")
 	golden.JSON[report](t, "message-status")
 	golden.JSON[remoteError](t, "message-error")
+	golden.JSON[model.StateChecksum](t, "message-checksum")
 }
 
 func TestReleasedPhases(t *testing.T) {

@@ -42,7 +42,9 @@ func openFinalized(t *testing.T) *State {
 
 func TestVerifyFindsDamage(t *testing.T) {
 	cases := map[string]func(*testing.T, *State){
-		"in a large value":           func(t *testing.T, s *State) { statefile.Flip(t, s.cfg.Path, "large", "largelarge", 1) },
+		"in a large value": func(t *testing.T, s *State) {
+			statefile.Flip(t, s.cfg.Path, "large", "largelarge", 1)
+		},
 		"in the key of the checksum": func(t *testing.T, s *State) { statefile.Flip(t, s.cfg.Path, "meta", "checksum", 1) },
 		"that lowers the level": func(t *testing.T, s *State) {
 			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), 1)
