@@ -87,7 +87,7 @@ var bugs = []bug{
 		{"blobsync/garbage_collection.go", "return !c.isGarbage(d)", "return false"},
 	}},
 	{"garbage-is-removed-without-a-quorum", []edit{
-		{"blobsync/garbage_collection.go", "stateErr != nil", "stateErr != nil && false"},
+		{"blobsync/garbage_collection.go", "Current(ctx); stateErr != nil", "Current(ctx); stateErr != nil && false"},
 	}},
 	{"found-blob-keeps-its-old-lease", []edit{
 		{"images/leases.go", "!expiresSoon || !caller.Permissions.MayPush(use.Repo)", "!expiresSoon || use.Blob"},
