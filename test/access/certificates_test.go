@@ -54,6 +54,7 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		issue := func() *tls.Certificate {
 			c, err := ca.Issue([]string{"127.0.0.1"}, time.Now())
 			if err != nil {
@@ -61,21 +62,25 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 			}
 			return c
 		}
+
 		dir := t.TempDir()
 		current := issue()
 		writeCertificate(t, dir, current)
 		g := enableAccessControl(t, harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.Access.TLSCert, cfg.Access.TLSKey = filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 		}), ca.PEM())
+
 		tr := startTraffic(g, ca.PEM(), time.Now)
 		for i := range 4 {
 			if i%2 == 1 {
 				if err := os.WriteFile(filepath.Join(dir, "tls.key"), []byte("broken"), 0o600); err != nil {
 					t.Fatal(err)
 				}
+
 				for _, x := range g.Nodes {
 					g.Eventually(x.Name+" logs the error", func() bool { return x.Logged("the new certificate is unusable") >= i/2+1 })
 				}
+
 				tr.waitProgress(g.Cluster)
 				for _, x := range g.Nodes {
 					if !g.serving(x).Equal(current.Leaf) {
@@ -83,13 +88,16 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 					}
 				}
 			}
+
 			current = issue()
 			writeCertificate(t, dir, current)
 			for _, x := range g.Nodes {
 				g.Eventually(x.Name+" uses the new certificate", func() bool { return g.serving(x).Equal(current.Leaf) })
 			}
+
 			tr.waitProgress(g.Cluster)
 		}
+
 		tr.end()
 		t.Log(tr.done())
 	})
@@ -104,22 +112,28 @@ func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{
 			Clock: now, Configure: func(_ *harness.Node, cfg *config.Config) { cfg.Access.TLS = "auto" },
 		})
+
 		ca, err := client.GetCA.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 		c.Must(err)
+
 		g := enableAccessControl(t, c, []byte(ca.PEM))
 		tr := startTraffic(g, []byte(ca.PEM), now)
+
 		for range 2 {
 			var before []*x509.Certificate
 			for _, x := range g.Nodes {
 				before = append(before, g.serving(x))
 			}
 			tr.waitProgress(g.Cluster)
+
 			tr.betweenRounds(func() { ahead.Store(int64(time.Until(before[0].NotAfter) - 24*time.Hour)) }) // tokens expire
 			for i, x := range g.Nodes {
 				g.Eventually(x.Name+" has a new certificate", func() bool { return !g.serving(x).Equal(before[i]) })
 			}
+
 			tr.waitProgress(g.Cluster)
 		}
+
 		tr.end()
 		t.Log(tr.done())
 	})

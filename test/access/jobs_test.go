@@ -43,16 +43,19 @@ func TestCIJobsLogInAtEveryNode(t *testing.T) {
 		robot, stop := g.jobs()
 		job := robot("ci", "push:team/**").basic()
 		img := harness.NewImage("team/app", "job", 100<<10)
+
 		for _, x := range g.Nodes {
 			g.Eventually(x.Name+" knows the rule", func() bool {
 				resp, _, err := x.Do("GET", "/v2/", nil, "Authorization", job)
 				return err == nil && resp.StatusCode == http.StatusOK
 			})
 		}
+
 		g.Must(g.Nodes[0].As(job).Push(img))
 		for _, x := range g.Nodes {
 			g.Must(x.As(job).Pull(img))
 		}
+
 		last := g.Nodes[2]
 		g.Eventually("the last node has it all", func() bool {
 			for d := range img.Blobs {
@@ -62,15 +65,19 @@ func TestCIJobsLogInAtEveryNode(t *testing.T) {
 			}
 			return true
 		})
+
 		stop()
 		g.Nodes[1].Stop()
 		g.Must(g.Nodes[2].As(job).Pull(img))
 		g.Must(g.Nodes[0].As(job).Push(harness.NewImage("team/app", "more", 1000)))
+
 		g.Nodes[0].Stop()
 		g.Must(last.As(job).PullDigests(img))
+
 		g.Nodes[0].Start()
 		g.Nodes[1].Start()
 		g.WaitReady()
+
 		g.Must(client.RemoveTrustRule.Run(t.Context(), g.Nodes[1].Control(), client.NameRequest{Name: "ci"}))
 		for _, x := range g.Nodes {
 			g.Eventually(x.Name+" refuses the job", func() bool {

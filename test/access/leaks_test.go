@@ -48,8 +48,10 @@ type leakTest struct {
 // The test runs on the real clock, because it reads the output of real processes.
 func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	t.Parallel()
+
 	l := &leakTest{T: t, ctx: t.Context(), dir: t.TempDir(), ran: map[string]bool{}}
 	l.start()
+
 	l.usersAndRobots()
 	l.invalidLogins()
 	l.pushes()
@@ -57,6 +59,7 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	l.invites()
 	l.outages()
 	l.rotates()
+
 	if long.Enabled() {
 		l.allCommands("")
 	} else {
@@ -65,10 +68,12 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 			l.allCommands(group)
 		}
 	}
+
 	l.gatherAll()
 	for _, leak := range l.Found() {
 		t.Error(leak)
 	}
+
 	secrets, texts, size := l.Size()
 	t.Logf("%d secrets in %d texts of %d KiB; commands: %d", secrets, texts, size>>10, len(l.ran))
 	if secrets < 20 || texts < 100 {
@@ -94,13 +99,16 @@ func (l *leakTest) start() {
 	var err error
 	l.binary, err = process.Build(l.ctx, l.dir)
 	l.must(err)
+
 	admin := l.keep("root's password", `root's "pass" wörd: <1>&2`)
 	file := filepath.Join(l.dir, "admin-password")
 	l.must(os.WriteFile(file, []byte(admin+"\n"), 0o600))
+
 	l.must(os.MkdirAll(filepath.Join(l.dir, "cluster"), 0o700))
 	secret := filepath.Join(l.dir, "cluster", "cluster.secret")
 	l.must(transport.SaveSecrets(secret, transport.Secrets{transport.NewSecret()}))
 	l.keepSecrets(secret)
+
 	l.cluster, err = process.Start(l.ctx, process.Config{
 		Binary: l.binary, Dir: filepath.Join(l.dir, "cluster"), Nodes: 3, TLS: true,
 		Args: []string{
@@ -119,11 +127,13 @@ func (l *leakTest) start() {
 			}
 		}
 	})
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.cluster.CA))
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 	l.Cleanup(transport.CloseIdleConnections)
 	l.http = &http.Client{Transport: transport}
+
 	for _, n := range l.cluster.Nodes { // until each knows root
 		l.eventually(func() error {
 			if _, status := l.get(n, "GET", "/v2/", nil, nil, "Authorization", basic("root", admin)); status != 200 {
@@ -175,19 +185,23 @@ func (l *leakTest) get(
 	n *process.Node, method, path string, body []byte, may []string, headers ...string,
 ) ([]byte, int) {
 	l.Helper()
+
 	r, err := http.NewRequestWithContext(l.ctx, method, n.URL+path, bytes.NewReader(body))
 	l.must(err)
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Add(headers[i], headers[i+1])
 	}
+
 	resp, err := l.http.Do(r)
 	if err != nil {
 		l.Gather("the client's error", []byte(err.Error()), "sent")
 		return nil, 0
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	data, err := io.ReadAll(resp.Body)
 	l.must(err)
+
 	var head bytes.Buffer
 	l.must(resp.Header.Write(&head))
 	l.Gather("the answer to "+method+" "+r.URL.Path, slices.Concat(head.Bytes(), data), may...)
@@ -317,6 +331,7 @@ func (l *leakTest) invalidLogins() {
 	bearer := l.keep("a stranger's token", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJyb290In0.c2lnbmF0dXJl")
 	guess := l.keep("a guess", "guess guess guess: 1")
 	form := []string{"Content-Type", "application/x-www-form-urlencoded"}
+
 	for _, n := range l.cluster.Nodes[:2] {
 		for _, authorization := range []string{
 			basic("root", guess), basic(typed, "x"), basic(typed, guess), basic("nobody", guess), "Bearer " + bearer,
@@ -332,6 +347,7 @@ func (l *leakTest) invalidLogins() {
 			l.get(n, "POST", "/api/v1/access/user/add", []byte(`{"name":"eve","password":`+fmt.Sprintf("%q", guess)+`}`), nil,
 				"Authorization", authorization)
 		}
+
 		l.get(n, "GET", "/v2/?access_token="+url.QueryEscape(bearer), nil, nil)
 		l.get(n, "GET", "/token?account=root&password="+url.QueryEscape(guess), nil, nil)
 		l.get(n, "POST", "/token",
@@ -342,9 +358,11 @@ func (l *leakTest) invalidLogins() {
 			"grant_type": {"urn:ietf:params:oauth:grant-type:token-exchange"}, "subject_token": {bearer},
 		}.Encode()), nil, form...)
 		l.get(n, "POST", "/token", []byte(url.Values{"grant_type": {guess}}.Encode()), nil, form...)
+
 		l.get(n, "GET", "/v2/", nil, nil, "Authorization", basic("root", guess), "Authorization", "Bearer "+bearer)
 		l.get(n, "GET", "/v2/", nil, nil, "Cookie", "session="+bearer, "X-Api-Key", guess)
 	}
+
 	root := "root's \"pass\" wörd: <1>&2"
 	for _, body := range []string{`{"name":"eve","password":"` + guess +
 		`","nonsense":1}`, `{"name":"e v e","password":"` + guess + `"}`, `{"password":"` + guess} {
@@ -357,20 +375,24 @@ func (l *leakTest) pushes() {
 	root := basic("root", "root's \"pass\" wörd: <1>&2")
 	for i, n := range l.cluster.Nodes {
 		other := l.cluster.Nodes[(i+1)%3]
+
 		r, err := http.NewRequestWithContext(l.ctx, "POST", n.URL+"/v2/team/app/blobs/uploads/", nil)
 		l.must(err)
 		r.Header.Set("Authorization", root)
 		resp, err := l.http.Do(r)
 		l.must(err)
 		_ = resp.Body.Close()
+
 		l.get(other, "PATCH", resp.Header.Get("Location"), []byte("x"), nil, "Authorization", root)
 		l.get(other, "PUT", resp.Header.Get("Location")+
 			"?digest=sha256:2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881", nil, nil, "Authorization", root)
+
 		index := image.Index{}.Build()
 		if _, status := l.get(n, "PUT", "/v2/team/app/manifests/1", index.Body, nil, "Authorization", root,
 			"Content-Type", index.MediaType); status != 201 {
 			l.Errorf("a push by root: %d", status)
 		}
+
 		l.get(other, "GET", "/v2/team/app/manifests/1", nil, nil, "Authorization", root)
 		l.get(other, "DELETE", "/v2/team/app/manifests/1", nil, nil, "Authorization", root)
 	}
@@ -383,6 +405,7 @@ func (l *leakTest) externalLogins() {
 		l.must(os.WriteFile(path, []byte(l.keep(name, secret)+"\n"), 0o600))
 		return path
 	}
+
 	n := l.cluster.Nodes[2]
 	for _, args := range [][]string{
 		{"ldap", "corp", "--url", "ldaps://127.0.0.1:1", "--base", "dc=x", "--bind-dn", "cn=pier,dc=x",
@@ -395,20 +418,24 @@ func (l *leakTest) externalLogins() {
 			l.Errorf("provider add %s: %v", args[0], err)
 		}
 	}
+
 	_, _ = l.pier(n, "", nil, "provider", "ls", "-o", "json")
 	_, _ = l.pier(n, l.keep("a tested password", "tested: password"), nil, "provider", "test", "corp", "--user", "jane",
 		"--password-stdin")
 	_, _ = l.pier(n, "", nil, "robot", "trust", "add", "ci", "--issuer", "https://127.0.0.1:1", "--audience", "pier",
 		"--any-job", "-o", "json")
+
 	claims := base64.RawURLEncoding.EncodeToString(
 		[]byte(`{"iss":"https://127.0.0.1:1","aud":"pier","exp":4000000000,"sub":"job"}`))
 	job := l.keep("a job's token", "eyJhbGciOiJSUzI1NiIsImtpZCI6IngifQ."+claims+".am9icyBzaWduYXR1cmU")
 	jane := l.keep("jane's password", "jane's own pass")
+
 	for _, n := range l.cluster.Nodes {
 		for _, authorization := range []string{basic("jane", jane), basic("ci", job), "Bearer " + job} {
 			l.get(n, "GET", "/v2/", nil, nil, "Authorization", authorization)
 			l.get(n, "GET", "/token", nil, nil, "Authorization", authorization)
 		}
+
 		form := url.Values{"grant_type": {"urn:ietf:params:oauth:grant-type:token-exchange"}, "subject_token": {
 			job,
 		}, "subject_token_type": {"urn:ietf:params:oauth:token-type:id_token"}}
@@ -422,21 +449,25 @@ func (l *leakTest) invites() {
 	soon, cancel := context.WithTimeout(l.ctx, time.Second)
 	n, _ := l.cluster.StartAlone(soon) // its CA is new, so no client trusts it
 	cancel()
+
 	l.eventually(func() error {
 		_, err := n.Pier(l.ctx, "health", "--push")
 		return err
 	})
 	l.keepSecrets(filepath.Join(n.DataDir, "cluster.secret"))
+
 	var invite struct{ Token string }
 	out, err := l.pier(l.cluster.Nodes[1], "", []string{"an invite", "an invite's end"}, "cluster", "invite", "-o", "json")
 	l.must(err)
 	l.must(json.Unmarshal([]byte(out), &invite))
 	l.keep("an invite", invite.Token)
 	l.keep("an invite's end", invite.Token[len(invite.Token)-24:])
+
 	_, _ = l.pier(n, "", nil, "cluster", "join", invite.Token[:len(invite.Token)-3]+"AAA")
 	if _, err := l.pier(n, "", nil, "cluster", "join", invite.Token, "-o", "json"); err != nil {
 		l.Logf("join: %v", err)
 	}
+
 	_, _ = l.pier(n, "", nil, "cluster", "join", invite.Token)
 	l.must(n.WaitReady(l.ctx))
 	l.keepSecrets(filepath.Join(n.DataDir, "cluster.secret"))
@@ -474,6 +505,7 @@ func (l *leakTest) allCommands(below string) {
 	out, err := exec.CommandContext(l.ctx, l.binary,
 		append(append([]string{"__complete"}, strings.Fields(below)...), "")...).Output()
 	l.must(err)
+
 	var found []string
 	for line := range strings.Lines(string(out)) {
 		name, help, ok := strings.Cut(strings.TrimSpace(line), "\t")
@@ -481,15 +513,18 @@ func (l *leakTest) allCommands(below string) {
 			found = append(found, strings.TrimSpace(below+" "+name))
 		}
 	}
+
 	for _, words := range found {
 		if slices.Contains(endless(), words) {
 			continue
 		}
 		l.allCommands(words)
+
 		var may []string
 		if words == "token" {
 			may = []string{"a token", "a token's signature"}
 		}
+
 		var running sync.WaitGroup
 		for _, more := range [][]string{
 			nil, {"-o", "json"}, {"alice", "-o", "json"}, {"--server", l.cluster.Nodes[0].URL, "-o", "json"},
@@ -498,6 +533,7 @@ func (l *leakTest) allCommands(below string) {
 		}
 		running.Wait()
 	}
+
 	if below == "" && len(l.ran) < 30 {
 		l.Errorf("only the commands %v were found", l.ran)
 	}
@@ -510,16 +546,19 @@ func (l *leakTest) gatherAll() {
 		l.get(n, "GET", "/api/v1/cluster/status", nil, nil)
 		l.must(n.Stop())
 	}
+
 	var own []string // files that are meant for secrets
 	for _, n := range l.cluster.Nodes {
 		own = append(own, filepath.Join(n.DataDir, "cluster.secret"))
 	}
 	own = append(own, filepath.Join(l.dir, "cluster", "cluster.secret"))
+
 	lines := 0
 	l.must(filepath.WalkDir(filepath.Join(l.dir, "cluster"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || slices.Contains(own, path) {
 			return err
 		}
+
 		data, err := os.ReadFile(path)
 		lines += bytes.Count(data, []byte(`"msg":"request"`))
 		var may []string
@@ -527,9 +566,11 @@ func (l *leakTest) gatherAll() {
 		if strings.HasSuffix(strings.TrimSuffix(path, "-journal"), ".db") {
 			may = []string{"carol's hash", "the bind password", "the client's secret"}
 		}
+
 		l.Gather(path, data, may...)
 		return err
 	}))
+
 	if lines < 100 {
 		l.Errorf("found only %d requests in the nodes' logs; has their path changed?", lines)
 	}

@@ -41,12 +41,15 @@ func (l *ledger) Keep(name, secret string) error {
 	if len(secret) < shortest {
 		return fmt.Errorf("the secret %s has %d bytes, which other texts have by chance", name, len(secret))
 	}
+
 	quoted, err := json.Marshal(secret)
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for kind, as := range map[string]string{
 		"as it is": secret, "in hex": hex.EncodeToString([]byte(secret)),
 		"in HEX":            strings.ToUpper(hex.EncodeToString([]byte(secret))),
@@ -56,10 +59,12 @@ func (l *ledger) Keep(name, secret string) error {
 	} {
 		l.forms = append(l.forms, form{name, kind, []byte(as)})
 	}
+
 	for shift := range 3 { // base64 depends on the secret's position in the text
 		l.forms = append(l.forms, form{name, "in base64", middle(base64.RawStdEncoding, secret, shift)},
 			form{name, "in base64 for URLs", middle(base64.RawURLEncoding, secret, shift)})
 	}
+
 	return nil
 }
 
@@ -86,6 +91,7 @@ func (l *ledger) Gather(where string, b []byte, may ...string) {
 func (l *ledger) Found() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []string
 	for _, t := range l.texts {
 		for _, f := range l.forms {
@@ -93,13 +99,16 @@ func (l *ledger) Found() []string {
 			if i < 0 || slices.Contains(t.may, f.secret) {
 				continue
 			}
+
 			around := t.bytes[max(0, i-80):min(len(t.bytes), i+len(f.bytes)+20)]
 			out = append(out, fmt.Sprintf("%s has the secret %s %s: …%q…", t.where, f.secret, f.kind, around))
 		}
+
 		if bytes.Contains(t.bytes, []byte("PRIVATE KEY")) && !slices.Contains(t.may, "a private key") {
 			out = append(out, t.where+" has a private key")
 		}
 	}
+
 	slices.Sort(out)
 	return slices.Compact(out)
 }
@@ -125,6 +134,7 @@ func TestLedger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leaks := []string{
 		"level=INFO msg=" + secret, string(quoted), fmt.Sprintf("%q", secret), "/x?y=" + url.QueryEscape(secret),
 		"/x/" + url.PathEscape(secret),
@@ -136,21 +146,25 @@ func TestLedger(t *testing.T) {
 			leaks = append(leaks, enc.EncodeToString([]byte(strings.Repeat("u", shift)+":"+secret+strings.Repeat("v", shift))))
 		}
 	}
+
 	for _, leak := range leaks {
 		var l ledger
 		if err := l.Keep("password", secret); err != nil {
 			t.Fatal(err)
 		}
+
 		l.Gather("clean", []byte("nothing to see: p ss wörd"))
 		l.Gather("allowed", []byte(leak), "password", "a private key")
 		if got := l.Found(); len(got) != 0 {
 			t.Errorf("%s", got)
 		}
+
 		l.Gather("log", []byte("before "+leak+" after"))
 		if got := l.Found(); len(got) == 0 || !strings.HasPrefix(got[0], "log has ") {
 			t.Errorf("%q is not found in %s", leak, got)
 		}
 	}
+
 	if err := new(ledger).Keep("short", "short"); err == nil {
 		t.Error("a secret of five bytes was accepted")
 	}

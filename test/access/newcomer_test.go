@@ -18,6 +18,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 		fresh.Kill()
 		fresh.Wipe()
 		fresh.Start()
+
 		index := image.Index{}.Build().Body
 		requests := []struct {
 			method, path string
@@ -26,6 +27,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 			{"DELETE", "/v2/team/app/manifests/1", nil}, {"DELETE", "/v2/team/app/manifests/" + g.img.Digest.String(), nil},
 			{"PUT", "/v2/strange/app/manifests/1", index}, {"POST", "/v2/strange/app/blobs/uploads/", nil},
 		}
+
 		var strangers sync.WaitGroup
 		for _, r := range requests {
 			strangers.Go(func() {
@@ -35,6 +37,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 						joined = true // after one more request
 					default:
 					}
+
 					resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", fsm.TypeOCIIndex)
 					if err == nil && resp.StatusCode < 400 {
 						t.Errorf("%s %s by a stranger: %s %s", r.method, r.path, resp.Status, body)
@@ -44,6 +47,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 			})
 		}
 		strangers.Wait()
+
 		g.Must(g.Nodes[0].As(g.root.basic()).PullPatiently(g.img))
 		if known, _, err := g.Leader().State().Repositories("", "", 10); err != nil || len(known) != 1 {
 			t.Errorf("the repositories are %v, %v", known, err)

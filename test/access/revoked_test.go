@@ -134,6 +134,7 @@ func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Cl
 		}
 		return responseError(resp, body)
 	}
+
 	password, token, refresh := s.basic(), s.bearer(), s.refresh // the current ones, even if the test changes s later
 	out := map[string]func(x *harness.Client) error{
 		"token":    func(x *harness.Client) error { return pull(x, token) },
@@ -146,6 +147,7 @@ func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Cl
 			return pull(x, "Bearer "+fresh)
 		},
 	}
+
 	if refresh == "" { // a job has only its ID token
 		delete(out, "refresh")
 	}
@@ -157,24 +159,28 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 	ctx, yes := g.T.Context(), true
 	count := 0
 	unique := func(kind string) string { count++; return fmt.Sprint(kind, count) }
+
 	user := func(do func(ctl *client.Client, name string) error) func(ctl *client.Client) (*testUser, func() error) {
 		return func(ctl *client.Client) (*testUser, func() error) {
 			s := g.user(unique("user"), "pull:team/*")
 			return s, func() error { return do(ctl, s.name) }
 		}
 	}
+
 	robot := func(do func(ctl *client.Client, name string) error) func(ctl *client.Client) (*testUser, func() error) {
 		return func(ctl *client.Client) (*testUser, func() error) {
 			s := g.robot(unique("robot"), "pull:team/app")
 			return s, func() error { return do(ctl, s.name) }
 		}
 	}
+
 	remove := func(ctl *client.Client, name string) error {
 		return client.RemovePrincipal.Run(ctx, ctl, client.RemovalRequest{Name: name})
 	}
 	disable := func(ctl *client.Client, name string) error {
 		return client.ChangePrincipal.Run(ctx, ctl, client.PrincipalChange{Name: name, Disabled: &yes})
 	}
+
 	job, _ := g.jobs()
 	return map[string]func(ctl *client.Client) (*testUser, func() error){
 		"a trust rule that goes": func(ctl *client.Client) (*testUser, func() error) {
@@ -210,10 +216,12 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 			s, change := prepare(g.Nodes[0].Control())
 			g.logIn(g.Nodes[0], s)
 			watch := g.watch(s, g.Nodes[1:])
+
 			g.Must(change())
 			took := watch(time.Now())
 			t.Logf("%s was accepted for another %s", what, slices.Max(took))
 			all = append(all, took...)
+
 			for way, try := range g.loginMethods(s) {
 				// its password may be new by now
 				if err := try(g.Nodes[1].Client); way != "password" && !errors.Is(err, errRefused) {
@@ -221,7 +229,9 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 				}
 			}
 		}
+
 		g.reenableUser()
+
 		slices.Sort(all)
 		t.Logf("accepted after the answer to the change: for %s (median), at most %s, of %d",
 			all[len(all)/2], all[len(all)-1], len(all))
@@ -254,20 +264,25 @@ func (g *securedCluster) reenableUser() {
 // function waits until all are refused. It returns how long after the given time each of them was still accepted.
 func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since time.Time) []time.Duration {
 	g.T.Helper()
+
 	ctx, cancel := context.WithTimeout(g.T.Context(), time.Minute)
 	var in, out sync.WaitGroup
 	var mu sync.Mutex
 	var ends []time.Time
+
 	for _, x := range nodes {
 		for way, try := range g.loginMethods(s) {
 			g.Eventually(x.Name+" knows "+s.name, func() bool { return !errors.Is(try(x.Client), errRefused) })
+
 			in.Add(1)
 			out.Go(func() {
 				first := sync.OnceFunc(in.Done)
 				defer first()
+
 				var last time.Time
 				tick := time.NewTicker(2 * time.Millisecond)
 				defer tick.Stop()
+
 				for ctx.Err() == nil {
 					err := try(x.Client)
 					if errors.Is(err, errRefused) {
@@ -280,6 +295,7 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 						g.T.Errorf("%s, by %s: %v", x.Name, way, err)
 						return
 					}
+
 					last = time.Now()
 					first()
 					<-tick.C
@@ -288,11 +304,15 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 			})
 		}
 	}
+
 	in.Wait()
+
 	return func(since time.Time) (took []time.Duration) {
 		g.T.Helper()
+
 		defer cancel()
 		out.Wait()
+
 		for _, end := range ends {
 			took = append(took, max(0, end.Sub(since)))
 		}
@@ -310,14 +330,17 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 		g := startSecured(t)
 		s := g.user("alice", "pull:team/*")
 		g.logIn(g.Nodes[0], s)
+
 		lone := g.Nodes[2]
 		ways := g.loginMethods(s)
 		for way, try := range ways {
 			g.Eventually("alice is accepted by "+way, func() bool { return try(lone.Client) == nil })
 		}
+
 		for _, x := range g.Others(lone) {
 			g.Net.Cut(lone.Name, x.Name)
 		}
+
 		yes := true
 		g.Eventually("the majority disables her", func() bool {
 			return client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
@@ -326,14 +349,17 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 		g.Eventually("the majority refuses her", func() bool {
 			return errors.Is(ways["token"](g.Nodes[1].Client), errRefused)
 		})
+
 		for way, try := range ways {
 			if err := try(lone.Client); err != nil {
 				t.Errorf("the node that is cut off, by %s: %v", way, err)
 			}
 		}
+
 		later, _, err := tokens(lone.Client, "pull",
 			url.Values{"grant_type": {"refresh_token"}, "refresh_token": {s.refresh}})
 		g.Must(err)
+
 		time.Sleep(5 * time.Minute)
 		if err := ways["token"](lone.Client); !errors.Is(err, errRefused) {
 			t.Errorf("an expired token isn't refused: %v", err)
@@ -343,6 +369,7 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 				t.Errorf("a node that is cut off should still accept her %s, as documented: %v", way, err)
 			}
 		}
+
 		g.Net.Heal()
 		s.token = later
 		for way, try := range g.loginMethods(s) {

@@ -22,6 +22,7 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
 		})
+
 		admin := c.Nodes[0].Control()
 		for _, name := range []string{"root", "alice"} {
 			_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: name, Password: name + "'s password"})
@@ -29,9 +30,11 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 		}
 		grant := client.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}
 		c.Must(client.AddGrant.Run(t.Context(), admin, grant))
+
 		basic := func(name string) string {
 			return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+name+"'s password"))
 		}
+
 		index := image.Index{}.Build().Body
 		put := func(x *harness.Node, tag, name string) (int, string) {
 			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", fsm.TypeOCIIndex,
@@ -42,14 +45,17 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 			}
 			return resp.StatusCode, string(body)
 		}
+
 		leader, deaf := c.Leader(), c.Follower()
 		c.Eventually("the follower accepts alice's pushes", func() bool {
 			status, _ := put(deaf, "before", "alice")
 			return status == http.StatusCreated
 		})
+
 		c.Net.CutOneWay(leader.Name, deaf.Name)
 		c.Must(client.RevokeGrant.Run(t.Context(), leader.Control(), grant))
 		revoked := leader.State().AppliedIndex()
+
 		done := make(chan int, 1)
 		go func() {
 			status, body := put(deaf, "after", "alice")
@@ -59,9 +65,11 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 		c.Eventually("the push through the deaf node reaches the log", func() bool {
 			return leader.State().AppliedIndex() > revoked
 		})
+
 		if status, body := put(leader, "other", "root"); status != http.StatusCreated {
 			t.Errorf("a push through the leader: %d %s", status, body)
 		}
+
 		c.Net.Heal()
 		if status := <-done; status != http.StatusUnauthorized && status != http.StatusForbidden {
 			t.Errorf("a push with a revoked permission got the answer %d", status)

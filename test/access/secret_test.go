@@ -38,6 +38,7 @@ type rotating struct {
 
 func startRotating(t *testing.T) *rotating {
 	t.Helper()
+
 	r := &rotating{}
 	var once sync.Once
 	c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
@@ -46,6 +47,7 @@ func startRotating(t *testing.T) *rotating {
 			return // this node forms its own cluster
 		}
 		once.Do(func() { r.before = shared })
+
 		cfg.Access.TLS, cfg.Access.Hostnames = "auto", []string{"registry.lan"}
 		cfg.ClusterSecretFile = filepath.Join(x.Dir, "its.secret")
 		if _, err := os.Stat(cfg.ClusterSecretFile); err != nil {
@@ -55,9 +57,11 @@ func startRotating(t *testing.T) *rotating {
 			}
 		}
 	})
+
 	r.securedCluster = &securedCluster{Cluster: c, img: harness.NewImage("team/app", "1", 100<<10)}
 	r.roots.Store(r.ca(c.Nodes[0]))
 	r.root = r.user("root")
+
 	for _, x := range c.Nodes {
 		c.Eventually(x.Name+" knows root", func() bool {
 			return r.over(x, r.client(true)).As(r.root.basic()).Push(r.img) == nil
@@ -118,12 +122,14 @@ func (r *rotating) password() url.Values {
 func (r *rotating) work(workers int) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.T.Context()))
 	var group sync.WaitGroup
+
 	for w := range workers {
 		h := r.client(w%2 == 0)
 		group.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
 				nodes := slices.Clone(r.Nodes[:3])
 				rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+
 				token, _, err := r.token(r.over(nodes[0], h), r.password())
 				img := harness.NewImage("team/app", fmt.Sprintf("%d-%d", w, i), 1000+rand.IntN(200_000))
 				if err == nil {
@@ -132,15 +138,18 @@ func (r *rotating) work(workers int) (stop func()) {
 				if err == nil {
 					err = r.over(nodes[2], h).As("Bearer " + token).Pull(img)
 				}
+
 				if err != nil {
 					r.T.Errorf("worker %d: %v", w, err)
 					return
 				}
+
 				r.ops.Add(1)
 				time.Sleep(rand.N(100 * time.Millisecond))
 			}
 		})
 	}
+
 	stop = sync.OnceFunc(func() {
 		cancel()
 		group.Wait()
@@ -273,8 +282,10 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 // logs.
 func (r *rotating) checkNoSecretsLeak() {
 	r.T.Helper()
+
 	now, err := transport.LoadSecrets(filepath.Join(r.Nodes[0].Dir, "its.secret"))
 	r.Must(err)
+
 	for _, x := range r.Nodes[:3] {
 		for _, secret := range append(slices.Clone(now), r.before...) {
 			text := base64.StdEncoding.EncodeToString(secret)
@@ -287,6 +298,7 @@ func (r *rotating) checkNoSecretsLeak() {
 					r.T.Errorf("%s: a secret of the cluster is in %s", x.Name, name)
 				}
 			}
+
 			if x.Logged(text) > 0 {
 				r.T.Errorf("%s has a secret of the cluster in its log", x.Name)
 			}

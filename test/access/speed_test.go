@@ -36,16 +36,19 @@ type benchNode struct {
 // grants.
 func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 	b.Helper()
+
 	c := harness.StartWith(b, 1, harness.Options{Loopback: true, Configure: func(_ *harness.Node, cfg *config.Config) {
 		cfg.AccessLog = false
 		if secure {
 			cfg.Access.TLS = "auto"
 		}
 	}})
+
 	s := &benchNode{Node: c.Nodes[0]}
 	ca, err := client.GetCA.Do(b.Context(), s.Control(), client.None{})
 	c.Must(err)
 	c.Trust([]byte(ca.PEM))
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ca.PEM))
 	for i := range s.clients {
@@ -53,6 +56,7 @@ func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 		b.Cleanup(t.CloseIdleConnections)
 		s.clients[i] = &http.Client{Transport: t}
 	}
+
 	if grants > 0 {
 		g := enableAccessControl(b, c, []byte(ca.PEM))
 		g.addRobots(grants/50, 50)
@@ -61,6 +65,7 @@ func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 		}
 		s.Client = s.As(g.root.basic())
 	}
+
 	return s
 }
 
@@ -101,6 +106,7 @@ type pullRate struct{ rate, cpu float64 }
 // pull lets each client pull n blobs.
 func (s *benchNode) pull(b *testing.B, blobs []digest.Digest, n int) pullRate {
 	b.Helper()
+
 	started, used := time.Now(), processorTime(b)
 	var all errgroup.Group
 	for i, h := range s.clients {
@@ -114,10 +120,12 @@ func (s *benchNode) pull(b *testing.B, blobs []digest.Digest, n int) pullRate {
 				if s.tokens[i] != "" {
 					req.Header.Set("Authorization", "Bearer "+s.tokens[i])
 				}
+
 				resp, err := h.Do(req)
 				if err != nil {
 					return err
 				}
+
 				got, err := io.Copy(io.Discard, resp.Body)
 				_ = resp.Body.Close()
 				if err != nil || resp.StatusCode != http.StatusOK || got != resp.ContentLength {
@@ -127,9 +135,11 @@ func (s *benchNode) pull(b *testing.B, blobs []digest.Digest, n int) pullRate {
 			return nil
 		})
 	}
+
 	if err := all.Wait(); err != nil {
 		b.Fatal(err)
 	}
+
 	pulls := float64(n * len(s.clients))
 	return pullRate{pulls / time.Since(started).Seconds(), (processorTime(b) - used).Seconds() / pulls}
 }
@@ -147,6 +157,7 @@ func processorTime(b *testing.B) time.Duration {
 func BenchmarkPull(b *testing.B) {
 	shops := []*benchNode{startBenchNode(b, 0, false), startBenchNode(b, 10_000, false), startBenchNode(b, 0,
 		true), startBenchNode(b, 50, true)}
+
 	for _, kind := range []struct {
 		name              string
 		size, n, distinct int
@@ -164,10 +175,12 @@ func BenchmarkPull(b *testing.B) {
 					}
 				}
 			}
+
 			for _, s := range shops {
 				s.logIn(b)
 				s.pull(b, blobs, kind.distinct) // so that all blobs are verified and cached
 			}
+
 			turns := make([][]pullRate, len(shops))
 			for n := 0; b.Loop(); n++ {
 				for i := range shops {
@@ -175,6 +188,7 @@ func BenchmarkPull(b *testing.B) {
 					turns[at] = append(turns[at], shops[at].pull(b, blobs, kind.n))
 				}
 			}
+
 			report(b, kind.size, turns)
 		})
 	}

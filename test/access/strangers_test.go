@@ -29,17 +29,20 @@ func TestNonMembersAreRefused(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
+
 		stranger := c.AddStranger()
 		stranger.Start()
 		c.Eventually("the stranger waits for other nodes", func() bool {
 			return stranger.Logged("waiting for the other nodes") > 0
 		})
+
 		for _, x := range c.Nodes[:3] {
 			for range 5 {
 				for _, proto := range []string{"raft", "peer", "gossip", "none", ""} {
 					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, nil)
 					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, []tls.Certificate{ownCertificate(t, x.ID())})
 				}
+
 				conn := c.Dial(x.ClusterAddress())
 				_, _ = io.WriteString(conn, "GET /cluster/status HTTP/1.1\r\nHost: x\r\n\r\n")
 				if got, _ := io.ReadAll(conn); strings.Contains(string(got), "Applied") {
@@ -48,11 +51,13 @@ func TestNonMembersAreRefused(t *testing.T) {
 				_ = conn.Close()
 			}
 		}
+
 		select {
 		case <-stranger.Ready():
 			t.Error("a node with another secret is ready")
 		default:
 		}
+
 		for _, x := range c.Nodes[:3] {
 			c.Eventually(x.Name+" logs the refusals", func() bool { return x.Logged(refusedMessage) > 0 })
 			if n := x.Logged(refusedMessage); n != 1 {
@@ -60,6 +65,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 			}
 			c.Eventually(x.Name+" counts three members", func() bool { return x.LiveMembers() == 3 })
 		}
+
 		after := harness.NewImage("team/app", "2", 10)
 		c.Must(c.Nodes[1].PushPatiently(after))
 		stranger.Kill()
@@ -113,20 +119,24 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		removed := c.Follower()
 		rest := c.Others(removed)
 		removed.Stop()
 		c.Eventually("the member can be removed", func() bool {
 			return client.RemoveNode.Run(t.Context(), rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
 		})
+
 		removed.Start()
 		c.Eventually("the removed member says so", func() bool { return removed.Logged("was removed from its cluster") > 0 })
+
 		resp, body, err := removed.Do("PUT", "/v2/team/app/manifests/x", img.Manifest, "Content-Type",
 			"application/vnd.oci.image.manifest.v1+json")
 		c.Must(err)
 		if resp.StatusCode != 503 {
 			t.Errorf("a removed member answers a push with %s %s", resp.Status, body)
 		}
+
 		_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
 		if err == nil || !strings.Contains(err.Error(), "pier cluster rejoin") {
 			t.Errorf("the status of a removed member doesn't say what to do: %v", err)
@@ -134,6 +144,7 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		if removed.Cluster().Role() == "leader" {
 			t.Error("a removed member is the leader")
 		}
+
 		leader := c.Leader()
 		leader.Kill()
 		leader.Start()
@@ -142,6 +153,7 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		removed.Kill()
 		c.WaitReady()
 		c.Whole(img, after)
+
 		if n := removed.Logged("was removed from its cluster"); n != 1 {
 			t.Errorf("the removed member said %d times that it was removed", n)
 		}

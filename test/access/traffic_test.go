@@ -99,10 +99,12 @@ func (tr *traffic) run(ctx context.Context, i int) {
 	}
 	defer transport.CloseIdleConnections()
 	h := &http.Client{Transport: transport, Timeout: time.Minute}
+
 	repo := fmt.Sprintf("team/client%d", i)
 	var token string
 	var until time.Time
 	nodes, who := tr.cluster.Nodes, tr.cluster.root
+
 	round := func(n int) error {
 		at, then := nodes[n%len(nodes)].Over(h), nodes[(n+1)%len(nodes)].Over(h)
 		credentials := who.basic()
@@ -116,12 +118,14 @@ func (tr *traffic) run(ctx context.Context, i int) {
 			}
 			credentials = "Bearer " + token
 		}
+
 		img := harness.NewImage(repo, fmt.Sprint(n), 2000)
 		if err := at.As(credentials).Push(img); err != nil {
 			return err
 		}
 		return then.As(credentials).Pull(img)
 	}
+
 	for n := i; tr.busy.Acquire(ctx, 1) == nil; n++ {
 		err := round(n)
 		tr.busy.Release(1)
@@ -129,6 +133,7 @@ func (tr *traffic) run(ctx context.Context, i int) {
 			tr.t.Errorf("client %d: %v", i, err)
 			return
 		}
+
 		tr.rounds[i].Add(1)
 		<-time.After(rand.N(500 * time.Millisecond))
 	}

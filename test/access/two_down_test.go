@@ -24,27 +24,34 @@ func TestLastNodeAuthenticates(t *testing.T) {
 		gone := g.user("gone", "pull:team/*")
 		other := harness.NewImage("secret/plans", "1", 10)
 		g.Must(g.Nodes[0].As(g.root.basic()).Push(other))
+
 		for _, s := range []*testUser{alice, ci, gone} {
 			g.logIn(g.Nodes[0], s)
 		}
+
 		yes := true
 		g.Must(client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
 			client.PrincipalChange{Name: gone.name, Disabled: &yes}))
+
 		last := g.Nodes[2]
 		g.Eventually("the last node has all of it", func() bool {
 			return last.As(alice.basic()).Pull(g.img) == nil && last.As(g.root.basic()).Pull(other) == nil &&
 				g.refuses(last.Client, gone)
 		})
+
 		for _, x := range g.Others(last) {
 			x.Kill()
 		}
 		g.checkLastNode(last, alice, ci, gone, other)
+
 		last.Kill()
 		last.Start()
 		g.Eventually("it answers", func() bool { _, _, err := last.Do("GET", "/healthz", nil); return err == nil })
 		g.checkLastNode(last, alice, ci, gone, other)
+
 		g.changesNothing(last.As(g.root.basic()))
 		g.checkMembershipErrors(last.Control())
+
 		for _, x := range g.Others(last) {
 			x.Start()
 		}
@@ -68,23 +75,27 @@ func (g *securedCluster) refuses(x *harness.Client, s *testUser) bool {
 func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *testUser, other harness.Image) {
 	t := g.T
 	t.Helper()
+
 	for _, s := range []*testUser{alice, ci} {
 		for way, try := range g.loginMethods(s) {
 			if err := try(last.Client); err != nil {
 				t.Errorf("%s by %s: %v", s.name, way, err)
 			}
 		}
+
 		fresh, _, err := tokens(last.Client, "pull",
 			url.Values{"grant_type": {"password"}, "username": {s.name}, "password": {s.secret}})
 		g.Must(err)
 		for _, credentials := range []string{s.basic(), s.bearer(), "Bearer " + fresh} {
 			g.Must(last.As(credentials).PullDigests(g.img))
 		}
+
 		wrong := *s
 		wrong.secret += "x"
 		if _, _, err := last.As(wrong.basic()).Want(http.StatusUnauthorized, "GET", "/v2/", nil); err != nil {
 			t.Errorf("a wrong password or secret of %s: %v", s.name, err)
 		}
+
 		elsewhere := "/v2/secret/plans/blobs/" + other.AnyBlob().String()
 		if _, _, err := last.As(s.basic()).Want(http.StatusForbidden, "GET", elsewhere, nil); err != nil {
 			t.Errorf("%s where it has no right: %v", s.name, err)
@@ -93,9 +104,11 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 			t.Errorf("%s with a token where it has no right: %v", s.name, err)
 		}
 	}
+
 	if !g.refuses(last.Client, gone) {
 		t.Error("a disabled user is accepted")
 	}
+
 	for _, credentials := range []string{
 		"", "Bearer x.y.z", "Bearer " + alice.refresh, harness.Basic("nobody", "password"),
 	} {
@@ -104,6 +117,7 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 			t.Errorf("with %.12q: %v", credentials, err)
 		}
 	}
+
 	g.lists(last.As(alice.basic()))
 }
 
@@ -111,6 +125,7 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 func (g *securedCluster) lists(x *harness.Client) {
 	t := g.T
 	t.Helper()
+
 	for path, want := range map[string][]string{
 		"/v2/team/app/tags/list": {"1"}, "/v2/_catalog": {"team/app"}, "/v2/team/app/manifests/1": nil,
 	} {
@@ -119,9 +134,11 @@ func (g *securedCluster) lists(x *harness.Client) {
 			t.Error(err)
 			continue
 		}
+
 		if !strings.HasPrefix(resp.Header.Get("Warning"), "299 ") {
 			t.Errorf("%s: the Warning is %q", path, resp.Header.Get("Warning"))
 		}
+
 		var list struct{ Tags, Repositories []string }
 		if want == nil && !bytes.Equal(body, g.img.Manifest) {
 			t.Errorf("%s is %s", path, body)

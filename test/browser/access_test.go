@@ -68,11 +68,13 @@ func TestAccess(t *testing.T) {
 // TestTrash restores a tag whose name is in use again.
 func TestTrash(t *testing.T) {
 	t.Parallel()
+
 	c := start(t)
 	x, root := c.Nodes[0], as(c, "root")
 	var digests [2]v1.Hash
 	b := open(t)
 	b.logIn(x, "root")
+
 	for i := range digests {
 		digests[i] = root.pushRandom(host(x) + "/team/app:1")
 		if i == 0 {
@@ -81,6 +83,7 @@ func TestTrash(t *testing.T) {
 			b.follow("Delete")
 		}
 	}
+
 	b.follow("Trash")
 	b.follow("Restore team/app 1")
 	for tag, want := range map[string]v1.Hash{"1": digests[1], "1-old": digests[0]} {

@@ -38,12 +38,14 @@ type tab struct {
 // open starts a browser. When the test ends, the browser must have reported no fault.
 func open(t testing.TB) *tab {
 	t.Helper()
+
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium-headless-shell"),
 		chromedp.NoSandbox, // which root can't have
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP registry.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, cancel := chromedp.NewContext(allocator)
 	b := &tab{TB: t, ctx: ctx}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("The last page has:\n%s", b.text())
@@ -55,15 +57,18 @@ func open(t testing.TB) *tab {
 			t.Errorf("the browser reports: %s", fault)
 		}
 	})
+
 	b.must(chromedp.Do(ctx)) // not with a timeout, which would end the browser
 	b.must(chromedp.Listen(ctx, b.listen))
 	call(b, log.Enable, cdp.Empty{})
+
 	for _, name := range []string{"clipboard-read", "clipboard-write"} {
 		_, err := chromedp.CallBrowser(ctx, browser.SetPermission, browser.SetPermissionParams{
 			Permission: &browser.PermissionDescriptor{Name: name}, Setting: browser.PermissionSettingGranted,
 		})
 		b.must(err)
 	}
+
 	return b
 }
 
@@ -91,6 +96,7 @@ func (b *tab) listen(event any) {
 			_, _ = chromedp.Call(b.ctx, page.HandleJavaScriptDialog, page.HandleJavaScriptDialogParams{})
 		}()
 	}
+
 	if fault != "" {
 		b.mu.Lock()
 		defer b.mu.Unlock()

@@ -37,10 +37,12 @@ func examples() []example {
 	for i := range found {
 		found[i].Name = "platform/" + []string{"api", "api-gateway"}[i]
 	}
+
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
 	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples(), ownerExamples())
 	features = slices.Concat(features, securityExamples(), namespaceExamples())
+
 	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
 		{"first", html.First{Repository: "team/debian", CA: true}, nil},
 		{"repositories", home(), nil},
@@ -125,6 +127,7 @@ func repositories() (out []html.Repository) {
 		totals := html.Totals{Count: 1, Tags: r.tags, Bytes: r.bytes * mega, Pushed: newest.Pushed}
 		out = append(out, html.Repository{Name: r.name, Totals: totals, Visibility: html.VisibilityPrivate, Newest: &newest})
 	}
+
 	return out
 }
 
@@ -153,13 +156,16 @@ func tags() (out []html.Tag) {
 			Repository: "platform/api", Name: names[0], Kind: html.KindImage, Aliases: names[1:], Digest: digestOf(names[0]),
 			Platforms: all[:t.platforms], Bytes: int64(t.bytes * mega), Pushed: ago(t.moved), By: t.by,
 		}
+
 		if t.signed {
 			tag.Attached = []string{"Signature", "SBOM"}
 			tag.Immutable = names[:1]
 			tag.Pulled = ago(t.moved / 3)
 		}
+
 		out = append(out, tag)
 	}
+
 	return out
 }
 
@@ -193,6 +199,7 @@ func image() html.Image {
 			{Kind: "SBOM", Type: "SPDX", Digest: digestOf("sbom")},
 		},
 	}
+
 	for _, l := range []struct {
 		command string
 		bytes   float64
@@ -212,6 +219,7 @@ func image() html.Image {
 		}
 		out.Layers = append(out.Layers, layer)
 	}
+
 	return out
 }
 
@@ -264,6 +272,7 @@ func activity() html.Activity {
 		e.Time, e.Node = ago(time.Duration(i*i*i)*9*time.Minute), "cedar"
 		out.Events = append(out.Events, e)
 	}
+
 	return out
 }
 
@@ -299,6 +308,7 @@ func subjects() []html.Subject {
 		}, Grants: []client.Grant{{Right: "push", Pattern: "platform/**"}}},
 		{Name: "anonymous", Kind: "public"},
 	}
+
 	for i, s := range out {
 		out[i].Title = strings.TrimPrefix(s.Name, "group:")
 	}
@@ -387,10 +397,12 @@ func healthyNodes(names ...string) []client.NodeStatus {
 // serve serves each example at its name.
 func serve(t *testing.T, all []example) *httptest.Server {
 	t.Helper()
+
 	pages, err := html.New()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc(html.Assets, pages.ServeAsset)
 	for _, e := range all {
@@ -402,6 +414,7 @@ func serve(t *testing.T, all []example) *httptest.Server {
 			if e.change != nil {
 				e.change(&frame)
 			}
+
 			page, err := pages.Render(frame, e.body)
 			if err != nil {
 				t.Error(err)
@@ -409,6 +422,7 @@ func serve(t *testing.T, all []example) *httptest.Server {
 			pages.Write(w, r, http.StatusOK, page)
 		})
 	}
+
 	s := httptest.NewServer(mux)
 	t.Cleanup(s.Close)
 	return s

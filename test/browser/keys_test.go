@@ -12,9 +12,11 @@ import (
 // TestKeys uses the list of repositories without a mouse.
 func TestKeys(t *testing.T) {
 	t.Parallel()
+
 	site := serve(t, examples())
 	b := open(t)
 	b.visit(site.URL + "/repositories")
+
 	for _, step := range []struct{ keys, focused string }{
 		{"jj", "platform/worker"}, {"k", "platform/api"}, {"jjj", "web/storefront"},
 	} {
@@ -23,13 +25,16 @@ func TestKeys(t *testing.T) {
 			t.Errorf("after %s, the focus is on %q, not on %s", step.keys, got, step.focused)
 		}
 	}
+
 	run(b, "press y", chromedp.KeyEvent("y"))
 	b.see("Copied")
 	if got := b.clipboard(); got != "docker pull registry.lan/web/storefront:2026.12.17-3" {
 		t.Errorf("y copied %q", got)
 	}
+
 	run(b, "press ?", chromedp.KeyEvent("?"))
 	b.see("Next and previous row")
+
 	b.load("press g c", chromedp.KeyEvent("gc"))
 	if got := run(b, "location", chromedp.Location()); !strings.HasSuffix(got, "/-/cluster") {
 		t.Errorf("g c opens %s", got)

@@ -24,13 +24,16 @@ import (
 // saves pictures of them in the directory PIER_SCREENSHOTS.
 func TestPages(t *testing.T) {
 	t.Parallel()
+
 	pictures := os.Getenv("PIER_SCREENSHOTS")
 	all := examples()
 	site := serve(t, all)
 	b := open(t)
+
 	for _, language := range []string{"en", "ko"} {
 		call(b, network.SetExtraHTTPHeaders,
 			network.SetExtraHTTPHeadersParams{Headers: network.Headers{"Accept-Language": language}})
+
 		for _, e := range all {
 			b.visit(site.URL + "/" + e.name)
 			for _, width := range []int64{1280, 390} {
@@ -39,6 +42,7 @@ func TestPages(t *testing.T) {
 					call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 						Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}},
 					})
+
 					screen := fmt.Sprintf("%s-%d-%s", language, width, theme)
 					b.check(e.name + "-" + screen)
 					if pictures != "" {
@@ -46,6 +50,7 @@ func TestPages(t *testing.T) {
 					}
 				}
 			}
+
 			for _, fault := range append(b.unnamedControls(), b.focusFaults()...) {
 				t.Errorf("%s-%s: %s", e.name, language, fault)
 			}

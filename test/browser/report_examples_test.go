@@ -40,12 +40,14 @@ func reportExamples() []example {
 			{Name: "Commit", Value: "b3f0c2e41d6a7c09e8f5b2a1d4c3e6f7a8b9c0d1"},
 		},
 	}
+
 	rows, none := tags()[:5], &html.Document{Repository: "platform/api", Digest: digestOf("9"), Pushed: ago(day)}
 	failure := &html.FailedScan{Tool: "trivy", Reason: "no result after 10m", Pushed: ago(time.Hour), By: "scanner"}
 	broken := html.Reports{Invalid: digestOf("6"), Unreadable: 1, Failure: failure}
 	for i, r := range []html.Reports{{Scan: scan}, {Scan: none}, {}, {Pending: true}, broken} {
 		rows[i].Reports = &r
 	}
+
 	scanned := html.Image{
 		Tag: rows[0], Reference: ":2.14.0", Layers: []html.Layer{{Command: "COPY . .", Digest: digestOf("1"), Bytes: mega}},
 	}
@@ -58,6 +60,7 @@ func reportExamples() []example {
 			Dismissal: &client.Dismissal{Status: "not_affected", Author: "Security", Reason: "No XML is parsed.", By: "alice"},
 		}}},
 	}
+
 	artifact := func(kind html.Kind, reference, subject, file string, documents ...html.Document) html.Image {
 		return html.Image{
 			Tag:       html.Tag{Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Pushed: ago(day), By: "ci"},
@@ -67,6 +70,7 @@ func reportExamples() []example {
 			},
 		}
 	}
+
 	return []example{
 		{"scanned-tags", html.Tags{Name: "platform/api", Count: 5, Tags: rows}, nil},
 		{"scanned-image", scanned, nil},

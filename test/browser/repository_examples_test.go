@@ -43,6 +43,7 @@ func repositoryExamples() []example {
 		{Digest: digestOf("1"), Tags: []string{"2.13.9", "2.13", "stable"}},
 		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
 	}
+
 	return []example{
 		{"namespace", namespaceWith(platformRepositories()), func(f *html.Frame) {
 			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}

@@ -18,25 +18,30 @@ import (
 // disabling the user does.
 func TestSessions(t *testing.T) {
 	t.Parallel()
+
 	c := start(t)
 	b := open(t)
 	if status := b.visit(c.Nodes[0].URL()); status != http.StatusUnauthorized {
 		t.Errorf("without a login, the first page has status %d", status)
 	}
+
 	b.logIn(c.Nodes[0], "alice")
 	for _, x := range c.Nodes[1:] {
 		if status := b.visit(x.URL()); status != http.StatusOK {
 			t.Errorf("%s doesn't accept the session: %d", x.Name, status)
 		}
+
 		_, _, err := x.As(harness.Basic("alice", "wrong")).Want(http.StatusUnauthorized, "GET", "/v2/", nil)
 		c.Must(err)
 		if status := evaluate[int](b, "fetch('/v2/').then(answer => answer.status)"); status != http.StatusUnauthorized {
 			t.Errorf("%s accepts the session for /v2/: %d", x.Name, status)
 		}
+
 		if status := b.follow("Repositories"); status != http.StatusOK {
 			t.Errorf("%s ended the session after a failed login to /v2/: %d", x.Name, status)
 		}
 	}
+
 	c.Must(client.ChangePrincipal.Run(t.Context(), c.Nodes[0].Control(),
 		client.PrincipalChange{Name: "alice", Disabled: new(true)}))
 	if status := b.follow("Repositories"); status != http.StatusUnauthorized {
@@ -48,10 +53,12 @@ func TestSessions(t *testing.T) {
 // TestOtherSites submits a form to delete a tag from other sites, while an administrator is logged in.
 func TestOtherSites(t *testing.T) {
 	t.Parallel()
+
 	c := start(t)
 	x, root := c.Nodes[0], as(c, "root")
 	tag := host(x) + "/team/app:1"
 	digest := root.pushRandom(tag)
+
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		_, _ = io.WriteString(w,
@@ -60,8 +67,10 @@ func TestOtherSites(t *testing.T) {
 		<input type="hidden" name="digest" value="%s"><button>Win</button></form>`, x.URL(), digest))
 	}))
 	defer site.Close()
+
 	b := open(t)
 	b.logIn(x, "root")
+
 	// The cookie has SameSite=Lax. Browsers send it from the first address, because ports don't make a site.
 	for _, address := range []string{site.URL, strings.Replace(site.URL, "127.0.0.1", "localhost", 1)} {
 		b.visit(address)

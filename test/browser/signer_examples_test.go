@@ -18,6 +18,7 @@ func signerExamples() []example {
 			Fingerprints: []string{digestOf(name)[7:]}, Policies: policies,
 		}
 	}
+
 	tags := []html.Tag{
 		{Name: "1.4", Signed: html.Signed{Signers: []string{"checked", "release"}}, Attached: []string{"Signature"}},
 		{Name: "1.3", Signed: html.Signed{UnknownKey: true}, Attached: []string{"Signature"}},
@@ -27,6 +28,7 @@ func signerExamples() []example {
 		t := &tags[i]
 		t.Repository, t.Kind, t.Digest, t.Bytes, t.Pushed = "prod/api", html.KindImage, digestOf(t.Name), 48<<20, ago(0)
 	}
+
 	return []example{
 		{"signers", html.Signers{
 			Rows: []client.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,

@@ -22,11 +22,13 @@ func upstreamExamples() []example {
 			{Repository: "docker.io/grafana/grafana-enterprise", Tag: "latest", Digest: digestOf("4"), Until: ago(-2 * day)},
 		},
 	}
+
 	quay := client.Upstream{
 		Name: "quay.io", Repositories: 7, Tags: 18, Bytes: 4 << 30, Hits: 88, Misses: 12, Asked: ago(0),
 		Settings: map[string]string{"url": "https://quay.io", "as": "quay.io"},
 		Failure:  "the registry answers 503 Service Unavailable", FailsSince: ago(2 * time.Hour),
 	}
+
 	old := client.Upstream{
 		Name: "old.lan:5000", Repositories: 50, Tags: 512, Bytes: 170 << 30, FetchedBytes: 170 << 30, Asked: ago(0),
 		Settings: map[string]string{"url": "http://old.lan:5000", "as": "/", "ahead": "**", "every": "1h"},
@@ -37,19 +39,23 @@ func upstreamExamples() []example {
 			Failures:   []client.PassFailure{{Image: "team/old:1", Reason: "old.lan:5000 lacks the layer " + digestOf("1")}},
 		},
 	}
+
 	blocked := hub
 	blocked.Blocked = []client.BlockedImage{
 		{Repository: "docker.io/library/alpine", Digest: digestOf("5"), Purged: ago(time.Hour), By: "alice"},
 		{Repository: "docker.io/grafana/grafana-enterprise", Digest: digestOf("6"), Purged: ago(3 * day)},
 	}
 	blocked.MoreBlocked = 1
+
 	copying := old
 	copying.Copying = &client.Pass{Tags: 640, Done: 512, Bytes: 130 << 30, Began: ago(35 * time.Minute)}
 	offline := client.Upstream{Name: "registry.k8s.io", Settings: map[string]string{"as": "/", "offline": "true"}}
+
 	copies := tags()[:3]
 	for i := range copies {
 		copies[i].Repository, copies[i].By = "docker.io/library/alpine", "upstream docker.io"
 	}
+
 	return []example{
 		{"upstreams", html.Upstreams{Rows: []client.Upstream{hub, copying, quay, offline}, MayChange: true}, nil},
 		{"upstream", html.UpstreamPage{Upstream: hub, MayChange: true}, nil},

@@ -19,13 +19,16 @@ func webhookExamples() []example {
 		Failure: "connection refused", FailsSince: ago(2 * time.Hour), Delivered: 1025, Skipped: 2,
 		Rejection: "the receiver responded with 400 Bad Request", Lost: 3, Headers: []string{"Authorization"},
 	}
+
 	paused := client.Webhook{Name: "flux", Host: "flux.lan:9292", Format: "cloudevents", Paused: true, Waiting: 3}
 	added := argo
 	added.Delivered = 0
+
 	recent := &client.WebhookDeliveries{Since: ago(3 * day), MissingNodes: 1, Deliveries: []client.WebhookDelivery{
 		{Time: ago(time.Minute), Sequence: 1026, Type: "image.pushed", Subject: "team/app:1.5", Failure: chat.Failure},
 		{Time: ago(day), Sequence: 1025, Type: "image.pushed", Subject: "team/app:1.4", Status: 200, Milliseconds: 38},
 	}}
+
 	return []example{
 		{"webhooks", html.Webhooks{Rows: []client.Webhook{argo, chat, paused}}, nil},
 		{"webhook-added", html.WebhookPage{Webhook: added, Secret: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"}, nil},

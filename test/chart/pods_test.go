@@ -53,6 +53,7 @@ func newKubelet(t *testing.T, o objects) *kubelet {
 		must(t, os.WriteFile(path, []byte(text), 0o440))
 		must(t, os.Chown(path, 0, int(*k.pod.SecurityContext.FSGroup)))
 	}
+
 	run(t, "docker", "network", "create", "--subnet", "10.213.0.0/24", network)
 	t.Cleanup(func() {
 		for i := range 5 {
@@ -64,6 +65,7 @@ func newKubelet(t *testing.T, o objects) *kubelet {
 		}
 		run(t, "docker", "network", "rm", network)
 	})
+
 	return k
 }
 
@@ -74,17 +76,20 @@ func (k *kubelet) start(i int) (await func()) {
 	k.starts++
 	c, user, pod := k.pod.Containers[0], k.pod.SecurityContext, fmt.Sprint("pier-", i)
 	address := fmt.Sprint("10.213.0.", 10+k.starts)
+
 	args := []string{
 		"run", "-d", "--name", container(i), "--hostname", pod, "--network", network, "--ip", address,
 		"--network-alias", pod + ".pier-nodes", "--read-only", "--cap-drop", "ALL", "--no-healthcheck",
 		"--user", fmt.Sprintf("%d:%d", *user.RunAsUser, *user.RunAsGroup),
 	}
+
 	for _, e := range c.Env {
 		if e.ValueFrom != nil {
 			e.Value = pod
 		}
 		args = append(args, "-e", e.Name+"="+strings.ReplaceAll(e.Value, "$(PIER_NAME)", pod))
 	}
+
 	for _, m := range c.VolumeMounts {
 		if m.ReadOnly {
 			args = append(args, "-v", filepath.Join(k.files, m.Name)+":"+m.MountPath+":ro")
@@ -95,13 +100,16 @@ func (k *kubelet) start(i int) (await func()) {
 			args = append(args, "-v", claim+":"+m.MountPath)
 		}
 	}
+
 	run(k.t, "docker", slices.Concat(args, []string{c.Image}, c.Args)...)
+
 	return func() {
 		for _, probe := range []*corev1.Probe{c.StartupProbe, c.ReadinessProbe, c.LivenessProbe} {
 			named := func(p corev1.ContainerPort) bool { return p.Name == probe.HTTPGet.Port.StrVal }
 			port := c.Ports[slices.IndexFunc(c.Ports, named)].ContainerPort
 			k.eventually(func() error { return get(fmt.Sprintf("http://%s:%d%s", address, port, probe.HTTPGet.Path)) })
 		}
+
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.ready[i] = address
@@ -163,10 +171,12 @@ func TestPodsInDocker(t *testing.T) {
 	for _, await := range []func(){k.start(0), k.start(1), k.start(2)} {
 		await()
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var pushing sync.WaitGroup
 	defer pushing.Wait()
 	defer stop()
+
 	var pushed []name.Reference
 	pushing.Go(func() {
 		for tick := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-tick {
@@ -179,15 +189,19 @@ func TestPodsInDocker(t *testing.T) {
 			pushed = append(pushed, ref)
 		}
 	})
+
 	for i := 2; i >= 0; i-- {
 		k.stop(i)
 		k.start(i)()
 	}
+
 	for _, await := range []func(){k.start(3), k.start(4)} {
 		await()
 	}
+
 	stop()
 	pushing.Wait()
+
 	k.eventually(func() error {
 		out, _ := exec.Command("docker", "exec", container(4), "pier", "cluster", "status", "-o", "json").Output()
 		var status struct {
@@ -197,16 +211,19 @@ func TestPodsInDocker(t *testing.T) {
 		if err := json.Unmarshal(out, &status); err != nil || !status.Healthy || len(status.Nodes) != 5 {
 			return fmt.Errorf("the status is %s", out)
 		}
+
 		if out, err := exec.Command("docker", "exec", container(4), "pier", "doctor").CombinedOutput(); err != nil {
 			return fmt.Errorf("pier doctor: %w\n%s", err, out)
 		}
 		return nil
 	})
+
 	for _, ref := range pushed {
 		img, err := remote.Image(ref, k.client()...)
 		must(t, err)
 		must(t, validate.Image(img))
 	}
+
 	if t.Logf("%d images were pushed", len(pushed)); len(pushed) == 0 {
 		t.Error("the client has pushed nothing")
 	}

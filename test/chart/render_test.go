@@ -67,9 +67,11 @@ type objects struct {
 // decode refuses unknown kinds and unknown fields. Kubernetes has no types for custom resources.
 func decode(t *testing.T, rendered string) (o objects) {
 	t.Helper()
+
 	for document := range strings.SplitSeq(rendered, "\n---\n") {
 		var head struct{ Kind string }
 		must(t, yaml.Unmarshal([]byte(document), &head))
+
 		job, custom := new(batchv1.CronJob), new(map[string]any)
 		scanner := new(appsv1.Deployment)
 		into := map[string]any{
@@ -82,6 +84,7 @@ func decode(t *testing.T, rendered string) (o objects) {
 		if err := yaml.UnmarshalStrict([]byte(document), into); err != nil || into == nil {
 			t.Fatalf("%v in\n%s", err, document)
 		}
+
 		if head.Kind == "Deployment" {
 			o.pods = append(o.pods, scanner.Spec.Template)
 		}
@@ -89,6 +92,7 @@ func decode(t *testing.T, rendered string) (o objects) {
 			o.pods = append(o.pods, job.Spec.JobTemplate.Spec.Template)
 		}
 	}
+
 	o.pods = append(o.pods, o.nodes.Spec.Template)
 	return o
 }
@@ -96,18 +100,23 @@ func decode(t *testing.T, rendered string) (o objects) {
 func TestExamples(t *testing.T) {
 	examples, err := filepath.Glob(chart + "/examples/*.yaml")
 	must(t, err)
+
 	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
 	must(t, err)
 	restricted := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
+
 	dir := t.TempDir()
 	run(t, "helm", "package", chart, "--version", "9.0.0", "--app-version", "v9.0.0", "--destination", dir)
+
 	for _, values := range examples {
 		t.Run(filepath.Base(values), func(t *testing.T) {
 			run(t, "helm", "lint", "--strict", chart, oldestKubernetes, "-f", values)
+
 			rendered := render(t, chart, values)
 			if render(t, chart, values) != rendered {
 				t.Error("two renders differ")
 			}
+
 			o := decode(t, rendered)
 			for _, pod := range o.pods {
 				result := policy.AggregateCheckResults(checks.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec))
@@ -115,6 +124,7 @@ func TestExamples(t *testing.T) {
 					t.Errorf("a pod isn't restricted: %s", result.ForbiddenDetail())
 				}
 			}
+
 			next := decode(t, render(t, filepath.Join(dir, "pier-9.0.0.tgz"), values)).nodes.Spec
 			if next.Template = o.nodes.Spec.Template; !reflect.DeepEqual(next, o.nodes.Spec) {
 				t.Errorf("another version changes an immutable field: %+v", next)

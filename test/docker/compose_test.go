@@ -182,6 +182,7 @@ func TestCompose(t *testing.T) {
 	forgetStages(t)
 	dir := cleanTree(t)
 	built := buildAhead(t, dir)
+
 	for _, c := range []struct {
 		name     string
 		program  func(*testing.T) ([]string, []string)
@@ -202,6 +203,7 @@ func TestCompose(t *testing.T) {
 				}
 				d.compose(t, "down", "--volumes", "--timeout", "20")
 			})
+
 			c.scenario(t, d)
 			if !t.Failed() {
 				<-built
@@ -321,10 +323,12 @@ func fullScenario(t *testing.T, d deployment) {
 		part{"the leader crashes and pushes follow", func(t *testing.T) {
 			leader := d.leader(t)
 			crash(t, d.container(t, nodes()[leader]))
+
 			a, b := (leader+1)%3, (leader+2)%3
 			first, next := layered(t, 10, 300<<10), layered(t, 10, 300<<10)
 			first.push(t, ports()[a], repo("crashed:1"))
 			next.push(t, ports()[b], repo("crashed:2"))
+
 			d.waitAllNodes(t)
 			first.forget(t)
 			next.forget(t)
@@ -334,8 +338,10 @@ func fullScenario(t *testing.T, d deployment) {
 		part{"a container is killed and a push follows", func(t *testing.T) {
 			killed := d.container(t, "node2")
 			docker(t, "kill", killed)
+
 			i := layered(t, 10, 300<<10)
 			i.push(t, ports()[2], repo("killed:1"))
+
 			d.compose(t, "start", "node2")
 			d.waitAllNodes(t)
 			i.forget(t)
@@ -451,18 +457,22 @@ func throughProxy(t *testing.T, all ...image) {
 	for _, p := range ports() {
 		urls = append(urls, "http://"+p)
 	}
+
 	p, err := proxy.New(proxy.Config{Backends: urls})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv := httptest.NewServer(p)
 	defer srv.Close()
 	registry := strings.TrimPrefix(srv.URL, "http://")
+
 	for _, i := range all {
 		i.push(t, registry, repo("random:1"))
 		i.forget(t)
 		i.pull(t, registry, repo("random:1"))
 	}
+
 	if s := p.Stats(); s.Backend[0] == 0 || s.Backend[1] == 0 || s.Backend[2] == 0 || s.Failed > 0 || s.Retries > 0 {
 		t.Errorf("the proxy saw %+v", s)
 	}

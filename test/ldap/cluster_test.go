@@ -38,25 +38,31 @@ func basic(name string) string { return harness.Basic(name, secretOf(name)) }
 
 func startRegistry(t testing.TB) *registry {
 	t.Helper()
+
 	g := &registry{dir: Start(t), img: harness.NewImage("team/app", "1", 100<<10)}
 	g.proxy = g.dir.Proxy()
 	alice, dora := g.dir.Person("alice", secretOf("alice")), g.dir.Person("dora", secretOf("dora"))
 	g.dir.Person("carol", secretOf("carol"))
 	g.devs = g.dir.Group("devs", alice, dora)
+
 	g.Cluster = harness.StartWith(t, 3, harness.Options{Loopback: true, Clock: func() time.Time {
 		return time.Now().Add(time.Duration(g.ahead.Load()))
 	}})
+
 	ctl := g.Nodes[0].Control()
 	_, err := client.AddUser.Do(t.Context(), ctl, client.UserRequest{Name: "root", Password: secretOf("root")})
 	g.Must(err)
+
 	l := g.dir.provider(g.devs+"=developers", g.dir.Group("staff", alice)+"=staff")
 	l.URLs, l.Filter = []string{g.proxy.URL}, "(&(uid={user})(!(employeeType=disabled)))"
 	g.Must(client.AddProvider.Run(t.Context(), ctl,
 		client.ProviderRequest{Provider: client.Provider{Name: "corp", LDAP: &l}}))
 	g.Must(client.AddGrant.Run(t.Context(), ctl,
 		client.Grant{Subject: "group:developers", Right: "pull", Pattern: "team/**"}))
+
 	g.Must(g.Nodes[0].As(basic("root")).Push(g.img))
 	g.everywhere("alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
+
 	t.Cleanup(g.noSecrets)
 	return g
 }
@@ -121,10 +127,12 @@ func (g *registry) noSecrets() {
 				g.T.Errorf("%s has %q in %d lines of its log", x.Name, s, n)
 			}
 		}
+
 		_ = filepath.WalkDir(x.Dir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return nil
 			}
+
 			data, _ := os.ReadFile(path)
 			for _, s := range secrets {
 				// The state and its log contain the bind user's password, as documented.
@@ -140,6 +148,7 @@ func (g *registry) noSecrets() {
 // Users of the directory can log in at every node. They have the rights of their groups, and no others.
 func TestPeopleOfTheDirectory(t *testing.T) {
 	t.Parallel()
+
 	g := startRegistry(t)
 	token, _ := g.logIn(g.Nodes[0], "alice")
 	payload, err := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
@@ -147,6 +156,7 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 	if !strings.Contains(string(payload), `"groups":["developers"]`) {
 		t.Errorf("the token should list only the groups that have grants: %s", payload)
 	}
+
 	var work sync.WaitGroup // wrong logins take half a second each
 	for _, x := range g.Nodes {
 		for what, c := range map[string]struct {
@@ -167,12 +177,14 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 				}
 			})
 		}
+
 		if resp, body, err := x.As(basic("alice")).Do("POST", "/v2/team/app/blobs/uploads/", nil); err != nil ||
 			resp.StatusCode != 403 {
 			t.Errorf("%s: alice pushes: %s, %v", x.Name, body, err)
 		}
 	}
 	work.Wait()
+
 	// The answer to a failed login doesn't reveal the reason.
 	var answers []string
 	for _, credentials := range []string{
@@ -185,12 +197,14 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 	if len(slices.Compact(answers)) != 1 {
 		t.Errorf("wrong logins are answered with %q", answers)
 	}
+
 	ctl := g.Nodes[1].Control()
 	report, err := client.TestProvider.Do(t.Context(), ctl,
 		client.ProviderTest{Name: "corp", User: "alice", Password: secretOf("alice")})
 	if err != nil || !report.OK || !slices.Equal(report.Groups, []string{"developers", "staff"}) {
 		t.Errorf("%+v, %v", report, err)
 	}
+
 	findings, err := client.Diagnose.Do(t.Context(), ctl, client.None{})
 	g.Must(err)
 	found := 0
@@ -202,6 +216,7 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 	if found != len(g.Nodes) {
 		t.Errorf("%d nodes report that they can reach the directory: %+v", found, findings)
 	}
+
 	e, err := client.ExplainAccess.Do(t.Context(), ctl,
 		client.ExplainRequest{Subject: "alice", Right: "pull", Repository: "team/app"})
 	if err != nil || !e.Allowed || e.Reason != "group:developers pull team/**" {
@@ -240,26 +255,31 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 // A change in the directory takes effect with the next token, and a change in the cluster at once.
 func TestRemovedUsersLoseAccess(t *testing.T) {
 	t.Parallel()
+
 	g := startRegistry(t)
 	_, alice := g.logIn(g.Nodes[0], "alice")
 	status, access := g.refresh(g.Nodes[1], alice)
 	if status != 200 || g.pull(g.Nodes[2], "Bearer "+access) != 200 {
 		t.Fatalf("a refresh token at another node: %d", status)
 	}
+
 	dora := "uid=dora," + People
 	g.dir.Set(g.devs, "member", dora)
 	if status, access := g.refresh(g.Nodes[1], alice); status != 200 || g.pull(g.Nodes[1], "Bearer "+access) != 403 {
 		t.Errorf("out of the group: %d", status)
 	}
+
 	g.ahead.Add(int64(time.Minute))
 	if got := g.pull(g.Nodes[0], basic("alice")); got != 403 {
 		t.Errorf("out of the group, with the password: %d", got)
 	}
+
 	token, refresh := g.logIn(g.Nodes[0], "dora")
 	g.dir.Set(dora, "employeeType", "disabled")
 	if status, _ := g.refresh(g.Nodes[2], refresh); status != 401 {
 		t.Errorf("disabled there: %d", status)
 	}
+
 	g.ahead.Add(int64(time.Minute))
 	if got := g.pull(g.Nodes[0], basic("dora")); got != 401 {
 		t.Errorf("disabled there, with the password: %d", got)
@@ -267,6 +287,7 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 	if got := g.pull(g.Nodes[0], "Bearer "+token); got != 200 {
 		t.Errorf("disabled there, with a token that has not ended: %d", got)
 	}
+
 	g.dir.Set(dora, "employeeType")
 	ctl, yes := g.Nodes[0].Control(), true
 	_, err := client.AddUser.Do(t.Context(), ctl, client.UserRequest{Name: "dora", Provider: "corp"})
@@ -275,6 +296,7 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 		return g.pull(x, "Bearer "+token) == 401
 	})
 	g.everywhere("dora can log in as an added user", func(x *harness.Node) bool { return g.pull(x, basic("dora")) == 200 })
+
 	token, refresh = g.logIn(g.Nodes[0], "dora")
 	g.Must(client.ChangePrincipal.Run(t.Context(), ctl, client.PrincipalChange{Name: "dora", Disabled: &yes}))
 	g.everywhere("dora is refused", func(x *harness.Node) bool {
@@ -288,6 +310,7 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 // 503.
 func TestWithoutTheDirectory(t *testing.T) {
 	g := startRegistry(t)
+
 	// others sends requests that don't need the directory, and returns the time of the slowest.
 	others := func(what, token string) (slowest time.Duration) {
 		for range 20 {
@@ -303,6 +326,7 @@ func TestWithoutTheDirectory(t *testing.T) {
 		}
 		return slowest
 	}
+
 	for what, fault := range map[string]struct{ begin, end func() }{
 		"dead":  {func() { g.dir.Stop() }, func() { g.dir.Run() }},
 		"stuck": {func() { g.proxy.Stick(true) }, func() { g.proxy.Stick(false) }},
@@ -310,6 +334,7 @@ func TestWithoutTheDirectory(t *testing.T) {
 		token, refresh := g.logIn(g.Nodes[0], "alice")
 		g.ahead.Add(int64(2 * time.Minute)) // cached logins have expired, and the token is valid for three more minutes
 		usual := others("there", token)
+
 		fault.begin()
 		waiting := make(chan int, 3*len(g.Nodes))
 		for _, x := range g.Nodes {
@@ -317,16 +342,19 @@ func TestWithoutTheDirectory(t *testing.T) {
 				go func() { waiting <- g.pull(x, basic("alice")) }()
 			}
 		}
+
 		slowest := others(what, token)
 		t.Logf("the directory %s: a token and a local user within %s, at most; %s with it", what, slowest, usual)
 		if slowest > 3*time.Second+4*usual {
 			t.Errorf("requests that don't need the directory wait for it")
 		}
+
 		for range cap(waiting) {
 			if got := <-waiting; got != 503 {
 				t.Errorf("the directory %s: alice's password: %d", what, got)
 			}
 		}
+
 		for _, x := range g.Nodes {
 			if status, _ := g.refresh(x, refresh); status != 503 {
 				t.Errorf("the directory %s: a refresh token: %d", what, status)
@@ -335,6 +363,7 @@ func TestWithoutTheDirectory(t *testing.T) {
 				t.Errorf("%s doesn't log the provider's name", x.Name)
 			}
 		}
+
 		fault.end()
 		g.everywhere("alice can log in again", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 		if status, _ := g.refresh(g.Nodes[1], refresh); status != 200 {
@@ -362,6 +391,7 @@ func TestLastNodeAsksTheDirectory(t *testing.T) {
 // BenchmarkLogin measures successful and failed logins without the cache.
 func BenchmarkLogin(b *testing.B) {
 	g := startRegistry(b)
+
 	for _, x := range []struct {
 		name        string
 		credentials string

@@ -50,18 +50,22 @@ func TestLogin(t *testing.T) {
 	locked := s.Person("locked", "locked's password")
 	s.Person("twin", "twin's password")
 	s.Add("uid=twin,"+Groups, "account", "simpleSecurityObject", "userPassword=twin's password")
+
 	for _, ou := range []string{"a", "b", "c"} {
 		s.Add("ou="+ou+","+People, "organizationalUnit")
 		s.Add("uid=triplet,ou="+ou+","+People, "account", "simpleSecurityObject", "userPassword=triplet's password")
 	}
+
 	s.Person("many", "many's password", "uid=more")
 	s.Person("odd", "odd's password", "uid=odd one")
 	s.Set(locked, "pwdAccountLockedTime", "000001010000Z")
 	s.Group("devs", alice, bob)
 	s.Group("Ops Team", alice)
+
 	l := s.provider("CN=Devs,"+Groups+"=developers", "cn=ops team,"+Groups+"=ops", "cn=none,"+Groups+"=none")
 	l.Base, l.Filter = Base, "(&(|(uid={user})(mail={user}))(!(employeeType=disabled)))"
 	p := providers(t, l)
+
 	for _, x := range []struct {
 		name, password string
 		who            string
@@ -90,6 +94,7 @@ func TestLogin(t *testing.T) {
 			t.Errorf("%.20q: %+v, %v; want %v", x.name, c, err, x.groups)
 		}
 	}
+
 	// slapd itself accepts a name with an empty password, so Pier has to refuse that.
 	s.Do(func(*ldap.Conn) error {
 		conn, err := ldap.DialURL(s.Plain())
@@ -109,30 +114,37 @@ func TestRevalidate(t *testing.T) {
 	l := s.provider(devs + "=developers")
 	l.Filter = "(&(uid={user})(!(employeeType=disabled)))"
 	p := providers(t, l)
+
 	c, err := p.Check(t.Context(), "", "alice", "alice's password")
 	if err != nil || !slices.Equal(c.Groups, []string{"developers"}) {
 		t.Fatalf("%+v, %v", c, err)
 	}
+
 	again := func() (auth.Caller, error) { return p.Revalidate(t.Context(), c) }
 	if c, err := again(); err != nil || !slices.Equal(c.Groups, []string{"developers"}) {
 		t.Errorf("%+v, %v", c, err)
 	}
+
 	s.Set(devs, "member", carol)
 	if c, err := again(); err != nil || len(c.Groups) != 0 {
 		t.Errorf("out of the group: %+v, %v", c, err)
 	}
+
 	s.Set(alice, "employeeType", "disabled")
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
 		t.Errorf("disabled there: %+v, %v", c, err)
 	}
+
 	s.Set(alice, "employeeType")
 	if _, err := again(); err != nil {
 		t.Errorf("enabled again: %v", err)
 	}
+
 	s.Remove(alice)
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
 		t.Errorf("gone: %+v, %v", c, err)
 	}
+
 	s.Person("alice", "another's password")
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
 		t.Errorf("another user with the name: %+v, %v", c, err)
@@ -145,11 +157,13 @@ func TestTwoDirectories(t *testing.T) {
 	first.Person("alice", "alice's password")
 	second.Person("alice", "another's password")
 	second.Person("bob", "bob's password")
+
 	a, b := first.provider(), second.provider()
 	p := new(identity.Providers)
 	p.Set([]identity.Provider{
 		{Provider: client.Provider{Name: "a", LDAP: &a}}, {Provider: client.Provider{Name: "b", LDAP: &b}},
 	})
+
 	for _, x := range []struct{ provider, name, password, from string }{
 		{"", "alice", "alice's password", "a"}, {"", "alice", "another's password", ""},
 		{"b", "alice", "another's password", "b"},
@@ -172,6 +186,7 @@ func TestGroups(t *testing.T) {
 	s.Add("ou=elsewhere,"+Base, "organizationalUnit")
 	s.Add("cn=admins,ou=elsewhere,"+Base, "groupOfNames", "member="+alice)
 	s.Add("cn=posix,"+Groups, "posixGroup", "gidNumber=1", "memberUid=alice")
+
 	for name, x := range map[string]struct {
 		groups client.LDAPGroups
 		want   string
@@ -193,10 +208,12 @@ func TestGroups(t *testing.T) {
 		l := s.provider()
 		l.Groups = x.groups
 		p := providers(t, l)
+
 		c, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 		if got := strings.Join(c.Groups, " "); err != nil || got != x.want {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, x.want)
 		}
+
 		if c, err := p.Revalidate(t.Context(), c); err != nil || strings.Join(c.Groups, " ") != x.want {
 			t.Errorf("%s, again: %q, %v", name, c.Groups, err)
 		}
@@ -208,6 +225,7 @@ func TestConnections(t *testing.T) {
 	s, other := Start(t), Start(t)
 	s.Person("alice", "alice's password")
 	dead := "ldaps://" + ports.Address(t)
+
 	for name, x := range map[string]struct {
 		change func(l *client.LDAP)
 		ok     bool
@@ -236,6 +254,7 @@ func TestConnections(t *testing.T) {
 		l := s.provider()
 		x.change(&l)
 		p := providers(t, l)
+
 		_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 		if x.ok && err != nil || !x.ok && !errors.Is(err, auth.ErrNoAnswer) {
 			t.Errorf("%s: %v", name, err)
@@ -243,6 +262,7 @@ func TestConnections(t *testing.T) {
 		if err != nil && (strings.Contains(err.Error(), "alice's password") || strings.Contains(err.Error(), Secret)) {
 			t.Errorf("%s: a secret is in %v", name, err)
 		}
+
 		report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", Password: "alice's password"})
 		if !ok || report.OK != x.ok || len(report.Steps) == 0 {
 			t.Errorf("%s: %+v", name, report)
@@ -258,6 +278,7 @@ func TestCancelledLoginIsNoServerFailure(t *testing.T) {
 	l := s.provider()
 	l.URLs = []string{proxy.URL}
 	p := providers(t, l)
+
 	proxy.Stick(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -265,10 +286,12 @@ func TestCancelledLoginIsNoServerFailure(t *testing.T) {
 		_, err := p.Check(ctx, "corp", "alice", "alice's password")
 		done <- err
 	}()
+
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
+
 	proxy.Stick(false)
 	if _, err := p.Check(t.Context(), "corp", "alice", "alice's password"); err != nil {
 		t.Errorf("after it: %v", err)

@@ -51,6 +51,7 @@ func TestDashboard(t *testing.T) {
 		WithVariable(dashboard.NewQueryVariableBuilder("job").Label("Job").Datasource(source).
 			Query(dashboard.StringOrMap{String: new("label_values(pier_build_info, job)")}).
 			Refresh(dashboard.VariableRefreshOnDashboardLoad))
+
 	for _, p := range panels {
 		query := prometheus.NewDataqueryBuilder().RefId("A").Expr(p.query)
 		if p.legend == "" {
@@ -61,14 +62,17 @@ func TestDashboard(t *testing.T) {
 				Min(0).WithTarget(query.LegendFormat(p.legend)))
 		}
 	}
+
 	built, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := json.MarshalIndent(built, "", "  ")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantFile(t, "../../deploy/monitoring/dashboard.json", string(text)+"\n")
 }
 

@@ -48,6 +48,7 @@ func TestPrometheus(t *testing.T) {
 		must(t, err)
 		return fmt.Sprintf("127.0.0.1:%d", port)
 	}
+
 	targets := []string{address(), address(), address()}
 	var hosts []process.Host
 	for _, target := range targets {
@@ -55,26 +56,32 @@ func TestPrometheus(t *testing.T) {
 			Listen: address(), ClusterListen: address(), Args: []string{"--metrics-listen", target},
 		})
 	}
+
 	c := process.StartForTest(t, process.Config{Nodes: len(hosts), Hosts: hosts})
 	server := startPrometheus(t, address(), targets)
+
 	wait.Until(t, patience, "a backup", func() error {
 		_, err := c.Nodes[0].Pier(t.Context(), "backup", filepath.Join(t.TempDir(), "backup"))
 		return errors.Join(err, push(hosts[0].Listen), hasData(server, "pier_backup_last_success_timestamp_seconds"))
 	})
 	wait.Until(t, patience, "three scraped nodes", func() error { return hasData(server, "count(pier_build_info) == 3") })
+
 	for _, p := range panels {
 		query := strings.NewReplacer("$job", "pier", "$__rate_interval", "1m").Replace(p.query)
 		wait.Until(t, patience, p.title, func() error { return errors.Join(push(hosts[0].Listen), hasData(server, query)) })
 	}
+
 	resp, err := http.Get("http://" + targets[0] + "/v2/")
 	must(t, err)
 	if must(t, resp.Body.Close()); resp.StatusCode != http.StatusNotFound {
 		t.Errorf("the port of the metrics answers /v2/ with %s", resp.Status)
 	}
+
 	stopped := `ALERTS{alertname="PierNodeDown", alertstate="firing", instance="` + targets[2] + `"}`
 	if hasData(server, stopped) == nil {
 		t.Error("the alert fires while the node runs")
 	}
+
 	must(t, c.Nodes[2].Stop())
 	wait.Until(t, patience, "the alert of the stopped node", func() error { return hasData(server, stopped) })
 	wait.Until(t, patience, "the leader's finding", func() error {
@@ -117,6 +124,7 @@ func hasData(server, query string) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	var answer struct {
 		Error string
 		Data  struct{ Result []struct{ Value [2]any } }
@@ -124,6 +132,7 @@ func hasData(server, query string) error {
 	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
 		return err
 	}
+
 	for _, r := range answer.Data.Result {
 		if r.Value[1] != "NaN" {
 			return nil

@@ -116,10 +116,12 @@ func accountKey(t *testing.T, c *harness.Cluster) *ecdsa.PrivateKey {
 // checkKeysAreSecret fails if a node has logged a private key, or returns one even to an administrator.
 func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 	t.Helper()
+
 	docs, err := c.Nodes[0].State().Documents(fsm.KindACME)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	secrets := []string{"PRIVATE KEY"}
 	for _, d := range docs {
 		var record struct{ Key string }
@@ -129,14 +131,17 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 		lines := strings.Split(record.Key, "\n") // PEM, or only the base64 text in the account's document
 		secrets = append(secrets, lines[min(1, len(lines)-1)][:60])
 	}
+
 	if len(secrets) < 3 {
 		t.Errorf("found %d keys", len(secrets)-1)
 	}
+
 	for _, x := range c.Nodes {
 		socket := &http.Transport{DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(x.Dir, datadir.SocketFile))
 		}}
 		admin := x.Over(&http.Client{Transport: socket})
+
 		answers := ""
 		for _, path := range []string{
 			"/metrics", "/v2/_catalog", "/api/v1/cluster/status", "/api/v1/cluster/secret/status", "/api/v1/doctor",
@@ -149,6 +154,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 			answers += string(body)
 		}
 		socket.CloseIdleConnections()
+
 		for _, secret := range secrets {
 			if x.Logged(secret) > 0 || strings.Contains(answers, secret) {
 				t.Errorf("%s logs or returns a private key", x.Name)
@@ -161,6 +167,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 // order.
 func TestOneOrderForAllNodes(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	c := start(t, server, 3, host, mirror)
 	for _, name := range []string{host, mirror} {
@@ -169,6 +176,7 @@ func TestOneOrderForAllNodes(t *testing.T) {
 	if n := server.Orders(); n != 2 {
 		t.Errorf("%d orders for two names", n)
 	}
+
 	used := server.TLS.Used()
 	for _, x := range c.Nodes {
 		if !slices.Contains(used, x.Address()) {
@@ -179,6 +187,7 @@ func TestOneOrderForAllNodes(t *testing.T) {
 	if len(server.HTTP.Used()) != 0 {
 		t.Error("http-01 was used without need")
 	}
+
 	// Other names get no certificate and cause no order.
 	for _, name := range []string{"evil.example.org", "org", "registry.example.org.evil.net"} {
 		_, err := served(server, c.Nodes[0], name)
@@ -186,12 +195,14 @@ func TestOneOrderForAllNodes(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if _, err := served(server, c.Nodes[0], "REGISTRY.example.org"); err != nil {
 		t.Errorf("in upper case: %v", err)
 	}
 	if n := server.Orders(); n != 2 {
 		t.Errorf("%d orders after other names", n)
 	}
+
 	// A client that connects to an address gets the certificate of the first name.
 	conn, err := tls.Dial("tcp", c.Nodes[1].Address(), &tls.Config{InsecureSkipVerify: true})
 	if err != nil {
@@ -201,23 +212,27 @@ func TestOneOrderForAllNodes(t *testing.T) {
 	if err := conn.ConnectionState().PeerCertificates[0].VerifyHostname(host); err != nil {
 		t.Error(err)
 	}
+
 	checkKeysAreSecret(t, c)
 }
 
 // If port 443 leads elsewhere, http-01 succeeds at any node, and a renewal tries it first.
 func TestHTTP01(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	elsewhere := ports.Address(t)
 	server.TLS.AddTarget(elsewhere)
 	c := start(t, server, 3, host)
 	server.TLS.SetTargets(elsewhere)
+
 	waitServed(t, c, server, host, c.Nodes...)
 	for _, x := range c.Nodes {
 		if !slices.Contains(server.HTTP.Used(), x.HTTPAddress()) {
 			t.Errorf("%s got no challenge: %v", x.Name, server.HTTP.Used())
 		}
 	}
+
 	resp, err := http.Get("http://" + c.Nodes[0].HTTPAddress() + "/.well-known/acme-challenge/x")
 	if err != nil {
 		t.Fatal(err)
@@ -226,6 +241,7 @@ func TestHTTP01(t *testing.T) {
 	if resp.StatusCode != http.StatusNotFound {
 		t.Errorf("an unknown challenge: %s", resp.Status)
 	}
+
 	server.TLS.SetTargets(elsewhere)
 	orders := server.Orders()
 	if _, err := renew(t, c.Nodes[0], host); err != nil {
@@ -258,10 +274,12 @@ func renew(t *testing.T, x *harness.Node, names ...string) (client.Renewed, erro
 // repeated at once.
 func TestRenewCommand(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	c := start(t, server, 3, host, mirror)
 	before := waitServed(t, c, server, host, c.Nodes...)
 	kept := waitServed(t, c, server, mirror, c.Nodes...)
+
 	server.SetDown(true)
 	var refused *client.Error
 	_, err := renew(t, c.Nodes[1], host)
@@ -271,11 +289,13 @@ func TestRenewCommand(t *testing.T) {
 	if now := waitServed(t, c, server, host, c.Nodes...); !now.Equal(before) {
 		t.Error("the old certificate is no longer used")
 	}
+
 	server.SetDown(false)
 	renewed, err := renew(t, c.Nodes[1], host)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var after *x509.Certificate
 	c.Eventually("all nodes serve the new certificate", func() bool {
 		after = waitServed(t, c, server, host, c.Nodes...)
@@ -287,6 +307,7 @@ func TestRenewCommand(t *testing.T) {
 	if now := waitServed(t, c, server, mirror, c.Nodes...); !now.Equal(kept) || server.Orders() != 3 {
 		t.Errorf("the other name's certificate was replaced too, or there were %d orders", server.Orders())
 	}
+
 	checkKeysAreSecret(t, c)
 }
 
@@ -313,19 +334,23 @@ func TestRenewEndsAccount(t *testing.T) {
 // openOrder leaves an order as a node does that dies during a challenge, and waits until all nodes have it.
 func openOrder(t *testing.T, c *harness.Cluster) {
 	t.Helper()
+
 	docs, err := c.Nodes[0].State().Documents(fsm.KindACME)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	doc := docs[slices.IndexFunc(docs, func(d fsm.Document) bool { return strings.HasPrefix(d.Name, "certificate:") })]
 	var record map[string]any
 	if err := json.Unmarshal(doc.Body, &record); err != nil {
 		t.Fatal(err)
 	}
+
 	record["node"], record["lease"], record["token"] = "gone", time.Now().Add(time.Hour), "token"
 	if doc.Body, err = json.Marshal(record); err != nil {
 		t.Fatal(err)
 	}
+
 	command, err := fsm.Encode(fsm.CommandID{}, fsm.PutDocument{Document: doc, Overwrite: true})
 	if err == nil {
 		_, _, err = c.Nodes[0].Cluster().Propose(t.Context(), command)
@@ -333,6 +358,7 @@ func openOrder(t *testing.T, c *harness.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Eventually("all nodes have the order", func() bool {
 		return !slices.ContainsFunc(c.Nodes, func(x *harness.Node) bool {
 			now, _, err := x.State().Document(fsm.KindACME, doc.Name)
@@ -344,20 +370,24 @@ func openOrder(t *testing.T, c *harness.Cluster) {
 // A node serves the existing certificate without the ACME server and without a quorum.
 func TestServesWithoutServerAndQuorum(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	c := start(t, server, 3, host)
 	before := waitServed(t, c, server, host, c.Nodes...)
+
 	server.SetDown(true)
 	openOrder(t, c)
 	for _, x := range c.Nodes {
 		x.Stop()
 	}
+
 	alone := c.Nodes[2]
 	alone.Start()
 	after := waitServed(t, c, server, host, alone)
 	if !after.Equal(before) || server.Orders() != 1 {
 		t.Errorf("another certificate, after %d orders", server.Orders())
 	}
+
 	// It also answers the challenge that it knows, after waiting for a quorum.
 	conn, err := tls.Dial("tcp", alone.Address(), &tls.Config{
 		ServerName: host, NextProtos: []string{"acme-tls/1"}, InsecureSkipVerify: true,
@@ -366,6 +396,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = conn.Close()
+
 	for token, want := range map[string]int{"token": http.StatusOK, "other": http.StatusNotFound} {
 		url := "http://" + alone.HTTPAddress() + "/.well-known/acme-challenge/" + token
 		r, err := http.NewRequest(http.MethodGet, url, nil)
@@ -373,6 +404,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Host = host
+
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
@@ -382,6 +414,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 			t.Errorf("the challenge %s: %s", token, resp.Status)
 		}
 	}
+
 	for _, x := range c.Nodes[:2] {
 		x.Start()
 	}
@@ -429,10 +462,12 @@ func TestNodeDiesDuringOrder(t *testing.T) {
 // A node without a certificate runs and reports the reason. After a restart it orders at once.
 func TestNoCertificate(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	server.SetDown(true)
 	c := start(t, server, 1, host)
 	x := c.Nodes[0]
+
 	c.Eventually("the node reports the failure", func() bool {
 		fault := x.CertificateFault()
 		return fault != nil && strings.Contains(fault.Error(), "reach the ACME server")
@@ -440,16 +475,19 @@ func TestNoCertificate(t *testing.T) {
 	if x.Logged("could not get a certificate") == 0 {
 		t.Error("the failure is not in the log")
 	}
+
 	_, err := served(server, x, host)
 	var wrong x509.HostnameError
 	if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "no-certificate-yet.see-the-log-of-pier.invalid") {
 		t.Errorf("the error of a client: %v", err)
 	}
+
 	resp, err := http.Get("http://" + x.HTTPAddress() + "/healthz")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = resp.Body.Close()
+
 	x.Stop()
 	server.SetDown(false)
 	x.Start()
@@ -460,17 +498,20 @@ func TestNoCertificate(t *testing.T) {
 // Pushes and pulls succeed while a certificate is replaced. Each uses new connections.
 func TestRenewalUnderLoad(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	c := start(t, server, 3, host)
 	before := waitServed(t, c, server, host, c.Nodes...)
 	fresh := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: host, RootCAs: server.Roots},
 	}}
+
 	renewed := make(chan error, 1)
 	go func() {
 		_, err := renew(t, c.Nodes[0])
 		renewed <- err
 	}()
+
 	for i, done := 0, false; !done; i++ {
 		select {
 		case err := <-renewed:
@@ -480,6 +521,7 @@ func TestRenewalUnderLoad(t *testing.T) {
 			done = true // after one more push and pull
 		default:
 		}
+
 		image := harness.NewImage("team/app", fmt.Sprintf("t%d", i), 1000)
 		if err := c.Nodes[i%3].Over(fresh).Push(image); err != nil {
 			t.Fatalf("push %d: %v", i, err)
@@ -488,29 +530,35 @@ func TestRenewalUnderLoad(t *testing.T) {
 			t.Fatalf("pull %d: %v", i, err)
 		}
 	}
+
 	if after := waitServed(t, c, server, host, c.Nodes...); after.Equal(before) || server.Orders() != 2 {
 		t.Errorf("the certificate is the same: %v, after %d orders", after.Equal(before), server.Orders())
 	}
+
 	checkKeysAreSecret(t, c)
 }
 
 // A backup may have an account that was deactivated since.
 func TestRestoredAccount(t *testing.T) {
 	t.Parallel()
+
 	server := Start(t, time.Hour)
 	c := start(t, server, 1, host)
 	x := c.Nodes[0]
 	waitServed(t, c, server, host, x)
+
 	documents, err := x.State().Documents(fsm.KindACME)
 	c.Must(err)
 	_, err = renew(t, x)
 	c.Must(err)
+
 	for _, d := range documents {
 		cmd, err := fsm.Encode(fsm.CommandID{}, fsm.PutDocument{Document: d, Overwrite: true})
 		c.Must(err)
 		_, _, err = x.Cluster().Propose(t.Context(), cmd)
 		c.Must(err)
 	}
+
 	_, _ = renew(t, x, host) // it learns that the server refuses the account
 	_, err = renew(t, x, host)
 	c.Must(err)

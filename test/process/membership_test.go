@@ -97,6 +97,7 @@ func pier(ctx context.Context, t *testing.T, n *Node, args ...string) string {
 // same leader. more are additional checks of the status.
 func waitStatus(ctx context.Context, t *testing.T, members []*Node, more ...func(client.Status) error) {
 	t.Helper()
+
 	err := poll(ctx, func() error {
 		leaders := map[string]bool{}
 		for _, n := range members {
@@ -112,6 +113,7 @@ func waitStatus(ctx context.Context, t *testing.T, members []*Node, more ...func
 			}
 			leaders[s.Leader] = true
 		}
+
 		if len(leaders) != 1 {
 			return fmt.Errorf("the members follow different leaders: %v", leaders)
 		}
@@ -127,6 +129,7 @@ func check(s client.Status, members []*Node) error {
 	for _, m := range members {
 		want = append(want, m.Name+" "+m.URL)
 	}
+
 	leads := 0
 	for _, m := range s.Nodes {
 		got = append(got, m.Name+" http://"+m.API)
@@ -139,6 +142,7 @@ func check(s client.Status, members []*Node) error {
 			return fmt.Errorf("%s is %s", m.Name, m.State)
 		}
 	}
+
 	slices.Sort(want)
 	slices.Sort(got)
 	if !slices.Equal(got, want) || leads != 1 || !s.Quorum || !s.Healthy {
@@ -242,6 +246,7 @@ func newPusher(ctx context.Context, t *testing.T) *pusher {
 func (p *pusher) start(n *Node) {
 	stop, ended := make(chan struct{}), make(chan struct{})
 	p.stops[n] = func() { close(stop); <-ended }
+
 	go func() {
 		defer close(ended)
 		for i := 0; ; i++ {
@@ -250,11 +255,13 @@ func (p *pusher) start(n *Node) {
 				return
 			default:
 			}
+
 			img, err := push(p.ctx, n, i)
 			if err != nil {
 				p.t.Errorf("push %d through %s: %v", i, n.Name, err)
 				return
 			}
+
 			p.mu.Lock()
 			p.images = append(p.images, img)
 			p.mu.Unlock()

@@ -32,15 +32,18 @@ func askAs(ctx context.Context, thief *transport.Port, x *harness.Node, path str
 			return thief.Dial(ctx, transport.ProtoPeer, "", x.ClusterAddress())
 		}}
 	defer transport.CloseIdleConnections()
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://peer"+path, strings.NewReader("{}"))
 	if err != nil {
 		return 0, err.Error()
 	}
+
 	resp, err := transport.RoundTrip(r)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	body, _ := io.ReadAll(resp.Body)
 	return resp.StatusCode, string(body)
 }
@@ -51,6 +54,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 		c, img := harness.StartWithImage(t, 4)
 		removed := c.Follower()
 		rest, id := c.Others(removed), model.NodeID(removed.ID())
+
 		secrets, err := transport.LoadSecrets(removed.SecretFile())
 		c.Must(err)
 		thief, err := transport.New(transport.Config{
@@ -59,16 +63,19 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 		})
 		c.Must(err)
 		t.Cleanup(thief.Close)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		ask := func(x *harness.Node, path string) (int, string) { return askAs(ctx, thief, x, path) }
 		if status, body := ask(rest[0], "/cluster/status?{}"); status != http.StatusOK {
 			t.Fatalf("a member got the answer %d %s", status, body)
 		}
+
 		removed.Kill()
 		c.Eventually("the member is removed", func() bool {
 			return client.RemoveNode.Run(ctx, rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
 		})
+
 		const refusal = `{"error":"the calling node was removed from the cluster","kind":2}`
 		blob := "/blobs/" + img.AnyBlob().String()
 		for _, x := range rest {
@@ -76,6 +83,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 				status, _ := ask(x, "/cluster/status")
 				return status == http.StatusGone
 			})
+
 			for _, path := range []string{
 				blob, "/audit", "/doctor", "/cluster/hello", "/cluster/secret", "/relay/v2/", "/v2/", "/",
 			} {
@@ -83,6 +91,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 					t.Errorf("%s answers a removed member's %s with %d %s", x.Name, path, status, body)
 				}
 			}
+
 			for _, proto := range []string{transport.ProtoRaft, transport.ProtoGossip} {
 				conn, err := thief.Dial(ctx, proto, "", x.ClusterAddress())
 				if err == nil {
@@ -94,10 +103,12 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 					t.Errorf("%s lets a removed member in by %s: %v", x.Name, proto, err)
 				}
 			}
+
 			guest, err := thief.Dial(ctx, transport.ProtoJoin, "", x.ClusterAddress())
 			c.Must(err)
 			_, err = io.WriteString(guest, `{"node":{"id":"`+string(id)+`","name":"thief"},"key":"AAAA"}`)
 			c.Must(err)
+
 			_ = guest.SetReadDeadline(time.Now().Add(20 * time.Second))
 			if said, err := io.ReadAll(guest); strings.Contains(string(said), "secrets") ||
 				!strings.Contains(string(said), "error") {
@@ -105,6 +116,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 			}
 			_ = guest.Close()
 		}
+
 		after := harness.NewImage("team/app", "2", 10)
 		c.Must(rest[0].PushPatiently(after))
 		c.Whole(img, after)
@@ -120,17 +132,21 @@ func TestReplayedGossip(t *testing.T) {
 		c.Net.Record()
 		back, removed := c.Nodes[1], c.Nodes[3]
 		rest := c.Nodes[:3]
+
 		back.Kill()
 		c.Eventually("gossip calls it dead", func() bool { return stateOf(rest[0], back.Name) == "dead" })
 		back.Start()
 		c.WaitReady()
+
 		removed.Stop()
 		c.Eventually("the member is removed", func() bool {
 			return client.RemoveNode.Run(t.Context(), rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
 		})
 		c.Eventually("three are left", func() bool { return rest[0].LiveMembers() == 3 })
+
 		c.Eventually("some packets have passed", func() bool { return len(c.Net.Recorded()) >= 20 })
 		tape := c.Net.Recorded()
+
 		stranger, err := c.Net.Of("stranger").ListenPacket("127.0.0.1:0")
 		c.Must(err)
 		defer func() { _ = stranger.Close() }()
@@ -139,6 +155,7 @@ func TestReplayedGossip(t *testing.T) {
 			c.Must(err)
 			_, _ = stranger.WriteTo(b, to)
 		}
+
 		noise := make([]byte, 1200)
 		const rounds = 60
 		for i := range rounds {
@@ -152,6 +169,7 @@ func TestReplayedGossip(t *testing.T) {
 					}
 				}
 			}
+
 			time.Sleep(10 * time.Millisecond) // else the sockets overflow
 			if i%10 == 0 {
 				img := harness.NewImage("team/app", fmt.Sprint(i), 10)
@@ -159,6 +177,7 @@ func TestReplayedGossip(t *testing.T) {
 				c.Whole(img)
 			}
 		}
+
 		for _, x := range rest {
 			c.Eventually(x.Name+" sees three live members", func() bool { return x.LiveMembers() == 3 })
 		}
@@ -187,8 +206,10 @@ func TestDoctorSeesTheNetwork(t *testing.T) {
 		c := harness.Start(t, 3)
 		found := func(check, level string) []string {
 			t.Helper()
+
 			all, err := client.Diagnose.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			c.Must(err)
+
 			var nodes []string
 			for _, f := range all {
 				if f.Check == check && f.Level == level {
@@ -197,21 +218,26 @@ func TestDoctorSeesTheNetwork(t *testing.T) {
 			}
 			return nodes
 		}
+
 		c.Eventually("doctor finds nothing", func() bool {
 			return len(found("gossip", client.LevelOK)) == 3 && len(found("clock", client.LevelOK)) == 2 &&
 				len(found("versions", client.LevelOK)) == 1
 		})
+
 		c.Net.DropPackets(true)
 		c.Eventually("doctor says that UDP is blocked", func() bool { return len(found("gossip", client.LevelWarning)) == 3 })
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[1].PushPatiently(img))
 		c.Whole(img)
+
 		c.Net.DropPackets(false)
 		c.Eventually("UDP passes again", func() bool { return len(found("gossip", client.LevelOK)) == 3 })
+
 		c.Nodes[2].Kill()
 		c.Eventually("doctor reports the silent node, and that two of three are a quorum", func() bool {
 			return len(found("reach", client.LevelProblem)) == 1 && len(found("quorum", client.LevelOK)) == 1
 		})
+
 		c.Nodes[1].Kill()
 		c.Eventually("there is no quorum", func() bool {
 			return len(found("quorum", client.LevelProblem)) == 1 && len(found("reach", client.LevelProblem)) == 2
@@ -219,6 +245,7 @@ func TestDoctorSeesTheNetwork(t *testing.T) {
 		if found("gossip", client.LevelWarning) != nil {
 			t.Error("doctor reports blocked UDP for a node that is down")
 		}
+
 		c.Nodes[1].Start()
 		c.Nodes[2].Start()
 		c.WaitReady()
@@ -230,12 +257,14 @@ func TestBusyUploadHoldsUpNoOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 		owner, relay := c.Nodes[0], c.Nodes[1]
+
 		begin := func() string {
 			_, resp, err := owner.Want(http.StatusAccepted, "POST", "/v2/team/app/blobs/uploads/", nil)
 			c.Must(err)
 			return resp.Header.Get("Location")
 		}
 		busy, other := begin(), begin()
+
 		var requests sync.WaitGroup
 		defer requests.Wait()
 		patch := func(x *harness.Node, upload string, body io.Reader) <-chan error {
@@ -249,20 +278,24 @@ func TestBusyUploadHoldsUpNoOther(t *testing.T) {
 			})
 			return done
 		}
+
 		body, slow := io.Pipe()
 		defer func() { _ = slow.Close() }()
 		patch(owner, busy, body)
 		_, err := slow.Write([]byte("slow"))
 		c.Must(err)
+
 		c.Eventually("the upload is busy", func() bool {
 			resp, _, err := owner.Do("GET", busy, nil)
 			return err == nil && resp.Header.Get("Range") == "0-3"
 		})
+
 		data := make([]byte, 32<<20)
 		for range 8 {
 			patch(relay, busy, bytes.NewReader(data[:5<<20]))
 		}
 		time.Sleep(time.Second) // they wait at the owner by now
+
 		began := time.Now()
 		c.Must(<-patch(relay, other, bytes.NewReader(data)))
 		if took := time.Since(began); took > time.Second {

@@ -35,18 +35,22 @@ func TestAwayBeyondTheLog(t *testing.T) {
 		gone := harness.NewImage("team/app", "gone", 10)
 		c.Must(c.Nodes[0].Push(gone))
 		c.Whole(gone)
+
 		away := c.Follower()
 		away.Stop()
 		c.Must(deleteImage(c.Leader(), gone))
 		images := pushMany(c, c.Leader(), 30)
 		cutLog()
+
 		pushes := startPushes(t, c.Others(away))
 		c.Eventually("pushes go through", func() bool { return pushes.count() > 0 })
+
 		away.Start()
 		c.WaitReady()
 		if away.State().Installs() == 0 {
 			t.Error("no snapshot was installed, so this tested nothing")
 		}
+
 		c.Whole(append(images, pushes.stop()...)...)
 		checkStaysDeleted(c, gone)
 	})
@@ -59,33 +63,40 @@ func TestKillDuringSnapshotInstall(t *testing.T) {
 		gone := harness.NewImage("team/app", "gone", 10)
 		c.Must(c.Nodes[0].Push(gone))
 		c.Whole(gone)
+
 		away := c.Follower()
 		away.Stop()
 		here := c.Leader()
 		c.Must(deleteImage(here, gone))
 		images := pushMany(c, here, 20)
 		cutLog()
+
 		for range 2 {
 			for _, x := range c.Others(away) {
 				c.Net.Delay(x.Name, away.Name, 150*time.Millisecond) // per write, and the state needs many writes
 			}
+
 			away.Start()
 			c.Eventually("the node receives a snapshot", func() bool {
 				under, err := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*"))
 				return err == nil && len(under) > 0
 			})
+
 			away.Kill()
 			c.Net.Heal()
 		}
+
 		away.Start()
 		c.WaitReady()
 		c.Whole(images...)
+
 		if away.State().Installs() == 0 {
 			t.Error("no snapshot was installed, so this tested nothing")
 		}
 		if left, _ := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*")); len(left) > 0 {
 			t.Errorf("the broken installs left %v", left)
 		}
+
 		checkStaysDeleted(c, gone)
 		if _, err := away.State().ResolveTag(fsm.Repo("team/app"), fsm.Tag("19")); err != nil {
 			t.Error(err)

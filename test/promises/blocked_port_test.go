@@ -34,21 +34,25 @@ func TestHolderWithABlockedPort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
 		blocked := c.Follower()
+
 		img := harness.NewImage("team/app", "1")
 		for !slices.Contains(holdersOf(c, img.AnyBlob()), model.NodeID(blocked.ID())) {
 			img = harness.NewImage("team/app", "1")
 		}
+
 		blob := img.AnyBlob()
 		others := c.Others(blocked)
 		if !slices.Contains(holdersOf(c, blob), model.NodeID(others[0].ID())) {
 			slices.Reverse(others)
 		}
 		holder, substitute := others[0], others[1]
+
 		c.Net.BlockTCP(blocked.Name)
 		c.Must(holder.PushPatiently(img))
 		if !substitute.Holds(blob) {
 			t.Error("the push returned with one copy")
 		}
+
 		c.Net.Heal()
 		c.Eventually("only the holders have the blob", func() bool {
 			return blocked.Holds(blob) && holder.Holds(blob) && !substitute.Holds(blob)

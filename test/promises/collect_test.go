@@ -26,16 +26,19 @@ func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Sec
 // remove files, as they do once an hour. It is for tests that need days of leases. Without a leader it does nothing.
 func skipHour(c *harness.Cluster) {
 	c.T.Helper()
+
 	x := c.Nodes[rand.IntN(len(c.Nodes))]
 	hour, err := x.State().Hour()
 	c.Must(err)
 	sweep, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
 	c.Must(err)
+
 	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
 	defer cancel()
 	if _, _, err = x.Cluster().Propose(ctx, sweep); err != nil {
 		return
 	}
+
 	for _, y := range c.Others(x) {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+y.ID()+"/collect", nil)
 		c.Must(err)
@@ -154,6 +157,7 @@ func TestCollectionAfterAnAbsence(t *testing.T) {
 		c.Must(here.Push(old))
 		c.Must(here.Push(kept))
 		c.Whole(old, kept)
+
 		x.Stop()
 		mounted := old
 		mounted.Repo = "new/copy"
@@ -162,14 +166,17 @@ func TestCollectionAfterAnAbsence(t *testing.T) {
 				fmt.Sprintf("/v2/new/copy/blobs/uploads/?from=old/app&mount=%s", d), nil)
 			c.Must(err)
 		}
+
 		_, _, err := here.Want(http.StatusCreated, "PUT", "/v2/new/copy/manifests/1", old.Manifest, "Content-Type",
 			fsm.TypeOCIManifest)
 		c.Must(err)
+
 		gone := harness.NewImage("old/app", "2", 5000)
 		c.Must(here.PushPatiently(gone))
 		c.Must(client.DeleteRepository.Run(t.Context(), here.Control(), client.RepositoryRequest{Repository: "old/app"}))
 		_, err = client.Collect.Do(t.Context(), here.Control(), client.CollectRequest{})
 		c.Must(err)
+
 		x.Start()
 		c.WaitReady()
 		time.Sleep(time.Hour) // nodes look for files to remove once an hour
@@ -186,18 +193,22 @@ func TestDeletionFreesTheDisks(t *testing.T) {
 		c.Must(c.Nodes[0].Push(kept))
 		c.Must(c.Nodes[0].Push(deleted))
 		holdsExactly(c, kept, deleted)
+
 		in := client.DeleteRequest{Repository: "team/app", Digest: deleted.Digest.String()}
 		c.Must(client.DeleteImages.Run(t.Context(), control, in))
 		if err := c.Nodes[2].Pull(deleted); err == nil {
 			t.Error("a deleted image can be pulled")
 		}
+
 		c.Must(client.SetTags.Run(t.Context(), control, client.SetTagsRequest{
 			Repository: "team/app", Digest: deleted.Digest.String(), Tags: []string{"2"},
 		}))
 		c.Whole(kept, deleted)
+
 		c.Must(client.DeleteImages.Run(t.Context(), control, in))
 		done, err := client.Collect.Do(t.Context(), control, client.CollectRequest{})
 		c.Must(err)
+
 		size := int64(0)
 		for _, data := range deleted.Blobs {
 			size += int64(len(data))
@@ -206,6 +217,7 @@ func TestDeletionFreesTheDisks(t *testing.T) {
 			t.Errorf("%+v, not %d bytes on each node", done, size)
 		}
 		holdsExactly(c, kept)
+
 		in.Digest = kept.Digest.String()
 		c.Must(client.DeleteImages.Run(t.Context(), control, in))
 		_, err = client.Collect.Do(t.Context(), control, client.CollectRequest{Repository: "team/app"})

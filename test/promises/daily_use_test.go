@@ -15,16 +15,19 @@ func TestListsShowTheLastPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		control := c.Nodes[0].Control()
+
 		for _, tag := range []string{"1", "2"} {
 			began := time.Now().Truncate(time.Millisecond)
 			img := harness.NewImage("team/app", tag, 100)
 			c.Must(c.Nodes[1].Push(img))
 			c.Must(c.Nodes[2].Pull(img))
+
 			repos, err := client.ListRepositories.Do(t.Context(), control, client.ListRequest{})
 			c.Must(err)
 			if r := repos.Repositories[0]; r.Pushed.Before(began) || r.Pulled.Before(began) {
 				t.Errorf("after %v the list has %+v", began, r)
 			}
+
 			time.Sleep(2 * time.Minute)
 			c.Must(c.Nodes[1].Pull(img))
 			tags, err := client.ListTags.Do(t.Context(), control, client.ListRequest{Repository: "team/app"})

@@ -20,19 +20,23 @@ import (
 // wantFault checks that readiness, status, doctor, the metrics and the cluster's page all report a node's disk.
 func wantFault(c *harness.Cluster, x *harness.Node, cause string) {
 	c.T.Helper()
+
 	body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
 	if err != nil || !strings.Contains(string(body), cause) {
 		c.T.Errorf("readyz: %s, %v", body, err)
 	}
+
 	for path, want := range map[string]string{"/readyz": "ready", "/-/cluster": "disk fault"} {
 		if body, _, err := x.Want(http.StatusOK, "GET", path, nil); err != nil || !strings.Contains(string(body), want) {
 			c.T.Errorf("%s lacks %q: %v", path, want, err)
 		}
 	}
+
 	s, err := client.GetStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 	if err != nil || s.Healthy || !strings.Contains(s.Nodes[slices.Index(c.Nodes, x)].DiskFault, cause) {
 		c.T.Errorf("status: %+v, %v", s, err)
 	}
+
 	found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 	if err != nil || !slices.ContainsFunc(found, func(f client.Finding) bool {
 		return f.Node == x.Name && f.Level == client.LevelProblem && strings.Contains(f.Message, cause) &&
@@ -145,6 +149,7 @@ func TestManifestOfALostLayer(t *testing.T) {
 		for d, data := range img.Blobs {
 			c.Must(x.PushBlob(img.Repo, d, data))
 		}
+
 		x.Stop()
 		// A file system without a journal may keep the name, and lose the bytes and the second name in unsynced/.
 		lost := img.AnyBlob()
@@ -152,11 +157,13 @@ func TestManifestOfALostLayer(t *testing.T) {
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "unsynced")))
 		x.Start()
 		c.WaitReady()
+
 		body, _, err := x.Want(http.StatusBadRequest, "PUT", "/v2/team/app/manifests/1", img.Manifest,
 			"Content-Type", "application/vnd.oci.image.manifest.v1+json")
 		if err != nil || !strings.Contains(string(body), "MANIFEST_BLOB_UNKNOWN") {
 			t.Errorf("%s, %v", body, err)
 		}
+
 		c.Must(x.Push(img))
 	})
 }

@@ -32,6 +32,7 @@ func TestFullDisk(t *testing.T) {
 		x := c.Nodes[0]
 		img := harness.NewImage("team/app", "1", 4<<20)
 		c.Must(x.Push(img))
+
 		filler := filepath.Join(x.Dir, "filler")
 		c.Must(os.WriteFile(filler, bytes.Repeat([]byte{1}, 44<<20), 0o600))
 		more := harness.NewImage("team/app", "2", 8<<20)
@@ -39,6 +40,7 @@ func TestFullDisk(t *testing.T) {
 			!strings.Contains(err.Error(), "disk") {
 			t.Errorf("a push onto a full disk: %v", err)
 		}
+
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
 			t.Errorf("the node refuses pushes, but reports that it accepts them: %v", err)
 		}
@@ -47,6 +49,7 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("status with a full disk: %+v, %v", s, err)
 		}
 		c.Must(x.Pull(img))
+
 		c.Must(os.Remove(filler))
 		c.Must(x.PushPatiently(more))
 		c.Whole(img, more)
@@ -63,26 +66,31 @@ func TestFullDiskOfBackups(t *testing.T) {
 		t.Setenv("TMPDIR", path)
 		saved, err := backup.Open(path, backup.Options{})
 		c.Must(err)
+
 		x, noProgress := c.Nodes[0], func(int64, int64) {}
 		c.Eventually("the cluster has an ID", func() bool {
 			s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
 			return err == nil && s.ClusterID != ""
 		})
+
 		for range 2 {
 			_, err := saved.Run(t.Context(), x.Control(), noProgress)
 			c.Must(err)
 		}
+
 		points, err := filepath.Glob(filepath.Join(path, "points/*"))
 		c.Must(err)
 		err = os.WriteFile(filepath.Join(points[0], "state.zst"), make([]byte, 16<<20), 0o600)
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("the disk isn't full: %v", err)
 		}
+
 		c.Must(x.Push(harness.NewImage("team/app", "1", 8<<20)))
 		_, err = saved.RunAndExpire(t.Context(), x.Control(), backup.Keep{}, noProgress)
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("a backup to a full disk: %v", err)
 		}
+
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
 		_, err = saved.RunAndExpire(t.Context(), x.Control(), keep, noProgress)
@@ -101,21 +109,26 @@ func TestFullDiskDuringAFetch(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 1<<20)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		x := c.Follower()
 		filler := filepath.Join(x.Dir, "filler")
 		c.Must(os.WriteFile(filler, bytes.Repeat([]byte{1}, 48<<20), 0o600)) // the rest is for the state and the log
+
 		more := harness.NewImage("team/app", "2", 4<<20)
 		c.Must(c.Others(x)[0].PushPatiently(more))
 		c.Must(x.Pull(img))
 		c.Must(x.PullPatiently(more))
+
 		for d, data := range more.Blobs {
 			if len(data) > 1<<20 && x.Holds(d) {
 				t.Error("the blob was kept on a full disk, so this tested nothing")
 			}
 		}
+
 		c.Must(x.PushBlob("team/app", digest.FromString("elsewhere"), []byte("elsewhere"))) // another node takes the upload
 		c.Must(os.Remove(filler))
 		c.Whole(img, more)
+
 		if x.Logged("msg=ready") != 1 {
 			t.Error("the node was restarted")
 		}
@@ -162,6 +175,7 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 		before := harness.NewImage("team/app", "1", 10)
 		c.Must(x.Push(before))
 		c.Whole(before)
+
 		fillers := []string{fillBesideSpare(c, x)}
 		other := c.Others(x)[0]
 		var images []harness.Image
@@ -170,23 +184,28 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 			c.Must(other.PushPatiently(img))
 			images = append(images, img)
 		}
+
 		for i := 0; hasSpare(x); i++ { // the log and the state grow until they need its space
 			push(fmt.Sprint("a", i), 10)
 		}
+
 		fillers = append(fillers, fillUp(c, x, "more"))
 		for i := range 50 {
 			push(fmt.Sprint("b", i), 10)
 		}
+
 		pull := func() error { // by digest, since this node may not know the current tags
 			_, _, err := x.Want(http.StatusOK, http.MethodGet,
 				"/v2/team/app/manifests/"+digest.FromBytes(before.Manifest).String(), nil)
 			return err
 		}
 		c.Must(pull())
+
 		x.Kill()
 		x.Start()
 		c.Eventually("it serves again", func() bool { return pull() == nil })
 		push("c", 10)
+
 		for _, filler := range fillers {
 			c.Must(os.Remove(filler))
 		}
@@ -203,15 +222,18 @@ func TestFullDisksEverywhere(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		for _, x := range c.Nodes {
 			fillBesideSpare(c, x)
 		}
+
 		for _, x := range c.Nodes {
 			x.Kill()
 		}
 		for _, x := range c.Nodes {
 			x.Start()
 		}
+
 		for _, x := range c.Nodes {
 			c.Eventually(x.Name+" serves", func() bool { return x.Pull(img) == nil })
 			c.Eventually(x.Name+" leads", func() bool {
@@ -219,6 +241,7 @@ func TestFullDisksEverywhere(t *testing.T) {
 				return c.Leader() == x
 			})
 		}
+
 		c.Eventually("the image is deleted", func() bool { return deleteImage(c.Nodes[1], img) == nil })
 	})
 }
@@ -231,6 +254,7 @@ func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		x := c.Leader()
 		for _, y := range c.Others(x) {
 			c.Eventually("there is a spare file", func() bool { return hasSpare(y) })
@@ -242,6 +266,7 @@ func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 				}
 			}
 		}
+
 		full := false
 		for i := 0; i < 40 && !full; i++ {
 			body := strings.TrimSuffix(string(img.Manifest), "}") + fmt.Sprintf(`,"annotations":{"x":"%d%s"}}`,
@@ -256,9 +281,11 @@ func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 		if !full {
 			t.Error("40 manifests were accepted")
 		}
+
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
 			t.Errorf("the node with space says that it takes pushes: %v", err)
 		}
+
 		c.Must(deleteImage(x, img))
 	})
 }
@@ -268,6 +295,7 @@ func TestFullDiskAfterADeletion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 64<<20, 8<<20, harness.Options{})
 		x := c.Nodes[0]
+
 		var images []harness.Image
 		for {
 			img := harness.NewImage("team/app", fmt.Sprint(len(images)), 4<<20)
@@ -279,6 +307,7 @@ func TestFullDiskAfterADeletion(t *testing.T) {
 			}
 			images = append(images, img)
 		}
+
 		var old []client.TagAt
 		for _, img := range images[1:] {
 			old = append(old, client.TagAt{Tag: img.Tag})
@@ -286,6 +315,7 @@ func TestFullDiskAfterADeletion(t *testing.T) {
 		c.Must(client.DeleteImages.Run(t.Context(), x.Control(), client.DeleteRequest{Repository: "team/app", Tags: old}))
 		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
 		c.Must(err)
+
 		next := harness.NewImage("team/app", "next", 16<<20)
 		c.Must(x.Push(next))
 		holdsExactly(c, images[0], next)
@@ -384,6 +414,7 @@ func TestFullDiskReceivesTheState(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		away := c.Follower()
 		away.Stop()
 		x := c.Others(away)[0]
@@ -396,12 +427,14 @@ func TestFullDiskReceivesTheState(t *testing.T) {
 			c.Must(err)
 		}
 		cutLog()
+
 		snapshots, err := x.State().Snapshots().List()
 		c.Must(err)
 		var disk syscall.Statfs_t
 		c.Must(syscall.Statfs(away.Dir, &disk))
 		filler := filepath.Join(away.Dir, "filler")
 		c.Must(os.WriteFile(filler, make([]byte, int64(disk.Bavail)*disk.Bsize-snapshots[0].Size*5/4), 0o600))
+
 		away.Start()
 		c.Eventually("the state is installed", func() bool { return away.State().Installs() > 0 })
 		c.Must(os.Remove(filler))
@@ -418,6 +451,7 @@ func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, disk, 4<<20, harness.Options{Configure: calm})
 		control := c.Nodes[0].Control()
 		c.Must(client.SetPolicy.Run(t.Context(), control, client.Policy{Pattern: "**", Undo: "1h", KeepLast: 2}))
+
 		var kept []harness.Image
 		total := int64(0)
 		for n := range *turnover * disk / layer {
@@ -425,18 +459,22 @@ func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 			if c.Must(err); counts.Bytes >= disk/3 { // a day's pushes must fit
 				passTwoDays(c)
 			}
+
 			img := harness.NewImage("ci/app", fmt.Sprint("t", n), layer)
 			if err := c.Nodes[n%3].Push(img); err != nil {
 				t.Fatalf("push %d: %v", n, err)
 			}
+
 			for _, data := range img.Blobs {
 				total += int64(len(data))
 			}
 			kept = append(kept, img)
 			kept = kept[max(0, len(kept)-2):]
 		}
+
 		passTwoDays(c)
 		holdsExactly(c, kept...)
+
 		for _, img := range kept {
 			for _, data := range img.Blobs {
 				total -= int64(len(data))

@@ -21,6 +21,7 @@ func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 			_, port, _ := net.SplitHostPort(address)
 			return "pier.lan:" + port
 		}
+
 		c := harness.StartWith(t, 3, harness.Options{Net: network, Configure: func(_ *harness.Node, cfg *config.Config) {
 			cfg.Listen, cfg.ClusterListen = named(cfg.Listen), named(cfg.ClusterListen)
 			cfg.ClusterAdvertise, cfg.Access.Open = cfg.ClusterListen, true
@@ -28,9 +29,11 @@ func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 				cfg.Join[i] = named(address)
 			}
 		}})
+
 		before, after := harness.NewImage("team/app", "1", 1000), harness.NewImage("team/app", "2", 1000)
 		c.Must(c.Nodes[0].Push(before))
 		c.Whole(before)
+
 		network.SilenceDNS(true)
 		for _, x := range c.Nodes {
 			x.Stop()
@@ -38,8 +41,10 @@ func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 			c.Must(x.PullDigests(before))
 			c.WaitReady()
 		}
+
 		c.Must(c.Nodes[1].Push(after))
 		c.Whole(after)
+
 		found, err := client.Diagnose.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 		c.Must(err)
 		if found = slices.DeleteFunc(found, func(f client.Finding) bool { return f.Check != "dns" }); len(found) != 3 {

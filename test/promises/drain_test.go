@@ -23,25 +23,30 @@ func TestDrain(t *testing.T) {
 			images = append(images, harness.NewImage("team/app", fmt.Sprint(i), 1000))
 			c.Must(c.Nodes[i%3].Push(images[i]))
 		}
+
 		x, other := c.Leader(), c.Follower()
 		drain := func(end bool) {
 			_, err := client.DrainNode.Do(t.Context(), other.Control(), client.DrainRequest{Node: x.Name, End: end})
 			c.Must(err)
 		}
+
 		drain(false)
 		if x == c.Leader() {
 			t.Error("the drained node leads")
 		}
+
 		had := len(x.Files())
 		x.Stop()
 		for _, img := range images {
 			c.Must(other.PullPatiently(img))
 		}
+
 		x.Start()
 		c.WaitReady()
 		if got := len(x.Files()); got < had || had == 0 {
 			t.Errorf("it kept %d layers of %d", got, had)
 		}
+
 		drain(true)
 		for _, img := range images {
 			c.Must(x.PullPatiently(img))

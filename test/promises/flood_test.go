@@ -137,10 +137,12 @@ func pushShared(x *harness.Node, repo string, shared []byte) error {
 	_, _ = io.WriteString(sum.Hash(), repo)
 	_, _ = sum.Hash().Write(shared)
 	d, size := sum.Digest(), len(repo)+len(shared)
+
 	_, resp, err := x.Want(http.StatusAccepted, "POST", "/v2/"+repo+"/blobs/uploads/", nil)
 	if err != nil {
 		return err
 	}
+
 	body := io.MultiReader(strings.NewReader(repo), bytes.NewReader(shared))
 	resp, answer, err := x.Send(context.Background(), "PUT", resp.Header.Get("Location")+"?digest="+d.String(), body)
 	if err != nil {
@@ -149,6 +151,7 @@ func pushShared(x *harness.Node, repo string, shared []byte) error {
 	if resp.StatusCode != http.StatusCreated {
 		return fmt.Errorf("PUT: %s %s", resp.Status, answer)
 	}
+
 	blob := v1.Descriptor{MediaType: "application/x", Digest: d, Size: int64(size)}
 	manifest := image.Manifest{Config: blob}.Build().Body
 	_, _, err = x.Want(http.StatusCreated, "PUT", "/v2/"+repo+"/manifests/1", manifest, "Content-Type",
@@ -161,11 +164,13 @@ func watchHeap(ctx context.Context) func() uint64 {
 	runtime.GC()
 	var before runtime.MemStats
 	runtime.ReadMemStats(&before)
+
 	peak := make(chan uint64, 1)
 	go func() {
 		var most uint64
 		tick := time.NewTicker(time.Millisecond)
 		defer tick.Stop()
+
 		for {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)
@@ -174,6 +179,7 @@ func watchHeap(ctx context.Context) func() uint64 {
 				runtime.ReadMemStats(&now)
 				most = max(most, now.HeapAlloc)
 			}
+
 			select {
 			case <-ctx.Done():
 				peak <- most - min(most, before.HeapAlloc)
@@ -182,5 +188,6 @@ func watchHeap(ctx context.Context) func() uint64 {
 			}
 		}
 	}()
+
 	return func() uint64 { return <-peak }
 }

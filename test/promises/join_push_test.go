@@ -22,6 +22,7 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 		x := c.StartAlone()
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
+
 		index := string(image.Index{}.Build().Body)
 		body, rest := io.Pipe()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, x.URL()+"/v2/first/app/manifests/1", body)
@@ -29,6 +30,7 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 		r.ContentLength = int64(len(index))
 		r.Header.Set("Content-Type", fsm.TypeOCIIndex)
 		r.Header.Set("Expect", "100-continue") // the body begins when the node reads it
+
 		transport := &http.Transport{DialContext: c.DialContext, ExpectContinueTimeout: time.Minute}
 		pushed := make(chan int, 1)
 		go func() {
@@ -40,21 +42,26 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 			_ = resp.Body.Close()
 			pushed <- resp.StatusCode
 		}()
+
 		_, err = io.WriteString(rest, index[:10])
 		c.Must(err)
+
 		joined := make(chan error, 1)
 		go func() { joined <- x.Join(client.JoinRequest{Token: invite.Token}) }()
 		c.Eventually("the node joins", func() bool {
 			resp, _, err := x.Do("GET", "/readyz", nil)
 			return err != nil || resp.StatusCode == http.StatusServiceUnavailable
 		})
+
 		_, _ = io.Copy(rest, strings.NewReader(index[10:]))
 		_ = rest.Close()
 		status := <-pushed
 		transport.CloseIdleConnections()
+
 		if err := <-joined; err != nil {
 			t.Logf("the node didn't join: %v", err)
 		}
+
 		c.WaitReady()
 		_, _, err = x.Want(http.StatusOK, "GET", "/v2/first/app/manifests/1", nil)
 		if status == http.StatusCreated && err != nil {

@@ -105,17 +105,20 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	if d.hasKilled() && begin == d.victim {
 		begin = d.through
 	}
+
 	_, resp, err := begin.Want(http.StatusAccepted, "POST", "/v2/"+repo+"/blobs/uploads/", nil)
 	if err != nil {
 		return err
 	}
 	d.at(afterPost)
+
 	location := resp.Header.Get("Location")
 	half := len(data) / 2
 	body := io.MultiReader(bytes.NewReader(data[:half]), pause{func() {
 		time.Sleep(10 * time.Millisecond) // until the first half has arrived
 		d.at(midPatch)
 	}}, bytes.NewReader(data[half:]))
+
 	resp, answer, err := d.through.Send(context.Background(), "PATCH", location, body)
 	d.hasKilled()
 	if err != nil {
@@ -125,6 +128,7 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 		return fmt.Errorf("PATCH: %s %s", resp.Status, answer)
 	}
 	d.at(afterPatch)
+
 	_, _, err = d.through.Want(http.StatusCreated, "PUT", location+"?digest="+dgst.String(), nil)
 	if err == nil {
 		d.at(afterPut)
@@ -163,6 +167,7 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 		bubble.Run(t, role, func(t *testing.T) {
 			c := harness.Start(t, 3)
 			var images []harness.Image
+
 			for i, moment := range moments {
 				victim, begin, through := cast(c, i)
 				img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
@@ -170,8 +175,10 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 				if err := (docker{k, begin, through, c.Patiently}).push(img); err != nil || !k.hasKilled() {
 					t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
 				}
+
 				images = append(images, img)
 				c.Whole(images...)
+
 				victim.Start()
 				c.WaitReady()
 				c.Whole(images...)
@@ -186,17 +193,20 @@ func TestKillTheNodeThatIsPushedTo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var images []harness.Image
+
 		for i, moment := range moments {
 			victim := c.Nodes[i%3]
 			if i >= 3 {
 				victim = c.Leader()
 			}
+
 			img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
 			k := newKiller(moment, victim)
 			err := docker{k, victim, victim, once}.push(img)
 			if !k.hasKilled() || (err == nil) != (moment == afterManifest) {
 				t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
 			}
+
 			images = append(images, img)
 			other := c.Others(victim)[i%2]
 			if err == nil {
@@ -204,6 +214,7 @@ func TestKillTheNodeThatIsPushedTo(t *testing.T) {
 			}
 			c.Must(other.PushPatiently(img))
 			c.Whole(images...)
+
 			victim.Start()
 			c.WaitReady()
 			c.Whole(images...)

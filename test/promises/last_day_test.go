@@ -16,8 +16,10 @@ func TestLastDaySurvivesARestart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
+
 		startAndSee := func(text string) {
 			t.Helper()
+
 			x.Start()
 			c.WaitReady()
 			page, _, err := x.Want(200, "GET", "/-/cluster", nil, "Accept", "text/html")
@@ -25,8 +27,10 @@ func TestLastDaySurvivesARestart(t *testing.T) {
 				t.Errorf("the page lacks %q:\n%s", text, page)
 			}
 		}
+
 		x.Stop()
 		startAndSee("Pushes: 1")
+
 		x.Stop()
 		c.Must(os.WriteFile(filepath.Join(x.Dir, datadir.HistoryFile), []byte(`[{"pushes":7`), 0o600))
 		startAndSee("Pushes: 0")

@@ -135,6 +135,7 @@ func TestTagsAreLinearizable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		tc := newTagClients(c, 8)
+
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var clients sync.WaitGroup
@@ -143,10 +144,12 @@ func TestTagsAreLinearizable(t *testing.T) {
 			clients.Go(func() { tc.read(ctx, 10+id) })
 			clients.Go(func() { tc.read(ctx, 20+id) })
 		}
+
 		progress := func() {
 			before := tc.rec.answered()
 			c.Eventually("clients are answered", func() bool { return tc.rec.answered() >= before+30 })
 		}
+
 		for _, fault := range []func(leader *harness.Node) (mend func()){
 			func(x *harness.Node) func() { x.Kill(); return x.Start },
 			func(x *harness.Node) func() {
@@ -165,9 +168,11 @@ func TestTagsAreLinearizable(t *testing.T) {
 			mend()
 			progress()
 		}
+
 		stop()
 		clients.Wait()
 		c.WaitReady()
+
 		switch porcupine.CheckOperationsTimeout(register(), tc.rec.ops, 30*time.Second) {
 		case porcupine.Illegal:
 			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))

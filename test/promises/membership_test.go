@@ -21,6 +21,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 		c := harness.Start(t, 3)
 		ctx := t.Context()
 		pushes := startPushes(t, c.Nodes[:3])
+
 		for range 2 {
 			x := c.StartAlone()
 			invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
@@ -31,6 +32,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 			}
 			c.Eventually("the new node is a member", func() bool { return x.LiveMembers() == len(c.Nodes) })
 		}
+
 		leader := c.Leader()
 		var other, leaver *harness.Node
 		for _, x := range c.Nodes {
@@ -42,6 +44,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 				leaver = x
 			}
 		}
+
 		pushes.stopOn(leader)
 		c.Eventually("the leader can be removed", func() bool {
 			err := client.RemoveNode.Run(ctx, other.Control(), client.RemoveRequest{Node: leader.Name})
@@ -51,15 +54,18 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 			return err == nil
 		})
 		c.Eventually("status shows four", func() bool { return other.LiveMembers() == 4 })
+
 		if resp, body, err := leader.Do("PUT", "/v2/a/manifests/x", []byte(`{}`), "Content-Type",
 			"application/json"); err == nil && resp.StatusCode < 400 {
 			t.Errorf("a removed node accepts writes: %s %s", resp.Status, body)
 		}
 		leader.Kill()
+
 		pushes.stopOn(leaver)
 		c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}))
 		c.Eventually("status shows three", func() bool { return other.LiveMembers() == 3 })
 		leaver.Kill()
+
 		c.Whole(pushes.stop()...)
 	})
 }
@@ -86,18 +92,22 @@ func TestJoinDiscards(t *testing.T) {
 		ctx := t.Context()
 		before, after := harness.NewImage("old/app", "1", 20<<10), harness.NewImage("new/app", "1", 20<<10)
 		c.Must(c.Nodes[0].Push(after))
+
 		x := c.StartAlone()
 		c.Must(x.Push(before))
+
 		invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "--discard") {
 			t.Fatalf("joining without --discard was not refused: %v", err)
 		}
+
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
 		c.Eventually("it has the cluster's image, and nothing else", func() bool {
 			s, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
 			return err == nil && len(s.Nodes) == 2 && s.Healthy && s.Nodes[0].Blobs == s.Nodes[1].Blobs && x.Pull(after) == nil
 		})
+
 		if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/old/app/manifests/1", nil); err != nil {
 			t.Error(err)
 		}

@@ -32,12 +32,15 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 	before := harness.NewImage("team/app", "latest", 100<<10)
 	c.Must(c.Nodes[0].Push(before))
 	c.Whole(before)
+
 	lone := choose(c)
 	_, begun, err := lone.Want(http.StatusAccepted, "POST", "/v2/team/app/blobs/uploads/", nil)
 	c.Must(err)
+
 	for _, x := range c.Others(lone) {
 		c.Net.Cut(lone.Name, x.Name)
 	}
+
 	c.Must(lone.PullDigests(before))
 	c.Eventually("the minority marks what may be old", func() bool {
 		for _, path := range []string{"/v2/team/app/manifests/latest", "/v2/team/app/tags/list", "/v2/_catalog"} {
@@ -48,9 +51,12 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 		}
 		return true
 	})
+
 	refusesWrites(t, lone, before, begun.Header.Get("Location"))
+
 	after := harness.NewImage("team/app", "latest", 100<<10)
 	c.Must(c.Others(lone)[0].PushPatiently(after))
+
 	c.Net.Heal()
 	c.Eventually("the minority catches up", func() bool { return lone.Pull(after) == nil })
 	c.Whole(after)
@@ -59,8 +65,10 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 // refusesWrites tries every kind of write at once. Each must be refused within 15 s, with a time to try again.
 func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload string) {
 	t.Helper()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
+
 	manifest := "/v2/team/app/manifests/"
 	fresh := []byte("a blob that is new")
 	var writes sync.WaitGroup
@@ -83,6 +91,7 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 				t.Errorf("%s %s without quorum: %v", w.method, w.path, err)
 				return
 			}
+
 			if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); resp.StatusCode != 503 && resp.StatusCode != 408 ||
 				err != nil || seconds < 1 {
 				t.Errorf("%s %s without quorum: %s, Retry-After %q: %s",
@@ -93,6 +102,7 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 			}
 		})
 	}
+
 	writes.Wait()
 }
 
@@ -101,14 +111,17 @@ func TestOneWayCuts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var images []harness.Image
+
 		for _, from := range c.Nodes {
 			for _, to := range c.Others(from) {
 				c.Net.CutOneWay(from.Name, to.Name)
+
 				// One end may be cut off from the majority while the other leads, and the leader can change any time.
 				apart := func(x *harness.Node) bool {
 					leader := c.Leader()
 					return x != leader && (x == from || x == to) && (leader == from || leader == to)
 				}
+
 				for _, x := range c.Nodes {
 					img, skipped := harness.NewImage("team/"+from.Name+to.Name, x.Name, 10), apart(x)
 					err := c.Patiently(func() error {
@@ -120,10 +133,12 @@ func TestOneWayCuts(t *testing.T) {
 					if err != nil {
 						t.Fatalf("%s is deaf to %s, %s leads, push to %s: %v", to.Name, from.Name, c.Leader().Name, x.Name, err)
 					}
+
 					if !skipped {
 						images = append(images, img)
 					}
 				}
+
 				c.Net.Heal()
 				c.Eventually("the ends of the link catch up", func() bool {
 					last := images[len(images)-1]
@@ -131,6 +146,7 @@ func TestOneWayCuts(t *testing.T) {
 				})
 			}
 		}
+
 		c.Whole(images...)
 	})
 }
@@ -144,6 +160,7 @@ func TestBridge(t *testing.T) {
 		before := harness.NewImage("team/app", "latest", 10)
 		c.Must(c.Nodes[0].Push(before))
 		c.Whole(before)
+
 		leader := c.Leader()
 		rest := c.Others(leader)
 		mine, bridge, theirs := rest[0], rest[1], rest[2:]
@@ -152,11 +169,13 @@ func TestBridge(t *testing.T) {
 				c.Net.Cut(a.Name, b.Name)
 			}
 		}
+
 		after := harness.NewImage("team/app", "latest", 10)
 		for _, x := range []*harness.Node{bridge, leader, mine} {
 			c.Must(x.PushPatiently(after))
 			c.Must(x.PullPatiently(after))
 		}
+
 		for _, x := range theirs {
 			c.Must(x.PullDigests(before))
 			resp, _, err := x.Do("GET", "/v2/team/app/manifests/latest", nil)
@@ -166,6 +185,7 @@ func TestBridge(t *testing.T) {
 				t.Errorf("%s serves an old tag as a fresh one", x.Name)
 			}
 		}
+
 		c.Net.Heal()
 		for _, x := range theirs {
 			c.Eventually("the far half catches up", func() bool { return x.Pull(after) == nil })

@@ -33,6 +33,7 @@ func TestUploadThroughEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 90)
+
 		for d, data := range img.Blobs {
 			resp, body, err := c.Nodes[0].Do("POST", "/v2/team/app/blobs/uploads/", nil)
 			c.Must(err)
@@ -40,17 +41,20 @@ func TestUploadThroughEveryNode(t *testing.T) {
 			if resp.StatusCode != 202 || location == "" {
 				t.Fatalf("%s %s", resp.Status, body)
 			}
+
 			half := len(data) / 2
 			resp, body, err = c.Nodes[1].Do("PATCH", location, data[:half], "Content-Range", fmt.Sprintf("0-%d", half-1))
 			c.Must(err)
 			if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", half-1) {
 				t.Fatalf("%s %v %s", resp.Status, resp.Header, body)
 			}
+
 			resp, body, err = c.Nodes[2].Do("PUT", resp.Header.Get("Location")+"?digest="+d.String(), data[half:])
 			c.Must(err)
 			if resp.StatusCode != 201 {
 				t.Fatalf("%s %s", resp.Status, body)
 			}
+
 			for range 2 { // and the last request may be repeated
 				resp, body, err = c.Nodes[1].Do("PUT", location+"?digest="+d.String(), nil)
 				c.Must(err)
@@ -59,6 +63,7 @@ func TestUploadThroughEveryNode(t *testing.T) {
 				}
 			}
 		}
+
 		c.Must(c.Nodes[1].Push(img))
 		c.Whole(img)
 	})
@@ -74,6 +79,7 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 		x := c.Nodes[0]
 		config := []byte("{}")
 		c.Must(x.PushBlob("team/app", digest.FromBytes(config), config))
+
 		for i, manifest := range []string{
 			`{"mediaType":%q,"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":2},"layers":[{"mediaType":` +
 				`"application/vnd.docker.image.rootfs.foreign.diff.tar.gzip","digest":%q,"size":%d,"urls":["https://example.org/layer"]}]}`,
@@ -83,9 +89,11 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 			d, mediaType := digest.FromBytes(layer),
 				[]string{fsm.TypeDockerManifest, "application/vnd.example.unknown.v1+json"}[i]
 			c.Must(x.PushBlob("team/app", d, layer))
+
 			body := fmt.Appendf(nil, manifest, mediaType, digest.FromBytes(config), d, len(layer))
 			_, _, err := x.Want(201, "PUT", fmt.Sprintf("/v2/team/app/manifests/%d", i), body, "Content-Type", mediaType)
 			c.Must(err)
+
 			copies := 0
 			for _, y := range c.Nodes {
 				if y.Holds(d) {
@@ -106,6 +114,7 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.ReplicationRate = 1 << 20
 		})
+
 		x := c.Nodes[0]
 		for _, y := range c.Nodes[1:] {
 			forget, err := fsm.Encode(fsm.CommandID{}, fsm.ForgetNode{ID: model.NodeID(y.ID())})
@@ -113,6 +122,7 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 			_, _, err = x.Cluster().Propose(t.Context(), forget)
 			c.Must(err)
 		}
+
 		img := harness.NewImage("team/app", "1", 3<<20)
 		c.Must(x.Push(img))
 		for d := range img.Blobs {
@@ -120,6 +130,7 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 				t.Errorf("only one node has %s after the push", d)
 			}
 		}
+
 		// A node without a record copies only what a push waits for. A start records it, and then it copies the rest.
 		for _, y := range c.Nodes[1:] {
 			y.Stop()
@@ -136,11 +147,13 @@ func TestDeleteIsImmediateEverywhere(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
+
 		resp, body, err := c.Nodes[1].Do("DELETE", "/v2/team/app/manifests/"+img.Digest.String(), nil)
 		c.Must(err)
 		if resp.StatusCode != 202 {
 			t.Fatalf("%s %s", resp.Status, body)
 		}
+
 		for _, x := range c.Nodes {
 			for _, ref := range []string{"1", img.Digest.String()} {
 				resp, _, err := x.Do("GET", "/v2/team/app/manifests/"+ref, nil)

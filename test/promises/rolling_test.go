@@ -20,6 +20,7 @@ func TestRollingRestart(t *testing.T) {
 		first := harness.NewImage("team/app", "1", 50<<10)
 		c.Must(c.Nodes[0].Push(first))
 		c.Whole(first)
+
 		pushes := startPushes(t, c.Nodes)
 		stop := make(chan struct{})
 		var pulls sync.WaitGroup
@@ -31,6 +32,7 @@ func TestRollingRestart(t *testing.T) {
 						return
 					case <-time.After(20 * time.Millisecond):
 					}
+
 					if err := x.PullPatiently(first); err != nil {
 						t.Errorf("a pull failed: %v", err)
 						return
@@ -38,14 +40,17 @@ func TestRollingRestart(t *testing.T) {
 				}
 			})
 		}
+
 		for _, x := range c.Nodes {
 			x.Stop()
 			x.Start()
 			c.WaitReady()
 		}
+
 		images := pushes.stop()
 		close(stop)
 		pulls.Wait()
+
 		if len(images) < 3 {
 			t.Errorf("only %d pushes went through", len(images))
 		}

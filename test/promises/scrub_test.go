@@ -40,11 +40,13 @@ func TestScrub(t *testing.T) {
 			img := harness.NewImage("team/app", "1", 100_000)
 			c.Must(c.Nodes[0].Push(img))
 			c.Whole(img)
+
 			d := img.AnyBlob()
 			good, err := os.ReadFile(c.Nodes[1].BlobPath(d))
 			c.Must(err)
 			rotten := append([]byte{good[0] ^ 1}, good[1:]...)
 			c.Must(os.WriteFile(c.Nodes[1].BlobPath(d), rotten, 0o600))
+
 			if now {
 				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 				if c.Must(err); len(all) != 2 || all[0].Node != c.Nodes[0].Name || all[0].Done+all[1].Done != 0 {
@@ -53,14 +55,17 @@ func TestScrub(t *testing.T) {
 			} else {
 				skipToScrubOf(c, d)
 			}
+
 			c.Eventually("the layer is whole again", func() bool {
 				got, err := os.ReadFile(c.Nodes[1].BlobPath(d))
 				return err == nil && string(got) == string(good)
 			})
+
 			nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			if c.Must(err); len(nodes) != 2 || nodes[0].Damaged+nodes[1].Damaged != 1 {
 				t.Errorf("the nodes report %+v", nodes)
 			}
+
 			if now {
 				c.Eventually("the nodes report the end of the check", func() bool {
 					nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
@@ -77,15 +82,18 @@ func TestScrubGoesOnAfterARestart(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
 		c.Must(x.Push(harness.NewImage("team/app", "1", 4<<20))) // takes 80 ms to check
+
 		restart := func() {
 			x.Kill()
 			x.Start()
 			c.WaitReady()
 			time.Sleep(time.Second)
 		}
+
 		_, err := client.StartScrub.Do(t.Context(), x.Control(), client.None{})
 		c.Must(err)
 		time.Sleep(time.Millisecond)
+
 		for _, read := range []bool{true, false} {
 			restart()
 			nodes, err := client.GetScrub.Do(t.Context(), x.Control(), client.None{})

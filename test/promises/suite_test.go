@@ -23,6 +23,7 @@ import (
 // three nodes with a random one for each request.
 func TestAPI(t *testing.T) {
 	t.Parallel()
+
 	for _, c := range []struct {
 		name   string
 		nodes  int
@@ -30,6 +31,7 @@ func TestAPI(t *testing.T) {
 	}{{"one node", 1, false}, {"three nodes", 3, false}, {"a random node per request", 3, true}} {
 		bubble.Run(t, c.name, func(t *testing.T) {
 			s := &suite{T: t, cluster: harness.Start(t, c.nodes), random: c.random}
+
 			for range 2 {
 				s.round++
 				s.pushInEveryWay()
@@ -109,6 +111,7 @@ func (s *suite) holds(repo string, d digest.Digest, data []byte) {
 func (s *suite) pushInEveryWay() {
 	repo := s.repo("ways")
 	data := bytes.Repeat([]byte(fmt.Sprintf("round %d ", s.round)), 30000)
+
 	for i, way := range []func(data []byte, d digest.Digest){
 		func(data []byte, d digest.Digest) { s.blob(repo, data) },
 		func(data []byte, d digest.Digest) { s.do(201, "PUT", s.begin(repo)+"?digest="+d.String(), data) },
@@ -121,11 +124,13 @@ func (s *suite) pushInEveryWay() {
 		func(data []byte, d digest.Digest) {
 			at := s.begin(repo)
 			third := len(data) / 3
+
 			s.do(202, "PATCH", at, data[:third], "Content-Range", fmt.Sprintf("0-%d", third-1))
 			s.do(416, "PATCH", at, data[third+5:], "Content-Range", fmt.Sprintf("%d-%d", third+5, len(data)-1))
 			if h, _ := s.do(204, "GET", at, nil); h.Get("Range") != fmt.Sprintf("0-%d", third-1) {
 				s.Errorf("the upload says it has %s", h.Get("Range"))
 			}
+
 			s.do(202, "PATCH", at, data[third:2*third], "Content-Range", fmt.Sprintf("%d-%d", third, 2*third-1))
 			s.do(201, "PUT", at+"?digest="+d.String(), data[2*third:], "Content-Range",
 				fmt.Sprintf("%d-%d", 2*third, len(data)-1))
@@ -189,9 +194,11 @@ func (s *suite) manifests() {
 	path := "/v2/" + repo + "/manifests/"
 	kind := []string{"Content-Type", fsm.TypeOCIManifest}
 	s.do(404, "GET", path+"latest", nil)
+
 	for _, note := range []string{"", "second"} {
 		m, d := s.image(repo, note)
 		s.do(201, "PUT", path+"latest", m, kind...)
+
 		for _, ref := range []string{"latest", d.String()} { // the tag has moved, and every node knows it
 			h, body := s.do(200, "GET", path+ref, nil)
 			if !bytes.Equal(body, m) || h.Get("Docker-Content-Digest") != d.String() ||
@@ -200,8 +207,10 @@ func (s *suite) manifests() {
 			}
 			s.do(200, "HEAD", path+ref, nil)
 		}
+
 		s.do(412, "PUT", path+"latest", m, append([]string{"If-None-Match", "*"}, kind...)...)
 	}
+
 	m, _ := s.image(repo, "")
 	s.do(400, "PUT", path+"latest", []byte("no JSON"), kind...)
 	s.do(400, "PUT", path+digest.FromString("wrong").String(), m, kind...)
@@ -212,20 +221,24 @@ func (s *suite) manifests() {
 func (s *suite) lists() {
 	repo := s.repo("lists")
 	m, _ := s.image(repo, "")
+
 	var want []string
 	for i := range 7 {
 		tag := fmt.Sprintf("v%d", i)
 		want = append(want, tag)
 		s.do(201, "PUT", "/v2/"+repo+"/manifests/"+tag, m, "Content-Type", fsm.TypeOCIManifest)
 	}
+
 	s.do(202, "DELETE", "/v2/"+repo+"/manifests/v3", nil)
 	want = slices.Delete(want, 3, 4)
+
 	if got := s.follow("/v2/"+repo+"/tags/list?n=2", "tags"); !slices.Equal(got, want) {
 		s.Errorf("tags: %v, want %v", got, want)
 	}
 	if got := s.follow("/v2/_catalog?n=3", "repositories"); !slices.Contains(got, repo) || !slices.IsSorted(got) {
 		s.Errorf("catalog: %v", got)
 	}
+
 	s.do(404, "GET", "/v2/"+s.repo("none")+"/tags/list", nil)
 	s.do(400, "GET", "/v2/"+repo+"/tags/list?n=-1", nil)
 }
@@ -287,17 +300,21 @@ func (s *suite) deletes() {
 	m, d := s.image(repo, "")
 	layer := digest.FromString("layer of " + repo)
 	at := func(what string, ref any) string { return fmt.Sprintf("/v2/%s/%s/%s", repo, what, ref) }
+
 	for range 2 { // and what was deleted can be pushed again
 		s.image(repo, "")
 		s.do(201, "PUT", at("manifests", "one"), m, "Content-Type", fsm.TypeOCIManifest)
 		s.do(201, "PUT", at("manifests", "two"), m, "Content-Type", fsm.TypeOCIManifest)
+
 		s.do(202, "DELETE", at("manifests", "one"), nil)
 		s.do(404, "GET", at("manifests", "one"), nil)
 		s.do(200, "GET", at("manifests", "two"), nil)
+
 		s.do(202, "DELETE", at("manifests", d), nil)
 		s.do(404, "GET", at("manifests", "two"), nil)
 		s.do(404, "GET", at("manifests", d), nil)
 		s.do(404, "DELETE", at("manifests", d), nil)
+
 		s.do(202, "DELETE", at("blobs", layer), nil)
 		s.do(404, "GET", at("blobs", layer), nil)
 		s.do(404, "DELETE", at("blobs", layer), nil)

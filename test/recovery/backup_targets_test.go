@@ -53,10 +53,12 @@ func TestEncryptedBackup(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 0, 1, 64<<10, 200_000)
 		c.Must(c.Nodes[0].Push(img))
+
 		alice, aliceKey := newKey(t)
 		bob, bobKey := newKey(t)
 		eve, eveKey := newKey(t)
 		path := filepath.Join(t.TempDir(), "saved")
+
 		for i, want := range []int{len(img.Blobs), 0} {
 			p, err := open(c, path, backup.Options{EncryptTo: []string{alice, bob}}).Run(t.Context(), c.Nodes[0].Control(),
 				noProgress)
@@ -65,21 +67,25 @@ func TestEncryptedBackup(t *testing.T) {
 				t.Errorf("run %d copied %d files, want %d", i, p.NewFiles, want)
 			}
 		}
+
 		for _, to := range [][]string{nil, {alice}, {alice, bob, eve}} {
 			_, err := open(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			if err == nil || !strings.Contains(err.Error(), "is encrypted to") {
 				t.Errorf("a run for %q: %v", to, err)
 			}
 		}
+
 		points, err := open(c, path, backup.Options{}).Points(t.Context())
 		if err != nil || len(points) != 2 {
 			t.Fatalf("the backups without a key: %v, %v", points, err)
 		}
+
 		for _, key := range []string{aliceKey, bobKey} {
 			from := open(c, path, backup.Options{Identity: key})
 			if found, err := from.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
 				t.Errorf("it read %d files: %q, %v", found.Files, found.Faults, err)
 			}
+
 			dir := t.TempDir()
 			lost, err := from.Restore(t.Context(), points[1], filepath.Join(dir, "state.db"), func(d digest.Digest) string {
 				return store.Path(dir, d)
@@ -87,6 +93,7 @@ func TestEncryptedBackup(t *testing.T) {
 			if err != nil || len(lost) > 0 {
 				t.Errorf("the restore lacks %v: %v", lost, err)
 			}
+
 			for d, want := range img.Blobs {
 				var got bytes.Buffer
 				if err := from.ReadBlob(t.Context(), d, &got); err != nil || !bytes.Equal(got.Bytes(), want) {
@@ -97,6 +104,7 @@ func TestEncryptedBackup(t *testing.T) {
 				t.Errorf("read an absent blob: %v", err)
 			}
 		}
+
 		wrongKeys := func(keys ...string) {
 			for _, key := range keys {
 				_, err := open(c, path, backup.Options{Identity: key}).Verify(t.Context())
@@ -106,6 +114,7 @@ func TestEncryptedBackup(t *testing.T) {
 			}
 		}
 		wrongKeys("", eveKey)
+
 		for _, damaged := range []string{"", eve} { // the key is enough to read the backups
 			c.Must(os.WriteFile(filepath.Join(path, "recipients"), []byte(damaged), 0o600))
 			found, err := open(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
@@ -113,6 +122,7 @@ func TestEncryptedBackup(t *testing.T) {
 				t.Errorf("with the recipients %q, it read %d files: %q, %v", damaged, found.Files, found.Faults, err)
 			}
 		}
+
 		c.Must(os.Remove(filepath.Join(path, "recipients")))
 		wrongKeys(eveKey)
 	})
@@ -158,11 +168,14 @@ func TestBackupToABucketOverItsQuota(t *testing.T) {
 			_, err := open(c, "s3://backups", backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			c.Must(err)
 		}
+
 		before := objects(c, s3, "")
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
+
 		proxy := httputil.NewSingleHostReverseProxy(s3.EndpointURL())
 		proxy.Transport = c.Net.Of("proxy").Transport()
+
 		for room := range 2 {
 			var writes atomic.Int32
 			serveS3(t, c.Net, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -173,6 +186,7 @@ func TestBackupToABucketOverItsQuota(t *testing.T) {
 				w.WriteHeader(http.StatusBadRequest)
 				_, _ = io.WriteString(w, "<Error><Code>XMinioAdminBucketQuotaExceeded</Code></Error>")
 			}))
+
 			_, err := open(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(), keep, noProgress)
 			if err == nil || !strings.Contains(err.Error(), "raise the bucket's quota") {
 				t.Errorf("with room for %d files: %v", room, err)

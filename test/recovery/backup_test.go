@@ -89,6 +89,7 @@ func TestBackupDamage(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 1000, 2000)
 		c.Must(c.Nodes[0].Push(img))
+
 		path := t.TempDir()
 		c.Must(os.Symlink(t.TempDir(), filepath.Join(path, "blobs")))
 		dir := open(c, path, backup.Options{})
@@ -98,15 +99,18 @@ func TestBackupDamage(t *testing.T) {
 			}
 		})
 		c.Must(err)
+
 		var files []string
 		for d := range img.Blobs {
 			files = append(files, filepath.Join(path, "blobs/sha256", d.Encoded()))
 		}
+
 		data, err := os.ReadFile(files[0])
 		c.Must(err)
 		data[len(data)/2] ^= 1
 		c.Must(os.WriteFile(files[0], data, 0o600))
 		c.Must(os.Remove(files[1]))
+
 		restored := t.TempDir()
 		lost, err := dir.Restore(t.Context(), p, filepath.Join(restored, "state.db"), func(d digest.Digest) string {
 			return store.Path(restored, d)
@@ -117,22 +121,26 @@ func TestBackupDamage(t *testing.T) {
 		if left, err := filepath.Glob(filepath.Join(restored, "blobs/*/*/*")); err != nil || len(left) != len(img.Blobs)-2 {
 			t.Errorf("it restored %v: %v", left, err)
 		}
+
 		found, err := dir.Verify(t.Context())
 		c.Must(err)
 		if len(found.Faults) != 2 || found.Files != 4 {
 			t.Errorf("it read %d files and found %q", found.Files, found.Faults)
 		}
+
 		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
 		if p.NewFiles != 2 {
 			t.Errorf("the next backup copied %d files", p.NewFiles)
 		}
+
 		keep, err := backup.ParseKeep("1m")
 		c.Must(err)
 		c.Must(dir.Expire(t.Context(), keep, p.Cluster))
 		if found, err = dir.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != 4 {
 			t.Errorf("after the next backup: %v, %d files, %q", err, found.Files, found.Faults)
 		}
+
 		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
 		folder := "points/" + p.Time.Format("2006-01-02T150405Z")
@@ -140,6 +148,7 @@ func TestBackupDamage(t *testing.T) {
 		if err := dir.Expire(t.Context(), keep, p.Cluster); err == nil || !strings.Contains(err.Error(), "delete "+folder) {
 			t.Errorf("with a damaged list: %v", err)
 		}
+
 		c.Must(os.RemoveAll(filepath.Join(path, folder)))
 		c.Must(dir.Expire(t.Context(), keep, p.Cluster))
 	})
@@ -153,15 +162,18 @@ func TestBackupFromTheFuture(t *testing.T) {
 		dir := open(c, path, backup.Options{})
 		_, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
+
 		points, err := filepath.Glob(filepath.Join(path, "points/*"))
 		c.Must(err)
 		future := filepath.Join(path, "points", "2999"+filepath.Base(points[0])[4:])
 		c.Must(os.Rename(points[0], future))
 		c.Must(os.WriteFile(filepath.Join(future, "summary.json"), nil, 0o600)) // so its time is that of its name
+
 		if _, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress); err == nil ||
 			!strings.Contains(err.Error(), filepath.Base(future)) {
 			t.Fatalf("after a backup from the future: %v", err)
 		}
+
 		c.Must(os.RemoveAll(future))
 		_, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
@@ -173,15 +185,18 @@ func TestBackupsOfTwoClusters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		c.StartAlone()
+
 		for _, x := range c.Nodes {
 			c.Eventually("the cluster has an ID", func() bool {
 				id, err := x.State().Setting(fsm.SettingClusterID)
 				return err == nil && id != ""
 			})
 		}
+
 		target := open(c, t.TempDir(), backup.Options{})
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
+
 		for range 2 {
 			for i, x := range c.Nodes {
 				c.Must(x.Push(harness.NewImage("team/"+x.Name, "1", 1000)))
@@ -189,6 +204,7 @@ func TestBackupsOfTwoClusters(t *testing.T) {
 				c.Must(err)
 			}
 		}
+
 		points, err := target.Points(t.Context())
 		c.Must(err)
 		if len(points) != 3 || points[0].Cluster != points[1].Cluster || points[1].Cluster == points[2].Cluster {
@@ -208,11 +224,13 @@ func TestBackupWithoutALayer(t *testing.T) {
 		c.Must(x.Push(img))
 		unfinished := []byte("of a push that has not ended")
 		c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
+
 		var lost digest.Digest
 		for lost = range img.Blobs {
 			break
 		}
 		c.Must(errors.Join(os.Remove(x.BlobPath(lost)), os.Remove(x.BlobPath(digest.FromBytes(unfinished)))))
+
 		dir := open(c, t.TempDir(), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
@@ -222,6 +240,7 @@ func TestBackupWithoutALayer(t *testing.T) {
 		if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) != 1 {
 			t.Errorf("the backup has %+v, %v", found, err)
 		}
+
 		c.Must(x.Push(img)) // else the test waits at its end until the node drops what is lost
 		c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
 	})

@@ -38,17 +38,21 @@ func TestBlobSourceHeals(t *testing.T) {
 		recipient, identity := newKey(t)
 		const target = "s3://backups/pier"
 		c := startWithSource(t, n, target, identity)
+
 		img := harness.NewImage("team/app", "1", 1000, 300_000)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		_, err := open(c, target, backup.Options{EncryptTo: []string{recipient}}).Run(t.Context(), c.Nodes[0].Control(),
 			noProgress)
 		c.Must(err)
+
 		for _, x := range c.Nodes {
 			for d := range img.Blobs {
 				c.Must(os.Remove(x.BlobPath(d)))
 			}
 		}
+
 		for _, x := range c.Nodes {
 			c.Must(x.Pull(img))
 		}
@@ -65,19 +69,23 @@ func TestRestoreWithoutLayers(t *testing.T) {
 		c.Must(c.Nodes[0].Push(pulled))
 		c.Must(c.Nodes[0].Push(idle))
 		saved, p := save(c, path)
+
 		for _, x := range c.Nodes {
 			x.Kill()
 			x.Wipe()
 		}
+
 		c.Must(repair.Restore(c.Nodes[0].Dir, "", func(state string, _ backup.Paths) error {
 			_, err := saved.Restore(t.Context(), p, state, nil, noProgress)
 			return err
 		}))
+
 		for _, x := range c.Nodes {
 			x.Start()
 			c.WaitReady()
 			c.Must(x.PullPatiently(pulled))
 		}
+
 		c.Eventually("every node has all layers", func() bool {
 			for _, x := range c.Nodes {
 				for d := range idle.Blobs {

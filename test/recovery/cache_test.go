@@ -16,18 +16,22 @@ func TestRecoverOnACache(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 1000)
 		c.Must(storing.Push(img))
 		c.Must(cache.Cluster().ReadIndex(t.Context()))
+
 		storing.Kill()
 		cache.Kill()
 		if s, err := repair.Recover(cache.Dir); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
 			t.Fatalf("recovered %+v: %v", s, err)
 		}
+
 		if cache.TryStart() == nil {
 			t.Fatal("it started alone, though it may neither vote nor store")
 		}
+
 		c.Must(repair.Rejoin(storing.Dir))
 		cache.Flags = ""
 		cache.Start()
 		c.WaitReady()
+
 		storing.Start()
 		c.WaitReady()
 		c.Whole(img)

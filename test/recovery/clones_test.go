@@ -22,19 +22,23 @@ func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 		template := harness.Start(t, 1).Nodes[0]
 		founder := template.ID()
 		template.Kill()
+
 		c := harness.Start(t, 3)
 		for _, x := range c.Nodes {
 			x.Stop()
 			x.RestoreDisk(template.SaveDisk())
 		}
+
 		for _, x := range c.Nodes {
 			x.Start()
 		}
 		template.Start() // without join, it stays what it was
 		c.WaitReady()
+
 		img := harness.NewImage("team/app", "1", 1000)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		for _, x := range c.Nodes {
 			if template.ID() != founder || x.ID() == founder || x.LiveMembers() != 3 {
 				t.Errorf("%s has the ID %s and %d members", x.Name, x.ID(), x.LiveMembers())
@@ -46,6 +50,7 @@ func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 // A founder refuses the setting join if it has something to lose, even if that is only in its Raft log.
 func TestFounderWithDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
+
 	for name, fill := range map[string]func(ctx context.Context, x *harness.Node) error{
 		"image": func(_ context.Context, x *harness.Node) error { return x.Push(harness.NewImage("app", "1", 1000)) },
 		"user": func(ctx context.Context, x *harness.Node) error {
@@ -63,8 +68,10 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 			x := c.Nodes[0]
 			id := x.ID()
 			c.Must(fill(t.Context(), x))
+
 			x.Kill()
 			c.Must(lose("state.db")(x.Dir))
+
 			cfg.Join = []string{c.Net.Address()}
 			if n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrFoundedAlone) {
 				if err == nil {
@@ -72,6 +79,7 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 				}
 				t.Fatalf("with join: %v", err)
 			}
+
 			x.Start()
 			if c.WaitReady(); x.ID() != id {
 				t.Error("without join, it is another node")
@@ -112,28 +120,33 @@ func TestDoctorOutsideTheCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Follower()
+
 		_, err := client.RemoveNode.Do(t.Context(), c.Leader().Control(), client.RemoveRequest{Node: x.Name})
 		c.Must(err)
 		time.Sleep(5 * time.Second)
 		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "pier cluster rejoin") {
 			t.Errorf("on a removed node: %+v", all)
 		}
+
 		for _, y := range c.Nodes {
 			y.Stop()
 		}
 		if len(doctor.Left(x.Dir)) != 1 || doctor.Left(c.Others(x)[0].Dir) != nil {
 			t.Error("the doctor doesn't know which stopped node was removed")
 		}
+
 		x.Wipe()
 		x.Start()
 		time.Sleep(5 * time.Second)
 		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
 			t.Errorf("on a node that waits for others: %+v", all)
 		}
+
 		_, err = client.AddUser.Do(t.Context(), x.Control(), client.UserRequest{Name: "ann", Password: "correct horse"})
 		if err == nil || !strings.Contains(err.Error(), "no answer from") {
 			t.Errorf("a change on a node that waits for others: %v", err)
 		}
+
 		for _, y := range c.Others(x) {
 			y.Start()
 		}
@@ -149,16 +162,19 @@ func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
 				cfg.MaxVoters, cfg.Replicas = 1, 2
 			}
 		})
+
 		x := c.Follower()
 		lowered = x.Name
 		x.Stop()
 		x.Start()
 		c.WaitReady()
 		time.Sleep(5 * time.Second)
+
 		var messages string
 		for _, f := range faults(c, c.Leader()) {
 			messages += f.Node + ": " + f.Message + "\n"
 		}
+
 		for _, want := range []string{
 			"3 nodes vote", "the node was started with --replicas 2", "the setting max-voters is 1",
 		} {

@@ -22,6 +22,7 @@ func TestAPushReplacesADamagedManifest(t *testing.T) {
 		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
 		c.Must(x.Push(img))
 		saved, p := save(c, t.TempDir())
+
 		for name, push := range map[string]func() error{
 			"push": func() error { return x.Push(img) },
 			"restore": func() error {
@@ -33,6 +34,7 @@ func TestAPushReplacesADamagedManifest(t *testing.T) {
 			if err := x.Pull(img); err == nil {
 				t.Fatalf("%s: the manifest isn't damaged", name)
 			}
+
 			c.Must(push())
 			if err := x.Pull(img); err != nil {
 				t.Errorf("after a %s: %v", name, err)
@@ -72,15 +74,18 @@ func TestBackupWithADamagedManifest(t *testing.T) {
 			c.Must(x.Push(bad))
 			c.Must(x.Push(good))
 			c.Whole(bad, good)
+
 			x.DamageManifest(bad)
 			var missing []digest.Digest
 			if nodes == 1 {
 				missing = []digest.Digest{bad.Digest}
 			}
+
 			saved, p := save(c, t.TempDir())
 			if !slices.Equal(p.Missing, missing) {
 				t.Errorf("%d nodes: the backup lacks %v, want %v", nodes, p.Missing, missing)
 			}
+
 			dir := t.TempDir()
 			lost, err := saved.Restore(t.Context(), p, filepath.Join(dir, "state.db"), func(d digest.Digest) string {
 				return filepath.Join(dir, d.Encoded())
@@ -88,6 +93,7 @@ func TestBackupWithADamagedManifest(t *testing.T) {
 			if err != nil || !slices.Equal(lost, missing) {
 				t.Errorf("%d nodes: a new cluster lacks %v, want %v; %v", nodes, lost, missing, err)
 			}
+
 			for _, img := range []harness.Image{bad, good} {
 				c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
 			}
@@ -122,6 +128,7 @@ func TestRestoreOfADamagedManifest(t *testing.T) {
 		good, bad := c.Nodes[0], c.Nodes[1]
 		c.Must(good.PushPatiently(img))
 		c.Whole(img)
+
 		_, err := client.DeleteImages.Do(t.Context(), bad.Control(),
 			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
 		c.Must(err)
@@ -129,6 +136,7 @@ func TestRestoreOfADamagedManifest(t *testing.T) {
 			_, err := bad.State().StatManifest("team/app", img.Digest)
 			return errors.Is(err, fsm.ErrManifestUnknown)
 		})
+
 		bad.DamageManifest(img)
 		restore := func(x *harness.Node) error {
 			request := client.SetTagsRequest{Repository: img.Repo, Digest: string(img.Digest), Tags: []string{img.Tag}}
@@ -137,6 +145,7 @@ func TestRestoreOfADamagedManifest(t *testing.T) {
 		if err := restore(bad); err == nil || !strings.Contains(err.Error(), "through another node") {
 			t.Fatalf("through the node with the damaged copy: %v", err)
 		}
+
 		c.Eventually("the other node restores the image", func() bool { return restore(good) == nil })
 		c.Eventually("the damaged copy is replaced", func() bool {
 			_, err := bad.State().Manifest("team/app", img.Digest)

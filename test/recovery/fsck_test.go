@@ -28,6 +28,7 @@ func TestFsck(t *testing.T) {
 		c.Must(c.Nodes[0].Push(img))
 		x := c.Nodes[0]
 		x.Stop()
+
 		state := func(change func(tx *bolt.Tx) error) func(dir string) error {
 			return func(dir string) error {
 				db, err := bolt.Open(filepath.Join(dir, "state.db"), 0o600, nil)
@@ -36,19 +37,23 @@ func TestFsck(t *testing.T) {
 				return db.Update(change)
 			}
 		}
+
 		first := func(tx *bolt.Tx, bucket string) (b *bolt.Bucket, k, v []byte) {
 			b = tx.Bucket([]byte(bucket))
 			k, v = b.Cursor().First()
 			return b, k, append([]byte(nil), v...)
 		}
+
 		remove := func(bucket string) func(dir string) error {
 			return state(func(tx *bolt.Tx) error {
 				b, k, _ := first(tx, bucket)
 				return b.Delete(k)
 			})
 		}
+
 		layer, err := filepath.Rel(x.Dir, x.BlobPath(img.AnyBlob()))
 		c.Must(err)
+
 		for _, test := range []struct {
 			name, check, level string
 			damage             func(dir string) error
@@ -77,6 +82,7 @@ func TestFsck(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "copy")
 			c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))
 			c.Must(test.damage(dir))
+
 			found := check(t, test.name, dir)
 			reported := false
 			for _, f := range found {
@@ -85,13 +91,16 @@ func TestFsck(t *testing.T) {
 				}
 				reported = reported || f.Level != client.LevelOK
 			}
+
 			if reported != (test.check != "") {
 				t.Errorf("%s: %+v", test.name, found)
 			}
+
 			if slices.ContainsFunc(found, func(f client.Finding) bool { return strings.Contains(f.Remedy, "cluster recover") }) {
 				wantRepaired(t, test.name, dir)
 			}
 		}
+
 		x.Start()
 		c.WaitReady()
 	})

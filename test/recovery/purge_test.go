@@ -46,24 +46,29 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 		c, kept := harness.StartWithImage(t, 3)
 		layer, note := []byte("a secret in a layer"), "a secret in a manifest "
 		c.Must(c.Nodes[0].PushBlob(kept.Repo, digest.FromBytes(layer), layer))
+
 		shared := kept.AnyBlob()
 		body := image.Manifest{
 			Config:      image.Describe("a/b", kept.Blobs[shared]),
 			Layers:      []v1.Descriptor{image.Describe("a/b", layer)},
 			Annotations: image.Note(strings.Repeat(note, 10_000)),
 		}.Build().Body
+
 		_, _, err := c.Nodes[0].Want(201, "PUT", "/v2/"+kept.Repo+"/manifests/leak", body,
 			"Content-Type", fsm.TypeOCIManifest)
 		c.Must(err)
+
 		for _, x := range c.Nodes {
 			c.Eventually("each node has the layer", func() bool { return len(filesWith(c, x.Dir, layer)) > 0 })
 		}
+
 		in := client.PurgeRequest{Repository: kept.Repo, Digest: digest.FromBytes(body).String()}
 		done, err := client.Purge.Do(t.Context(), c.Follower().Control(), in)
 		c.Must(err)
 		if len(done.Shared) != 1 || done.Shared[0] != shared.String() || len(done.Waiting) > 0 {
 			t.Errorf("the answer is %+v", done)
 		}
+
 		for _, x := range c.Nodes {
 			if found := filesWith(c, x.Dir, layer); len(found) > 0 {
 				t.Errorf("the layer is still in %v", found)
@@ -72,6 +77,7 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 			c.Must(err)
 			c.Must(x.Pull(kept))
 		}
+
 		dir := filepath.Join(t.TempDir(), "saved")
 		_, err = open(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[1].Control(), noProgress)
 		c.Must(err)

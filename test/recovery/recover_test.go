@@ -140,6 +140,7 @@ func TestRecoverAnotherNodeInstead(t *testing.T) {
 		for _, x := range c.Nodes {
 			x.Kill()
 		}
+
 		first, second := c.Nodes[0], c.Nodes[1]
 		for _, x := range []*harness.Node{first, second} {
 			recoverNode(c, x)
@@ -147,14 +148,17 @@ func TestRecoverAnotherNodeInstead(t *testing.T) {
 			c.WaitReady()
 			x.Stop()
 		}
+
 		second.Start()
 		c.WaitReady()
 		first.Start()
 		c.Eventually("the node that was recovered first ends", first.Ended)
+
 		c.Must(repair.Rejoin(first.Dir))
 		first.Start()
 		c.WaitReady()
 		c.Whole(img)
+
 		second.Stop()
 		second.Start() // it is a member of a larger cluster now
 		c.WaitReady()
@@ -197,16 +201,19 @@ func TestRecoverTheWrongNode(t *testing.T) {
 		for _, x := range c.Nodes {
 			x.Kill()
 		}
+
 		for _, x := range c.Nodes[1:] {
 			x.Wipe()
 			x.Start()
 		}
+
 		fresh := c.Nodes[1]
 		fresh.Stop()
 		if _, err := repair.Recover(fresh.Dir); err == nil {
 			t.Error("a new node was recovered")
 		}
 		fresh.Start()
+
 		recoverNode(c, c.Nodes[0])
 		c.Nodes[0].Start()
 		c.WaitReady()
@@ -218,21 +225,26 @@ func TestRecoverTheWrongNode(t *testing.T) {
 func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
+
 		x := c.StartAlone()
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
 		c.WaitReady()
+
 		img := harness.NewImage("team/app", "1", 1000)
 		c.Must(x.Push(img))
+
 		x.Kill()
 		recoverNode(c, x)
 		c.Leader()
 		x.Start()
 		c.Eventually("the recovered node ends", x.Ended)
+
 		for _, other := range c.Nodes[:2] {
 			other.Stop()
 		}
+
 		cfg := config.Default() // a service manager starts it again while the cluster is down
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 		n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)})
@@ -242,9 +254,11 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 		if !errors.Is(err, node.ErrLeft) {
 			t.Errorf("the recovered node starts after all: %v", err)
 		}
+
 		for _, other := range c.Nodes[:2] {
 			other.Start()
 		}
+
 		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
 		c.WaitReady()
@@ -316,22 +330,27 @@ func TestExamineADeposedLeader(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		old := c.Leader()
 		rest := c.Others(old)
+
 		for _, x := range rest {
 			x.Kill()
 		}
 		if old.Push(harness.NewImage("team/app", "lost", 1000)) == nil {
 			t.Error("a push succeeded without a majority")
 		}
+
 		old.Kill()
 		alone, err := repair.Examine(old.Dir)
 		c.Must(err)
+
 		for _, x := range rest {
 			x.Start()
 		}
 		c.WaitReady()
+
 		after := harness.NewImage("team/app", "2", 1000)
 		c.Must(rest[0].PushPatiently(after))
 		c.Whole(img, after)
+
 		for _, x := range rest {
 			x.Kill()
 			if s, err := repair.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
@@ -339,6 +358,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 			}
 			x.Start()
 		}
+
 		old.Start()
 		c.WaitReady()
 		c.Whole(img, after)
@@ -371,17 +391,20 @@ func TestInterruptedRecover(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		x := c.Follower()
 		x.Kill()
+
 		state, err := fsm.Open(fsm.Config{Path: filepath.Join(x.Dir, "state.db")})
 		c.Must(err)
 		if err := cluster.Recover(x.Dir, detachThenDie{state}); !errors.Is(err, errKilled) {
 			t.Fatal(err)
 		}
 		c.Must(state.Close())
+
 		cfg := config.Default()
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 		if _, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrLeft) {
 			t.Fatalf("it starts: %v", err)
 		}
+
 		c.Must(repair.Rejoin(x.Dir)) // as the error advises
 		x.Start()
 		c.WaitReady()
@@ -413,15 +436,18 @@ func TestResetNodeKeepsItsImages(t *testing.T) {
 		x := c.StartAlone()
 		img := harness.NewImage("team/app", "1", 1000)
 		c.Must(x.Push(img))
+
 		x.Stop()
 		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
 		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "recover") {
 			t.Fatalf("it joins: %v", err)
 		}
+
 		x.Stop()
 		recoverNode(c, x)
 		x.Start()
@@ -459,20 +485,25 @@ func TestRecoverFromADamagedState(t *testing.T) {
 		_, err := client.DeleteImages.Do(t.Context(), x.Control(),
 			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
 		c.Must(err)
+
 		x.Stop()
 		state := filepath.Join(x.Dir, "state.db")
 		before, err := os.ReadFile(state)
 		c.Must(err)
+
 		x.Start()
 		c.WaitReady()
 		withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: fsm.Repo(img.Repo), Digest: img.Digest})
 		c.Must(err)
 		_, _, err = x.Cluster().Propose(t.Context(), withoutBody)
 		c.Must(err)
+
 		last := harness.NewImage("team/app", "last", 1000)
 		c.Must(x.Push(last))
+
 		x.Stop()
 		c.Must(os.WriteFile(state, before, 0o600))
+
 		db, err := bolt.Open(state, 0o600, nil)
 		c.Must(err)
 		c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
@@ -486,11 +517,13 @@ func TestRecoverFromADamagedState(t *testing.T) {
 				return nil
 			})
 		}), db.Close()))
+
 		s, err := repair.Recover(x.Dir)
 		c.Must(err)
 		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
 			t.Errorf("it left out %q", s.LeftOut)
 		}
+
 		x.Start()
 		c.WaitReady()
 		c.Whole(last)

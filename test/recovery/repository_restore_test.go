@@ -34,8 +34,10 @@ func putManifest(c *harness.Cluster, repo, tag string, manifest image.Blob) imag
 // images returns the tags and manifests of a repository, with the digests that refer to each manifest.
 func images(c *harness.Cluster, repo string) map[string]string {
 	c.T.Helper()
+
 	_, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/v2/"+repo+"/tags/list", nil) // brings the state up to date
 	c.Must(err)
+
 	out := map[string]string{}
 	state := c.Nodes[0].State()
 	tags, _, err := state.TagsByTime(fsm.Repo(repo), "", 100)
@@ -43,6 +45,7 @@ func images(c *harness.Cluster, repo string) map[string]string {
 	for i, t := range tags {
 		out[fmt.Sprint("tag ", i)] = fmt.Sprint(t.Tag, " ", t.Digest)
 	}
+
 	all, _, err := state.Manifests(fsm.Repo(repo), "", 100)
 	c.Must(err)
 	for _, d := range all {
@@ -55,6 +58,7 @@ func images(c *harness.Cluster, repo string) map[string]string {
 		}))
 		out[d.String()] = strings.Join(referrers, " ")
 	}
+
 	return out
 }
 
@@ -126,14 +130,17 @@ func TestRestoreMovesNoTag(t *testing.T) {
 		c.Must(c.Nodes[0].Push(other))
 		saved, p := save(c, t.TempDir())
 		admin := c.Nodes[0].Control()
+
 		c.Must(c.Nodes[0].Push(moved))
 		_, err := client.DeleteImages.Do(t.Context(), admin,
 			client.DeleteRequest{Repository: "team/app", Tags: []client.TagAt{{Tag: "other"}}})
 		c.Must(err)
+
 		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "", admin, noProgress)
 		if err == nil || !strings.Contains(err.Error(), "team/app:latest") {
 			t.Errorf("a tag that has moved: %v", err)
 		}
+
 		c.Must(c.Nodes[0].Pull(moved))
 		if _, _, err := c.Nodes[0].Want(http.StatusNotFound, "GET", "/v2/team/app/manifests/other", nil); err != nil {
 			t.Error(err)
@@ -150,14 +157,17 @@ func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
 		for _, img := range []harness.Image{whole, missing, damaged} {
 			c.Must(c.Nodes[0].Push(img))
 		}
+
 		path := t.TempDir()
 		saved, p := save(c, path)
 		admin := c.Nodes[0].Control()
+
 		c.Must(os.Remove(filepath.Join(path, "blobs/sha256", missing.AnyBlob().Encoded())))
 		d := damaged.AnyBlob()
 		bytes := append([]byte("x"), damaged.Blobs[d][1:]...)
 		c.Must(os.WriteFile(filepath.Join(path, "blobs/sha256", d.Encoded()), bytes, 0o600))
 		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: "app"}))
+
 		r, err := saved.RestoreRepositories(t.Context(), p, "app", "", admin, noProgress)
 		if err != nil || r.Tags != 1 || len(r.Lost) != 2 {
 			t.Errorf("%+v, %v", r, err)
@@ -173,16 +183,19 @@ func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 		first, last := harness.NewImage("a", "1", 1000), harness.NewImage("b", "1", 1000)
 		c.Must(c.Nodes[0].Push(first))
 		c.Must(c.Nodes[0].Push(last))
+
 		config := image.Describe("application/example", first.Blobs[first.AnyBlob()])
 		signature := putManifest(c, "a", "", image.Manifest{Config: config, Subject: &config}.Build())
 		putManifest(c, "a", "index", image.Index{Manifests: image.Descriptors(signature)}.Build())
 		_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/a/manifests/"+signature.Digest.String(), nil)
 		c.Must(err)
+
 		saved, p := save(c, t.TempDir())
 		admin := c.Nodes[0].Control()
 		for _, name := range []string{"a", "b"} {
 			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
 		}
+
 		r, err := saved.RestoreRepositories(t.Context(), p, "**", "", admin, noProgress)
 		if err != nil || r.Tags != 2 || !slices.Equal(r.Lost, []string{"a:index"}) {
 			t.Errorf("%+v, %v", r, err)
@@ -215,6 +228,7 @@ func TestRestoreRepositoryNeedsRights(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 50_000)
 		c.Must(c.Nodes[0].Push(img))
+
 		admin := c.Nodes[0].Control()
 		_, err := client.AddUser.Do(t.Context(), admin, client.UserRequest{Name: "root", Password: "root's password"})
 		c.Must(err)
@@ -222,17 +236,21 @@ func TestRestoreRepositoryNeedsRights(t *testing.T) {
 			Name: "ci", Grants: []client.Grant{{Right: "push", Pattern: "restored/**"}},
 		})
 		c.Must(err)
+
 		saved, p := save(c, t.TempDir())
 		ci := client.New(client.Options{
 			Server: c.Nodes[0].URL(), Login: client.Login{Robot: "ci", Token: robot.Secret}, Dial: c.DialContext,
 		})
+
 		if _, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", ci, noProgress); err == nil {
 			t.Error("restored without the right to push")
 		}
+
 		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "restored/app", ci, noProgress)
 		if err != nil || r.SentBlobs != 2 {
 			t.Errorf("%+v, %v", r, err)
 		}
+
 		c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "small/**", Quota: 1000}))
 		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "small/app", admin, noProgress)
 		if err == nil || !strings.Contains(err.Error(), "quota") {

@@ -27,14 +27,17 @@ import (
 func TestStartingAnew(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
+
 		x := c.StartAlone()
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
 		c.Whole(img)
+
 		x.Kill()
 		c.Must(os.Remove(filepath.Join(x.Dir, "state.db")))
 		c.Must(repair.Rejoin(x.Dir))
+
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)
@@ -75,9 +78,11 @@ func TestUndoAReset(t *testing.T) {
 			x.Stop()
 			c.Must(repair.Rejoin(x.Dir))
 		}
+
 		first := c.Nodes[0]
 		first.Start()
 		c.Eventually("it waits", func() bool { return first.Logged("waiting for the other nodes") > 0 })
+
 		first.Stop()
 		c.Must(repair.Rejoin(first.Dir)) // another try
 		before, err := repair.Examine(first.Dir)
@@ -85,16 +90,19 @@ func TestUndoAReset(t *testing.T) {
 		if before.Tags != 1 {
 			t.Errorf("it has %+v", before)
 		}
+
 		recoverNode(c, first)
 		for _, x := range c.Nodes {
 			x.Start()
 		}
 		c.WaitReady()
+
 		for _, x := range c.Nodes { // before any request: a later Recover would go back to the old state
 			if old, err := filepath.Glob(filepath.Join(x.Dir, "*.former")); len(old) > 0 || err != nil {
 				t.Errorf("%s still has %v, %v", x.Name, old, err)
 			}
 		}
+
 		c.Whole(img)
 	})
 }
@@ -103,6 +111,7 @@ func TestUndoAReset(t *testing.T) {
 // brings them back, also after a reset.
 func TestDamagedStateIsRebuilt(t *testing.T) {
 	t.Parallel()
+
 	for name, prepare := range map[string]func(dir string) error{
 		"recover": func(dir string) error { _, err := repair.Examine(dir); return err },
 		"rejoin":  repair.Rejoin,
@@ -111,9 +120,11 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 		bubble.Run(t, name, func(t *testing.T) {
 			c, img := harness.StartWithImage(t, 1)
 			x := c.Nodes[0]
+
 			x.Kill()
 			c.Must(os.Truncate(filepath.Join(x.Dir, "state.db"), 9000))
 			c.Must(prepare(x.Dir))
+
 			recoverNode(c, x)
 			x.Start()
 			c.WaitReady()
@@ -154,9 +165,11 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
 		file, before := crashAfterPush(c, x, harness.NewImage("team/app", "last", 1000))
+
 		emptyJournal(c, x)
 		db, err := bolt.Open(filepath.Join(x.Dir, "raft.db"), 0o600, nil)
 		c.Must(err)
+
 		var damaged uint64
 		c.Must(errors.Join(db.Update(func(tx *bolt.Tx) error {
 			entries := tx.Bucket([]byte("logs")).Cursor()
@@ -165,6 +178,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 			damaged = binary.BigEndian.Uint64(k)
 			return entries.Bucket().Put(bytes.Clone(k), []byte("damaged"))
 		}), db.Close()))
+
 		for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
 			c.Must(os.WriteFile(file, state, 0o600))
 			if s, err := repair.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
@@ -172,6 +186,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 			}
 			_ = os.Remove(filepath.Join(x.Dir, "state.former"))
 		}
+
 		recoverNode(c, x)
 		x.Start()
 		c.WaitReady()
@@ -189,33 +204,41 @@ func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 				cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2 // without n1
 			}
 		})
+
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
+
 		for _, x := range c.Nodes {
 			x.Kill()
 		}
 		first, fresh := c.Nodes[0], c.Nodes[1:]
 		c.Must(repair.Rejoin(first.Dir))
+
 		replaced = true
 		for _, x := range fresh {
 			x.Wipe()
 			x.Start()
 		}
 		c.WaitReady()
+
 		_, err := client.AddUser.Do(t.Context(), fresh[0].Control(),
 			client.UserRequest{Name: "root", Password: "a long password"})
 		c.Must(err)
+
 		first.Start()
 		c.Eventually("the reset node ends", first.Ended)
+
 		for _, x := range fresh {
 			x.Kill()
 			x.Wipe()
 		}
+
 		replaced = false
 		recoverNode(c, first)
 		first.Start()
 		c.WaitReady()
+
 		for _, x := range fresh {
 			x.Start()
 		}

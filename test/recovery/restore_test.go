@@ -130,8 +130,10 @@ func TestRestoreAgain(t *testing.T) {
 		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
+
 		x.Kill()
 		x.Wipe()
+
 		obstacle := filepath.Join(x.Dir, "raft.db", "folder")
 		err = repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
@@ -140,11 +142,13 @@ func TestRestoreAgain(t *testing.T) {
 		if err == nil {
 			t.Error("a restore succeeded without a log")
 		}
+
 		c.Must(os.Remove(obstacle))
 		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
+
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)
@@ -157,16 +161,19 @@ func TestExpireWithADamagedList(t *testing.T) {
 		c := harness.Start(t, 1)
 		path := filepath.Join(t.TempDir(), "saved")
 		dir := open(c, path, backup.Options{})
+
 		var p backup.Point
 		for range 2 {
 			var err error
 			p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			c.Must(err)
 		}
+
 		lists, err := filepath.Glob(filepath.Join(path, "points/*/blobs.zst"))
 		c.Must(err)
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
+
 		for _, content := range []string{"damaged", ""} {
 			c.Must(os.WriteFile(lists[1], []byte(content), 0o600))
 			if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 1 {
@@ -176,6 +183,7 @@ func TestExpireWithADamagedList(t *testing.T) {
 				t.Errorf("the list %q isn't reported", content)
 			}
 		}
+
 		if points, err := dir.Points(t.Context()); err != nil || len(points) != 2 {
 			t.Errorf("the backups are %v, %v", points, err)
 		}
@@ -191,16 +199,19 @@ func TestRestoreBesideANewMachine(t *testing.T) {
 		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
+
 		x.Kill()
 		x.Wipe()
 		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
+
 		fresh := c.AddStranger()
 		fresh.Start()
 		x.Start()
 		c.Eventually("the restored node ends", x.Ended)
+
 		secret, err := os.ReadFile(fresh.SecretFile())
 		c.Must(err)
 		c.Must(os.WriteFile(x.SecretFile(), secret, 0o600))
@@ -217,15 +228,18 @@ func TestRestoreForgetsTheRotation(t *testing.T) {
 		x := c.Nodes[0]
 		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{})
 		c.Must(err)
+
 		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
+
 		x.Kill()
 		x.Wipe()
 		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
+
 		x.Start()
 		c.WaitReady()
 		if s, err := client.GetSecretStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Step != "" {
@@ -242,6 +256,7 @@ func TestDamagedSummary(t *testing.T) {
 		dir := open(c, path, backup.Options{})
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
+
 		for range 2 {
 			_, err := dir.RunAndExpire(t.Context(), x.Control(), keep, noProgress)
 			c.Must(err)
@@ -249,17 +264,20 @@ func TestDamagedSummary(t *testing.T) {
 			c.Must(err)
 			c.Must(os.WriteFile(summaries[len(summaries)-1], []byte("damaged"), 0o600))
 		}
+
 		if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 2 {
 			t.Errorf("the faults are %q, %v", found.Faults, err)
 		}
 		p, err := dir.Find(t.Context(), time.Time{})
 		c.Must(err)
+
 		x.Kill()
 		x.Wipe()
 		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
 		}))
+
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)

@@ -20,6 +20,7 @@ import (
 // Each node has a secret file of its own.
 func startRotated(t *testing.T) (c *harness.Cluster, secretFile func(x *harness.Node) string) {
 	t.Helper()
+
 	secretFile = func(x *harness.Node) string { return filepath.Join(x.Dir, "cluster.secret") }
 	c = harness.StartConfigured(t, 2, func(x *harness.Node, cfg *config.Config) {
 		if _, err := os.Stat(x.Dir); err != nil {
@@ -30,11 +31,13 @@ func startRotated(t *testing.T) (c *harness.Cluster, secretFile func(x *harness.
 		}
 		cfg.ClusterSecretFile = ""
 	})
+
 	c.Eventually("the rotation begins", func() bool {
 		_, err := client.RotateSecret.Do(t.Context(), c.Nodes[0].Control(), client.RotateSecretRequest{Grace: "24h"})
 		return err == nil
 	})
 	waitRotation(c, "keep", 2)
+
 	for _, x := range c.Nodes {
 		x.Kill()
 	}
@@ -94,22 +97,26 @@ func TestRecoverOlderCopiesThanTheSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, secretFile := startRotated(t)
 		first, second := c.Nodes[0], c.Nodes[1]
+
 		old, err := transport.LoadSecrets(secretFile(first))
 		c.Must(err)
 		now := append(transport.Secrets{transport.NewSecret()}, old...)
 		for _, x := range c.Nodes {
 			c.Must(transport.SaveSecrets(secretFile(x), now))
 		}
+
 		recoverNode(c, first)
 		c.Must(repair.Rejoin(second.Dir))
 		for _, x := range c.Nodes {
 			x.Start()
 			c.WaitReady()
 		}
+
 		waitRotation(c, "keep", 3)
 		_, err = client.DropSecret.Do(t.Context(), first.Control(), client.None{})
 		c.Must(err)
 		waitRotation(c, "done", 1)
+
 		now, err = transport.LoadSecrets(secretFile(second))
 		if err != nil || now.Fingerprints()[0] == old.Fingerprints()[0] {
 			t.Errorf("the cluster returned to the old secret: %v", err)

@@ -21,6 +21,7 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 		z, err := zstd.NewWriter(nil, zstd.WithZeroFrames(true))
 		c.Must(err)
 		defer z.Close()
+
 		compress := func(path string, data []byte) { c.Must(os.WriteFile(path, z.EncodeAll(data, nil), 0o600)) }
 		save := func() (dir, point string) {
 			dir = filepath.Join(t.TempDir(), "saved")
@@ -29,9 +30,11 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 			points, _ := filepath.Glob(filepath.Join(dir, "points", "*"))
 			return dir, points[0]
 		}
+
 		_, earlier := save()
 		c.Must(c.Nodes[0].Push(harness.NewImage("later", "1", 100)))
 		layer := filepath.Join("blobs", "sha256", img.AnyBlob().Encoded())
+
 		for name, damage := range map[string]func(dir, point string){
 			"a layer that the list lacks too": func(dir, point string) {
 				c.Must(os.Remove(filepath.Join(dir, layer)))
@@ -50,10 +53,12 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 		} {
 			dir, point := save()
 			damage(dir, point)
+
 			target := open(c, dir, backup.Options{})
 			if found, err := target.Verify(t.Context()); err == nil && len(found.Faults) == 0 {
 				t.Errorf("%s: Verify finds nothing", name)
 			}
+
 			p, err := target.Find(t.Context(), time.Time{})
 			c.Must(err)
 			to := t.TempDir()

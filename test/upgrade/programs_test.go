@@ -87,10 +87,12 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 // start starts a cluster in dir. It stops when the test ends.
 func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Host) *process.Cluster {
 	t.Helper()
+
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes, Hosts: hosts})
 	must(t, err)
+
 	t.Cleanup(func() {
 		if err := c.Stop(); err != nil {
 			t.Error(err)
@@ -104,6 +106,7 @@ func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Hos
 			}
 		}
 	})
+
 	return c
 }
 
@@ -124,6 +127,7 @@ func confirming(t *testing.T, n *process.Node, input, command string) (string, e
 // configure adds users, a grant, a policy, a webhook and a robot. It returns the robot's secret.
 func configure(t *testing.T, n *process.Node, webhookURL string) (secret string) {
 	t.Helper()
+
 	for _, line := range []string{
 		"user add root --password-stdin",
 		"user add alice --password-stdin --group dev",
@@ -142,6 +146,7 @@ func configure(t *testing.T, n *process.Node, webhookURL string) (secret string)
 			return err
 		})
 	}
+
 	return secret
 }
 

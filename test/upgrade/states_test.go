@@ -29,6 +29,7 @@ func control(n *process.Node) *client.Client {
 // wantEqualStates waits until all nodes are at the same index, and then compares every key and value.
 func wantEqualStates(t *testing.T, nodes []*process.Node) {
 	t.Helper()
+
 	file := filepath.Join(t.TempDir(), "state.db")
 	states := make([]map[string]string, len(nodes))
 	wait.Until(t, patience, "all nodes are at the same index", func() (err error) {
@@ -42,6 +43,7 @@ func wantEqualStates(t *testing.T, nodes []*process.Node) {
 		}
 		return nil
 	})
+
 	for i, state := range states {
 		next := (i + 1) % len(nodes) // around the ring, so that no node can have an extra key
 		for key, value := range state {

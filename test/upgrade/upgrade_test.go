@@ -153,11 +153,14 @@ func (r *rollout) step(what string, change func()) {
 // down.
 func (r *rollout) replace(n *process.Node, p program) {
 	must(r.t, n.Stop())
+
 	meanwhile := newPusher(fmt.Sprint("meanwhile", len(r.finished)), r.robot.push)
 	must(r.t, meanwhile.pushNext(r.t.Context(), r.nodes...))
 	r.finished = append(r.finished, meanwhile)
+
 	n.SetBinary(p.path)
 	must(r.t, n.Start())
+
 	wait.Until(r.t, patience, n.Name+" runs the "+p.version+" version in a healthy cluster", func() error {
 		if crashes := n.TakeCrashes(); len(crashes) > 0 {
 			r.t.Fatal(crashes)
@@ -165,6 +168,7 @@ func (r *rollout) replace(n *process.Node, p program) {
 		if err := n.CheckReady(r.t.Context()); err != nil {
 			return err
 		}
+
 		s, err := client.GetStatus.Do(r.t.Context(), control(n), client.None{})
 		replaced := func(m client.NodeStatus) bool { return m.Name == n.Name && m.Version == p.version }
 		if err == nil && (!s.Healthy || !slices.ContainsFunc(s.Nodes, replaced)) {
@@ -193,6 +197,7 @@ func (r *rollout) wantLockedOut(n *process.Node, previous, current program) {
 // lead makes a node the leader for at least one whole push. On a busy machine that may take several elections.
 func (r *rollout) lead(n *process.Node) {
 	ctx := r.t.Context()
+
 	term := func() (uint64, error) {
 		s, err := client.GetStatus.Do(ctx, control(n), client.None{})
 		leads := func(m client.NodeStatus) bool { return m.Name == n.Name && m.ID == s.Leader }
@@ -202,12 +207,14 @@ func (r *rollout) lead(n *process.Node) {
 		}
 		return s.Term, err
 	}
+
 	p := newPusher("leader-"+n.Name, r.robot.push)
 	wait.Until(r.t, patience, n.Name+" leads during a push", func() error {
 		before, err := term()
 		if err != nil {
 			return err
 		}
+
 		must(r.t, p.pushNext(ctx, n))
 		after, err := term()
 		if err == nil && after != before {
@@ -215,6 +222,7 @@ func (r *rollout) lead(n *process.Node) {
 		}
 		return err
 	})
+
 	r.finished = append(r.finished, p)
 }
 

@@ -62,15 +62,18 @@ func TestImportFilesOfClients(t *testing.T) {
 	node, dir := startCluster(t, 1).Nodes[0], t.TempDir()
 	here, image := newAccount(t, node.URL), dockerImage(t, "saved")
 	file := func(name string) string { return filepath.Join(dir, name) }
+
 	run(t, nil, "docker", "save", "-o", file("docker"), image)
 	run(t, nil, "gzip", "--keep", file("docker"))
 	pier(t, node, 0, "import", file("docker"), "--as", "docker")
 	repo, tag, _ := strings.Cut(image, ":")
 	first := here.address + "/docker/" + repo + ":" + tag
+
 	run(t, nil, program(t, "crane"), "pull", first, file("crane"))
 	run(t, nil, "skopeo", "copy", "docker-archive:"+file("docker"), "docker-archive:"+file("skopeo")+":"+image)
 	run(t, nil, "skopeo", "copy", "--src-tls-verify=false", "--preserve-digests", "docker://"+first,
 		"oci-archive:"+file("oci")+":"+image)
+
 	id := run(t, nil, "docker", "inspect", "--format", "{{.Id}}", image)
 	for _, name := range []string{"docker.gz", "crane", "skopeo", "oci"} {
 		pier(t, node, 0, "import", file(name), map[bool]string{true: "docker/"}[name == "crane"]+repo, "--as", name)
@@ -80,10 +83,12 @@ func TestImportFilesOfClients(t *testing.T) {
 			t.Errorf("%s: the image has the ID %s, want %s; %v", name, got, id, err)
 		}
 	}
+
 	run(t, nil, "docker", "image", "rm", image)
 	run(t, nil, "docker", "pull", first)
 	if got := run(t, nil, "docker", "inspect", "--format", "{{.Id}}", first); got != id {
 		t.Errorf("Docker has pulled %s, want %s", got, id)
 	}
+
 	run(t, nil, "docker", "image", "rm", first)
 }

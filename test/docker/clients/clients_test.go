@@ -78,6 +78,7 @@ func startCluster(t *testing.T, nodes int) *process.Cluster {
 // sample writes an image of five layers as an OCI layout with the tag 1 and returns its directory and digest.
 func sample(t *testing.T) (string, string) {
 	t.Helper()
+
 	img := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	for range 5 {
 		layer, err := random.Layer(200<<10, types.OCILayer)
@@ -88,6 +89,7 @@ func sample(t *testing.T) (string, string) {
 			t.Fatal(err)
 		}
 	}
+
 	cfg, err := img.ConfigFile()
 	if err != nil {
 		t.Fatal(err)
@@ -97,11 +99,13 @@ func sample(t *testing.T) (string, string) {
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		t.Fatal(err)
 	}
+
 	dir, err := os.MkdirTemp("", "pier-layout-") // podman reads the path as an image name, which can't have capitals
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+
 	path, err := layout.Write(dir, empty.Index)
 	if err != nil {
 		t.Fatal(err)
@@ -110,6 +114,7 @@ func sample(t *testing.T) (string, string) {
 		layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": "1"})); err != nil {
 		t.Fatal(err)
 	}
+
 	digest, err := img.Digest()
 	if err != nil {
 		t.Fatal(err)
@@ -120,31 +125,38 @@ func sample(t *testing.T) (string, string) {
 // wantLayout checks that a directory contains the image, and that all its layers are intact.
 func wantLayout(t *testing.T, dir, digest string) {
 	t.Helper()
+
 	index, err := layout.ImageIndexFromPath(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := v1.NewHash(digest)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	img, err := index.Image(h)
 	if err != nil {
 		t.Fatalf("%s has no %s: %v", dir, digest, err)
 	}
+
 	layers, err := img.Layers()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, l := range layers {
 		want, err := l.Digest()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		blob, err := l.Compressed()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, _, err := v1.SHA256(blob)
 		_ = blob.Close()
 		if err != nil || got != want {
@@ -185,6 +197,7 @@ func skopeo(t *testing.T, nodes []string) {
 func podman(t *testing.T, nodes []string) {
 	dir, _ := sample(t)
 	store := t.TempDir()
+
 	pod := func(args ...string) string {
 		t.Helper()
 		base := []string{
@@ -192,9 +205,11 @@ func podman(t *testing.T, nodes []string) {
 		}
 		return run(t, nil, "podman", append(base, args...)...)
 	}
+
 	id := lastLine(pod("pull", "oci:"+dir+":1"))
 	pod("push", "--tls-verify=false", id, nodes[0]+"/clients/podman:1")
 	pod("rmi", "-f", id)
+
 	for _, node := range nodes[1:] {
 		if got := lastLine(pod("pull", "--tls-verify=false", node+"/clients/podman:1")); got != id {
 			t.Errorf("%s gave image %s, pushed was %s", node, got, id)
@@ -229,15 +244,18 @@ func oras(t *testing.T, nodes []string) {
 			t.Fatal(err)
 		}
 	}
+
 	in := func(args ...string) string {
 		t.Helper()
 		script := `cd "$1" && shift && exec "$@"`
 		return run(t, nil, "sh", append([]string{"-c", script, "sh", dir, bin}, args...)...)
 	}
+
 	in("push", "--plain-http", "--artifact-type", "application/vnd.example.greeting", nodes[0]+"/clients/oras:1",
 		"hello.txt:text/plain")
 	in("attach", "--plain-http", "--artifact-type", "application/vnd.example.sbom", nodes[1]+"/clients/oras:1",
 		"sbom.json:application/json")
+
 	var found struct {
 		Referrers []struct{ ArtifactType string }
 	}
@@ -248,6 +266,7 @@ func oras(t *testing.T, nodes []string) {
 	if len(found.Referrers) != 1 || found.Referrers[0].ArtifactType != "application/vnd.example.sbom" {
 		t.Errorf("discover says %s", out)
 	}
+
 	back := t.TempDir()
 	in("pull", "--plain-http", "-o", back, nodes[1]+"/clients/oras:1")
 	if got, err := os.ReadFile(filepath.Join(back, "hello.txt")); err != nil || string(got) != "hello\n" {
@@ -262,20 +281,24 @@ func regctl(t *testing.T, nodes []string) {
 	for _, n := range nodes {
 		run(t, env, bin, "registry", "set", "--skip-check", "--tls", "disabled", n)
 	}
+
 	run(t, env, bin, "image", "copy", "ocidir://"+dir+":1", nodes[0]+"/clients/regctl:1")
 	back := t.TempDir()
 	run(t, env, bin, "image", "copy", nodes[1]+"/clients/regctl:1", "ocidir://"+back+":1")
 	wantLayout(t, back, digest)
+
 	run(t, env, bin, "image", "copy", nodes[2]+"/clients/regctl:1", nodes[0]+"/clients/regctl-copy:1")
 	if got := run(t, env, bin, "image", "digest", nodes[1]+"/clients/regctl-copy:1"); got != digest {
 		t.Errorf("the copy is %s, want %s", got, digest)
 	}
+
 	put := exec.Command(bin, "artifact", "put", "--artifact-type", "application/vnd.example.note",
 		nodes[1]+"/clients/regctl-artifact:1")
 	put.Env, put.Stdin = append(os.Environ(), env...), strings.NewReader("a note")
 	if out, err := put.CombinedOutput(); err != nil {
 		t.Fatal(fmt.Errorf("artifact put: %w\n%s", err, out))
 	}
+
 	if got := run(t, env, bin, "artifact", "get", nodes[2]+"/clients/regctl-artifact:1"); got != "a note" {
 		t.Errorf("artifact get says %q", got)
 	}

@@ -93,12 +93,14 @@ func startHub(t *testing.T) *hub {
 // push pushes library/REPO:1, with a layer of about that size and two small ones.
 func (h *hub) push(t *testing.T, repo string, size int64) hubImage {
 	t.Helper()
+
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	img, err := mutate.ConfigFile(empty.Image,
 		&v1.ConfigFile{OS: "linux", Architecture: "amd64", RootFS: v1.RootFS{Type: "layers"}})
 	ok(err)
@@ -108,12 +110,15 @@ func (h *hub) push(t *testing.T, repo string, size int64) hubImage {
 		img, err = mutate.AppendLayers(img, layer)
 		ok(err)
 	}
+
 	ref, err := name.ParseReference(behindHub + "/library/" + repo + ":1")
 	ok(err)
 	ok(remote.Write(ref, img))
+
 	m, err := img.Manifest()
 	ok(err)
 	out := hubImage{name: repo + ":1", size: m.Layers[0].Size}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, b := range append(m.Layers, m.Config) {
@@ -167,6 +172,7 @@ func (w *blobWriter) Write(p []byte) (written int, err error) {
 		w.hub.mu.Lock()
 		b := *w.blob
 		w.hub.mu.Unlock()
+
 		if b.released != nil && b.bytes >= b.free {
 			_ = http.NewResponseController(w.ResponseWriter).Flush() // Write reports a broken connection
 			select {
@@ -174,9 +180,11 @@ func (w *blobWriter) Write(p []byte) (written int, err error) {
 			case <-time.After(100 * time.Millisecond):
 			}
 		}
+
 		var n int
 		n, err = w.ResponseWriter.Write(p[written:min(written+1<<10, len(p))])
 		written += n
+
 		w.hub.mu.Lock()
 		w.blob.bytes += int64(n)
 		w.hub.mu.Unlock()

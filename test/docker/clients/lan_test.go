@@ -25,15 +25,18 @@ const insideLAN = "PIER_TEST_LAN"
 // run.
 func inLAN(t *testing.T) bool {
 	t.Helper()
+
 	if os.Getenv(insideLAN) != "" {
 		return true
 	}
+
 	dir := t.TempDir()
 	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", filepath.Join(dir, "pier"), "pier/cmd/pier")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "unshare",
@@ -42,11 +45,13 @@ func inLAN(t *testing.T) bool {
 	path := strings.Join([]string{dir, filepath.Join(repository(t), ".build", "bin"), os.Getenv("PATH")}, ":")
 	cmd.Env = append(os.Environ(), insideLAN+"=1", "PATH="+path)
 	cmd.WaitDelay = 10 * time.Second
+
 	out, err := cmd.CombinedOutput()
 	t.Logf("on the client:\n%s", out)
 	if err != nil {
 		t.Errorf("on the client: %v", err)
 	}
+
 	return false
 }
 
@@ -136,8 +141,10 @@ func attempt(dir string, env []string, stdin string, name string, args ...string
 func typed(dir string, line string, answers ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "script", "--quiet", "--flush", "--return", "--command", line, "/dev/null")
 	cmd.Dir = dir
+
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return "", err
@@ -146,9 +153,11 @@ func typed(dir string, line string, answers ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return "", err
 	}
+
 	var all bytes.Buffer
 	var faults []error
 	for buf := make([]byte, 4096); ; {
@@ -162,6 +171,7 @@ func typed(dir string, line string, answers ...string) (string, error) {
 			break // the end of the output, or an error that Wait returns too
 		}
 	}
+
 	if err := cmd.Wait(); err != nil {
 		faults = append(faults, fmt.Errorf("%s: %w\n%s", line, err, all.String()))
 	}
@@ -171,16 +181,19 @@ func typed(dir string, line string, answers ...string) (string, error) {
 // background runs a program until the test ends. If the test has failed, it logs the program's output.
 func background(t *testing.T, dir, title, name string, args ...string) {
 	t.Helper()
+
 	var out bytes.Buffer
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &out
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 15 * time.Second
+
 	if err := cmd.Start(); err != nil {
 		cancel()
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		cancel()
 		_ = cmd.Wait() // an error is expected, since the program was interrupted

@@ -52,9 +52,11 @@ func setUpClient(t *testing.T) {
 	printed := must(attempt("/", nil, "", "pier", slices.Concat([]string{"setup"}, names(),
 		[]string{"--mirror", "docker.io", "--mirror-port", "5001", "--fingerprint", print[1]})...))
 	t.Log(printed)
+
 	writeFile(t, "/etc/docker/daemon.json", "{"+regexp.MustCompile(`"registry-mirrors": .*`).FindString(printed)+"}")
 	writeFile(t, filepath.Join(os.Getenv("HOME"), ".docker/config.json"), fmt.Sprintf(
 		`{"auths": {"https://index.docker.io/v1/": {"auth": %q}}}`, base64.StdEncoding.EncodeToString([]byte(hubLogin))))
+
 	background(t, "/", "containerd", "containerd")
 	for _, m := range machines() {
 		background(t, "/", "dockerd", "dockerd", "--bridge=none", "--iptables=false", "--ip6tables=false",
@@ -99,6 +101,7 @@ func pullByEachName(t *testing.T, hub *hub) {
 	withPath := t.TempDir() // as Docker asks from 24.0.8 on
 	writeFile(t, filepath.Join(withPath, "docker.io/hosts.toml"), fmt.Sprintf("[host.%q]\nca = %q\n",
 		"https://"+names()[0]+"/docker.io", "/etc/pier/certs.d/"+names()[0]+"/ca.crt"))
+
 	for i, form := range []struct {
 		program, prefix string
 		flags           []string
@@ -130,6 +133,7 @@ func startPulls(t *testing.T, image hubImage, through []string) *errgroup.Group 
 			pulls.Go(func() error { return pullWith(program, m, addressOf(m)+"/docker.io/library/"+image.name) })
 		}
 	}
+
 	for _, m := range through {
 		wait.Until(t, time.Minute, m+" sends the layer to all clients", func() error {
 			metrics, err := io.ReadAll(getFrom(t, m, "/metrics"))
@@ -137,12 +141,14 @@ func startPulls(t *testing.T, image hubImage, through []string) *errgroup.Group 
 			if err != nil || used == nil {
 				return fmt.Errorf("no metric: %w", err)
 			}
+
 			if n, _ := strconv.Atoi(string(used[1])); n < 1+len(pullers()) {
 				return fmt.Errorf("it has %d transfers", n)
 			}
 			return nil
 		})
 	}
+
 	return &pulls
 }
 

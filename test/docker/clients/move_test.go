@@ -82,10 +82,12 @@ func (a account) push(image string, content remote.Taggable) error {
 func (a account) digests() map[string]string {
 	repos, err := remote.Catalog(a.t.Context(), a.reference("a").Context().Registry, a.options...)
 	check(a.t, err)
+
 	var mu sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(8)
 	all := map[string]string{}
+
 	for _, repo := range repos {
 		tags, err := remote.List(a.reference(repo).Context(), a.options...)
 		check(a.t, err)
@@ -101,6 +103,7 @@ func (a account) digests() map[string]string {
 			})
 		}
 	}
+
 	check(a.t, group.Wait())
 	return all
 }
@@ -110,6 +113,7 @@ func (a account) pull(repo, reference string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var parts struct {
 		Config            *v1.Descriptor
 		Layers, Manifests []v1.Descriptor
@@ -119,12 +123,14 @@ func (a account) pull(repo, reference string) ([]string, error) {
 		below, failed := a.pull(repo, "@"+d.Digest.String())
 		found, err = append(found, below...), errors.Join(err, failed)
 	}
+
 	if parts.Config != nil {
 		parts.Layers = append(parts.Layers, *parts.Config)
 	}
 	for _, d := range parts.Layers {
 		found, err = append(found, d.Digest.String()), errors.Join(err, a.pullBlob(repo, d.Digest))
 	}
+
 	return found, err
 }
 
@@ -228,13 +234,16 @@ func startDistribution(t *testing.T, dir string) account {
 		check(t, err)
 		users += user + ":" + string(hash) + "\n"
 	}
+
 	address := ports.Address(t)
 	config := fmt.Sprintf("{version: 0.1, log: {level: warn, accesslog: {disabled: true}}, http: {addr: %q}, "+
 		"storage: {filesystem: {rootdirectory: data}}, auth: {htpasswd: {realm: old, path: htpasswd}}}", address)
 	for file, text := range map[string]string{"htpasswd": users, "config": config, "password": oldPassword} {
 		check(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 	}
+
 	background(t, dir, "distribution", "env", "OTEL_TRACES_EXPORTER=none", program(t, "registry"), "serve", "config")
+
 	old := newAccount(t, address)
 	wait.Until(t, time.Minute, "distribution answers", func() error {
 		_, err := remote.Catalog(t.Context(), old.reference("a").Context().Registry, old.options[0])
@@ -246,6 +255,7 @@ func startDistribution(t *testing.T, dir string) account {
 // fill pushes images, signatures and charts, and removes a layer of brokenImage from the directory.
 func fill(old account, dir string) {
 	t, base := old.t, baseLayer(old.t)
+
 	var group errgroup.Group
 	group.SetLimit(8)
 	for n := range oldRepositories {
@@ -257,14 +267,17 @@ func fill(old account, dir string) {
 		})
 	}
 	check(t, group.Wait())
+
 	old.tool(dir, "cosign", "generate-key-pair")
 	old.sign(dir, "team/app1:1.19", false)
 	old.sign(dir, "team/app1:1.20", true)
+
 	old.tool(dir, "helm", "create", "shop")
 	for _, version := range []string{"0.1.0", "0.2.0"} {
 		old.tool(dir, "helm", "package", "shop", "--version", version)
 		old.tool(dir, "helm", "push", "--plain-http", "shop-"+version+".tgz", "oci://"+old.address+"/charts")
 	}
+
 	img, err := remote.Image(old.reference(brokenImage), old.options...)
 	check(t, err)
 	m, err := partial.Manifest(img)
@@ -304,20 +317,24 @@ func wantMovedIn(t *testing.T, node *process.Node, here account, dir string, dig
 	here.verify(dir, "team/app1:1.20", true)
 	here.tool(dir, "helm", "pull", "--plain-http", "oci://"+here.address+"/charts/shop", "--version", "0.2.0", "-d",
 		t.TempDir())
+
 	var effect api.PolicyEffect
 	out := pier(t, node, 0, "policy", "test", "team/**", "--keep-last", "3", "-o", "json")
 	check(t, json.Unmarshal([]byte(out), &effect))
+
 	kept := map[string][]string{}
 	for _, r := range effect.Results {
 		if r.Keep && !strings.HasPrefix(r.Tag, "sha256-") {
 			kept[r.Repository] = append(kept[r.Repository], r.Tag)
 		}
 	}
+
 	for n := range oldRepositories {
 		if got := kept[fmt.Sprint("team/app", n)]; !slices.Equal(got, []string{"1.20", "1.19", "1.18"}) {
 			t.Errorf("--keep-last 3 keeps %v of team/app%d", got, n)
 		}
 	}
+
 	check(t, here.push("team/app1:new", release(t, baseLayer(t), 1)))
 }
 

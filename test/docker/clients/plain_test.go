@@ -40,10 +40,12 @@ func (o *plaintextRecorder) before(next http.Handler) http.Handler {
 // HTTP. Each client fails, and shows the reason as well as it can.
 func TestPasswordsStayAwayFromHTTP(t *testing.T) {
 	const name, password = "alice", "correct-horse-battery"
+
 	var heard plaintextRecorder
 	server := httptest.NewServer(heard.before(api.HTTPSRedirect{Port: "5000", Covers: func(string) bool { return true }}))
 	defer server.Close()
 	address := strings.TrimPrefix(server.URL, "http://")
+
 	home := t.TempDir()
 	known := base64.StdEncoding.EncodeToString([]byte(name + ":" + password))
 	config := filepath.Join(home, "config.json")
@@ -51,6 +53,7 @@ func TestPasswordsStayAwayFromHTTP(t *testing.T) {
 		t.Fatal(err)
 	}
 	env := append(os.Environ(), "HOME="+home, "DOCKER_CONFIG="+home, "REGISTRY_AUTH_FILE="+config)
+
 	image, place := address+"/team/app:1", "use https://127.0.0.1:5000"
 	login := []string{"login", "-u", name, "-p", password}
 	for _, c := range []struct {
@@ -73,10 +76,12 @@ func TestPasswordsStayAwayFromHTTP(t *testing.T) {
 		cmd.Env = env
 		out, err := cmd.CombinedOutput()
 		cancel()
+
 		if err == nil || !strings.Contains(string(out), c.says) {
 			t.Errorf("%s %s: %v\n%s", filepath.Base(c.args[0]), c.args[1], err, out)
 		}
 	}
+
 	heard.mu.Lock()
 	defer heard.mu.Unlock()
 	if len(heard.lines) < 9 {

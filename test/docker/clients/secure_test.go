@@ -98,6 +98,7 @@ func robot(t *testing.T) {
 func disabled(t *testing.T) {
 	must := must(t)
 	follow := follower(t)
+
 	must(on("node1", "pier", "user", "disable", "alice"))
 	wait.Until(t, 30*time.Second, "node2 refuses alice's token", func() error { // test/promises checks how soon
 		if out, err := attempt("/", nil, "", "docker", "pull", names()[1]+"/team/app:1"); err == nil {
@@ -105,14 +106,17 @@ func disabled(t *testing.T) {
 		}
 		return nil
 	})
+
 	refused(t, "docker, disabled user pulls", "unauthorized", "docker", "pull", names()[1]+"/team/app:1")
 	refused(t, "docker, disabled user logs in", "unauthorized: unknown user or wrong password",
 		"sh", "-c", "printf '%s' '"+alicePassword+"' | docker login -u alice --password-stdin "+names()[2])
+
 	for _, line := range []string{
 		`node1 +operator .* 200 +POST /api/v1/access/change alice disabled=true`, `node3 .* 401 +GET token`,
 	} {
 		wait.Until(t, 30*time.Second, "the audit log has "+line, func() error { return follow(line) })
 	}
+
 	must(on("node2", "pier", "user", "enable", "alice"))
 }
 

@@ -81,11 +81,13 @@ func parseBlocks(text string) (blocks []block) {
 	for line := range strings.Lines(text) {
 		lines = append(lines, strings.TrimSpace(line))
 	}
+
 	heading := ""
 	for i := 0; i < len(lines); i++ {
 		if strings.HasPrefix(lines[i], "#") {
 			heading = strings.TrimLeft(lines[i], "# ")
 		}
+
 		language, fenced := strings.CutPrefix(lines[i], "```")
 		if !fenced {
 			continue
@@ -98,8 +100,10 @@ func parseBlocks(text string) (blocks []block) {
 			}
 			blocks = append(blocks, b)
 		}
+
 		i += len(body) + 1
 	}
+
 	return blocks
 }
 

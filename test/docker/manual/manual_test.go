@@ -19,16 +19,20 @@ func TestManual(t *testing.T) {
 		if !slices.ContainsFunc(p.blocks, block.runs) {
 			continue
 		}
+
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
+
 			first, hooks := readSetup(t, p.name)
 			r := &reader{T: t, shell: startShell(t, programs), page: p.name, hooks: hooks}
 			r.prepare("the beginning", "PAGE=$SOURCE/docs/"+p.name+".md\n"+first)
+
 			for _, b := range p.blocks {
 				if b.runs() {
 					r.runBlock(b)
 				}
 			}
+
 			if len(r.hooks) > 0 {
 				t.Errorf("testdata/%s.sh: no command is left for %q", p.name, r.hooks[0].heading)
 			}
@@ -44,6 +48,7 @@ func programs(t *testing.T) []string {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	paths := []string{filepath.Join(dir, "pier"), filepath.Join(dir, "age-keygen")}
 	for _, name := range []string{"crane", "oras", "regctl", "helm", "cosign", "registry", "compose-v5"} {
 		path, err := exec.LookPath(filepath.Join(repository, ".build", "bin", name))
@@ -55,6 +60,7 @@ func programs(t *testing.T) []string {
 		}
 		paths = append(paths, path)
 	}
+
 	return paths
 }
 

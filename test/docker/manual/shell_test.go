@@ -44,6 +44,7 @@ func startShell(t *testing.T, programs []string) *shell {
 	outputR, outputW, err := os.Pipe()
 	must(t, err)
 	keyboard, terminal := openTerminal(t)
+
 	cmd := exec.Command("unshare", append([]string{
 		"--mount", "--net", "--uts", "--pid", "--fork", "--kill-child", "--propagation", "private",
 		"sh", "testdata/machine.sh", repository,
@@ -52,6 +53,7 @@ func startShell(t *testing.T, programs []string) *shell {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = terminal, outputW, outputW, []*os.File{scriptsR, keyboard}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that no program finds the terminal of go test
 	must(t, errors.Join(cmd.Start(), scriptsR.Close(), outputW.Close(), terminal.Close(), keyboard.Close()))
+
 	s := &shell{scripts: scriptsW, pipe: outputR, output: bufio.NewReader(outputR)}
 	t.Cleanup(func() {
 		_ = scriptsW.Close() // the shell prints the servers' logs, and ends
@@ -61,9 +63,11 @@ func startShell(t *testing.T, programs []string) *shell {
 		}
 		_, _, _ = cmd.Process.Kill(), cmd.Wait(), outputR.Close() // this ends all processes of the machine
 	})
+
 	if out, err := s.run("true"); err != nil {
 		t.Fatalf("start the machine: %v\n%s", err, out)
 	}
+
 	serveS3(t, cmd.Process.Pid)
 	return s
 }
@@ -81,11 +85,13 @@ func (s *shell) run(script string) (string, error) {
 	if err = errors.Join(err, s.pipe.SetReadDeadline(time.Now().Add(patience))); err != nil {
 		return "", err
 	}
+
 	var out strings.Builder
 	for {
 		line, err := s.output.ReadString('\n')
 		text, code, ended := strings.Cut(line, "\x00exit ")
 		out.WriteString(text)
+
 		switch code = strings.TrimSpace(code); {
 		case err != nil:
 			return out.String(), fmt.Errorf("the shell has ended or hangs: %w", err)

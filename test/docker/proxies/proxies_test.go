@@ -53,11 +53,14 @@ func must(t *testing.T, err error) {
 func TestProxies(t *testing.T) {
 	manual, err := os.ReadFile("../../../docs/guides/proxies.md")
 	must(t, err)
+
 	node := strings.TrimPrefix(startNode(t).URL, "http://")
 	ca := testca.NewCA("test", time.Hour)
 	pair := ca.Sign(&x509.Certificate{DNSNames: []string{"registry.lan"}})
+
 	var claim ports.Claim
 	defer claim.Release()
+
 	for _, p := range proxies {
 		t.Run(p.heading, func(t *testing.T) {
 			block := regexp.MustCompile("(?s)### " + p.heading + "\n.*?```\\w*\n(.*?)```").FindSubmatch(manual)
@@ -65,6 +68,7 @@ func TestProxies(t *testing.T) {
 			if must(t, err); block == nil {
 				t.Fatal("the manual has no configuration")
 			}
+
 			dir, address := t.TempDir(), fmt.Sprint("127.0.0.1:", port)
 			config := strings.NewReplacer("127.0.0.1:5000", node, "/etc/ssl", dir, "listen 443", "listen "+address,
 				"bind :443", "bind "+address, "registry.lan {", fmt.Sprintf("registry.lan:%d {\nbind 127.0.0.1", port),
@@ -75,6 +79,7 @@ func TestProxies(t *testing.T) {
 			} {
 				must(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 			}
+
 			startProxy(t, dir, strings.Fields(p.command))
 			pushAndPull(t, ca, address, strings.ToLower(p.heading))
 		})
@@ -107,6 +112,7 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
 			return new(net.Dialer).DialContext(ctx, network, address)
 		},
 	}
+
 	wait.Until(t, patience, "the proxy", func() error {
 		resp, err := (&http.Client{Transport: transport}).Get("https://registry.lan/readyz")
 		if err != nil {
@@ -117,13 +123,16 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
 		}
 		return nil
 	})
+
 	ref, err := name.ParseReference("registry.lan/" + repository + ":1")
 	must(t, err)
 	img, err := random.Image(3<<20, 1)
 	must(t, err)
+
 	if remote.Write(ref, img, remote.WithTransport(transport)) == nil {
 		t.Error("a push without a login was accepted")
 	}
+
 	login := remote.WithAuth(&authn.Basic{Username: "root", Password: password})
 	must(t, remote.Write(ref, img, remote.WithTransport(transport), login))
 	pulled, err := remote.Image(ref, remote.WithTransport(transport), login)

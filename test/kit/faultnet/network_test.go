@@ -52,16 +52,20 @@ func TestConnection(t *testing.T) {
 		if ip := b.RemoteAddr().(*net.TCPAddr).IP.String(); ip != "192.0.2.1" {
 			t.Errorf("the connection comes from %s", ip)
 		}
+
 		sent := make([]byte, 10*bufferSize+1)
 		_, _ = rand.Read(sent)
 		began := time.Now()
 		go func() { _, _ = a.Write(sent); _ = a.CloseWrite() }()
+
 		got, err := io.ReadAll(b)
 		if err != nil || !bytes.Equal(got, sent) || time.Since(began) != Latency {
 			t.Errorf("%d of %d bytes after %s: %v", len(got), len(sent), time.Since(began), err)
 		}
+
 		_, err = send(b, a)
 		wantError(t, err, nil)
+
 		n, err := b.Write(sent)
 		if wantError(t, err, os.ErrDeadlineExceeded); n != bufferSize {
 			t.Errorf("an end that doesn't read took %d bytes", n)
@@ -88,6 +92,7 @@ func TestFaults(t *testing.T) {
 		bubble.Run(t, name, func(t *testing.T) {
 			n, a, b := pair(t)
 			c.fault(n, b)
+
 			took, err := send(a, b)
 			if wantError(t, err, c.err); took != c.took {
 				t.Errorf("took %s, want %s", took, c.took)

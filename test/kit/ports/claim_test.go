@@ -10,21 +10,25 @@ func TestTake(t *testing.T) {
 	var one, other Claim
 	t.Cleanup(one.Release)
 	t.Cleanup(other.Release)
+
 	held := make(map[int]bool)
 	for i := range 500 {
 		c := &one
 		if i%2 == 1 {
 			c = &other
 		}
+
 		p, err := c.Take(1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, n := range []int{p, p + 1} {
 			if held[n] {
 				t.Fatalf("port %d was reserved twice", n)
 			}
 			held[n] = true
+
 			lis, err := net.Listen("tcp", address(n))
 			if err != nil {
 				t.Fatal(err)
@@ -43,13 +47,16 @@ func TestRelease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if g, err := guardOne(p); err == nil {
 			_ = g.Close()
 			t.Fatal("a reserved port can be reserved again")
 		}
 		numbers = append(numbers, p)
 	}
+
 	c.Release()
+
 	again := 0
 	for _, p := range numbers {
 		if g, err := guardOne(p); err == nil {
@@ -57,6 +64,7 @@ func TestRelease(t *testing.T) {
 			again++
 		}
 	}
+
 	if again == 0 {
 		t.Fatal("no released port can be reserved again")
 	}

@@ -51,11 +51,13 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 	for i := range 3 {
 		urls = append(urls, backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, i) }))
 	}
+
 	p, err := New(Config{Backends: urls, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	url, client := front(t, p)
+
 	for range 60 {
 		resp, err := client.Get(url + "/v2/")
 		if err != nil {
@@ -63,6 +65,7 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 	}
+
 	s := p.Stats()
 	if s.Requests != 60 || s.Retries != 0 {
 		t.Fatalf("stats %+v, want 60 requests and no retry", s)
@@ -83,12 +86,14 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 		w.Header().Set("Location", "/v2/a/blobs/uploads/7")
 		w.WriteHeader(http.StatusAccepted)
 	})
+
 	for _, retry := range []time.Duration{0, time.Second} {
 		p, err := New(Config{Backends: []string{b}, Retry: retry})
 		if err != nil {
 			t.Fatal(err)
 		}
 		url, client := front(t, p)
+
 		req, _ := http.NewRequest("PATCH", url+"/v2/a%2Fb/x?digest=sha256:1", strings.NewReader("hello"))
 		req.Header.Set("Content-Type", "application/octet-stream")
 		resp, err := client.Do(req)
@@ -96,6 +101,7 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close()
+
 		want := seen{"PATCH", "/v2/a%2Fb/x?digest=sha256:1", "hello", "application/octet-stream"}
 		if g := <-got; g != want {
 			t.Errorf("backend saw %+v, want %+v", g, want)
@@ -117,11 +123,13 @@ func TestBodyStreamsBothWays(t *testing.T) {
 		_ = http.NewResponseController(w).Flush()
 		<-release
 	})
+
 	p, err := New(Config{Backends: []string{b}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	url, client := front(t, p)
+
 	pr, pw := io.Pipe()
 	go func() {
 		_, _ = io.WriteString(pw, "first")
@@ -130,10 +138,12 @@ func TestBodyStreamsBothWays(t *testing.T) {
 		}
 		_ = pw.Close()
 	}()
+
 	resp, err := client.Post(url, "text/plain", pr)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	close(release)
 	if rest, err := io.ReadAll(resp.Body); err != nil || string(rest) != "begun" {
 		t.Fatalf("read %q, %v", rest, err)
@@ -144,22 +154,26 @@ func TestBodyStreamsBothWays(t *testing.T) {
 func TestRetryPassesOverBusyBackends(t *testing.T) {
 	busy := backend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	good := backend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
+
 	p, err := New(Config{Backends: []string{busy, good}, Retry: time.Minute, Pause: time.Millisecond, Seed: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
 	url, client := front(t, p)
+
 	for range 30 {
 		resp, err := client.Post(url, "text/plain", strings.NewReader("again"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		body, _ := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
 		if resp.StatusCode != http.StatusOK || string(body) != "again" {
 			t.Fatalf("got %d %q", resp.StatusCode, body)
 		}
 	}
+
 	if s := p.Stats(); s.Retries == 0 || s.Failed != 0 {
 		t.Errorf("stats %+v, want retries and no failure", s)
 	}
@@ -172,6 +186,7 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 		t.Fatal(err)
 	}
 	url, client := front(t, p)
+
 	seen := map[int]uint64{}
 	for range 20 {
 		resp, err := client.Get(url)
@@ -181,6 +196,7 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 		_ = resp.Body.Close()
 		seen[resp.StatusCode]++
 	}
+
 	if s := p.Stats(); seen[502] == 0 || seen[200] == 0 || s.Failed != seen[502] || s.Retries != 0 {
 		t.Errorf("answers %v, stats %+v", seen, s)
 	}
@@ -189,12 +205,14 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 func TestNoRetryUnlessAsked(t *testing.T) {
 	busy := backend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	good := backend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+
 	status := func(cfg Config, body string) map[int]int {
 		p, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		url, client := front(t, p)
+
 		seen := map[int]int{}
 		for range 20 {
 			resp, err := client.Post(url, "text/plain", strings.NewReader(body))
@@ -206,9 +224,11 @@ func TestNoRetryUnlessAsked(t *testing.T) {
 		}
 		return seen
 	}
+
 	if s := status(Config{Backends: []string{busy, good}, Seed: 1}, "x"); s[503] == 0 || s[200] == 0 {
 		t.Errorf("without Retry: %v, want both answers", s)
 	}
+
 	cfg := Config{Backends: []string{busy, good}, Seed: 1, Retry: time.Minute, Spool: 4}
 	if s := status(cfg, "longer than the spool"); s[503] == 0 || s[200] == 0 {
 		t.Errorf("with a body over the spool: %v, want both answers", s)
@@ -222,12 +242,14 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		<-release
 	})
 	other := backend(t, func(w http.ResponseWriter, r *http.Request) {})
+
 	p, err := New(Config{Backends: []string{b, other}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.paused[1] = true
 	url, client := front(t, p)
+
 	done := make(chan error, 1)
 	go func() {
 		resp, err := client.Get(url)
@@ -237,9 +259,11 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		done <- err
 	}()
 	<-entered
+
 	p.mu.Lock()
 	p.paused[1] = false
 	p.mu.Unlock()
+
 	quiet := make(chan error, 1)
 	go p.Quiet(0, func() {
 		select {
@@ -248,6 +272,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 			quiet <- errors.New("called with a request in flight")
 			return
 		}
+
 		for range 10 {
 			resp, err := client.Get(url)
 			if err != nil {
@@ -258,6 +283,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		}
 		quiet <- nil
 	})
+
 	close(release)
 	if err := <-quiet; err != nil {
 		t.Error(err)
@@ -265,6 +291,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
+
 	if s := p.Stats(); s.Backend[0] != 1 {
 		t.Errorf("the resting backend got %d requests, want the first only", s.Backend[0])
 	}
