@@ -86,6 +86,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		backup.silent.Store(true)
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
 		x := g.nodes[0]
+
 		saved := func(i int) model.Blob {
 			data := payload(1000, fmt.Sprint(i, ","))
 			return g.link(model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "gone"})
@@ -95,6 +96,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 			defer x.fetches.mu.Unlock()
 			return len(x.fetches.downloads)
 		}
+
 		for i := range downloadLimitForPulls {
 			b := saved(i)
 			go func() { _, _ = x.Open(t.Context(), b, false) }()
@@ -105,6 +107,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 			}
 			return nil
 		})
+
 		ctx, hangUp := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer hangUp()
 		var clients sync.WaitGroup
@@ -119,6 +122,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 			})
 		}
 		clients.Wait()
+
 		if n := downloads(); n > downloadLimitForPulls+workers {
 			t.Errorf("%d downloads are under way", n)
 		}
@@ -146,6 +150,7 @@ func TestReachableThroughTheSource(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
+
 		for _, good := range []bool{true, false} {
 			data := payload(100_000, "exists")
 			if !good {
@@ -156,6 +161,7 @@ func TestReachableThroughTheSource(t *testing.T) {
 				data[0]++
 			}
 			backup.put(t, b.Digest, data)
+
 			if got := g.nodes[0].Reachable(t.Context(), b); got != good || g.nodes[0].holds(b) != good {
 				t.Errorf("good %t: reachable %t", good, got)
 			}
@@ -169,6 +175,7 @@ func TestDamagedSource(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
 		x := g.nodes[0]
+
 		flipped, short := payload(300_000, "flipped"), payload(300_000, "short")
 		var blobs []model.Blob
 		for _, data := range [][]byte{flipped, short} {
@@ -177,11 +184,13 @@ func TestDamagedSource(t *testing.T) {
 		flipped[1000] ^= 1
 		backup.put(t, blobs[0].Digest, flipped)
 		backup.put(t, blobs[1].Digest, short[:1000])
+
 		for _, b := range blobs {
 			b = g.link(b)
 			if got, err := x.read(b); err == nil || len(got) == int(b.Size) {
 				t.Errorf("a client got %d bytes, %v", len(got), err)
 			}
+
 			wait.Until(t, 3*compareInterval, "the blob counts as lost", func() error {
 				if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
 					return errors.New("it is still wanted")
@@ -192,6 +201,7 @@ func TestDamagedSource(t *testing.T) {
 				t.Error("wrong bytes became a blob")
 			}
 		}
+
 		if n := backup.reads.Load(); n != 2 {
 			t.Errorf("the source was read %d times for two blobs", n)
 		}
@@ -220,10 +230,13 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 		third := &testNode{id: "third", cluster: g} // it doesn't run, so it downloads nothing
 		third.build(Config{Source: backup})
 		g.join(third)
+
 		data := payload(1000, "kept")
 		b := g.link(model.Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: "gone"})
+
 		tries := func(n int64) {
 			t.Helper()
+
 			from := g.nodes[0].nodesCalls.Load()
 			time.Sleep(5 * compareInterval)
 			if _, err := g.Blob(b.Digest); err != nil {
@@ -233,10 +246,13 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 				t.Fatal("the node doesn't try again often enough")
 			}
 		}
+
 		tries(20)
+
 		backup.put(t, b.Digest, data)
 		backup.fault.Store(nil)
 		tries(20)
+
 		backup.fail(fs.ErrNotExist)
 		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
 			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {

@@ -81,12 +81,14 @@ func BenchmarkCompare(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	heap := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc) / 1e6
 	}
+
 	var s *Sync
 	before, cluster := heap(), new(simulation)
 	for b.Loop() {
@@ -96,6 +98,7 @@ func BenchmarkCompare(b *testing.B) {
 		s.comparer.readLayout()
 		s.comparer.compareAll(b.Context())
 	}
+
 	b.ReportMetric(heap()-before, "MB-kept")
 	b.ReportMetric(float64(s.Stats().Missing), "missing")
 }

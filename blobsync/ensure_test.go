@@ -21,6 +21,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		g.nodes[2].down.Store(true)
 		blobs := []model.Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
+
 		if err := g.nodes[1].Ensure(t.Context(), blobs); err != nil {
 			t.Fatalf("two nodes are not enough: %v", err)
 		}
@@ -34,6 +35,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 				t.Errorf("%s: copies were counted before their sync: %v, %v", x.id, files, err)
 			}
 		}
+
 		g.nodes[1].down.Store(true)
 		b := g.nodes[0].push(payload(100, "c"))
 		var short *TooFewReplicasError
@@ -73,6 +75,7 @@ func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
 			<-r.Context().Done()
 			return true
 		})
+
 		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
 			t.Errorf("a copy got stuck in the middle: %v", err)
@@ -94,11 +97,13 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 			}
 			return g.nodes[0].Ensure(t.Context(), []model.Blob{b})
 		})
+
 		ensure := func() error { // all calls together must take less than confirmationTTL
 			ctx, cancel := context.WithTimeout(t.Context(), confirmationTTL/10)
 			defer cancel()
 			return g.nodes[0].Ensure(ctx, []model.Blob{b})
 		}
+
 		for _, x := range g.nodes[1:] {
 			x.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
 				http.Error(w, "it asks again", http.StatusInternalServerError)
@@ -108,12 +113,14 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		if err := ensure(); err != nil {
 			t.Errorf("it asked again: %v", err)
 		}
+
 		for _, x := range g.nodes[1:] {
 			x.silent.Store(true)
 		}
 		if err := ensure(); err == nil {
 			t.Error("it trusted answers of nodes that are down now")
 		}
+
 		for _, x := range g.nodes[1:] {
 			x.silent.Store(false)
 		}
@@ -121,6 +128,7 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		if err := ensure(); err == nil {
 			t.Error("it trusted answers from before the nodes started again")
 		}
+
 		g.nodes[0].view.Store(nil)
 		b.Since++
 		if err := ensure(); err == nil {
@@ -156,6 +164,7 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		x := g.nodes[0]
+
 		var b model.Blob
 		for i := 0; ; i++ { // until x and another node should hold it
 			b = x.push(payload(100, fmt.Sprint(i)))
@@ -163,12 +172,14 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 				break
 			}
 		}
+
 		for _, y := range g.nodes[1:] {
 			y.view.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
 		}
 		if err := x.Ensure(t.Context(), []model.Blob{b}); err == nil {
 			t.Error("a push counts the copy of a node that leaves")
 		}
+
 		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
 		for _, leaving := range []bool{false, true} {
 			x.view.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})

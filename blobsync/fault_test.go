@@ -121,6 +121,7 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 		g.nodes[0].down.Store(true)
 		data := ordered(t, 1<<20, "n1", "n2", "n3", "n4")
 		b := model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
+
 		u, err := g.nodes[3].Uploads.New("r", "")
 		if err != nil {
 			t.Fatal(err)
@@ -131,6 +132,7 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 		if err := u.Commit(b.Digest); err != nil {
 			t.Fatal(err)
 		}
+
 		g.link(b)
 		g.nodes[1].arrives(b)
 		g.nodes[2].arrives(b)
@@ -176,6 +178,7 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		holder := g.nodes[0]
 		b := holder.push(payload(64<<20, "slow"))
+
 		var sending atomic.Int64
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			if !r.Close { // else the request has a connection of its own
@@ -185,14 +188,17 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 			holder.Handler().ServeHTTP(w, r)
 			return true
 		})
+
 		late := &testNode{id: "late", cluster: g} // its fetches don't run
 		late.build(Config{})
 		late.fetches.streams.Store(maxConnections - 1) // only the first client gets a connection of its own
+
 		for range 2 {
 			r, err := late.Open(t.Context(), b, true)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			client := &stuck{began: make(chan struct{}), end: make(chan struct{})}
 			var reading sync.WaitGroup
 			reading.Go(func() { _, _ = r.Send(client, b.Size) })
@@ -205,6 +211,7 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 			}()
 			<-client.began
 		}
+
 		wait.Until(t, 5*time.Second, "the holder has sent what it was asked for", func() error {
 			if n := sending.Load(); n > 0 {
 				return fmt.Errorf("%d answers aren't read to their end", n)
@@ -240,6 +247,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 		g.nodes[2].down.Store(true)
 		g.nodes[0].down.Store(true)
 		b := g.nodes[0].push(payload(1000, "back"))
+
 		done := make(chan error, 1)
 		go func() { done <- g.nodes[1].Ensure(context.Background(), []model.Blob{b}) }()
 		for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(model.NodeID("n1")) {
@@ -249,6 +257,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 			case <-time.After(time.Millisecond):
 			}
 		}
+
 		g.nodes[0].down.Store(false)
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -287,11 +296,13 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 			for _, x := range g.nodes[need-1:] {
 				x.down.Store(true)
 			}
+
 			b := g.nodes[0].push(payload(1000, "majority"))
 			var short *TooFewReplicasError
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != need {
 				t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
 			}
+
 			g.nodes[need-1].down.Store(false)
 			g.nodes[need-1].arrives(b)
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
@@ -305,6 +316,7 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 func TestLostBlobIsDropped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
+
 		var silent atomic.Bool
 		var asked atomic.Int64
 		silent.Store(true)
@@ -318,6 +330,7 @@ func TestLostBlobIsDropped(t *testing.T) {
 			return false
 		})
 		g.join(third)
+
 		b := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
 		time.Sleep(5 * compareInterval)
 		if _, err := g.Blob(b.Digest); err != nil {
@@ -326,6 +339,7 @@ func TestLostBlobIsDropped(t *testing.T) {
 		if n := asked.Load(); n < 6 {
 			t.Errorf("the silent node was asked %d times", n)
 		}
+
 		silent.Store(false)
 		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
 			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
@@ -351,6 +365,7 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 		b := g.nodes[0].push(payload(1000, "views"))
 		g.nodes[1].arrives(b)
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
+
 		var both sync.WaitGroup
 		for _, x := range g.nodes {
 			x.answerWith(func(w http.ResponseWriter, r *http.Request) bool { // the questions cross on their way
@@ -362,11 +377,13 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 			both.Go(func() { x.surplus.release(t.Context(), []model.Blob{b}) })
 		}
 		both.Wait()
+
 		for _, x := range g.nodes {
 			if !x.holds(b) {
 				t.Errorf("%s released the blob, though the other node was about to", x.id)
 			}
 		}
+
 		// Once both have the same view, the node that is away releases its copy.
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		g.nodes[0].surplus.release(t.Context(), []model.Blob{b})
@@ -386,12 +403,14 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 			x.build(Config{Replication: replication(i+1, 0)})
 			g.join(x)
 		}
+
 		before, after := g.nodes[0], g.nodes[1]
 		before.run()
 		after.run()
 		before.view.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
+
 		before.compareOne(before.layout(), b, overdue())
 		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
 			t.Error("a node released its copy though the other one wants two")
@@ -404,11 +423,13 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(1, 0)}, 0)
 		b := g.nodes[0].push(payload(1000, "mark"))
 		holder := place(b.Digest, named("n1", "n2", "n3"), 0)
+
 		at := map[model.NodeID]*testNode{}
 		for _, x := range g.nodes {
 			at[x.id] = x
 		}
 		at[holder[0]].arrives(b)
+
 		for _, x := range g.nodes {
 			x.view.Store(&map[model.NodeID]model.Node{holder[0]: {Away: true}})
 		}
@@ -469,6 +490,7 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		x := g.nodes[0]
 		b := x.push(payload(10, "tick"))
 		time.Sleep(10 * compareInterval)
+
 		before, looks := g.fullListings.Load(), x.nodesCalls.Load()
 		time.Sleep(compareAllIntervals / 2 * compareInterval)
 		if x.nodesCalls.Load() < looks+compareAllIntervals/2 {
@@ -477,6 +499,7 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		if n := g.fullListings.Load() - before; n > 1 {
 			t.Errorf("everything was read %d times", n)
 		}
+
 		// A missing file is found after compareAllIntervals ticks.
 		if err := x.store.Release(b.Digest); err != nil {
 			t.Fatal(err)
@@ -527,9 +550,11 @@ func TestQueueOrder(t *testing.T) {
 		m := &missingBlobs{
 			cluster: x.cluster, fetches: x.fetches, added: make(chan struct{}, 1), all: make(map[digest.Digest]*pending),
 		}
+
 		for _, n := range []int64{30, 10, 20, 10} {
 			m.add(model.Blob{Digest: digest.FromString(fmt.Sprint(n)), Size: n}, overdue())
 		}
+
 		var first *pending
 		for _, n := range []int64{10, 20, 30} {
 			p := m.next(t.Context())
@@ -541,11 +566,13 @@ func TestQueueOrder(t *testing.T) {
 		if len(m.queue) > 0 {
 			t.Fatal("a blob was queued twice")
 		}
+
 		g.link(first.blob)
 		m.fetch(t.Context(), first)
 		if again := m.next(t.Context()); again != first || again.backoff != 2*minBackoff {
 			t.Errorf("%v was not retried", first)
 		}
+
 		var stats Stats
 		if m.count(&stats); stats.Missing != 3 {
 			t.Errorf("%d are missing", stats.Missing)
@@ -564,6 +591,7 @@ func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
 			0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		g.nodes[0].breaks.Store(2500 << 10)
 		n := 0
 		g.nodes[0].answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
@@ -574,6 +602,7 @@ func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
 			}
 			return false
 		})
+
 		b := g.nodes[0].push(data)
 		if got, err := g.nodes[1].read(b); err == nil && !bytes.Equal(got, data) {
 			t.Errorf("a client got %d wrong bytes without an error", len(got))

@@ -78,12 +78,14 @@ func TestFullDiskCollectsSooner(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
 		full.build(Config{})
+
 		d := digest.FromString("deleted")
 		path := store.Path(full.dir, d)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700),
 			os.WriteFile(path, []byte("deleted"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		full.run()
 		wait.Until(t, collectInterval/30, "the file goes", func() error {
 			if full.store.Has(d, int64(len("deleted"))) {
@@ -122,6 +124,7 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
 		full.build(Config{})
 		g.join(full)
+
 		data := payload(1000, "only here")
 		only := model.Blob{Digest: digest.FromBytes(data), Size: 1000, Origin: full.id}
 		copied, deleted := g.nodes[0].push(payload(1000, "copied")), model.Blob{Digest: digest.FromString("deleted")}
@@ -133,6 +136,7 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 			}
 		}
 		g.link(only)
+
 		full.run()
 		if _, err := full.Collect(t.Context()); err != nil {
 			t.Fatal(err)
@@ -140,10 +144,12 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 		if err := full.store.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) {
 			t.Fatal(err)
 		}
+
 		left, err := filepath.Glob(filepath.Join(full.dir, "quarantine", "*"))
 		if err != nil || len(left) != 1 || !strings.HasSuffix(left[0], only.Digest.Encoded()) {
 			t.Fatalf("the quarantine has %v, %v", left, err)
 		}
+
 		if err := os.WriteFile(left[0], data, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -163,6 +169,7 @@ func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		g.catchUp = func() error {
 			u.Linked()
 			return nil

@@ -27,13 +27,16 @@ func TestRangesComeFromHolders(t *testing.T) {
 		data := payload(12<<20, "ranges")
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
+
 		late := &testNode{id: "late", cluster: g} // its fetches don't run
 		late.build(Config{})
 		g.nodes[0].breaks.Store(100 << 10)
+
 		r, err := late.Open(t.Context(), b, true)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, at := range []int64{11 << 20, 5, b.Size - 7, 1 << 20} {
 			got := make([]byte, min(9<<20, b.Size-at))
 			if _, err := r.Seek(at, io.SeekStart); err != nil {
@@ -43,6 +46,7 @@ func TestRangesComeFromHolders(t *testing.T) {
 				t.Errorf("other bytes from %d on, %v", at, err)
 			}
 		}
+
 		if err := r.Close(); err != nil {
 			t.Error(err)
 		}
@@ -85,6 +89,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 		holder, reader := g.nodes[0], g.nodes[1]
 		const size = 100_000
+
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			hangs := r.Header.Get("Range") == fmt.Sprintf("bytes=0-%d", size-1) // a download
 			if hangs {
@@ -92,6 +97,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 			}
 			return hangs
 		})
+
 		hungUp, cancel := context.WithCancel(t.Context())
 		cancel()
 		var last []byte
@@ -106,11 +112,13 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 			last = data
 			n++
 		}
+
 		reader.fetches.mu.Lock()
 		if n := len(reader.fetches.downloads); n > downloadLimitForPulls {
 			t.Errorf("%d downloads are under way", n)
 		}
 		reader.fetches.mu.Unlock()
+
 		b, err := g.Blob(digest.FromBytes(last))
 		if err != nil {
 			t.Fatal(err)
@@ -126,6 +134,7 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		small := g.nodes[0].push([]byte("small"))
+
 		g.nodes[0].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			if r.Method != http.MethodGet || strings.Contains(r.URL.Path, small.Digest.String()) {
 				return false
@@ -133,21 +142,25 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 			hang(w, r)
 			return true
 		})
+
 		var blobs []model.Blob
 		for i := range 2 * downloadLimitForPushes {
 			blobs = append(blobs, g.link(model.Blob{Digest: digest.FromString(fmt.Sprint(i)), Size: smallBlob + 1,
 				Origin: "n1"}))
 		}
+
 		fetches := g.nodes[1].fetches
 		for range 2 * downloadLimitForPushes / pushSlots {
 			ctx, giveUp := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
 			giveUp()
 		}
+
 		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
 		if !g.nodes[1].holds(small) {
 			t.Error("a small blob wasn't copied")
 		}
+
 		fetches.mu.Lock()
 		defer fetches.mu.Unlock()
 		if n := len(fetches.downloads); n > downloadLimitForPushes+pushSlots {
@@ -194,18 +207,22 @@ func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
 		data := payload(8<<20, "long")
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
+
 		r, err := g.nodes[1].Open(t.Context(), b, false)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = r.Close() }()
+
 		first := make([]byte, 2<<20+100) // within a checked piece
 		if _, err := io.ReadFull(r, first); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := errors.Join(g.nodes[1].store.Release(b.Digest), g.nodes[1].store.Removed.Purge()); err != nil {
 			t.Fatal(err)
 		}
+
 		rest, err := io.ReadAll(r)
 		if err != nil || !bytes.Equal(append(first, rest...), data) {
 			t.Errorf("%d of %d bytes, %v", len(first)+len(rest), len(data), err)
@@ -218,6 +235,7 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0), Rate: 1}, 0)
 		n1, n2 := g.nodes[0], g.nodes[1]
+
 		push := func(mark string) (b model.Blob, path string) { // a layer that n1 should hold
 			data := payload(1<<20, mark)
 			for i := 0; place(digest.FromBytes(data), n1.Nodes(), 1)[0] != n1.id; i++ {
@@ -226,16 +244,19 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 			b = n1.push(data)
 			return b, filepath.Join(n2.dir, "fetches", "sha256-"+b.Digest.Encoded())
 		}
+
 		b, current := push("current")
 		d, err := n2.fetches.joinOrStart(b)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer d.leave()
+
 		_, old := push("old")
 		if err := os.WriteFile(old, make([]byte, 1000), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		n2.dropUnwantedFetches()
 		if _, err := os.Stat(current); err != nil {
 			t.Errorf("a download under way: %v", err)

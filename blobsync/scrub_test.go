@@ -18,19 +18,23 @@ func TestScrubStaysComplete(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		const pause = scrubInterval / store.Folders
 		slowCheck := func(context.Context) (int64, error) {
 			time.Sleep(pause * 3 / 2)
 			return 0, nil
 		}
+
 		x := &testNode{id: "n1", cluster: &testCluster{t: t, changed: make(chan struct{})}}
 		if x.Sync, err = New(Config{CheckState: slowCheck}, disk, x.cluster, x); err != nil {
 			t.Fatal(err)
 		}
 		go x.scrubber.run(t.Context())
+
 		if before := x.Scrub(true); !before.Checked.IsZero() {
 			t.Errorf("before the pass: %+v", before)
 		}
+
 		time.Sleep(2*pause + pause/4)
 		if after := x.Scrub(false); after.Done != 1 || after.Checked.IsZero() {
 			t.Errorf("after the pass: %+v", after)
@@ -46,6 +50,7 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		failure := errors.New("no other node answers")
 		x := &testNode{id: "n1", cluster: &testCluster{t: t, changed: make(chan struct{})}}
 		check := func(context.Context) (int64, error) { return 1, failure }
@@ -53,6 +58,7 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 			t.Fatal(err)
 		}
 		go x.scrubber.run(t.Context())
+
 		for _, failure = range []error{failure, nil} {
 			synctest.Wait()
 			x.Scrub(true)

@@ -103,15 +103,18 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 		b := g.nodes[0].push(data)
 		x := g.nodes[1]
 		x.arrives(b)
+
 		for _, before := range []int{0, 600} {
 			r, err := x.Open(t.Context(), b, false)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			got := make([]byte, b.Size)
 			if _, err := io.ReadFull(r, got[:before]); err != nil {
 				t.Fatal(err)
 			}
+
 			x.damage(b)
 			if _, err := io.ReadFull(r, got[before:]); err != nil || !bytes.Equal(got, data) {
 				t.Errorf("damaged after %d bytes: other bytes, %v", before, err)
@@ -119,6 +122,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 			if err := r.Close(); err != nil {
 				t.Error(err)
 			}
+
 			x.arrives(b)
 		}
 	})
@@ -148,12 +152,14 @@ func TestOriginReleasesSurplusBlobs(t *testing.T) {
 					x.arrives(b)
 				}
 			}
+
 			wait.Until(t, 2*compareInterval, "the origin releases the blob", func() error {
 				if !slices.Contains(holders, "n1") && g.nodes[0].holds(b) {
 					return errors.New("it has the blob")
 				}
 				return nil
 			})
+
 			for _, x := range g.nodes {
 				if data, err := x.read(b); err != nil || len(data) != 1000 {
 					t.Errorf("%s reads %d bytes, %v", x.id, len(data), err)
@@ -202,16 +208,19 @@ func TestStranded(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		shared := g.nodes[0].push(payload(10, "s"))
 		g.nodes[1].arrives(shared)
+
 		g.nodes[1].down.Store(true)
 		alone := g.nodes[0].push(payload(10, "a"))
 		g.nodes[1].down.Store(false)
 		if g.nodes[1].holds(alone) {
 			g.nodes[1].arrives(alone)
 		}
+
 		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
 		if got := g.nodes[1].strandedWithout("n2", nil); got.Blobs != 0 {
 			t.Errorf("n2 alone holds %+v", got)
 		}
+
 		g.nodes[1].down.Store(true)
 		if got := g.nodes[0].strandedWithout("n1", nil); got.Blobs != 2 {
 			t.Errorf("with n2 down n1 alone holds %+v", got)
@@ -242,12 +251,14 @@ func TestStrandedByLeaving(t *testing.T) {
 		leaver := g.named(holders[0])
 		b := leaver.push(data)
 		g.named(holders[1]).arrives(b)
+
 		successor := leaver.layoutOf(slices.DeleteFunc(leaver.Nodes(), func(n model.Node) bool { return n.ID == leaver.id }))
 		only := leaver.strandedWithout(leaver.id, nil).Blobs
 		short := leaver.strandedWithout(leaver.id, successor).Blobs
 		if only != 0 || short != 1 {
 			t.Errorf("a blob has one other copy: %d have none, %d too few", only, short)
 		}
+
 		for _, x := range g.nodes {
 			x.view.Store(&map[model.NodeID]model.Node{leaver.id: {Draining: true}})
 		}
@@ -284,16 +295,19 @@ func TestPushWithADeadHolder(t *testing.T) {
 		data := payload(10, "b")
 		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
 		origin, dead, next := g.named(holders[0]), g.named(holders[1]), g.named(holders[2])
+
 		dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // it fails during the push
 			_, _ = io.Copy(io.Discard, r.Body) // else the server doesn't notice that the client is gone
 			<-r.Context().Done()
 			dead.down.Store(true)
 			return true
 		})
+
 		b := origin.push(data)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !next.holds(b) {
 			t.Fatalf("with one of two holders down: %v", err)
 		}
+
 		dead.answer.Store(nil)
 		dead.down.Store(false)
 		dead.arrives(b)
@@ -334,6 +348,7 @@ func TestPushWithAFullHolder(t *testing.T) {
 		full.build(cfg)
 		g.join(full)
 		full.run()
+
 		push := func(size int) model.Blob { // a layer that n1 and the full node should hold
 			data := payload(size, "x")
 			for i := 0; !slices.Equal(place(digest.FromBytes(data), full.Nodes(), 3), []model.NodeID{"n1", "full", "n2"}); i++ {
@@ -341,10 +356,12 @@ func TestPushWithAFullHolder(t *testing.T) {
 			}
 			return g.nodes[0].push(data)
 		}
+
 		b := push(1000)
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || !g.nodes[1].holds(b) {
 			t.Fatalf("with one of two holders full: %v", err)
 		}
+
 		g.nodes[1].arrives(push(2000))
 	})
 }
@@ -352,12 +369,14 @@ func TestPushWithAFullHolder(t *testing.T) {
 func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
 	nodes := named("a", "b", "c", "d", "e")
 	count := map[model.NodeID]int{}
+
 	for i := range 2000 {
 		d := digest.FromString(fmt.Sprint(i))
 		before := place(d, nodes, 2)
 		for _, id := range before {
 			count[id]++
 		}
+
 		after := place(d, nodes[:4], 2)
 		for _, id := range before {
 			if id != "e" && !slices.Contains(after, id) {
@@ -365,6 +384,7 @@ func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
 			}
 		}
 	}
+
 	for id, n := range count {
 		if n < 600 || n > 1000 {
 			t.Errorf("%s holds %d of 4000", id, n)
@@ -383,12 +403,14 @@ func BenchmarkFanout(b *testing.B) {
 				g := newTestCluster(b, n, Config{}, speed)
 				data := payload(size, fmt.Sprintf("fan %d ", i))
 				blob := g.nodes[0].push(data)
+
 				began := time.Now()
 				for _, x := range g.nodes {
 					x.arrivesWithin(5*time.Minute, blob)
 				}
 				took += time.Since(began)
 			}
+
 			one := time.Duration(float64(size) / float64(speed) * float64(time.Second))
 			b.ReportMetric(float64(took)/float64(b.N)/float64(one), "x-of-one-transfer")
 		})
@@ -465,8 +487,10 @@ func TestCheckPush(t *testing.T) {
 		full.build(Config{})
 		g.join(full)
 		full.run()
+
 		check := func(when string, works bool) {
 			t.Helper()
+
 			wait.Until(t, 30*time.Second, when, func() error {
 				g.nodes[0].full.asked.Store(0) // ask the others again
 				if err := g.nodes[0].CheckPush(t.Context()); (err == nil) != works {
@@ -475,9 +499,12 @@ func TestCheckPush(t *testing.T) {
 				return nil
 			})
 		}
+
 		check("one disk is full", true)
+
 		g.nodes[1].down.Store(true)
 		check("another node is down too", false)
+
 		g.nodes[1].down.Store(false)
 		full.down.Store(true)
 		check("only one node is down", true)
@@ -493,10 +520,12 @@ func TestNewNodeLacksOldBlobs(t *testing.T) {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
 			return true
 		})
+
 		x := &testNode{id: "n2", cluster: g}
 		x.build(Config{})
 		g.join(x)
 		x.run()
+
 		wait.Until(t, 30*time.Second, "it lacks an old blob", func() error {
 			if s := x.Stats(); s.Missing != 1 || s.OldestMissing < 20*time.Second {
 				return fmt.Errorf("%+v", s)

@@ -192,6 +192,7 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 			testLargeUpload(t, 2, Config{}, "", func(u *largeUpload) {
 				u.sendFirstPart()
 				end(u)
+
 				if u.wantNoFiles(u.tailers[0]); u.tailers[0].Stats().Blobs != 0 {
 					u.t.Error("the tailer has a blob")
 				}
@@ -236,9 +237,11 @@ func TestFailedTailerIsReplaced(t *testing.T) {
 				if other == u.tailers[0] {
 					other = u.origin.cluster.nodes[2]
 				}
+
 				fail(u.tailers[0])
 				u.send(u.data[firstPart : firstPart+1])
 				u.until("another node tails", func() bool { return other.Stats().Tailed.Bytes > firstPart })
+
 				u.tailers[0].down.Store(false) // it doesn't displace its replacement
 				time.Sleep(2 * noticeInterval)
 				u.wantKept(other, u.commit(digest.SHA256))

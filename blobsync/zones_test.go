@@ -104,6 +104,7 @@ func TestHotBlobSpreadsAsATree(t *testing.T) {
 		g := newTestCluster(t, 25, Config{Replication: replication(3, 0)}, 0)
 		b := g.nodes[0].push(payload(100_000, "hot"))
 		time.Sleep(time.Minute)
+
 		readAtOnce(t, g.nodes, b)
 		before := make([]int64, len(g.nodes))
 		for i, x := range g.nodes {
@@ -111,6 +112,7 @@ func TestHotBlobSpreadsAsATree(t *testing.T) {
 				t.Errorf("%s has sent %d copies", x.id, before[i]/b.Size)
 			}
 		}
+
 		time.Sleep(2 * compareAllIntervals * compareInterval)
 		readAtOnce(t, g.nodes, b)
 		for i, x := range g.nodes {
@@ -137,15 +139,18 @@ func TestCachedBlobIsNoCopyUntilItIsKept(t *testing.T) {
 		origin, other, substitute, cache := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
 		b := origin.push(g.placedOn(1000, "n1", "n2"))
 		other.arrives(b)
+
 		readAtOnce(t, g.nodes, b)
 		if s := cache.Stats(); s.Blobs != 0 || s.CacheBytes != b.Size || len(g.holding(b)) != 2 {
 			t.Fatalf("%v have copies, and the cache has %+v", g.holding(b), s)
 		}
+
 		other.down.Store(true)
 		substitute.down.Store(true)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err == nil {
 			t.Error("the cache has counted as a copy")
 		}
+
 		substitute.down.Store(false)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !substitute.holds(b) {
 			t.Errorf("the substitute doesn't keep its file: %v", err)
@@ -231,20 +236,24 @@ func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 		data := g.placedOn(2<<20, "n1", "n2")
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
+
 		var requests [5]atomic.Int64
 		for i, x := range g.nodes {
 			x.answerWith(func(http.ResponseWriter, *http.Request) bool { return requests[i].Add(1) < 0 })
 		}
+
 		r, err := g.nodes[3].Open(t.Context(), b, true)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got bytes.Buffer
 		_, _ = r.Seek(1, io.SeekStart)
 		_, err = r.Send(&got, b.Size-2)
 		if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[1:b.Size-1]) {
 			t.Errorf("got %d bytes: %v", got.Len(), err)
 		}
+
 		for i, want := range []int64{0, 2, 0, 0, 0} { // the question, and the read
 			if n := requests[i].Load(); n != want {
 				t.Errorf("%s has got %d requests", g.nodes[i].id, n)
@@ -265,16 +274,19 @@ func TestRangeFillsACache(t *testing.T) {
 			data, cache := payload(1<<20, "range"), g.nodes[1]
 			g.nodes[0].sent.AllowN(time.Now(), 1<<20) // no burst
 			b := g.nodes[0].push(data)
+
 			r, err := cache.Open(t.Context(), b, true)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var got bytes.Buffer
 			_, _ = r.Seek(c.from, io.SeekStart)
 			_, err = r.Send(&got, c.n)
 			if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[c.from:][:c.n]) {
 				t.Errorf("got %d bytes: %v", got.Len(), err)
 			}
+
 			time.Sleep(time.Minute)
 			if s := cache.Stats(); s.CacheBytes != b.Size || s.FetchedBytes != b.Size+c.twice {
 				t.Errorf("the cache has %+v", s)

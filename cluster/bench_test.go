@@ -49,6 +49,7 @@ func startOnLoopback(b *testing.B) []*testNode {
 func runInFlight(b *testing.B, n int, do func(i int64) error) {
 	var next atomic.Int64
 	var all sync.WaitGroup
+
 	b.ResetTimer()
 	for range n {
 		all.Go(func() {
@@ -65,6 +66,7 @@ func runInFlight(b *testing.B, n int, do func(i int64) error) {
 		})
 	}
 	all.Wait()
+
 	b.StopTimer()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 }

@@ -53,6 +53,7 @@ func TestKilledWhileItFormsACluster(t *testing.T) {
 
 func TestThreeNodesFormInAnyOrder(t *testing.T) {
 	t.Parallel()
+
 	for _, order := range [][]int{{0, 1, 2}, {2, 1, 0}, {1, 2, 0}} {
 		bubble.Run(t, fmt.Sprint(order), func(t *testing.T) {
 			h := newTestCluster(t)
@@ -63,6 +64,7 @@ func TestThreeNodesFormInAnyOrder(t *testing.T) {
 			for _, m := range nodes {
 				m.waitReady()
 			}
+
 			for i, m := range nodes {
 				m.mustPut(fmt.Sprint(i), "x")
 			}
@@ -71,6 +73,7 @@ func TestThreeNodesFormInAnyOrder(t *testing.T) {
 					m.mustGet(fmt.Sprint(i), "x")
 				}
 			}
+
 			eventually(t, func() error {
 				s := status(t, nodes[0])
 				if !s.Quorum || !s.Healthy || len(s.Nodes) != 3 || s.ClusterID == "" {
@@ -88,11 +91,13 @@ func TestTwoOfThreeNodesWait(t *testing.T) {
 		nodes := h.newNodes(3)
 		nodes[0].start()
 		nodes[1].start()
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, nodes[0].cluster, command{Op: "put", Key: "a"}); err == nil {
 			t.Fatal("two of three took a write before the cluster was formed")
 		}
+
 		for _, m := range nodes[:2] {
 			select {
 			case <-m.cluster.Ready():
@@ -100,6 +105,7 @@ func TestTwoOfThreeNodesWait(t *testing.T) {
 			default:
 			}
 		}
+
 		nodes[2].start()
 		for _, m := range nodes {
 			m.waitReady()
@@ -115,6 +121,7 @@ func TestAllNodesRestartAtOnce(t *testing.T) {
 		for i := range 50 {
 			nodes[i%3].mustPut(fmt.Sprint(i), fmt.Sprint(i))
 		}
+
 		for round := range 2 {
 			for _, m := range nodes {
 				if round == 0 {
@@ -123,6 +130,7 @@ func TestAllNodesRestartAtOnce(t *testing.T) {
 					m.stop()
 				}
 			}
+
 			for _, m := range nodes {
 				m.start()
 			}
@@ -142,14 +150,17 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 		nodes := h.startNodes(3)
 		nodes[0].mustPut("a", "1")
 		old := nodes[2].cluster.ID()
+
 		nodes[2].kill()
 		nodes[2].wipe()
 		nodes[2].start()
 		nodes[2].waitReady()
+
 		if nodes[2].cluster.ID() == old {
 			t.Fatal("an empty disk kept its ID")
 		}
 		nodes[2].mustGet("a", "1")
+
 		// The dead voter is removed once the new one votes. Then the cluster can lose a node again.
 		eventually(t, func() error {
 			s := status(t, nodes[0])
@@ -163,6 +174,7 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 			}
 			return nil
 		})
+
 		nodes[1].kill()
 		nodes[0].mustPut("b", "2")
 		nodes[2].mustGet("b", "2")
@@ -172,6 +184,7 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 // Fewer nodes than join lists form no cluster, even if all run: the others could form a second one.
 func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 	t.Parallel()
+
 	for expect := range 3 {
 		bubble.Run(t, fmt.Sprint(expect), func(t *testing.T) {
 			h := newTestCluster(t)
@@ -181,6 +194,7 @@ func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 				m.cfg = func(c *Config) { all(c); c.BootstrapExpect = expect }
 				m.start()
 			}
+
 			for _, m := range nodes {
 				eventually(t, func() error {
 					if err := m.cluster.JoinFault(); err == nil || !strings.Contains(err.Error(), "bootstrap-expect") {
@@ -189,12 +203,14 @@ func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 					return nil
 				})
 			}
+
 			for _, m := range nodes {
 				m.stop()
 				all := m.cfg
 				m.cfg = func(c *Config) { all(c); c.BootstrapExpect = 3 }
 			}
 			startAll(nodes...)
+
 			if s := status(t, nodes[0]); len(s.Nodes) != 3 {
 				t.Errorf("status: %+v", s)
 			}
@@ -210,6 +226,7 @@ func TestForgottenNodeWaits(t *testing.T) {
 		m.start()
 		m.waitReady()
 		m.stop()
+
 		m.state = newMapState()
 		if err := errors.Join(Forget(m.dir), m.open()); err != nil {
 			t.Fatal(err)
@@ -218,6 +235,7 @@ func TestForgottenNodeWaits(t *testing.T) {
 			m.cluster.Close()
 			m.cluster = nil
 		}()
+
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := m.cluster.bootstrap.formOrJoin(ended); err == nil {
@@ -234,6 +252,7 @@ func TestForgottenNodesFormNoCluster(t *testing.T) {
 		startAll(member)
 		member.mustPut("a", "1")
 		member.stop()
+
 		join := []string{member.address}
 		var reset []*testNode
 		for range 2 {
@@ -246,11 +265,13 @@ func TestForgottenNodesFormNoCluster(t *testing.T) {
 		for _, m := range reset {
 			m.start()
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, reset[0].cluster, command{Op: "put", Key: "b"}); err == nil {
 			t.Fatal("they formed a cluster")
 		}
+
 		member.start()
 		for _, m := range reset {
 			m.waitReady()
@@ -271,11 +292,13 @@ func TestLostLogAndStateAreRefused(t *testing.T) {
 			}
 			return nil
 		})
+
 		m.kill()
 		if err := os.Remove(filepath.Join(m.dir, logFile)); err != nil {
 			t.Fatal(err)
 		}
 		m.state = newMapState()
+
 		if err := m.open(); err == nil || !strings.Contains(err.Error(), RejoinAdvice) {
 			if err == nil {
 				m.cluster.Close()
@@ -292,18 +315,21 @@ func TestNodeEndsWithAHungLog(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.newNode(nil)
 		startAll(m)
+
 		eventually(t, func() error {
 			if status(t, m).ClusterID == "" {
 				return errors.New("the cluster has no ID yet")
 			}
 			return nil
 		})
+
 		defer m.hangLog()()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, m.cluster, command{Op: "put", Key: "a"}); err == nil {
 			t.Fatal("a write went through a disk that hangs")
 		}
+
 		m.kill()
 	})
 }
@@ -315,6 +341,7 @@ func TestQueuedCommandsEndWithRaft(t *testing.T) {
 		m := h.newNode(nil)
 		startAll(m)
 		defer m.hangLog()()
+
 		c := m.cluster
 		const queued = 5
 		answers := make(chan error, queued)
@@ -322,6 +349,7 @@ func TestQueuedCommandsEndWithRaft(t *testing.T) {
 			future := c.raft.Apply([]byte("{}"), time.Second)
 			go func() { answers <- c.raft.Await(context.Background(), future) }()
 		}
+
 		m.kill()
 		for range queued {
 			select {
@@ -353,9 +381,11 @@ func TestNodeWipedDuringBootstrap(t *testing.T) {
 			}
 			m.start()
 		}
+
 		for _, m := range nodes {
 			m.waitReady()
 		}
+
 		nodes[0].mustPut("a", "1")
 		if s := status(t, nodes[2]); len(s.Nodes) != 3 {
 			t.Fatalf("status: %+v", s)
@@ -382,6 +412,7 @@ func TestUnspecifiedAddressIsAdvertisedByName(t *testing.T) {
 // take part says what to do, and then they form one cluster.
 func TestBootstrapVotesThatBlock(t *testing.T) {
 	t.Parallel()
+
 	ids := []model.NodeID{"00000000", "10000000", "20000000"}
 	for name, votes := range map[string][]model.NodeID{
 		"lost": {"", "30000000", "30000000"}, "split": {ids[0], ids[1], ""},
@@ -394,6 +425,7 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				if name == "lost" && votes[i] != "" { // it may have voted in Raft's first election too
 					log, err := openLog(filepath.Join(m.dir, logFile))
 					if err == nil {
@@ -403,13 +435,16 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				m.start()
 			}
+
 			eventually(t, func() (err error) {
 				for _, m := range nodes {
 					if isClosed(m.cluster.ready) {
 						continue
 					}
+
 					fault := fmt.Sprint(m.cluster.JoinFault())
 					err = fmt.Errorf("%s waits: %s", m.name, fault)
 					identity, log := filepath.Join(m.dir, identityFile), filepath.Join(m.dir, logFile)
@@ -423,6 +458,7 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 				}
 				return err
 			})
+
 			if s := status(t, nodes[0]); len(s.Nodes) != 3 {
 				t.Errorf("status: %+v", s)
 			}
@@ -438,6 +474,7 @@ func TestRestartAfterBootstrapVote(t *testing.T) {
 		for _, m := range nodes {
 			m.start()
 		}
+
 		eventually(t, func() error {
 			for _, m := range nodes {
 				id, err := loadIdentity(m.dir)
@@ -447,6 +484,7 @@ func TestRestartAfterBootstrapVote(t *testing.T) {
 			}
 			return nil
 		})
+
 		for _, m := range nodes {
 			m.kill()
 			m.start()
@@ -454,6 +492,7 @@ func TestRestartAfterBootstrapVote(t *testing.T) {
 		for _, m := range nodes {
 			m.waitReady()
 		}
+
 		nodes[2].mustPut("a", "1")
 		nodes[0].mustGet("a", "1")
 		if s := status(t, nodes[1]); len(s.Nodes) != 3 {

@@ -20,6 +20,7 @@ func withoutStatx(f func() error) error {
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -32,12 +33,14 @@ func withoutStatx(f func() error) error {
 		}
 		done <- err
 	}()
+
 	return <-done
 }
 
 // A disk isn't outdated because the kernel is older or newer than at the last start. A copy of a file still is.
 func TestIdentityWithoutStatx(t *testing.T) {
 	withStatx := func(f func() error) error { return f() }
+
 	for name, kernels := range map[string][2]func(func() error) error{
 		"old kernel": {withoutStatx, withoutStatx},
 		"upgrade":    {withoutStatx, withStatx},
@@ -50,6 +53,7 @@ func TestIdentityWithoutStatx(t *testing.T) {
 			if err := errors.Join(kernels[0](write), kernels[1](read)); err != nil || id.copied {
 				t.Errorf("%+v, %v", id, err)
 			}
+
 			path := filepath.Join(dir, identityFile)
 			data, err := os.ReadFile(path)
 			err = errors.Join(err, os.WriteFile(path+".copy", data, 0o600), os.Rename(path+".copy", path), kernels[1](read))

@@ -19,6 +19,7 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		served := make(chan error, 1)
 		go func() {
@@ -26,8 +27,10 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 				return joinReply{ClusterID: string(request.Key)}, nil
 			})
 		}()
+
 		dial := func() net.Conn {
 			t.Helper()
+
 			c, err := network.Dial(ctx, lis.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -36,10 +39,12 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 			_ = c.SetDeadline(time.Now().Add(20 * time.Second))
 			return c
 		}
+
 		var silent []net.Conn
 		for range 10 * maxJoins {
 			silent = append(silent, dial())
 		}
+
 		guest := dial()
 		var reply joinReply
 		if err := json.NewEncoder(guest).Encode(joinRequest{Key: []byte("guest")}); err != nil {
@@ -48,6 +53,7 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 		if err := json.NewDecoder(guest).Decode(&reply); err != nil || reply.ClusterID != "guest" {
 			t.Errorf("the guest gets %+v, %v", reply, err)
 		}
+
 		for _, c := range silent {
 			_ = c.Close()
 		}

@@ -22,6 +22,7 @@ import (
 // load writes through the nodes until stop is called, with a pause after each write. Every failed write fails the test.
 func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 	t.Helper()
+
 	quit := make(chan struct{})
 	var writers sync.WaitGroup
 	var count atomic.Int64
@@ -36,6 +37,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 					t.Errorf("write through %s: %v", m.name, err)
 					return
 				}
+
 				count.Add(1)
 				select {
 				case <-quit:
@@ -45,6 +47,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 			}
 		})
 	}
+
 	stop = sync.OnceFunc(func() {
 		close(quit)
 		writers.Wait()
@@ -100,6 +103,7 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		stop := load(t, 20*time.Millisecond, nodes...)
+
 		for range 2 {
 			m := h.newNode(nil)
 			m.secrets = transport.Secrets{transport.NewSecret()}
@@ -107,6 +111,7 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 			m.waitReady()
 			m.mustPut("mine", "gone")
 			m.stop()
+
 			if err := m.join(nodes[1]); err != nil {
 				t.Fatal(err)
 			}
@@ -114,6 +119,7 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 			m.mustGet("mine", "")
 			nodes = append(nodes, m)
 		}
+
 		stop()
 		eventually(t, func() error {
 			s := status(t, nodes[4])
@@ -122,6 +128,7 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 			}
 			return nil
 		})
+
 		leader(t, nodes).kill()
 		for i, m := range nodes {
 			if m.cluster != nil {
@@ -138,18 +145,22 @@ func TestInvitesWorkOnce(t *testing.T) {
 		startAll(first)
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
+
 		token, _, err := first.cluster.Invite(ctx, time.Minute, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		a, b := h.newNode(nil), h.newNode(nil)
 		if err := a.use(token); err != nil {
 			t.Fatal(err)
 		}
 		startAll(a)
+
 		if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("a second use: %v", err)
 		}
+
 		stale, _, err := first.cluster.Invite(ctx, -time.Second, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
@@ -157,6 +168,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		if err := b.use(stale); !errors.Is(err, ErrTokenExpired) {
 			t.Fatalf("an expired invite: %v", err)
 		}
+
 		before := first.state.tries()
 		guess := newToken(
 			[]string{first.address},
@@ -169,6 +181,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		if after := first.state.tries(); after != before {
 			t.Fatal("a stranger's guess went through the log")
 		}
+
 		if err := b.use("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
 			t.Fatalf("nonsense: %v", err)
 		}
@@ -184,16 +197,19 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 		h := newTestCluster(t)
 		first := h.newNode(nil)
 		startAll(first)
+
 		wrong := h.net.Address()
 		guest := h.newNode(func(c *Config) { c.Advertise = wrong })
 		if err := guest.join(first); err != nil {
 			t.Fatal(err)
 		}
 		guest.start()
+
 		err := first.cluster.addOrMoveMember(t.Context(), guest.cluster.memberInfo())
 		if !strings.Contains(fmt.Sprint(err), "a node advertises "+wrong) || len(first.cluster.Members()) != 1 {
 			t.Errorf("a node with a wrong address: %v, %+v", err, first.cluster.Members())
 		}
+
 		guest.stop()
 		guest.cfg = nil
 		startAll(guest)
@@ -207,12 +223,14 @@ func TestCrashDuringJoin(t *testing.T) {
 		Identity: identity{ID: "new", Peers: []string{"a:1"}},
 		Secrets:  transport.Secrets{transport.NewSecret()},
 	}
+
 	steps := []func(dir string) error{
 		func(string) error { return nil },
 		func(dir string) error { return os.Remove(filepath.Join(dir, logFile)) },
 		func(dir string) error { return writeIdentity(dir, next.Identity) },
 		func(dir string) error { return transport.SaveSecrets(filepath.Join(dir, secretFile), next.Secrets) },
 	}
+
 	for crash := range len(steps) + 1 {
 		dir := t.TempDir()
 		err := errors.Join(
@@ -224,6 +242,7 @@ func TestCrashDuringJoin(t *testing.T) {
 			),
 			os.WriteFile(filepath.Join(dir, stagedFile+".next"), []byte("half"), 0o600),
 		)
+
 		want := old.ID
 		if crash > 0 {
 			err, want = errors.Join(err, stage(dir, next)), next.Identity.ID
@@ -234,10 +253,12 @@ func TestCrashDuringJoin(t *testing.T) {
 		if err = errors.Join(err, FinishJoin(dir, keepData)); err != nil {
 			t.Fatal(err)
 		}
+
 		id, err := loadIdentity(dir)
 		if err != nil || id.ID != want {
 			t.Fatalf("after step %d the node is %s, %v", crash, id.ID, err)
 		}
+
 		secrets, err := transport.LoadSecrets(filepath.Join(dir, secretFile))
 		_, logErr := os.Stat(filepath.Join(dir, logFile))
 		if fresh := err == nil && bytes.Equal(secrets[0], next.Secrets[0]); fresh != (want == "new") ||
@@ -268,6 +289,7 @@ func TestMembershipChangesNeedAMajority(t *testing.T) {
 		last, gone := nodes[0], nodes[1].cluster.ID()
 		nodes[1].kill()
 		nodes[2].kill()
+
 		ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 		defer cancel()
 		_, _, invited := last.cluster.Invite(ctx, time.Hour, model.Inviter{})
@@ -286,11 +308,13 @@ func TestNodeComesBackAtAnotherAddress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
+
 		moved := nodes[1]
 		moved.stop()
 		moved.address = h.net.Address()
 		startAll(moved)
 		moved.mustPut("a", "1")
+
 		eventually(t, func() error {
 			for _, m := range nodes {
 				s, ok := m.cluster.raft.Server(moved.cluster.ID())
@@ -329,6 +353,7 @@ func TestGossipHalvesMeetAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
+
 		for _, m := range nodes {
 			m.kill()
 		}
@@ -336,6 +361,7 @@ func TestGossipHalvesMeetAgain(t *testing.T) {
 		for _, m := range nodes {
 			m.start()
 		}
+
 		eventually(t, func() error {
 			for _, m := range nodes {
 				if m.cluster.gossip.Alone() {
@@ -344,10 +370,12 @@ func TestGossipHalvesMeetAgain(t *testing.T) {
 			}
 			return nil
 		})
+
 		h.net.Heal()
 		for _, m := range nodes {
 			m.waitReady()
 		}
+
 		eventually(t, func() error {
 			for _, m := range nodes {
 				for _, o := range nodes {
@@ -367,6 +395,7 @@ func TestUDPIsNotNeeded(t *testing.T) {
 		h := newTestCluster(t)
 		h.net.DropPackets(true)
 		nodes := h.startNodes(3)
+
 		nodes[0].mustPut("a", "1")
 		nodes[1].mustGet("a", "1")
 		eventually(t, func() error {
@@ -375,6 +404,7 @@ func TestUDPIsNotNeeded(t *testing.T) {
 			}
 			return nil
 		})
+
 		leader(t, nodes).kill()
 		for _, m := range nodes {
 			if m.cluster != nil {
@@ -391,6 +421,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 		stranger := h.newNode(func(c *Config) { c.Join = []string{nodes[0].address} })
 		stranger.secrets = transport.Secrets{transport.NewSecret()}
 		stranger.start()
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := stranger.cluster.ReadIndex(ctx); err == nil {
@@ -399,12 +430,14 @@ func TestNonMembersAreRefused(t *testing.T) {
 		if s := status(t, nodes[0]); len(s.Nodes) != 3 {
 			t.Fatalf("a stranger got in: %+v", s)
 		}
+
 		conn, err := h.net.Of("stranger").Dial(t.Context(), nodes[0].address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = conn.Close() }()
 		_, _ = conn.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
+
 		nodes[1].mustPut("a", "1")
 	})
 }

@@ -54,6 +54,7 @@ func (m *testNode) overwrite(dir string, names ...string) {
 // every other voter has answered.
 func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 	t.Parallel()
+
 	for name, lose := range map[string]func(m *testNode, dir string, state *mapState){
 		"a copy from this life": func(m *testNode, dir string, state *mapState) { m.dir, m.state = dir, state },
 		"no raft log": func(m *testNode, _ string, _ *mapState) {
@@ -81,9 +82,11 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			nodes := h.startNodes(3)
 			ldr := leader(t, nodes)
 			forgets, absent := others(nodes, ldr)[0], others(nodes, ldr)[1]
+
 			ldr.mustPut("a", "1")
 			forgets.mustGet("a", "1")
 			dir, state := forgets.saveDisk()
+
 			absent.kill()
 			ldr.mustPut("a", "2")
 			forgets.mustGet("a", "2")
@@ -95,21 +98,25 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 				}
 				return err
 			})
+
 			ldr.kill()
 			forgets.kill()
 			lose(forgets, dir, state)
 			forgets.start()
 			absent.start()
 			absent.checkRefuses("a disk that has forgotten an acknowledged write helped to elect a leader")
+
 			forgets.kill() // it remembers that its disk is outdated
 			forgets.start()
 			absent.checkRefuses("after a restart it helped")
+
 			ldr.start()
 			for _, m := range nodes {
 				m.waitReady()
 				m.mustGet("a", "2")
 			}
 			forgets.waitVoting()
+
 			ldr.kill()
 			absent.mustPut("a", "3")
 			forgets.mustGet("a", "3")
@@ -123,12 +130,14 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		old := others(nodes, leader(t, nodes))[0]
+
 		old.stop()
 		dir, state := old.saveDisk()
 		for range 3 {
 			startAll(old)
 			old.stop()
 		}
+
 		old.dir, old.state = dir, state
 		identity, err := loadIdentity(dir)
 		if err != nil {
@@ -140,6 +149,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		if err := writeIdentity(dir, identity); err != nil {
 			t.Fatal(err)
 		}
+
 		absent := others(nodes, leader(t, others(nodes, old)), old)[0]
 		h.cut([]*testNode{old}, []*testNode{absent}) // and the leader keeps its majority
 		startAll(old)
@@ -150,6 +160,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 			}
 			return nil
 		})
+
 		h.net.Heal()
 		old.waitVoting()
 		eventually(t, func() error {
@@ -228,12 +239,14 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		original := others(nodes, leader(t, nodes))[0]
+
 		original.kill()
 		moved := h.newNode(nil)
 		moved.dir, moved.state = original.saveDisk()
 		startAll(moved)
 		moved.waitVoting()
 		moved.mustPut("a", "1")
+
 		eventually(t, func() error { // until then the original has the member's address, and the copy would end
 			for _, m := range others(h.nodes, original) {
 				if s, _ := m.cluster.raft.Server(moved.cluster.ID()); string(s.Address) != moved.address {
@@ -242,6 +255,7 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 			}
 			return nil
 		})
+
 		original.start()
 		select {
 		case err := <-original.done:
@@ -252,6 +266,7 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 		case <-time.After(testTimeout):
 			t.Error("two nodes run with one identity")
 		}
+
 		moved.mustPut("a", "2")
 	})
 }
@@ -279,17 +294,20 @@ func TestCopiedNodeWithAnotherName(t *testing.T) {
 // After a power cut one machine stays dead. A torn last record costs no vote. Earlier damage does, and status says so.
 func TestDamagedJournalAndADeadNode(t *testing.T) {
 	t.Parallel()
+
 	const block, header = 4096, 16
 	for _, torn := range []bool{true, false} {
 		bubble.Run(t, fmt.Sprint("torn=", torn), func(t *testing.T) {
 			nodes := newTestCluster(t).startNodes(3)
 			dead := leader(t, nodes)
 			harmed, other := others(nodes, dead)[0], others(nodes, dead)[1]
+
 			dead.mustPut("a", "1")
 			harmed.mustGet("a", "1")
 			for _, m := range nodes {
 				m.kill()
 			}
+
 			path := filepath.Join(harmed.dir, journalFile)
 			journal, err := os.ReadFile(path)
 			if torn {
@@ -301,6 +319,7 @@ func TestDamagedJournalAndADeadNode(t *testing.T) {
 			if err := errors.Join(err, os.WriteFile(path, journal, 0o600)); err != nil {
 				t.Fatal(err)
 			}
+
 			harmed.start()
 			other.start()
 			if !torn {
@@ -312,6 +331,7 @@ func TestDamagedJournalAndADeadNode(t *testing.T) {
 				}
 				dead.start()
 			}
+
 			harmed.waitVoting()
 			harmed.mustGet("a", "1")
 			harmed.mustPut("a", "2")

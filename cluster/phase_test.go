@@ -22,11 +22,13 @@ func TestTransitions(t *testing.T) {
 		eventRecovered: "new       joining   member    outdated  recovered  recovered",
 		eventDissolved: "new       joining   new       new       recovered  left",
 	}
+
 	for e := range transitions {
 		for i, p := range phases {
 			if got := p.after(e); string(got) != strings.Fields(want[e])[i] {
 				t.Errorf("%s, then %s, is %s", p, e, got)
 			}
+
 			// P10: an outdated node keeps its ID and votes again only by catching up.
 			newID := e == eventReset || e == eventDissolved
 			if next := p.after(e); p == phaseOutdated && next != p && next != phaseLeft && e != eventCaughtUp && !newID {
@@ -34,6 +36,7 @@ func TestTransitions(t *testing.T) {
 			}
 		}
 	}
+
 	if len(transitions) != len(want) {
 		t.Errorf("%d events, want %d", len(transitions), len(want))
 	}

@@ -28,6 +28,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 		nodes := h.startNodes(3)
 		ldr := leader(t, nodes)
 		through := others(nodes, ldr)
+
 		var writers sync.WaitGroup
 		var count atomic.Int64
 		half, stop := make(chan struct{}), make(chan struct{})
@@ -40,6 +41,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 						return
 					default:
 					}
+
 					ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 					_, err := propose(ctx, m.cluster, command{Op: "add", Key: fmt.Sprint(w), Value: fmt.Sprintf("%d,", i)})
 					cancel()
@@ -53,6 +55,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 				}
 			})
 		}
+
 		<-half
 		ldr.kill()
 		eventually(t, func() error {
@@ -61,13 +64,16 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 			}
 			return through[0].put("after", "1")
 		})
+
 		close(stop)
 		writers.Wait()
+
 		for w := range 8 {
 			got, err := through[0].get(fmt.Sprint(w))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			want := ""
 			for i := range strings.Count(got, ",") {
 				want += fmt.Sprintf("%d,", i)
@@ -76,6 +82,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 				t.Fatalf("writer %d: %s", w, got)
 			}
 		}
+
 		startAll(ldr)
 		ldr.mustGet("after", "1")
 	})
@@ -109,15 +116,18 @@ func TestProposeDialsAgain(t *testing.T) {
 			networks[c.Name] = &silentNetwork{Network: c.Network, dialed: make(chan struct{}, 1)}
 			c.Network = networks[c.Name]
 		}
+
 		nodes := h.startNodes(3)
 		ldr := leader(t, nodes)
 		m := others(nodes, ldr)[0]
 		m.cluster.gossip.Kill() // it would dial first
 		n := networks[m.name]
+
 		for _, key := range []string{"a", "b"} { // the first dial may be for another call
 			n.silent.Store(true)
 			h.cutOneWay([]*testNode{m}, []*testNode{ldr})
 			h.net.Heal()
+
 			put := make(chan error, 1)
 			go func() { put <- m.put(key, "1") }()
 			var err error
@@ -127,6 +137,7 @@ func TestProposeDialsAgain(t *testing.T) {
 				err = <-put
 			case err = <-put: // over a connection that was being opened
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -158,6 +169,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
+
 		var acked atomic.Int64
 		stop := make(chan struct{})
 		var all sync.WaitGroup
@@ -168,6 +180,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 					return
 				default:
 				}
+
 				if err := nodes[i%3].put("n", fmt.Sprint(i)); err != nil {
 					t.Errorf("write: %v", err)
 					return
@@ -175,6 +188,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 				acked.Store(i)
 			}
 		})
+
 		var reads atomic.Int64
 		enough := make(chan struct{})
 		for _, m := range nodes {
@@ -185,23 +199,27 @@ func TestReadsAreLinearizable(t *testing.T) {
 						return
 					default:
 					}
+
 					floor := acked.Load()
 					v, err := m.get("n")
 					if err != nil {
 						continue // during an election; only successful reads count
 					}
+
 					var got int64
 					_, _ = fmt.Sscan(v, &got)
 					if got < floor {
 						t.Errorf("%s read %d after %d was acknowledged", m.name, got, floor)
 						return
 					}
+
 					if reads.Add(1) == 600 {
 						close(enough)
 					}
 				}
 			})
 		}
+
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
@@ -209,12 +227,14 @@ func TestReadsAreLinearizable(t *testing.T) {
 			}
 			cancel()
 		}
+
 		select {
 		case <-enough:
 		case <-time.After(testTimeout):
 		}
 		close(stop)
 		all.Wait()
+
 		if reads.Load() < 100 {
 			t.Fatalf("only %d reads", reads.Load())
 		}
@@ -228,15 +248,18 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 		nodes := h.startNodes(3)
 		alone, cancel := context.WithCancel(t.Context())
 		cancel() // the leader can't ask with it
+
 		eventually(t, func() error {
 			ldr := leader(t, nodes)
 			if err := ldr.cluster.ReadIndex(t.Context()); err != nil {
 				return err
 			}
+
 			asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
 			if index, err := ldr.cluster.serveIndex(alone, asks.ID(), asks.votingTerm()); err != nil || index == 0 {
 				return fmt.Errorf("a voter in term %d reads %d: %w", term, index, err)
 			}
+
 			for _, other := range []uint64{0, term - 1, term + 1} {
 				if _, err := ldr.cluster.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
 					t.Errorf("the leader of term %d answered a voter in term %d without asking others: %v", term, other, err)
@@ -253,25 +276,30 @@ func TestMinorityRefuses(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		nodes[0].mustPut("a", "1")
+
 		alone := leader(t, nodes)
 		rest := others(nodes, alone)
 		h.cut([]*testNode{alone}, rest)
 		fresh := leader(t, rest)
 		fresh.mustPut("a", "2")
+
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
 			t.Fatalf("the minority's read: %v", err)
 		}
+
 		short, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		if _, err := propose(short, alone.cluster, command{Op: "put", Key: "a", Value: "3"}); err == nil {
 			t.Fatal("the minority took a write")
 		}
+
 		s := status(t, alone)
 		if s.Quorum || s.Healthy {
 			t.Fatalf("the minority's status: %+v", s)
 		}
+
 		h.net.Heal()
 		eventually(t, func() error {
 			v, err := alone.get("a")
@@ -288,14 +316,17 @@ func TestMinorityRefuses(t *testing.T) {
 // the keys 0 to 199.
 func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 	h.t.Helper()
+
 	h.cfg = func(c *Config) { c.TrailingLogs = 10 }
 	nodes := h.startNodes(3)
 	away = others(nodes, leader(h.t, nodes))[0]
 	away.kill()
 	rest = others(nodes, away)
+
 	for i := range 200 {
 		rest[i%2].mustPut(fmt.Sprint(i), "x")
 	}
+
 	time.Sleep(time.Minute) // Raft takes a snapshot within twice its interval
 	eventually(h.t, func() error {
 		for _, m := range rest {
@@ -307,6 +338,7 @@ func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 		}
 		return nil
 	})
+
 	return away, rest
 }
 
@@ -345,6 +377,7 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		away, rest := h.startBehindLog()
+
 		var copies atomic.Int64
 		for _, m := range rest {
 			m.state.mu.Lock()
@@ -355,6 +388,7 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 			}
 			m.state.mu.Unlock()
 		}
+
 		term := rest[0].cluster.Term()
 		away.start()
 		eventually(t, func() error {
@@ -363,16 +397,19 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 			}
 			return nil
 		})
+
 		ctx, cancel := context.WithTimeout(t.Context(), 4*h.raftTimeout)
 		defer cancel()
 		for ctx.Err() == nil {
 			rest[0].mustPut("meanwhile", "x")
 			time.Sleep(100 * time.Millisecond)
 		}
+
 		n := uint64(copies.Load())
 		if terms := max(rest[0].cluster.Term(), rest[1].cluster.Term()) - term + 1; n > terms { // each leader tries once
 			t.Errorf("the state was copied %d times in %d terms for a node that is away", n, terms)
 		}
+
 		h.net.Heal()
 		away.waitReady()
 		away.mustGet("meanwhile", "x")
@@ -389,6 +426,7 @@ func TestLeaderHangsWhileItSendsItsState(t *testing.T) {
 		hung.kill()
 		rest := others(nodes, hung)
 		follower := others(rest, leader(t, rest))[0]
+
 		port, err := transport.New(transport.Config{
 			ID: id, Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger"),
 		})
@@ -396,26 +434,31 @@ func TestLeaderHangsWhileItSendsItsState(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer port.Close()
+
 		sender := raft.NewNetworkTransport(dialer{port.Listener(transport.ProtoRaft), func() (net.Conn, error) {
 			return port.Dial(t.Context(), transport.ProtoRaft, follower.cluster.ID(), follower.address)
 		}}, 1, time.Hour, io.Discard)
 		defer func() { _ = sender.Close() }()
+
 		const size = 64 << 20 // more than the buffers of a connection hold
 		// The follower refuses the state if an election comes first.
 		eventually(t, func() error {
 			data, state := io.Pipe()
 			t.Cleanup(func() { _ = state.Close() })
+
 			request := &raft.InstallSnapshotRequest{
 				RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id)},
 				SnapshotVersion: raft.SnapshotVersionMax, Term: follower.cluster.Term(), Size: size + 1,
 				Configuration: raft.EncodeConfiguration(raft.Configuration{}),
 			}
+
 			go func() {
 				_ = data.CloseWithError(sender.InstallSnapshot("", "", request, new(raft.InstallSnapshotResponse), data))
 			}()
 			_, err := state.Write(make([]byte, size))
 			return err
 		})
+
 		eventually(t, func() error { return follower.put("a", "1") })
 	})
 }
@@ -436,6 +479,7 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 		ldr := leader(t, nodes)
 		deaf, follower := others(nodes, ldr)[0], others(nodes, ldr)[1]
 		term := ldr.cluster.Term()
+
 		var campaigns atomic.Int64
 		follower.cluster.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 			switch o.Data.(type) {
@@ -444,6 +488,7 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 			}
 			return false
 		}))
+
 		h.cutOneWay([]*testNode{ldr}, []*testNode{deaf})
 		deaf.stop()
 		h.raftTimeout = time.Second
@@ -454,7 +499,9 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 			}
 			return nil
 		})
+
 		follower.mustPut("a", "1")
+
 		h.net.Heal()
 		eventually(t, func() error {
 			if now := ldr.cluster.Term(); now != term {
@@ -476,6 +523,7 @@ func TestFollowerThatCantReachTheLeader(t *testing.T) {
 		ldr := leader(t, nodes)
 		mute := others(nodes, ldr)[0]
 		term := ldr.cluster.Term()
+
 		h.cutOneWay([]*testNode{mute}, []*testNode{ldr})
 		for i := range 100 {
 			ldr.mustPut(fmt.Sprint(i), "x")
@@ -486,13 +534,16 @@ func TestFollowerThatCantReachTheLeader(t *testing.T) {
 			}
 			return nil
 		})
+
 		if mute.cluster.watch.hasMajority(t.Context(), ldr.cluster.ID()) {
 			t.Error("the mute node would replace a leader that the other follower reaches")
 		}
+
 		others(nodes, mute)[1].mustPut("more", "x")
 		if now := ldr.cluster.Term(); now != term {
 			t.Fatalf("the mute node forced an election: term %d, was %d", now, term)
 		}
+
 		h.net.Heal()
 		eventually(t, func() error { return mute.put("healed", "x") }) // a dial from before may take longer than one put
 	})
@@ -505,15 +556,18 @@ func TestBlockedNodeReplacesNoLeader(t *testing.T) {
 		nodes := h.startNodes(3)
 		blocked, candidate, voter := nodes[0], nodes[1], nodes[2]
 		h.net.BlockTCP(blocked.name)
+
 		supports := func() bool {
 			return voter.cluster.watch.supports(t.Context(), candidate.cluster.ID(), blocked.cluster.ID())
 		}
+
 		eventually(t, func() error {
 			if !supports() {
 				return errors.New("a candidate that accepts connections gets no support")
 			}
 			return nil
 		})
+
 		h.net.BlockTCP(candidate.name)
 		if supports() {
 			t.Error("a candidate that accepts no connections gets support")
@@ -529,16 +583,19 @@ func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
 		ldr := leader(t, nodes)
 		rest := others(nodes, ldr)
 		ldr.mustPut("a", "1")
+
 		h.cutOneWay([]*testNode{ldr}, rest)
 		leader(t, rest)
 		rest[0].mustPut("a", "2")
 		rest[1].mustGet("a", "2")
+
 		eventually(t, func() error { // the new leader still reaches it
 			if v := ldr.state.value("a"); v != "2" {
 				return fmt.Errorf("the former leader has %q", v)
 			}
 			return nil
 		})
+
 		h.net.Heal()
 		ldr.mustGet("a", "2")
 	})
@@ -550,22 +607,26 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 		const limit = 1 << 20
 		m := h.newNode(func(c *Config) { c.TrailingBytes = limit })
 		startAll(m)
+
 		large := strings.Repeat("x", 100<<10)
 		eventually(t, func() error {
 			for i := range 20 {
 				m.mustPut(fmt.Sprint(i), large)
 			}
 			time.Sleep(5 * time.Second) // the node checks the size every 3 s
+
 			first, err := m.cluster.raft.Log.FirstIndex()
 			last, err2 := m.cluster.raft.Log.LastIndex()
 			if err := errors.Join(err, err2); err != nil {
 				return err
 			}
+
 			if last < 60 || last-first > 40 {
 				return fmt.Errorf("the log holds %d to %d", first, last)
 			}
 			return nil
 		})
+
 		// Entries from before a restart count too.
 		for range 3 {
 			m.kill()
@@ -574,6 +635,7 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 				m.mustPut(fmt.Sprint(i), large)
 			}
 		}
+
 		eventually(t, func() error {
 			first, err := m.cluster.raft.Log.FirstIndex()
 			last, err2 := m.cluster.raft.Log.LastIndex()
@@ -583,11 +645,13 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 				err = m.cluster.raft.Log.GetLog(i, &entry)
 				size += len(entry.Data)
 			}
+
 			if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
 				return fmt.Errorf("after restarts the log holds %d bytes", size)
 			}
 			return errors.Join(err, err2)
 		})
+
 		m.mustGet("19", large)
 	})
 }

@@ -41,6 +41,7 @@ func at(address string, m memberHealth) memberHealth {
 func TestDecide(t *testing.T) {
 	a, b, c, d := up("a", true), up("b", true), up("c", true), up("d", true)
 	dead := down("c", true, time.Minute)
+
 	for name, x := range map[string]struct {
 		members []memberHealth
 		max     int
@@ -96,6 +97,7 @@ func TestDecide(t *testing.T) {
 			if x.max == 0 {
 				x.max = 5
 			}
+
 			got, ok := decide(x.members, x.max, 10*time.Second, 15*time.Minute)
 			if ok != (x.want != action{}) || got != x.want {
 				t.Fatalf("decided %v, want %v", got, x.want)
@@ -111,10 +113,12 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 		h.cfg = func(c *Config) { c.MaxVoters = 3 }
 		nodes := h.startNodes(4)
 		ldr := leader(t, nodes)
+
 		voters := votersOf(ldr.cluster.raft.Servers())
 		i := slices.IndexFunc(nodes, func(m *testNode) bool { return m != ldr && slices.Contains(voters, m.cluster.ID()) })
 		down := nodes[i]
 		id := down.cluster.ID()
+
 		down.kill()
 		eventually(t, func() error {
 			if now := votersOf(ldr.cluster.raft.Servers()); len(now) != 3 || slices.Contains(now, id) {
@@ -122,6 +126,7 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 			}
 			return nil
 		})
+
 		down.start()
 		down.waitReady()
 		eventually(t, func() error {

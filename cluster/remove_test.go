@@ -25,6 +25,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 		ldr := leader(t, nodes)
 		rest := others(nodes, ldr)
 		stop := load(t, 5*time.Millisecond, rest...)
+
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		gone := ldr.cluster.ID()
@@ -32,6 +33,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 		stop()
+
 		eventually(t, func() error {
 			for _, m := range rest {
 				s := status(t, m)
@@ -41,11 +43,13 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			}
 			return nil
 		})
+
 		// The removed node is refused, and reports it.
 		eventually(t, func() error {
 			if err := ldr.cluster.ReadIndex(ctx); err == nil {
 				return errors.New("a removed node reads as if it were a member")
 			}
+
 			short, stop := context.WithTimeout(ctx, 500*time.Millisecond)
 			defer stop()
 			if _, err := propose(short, ldr.cluster, command{Op: "put", Key: "a"}); !errors.Is(err, ErrNotMember) {
@@ -53,16 +57,19 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err := ldr.cluster.MembershipError(); !errors.Is(err, ErrNotMember) {
 			t.Fatalf("a removed node's standing: %v", err)
 		}
 		if ldr.cluster.Voting() {
 			t.Fatal("a removed node takes part in elections")
 		}
+
 		ldr.stop()
 		if err := ldr.open(); !errors.Is(err, ErrLeft) {
 			t.Fatalf("a removed node starts again: %v", err)
 		}
+
 		eventually(t, func() error { // each node looks for removals from time to time
 			for _, m := range rest {
 				if err := m.cluster.admit(transport.ProtoRaft, gone); !errors.Is(err, ErrNotMember) {
@@ -80,9 +87,11 @@ func TestRemoveRefuses(t *testing.T) {
 		nodes := h.startNodes(3)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 		defer cancel()
+
 		if err := nodes[0].cluster.Remove(ctx, "unknown", false); !errors.Is(err, ErrNodeUnknown) {
 			t.Fatalf("remove an unknown node: %v", err)
 		}
+
 		victim := others(nodes, leader(t, nodes))[0]
 		id := victim.cluster.ID()
 		h.replicas.mu.Lock()
@@ -92,9 +101,11 @@ func TestRemoveRefuses(t *testing.T) {
 		if !errors.Is(err, ErrLastReplica) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
 			t.Fatalf("last copies: %v", err)
 		}
+
 		h.replicas.mu.Lock()
 		clear(h.replicas.only)
 		h.replicas.mu.Unlock()
+
 		dead := others(nodes, leader(t, nodes), victim)[0]
 		dead.kill()
 		rest := others(nodes, dead)
@@ -104,15 +115,18 @@ func TestRemoveRefuses(t *testing.T) {
 			}
 			return nil
 		})
+
 		h.replicas.mu.Lock()
 		h.replicas.only[id] = []digest.Digest{"sha256:1"}
 		h.replicas.mu.Unlock()
 		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
 			t.Fatalf("a node leaves, and a majority would be lost: %v", err)
 		}
+
 		h.replicas.mu.Lock()
 		clear(h.replicas.only)
 		h.replicas.mu.Unlock()
+
 		// The dead node can be removed.
 		for _, m := range status(t, rest[0]).Nodes {
 			if m.Name == dead.name {
@@ -121,6 +135,7 @@ func TestRemoveRefuses(t *testing.T) {
 				}
 			}
 		}
+
 		rest[1].mustPut("a", "1")
 		if s := status(t, rest[1]); len(s.Nodes) != 2 {
 			t.Fatalf("status: %+v", s)
@@ -156,6 +171,7 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 		rest[2].kill()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
+
 		var both sync.WaitGroup
 		errs := make([]error, 2)
 		ids := []model.NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
@@ -163,17 +179,20 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 			both.Go(func() { errs[i] = rest[i].cluster.Remove(ctx, ids[1-i], false) })
 		}
 		both.Wait()
+
 		eventually(t, func() error {
 			if s := status(t, ldr); len(s.Nodes) != 3 || !s.Quorum {
 				return fmt.Errorf("after two removals (%v): %+v", errs, s)
 			}
 			return nil
 		})
+
 		records := &mapRecords{state: ldr.state, cluster: ldr.cluster}
 		ghost := model.Node{ID: "ghost", Name: "ghost", Epoch: 1, Nonce: "x"}
 		if err := records.Boot(ctx, ghost); err != nil {
 			t.Fatal(err)
 		}
+
 		eventually(t, func() error {
 			known, err := records.Nodes()
 			if err != nil || slices.ContainsFunc(known, func(r model.Node) bool { return r.ID == ghost.ID }) {
@@ -193,15 +212,18 @@ func TestLeaveUnderLoad(t *testing.T) {
 		stop := load(t, 5*time.Millisecond, rest...)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
+
 		h.replicas.late = 2
 		if err := goes.cluster.Leave(ctx, false, func() {}); err != nil {
 			t.Fatal(err)
 		}
 		stop()
+
 		if h.replicas.mu.Lock(); !h.replicas.leaving {
 			t.Error("pushes went on counting copies on a node that has left")
 		}
 		h.replicas.mu.Unlock()
+
 		select {
 		case err := <-goes.done:
 			if !errors.Is(err, ErrLeft) {
@@ -211,16 +233,19 @@ func TestLeaveUnderLoad(t *testing.T) {
 		case <-ctx.Done():
 			t.Fatal("a node that left goes on")
 		}
+
 		goes.stop()
 		if err := goes.open(); !errors.Is(err, ErrLeft) {
 			t.Fatalf("a node that left starts again: %v", err)
 		}
+
 		eventually(t, func() error {
 			if s := status(t, rest[0]); len(s.Nodes) != 3 || !s.Healthy {
 				return fmt.Errorf("status: %+v", s)
 			}
 			return nil
 		})
+
 		for _, m := range rest {
 			m.mustPut("by "+m.name, "x")
 		}
@@ -246,11 +271,13 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 		gone := others(nodes, ldr)[0]
 		id := gone.cluster.ID()
 		gone.kill()
+
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		if err := ldr.cluster.Remove(ctx, id, false); err != nil {
 			t.Fatal(err)
 		}
+
 		rest := others(nodes, gone)
 		for _, m := range rest { // they forget the removal
 			m.kill()
@@ -264,6 +291,7 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 			}
 		}
 		startAll(rest...)
+
 		gone.address = h.net.Address()
 		gone.start()
 		eventually(t, func() error {
@@ -272,6 +300,7 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 			}
 			return nil
 		})
+
 		if s := status(t, rest[0]); len(s.Nodes) != 3 {
 			t.Fatalf("a removed node is back: %+v", s)
 		}
@@ -292,12 +321,14 @@ func TestRemovalDuringAbsence(t *testing.T) {
 			}
 			return nil
 		})
+
 		away.kill()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 		if err := ldr.cluster.Remove(ctx, id, true); err != nil {
 			t.Fatal(err)
 		}
+
 		away.start()
 		eventually(t, func() error {
 			if !away.cluster.identity.wasRemoved(id) {
@@ -328,6 +359,7 @@ func TestUndoneRemoval(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
+
 		var old, kept *testNode
 		eventually(t, func() error {
 			h.net.Heal()
@@ -342,12 +374,14 @@ func TestUndoneRemoval(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err := old.cluster.node.trackRemovals(); err != nil {
 			t.Fatal(err)
 		}
 		if old.cluster.identity.wasRemoved(kept.cluster.ID()) {
 			t.Error("a node counts as removed, and its removal isn't committed")
 		}
+
 		kept.mustPut("another", "leader")
 		h.net.Heal()
 		old.mustPut("still", "a member")
@@ -362,6 +396,7 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 		old := h.newNode(nil)
 		startAll(old)
 		state := old.state.clone()
+
 		late := []*testNode{h.newNode(nil), h.newNode(nil)}
 		for _, m := range late {
 			if err := m.join(old); err != nil {
@@ -369,12 +404,14 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 			}
 			startAll(m)
 		}
+
 		eventually(t, func() error {
 			if known := old.cluster.identity.get().Members; len(known) != 3 {
 				return fmt.Errorf("the first node has stored %v", known)
 			}
 			return nil
 		})
+
 		for _, m := range h.nodes {
 			m.stop()
 		}
@@ -383,6 +420,7 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 		if err := old.cluster.trackRemovals(); err != nil {
 			t.Fatal(err)
 		}
+
 		startAll(late...)
 		old.waitReady()
 		old.mustPut("a", "1")

@@ -57,16 +57,19 @@ func (m *testNode) rotate(keep time.Duration) error {
 // waitStep waits until the running nodes have finished a step.
 func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	t.Helper()
+
 	var r rotation.State
 	limit := testTimeout
 	if step == rotation.StepDone {
 		limit += secretGrace
 	}
+
 	wait.Until(t, limit, "the step "+step, func() error {
 		for _, m := range nodes {
 			if m.cluster == nil {
 				continue
 			}
+
 			var err error
 			own := m.cluster.ownReport()
 			if r, _, err = m.cluster.rotator.State(); err != nil || r.Step != step || !r.SatisfiedBy(own.Secrets) {
@@ -75,17 +78,20 @@ func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 		}
 		return nil
 	})
+
 	return r
 }
 
 // checkReplaced checks that all nodes have and use the new secret only, and that the old one gives no access.
 func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	h.t.Helper()
+
 	r := waitStep(h.t, rotation.StepDone, nodes...)
 	if len(r.Secrets) != 1 || r.Secrets[0].Fingerprint == transport.Fingerprint(before) ||
 		!slices.Contains(r.Dropped, transport.Fingerprint(before)) {
 		h.t.Fatalf("the rotation ended with %+v", r)
 	}
+
 	stranger, err := transport.New(
 		transport.Config{
 			ID:      nodes[0].cluster.ID(),
@@ -98,6 +104,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 		h.t.Fatal(err)
 	}
 	defer stranger.Close()
+
 	for _, m := range nodes {
 		stored, err := transport.LoadSecrets(m.secretFile(m.config()))
 		if err != nil || len(stored) != 1 || transport.Fingerprint(stored[0]) != r.Secrets[0].Fingerprint {
@@ -109,6 +116,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 		if keys := m.cluster.gossip.Keys(); len(keys) != 1 || !bytes.Equal(keys[0], stored.GossipKeys()[0]) {
 			h.t.Errorf("%s: gossip has %d keys", m.name, len(keys))
 		}
+
 		if c, err := stranger.Dial(h.t.Context(), transport.ProtoPeer, "", m.address); !errors.Is(
 			err,
 			transport.ErrOtherSecret,
@@ -120,6 +128,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 			h.t.Errorf("%s shows the old authority", m.name)
 		}
 	}
+
 	h.waitConnected(nodes)
 	eventually(h.t, func() error {
 		for _, m := range nodes {
@@ -135,20 +144,24 @@ func TestRotationUnderLoad(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
+
 		for _, by := range []int{0, 2} { // the second time from another node
 			before := nodes[0].cluster.rotator.Secrets()[0]
 			stop := load(t, 20*time.Millisecond, nodes...)
 			if err := nodes[by].rotate(0); err != nil {
 				t.Fatal(err)
 			}
+
 			kept := waitStep(t, rotation.StepKeep, nodes...)
 			time.Sleep(time.Second)
 			stop() // nothing changes during the grace period
+
 			time.Sleep(time.Until(time.UnixMilli(kept.Secrets[1].Until)) - time.Second)
 			stop = load(t, 20*time.Millisecond, nodes...)
 			h.checkReplaced(nodes, before)
 			stop()
 		}
+
 		for _, m := range nodes {
 			m.stop()
 		}
@@ -163,9 +176,11 @@ func TestOldSecretsAreKept(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 		ctx := t.Context()
+
 		if err := nodes[0].cluster.rotator.Drop(ctx); !errors.Is(err, rotation.ErrSecretAlone) {
 			t.Fatalf("there is nothing to drop: %v", err)
 		}
+
 		if err := nodes[0].rotate(time.Hour); err != nil {
 			t.Fatal(err)
 		}
@@ -173,6 +188,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		if left := time.Until(time.UnixMilli(first.Secrets[1].Until)); left < 59*time.Minute || left > time.Hour {
 			t.Errorf("the old secret ends in %s", left)
 		}
+
 		eventually(t, func() error { // connections move to the new secret long before the old one expires
 			for _, m := range nodes {
 				if n := m.cluster.port.ConnectionsUsing(transport.Fingerprint(h.secrets[0])); n > 0 {
@@ -181,6 +197,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 			}
 			return nil
 		})
+
 		for _, m := range nodes {
 			if got := m.cluster.rotator.Secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
 				t.Errorf("%s accepts %v", m.name, got.Fingerprints())
@@ -190,6 +207,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 				t.Errorf("status: %+v, %v", s, err)
 			}
 		}
+
 		if err := nodes[1].rotate(time.Hour); err != nil {
 			t.Fatal(err)
 		}
@@ -199,10 +217,12 @@ func TestOldSecretsAreKept(t *testing.T) {
 			}
 			return nil
 		})
+
 		said := h.pingWithOldKey(nodes[0])
 		if err := said(); err != nil {
 			t.Errorf("gossip under the old key, while it is accepted: %v", err)
 		}
+
 		if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -217,6 +237,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 // any secret in use.
 func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 	h.t.Helper()
+
 	p, err := transport.New(
 		transport.Config{ID: "whisperer", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger")},
 	)
@@ -224,6 +245,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(p.Close)
+
 	keys := append(h.secrets.GossipKeys(), to.cluster.rotator.Secrets().GossipKeys()...)
 	g, err := gossip.New(
 		gossip.Config{ID: "whisperer", Port: p, Advertise: p.Addr(), Keys: keys, Logger: slog.New(slog.DiscardHandler)},
@@ -232,6 +254,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(g.Kill)
+
 	address, err := net.ResolveUDPAddr("udp", to.address)
 	if err != nil {
 		h.t.Fatal(err)
@@ -243,6 +266,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 // Each step waits for absent members, and goes on when they are back.
 func TestRotationWaitsForAbsentMember(t *testing.T) {
 	t.Parallel()
+
 	for i, step := range []string{rotation.StepRoll, rotation.StepKeep} {
 		bubble.Run(t, step, func(t *testing.T) {
 			h := newTestCluster(t)
@@ -250,10 +274,12 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 			ldr := leader(t, nodes)
 			away := others(nodes, ldr)[0]
 			rest := others(nodes, away)
+
 			leave, back := away.kill, func() { away.start(); away.waitReady() }
 			if i%2 == 1 { // it runs, and the others can't reach it
 				leave, back = func() { h.cut([]*testNode{away}, rest) }, h.net.Heal
 			}
+
 			var once sync.Once
 			proposing := func(next rotation.State) error {
 				if next.Step == step {
@@ -262,10 +288,12 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 				return nil
 			}
 			h.proposing.Store(&proposing)
+
 			if err := ldr.rotate(0); err != nil {
 				t.Fatal(err)
 			}
 			waitStep(t, step, rest...)
+
 			for range 5 {
 				eventually(t, func() error {
 					s, err := ldr.cluster.rotator.Status(t.Context())
@@ -279,6 +307,7 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 					t.Fatalf("it went on to %s without a member, %v", r.Step, err)
 				}
 			}
+
 			back()
 			h.checkReplaced(nodes, h.secrets[0])
 			away.mustPut("after", step)
@@ -292,6 +321,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 		behind := nodes[0]
+
 		follows := func(secrets int) {
 			eventually(t, func() error {
 				if r := waitStep(t, rotation.StepKeep, behind); len(r.Secrets) != secrets {
@@ -300,6 +330,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 				return nil
 			})
 		}
+
 		var old *mapState
 		for secrets := 2; secrets <= 3; secrets++ {
 			if err := nodes[1].rotate(time.Hour); err != nil {
@@ -310,17 +341,20 @@ func TestReplayOfOldRotations(t *testing.T) {
 				old = behind.state.clone()
 			}
 		}
+
 		for _, m := range nodes {
 			m.stop()
 		}
 		behind.state = old
 		behind.start()
+
 		eventually(t, func() error {
 			if !behind.cluster.Alone() {
 				return errors.New("it still hopes for a leader")
 			}
 			return nil
 		})
+
 		startAll(others(nodes, behind)...)
 		behind.waitReady()
 		follows(3)
@@ -355,16 +389,19 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 		gone := others(nodes, leader(t, nodes))[0]
 		rest := others(nodes, gone)
 		id := gone.cluster.ID()
+
 		h.rotateWithout(gone, nodes)
 		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": the node doesn't answer") {
 			t.Errorf("another rotation without one of the members: %v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if err := rest[0].cluster.Remove(ctx, id, false); err != nil {
 			t.Fatal(err)
 		}
 		waitStep(t, rotation.StepKeep, rest...)
+
 		if err := rest[0].cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -375,11 +412,13 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 // A rotation survives the death of the leader in each step.
 func TestRotationSurvivesLeaderDeath(t *testing.T) {
 	t.Parallel()
+
 	for _, step := range []string{rotation.StepRoll, rotation.StepKeep, rotation.StepDone} {
 		bubble.Run(t, step, func(t *testing.T) {
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
 			by := others(nodes, leader(t, nodes))[0]
+
 			died := make(chan *testNode, 1)
 			var once sync.Once
 			proposed := func(next rotation.State) {
@@ -395,9 +434,11 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 				})
 			}
 			h.proposed.Store(&proposed)
+
 			if err := by.rotate(0); err != nil { // also if the leader dies before it answers
 				t.Fatal(err)
 			}
+
 			old := <-died
 			others(nodes, old)[0].mustPut("without", "it")
 			startAll(old)
@@ -411,6 +452,7 @@ func TestConcurrentRotations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
+
 		second := make(chan error, 1)
 		var once sync.Once
 		proposing := func(rotation.State) error {
@@ -418,12 +460,14 @@ func TestConcurrentRotations(t *testing.T) {
 			return nil
 		}
 		h.proposing.Store(&proposing)
+
 		if err := nodes[0].rotate(0); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-second; err != nil && !errors.Is(err, rotation.ErrRotating) && !errors.Is(err, rotation.ErrNotReady) {
 			t.Errorf("the second of two: %v", err)
 		}
+
 		h.checkReplaced(nodes, h.secrets[0])
 	})
 }
@@ -435,22 +479,27 @@ func TestRotationThatNeverBegan(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 		by := leader(t, nodes)
+
 		crash := fmt.Errorf("%w: the power went", rotation.ErrNotReady)
 		proposing := func(rotation.State) error { return crash }
 		h.proposing.Store(&proposing)
+
 		// Another node may lead by now, and its errors come as text.
 		if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
 			t.Fatal(err)
 		}
 		h.proposing.Store(nil)
+
 		by.kill()
 		startAll(by)
 		unused := by.cluster.rotator.Secrets()
 		if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // one for each try, and a new leader tries again
 			t.Fatalf("the file has %v", unused.Fingerprints())
 		}
+
 		by.mustPut("still", "a member")
 		h.waitConnected(nodes)
+
 		if err := nodes[0].rotate(0); err != nil {
 			t.Fatal(err)
 		}
@@ -509,10 +558,12 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 		}
 		nodes := h.startNodes(3)
 		h.waitConnected(nodes)
+
 		err := nodes[0].rotate(0)
 		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": the node's secret file") {
 			t.Fatalf("the rotation began: %v", err)
 		}
+
 		rotator := nodes[0].cluster.rotator
 		if _, at, _ := rotator.State(); at != 0 || !bytes.Equal(rotator.Secrets()[0], h.secrets[0]) {
 			t.Error("the rotation began")

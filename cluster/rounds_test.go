@@ -28,6 +28,7 @@ func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
 					defer time.Sleep(c.round)
 					return clock.Add(1), nil
 				}}
+
 				var callers sync.WaitGroup
 				for range 1000 {
 					callers.Go(func() {
@@ -39,9 +40,11 @@ func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
 					time.Sleep(c.between)
 				}
 				callers.Wait()
+
 				if most.Load() != c.inFlight {
 					t.Errorf("rounds of %s: %d in flight, want %d", c.round, most.Load(), c.inFlight)
 				}
+
 				<-b.tasks.Close()
 				if _, err := b.wait(t.Context()); err == nil {
 					t.Error("a round ran after the shutdown")
@@ -59,15 +62,18 @@ func TestRoundTripsOfReads(t *testing.T) {
 		nodes := h.newNodes(4)
 		nodes[3].set(nonVoter)
 		startAll(nodes...)
+
 		for i, a := range nodes {
 			for _, b := range nodes[:i] {
 				h.net.RoundTrip(a.name, b.name, roundTrip)
 			}
 		}
+
 		ldr := leader(t, nodes)
 		for m, want := range map[*testNode]float64{ldr: 1, others(nodes, ldr)[0]: 1, nodes[3]: 2} {
 			m.mustGet("a", "") // opens the connections
 			m.mustGet("a", "")
+
 			var total atomic.Int64
 			var all sync.WaitGroup
 			for range clients {
@@ -84,6 +90,7 @@ func TestRoundTripsOfReads(t *testing.T) {
 				time.Sleep(roundTrip / 9)
 			}
 			all.Wait()
+
 			if got := float64(total.Load()) / float64(clients*reads*roundTrip); got < want || got > 1.2*want {
 				t.Errorf("a read at the %s takes %.2f round trips, want %v", m.cluster.Role(), got, want)
 			}

@@ -25,6 +25,7 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 			c.PeerHandler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 		}
 		nodes := h.startNodes(2)
+
 		var buffer largestRead
 		for range 2 { // the first answer brings the server's settings
 			url := "http://" + string(nodes[1].cluster.ID()) + "/upload"
@@ -32,6 +33,7 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			resp, err := nodes[0].cluster.Transport().RoundTrip(req)
 			if err != nil {
 				t.Fatal(err)
@@ -40,6 +42,7 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		if n := buffer.Load(); n == 0 || n > 128<<10 {
 			t.Errorf("a relayed upload takes a buffer of %d bytes", n)
 		}
@@ -51,12 +54,14 @@ func TestRequestGetsItsOwnConnection(t *testing.T) {
 		h := newTestCluster(t)
 		h.cfg = func(c *Config) { c.PeerHandler = http.NotFoundHandler() }
 		nodes := h.startNodes(2)
+
 		for own, protocol := range map[bool]string{true: "HTTP/1.1", false: "HTTP/2.0"} {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+string(nodes[1].cluster.ID()), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			req.Close = own
+
 			resp, err := nodes[0].cluster.Transport().RoundTrip(req)
 			if err != nil {
 				t.Fatal(err)

@@ -19,6 +19,7 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(2)
+
 		stranger, err := transport.New(
 			transport.Config{ID: "stranger", Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger")},
 		)
@@ -26,14 +27,17 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer stranger.Close()
+
 		caller := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return stranger.Dial(ctx, transport.ProtoPeer, "", nodes[1].address)
 		})
 		defer caller.CloseIdleConnections()
+
 		_, err = post(t.Context(), caller, "http://peer/cluster/secret", transport.NewSecret())
 		if !errors.Is(err, ErrNotMember) {
 			t.Errorf("a node that is no member: %v", err)
 		}
+
 		if _, err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil); err == nil {
 			t.Error("an empty secret was accepted")
 		}
@@ -52,10 +56,12 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		away := others(nodes, ldr)[0]
 		rest := others(nodes, away)
 		ctx := t.Context()
+
 		token, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		h.rotateWithout(away, nodes)
 		guest := h.newNode(nil)
 		if err := guest.use(token); err == nil {
@@ -64,6 +70,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour, model.Inviter{}); !errors.Is(err, rotation.ErrRotating) {
 			t.Fatalf("an invite while the secret is replaced: %v", err)
 		}
+
 		// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
 		late := h.newNode(func(c *Config) { c.Join = []string{ldr.address} })
 		late.start()
@@ -74,15 +81,18 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 			}
 			return fmt.Errorf("a node with only the old secret, during the rotation: %v", err)
 		})
+
 		late.stop()
 		late.secrets = ldr.cluster.rotator.Secrets()
 		startAll(late)
+
 		startAll(away)
 		nodes = append(nodes, late)
 		waitStep(t, rotation.StepKeep, nodes...)
 		if err := guest.use(token); err == nil {
 			t.Fatal("an invite from before the rotation is good after it")
 		}
+
 		// Also not if the new node doesn't check the fingerprint.
 		forged, err := parseToken(token, time.Now())
 		if err != nil {
@@ -92,6 +102,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("an invite from before, with the new authority's name: %v", err)
 		}
+
 		fresh, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
@@ -99,16 +110,19 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		if err := guest.use(fresh); err != nil {
 			t.Fatal(err)
 		}
+
 		startAll(guest)
 		waitStep(t, rotation.StepKeep, append(nodes, guest)...)
 		if got := guest.cluster.rotator.Secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
 			t.Errorf("the newcomer has %v", got.Fingerprints())
 		}
+
 		// A thief of the old secret can make an invite until the secret is dropped.
 		stolen, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := ldr.cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}

@@ -42,6 +42,7 @@ func waitHealthy(t *testing.T, nodes []*testNode) {
 
 func TestClusterWorksWithoutDNS(t *testing.T) {
 	t.Parallel()
+
 	for name, fail := range map[string]func(h *testCluster){
 		"timeouts":      func(h *testCluster) { h.net.SilenceDNS(true) },
 		"no such names": func(h *testCluster) { h.net.SetName("n1"); h.net.SetName("n2"); h.net.SetName("n3") },
@@ -51,11 +52,13 @@ func TestClusterWorksWithoutDNS(t *testing.T) {
 			nodes := h.newNamedNodes()
 			startAll(nodes...)
 			waitHealthy(t, nodes)
+
 			fail(h)
 			time.Sleep(time.Minute)
 			for _, m := range nodes {
 				m.mustPut("a", m.name)
 			}
+
 			for _, m := range nodes {
 				m.kill()
 			}
@@ -64,6 +67,7 @@ func TestClusterWorksWithoutDNS(t *testing.T) {
 			if took := time.Since(began); took > 15*time.Second {
 				t.Errorf("the start took %s", took)
 			}
+
 			nodes[0].mustGet("a", "n3")
 			waitHealthy(t, nodes)
 			if names := nodes[0].cluster.Unresolved(t.Context()); !slices.Equal(names, []string{"n1", "n2", "n3"}) {
@@ -129,6 +133,7 @@ func TestSilentAddressesCannotFormASecondCluster(t *testing.T) {
 				all = append(all, g)
 			}
 		}
+
 		if got := silentIn(all, 3); len(got) > 0 != blocks {
 			t.Errorf("%s waits for %v", seeds, got)
 		}
@@ -138,6 +143,7 @@ func TestSilentAddressesCannotFormASecondCluster(t *testing.T) {
 // Machines with one host name all advertise it. No node gives a vote until the addresses are right.
 func TestWrongAdvertisedAddresses(t *testing.T) {
 	t.Parallel()
+
 	for name, wrong := range map[string][]int{"all": {0, 1, 2}, "first": {0}, "last": {2}} {
 		bubble.Run(t, name, func(t *testing.T) {
 			h := newTestCluster(t)
@@ -147,10 +153,12 @@ func TestWrongAdvertisedAddresses(t *testing.T) {
 			for _, i := range wrong {
 				nodes[i].cfg = func(c *Config) { right(c); c.Advertise = "raspberrypi:7000" }
 			}
+
 			for _, m := range nodes {
 				m.start()
 			}
 			time.Sleep(10 * time.Second)
+
 			for i, m := range nodes {
 				fault := fmt.Sprint(m.cluster.JoinFault())
 				if told := strings.Contains(fault, "--cluster-advertise"); len(m.cluster.Members()) > 0 ||
@@ -160,6 +168,7 @@ func TestWrongAdvertisedAddresses(t *testing.T) {
 				m.stop()
 				m.cfg = right
 			}
+
 			startAll(nodes...)
 		})
 	}

@@ -29,10 +29,12 @@ func without(nodes []*testNode, m *testNode) []*testNode {
 // No node ends if no other node can take over, or if the disks of the others hang too.
 func TestAllDisksHang(t *testing.T) {
 	t.Parallel()
+
 	for _, size := range []int{1, 2, 3} {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
 			nodes := newTestCluster(t).startNodes(size)
 			m := leader(t, nodes)
+
 			var releases []func()
 			for _, x := range nodes {
 				release := x.hangLog()
@@ -40,11 +42,13 @@ func TestAllDisksHang(t *testing.T) {
 				releases = append(releases, release)
 				go func() { _ = x.cluster.raft.Log.Set([]byte("key"), nil) }()
 			}
+
 			time.Sleep(3 * deadDiskSeconds * time.Second)
 			wantRunning(t, nodes...)
 			if err := m.cluster.cfg.Disk.Hang(); !errors.Is(err, disk.ErrHangs) {
 				t.Errorf("the node doesn't report the disk: %v", err)
 			}
+
 			for _, release := range releases {
 				release()
 			}
@@ -64,17 +68,21 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 		m := leader(t, nodes)
 		defer m.hangLog()()
 		m.cluster.raft.Apply([]byte("{}"), 0)
+
 		for range 2 * deadDiskSeconds {
 			time.Sleep(time.Second)
 			_ = m.cluster.cfg.Disk.Do(0, func() error { return nil })
 		}
+
 		next := leader(t, without(nodes, m))
 		next.mustPut("a", "1")
+
 		err := m.cluster.ReadIndex(t.Context())
 		if behind, ok := errors.AsType[*BehindError](err); !ok || behind.Leader != next.cluster.ID() {
 			t.Errorf("the node doesn't name the leader that can answer in its place: %v", err)
 		}
 		wantRunning(t, nodes...)
+
 		select {
 		case err := <-m.fatal:
 			if !errors.Is(err, disk.ErrHangs) {
@@ -109,16 +117,19 @@ func TestReadOnlyDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := leader(t, nodes)
+
 		m.readOnly.Store(true)
 		m.mustPut("a", "1")
 		next := leader(t, without(nodes, m))
 		next.mustPut("a", "2")
+
 		if err := m.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
 			t.Errorf("ReadIndex: %v", err)
 		}
 		if status(t, next).Healthy {
 			t.Error("the cluster counts as healthy")
 		}
+
 		m.readOnly.Store(false) // the log may have lost what it was writing
 		next.kill()
 		time.Sleep(time.Minute)

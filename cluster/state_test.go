@@ -92,13 +92,16 @@ func (s *mapState) ApplyBatch(logs []*raft.Log) []any {
 	if room := s.room.Load(); room != nil {
 		<-*room
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := make([]any, len(logs))
 	for i, l := range logs {
 		if l.Index <= s.data.Index {
 			continue
 		}
+
 		s.data.Index, s.data.Term = l.Index, l.Term
 		if l.Type == raft.LogConfiguration {
 			s.data.Config, s.data.ConfigIndex = bytes.Clone(l.Data), l.Index
@@ -106,6 +109,7 @@ func (s *mapState) ApplyBatch(logs []*raft.Log) []any {
 		}
 		out[i] = s.apply(l)
 	}
+
 	close(s.changed)
 	s.changed = make(chan struct{})
 	return out

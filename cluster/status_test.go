@@ -86,6 +86,7 @@ func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := nodes[2]
+
 		for _, step := range []struct {
 			end  func()
 			want string
@@ -93,11 +94,13 @@ func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 			waitHealthy(t, nodes)
 			step.end()
 			time.Sleep(20 * time.Second)
+
 			for _, asked := range nodes[:2] {
 				if got := status(t, asked).Nodes[2].State; got != step.want {
 					t.Errorf("%s calls it %s, want %s", asked.name, got, step.want)
 				}
 			}
+
 			startAll(m)
 		}
 	})

@@ -18,6 +18,7 @@ func TestTransferUnderLoad(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		stop := load(t, 0, nodes...)
+
 		failed := 0
 		for i := range 30 {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -27,6 +28,7 @@ func TestTransferUnderLoad(t *testing.T) {
 			}
 			cancel()
 		}
+
 		stop()
 		if failed > 0 {
 			t.Errorf("%d of 30 transfers failed", failed)
@@ -98,13 +100,16 @@ func TestFollowerWithoutRoom(t *testing.T) {
 		nodes := h.startNodes(3)
 		first := leader(t, nodes)
 		rest := others(nodes, first)
+
 		room := make(chan struct{})
 		rest[0].state.room.Store(&room)
 		for i := range 500 {
 			first.mustPut("a", fmt.Sprint(i))
 		}
+
 		first.kill()
 		rest[1].mustPut("a", "last")
+
 		close(room)
 		rest[0].state.room.Store(nil)
 		eventually(t, func() error {
@@ -142,8 +147,10 @@ func TestHeartbeatsOfTheLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startWithoutTimeouts(3)
+
 		wait := func(m *testNode, want time.Duration) {
 			t.Helper()
+
 			eventually(t, func() error {
 				if cfg := m.cluster.raft.ReloadableConfig(); cfg.HeartbeatTimeout != want || cfg.ElectionTimeout != want {
 					return fmt.Errorf("%s has %+v, want %s", m.name, cfg, want)
@@ -151,8 +158,10 @@ func TestHeartbeatsOfTheLeader(t *testing.T) {
 				return nil
 			})
 		}
+
 		old := leader(t, nodes)
 		wait(old, 2*h.raftTimeout)
+
 		next := others(nodes, old)[0]
 		if err := old.cluster.Transfer(t.Context(), next.cluster.ID()); err != nil {
 			t.Fatal(err)
@@ -171,6 +180,7 @@ type blockedTransfer struct {
 
 func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 	t.Helper()
+
 	nodes := newTestCluster(t).startNodes(3)
 	eventually(t, func() error { // an election may end the transfer
 		b.leader = leader(t, nodes)
@@ -178,14 +188,17 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 		b.target, b.third = rest[0], rest[1]
 		c, id := b.leader.cluster, b.target.cluster.ID()
 		term := c.raft.CurrentTerm()
+
 		b.releaseLog = b.target.hangLog()
 		t.Cleanup(b.releaseLog)
 		b.leader.mustPut("a", "1")
 		c.port.Drop(id) // ends the pipeline: the next append is repeated until it succeeds
+
 		err := c.Transfer(t.Context(), id)
 		if errors.As(err, new(*model.UnavailableError)) && c.raft.CurrentTerm() == term {
 			return nil
 		}
+
 		b.releaseLog()
 		return fmt.Errorf("the transfer didn't time out: %v", err)
 	})
@@ -204,6 +217,7 @@ func TestChangeAfterBlockedTransfer(t *testing.T) {
 func TestLeadAgainAfterBlockedTransfer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBlockedTransfer(t)
+
 		elect := func(m *testNode) {
 			eventually(t, func() error {
 				if m.cluster.raft.Leading() {
@@ -215,9 +229,11 @@ func TestLeadAgainAfterBlockedTransfer(t *testing.T) {
 				return fmt.Errorf("%s doesn't lead", m.name)
 			})
 		}
+
 		elect(b.third)
 		b.releaseLog()
 		b.third.mustPut("a", "2")
+
 		elect(b.leader)
 		b.leader.mustPut("a", "3")
 	})

@@ -32,6 +32,7 @@ func parseMembers(text string) (members []memberHealth) {
 // settle does what decide says until it says nothing, and returns the voters.
 func settle(t *testing.T, members []memberHealth, maxVoters int) string {
 	t.Helper()
+
 	find := func(match func(memberHealth) bool) *memberHealth { return &members[slices.IndexFunc(members, match)] }
 	for range 100 {
 		next, ok := decide(members, maxVoters, voterDelay, time.Hour)
@@ -44,17 +45,20 @@ func settle(t *testing.T, members []memberHealth, maxVoters int) string {
 			}
 			return strings.Join(voters, " ")
 		}
+
 		m := find(func(m memberHealth) bool { return m.id == next.id })
 		if next.kind == "resign" {
 			m.self = false
 			find(func(m memberHealth) bool { return m.alive && slices.Contains(eligibleVoters(members), m.id) }).self = true
 			continue
 		}
+
 		before := hasLiveMajority(members)
 		if m.voter = next.kind == "promote"; m.voter && m.NonVoter || before && !hasLiveMajority(members) {
 			t.Fatalf("%v is wrong for %+v", next, members)
 		}
 	}
+
 	t.Fatalf("the votes move for ever: %+v", members)
 	return ""
 }
@@ -116,8 +120,10 @@ func TestVotersSettleAndSurviveEachZone(t *testing.T) {
 			}
 			text += fmt.Sprint(" ", zone, i+1, marks, []string{"", "*", "-", "*-"}[random.IntN(4)])
 		}
+
 		members, maxVoters := parseMembers(text), 3+random.IntN(5)
 		settle(t, members, maxVoters)
+
 		for i := range members {
 			members[i].alive, members[i].aliveFor, members[i].deadFor, members[i].caughtUp = true, time.Minute, 0, true
 		}
@@ -163,14 +169,17 @@ func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 		nodes[2].set(nonVoter)
 		startAll(nodes...)
 		only := nodes[1].cluster
+
 		time.Sleep(2 * voterDelay)
 		if _, index := only.raft.Committed(); index != 1 {
 			t.Errorf("the first configuration was changed at index %d", index)
 		}
+
 		waitVoters(t, nodes[1])
 		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID(), false) == nil {
 			t.Error("the only voter gave up leadership")
 		}
+
 		nodes[1].stop()
 		nodes[1].set(nonVoter)
 		if err := nodes[1].open(); err == nil || !strings.Contains(err.Error(), "must vote") {
@@ -221,8 +230,10 @@ func TestVoteReturnsToItsZone(t *testing.T) {
 			nodes[i].set(func(c *Config) { c.Zone = zone })
 		}
 		startAll(nodes...)
+
 		nodes[3].kill()
 		waitVoters(t, nodes[:3]...)
+
 		startAll(nodes[3])
 		eventually(t, func() error {
 			voters := votersOf(nodes[2].cluster.raft.Servers())

@@ -93,6 +93,7 @@ func TestHoldersAreInAsManyZonesAsPossible(t *testing.T) {
 		if s.Replicas > 0 {
 			want = min(want, s.Replicas)
 		}
+
 		holders := l.Holders(d)
 		if len(holders) != want || zonesOf(l, holders) != min(want, zonesOf(l, l.Storing())) || !l.Durable(holders) {
 			t.Fatalf("%+v, %+v: holders are %v", nodes, s, holders)
@@ -102,6 +103,7 @@ func TestHoldersAreInAsManyZonesAsPossible(t *testing.T) {
 				t.Fatalf("%+v is wrongly among %v, or isn't", n, holders)
 			}
 		}
+
 		r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 		if again := New(nodes, s).Holders(d); !slices.Equal(holders, again) {
 			t.Fatalf("the order of the list changes %v to %v", holders, again)
@@ -135,6 +137,7 @@ func TestGolden(t *testing.T) {
 	for i := range nodes {
 		nodes[i].Capacity = int64(1+i%3) << 38
 	}
+
 	var got strings.Builder
 	l := New(nodes, Settings{})
 	for i := range 100 {
@@ -143,6 +146,7 @@ func TestGolden(t *testing.T) {
 	for _, u := range []uint32{1, 3, 1<<16 + 1, 1<<31 - 1, 1<<31 + 1, 3<<30 + 1, math.MaxUint32} {
 		fmt.Fprintln(&got, u, minusLog(u))
 	}
+
 	if *update {
 		if err := os.WriteFile(path, []byte(got.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -169,6 +173,7 @@ func TestDurable(t *testing.T) {
 	alone[2].Capacity, alone[3].Capacity, alone[4].Capacity = 0, 0, 0
 	away := inZones("abcde")
 	away[3].Away, away[4].Draining = true, true
+
 	for name, c := range map[string]struct {
 		nodes  []model.Node
 		s      Settings
@@ -217,6 +222,7 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 		if !l.Durable(tailers) || len(tailers) > l.Quorum()+1 {
 			t.Fatalf("%+v, %+v: the tailers are %v", nodes, s, tailers)
 		}
+
 		holders := ids(chain(l.find(b.Origin), l.holders(b.Digest)))
 		for _, order := range [][]model.NodeID{holders, tailers} {
 			entries := 1
@@ -225,6 +231,7 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 					entries++
 				}
 			}
+
 			if order[0] != b.Origin || entries != zonesOf(l, order) {
 				t.Fatalf("%+v, %+v: the chain is %v", nodes, s, order)
 			}

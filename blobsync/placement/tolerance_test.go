@@ -40,6 +40,7 @@ func holderSets(l *Layout) (sets [][]model.NodeID) {
 func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]Health, zone string) Tolerance {
 	nodes := l.Nodes()
 	out := Tolerance{len(nodes), len(nodes)}
+
 	for failed := range uint(1) << len(nodes) {
 		var serving, storing []model.NodeID
 		lead := 0
@@ -48,6 +49,7 @@ func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]He
 			if failed>>i&1 == 1 || n.Zone == zone {
 				h = Health{}
 			}
+
 			if h.Serves {
 				serving = append(serving, n.ID)
 			}
@@ -60,6 +62,7 @@ func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]He
 				lead--
 			}
 		}
+
 		if lead <= 0 || !l.Durable(storing) || l.WithCapacity() == 0 {
 			out.Pushes = min(out.Pushes, bits.OnesCount(failed)-1)
 		}
@@ -69,6 +72,7 @@ func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]He
 			}
 		}
 	}
+
 	return out
 }
 

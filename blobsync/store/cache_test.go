@@ -36,14 +36,17 @@ func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := open(t, t.TempDir())
 		blobs := cacheBlobs(t, s, 4)
+
 		time.Sleep(time.Second)
 		s.Cache.Use(blobs[0])
 		if err := s.Cache.Keep(blobs[1]); err != nil {
 			t.Fatal(err)
 		}
+
 		if reclaimTo(s, 50); slices.ContainsFunc(blobs, s.isMissing) {
 			t.Error("blobs were evicted for a write that doesn't fit anyway")
 		}
+
 		reclaimTo(s, 350)
 		for i, evicted := range []bool{false, false, true, false} {
 			if s.isMissing(blobs[i]) != evicted {
@@ -61,6 +64,7 @@ func TestCachedBlobIsNoCopy(t *testing.T) {
 		dir := t.TempDir()
 		s := open(t, dir)
 		blobs := cacheBlobs(t, s, 3)
+
 		upload(t, s, read(t, s, blobs[1]))
 		if err := s.Cache.Expect(blobs[1], 100); err != nil { // a download ends after the upload
 			t.Fatal(err)
@@ -68,6 +72,7 @@ func TestCachedBlobIsNoCopy(t *testing.T) {
 		if err := s.Cache.Keep(blobs[2]); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, s := range []*Store{s, open(t, dir)} {
 			for i, want := range []bool{false, true, true} {
 				if s.HasReplica(blobs[i], 100) != want {

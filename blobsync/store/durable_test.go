@@ -62,6 +62,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	if _, err := u.Append(-1, strings.NewReader("hello")); err != nil {
 		t.Fatal(err)
 	}
+
 	s := open(t, dir)
 	if err := os.WriteFile(s.path("fetches", "sha256-"+d.Encoded()), []byte("hello"), 0o600); err != nil {
 		t.Fatal(err)
@@ -71,12 +72,14 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if u, err = s.Uploads.Find("r", u.ID()); err != nil {
 		t.Fatal(err)
 	}
 	if err := u.Commit(d); !errors.Is(err, ErrDigestMismatch) {
 		t.Errorf("the upload was committed: %v", err)
 	}
+
 	p, err := s.Partials.New(d, 5)
 	if err != nil {
 		t.Fatal(err)
@@ -97,6 +100,7 @@ func TestRemovedFilesAreKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		d := upload(t, s, []byte("hello"))
 		long := time.Now().Add(-1000 * time.Hour)
 		if err := os.Chtimes(s.blobPath(d), long, long); err != nil {
@@ -105,10 +109,12 @@ func TestRemovedFilesAreKept(t *testing.T) {
 		if err := s.Release(d); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(removedTTL - time.Minute)
 		if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
 			t.Fatal("removed too early")
 		}
+
 		time.Sleep(2 * time.Minute)
 		if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
 			t.Error("not removed")

@@ -79,6 +79,7 @@ func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
 func TestBadChecksumsDecideNothing(t *testing.T) {
 	data, other := randomBytes(pieceSize+5, 1), randomBytes(pieceSize+5, 2)
 	d := digest.FromBytes(data)
+
 	for name, spoil := range map[string]func(path string, r storedChecksums){
 		"empty":   func(path string, _ storedChecksums) { must(t, os.Truncate(path, 0)) },
 		"damaged": func(path string, _ storedChecksums) { flipByte(t, path, 0) },
@@ -92,6 +93,7 @@ func TestBadChecksumsDecideNothing(t *testing.T) {
 		for _, good := range []bool{true, false} {
 			dir := t.TempDir()
 			upload(t, openLarge(t, dir), data)
+
 			s, record := openLarge(t, dir), storedChecksums{}
 			readRecord(s.pathIn("checksums", d), &record)
 			version := record.Version
@@ -102,6 +104,7 @@ func TestBadChecksumsDecideNothing(t *testing.T) {
 				record.Sums = h.sums
 				must(t, writeRecord(s.pathIn("checksums", d), record))
 			}
+
 			spoil(s.pathIn("checksums", d), record)
 			if good && (!bytes.Equal(read(t, s, d), data) || s.loadChecksums(d, version) == nil) {
 				t.Errorf("%s: wrong bytes, or no new checksums", name)
@@ -186,21 +189,25 @@ func TestStoredHashStateCoversOnlySyncedBytes(t *testing.T) {
 				synced = info.Size()
 				return err
 			}
+
 			u := startUpload(t, s, alg, data[:2*pieceSize+5])
 			if synced != 2*pieceSize {
 				t.Errorf("%d bytes were synced", synced)
 			}
+
 			flipByte(t, u.path(), at)
 			u = afterRestart(t, u)
 			appendAll(t, u, data[2*pieceSize+5:])
 			if err := u.Commit(alg.FromBytes(data)); !errors.Is(err, want) {
 				t.Fatalf("%s, byte %d: %v", alg, at, err)
 			}
+
 			if f, err := u.s.Open(alg.FromBytes(data)); err == nil {
 				if got, err := readAll(f); !isDamaged(errors.Join(err, f.Close())) || len(got) != pieceSize {
 					t.Errorf("read %d bytes of a damaged file: %v", len(got), err)
 				}
 			}
+
 			if _ = u.Cancel(); leftovers(t, s, "uploads") != 0 {
 				t.Error("files stay")
 			}
@@ -219,6 +226,7 @@ func TestFailedFsyncStoresNoHashState(t *testing.T) {
 
 func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 	old, data := randomBytes(pieceSize, 1), randomBytes(pieceSize+5, 2)
+
 	t.Run("the file is shorter", func(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
 		must(t, os.Truncate(u.path(), 0))
@@ -227,6 +235,7 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 		appendAll(t, u, data)
 		must(t, afterRestart(t, u).Commit(digest.FromBytes(data)))
 	})
+
 	t.Run("a body was repeated", func(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old[:pieceSize/2], data)
 		must(t, u.Commit(digest.FromBytes(data)))
@@ -234,6 +243,7 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 			t.Errorf("tailers would keep their bytes: %+v", state)
 		}
 	})
+
 	t.Run("the upload is gone", func(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
 		if must(t, os.Remove(u.path())); leftovers(t, open(t, u.s.cfg.Dir), "uploads") != 0 {

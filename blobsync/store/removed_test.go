@@ -22,16 +22,19 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 	for _, u := range slices.Collect(s.Uploads.each) {
 		u.Linked()
 	}
+
 	if err := s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Stat(one); err == nil {
 		t.Error("a blob that was set aside is listed")
 	}
+
 	upload(t, s, []byte("two")) // it has come back already
 	if err := os.WriteFile(filepath.Join(dir, "aside", ".nfs01"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s = open(t, dir)
 	if !bytes.Equal(read(t, s, one), []byte("one")) || !bytes.Equal(read(t, s, two), []byte("two")) {
 		t.Error("other bytes came back")
@@ -45,6 +48,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 	s := open(t, t.TempDir())
 	s.fsync = func(*os.File) error { return nil }
+
 	d := digest.FromString("")
 	var last *Upload
 	for range maxCommitted + 100 {
@@ -58,6 +62,7 @@ func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 		u.Linked()
 		last = u
 	}
+
 	if n := len(s.Uploads.all); n > maxCommitted {
 		t.Errorf("%d uploads that ended are in memory", n)
 	}
@@ -73,6 +78,7 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d := digest.FromString("")
 	for range 2 {
 		u.Linked()
@@ -80,9 +86,11 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if s.Uploads.forget(u); !s.Uploads.unlinkedDigests()[d] {
 		t.Error("no upload protects the file")
 	}
+
 	u.Linked()
 	s.Uploads.forget(u)
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
@@ -97,16 +105,19 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d := digest.FromString("one")
 	if _, err := u.Append(-1, strings.NewReader("one")); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		u.Linked()
 		if err := u.Commit(d); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	err = s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true })
 	if _, settled := s.Aside.Settle(func(digest.Digest) bool { return false }); err != nil || settled != nil {
 		t.Fatal(err, settled)

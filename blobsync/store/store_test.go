@@ -92,25 +92,30 @@ func TestUploadInPieces(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	broken := io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(io.ErrUnexpectedEOF))
 	if n, err := u.Append(0, broken); n != 3 || !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
+
 	if _, err := u.Append(1, strings.NewReader("x")); !errors.Is(err, ErrOffset) || u.Size() != 3 {
 		t.Errorf("a chunk in the wrong place: %v", err)
 	}
 	if _, err := u.Append(3, strings.NewReader("lo")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := u.Commit(digest.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
 		t.Errorf("a wrong digest: %v", err)
 	}
+
 	d := digest.SHA512.FromString("hello") // another algorithm than the session's
 	for range 2 {
 		if err := u.Commit(d); err != nil || u.Size() != 5 {
 			t.Fatalf("commit: %d, %v", u.Size(), err)
 		}
 	}
+
 	if got := read(t, s, d); string(got) != "hello" {
 		t.Errorf("%q", got)
 	}
@@ -148,10 +153,12 @@ func TestUploadOutlivesARestart(t *testing.T) {
 	if _, err := u.Append(-1, strings.NewReader("hel")); err != nil {
 		t.Fatal(err)
 	}
+
 	s := open(t, dir)
 	if _, err := s.Uploads.Find("other/app", u.ID()); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("another label's upload was found: %v", err)
 	}
+
 	if u, err = s.Uploads.Find("team/app", u.ID()); err != nil {
 		t.Fatal(err)
 	}
@@ -188,6 +195,7 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, w := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
@@ -199,12 +207,14 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := u.Cancel(); err != nil {
 		t.Fatal(err)
 	}
 	for err == nil {
 		_, err = w.Write([]byte("x"))
 	}
+
 	if err := <-done; !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
 		t.Errorf("the writer got %v, %d files are left", err, leftovers(t, s, "uploads"))
 	}
@@ -217,9 +227,11 @@ func TestOneWriterAtATime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := u.Lock(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
 		}
+
 		r, w := io.Pipe()
 		done := make(chan error, 1)
 		go func() {
@@ -230,9 +242,11 @@ func TestOneWriterAtATime(t *testing.T) {
 		if _, err := w.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := u.Lock(t.Context(), time.Millisecond); !errors.Is(err, ErrUploadBusy) {
 			t.Errorf("a second writer: %v", err)
 		}
+
 		if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
 			t.Fatal(err)
 		}
@@ -246,6 +260,7 @@ func TestDamageIsFoundBeforeItIsServed(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	d := upload(t, s, []byte("hello"))
+
 	path := s.blobPath(d)
 	if err := os.WriteFile(path, []byte("hellp"), 0o600); err != nil {
 		t.Fatal(err)
@@ -253,6 +268,7 @@ func TestDamageIsFoundBeforeItIsServed(t *testing.T) {
 	if err := os.Chtimes(path, time.Time{}, time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
+
 	var damaged *DamagedError
 	if _, err := s.Open(d); !errors.As(err, &damaged) || damaged.Digest != d {
 		t.Fatalf("the damaged file was opened: %v", err)
@@ -263,6 +279,7 @@ func TestDamageIsFoundBeforeItIsServed(t *testing.T) {
 	if blobs, size := s.Count(); blobs != 0 || size != 0 {
 		t.Errorf("still counted: %d, %d", blobs, size)
 	}
+
 	upload(t, s, []byte("hello"))
 	if got := read(t, open(t, dir), d); string(got) != "hello" {
 		t.Errorf("%q", got)
@@ -276,6 +293,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 	for _, size := range []int{1000, 5<<20 + 1000} {
 		data := bytes.Repeat([]byte("pier"), size/4)
 		d := upload(t, s, data)
+
 		f, err := s.Open(d)
 		if err != nil {
 			t.Fatal(err)
@@ -286,6 +304,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 		if err := f.Close(); err != nil {
 			t.Error(err)
 		}
+
 		info, err := os.Stat(s.blobPath(d))
 		if err != nil {
 			t.Fatal(err)
@@ -295,12 +314,14 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 		if err := errors.Join(err, os.Chtimes(s.blobPath(d), time.Time{}, info.ModTime())); err != nil {
 			t.Fatal(err)
 		}
+
 		dropped := true
 		s.inPageCache = func(*os.File, int64, int64) bool {
 			was := !dropped
 			dropped = false // reading one piece brings back all of them
 			return was
 		}
+
 		var damaged *DamagedError
 		f, err = s.Open(d) // which finds damage in a small blob
 		if err == nil {
@@ -312,6 +333,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		if !errors.As(err, &damaged) {
 			t.Errorf("a damaged blob of %d bytes: %v", size, err)
 		}
@@ -328,6 +350,7 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Space.MinReserve = func(int64) int64 { return math.MaxInt64 / 2 }
 	if _, err := s.Uploads.New("r", ""); !errors.Is(err, disk.ErrNoSpace) {
 		t.Errorf("begun on a full disk: %v", err)
@@ -335,6 +358,7 @@ func TestFullDisk(t *testing.T) {
 	if _, err := u.Append(-1, strings.NewReader("hello")); !errors.Is(err, disk.ErrNoSpace) {
 		t.Errorf("went on on a full disk: %v", err)
 	}
+
 	p, err := s.Partials.New(digest.FromString("hello"), 5)
 	if err != nil {
 		t.Fatal(err)
@@ -343,6 +367,7 @@ func TestFullDisk(t *testing.T) {
 	if p.End(err); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("fetched onto a full disk: %v, %d left", err, leftovers(t, s, "fetches"))
 	}
+
 	s.Space.MinReserve = nil
 	if _, err := u.Append(0, strings.NewReader("hello")); err != nil {
 		t.Errorf("after space was made: %v", err)
@@ -350,6 +375,7 @@ func TestFullDisk(t *testing.T) {
 	if err := u.Commit(digest.FromString("hello")); err != nil {
 		t.Error(err)
 	}
+
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}
@@ -366,6 +392,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.End(errors.New("cut"))
+
 	again, err := p.s.Partials.New(d, 5)
 	if err != nil || again.Size() != 3 {
 		t.Fatalf("the hash state is lost: %d bytes, %v", again.Size(), err)
@@ -373,6 +400,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if err := errors.Join(p.Close(), again.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	s := open(t, dir)
 	if p, err = s.Partials.New(d, 5); err != nil {
 		t.Fatal(err)
@@ -380,6 +408,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if err := p.Resume(t.Context()); err != nil || p.Size() != 3 {
 		t.Fatalf("resumed at %d, %v", p.Size(), err)
 	}
+
 	waited := make(chan int64, 1)
 	go func() {
 		size, _, _ := p.WaitFor(context.WithoutCancel(t.Context()), 3)
@@ -391,9 +420,11 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if size := <-waited; size != 5 {
 		t.Errorf("a reader saw %d bytes", size)
 	}
+
 	if _, err := p.Write([]byte("!")); err == nil {
 		t.Error("more bytes than the blob has were taken")
 	}
+
 	if err := p.Finish(); err != nil {
 		t.Fatal(err)
 	}
@@ -404,6 +435,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("%q, %d files", got, leftovers(t, s, "fetches"))
 	}
+
 	bad, err := s.Partials.New(digest.FromString("other"), 5)
 	if err != nil {
 		t.Fatal(err)
@@ -411,6 +443,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	if _, err := bad.Write([]byte("wrong")); err != nil {
 		t.Fatal(err)
 	}
+
 	var damaged *DamagedError
 	if err := bad.Finish(); !errors.As(err, &damaged) || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("wrong bytes: %v", err)
@@ -442,12 +475,14 @@ func FuzzPaths(f *testing.F) {
 	f.Add("sha256:../../etc/passwd")
 	f.Add("../../x")
 	f.Add("sha256:" + strings.Repeat("a", 64))
+
 	f.Fuzz(func(t *testing.T, name string) {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "secret"), []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		s := open(t, filepath.Join(dir, "store"))
+
 		if _, err := s.Stat(digest.Digest(name)); !errors.Is(err, ErrUnknown) {
 			t.Errorf("%q is there: %v", name, err)
 		}
@@ -486,12 +521,14 @@ func BenchmarkRead(b *testing.B) {
 	s := open(b, b.TempDir())
 	data := bytes.Repeat([]byte("pier"), 16<<20)
 	d := upload(b, s, data)
+
 	b.SetBytes(int64(len(data)))
 	for b.Loop() {
 		f, err := s.Open(d)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		for at := int64(0); at < f.Size(); {
 			part, n, err := f.Part(at, f.Size())
 			if err != nil {
@@ -512,11 +549,13 @@ func TestDamagedFileThatStaysFailsAnUpload(t *testing.T) {
 	s := open(t, dir)
 	data := []byte("good")
 	d := upload(t, s, data)
+
 	if err := errors.Join(os.Remove(filepath.Join(dir, "quarantine")),
 		os.WriteFile(filepath.Join(dir, "quarantine"), nil, 0o600),
 		os.WriteFile(s.blobPath(d), []byte("evil"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	u, err := s.Uploads.New("r", "")
 	if err == nil {
 		_, err = u.Append(-1, bytes.NewReader(data))
@@ -524,6 +563,7 @@ func TestDamagedFileThatStaysFailsAnUpload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err = u.Commit(d); err == nil {
 		t.Error("the upload was taken, and the damaged file is still there")
 	}

@@ -22,8 +22,10 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 			moved+"notes", moved+"sha256-"+hex+"/file", id+".0123456789abcdef/file", id+".hash")
 	}
 	stranger.Files(t, dir, "removed/sha256-"+hex, "quarantine/sha256-"+hex)
+
 	s := open(t, dir)
 	upload(t, s, []byte("own"))
+
 	s.Uploads.expire(-1)
 	s.Removed.expire()
 	_, err := s.Aside.Settle(never)
@@ -32,6 +34,7 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+
 	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
 		t.Error(err)
 	}

@@ -107,19 +107,23 @@ func TestFailedFsyncLosesASmallBlob(t *testing.T) {
 		for range above {
 			broken = filepath.Dir(broken)
 		}
+
 		s.fsync = func(f *os.File) error {
 			if f.Name() == broken {
 				return syscall.EIO
 			}
 			return nil
 		}
+
 		if s.HasReplica(d, 5) {
 			t.Errorf("%s: a copy without an fsync", broken)
 		}
+
 		countSyncs(s) // the kernel has dropped the pages, and says so only once
 		if s.HasReplica(d, 5) || s.Has(d, 5) {
 			t.Errorf("%s: the store has what the disk lost", broken)
 		}
+
 		if upload(t, s, []byte("hello")); !s.HasReplica(d, 5) {
 			t.Errorf("%s: no copy after another upload", broken)
 		}
@@ -150,6 +154,7 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	s := open(t, t.TempDir())
 	data := make([]byte, maxUnsyncedSize+1)
 	d := digest.FromBytes(data)
+
 	u, err := s.Uploads.New("r", "")
 	if err != nil {
 		t.Fatal(err)
@@ -159,10 +164,12 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = p.Close() }()
+
 	_, appended := u.Append(-1, bytes.NewReader(data))
 	if _, err := p.Write(data); err != nil || appended != nil {
 		t.Fatal(err, appended)
 	}
+
 	s.fsync = func(*os.File) error { return syscall.EIO }
 	if err := p.Finish(); !errors.Is(err, ErrLost) || leftovers(t, s, "fetches") != 0 {
 		t.Errorf("the download: %v, %d left", err, leftovers(t, s, "fetches"))
@@ -170,6 +177,7 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	if err := u.Commit(d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("the upload: %v", err)
 	}
+
 	countSyncs(s) // the kernel has dropped the pages, and says so only once
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("committed what the disk lost: %v", err)
@@ -183,10 +191,12 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))
+
 	err := s.Aside.Hide(t.Context(), func(digest.Digest) bool {
 		if err := s.Release(d); err != nil {
 			t.Error(err)
 		}
+
 		u, err := s.Uploads.New("r", "")
 		if err == nil {
 			_, err = u.Append(-1, bytes.NewReader([]byte("hello")))
@@ -197,6 +207,7 @@ func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 		}
 		return err == nil
 	})
+
 	if err != nil || s.Aside.Has(d) {
 		t.Errorf("%v; set aside: %v", err, s.Aside.Has(d))
 	}

@@ -22,11 +22,13 @@ func TestIdleUploadsExpire(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(59 * time.Minute)
 		s.Uploads.expire(s.cfg.UploadTTL)
 		if _, err := s.Uploads.Find("r", u.ID()); err != nil {
 			t.Fatal("removed too early")
 		}
+
 		time.Sleep(2 * time.Minute)
 		s.Uploads.expire(s.cfg.UploadTTL)
 		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
@@ -42,19 +44,23 @@ func TestFullDiskRemovesIdleUploads(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		idle, err := s.Uploads.New("r", "")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(idleTTLWhenFull)
 		recent, err := s.Uploads.New("r", "")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(time.Second)
 		if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
 			t.Fatal(err)
 		}
+
 		_, gone := s.Uploads.Find("r", idle.ID())
 		if _, err := s.Uploads.Find("r", recent.ID()); err != nil || !errors.Is(gone, ErrUploadUnknown) {
 			t.Errorf("the idle one: %v, the other: %v", gone, err)
@@ -73,19 +79,23 @@ func TestIdleUploadsDontCount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := func(n int64, when string) {
 			t.Helper()
 			if got := s.Uploads.Bytes(func(label string) bool { return label == "r" }); got != n {
 				t.Errorf("%s, %d bytes count, not %d", when, got, n)
 			}
 		}
+
 		if _, err := u.Append(-1, strings.NewReader("pier")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(idleTTLWhenFull)
 		want(4, "soon after the last byte")
+
 		time.Sleep(time.Second)
 		want(0, "after a while")
+
 		if _, err := u.Append(-1, strings.NewReader("!")); err != nil {
 			t.Fatal(err)
 		}
@@ -104,6 +114,7 @@ func TestRepeatedBody(t *testing.T) {
 	if _, err := u.Append(-1, strings.NewReader(whole[:300_000])); err != nil {
 		t.Fatal(err)
 	}
+
 	s := open(t, dir)
 	if u, err = s.Uploads.Find("r", u.ID()); err != nil {
 		t.Fatal(err)
@@ -113,6 +124,7 @@ func TestRepeatedBody(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	d := digest.FromString(whole)
 	if err := u.Commit(d); err != nil || u.Size() != int64(len(whole)) {
 		t.Fatalf("%d bytes, %v", u.Size(), err)

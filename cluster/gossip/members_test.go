@@ -18,6 +18,7 @@ func start(
 	t *testing.T, id model.NodeID, secrets transport.Secrets, ip, advertise string,
 ) (m *Members, address string) {
 	t.Helper()
+
 	port, err := transport.New(transport.Config{
 		ID: id, Listen: net.JoinHostPort(ip, "0"), Secrets: secrets, Network: transport.System(),
 		Logger: slog.New(slog.DiscardHandler),
@@ -25,9 +26,11 @@ func start(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- port.Run(ctx) }()
+
 	address = port.Addr()
 	_, number, _ := net.SplitHostPort(address)
 	m, err = New(Config{
@@ -37,6 +40,7 @@ func start(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		m.Kill()
 		cancel()
@@ -44,6 +48,7 @@ func start(
 			t.Error(err)
 		}
 	})
+
 	return m, address
 }
 

@@ -15,6 +15,7 @@ import (
 // bytes.
 func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) *Store {
 	t.Helper()
+
 	cfg := s.cfg
 	cfg.Path = filepath.Join(t.TempDir(), "raft.db")
 	db, err := os.ReadFile(s.cfg.Path)
@@ -22,10 +23,12 @@ func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) *Stor
 	if change != nil {
 		journal = change(journal)
 	}
+
 	if err := errors.Join(err, journalErr, os.WriteFile(cfg.Path, db, 0o600),
 		os.WriteFile(cfg.Path+JournalSuffix, journal, 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +65,7 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 	var want []*raft.Log
 	next, applied := uint64(1), uint64(0)
 	s.cfg.Snapshot = func() (uint64, uint64) { return applied, 0 }
+
 	for step := range uint64(150) {
 		var err error
 		switch n := random.IntN(10); {
@@ -92,6 +96,7 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 			}
 			err = s.StoreLogs(want[before:])
 		}
+
 		if err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
@@ -132,6 +137,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 	if err := errors.Join(s.SetTerm(2), s.StoreLog(all[0]), s.StoreLog(all[1]), s.StoreLog(all[2])); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, test := range map[string]struct {
 		left   int
 		change func([]byte) []byte
@@ -150,10 +156,12 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 			if whole, err := again.CheckComplete(); whole || err != nil || again.Damage() == nil {
 				t.Errorf("whole is %t, %v; damage: %v", whole, err, again.Damage())
 			}
+
 			next := &raft.Log{Index: uint64(test.left) + 1, Term: 2}
 			if err := again.StoreLog(next); err != nil {
 				t.Fatal(err)
 			}
+
 			again = crashCopy(t, again, nil)
 			wantEntries(t, again, append(all[:test.left:test.left], next))
 			if whole, err := again.CheckComplete(); !whole || err != nil {
@@ -166,6 +174,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 // An invalid last record counts as never acknowledged, unless the state has applied one of its entries.
 func TestTornLastRecord(t *testing.T) {
 	old := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}
+
 	for name, test := range map[string]struct {
 		index         uint64 // of the torn entry, which has term 2
 		applied, term uint64
@@ -182,19 +191,23 @@ func TestTornLastRecord(t *testing.T) {
 			if err := errors.Join(s.SetTerm(2), s.StoreLogs(old), s.DeleteRange(last.Index, 3), s.StoreLog(last)); err != nil {
 				t.Fatal(err)
 			}
+
 			s.cfg.Snapshot = func() (uint64, uint64) { return test.applied, test.term }
 			again := crashCopy(t, s, func(b []byte) []byte { clear(b[2*blockSize:]); return b })
 			if whole, err := again.CheckComplete(); whole != test.whole || err != nil || !again.Torn() || again.Damage() != nil {
 				t.Fatalf("whole is %t, %v; torn is %t; damage: %v", whole, err, again.Torn(), again.Damage())
 			}
+
 			if !test.whole {
 				wantEntries(t, again, nil)
 				return
 			}
+
 			next := &raft.Log{Index: 3, Term: 2}
 			if err := again.StoreLog(next); err != nil {
 				t.Fatal(err)
 			}
+
 			again = crashCopy(t, again, nil)
 			if wantEntries(t, again, append(old[:2:2], next)); again.Torn() {
 				t.Error("the next record has not replaced the torn one")

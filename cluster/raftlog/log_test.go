@@ -59,9 +59,11 @@ func TestFailedWriteIsFatalOnce(t *testing.T) {
 func TestRefusedWriteEndsAllWrites(t *testing.T) {
 	s := open(t, 0, 0, func(err error) { t.Error("fatal:", err) })
 	fill(t, s, 2)
+
 	s.cfg.BeforeWrite = func() error { return syscall.EIO }
 	first := s.StoreLog(&raft.Log{Index: 3, Term: 1})
 	s.cfg.BeforeWrite = nil
+
 	for _, err := range []error{
 		first, s.StoreLog(&raft.Log{Index: 3, Term: 1}), s.DeleteRange(2, 2), s.Set([]byte("LastVoteCand"), []byte("a")),
 		s.SetUint64([]byte("LastVoteTerm"), 2),
@@ -70,6 +72,7 @@ func TestRefusedWriteEndsAllWrites(t *testing.T) {
 			t.Errorf("a write after the fault: %v", err)
 		}
 	}
+
 	if err := s.SetTerm(2); err != nil {
 		t.Errorf("Raft would panic at %v", err)
 	}
@@ -94,6 +97,7 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 	if err := os.WriteFile(cfg.Path, nil, 0o600); err != nil { // an interrupted first start
 		t.Fatal(err)
 	}
+
 	found := map[uint64]int{}
 	cfg.Stored = func(index uint64, size int) { found[index] = size }
 	for life := range uint64(2) {
@@ -102,6 +106,7 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if uint64(len(found)) != life {
 			t.Errorf("Open reported %v at start %d", found, life)
 		}
@@ -110,6 +115,7 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if len(found) != 2 || found[1] < 5000 || found[1] > 6000 || found[2] != 5000 {
 		t.Errorf("found %v", found)
 	}
@@ -202,6 +208,7 @@ func TestDamageIsAnError(t *testing.T) {
 	if err := errors.Join(s.checkpoint(), s.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := os.OpenFile(s.cfg.Path, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -213,6 +220,7 @@ func TestDamageIsAnError(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := Open(s.cfg)
 	if err == nil {
 		_ = again.Close()
@@ -231,6 +239,7 @@ func TestChangedEntryIsDamage(t *testing.T) {
 		if err := errors.Join(s.StoreLog(entry), s.checkpoint(), s.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		file, err := os.ReadFile(s.cfg.Path)
 		if err != nil || !bytes.Contains(file, []byte(change[0])) {
 			t.Fatalf("the file lacks %q: %v", change[0], err)
@@ -238,14 +247,17 @@ func TestChangedEntryIsDamage(t *testing.T) {
 		if err := os.WriteFile(s.cfg.Path, bytes.ReplaceAll(file, []byte(change[0]), []byte(change[1])), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := Open(s.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		damaged := new(boltfile.DamagedError)
 		if err := again.GetLog(1, new(raft.Log)); !errors.As(err, &damaged) {
 			t.Errorf("%q: a changed entry was read: %v", change, err)
 		}
+
 		again.cfg.Fatal, again.cfg.Leads = func(err error) { t.Error(err) }, func() bool { return true }
 		again.cfg.Snapshot = func() (uint64, uint64) { return 2, 1 }
 		if err := again.GetLog(1, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
@@ -254,6 +266,7 @@ func TestChangedEntryIsDamage(t *testing.T) {
 		if err := again.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		s.cfg.Fatal = func(error) {}
 		if _, err := Open(s.cfg); !errors.As(err, &damaged) { // Raft would read the entry before anybody hears of Fatal
 			t.Errorf("%q: a running node opened the log: %v", change, err)

@@ -82,10 +82,12 @@ func startTrio(t *testing.T) (*trio, func()) {
 		talks[i] = &talk{InmemTransport: transport, trio: s, pipelines: newPipelines(new(lastIndex), interval)}
 		servers.Servers = append(servers.Servers, raft.Server{ID: raft.ServerID(id), Address: address})
 	}
+
 	for i, k := range talks {
 		for _, other := range talks {
 			k.Connect(other.LocalAddr(), other.InmemTransport)
 		}
+
 		settings := &Raft{cfg: Config{
 			Timeout: interval, TrailingLogs: 1000, Logger: slog.New(slog.DiscardHandler),
 		}}
@@ -101,11 +103,13 @@ func startTrio(t *testing.T) (*trio, func()) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := r.BootstrapCluster(servers).Error(); err != nil {
 			t.Fatal(err)
 		}
 		s.rafts[i] = r
 	}
+
 	return s, func() {
 		for i, k := range talks {
 			k.pipelines.end()
@@ -153,6 +157,7 @@ func TestSleepEndsWithTheNextEntry(t *testing.T) {
 		s, end := startTrio(t)
 		defer end()
 		leader := s.leader(t)
+
 		for i := range 200 {
 			<-time.After(time.Duration(i) * interval / 150)
 			began := time.Now()
@@ -163,6 +168,7 @@ func TestSleepEndsWithTheNextEntry(t *testing.T) {
 			if took := time.Since(began); took > 0 {
 				t.Errorf("entry %d was committed after %s", i, took)
 			}
+
 			<-time.After(2 * commitTimeout)
 			synctest.Wait()
 			for _, r := range s.rafts {

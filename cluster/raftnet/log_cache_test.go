@@ -19,9 +19,11 @@ func TestLogCache(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = store.Close() }()
+
 	c := &logCache{Store: store}
 	put := func(term uint64, size int, indexes ...uint64) {
 		t.Helper()
+
 		var logs []*raft.Log
 		for _, i := range indexes {
 			logs = append(logs, &raft.Log{Index: i, Term: term, Data: make([]byte, size)})
@@ -30,8 +32,10 @@ func TestLogCache(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want := func(cached int, terms ...uint64) {
 		t.Helper()
+
 		if len(c.newest) != cached {
 			t.Errorf("%d entries are in memory, want %d", len(c.newest), cached)
 		}
@@ -42,10 +46,13 @@ func TestLogCache(t *testing.T) {
 			}
 		}
 	}
+
 	put(1, 10, 1, 2, 3)
 	want(3, 1, 1, 1)
+
 	put(1, cacheSize/2, 4, 5) // with the others, more than fits
 	want(1, 1, 1, 1, 1, 1)
+
 	if err := c.DeleteRange(4, 5); err != nil { // by another leader
 		t.Fatal(err)
 	}
@@ -54,6 +61,7 @@ func TestLogCache(t *testing.T) {
 	if err := c.GetLog(5, new(raft.Log)); err != raft.ErrLogNotFound {
 		t.Errorf("a deleted entry: %v", err)
 	}
+
 	put(2, 2*cacheSize, 5)
 	want(0, 1, 1, 1, 2, 2)
 }

@@ -28,11 +28,13 @@ func (s plainStream) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn
 // startPeer starts a transport of Raft that answers every append with yes or no. It first calls seen, which may be nil.
 func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEntriesRequest)) *raft.NetworkTransport {
 	t.Helper()
+
 	lis, err := n.Of("peer").Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	tr := raft.NewNetworkTransport(plainStream{lis, n.Of("peer")}, 3, time.Minute, io.Discard)
+
 	stop := make(chan struct{})
 	done := make(chan struct{})
 	go func() {
@@ -49,6 +51,7 @@ func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEn
 			}
 		}
 	}()
+
 	t.Cleanup(func() {
 		close(stop)
 		<-done
@@ -70,6 +73,7 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			sent, ended := make(chan struct{}, 100), make(chan error, 1)
 			go func() {
 				for i := uint64(1); ; i++ {
@@ -81,6 +85,7 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 					sent <- struct{}{}
 				}
 			}()
+
 			if c.says {
 				<-sent
 				tr.cancelRetries()
@@ -89,6 +94,7 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 					t.Errorf("a pipeline is opened while the node stops: %v", err)
 				}
 			}
+
 			select {
 			case <-ended:
 			case <-time.After(time.Minute):
@@ -104,6 +110,7 @@ func TestPipelineSkipsRedundantAppends(t *testing.T) {
 	const interval = time.Second
 	p := boundedPipeline{interval: interval}
 	now := time.Unix(0, 0)
+
 	told := raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 7, PrevLogTerm: 2, LeaderCommitIndex: 6}
 	full, committed, after, done, other := told, told, told, told, told
 	committed.LeaderCommitIndex, full.LeaderCommitIndex = 7, 7
@@ -111,6 +118,7 @@ func TestPipelineSkipsRedundantAppends(t *testing.T) {
 	after.PrevLogEntry, after.LeaderCommitIndex = 8, 7
 	done.PrevLogEntry, done.LeaderCommitIndex = 8, 8
 	other.Term = 3
+
 	for i, step := range []struct {
 		request raft.AppendEntriesRequest
 		after   time.Duration
@@ -125,6 +133,7 @@ func TestPipelineSkipsRedundantAppends(t *testing.T) {
 		if got := p.redundant(&step.request, now); got != step.stale {
 			t.Errorf("step %d: stale %v, want %v", i, got, step.stale)
 		}
+
 		if !step.stale {
 			p.sent, p.sentAt = summaryOf(&step.request), now
 		}
@@ -137,6 +146,7 @@ func TestWaitForNewsEnds(t *testing.T) {
 	told := raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 7, PrevLogTerm: 1, LeaderCommitIndex: 7}
 	open := told
 	open.LeaderCommitIndex = 6
+
 	for _, c := range []struct {
 		name    string
 		request raft.AppendEntriesRequest
@@ -159,10 +169,12 @@ func TestWaitForNewsEnds(t *testing.T) {
 				log.set(c.before)
 				all := newPipelines(log, time.Second)
 				defer all.end()
+
 				p, err := all.add(peer)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				began := time.Now()
 				for range 2 {
 					if c.wake != nil && peer.sent == 1 {
@@ -172,6 +184,7 @@ func TestWaitForNewsEnds(t *testing.T) {
 						t.Error(err)
 					}
 				}
+
 				if rested := time.Since(began) == time.Second; rested != c.rested || peer.sent != c.sent {
 					t.Errorf("%d were sent in %s", peer.sent, time.Since(began))
 				}

@@ -20,12 +20,14 @@ func TestWaitForHeartbeats(t *testing.T) {
 		server, client := startPeer(t, n, true, nil), startPeer(t, n, true, nil)
 		tr := newTransport(server, newPipelines(&r.written, time.Hour))
 		tr.tasks = &r.Tasks
+
 		asked, answer := make(chan struct{}), make(chan struct{})
 		tr.SetHeartbeatHandler(func(rpc raft.RPC) {
 			close(asked)
 			<-answer
 			rpc.Respond(&raft.AppendEntriesResponse{}, nil)
 		})
+
 		go func() {
 			header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte("x")}
 			_ = client.AppendEntries(
@@ -36,12 +38,14 @@ func TestWaitForHeartbeats(t *testing.T) {
 			)
 		}()
 		<-asked
+
 		ended := r.Tasks.Close()
 		select {
 		case <-ended:
 			t.Error("the tasks ended before a heartbeat was answered")
 		case <-time.After(time.Second):
 		}
+
 		close(answer)
 		<-ended
 	})
@@ -55,6 +59,7 @@ func TestAppendsAreBoundedByBytes(t *testing.T) {
 		peer := startPeer(t, n, true, func(a *raft.AppendEntriesRequest) { got = append(got, len(a.Entries)) })
 		tr := newTransport(startPeer(t, n, true, nil), newPipelines(new(lastIndex), time.Hour))
 		defer tr.cancelRetries()
+
 		entries := func(size ...int) *raft.AppendEntriesRequest {
 			out := &raft.AppendEntriesRequest{Term: 1}
 			for i, bytes := range size {
@@ -62,6 +67,7 @@ func TestAppendsAreBoundedByBytes(t *testing.T) {
 			}
 			return out
 		}
+
 		const half = maxAppendBytes / 2
 		for _, c := range []struct {
 			request *raft.AppendEntriesRequest
@@ -72,9 +78,11 @@ func TestAppendsAreBoundedByBytes(t *testing.T) {
 			got = nil
 			piped := *c.request
 			piped.Entries = slices.Clone(piped.Entries)
+
 			if err := tr.AppendEntries("x", peer.LocalAddr(), c.request, new(raft.AppendEntriesResponse)); err != nil {
 				t.Fatal(err)
 			}
+
 			p, err := tr.AppendEntriesPipeline("x", peer.LocalAddr())
 			if err != nil {
 				t.Fatal(err)
@@ -83,6 +91,7 @@ func TestAppendsAreBoundedByBytes(t *testing.T) {
 				t.Fatal(err)
 			}
 			<-p.Consumer()
+
 			if !slices.Equal(got, []int{c.want, c.want}) || len(c.request.Entries) != c.want || len(piped.Entries) != c.want {
 				t.Errorf("the peer got %d entries, and Raft counts %d and %d; want %d",
 					got, len(c.request.Entries), len(piped.Entries), c.want)

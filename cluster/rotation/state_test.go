@@ -22,18 +22,22 @@ func TestRotationSteps(t *testing.T) {
 		Keep:    time.Hour.Milliseconds(),
 		Secrets: []WantedSecret{{"new", 0}, {"old", 0}, {"older", now.Add(time.Minute).UnixMilli()}},
 	}
+
 	step := func(want string, order ...string) {
 		t.Helper()
+
 		was := fmt.Sprint(r)
 		next, ok := r.next(now)
 		if is := fmt.Sprint(r); is != was {
 			t.Errorf("the step before was %s and is %s", was, is)
 		}
+
 		if !ok || next.Step != want || !slices.Equal(fingerprints(next), order) {
 			t.Fatalf("after %s comes %s %v, %t; want %s %v", r.Step, next.Step, fingerprints(next), ok, want, order)
 		}
 		r = next
 	}
+
 	step(StepKeep, "new", "old", "older")
 	if r.Secrets[0].Until != 0 || r.Secrets[1].Until != now.Add(time.Hour).UnixMilli() ||
 		r.Secrets[2].Until != now.Add(time.Minute).UnixMilli() {
@@ -42,16 +46,19 @@ func TestRotationSteps(t *testing.T) {
 	if _, due := r.next(now.Add(time.Second)); due {
 		t.Error("a secret is dropped before its date")
 	}
+
 	now = now.Add(time.Minute)
 	step(StepKeep, "new", "old")
 	if !slices.Equal(r.Dropped, []string{"older"}) {
 		t.Errorf("dropped %v", r.Dropped)
 	}
+
 	r.expireOld(now)
 	step(StepDone, "new")
 	if _, due := r.next(now.Add(1000 * time.Hour)); due {
 		t.Error("there is a step after the last one")
 	}
+
 	for _, c := range []struct {
 		have []string
 		want bool

@@ -28,33 +28,40 @@ func TestRecordsAreWrittenTogether(t *testing.T) {
 		secrets := Secrets{NewSecret()}
 		a, _ := start(t, network, "a", secrets, nil)
 		b, _ := start(t, network, "b", secrets, nil)
+
 		out, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		raw := out.(*trackedConn).NetConn().(*batchConn)
 		counted := &countingConn{Conn: raw.Conn}
 		raw.Conn = counted
+
 		in, err := b.Listener(ProtoPeer).Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		received := make(chan []byte)
 		go func() {
 			data, _ := io.ReadAll(in)
 			received <- data
 		}()
+
 		data := make([]byte, 256<<10)
 		_, _ = rand.Read(data)
 		if _, err := out.Write(data); err != nil || counted.writes != 1 {
 			t.Errorf("%d writes: %v", counted.writes, err)
 		}
+
 		if err := out.Close(); err != nil {
 			t.Error(err)
 		}
 		if got := <-received; !bytes.Equal(got, data) {
 			t.Errorf("received %d other bytes", len(got))
 		}
+
 		if _, err := out.Write(data); err == nil {
 			t.Error("a write to a closed connection succeeded")
 		}

@@ -27,6 +27,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for name, x := range map[string]struct {
 			chain [][]byte
 			good  bool
@@ -40,6 +41,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 			if string(x.chain[0]) == string(member.Certificate[0]) {
 				key = member.PrivateKey
 			}
+
 			network := faultnet.New().Of("a")
 			lis, err := network.Listen("127.0.0.1:0")
 			if err != nil {
@@ -48,6 +50,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 			lis = tls.NewListener(lis, &tls.Config{
 				Certificates: []tls.Certificate{{Certificate: x.chain, PrivateKey: key}}, NextProtos: []string{ProtoJoin},
 			})
+
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
@@ -56,6 +59,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 					_ = c.Close()
 				}
 			}()
+
 			c, err := DialJoin(t.Context(), network, lis.Addr().String(), Fingerprint(secret))
 			if (err == nil) != x.good {
 				t.Errorf("%s: %v", name, err)
@@ -63,6 +67,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 			if err == nil {
 				_ = c.Close()
 			}
+
 			<-done
 			_ = lis.Close()
 		}
@@ -86,6 +91,7 @@ func TestNoSessionIsResumed(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
 		b, _ := start(t, network, "b", secrets, nil)
+
 		member, err := issue("a", secrets[0])
 		if err != nil {
 			t.Fatal(err)
@@ -94,6 +100,7 @@ func TestNoSessionIsResumed(t *testing.T) {
 			InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{member},
 			ClientSessionCache: noTickets{t}, ServerName: "b",
 		}
+
 		raw, err := network.Dial(t.Context(), b.Addr())
 		if err != nil {
 			t.Fatal(err)
@@ -103,16 +110,19 @@ func TestNoSessionIsResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = c.Close() }()
+
 		in, err := b.Listener(ProtoPeer).Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := in.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // a ticket would come before
 			t.Fatal(err)
 		}
+
 		old := cfg.Clone()
 		old.MaxVersion = tls.VersionTLS12
 		if raw, err = network.Dial(t.Context(), b.Addr()); err != nil {
@@ -130,11 +140,13 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 		network := faultnet.New().Of("a")
 		one, two := NewSecret(), NewSecret()
 		a, _ := start(t, network, "a", Secrets{one, two}, nil)
+
 		for _, x := range []struct {
 			drop Secrets
 			ends bool
 		}{{Secrets{one}, true}, {Secrets{two}, true}, {Secrets{two, one}, false}} {
 			b, _ := start(t, network, "b", Secrets{two, one}, nil)
+
 			var in net.Conn
 			for range 20 { // map order must not matter
 				if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
@@ -148,6 +160,7 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 					t.Fatalf("it is under %q", under)
 				}
 			}
+
 			if b.ConnectionsUsing(Fingerprint(one)) != 20 || b.ConnectionsUsing(Fingerprint(two)) != 20 ||
 				b.ConnectionsUsing("another") != 0 {
 				t.Errorf(
@@ -157,12 +170,14 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 					b.ConnectionsUsing("another"),
 				)
 			}
+
 			if err := b.Swap(x.drop); err != nil {
 				t.Fatal(err)
 			}
 			if n := b.ConnectionsUsing(Fingerprint(two)); (n == 0) != x.ends {
 				t.Errorf("%d of 20 go on", n)
 			}
+
 			_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			if _, err := in.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) == x.ends {
 				t.Errorf("it is read with %v", err)
@@ -178,21 +193,25 @@ func TestSwapKeepsConnections(t *testing.T) {
 		secrets := Secrets{NewSecret()}
 		a, _ := start(t, network, "a", secrets, nil)
 		b, _ := start(t, network, "b", secrets, nil)
+
 		if _, err := DialJoin(t.Context(), network, b.Addr(), Fingerprint(secrets[0])); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := b.Listener(ProtoJoin).Accept(); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := b.Listener(ProtoRaft).Accept(); err != nil {
 			t.Fatal(err)
 		}
+
 		if b.ConnectionsUsing(Fingerprint(secrets[0])) != 2 {
 			t.Errorf("a guest and a member under the only secret: %d", b.ConnectionsUsing(Fingerprint(secrets[0])))
 		}
+
 		if err := b.Swap(append(Secrets{NewSecret()}, secrets...)); err != nil {
 			t.Fatal(err)
 		}
@@ -210,6 +229,7 @@ func TestDropEndsBothSides(t *testing.T) {
 		own := Fingerprint(secrets[0])
 		a, _ := start(t, network, "a", secrets, nil)
 		b, _ := start(t, network, "b", secrets, nil)
+
 		for _, id := range []model.NodeID{"b", ""} {
 			if _, err := a.Dial(t.Context(), ProtoPeer, id, b.Addr()); err != nil {
 				t.Fatal(err)
@@ -218,10 +238,12 @@ func TestDropEndsBothSides(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		a.Drop("a")
 		if a.ConnectionsUsing(own) != 2 || b.ConnectionsUsing(own) != 2 {
 			t.Errorf("%d and %d connections", a.ConnectionsUsing(own), b.ConnectionsUsing(own))
 		}
+
 		a.Drop("b")
 		b.Drop("a")
 		if a.ConnectionsUsing(own) != 0 || b.ConnectionsUsing(own) != 0 {
@@ -236,6 +258,7 @@ func TestHandshakesThatEndTooLate(t *testing.T) {
 		network := faultnet.New().Of("a")
 		before, after := NewSecret(), NewSecret()
 		drop := func(a running) { _ = a.Swap(Secrets{after}) }
+
 		for name, x := range map[string]struct {
 			own, others Secrets
 			late        func(a running)
@@ -247,17 +270,20 @@ func TestHandshakesThatEndTooLate(t *testing.T) {
 		} {
 			a, _ := start(t, network, "a", x.own, nil)
 			b, _ := start(t, network, "b", x.others, nil)
+
 			shook := a.trusted()
 			raw, err := network.Dial(t.Context(), b.Addr())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			c := tls.Client(raw, shook.client(ProtoPeer, "b"))
 			ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
 			if err := c.HandshakeContext(ctx); err != nil {
 				t.Fatal(err)
 			}
 			cancel()
+
 			x.late(a)
 			k := a.track(c, "b", shook)
 			if _, err := k.Write([]byte("x")); (err == nil) != (name == "nothing") {

@@ -51,6 +51,7 @@ func start(
 	t *testing.T, network Network, id model.NodeID, secrets Secrets, admit func(string, model.NodeID) error,
 ) (running, *log) {
 	t.Helper()
+
 	out := &log{}
 	p, err := New(
 		Config{
@@ -65,6 +66,7 @@ func start(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
@@ -77,6 +79,7 @@ func start(
 			t.Error(err)
 		}
 	})
+
 	return running{p, end}, out
 }
 
@@ -86,6 +89,7 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 		secrets := Secrets{NewSecret()}
 		a, _ := start(t, network, "a", secrets, nil)
 		b, _ := start(t, network, "b", secrets, nil)
+
 		for _, proto := range []string{ProtoRaft, ProtoPeer, ProtoGossip} {
 			c, err := a.Dial(t.Context(), proto, "b", b.Addr())
 			if err != nil {
@@ -94,6 +98,7 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 			if _, err := c.Write([]byte("hello")); err != nil {
 				t.Fatal(err)
 			}
+
 			in, err := b.Listener(proto).Accept()
 			if err != nil {
 				t.Fatal(err)
@@ -101,15 +106,18 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 			if id, ok := PeerID(in); !ok || id != "a" {
 				t.Errorf("%s: the peer is %q", proto, id)
 			}
+
 			buf := make([]byte, 5)
 			if _, err := io.ReadFull(in, buf); err != nil || string(buf) != "hello" {
 				t.Errorf("%s: %q %v", proto, buf, err)
 			}
+
 			b.Drop("a")
 			if _, err := c.Read(buf); err == nil {
 				t.Error("a dropped connection lives")
 			}
 		}
+
 		if _, err := a.Dial(t.Context(), ProtoPeer, "c", b.Addr()); !errors.Is(err, errOtherNode) {
 			t.Errorf("b answered for c: %v", err)
 		}
@@ -121,11 +129,13 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 		network := faultnet.New().Of("a")
 		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
 		other, _ := start(t, network, "x", Secrets{NewSecret()}, nil)
+
 		for range 3 {
 			if c, err := other.Dial(t.Context(), ProtoPeer, "a", p.Addr()); err == nil {
 				t.Error("a wrong secret got in")
 				_ = c.Close()
 			}
+
 			raw, err := network.Dial(t.Context(), p.Addr())
 			if err != nil {
 				t.Fatal(err)
@@ -138,6 +148,7 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 			}
 			_ = c.Close()
 		}
+
 		if err := p.close(); err != nil { // every handshake has ended
 			t.Fatal(err)
 		}
@@ -152,6 +163,7 @@ func TestLargeCertificatesAreNotParsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
+
 		large, err := issue("x", NewSecret())
 		if err != nil {
 			t.Fatal(err)
@@ -159,6 +171,7 @@ func TestLargeCertificatesAreNotParsed(t *testing.T) {
 		for range 8 {
 			large.Certificate = append(large.Certificate, large.Certificate...)
 		}
+
 		raw, err := network.Dial(t.Context(), p.Addr())
 		if err != nil {
 			t.Fatal(err)
@@ -167,6 +180,7 @@ func TestLargeCertificatesAreNotParsed(t *testing.T) {
 		_ = tls.Client(raw, &tls.Config{
 			InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}, Certificates: []tls.Certificate{large},
 		}).Handshake()
+
 		wait.Until(t, 20*time.Second, "the refusal", func() error {
 			if said := out.String(); !strings.Contains(said, limits.ErrHandshake.Error()) {
 				return fmt.Errorf("the log says %q", said)
@@ -181,10 +195,12 @@ func TestJoinIsPinned(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret(), NewSecret()}
 		p, _ := start(t, network, "a", secrets, nil)
+
 		c, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(secrets[0]))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		in, err := p.Listener(ProtoJoin).Accept()
 		if err != nil {
 			t.Fatal(err)
@@ -193,6 +209,7 @@ func TestJoinIsPinned(t *testing.T) {
 			t.Error("a guest has an ID")
 		}
 		_ = c.Close()
+
 		if _, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(NewSecret())); err == nil {
 			t.Error("another cluster was taken for ours")
 		}
@@ -222,8 +239,10 @@ func TestSecretsAreSwapped(t *testing.T) {
 		a, _ := start(t, network, "a", Secrets{before}, nil)
 		b, _ := start(t, network, "b", Secrets{before}, nil)
 		late, _ := start(t, network, "late", Secrets{before}, nil)
+
 		meet := func(proto string) (out, in net.Conn) {
 			t.Helper()
+
 			out, err := a.Dial(t.Context(), proto, "b", b.Addr())
 			if err != nil {
 				t.Fatal(err)
@@ -233,20 +252,25 @@ func TestSecretsAreSwapped(t *testing.T) {
 			}
 			return out, in
 		}
+
 		lives := func(out, in net.Conn) bool {
 			t.Helper()
+
 			if _, err := out.Write([]byte("x")); err != nil {
 				return false
 			}
 			_, err := io.ReadFull(in, make([]byte, 1))
 			return err == nil
 		}
+
 		swap := func(p running, s Secrets) {
 			t.Helper()
+
 			if err := p.Swap(s); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		out, in := meet(ProtoPeer)
 		raftOut, raftIn := meet(ProtoRaft)
 		for _, s := range []Secrets{{before, after}, {after, before}} {
@@ -256,23 +280,28 @@ func TestSecretsAreSwapped(t *testing.T) {
 				t.Fatal("a connection ended before its secret")
 			}
 		}
+
 		a.Renew(ProtoRaft)
 		if lives(raftOut, raftIn) || !lives(out, in) {
 			t.Error("Renew must close the connections of one protocol and no others")
 		}
+
 		old := Fingerprint(before)
 		if a.ConnectionsUsing(old) != 1 {
 			t.Errorf("%d connections are under the old secret", a.ConnectionsUsing(old))
 		}
+
 		swap(a, Secrets{after})
 		if lives(out, in) || a.ConnectionsUsing(old) != 0 {
 			t.Error("a connection outlives its secret")
 		}
+
 		fresh, freshIn := meet(ProtoPeer) // b still knows both
 		swap(b, Secrets{after})
 		if !lives(fresh, freshIn) {
 			t.Error("a connection under the new secret ended with the old one")
 		}
+
 		if c, err := late.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err == nil {
 			if _, err := c.Read(make([]byte, 1)); err == nil {
 				t.Error("the old secret still opens the port")
@@ -281,6 +310,7 @@ func TestSecretsAreSwapped(t *testing.T) {
 		if _, err := b.Dial(t.Context(), ProtoPeer, "late", late.Addr()); !errors.Is(err, ErrOtherSecret) {
 			t.Errorf("b accepts a node with only the old secret: %v", err)
 		}
+
 		if err := a.Swap(nil); err == nil {
 			t.Error("a port without a secret")
 		}
@@ -298,12 +328,14 @@ func TestAdmitDecides(t *testing.T) {
 			}
 			return nil
 		})
+
 		c, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr())
 		if err == nil {
 			if _, err = c.Read(make([]byte, 1)); err == nil {
 				t.Error("it was admitted")
 			}
 		}
+
 		if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
 			t.Error(err)
 		}
@@ -336,6 +368,7 @@ func TestSecretsFile(t *testing.T) {
 	if err := SaveSecrets(path, secrets); err != nil {
 		t.Fatal(err)
 	}
+
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
@@ -343,6 +376,7 @@ func TestSecretsFile(t *testing.T) {
 	if err != nil || len(got) != 2 || !bytes.Equal(got[1], secrets[1]) {
 		t.Errorf("%v, %v", got, err)
 	}
+
 	link := filepath.Join(t.TempDir(), "link")
 	if err := errors.Join(os.Chmod(path, 0o640), os.Symlink(path, link)); err != nil {
 		t.Fatal(err)
@@ -350,6 +384,7 @@ func TestSecretsFile(t *testing.T) {
 	if err := SaveSecrets(link, secrets[:1]); err != nil {
 		t.Fatal(err)
 	}
+
 	if info, err := os.Lstat(link); err != nil || info.Mode().Type() != os.ModeSymlink {
 		t.Errorf("the link became %v, %v", info.Mode(), err)
 	}
@@ -359,6 +394,7 @@ func TestSecretsFile(t *testing.T) {
 	if got, err := LoadSecrets(path); err != nil || len(got) != 1 {
 		t.Errorf("%v, %v", got, err)
 	}
+
 	prints := secrets.Fingerprints()
 	if found, ok := secrets.Find(prints[1]); !ok || !bytes.Equal(found, secrets[1]) {
 		t.Error("a secret isn't found by its fingerprint")
@@ -366,6 +402,7 @@ func TestSecretsFile(t *testing.T) {
 	if _, ok := secrets.Find("other"); ok {
 		t.Error("a secret that isn't there is found")
 	}
+
 	for text, want := range map[string]int{
 		"# ours\n\n  MDEyMzQ1Njc4OWFiY2RlZg==\r\n#\nMDEyMzQ1Njc4OWFiY2RlZmc=": 2, "MDEyMzQ1Njc4OWFiY2RlZg==": 1,
 	} {
@@ -376,12 +413,14 @@ func TestSecretsFile(t *testing.T) {
 			t.Errorf("%q: %d, %v", text, len(got), err)
 		}
 	}
+
 	if err := SaveSecrets(filepath.Join(t.TempDir(), "none", "secret"), secrets); err == nil {
 		t.Error("it is written where there is no folder")
 	}
 	if _, err := LoadSecrets(filepath.Join(t.TempDir(), "none")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no file: %v", err)
 	}
+
 	for _, bad := range []string{
 		"", "# nothing\n", "not base64!\n", "c2hvcnQ=\n", "MDEyMzQ1Njc4OWFiY2Rl\n", "MDEyMzQ1Njc4OWFiY2RlZg==!\n",
 	} {
@@ -407,6 +446,7 @@ func TestHandshakesAreCountedByNetwork(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		p, _ := start(t, network, "a", Secrets{NewSecret()}, nil)
+
 		admit := func(ip string) net.Conn {
 			conn, _ := net.Pipe()
 			if lease, err := p.admitHandshake(fromIP{conn, ip}); err == nil {
@@ -414,6 +454,7 @@ func TestHandshakesAreCountedByNetwork(t *testing.T) {
 			}
 			return conn
 		}
+
 		member := admit("2001:db8:1::1")
 		for i := range 2 * maxHandshakes {
 			admit(fmt.Sprintf("2001:db8:2::%x", i))

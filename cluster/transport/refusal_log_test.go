@@ -46,19 +46,23 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 		secrets := Secrets{NewSecret()}
 		var admitted atomic.Int64
 		b, _ := start(t, network, "b", secrets, func(string, model.NodeID) error { admitted.Add(1); return nil })
+
 		issued := func(secrets Secrets) *tls.Certificate {
 			t.Helper()
+
 			trust, err := newTrust("a", secrets)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return &trust.cert
 		}
+
 		member, other := issued(secrets), issued(Secrets{NewSecret()})
 		posing := &tls.Certificate{
 			Certificate: append(append([][]byte{}, other.Certificate[0]), member.Certificate[1]),
 			PrivateKey:  other.PrivateKey,
 		} // our CA behind it
+
 		for name, cert := range map[string]*tls.Certificate{
 			"nothing": nil, "another cluster's certificate": other, "another's with our CA": posing,
 		} {
@@ -69,11 +73,13 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 				}
 			}
 		}
+
 		for _, protos := range [][]string{nil, {"none"}, {"h2", "http/1.1"}} {
 			if err := tryHandshake(t, network, b.Addr(), member, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("a member for %v: %v", protos, err)
 			}
 		}
+
 		if n := admitted.Load(); n != 0 {
 			t.Errorf("%d came to be decided on", n)
 		}
@@ -82,6 +88,7 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 				t.Errorf("%d connections wait for %q", n, proto)
 			}
 		}
+
 		_ = b.close()
 		if n := len(b.conns); n != 0 {
 			t.Errorf("%d connections are kept", n)
@@ -101,6 +108,7 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 				_ = in.Close()
 			}
 		}()
+
 		before := runtime.NumGoroutine()
 		slowest, most := time.Duration(0), 0
 		for i := range 5000 {
@@ -110,9 +118,11 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 			}
 			t.Cleanup(func() { _ = c.Close() })
 			_, _ = io.WriteString(c, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half") // the oldest are closed by now
+
 			if i%250 != 0 {
 				continue
 			}
+
 			begun := time.Now()
 			wait.Until(t, time.Minute, "a member connects", func() error { // it may lose its place to others
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -122,13 +132,16 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 					return err
 				}
 				defer func() { _ = c.Close() }()
+
 				if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) { // it was closed before it was accepted
 					return fmt.Errorf("the connection broke: %w", err)
 				}
 				return nil
 			})
+
 			slowest, most = max(slowest, time.Since(begun)), max(most, runtime.NumGoroutine()-before)
 		}
+
 		t.Logf("%d goroutines more; the slowest member took %v", most, slowest)
 		if most > 4*maxHandshakes {
 			t.Errorf("%d goroutines more", most)
