@@ -47,7 +47,7 @@ check: lint test ## what must pass before a commit: the linters and the tests
 .PHONY: lint
 lint: $(BIN)/golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
 	$(BIN)/golangci-lint run
-	cd test/chart && ../../$(BIN)/golangci-lint fmt --diff
+	cd test/e2e/chart && ../../$(BIN)/golangci-lint fmt --diff
 
 $(BIN)/golangci-lint:
 	GOBIN=$(abspath $(BIN)) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
@@ -109,7 +109,7 @@ $(BIN)/cyclonedx-gomod:
 .PHONY: test-release
 test-release: clients ## build a release twice into dist/, and install and run its files
 	$(MAKE) release VERSION=v0.2.0
-	go test -tags release -count=1 -timeout 20m -v ./test/release
+	go test -tags e2e -count=1 -timeout 20m -v ./test/e2e/release
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
@@ -121,30 +121,30 @@ bench: ## run every benchmark and print one table
 
 .PHONY: bench-peers
 bench-peers: build $(BIN)/registry ## compare the speed of one node with other registries, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers
 
 .PHONY: bench-fleet
 bench-fleet: build $(BIN)/registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -fleet
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -fleet
 
 .PHONY: bench-cache
 bench-cache: build $(BIN)/registry ## compare pulls through an upstream with distribution's proxy mode, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -cache -rounds 5
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -cache -rounds 5
 
 .PHONY: bench-import
 bench-import: build $(BIN)/registry ## compare pier import with skopeo sync, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/peers -import -rounds 5
+	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -import -rounds 5
 
 .PHONY: bench-large
-bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/large
-	go run ./test/large $(ARGS)
+bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large
+	go run ./test/bench/large $(ARGS)
 
 $(BIN)/registry:
 	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
 
 .PHONY: conformance
 conformance: ## run the official conformance suite: one node, three, three with leaders killed
-	go run ./test/conformance
+	go run ./test/e2e/conformance
 
 .PHONY: clients
 clients: ## install the Go programs of the Docker tests, at their pinned versions, into .build/bin
@@ -152,19 +152,19 @@ clients: ## install the Go programs of the Docker tests, at their pinned version
 
 .PHONY: test-docker
 test-docker: image clients ## run the tests that need a Docker engine, skopeo and podman
-	go test -tags docker -count=1 -timeout 20m -v ./test/docker/... ./test/process ./test/monitoring
+	go test -tags e2e -count=1 -timeout 20m -v ./test/e2e/docker/... ./test/kit/process ./test/repo/monitoring
 
 .PHONY: test-chart
 test-chart: image clients $(BIN)/helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root
-	cd test/chart && PATH=$(abspath $(BIN))/helm3:$$PATH go test -count=1 -skip PodsInDocker ./...
-	cd test/chart && PATH=$(abspath $(BIN)):$$PATH go test -count=1 ./...
+	cd test/e2e/chart && PATH=$(abspath $(BIN))/helm3:$$PATH go test -count=1 -skip PodsInDocker ./...
+	cd test/e2e/chart && PATH=$(abspath $(BIN)):$$PATH go test -count=1 ./...
 
 $(BIN)/helm3/helm:
 	GOBIN=$(abspath $(BIN))/helm3 go install helm.sh/helm/v3/cmd/helm@$(HELM3_VERSION)
 
 .PHONY: test-disks
 test-disks: ## run the tests that mount small disks, as root
-	go test -tags disks -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/promises
+	go test -tags e2e -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/integration/promises
 
 # The simulation syncs many small files, which is faster in memory.
 SIMULATE := GOGC=400 $(if $(wildcard /dev/shm),TMPDIR=/dev/shm)
@@ -186,20 +186,20 @@ chaos: ## run real nodes through ten minutes of power cuts and other faults, ten
 
 .PHONY: test-upgrade
 test-upgrade: ## upgrade a cluster from the previous version, and restore the backups of all versions
-	go test -tags upgrade -count=1 -timeout 15m ./test/upgrade
+	go test -tags e2e -count=1 -timeout 15m ./test/e2e/upgrade
 
 .PHONY: test-ldap
 test-ldap: ## run the tests that need Debian's slapd
-	go test -tags slapd -count=1 -timeout 5m ./test/ldap
+	go test -tags e2e -count=1 -timeout 5m ./test/e2e/ldap
 
 .PHONY: test-s3
 test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
-	go test -tags ceph -count=1 -timeout 10m ./test/s3
+	go test -tags e2e -count=1 -timeout 10m ./test/e2e/s3
 
 MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name)),,$(BIN)/$(name)))
 .PHONY: test-scanners
 test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqlite3; ARGS=-update records their output
-	PATH="$$PATH:$(abspath $(BIN))" go test -tags scanners -count=1 -timeout 15m ./test/scanners $(ARGS)
+	PATH="$$PATH:$(abspath $(BIN))" go test -tags e2e -count=1 -timeout 15m ./test/e2e/scanners $(ARGS)
 
 $(BIN)/grype:
 	GOBIN=$(abspath $(BIN)) go install github.com/anchore/grype/cmd/grype@$(GRYPE_VERSION)
@@ -209,7 +209,7 @@ $(BIN)/trivy:
 
 .PHONY: test-browser
 test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
-	go test -tags browser -count=1 -timeout 5m ./test/browser
+	go test -tags e2e -count=1 -timeout 5m ./test/e2e/browser
 
 .PHONY: docs
 docs: ## build the manual as a searchable site in .build/site; needs Debian's mkdocs and mkdocs-material
@@ -218,7 +218,7 @@ docs: ## build the manual as a searchable site in .build/site; needs Debian's mk
 .PHONY: screenshots
 screenshots: ## save pictures of every page of the web UI in .build/screenshots
 	rm -rf .build/screenshots && mkdir -p .build/screenshots
-	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots go test -tags browser -count=1 -run '^TestPages$$' ./test/browser
+	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots go test -tags e2e -count=1 -run '^TestPages$$' ./test/e2e/browser
 
 .PHONY: ci
 ci: ## everything, as CI does it

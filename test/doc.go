@@ -1,11 +1,11 @@
-// Package test checks the repository as a whole, so that reviewers don't have to. Its tests fail on a forbidden import,
-// a test that skips itself or sleeps on the real clock, a fuzz target without seeds, a broken link in the
-// documentation, a stored data format without a golden file, or an invalid example in deploy. Start reading at
-// TestConventions.
+// Package test has no code of its own. The directories below it are arranged by what their tests need:
 //
-// The directories below this one hold the test suites for whole clusters, and the programs that drive real processes,
-// containers and clients. Their shared helpers are in kit.
+//   - repo checks the repository itself, such as its imports, links and alerts.
+//   - integration and simulation run whole clusters inside the test process, and need nothing but Go.
+//   - e2e needs other programs or root. Those tests have the build tag e2e, and each suite has a Make target.
+//   - chaos injects faults into real processes, and bench compares speeds. Both are programs.
+//   - kit has the helpers that all tests share.
 //
-// Production code must not import any package below this directory. imports_test.go says which of them the tests of
-// other packages may use.
+// Production code must not import any of these packages. repo/imports_test.go says which of them the tests of other
+// packages may use.
 package test

@@ -20,7 +20,7 @@ import (
 // imageUser is the ID of the unprivileged user and group that the container runs as.
 const imageUser = 65532
 
-// imageConfig returns the runtime configuration of the container image. A test in test/release checks that this
+// imageConfig returns the runtime configuration of the container image. A test in test/e2e/release checks that this
 // configuration matches deploy/Dockerfile.local.
 func imageConfig() v1.Config {
 	return v1.Config{

@@ -15,7 +15,7 @@ import (
 	"time"
 	"unsafe"
 
-	"pier/test/process"
+	"pier/test/kit/process"
 )
 
 // cluster runs a process.Cluster on a network and on disks that can be made to fail, which requires root. The network

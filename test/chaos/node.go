@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/process"
+	"pier/test/kit/process"
 )
 
 // node is a Pier process together with its network namespace and its disk.

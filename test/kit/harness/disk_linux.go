@@ -1,4 +1,4 @@
-//go:build disks
+//go:build e2e
 
 package harness
 

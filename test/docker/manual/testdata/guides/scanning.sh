@@ -1,6 +1,0 @@
-node
-push team/app:1.4
-user root
-export GRYPE_STAND_IN=$SOURCE/test/scanners/testdata/bin/grype # pier scan doesn't pass on SOURCE
-instead_of_grype() { "$GRYPE_STAND_IN" "$@"; }
-#> fails pier scan team/app:1.4

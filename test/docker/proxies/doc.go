@@ -1,5 +1,0 @@
-// Package proxies tests the reverse proxy configurations in docs/guides/proxies.md with Debian's nginx, Caddy and
-// HAProxy. Start reading at TestProxies in proxies_test.go.
-//
-// The test has the build tag docker, like the other tests that need installed programs.
-package proxies

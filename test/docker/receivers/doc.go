@@ -1,5 +1,0 @@
-// Package receivers tests that Pier's webhooks work with a real receiver, the program in Debian's webhook package.
-// Start reading at TestDebianWebhookChecksTheSignature in webhook_test.go.
-//
-// The test has the build tag docker, like the other tests that need installed programs.
-package receivers

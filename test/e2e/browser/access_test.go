@@ -1,0 +1,94 @@
+//go:build e2e
+
+package browser
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+)
+
+// TestAccess lets a user push, and takes the right away again. Then it reads what the user did, and adds a robot.
+func TestAccess(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	alice, first, second := as(c, "alice"), c.Nodes[0], c.Nodes[1]
+	content, err := random.Image(1<<10, 1)
+	c.Must(err)
+	b := open(t)
+	for _, scripts := range []bool{true, false} {
+		repo := map[bool]string{true: "shop/app", false: "shop/plain"}[scripts]
+		image := host(second) + "/" + repo + ":1"
+		mayPush := func() bool { return remote.Write(alice.reference(image), content, alice.user) == nil }
+		if !scripts {
+			b.withoutScripts()
+		}
+		b.logIn(first, "root")
+		b.follow("Settings")
+		b.press("Check someone's access")
+		b.fill("User, robot or group", "alice")
+		b.enter("Repository", repo)
+		b.see("No: no grant allows it")
+		if mayPush() {
+			t.Fatal("alice can push without a grant")
+		}
+		b.follow("alice")
+		b.enter("Repositories", repo)
+		if !mayPush() {
+			t.Error("alice can't push with the new grant")
+		}
+		b.follow("Revoke push " + repo)
+		if mayPush() {
+			t.Error("alice can push with the revoked grant")
+		}
+
+		b.follow("Activity")
+		b.enter("Repository", repo)
+		b.see("alice pushed "+repo+":1", "alice could not pull from "+repo)
+
+		b.follow("Settings")
+		b.press("Add robot")
+		robot := "ci-" + strings.ReplaceAll(repo, "/", "-")
+		b.fill("Name", robot)
+		b.fill("Your password", passwordOf("root"))
+		b.enter("Repositories", repo)
+		b.see("Secret of " + robot)
+		secret := evaluate[string](b, "document.querySelector('.secret code').innerText")
+		if got := (account{c, remote.WithAuth(&authn.Basic{Username: robot, Password: secret})}).digest(
+			image); got == (v1.Hash{}) {
+			t.Errorf("%s can't log in with its secret", robot)
+		}
+	}
+}
+
+// TestTrash restores a tag whose name is in use again.
+func TestTrash(t *testing.T) {
+	t.Parallel()
+
+	c := start(t)
+	x, root := c.Nodes[0], as(c, "root")
+	var digests [2]v1.Hash
+	b := open(t)
+	b.logIn(x, "root")
+
+	for i := range digests {
+		digests[i] = root.pushRandom(host(x) + "/team/app:1")
+		if i == 0 {
+			b.visit(x.URL() + "/team/app:1")
+			b.press("Delete tag…")
+			b.follow("Delete")
+		}
+	}
+
+	b.follow("Trash")
+	b.follow("Restore team/app 1")
+	for tag, want := range map[string]v1.Hash{"1": digests[1], "1-old": digests[0]} {
+		if got := root.digest(host(x) + "/team/app:" + tag); got != want {
+			t.Errorf("after the restore, %s is %s, not %s", tag, got, want)
+		}
+	}
+}

@@ -1,0 +1,96 @@
+//go:build e2e
+
+package browser
+
+import (
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"pier/api/client"
+)
+
+// TestAccount makes and revokes a personal token, and changes the password, as a user without admin.
+func TestAccount(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	x, alice := c.Nodes[0], as(c, "alice")
+	image := host(x) + "/team/app:1"
+	alice.pushRandom(image)
+	pulls := func(password string) bool {
+		_, err := remote.Head(alice.reference(image), remote.WithAuth(&authn.Basic{Username: "alice", Password: password}))
+		return err == nil
+	}
+	b := open(t)
+	b.logIn(x, "alice")
+	b.press("Account and settings")
+	b.follow("Password and tokens")
+	password := passwordOf("alice")
+	for _, scripts := range []bool{true, false} {
+		if !scripts {
+			b.withoutScripts()
+		}
+		b.visit(x.URL() + "/-/account")
+		b.see("push team/**")
+		b.fill("Your password", password)
+		b.enter("Name", "laptop")
+		b.see("Token laptop")
+		token := evaluate[string](b, "document.querySelector('.secret code').innerText")
+		if !pulls(token) {
+			t.Error("the new token can't pull")
+		}
+		b.follow("Done")
+		b.press("Revoke laptop")
+		b.follow("Revoke")
+		if pulls(token) {
+			t.Error("the revoked token can pull")
+		}
+
+		next := password + "!"
+		change := func(current, again, want string) {
+			b.visit(x.URL() + "/-/account")
+			b.press("Change password…")
+			b.fill("Current password", current)
+			b.fill("New password", next)
+			b.enter("Repeat the new password", again)
+			b.see(want)
+		}
+		change("a wrong guess", next, "The current password is wrong")
+		change(password, next+"?", "The new passwords differ")
+		change(password, next, "Your password was changed.")
+		if pulls(password) || !pulls(next) {
+			t.Error("the password didn't change")
+		}
+		password = next
+	}
+}
+
+// TestExtendAndRevoke extends a robot, and revokes an invite.
+func TestExtendAndRevoke(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	x, ctx := c.Nodes[0], t.Context()
+	_, err := client.AddRobot.Do(ctx, x.Control(), client.RobotRequest{Name: "ci", TTL: "1h"})
+	c.Must(err)
+	_, err = client.CreateInvite.Do(ctx, x.Control(), client.InviteRequest{})
+	c.Must(err)
+	invites, err := client.ListInvites.Do(ctx, x.Control(), client.None{})
+	c.Must(err)
+
+	b := open(t)
+	b.logIn(x, "root")
+	b.visit(x.URL() + "/-/access/ci")
+	b.press("Extend…")
+	b.fill("Your password", passwordOf("root"))
+	b.follow("Extend")
+	if all, err := client.ListAccess.Do(ctx, x.Control(), client.None{}); err != nil ||
+		all.Principals[1].Name != "ci" || all.Principals[1].State != client.StateActive {
+		t.Errorf("after the extension: %+v, %v", all, err)
+	}
+	b.follow("Cluster")
+	b.follow("Revoke " + invites[0].ID)
+	if left, err := client.ListInvites.Do(ctx, x.Control(), client.None{}); err != nil || len(left) > 0 {
+		t.Errorf("after the revocation: %+v, %v", left, err)
+	}
+}

@@ -1,0 +1,47 @@
+//go:build e2e
+
+package browser
+
+import (
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"pier/api/client"
+)
+
+// TestHomeAndNamespace lets an owner find their namespace on a phone, visit its tabs, and add a robot there.
+func TestHomeAndNamespace(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	x := c.Nodes[0]
+
+	owner := client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/**"}
+	c.Must(client.AddGrant.Run(t.Context(), x.Control(), owner))
+	for _, repo := range []string{"pay/api", "team/app"} {
+		as(c, "alice").pushRandom(host(x) + "/" + repo + ":1")
+	}
+
+	b := open(t)
+	run(b, "resize", chromedp.EmulateViewport(390, 800))
+	b.logIn(x, "alice")
+	b.follow("Name")
+	b.enter("Filter by name", "api")
+	b.see("1 repository, 1 tag", "pay/api")
+	b.check("home")
+
+	b.follow("pay")
+	for _, name := range []string{"Policies", "Webhooks", "Signers", "Access"} {
+		b.follow(name)
+		b.check("namespace " + name)
+	}
+
+	b.press("Add robot")
+	b.fill("Name", "pay-ci")
+	b.enter("Your password", passwordOf("alice"))
+	b.see("Secret of pay-ci")
+
+	b.visit(x.URL() + "/pay/?tab=activity")
+	b.see("pay-ci", "pay/api:1")
+	b.check("namespace Activity")
+}

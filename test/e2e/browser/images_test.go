@@ -1,0 +1,87 @@
+//go:build e2e
+
+package browser
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+)
+
+// wantOnFirstScreen checks that a link or a button can be tapped without scrolling.
+func (b *tab) wantOnFirstScreen(name string) {
+	b.Helper()
+
+	script := fmt.Sprintf(`(box => scrollY === 0 && box.top >= 0 && box.bottom <= innerHeight &&
+		box.left >= 0 && box.right <= innerWidth)(%s.getBoundingClientRect())`, named(name))
+	if !evaluate[bool](b, script) {
+		b.Errorf("%q isn't on the first screen", name)
+	}
+}
+
+// TestImages pushes with a real client. Then it finds, copies, rolls back, deletes and restores tags in the browser.
+func TestImages(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	alice, first, second := as(c, "alice"), c.Nodes[0], c.Nodes[1]
+	b := open(t)
+	for _, scripts := range []bool{true, false} {
+		repo := map[bool]string{true: "team/app", false: "team/plain"}[scripts]
+		var images [2]v1.Image
+		for i := range images {
+			image, err := random.Image(1<<10, 2)
+			c.Must(err)
+			images[i] = image
+		}
+		latest := host(first) + "/" + repo + ":latest"
+		old := alice.push(host(first)+"/"+repo+":1.0", images[0])
+		alice.push(latest, images[0])
+		now := alice.push(host(second)+"/"+repo+":1.1", images[1])
+		alice.push(latest, images[1])
+
+		if !scripts {
+			b.withoutScripts()
+		}
+		b.logIn(first, "root")
+		b.enter("Find a repository, or paste an image name", repo[2:])
+		b.follow(repo)
+		b.see("docker pull " + host(first) + "/" + repo + ":1.1")
+		if scripts {
+			b.press("Copy")
+			b.see("Copied")
+			pulled := strings.TrimPrefix(b.clipboard(), "docker pull ")
+			if alice.digest(pulled) != now {
+				t.Errorf("the copied command pulls %s", pulled)
+			}
+		}
+
+		// On a phone, a rollback takes two taps and no scrolling.
+		run(b, "resize", chromedp.EmulateViewport(390, 660))
+		b.wantOnFirstScreen("Roll back…")
+		b.press("Roll back…")
+		b.see("Point " + repo + ":latest at 1.0 again?")
+		b.wantOnFirstScreen("Roll back latest")
+		b.follow("Roll back latest")
+		b.see("Rolled back: " + repo + ":latest")
+		if got := alice.digest(host(second) + "/" + repo + ":latest"); got != old {
+			t.Errorf("after the rollback, latest is %s, not %s", got, old)
+		}
+
+		run(b, "resize", chromedp.EmulateViewport(1280, 800))
+		b.follow("1.1")
+		b.press("Delete tag…")
+		b.follow("Delete")
+		b.followTab("history")
+		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != (v1.Hash{}) {
+			t.Errorf("the deleted tag is %s", got)
+		}
+		b.follow("Restore")
+		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != now {
+			t.Errorf("the restored tag is %s, not %s", got, now)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+//go:build e2e
+
+package browser
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/chromedp/cdproto/accessibility"
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"golang.org/x/sync/errgroup"
+)
+
+// TestPages checks the accessibility of every page on a desk and on a phone, light and dark, in English and Korean. It
+// saves pictures of them in the directory PIER_SCREENSHOTS.
+func TestPages(t *testing.T) {
+	t.Parallel()
+
+	pictures := os.Getenv("PIER_SCREENSHOTS")
+	all := examples()
+	site := serve(t, all)
+	b := open(t)
+
+	for _, language := range []string{"en", "ko"} {
+		call(b, network.SetExtraHTTPHeaders,
+			network.SetExtraHTTPHeadersParams{Headers: network.Headers{"Accept-Language": language}})
+
+		for _, e := range all {
+			b.visit(site.URL + "/" + e.name)
+			for _, width := range []int64{1280, 390} {
+				run(b, "resize", chromedp.EmulateViewport(width, 800))
+				for _, theme := range []string{"light", "dark"} {
+					call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+						Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}},
+					})
+
+					screen := fmt.Sprintf("%s-%d-%s", language, width, theme)
+					b.check(e.name + "-" + screen)
+					if pictures != "" {
+						b.savePictures(pictures, e.name, screen)
+					}
+				}
+			}
+
+			for _, fault := range append(b.unnamedControls(), b.focusFaults()...) {
+				t.Errorf("%s-%s: %s", e.name, language, fault)
+			}
+		}
+	}
+}
+
+// savePictures saves a picture of the whole page, and of its menus and dialogs unless an earlier page had them.
+func (b *tab) savePictures(directory, page, screen string) {
+	b.Helper()
+	path := func(name string) string { return filepath.Join(directory, name+"-"+screen+".png") }
+	save := func(name string) {
+		b.must(os.WriteFile(path(name), run(b, "picture", chromedp.FullScreenshot(100)), 0o644))
+	}
+	save(page)
+	for _, id := range evaluate[[]string](b, "[...document.querySelectorAll('[popover]')].map(menu => menu.id)") {
+		if _, err := os.Stat(path("menu-" + id)); err != nil {
+			menu := fmt.Sprintf("document.getElementById(%q)", id)
+			button := fmt.Sprintf("document.querySelector('[popovertarget=%s]')", id)
+			evaluate[bool](b, menu+".showPopover({ source: "+button+" }) ?? true")
+			save("menu-" + id)
+			evaluate[bool](b, menu+".hidePopover() ?? true")
+		}
+	}
+}
+
+// check fails the test if the page is hard to read or to use.
+func (b *tab) check(name string) {
+	b.Helper()
+	script, err := os.ReadFile("check.js")
+	b.must(err)
+	for _, fault := range evaluate[[]string](b, string(script)) {
+		b.Errorf("%s: %s", name, fault)
+	}
+}
+
+// unnamedControls returns the controls without a name for screen readers.
+func (b *tab) unnamedControls() (faults []string) {
+	b.Helper()
+	for _, n := range call(b, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{}).Nodes {
+		if n.Ignored || n.Role == nil || slices.Contains([]string{`"RootWebArea"`, `"main"`}, string(n.Role.Value)) ||
+			n.Name != nil && string(n.Name.Value) != `""` {
+			continue
+		}
+		for _, p := range n.Properties {
+			if p.Name == accessibility.PropertyNameFocusable && string(p.Value.Value) == "true" {
+				faults = append(faults, fmt.Sprintf("a %s has no name", n.Role.Value))
+			}
+		}
+	}
+	return faults
+}
+
+// focusFaults presses Tab until the focus has been everywhere. It must visit all visible controls in their order, and
+// show where it is.
+func (b *tab) focusFaults() []string {
+	b.Helper()
+	stops := evaluate[int](b, `(() => {
+		const stops = [...document.querySelectorAll('a, button, input, textarea, select, summary, code')]
+			.filter(e => e.type !== 'hidden' && e.checkVisibility() &&
+			(e.localName !== 'code' || e.scrollWidth > e.clientWidth))
+		window.left = stops.slice(stops.indexOf(document.activeElement) + 1) // a field may have the focus from the start
+		window.faults = []
+		document.addEventListener('focusin', ({ target }) => {
+			if (target !== left.shift()) faults.push('focused out of order: ' + target.outerHTML.slice(0, 120))
+			if (getComputedStyle(target).outlineStyle === 'none')
+				faults.push('the focus is invisible: ' + target.outerHTML.slice(0, 120))
+		})
+		return left.length
+	})()`)
+	b.holdTab(stops)
+	return evaluate[[]string](b, "faults.concat(left.map(e => 'never focused: ' + e.outerHTML.slice(0, 120)))")
+}
+
+// holdTab repeats the Tab key. It sends all key events at once, because the pages have thousands of controls, and the
+// browser would otherwise draw the focus on each of them.
+func (b *tab) holdTab(repeats int) {
+	b.Helper()
+	keyDown := *kb.Encode('\t')[0]
+
+	run(b, "hold Tab", chromedp.Func(func(ctx context.Context, target *chromedp.Target) error {
+		var group errgroup.Group
+		for range repeats {
+			group.Go(func() error {
+				_, err := cdp.Call(ctx, target, input.DispatchKeyEvent, keyDown)
+				return err
+			})
+		}
+		return group.Wait()
+	}))
+}

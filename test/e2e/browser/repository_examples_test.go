@@ -1,0 +1,87 @@
+//go:build e2e
+
+package browser
+
+import (
+	"time"
+
+	"pier/api/client"
+	"pier/api/html"
+)
+
+// repositoryTab returns one tab of a repository's page.
+func repositoryTab(tab string) html.Tags {
+	const readme = "# API\n\nRead the [runbook](https://example.org) **first**.\n\n    docker run platform/api\n\n" +
+		"## Settings\n\n| Variable | Default |\n|---|--:|\n| `PORT` | 8080 |\n\n- Orders\n- Payments\n\n> Search is optional."
+
+	return html.Tags{
+		Name: "platform/api", Count: 214, Bytes: 3400 * mega, Pulled: ago(4 * time.Minute), Tags: tags(), Next: "?before=7",
+		Description: "The public API of the shop: orders, payments and search.", HasBelow: true, MayDelete: true,
+		Histories: []*html.History{history()}, Trash: []client.Deleted{{
+			Repository: "platform/api", Tag: "2.13.5", Digest: digestOf("5"), Time: ago(3 * day), By: "mira",
+		}},
+		Tab: tab, MayManage: true, MayPush: true, MayChange: true, MayTag: true,
+		Rollbacks: []html.Rollback{{Tag: "latest", To: history().Moves[1]}, {Tag: "stable", To: history().Moves[2]}},
+		Texts:     client.RepositoryTexts{Description: "The public API of the shop", Readme: readme},
+		Access: html.RepositoryAccess{Grants: []client.Grant{
+			{Subject: "ci-deploy", Right: "push", Pattern: "platform/api"},
+			{Subject: "group:platform", Right: "owner", Pattern: "platform/**"},
+		}},
+		Policy: html.Policy{
+			Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
+			Deletes: true, KeepVersions: 10, SparseIndexes: true,
+			Quotas: []html.Quota{{Pattern: "platform/**", Used: 9 << 30, Limit: 50 << 30}},
+		},
+	}
+}
+
+// repositoryExamples are the pages that change repositories and their policies.
+func repositoryExamples() []example {
+	rule := func(name, value string) client.Rule { return client.Rule{Name: name, Values: []string{value}} }
+	rules := []client.Rule{rule("immutable", "v* 2.*"), rule("keep-last", "3")}
+	images := []html.Selected{
+		{Digest: digestOf("1"), Tags: []string{"2.13.9", "2.13", "stable"}},
+		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
+	}
+
+	return []example{
+		{"namespace", namespaceWith(platformRepositories()), func(f *html.Frame) {
+			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
+			f.Notice = append(html.Say(html.Renamed, "web/api", "platform/api"), html.Say(html.RulesEnded, "immutable v*")...)
+		}},
+		{"repository-readme", repositoryTab("readme"), nil},
+		{"repository-edit", repositoryTab("edit"), nil},
+		{"repository-history", repositoryTab("history"), nil},
+		{"repository-access", repositoryTab("access"), nil},
+		{"repository-settings", repositoryTab("settings"), nil},
+		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
+		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
+		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
+			{
+				Pattern: "**", Rules: []client.Rule{rule("undo", "30d"), rule("quota", "2.0 TiB")},
+				Quota: &html.Quota{Used: 700 << 30, Mirrored: 40 << 30, Limit: 2 << 40},
+			},
+			{Pattern: "platform/**", Rules: rules},
+		}}, nil},
+		{"policy", html.PolicyForm{
+			Pattern: "platform/**", Values: map[string]string{"keep-last": "3", "quota": "50 GiB", "sparse-indexes": "allowed"},
+			Exists: true,
+			Preview: &html.Preview{
+				Changes: map[string]string{"keep-last": "3", "immutable": ""},
+				PolicyEffect: client.PolicyEffect{
+					RuleChange: client.RuleChange{Ended: rules[:1], Began: rules[1:]},
+					Tags:       214, Deletes: 211,
+					Inversions: []client.Inversion{{Repository: "platform/api", Deleted: "1.12", Kept: "1.9"}},
+					Results: []client.PolicyResult{
+						{Repository: "platform/api", Tag: "1.12", Pushed: ago(9 * day), Pulled: ago(2 * day)},
+						{Repository: "platform/worker", Tag: images[1].Tags[0], Pushed: ago(30 * day)},
+					},
+				},
+			},
+		}, nil},
+		{"policy-wrong", html.PolicyForm{
+			Pattern: "web/**", Values: map[string]string{"quota": "much"},
+			Failure: `quota "much": want a size above zero, such as 500GiB`,
+		}, nil},
+	}
+}

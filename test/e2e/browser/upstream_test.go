@@ -1,0 +1,71 @@
+//go:build e2e
+
+package browser
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"pier/api/client"
+	"pier/test/kit/harness"
+	"pier/test/kit/wait"
+)
+
+// TestUpstream adds another cluster as an upstream with a delay, accepts a move, and moves its images in.
+func TestUpstream(t *testing.T) {
+	t.Parallel()
+	c, other := start(t), harness.StartWith(t, 1, harness.Options{Loopback: true})
+	first, there := c.Nodes[0], host(other.Nodes[0])
+	b := open(t)
+	b.logIn(first, "root")
+	b.follow("Add upstream")
+	b.fill("Registry", there)
+	b.fill("Prefix here", "hq")
+	b.enter("User", "acme")
+	b.see("credentials need both a user and a password")
+	b.fill("Password", "secret")
+	b.fill("Tags stay fresh for", "0")
+	b.enter("Delay", "3d")
+	b.see("Saved the upstream "+there, "answers")
+
+	root := as(c, "root")
+	as(other, "root").pushRandom(there + "/app:1")
+	pull := func() v1.Hash {
+		got, err := remote.Get(root.reference(host(first)+"/hq/app:1"), root.user)
+		c.Must(err)
+		return got.Digest
+	}
+	old := pull()
+	moved := as(other, "root").pushRandom(there + "/app:1")
+	if got := pull(); got != old {
+		t.Errorf("the tag has moved to %s without a delay", got)
+	}
+	b.follow("Test")
+	b.see("answers in", "Waiting moves", moved.Hex[:12])
+	b.follow("Accept hq/app:1")
+	b.see("hq/app:1 points at " + moved.Hex[:12] + " now")
+	b.follow("Repositories below hq")
+	b.follow("hq/app")
+	b.see("Mirror of", there+"/app")
+	b.follow(there + "/app")
+
+	b.follow("Edit")
+	b.enter("Scheduled sync", "**")
+	as(other, "root").pushRandom(there + "/late:1")
+	b.follow("Remove…")
+	wait.Until(t, time.Minute, "the last pass has ended", func() error {
+		u, err := client.GetUpstream.Do(t.Context(), first.Control(), client.NameRequest{Name: there})
+		if err == nil && u.Due {
+			err = fmt.Errorf("it is at %+v", u.Copying)
+		}
+		return err
+	})
+	b.visit(evaluate[string](b, "location.href"))
+	b.follow("Remove")
+	b.see("Removed the upstream", "None yet.")
+	root.digest(host(first) + "/hq/late:1")
+}

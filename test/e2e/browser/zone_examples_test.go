@@ -1,0 +1,42 @@
+//go:build e2e
+
+package browser
+
+import (
+	"pier/api/client"
+	"pier/api/html"
+)
+
+// zonedCluster has three racks and a cache. One node has just got a larger disk.
+func zonedCluster() html.Cluster {
+	status := client.Status{
+		TakesPushes:     true,
+		CanFail:         2,
+		PullsCanFail:    2,
+		Replicas:        3,
+		Room:            820 << 30,
+		Copying:         &client.Copying{Missing: 1238, MissingBytes: 41 << 30, Surplus: 1238, Percent: 96},
+		UnderReplicated: true,
+		Settings:        &client.Replication{Replicas: 3},
+		Nodes:           healthyNodes("willow", "alder", "birch", "cedar", "elm", "fir", "oak"),
+	}
+	for _, zone := range []string{"office", "rack-1", "rack-2", "rack-3"} {
+		status.Zones = append(status.Zones, client.ZoneStatus{Name: zone, PushesSurvive: true, PullsSurvive: true})
+	}
+
+	nodes := status.Nodes
+	for i := range nodes {
+		nodes[i].Zone = status.Zones[(i+1)/2].Name
+		nodes[i].Capacity = 950 << 30
+		nodes[i].Blobs = int64(5200 + 17*i)
+	}
+
+	nodes[0].Capacity = 0
+	nodes[0].NeverVotes = true
+	nodes[0].CacheBytes = 87 << 30
+	nodes[1].Role = "leader"
+	nodes[4].BlobsMissing = 1238
+	nodes[4].Capacity = 2 << 40
+
+	return html.Cluster{Status: status, Self: "cedar", MayChange: true, MayCheck: true, Checked: true, Passed: 84}
+}

@@ -1,0 +1,233 @@
+package chart
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
+	"sigs.k8s.io/yaml"
+)
+
+const (
+	chart      = "../../../deploy/chart"
+	threeNodes = chart + "/examples/three-nodes.yaml"
+)
+
+var update = flag.Bool("update", false, "rewrite deploy/kubernetes.yaml")
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// run returns a program's standard output.
+func run(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.Command(program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %v: %v\n%s%s", program, args, err, out, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// oldestKubernetes is the oldest version that the chart allows. Helm 3 assumes 1.20 if `go install` has built it.
+const oldestKubernetes = "--kube-version=1.30.0"
+
+func render(t *testing.T, from, values string, more ...string) string {
+	t.Helper()
+	return run(t, "helm", append([]string{"template", "pier", from, oldestKubernetes, "-f", values}, more...)...)
+}
+
+// objects are those objects of a rendered chart that the tests look at.
+type objects struct {
+	nodes    appsv1.StatefulSet
+	settings corev1.ConfigMap
+	network  networkingv1.NetworkPolicy
+	pods     []corev1.PodTemplateSpec
+}
+
+// decode refuses unknown kinds and unknown fields. Kubernetes has no types for custom resources.
+func decode(t *testing.T, rendered string) (o objects) {
+	t.Helper()
+
+	for document := range strings.SplitSeq(rendered, "\n---\n") {
+		var head struct{ Kind string }
+		must(t, yaml.Unmarshal([]byte(document), &head))
+
+		job, custom := new(batchv1.CronJob), new(map[string]any)
+		scanner := new(appsv1.Deployment)
+		into := map[string]any{
+			"StatefulSet": &o.nodes, "ConfigMap": &o.settings, "CronJob": job, "Service": new(corev1.Service),
+			"PodDisruptionBudget": new(policyv1.PodDisruptionBudget), "Ingress": new(networkingv1.Ingress),
+			"ServiceAccount": new(corev1.ServiceAccount), "ClusterRole": new(rbacv1.ClusterRole),
+			"ClusterRoleBinding": new(rbacv1.ClusterRoleBinding), "NetworkPolicy": &o.network,
+			"HTTPRoute": custom, "PodMonitor": custom, "PrometheusRule": custom, "Deployment": scanner,
+		}[head.Kind]
+		if err := yaml.UnmarshalStrict([]byte(document), into); err != nil || into == nil {
+			t.Fatalf("%v in\n%s", err, document)
+		}
+
+		if head.Kind == "Deployment" {
+			o.pods = append(o.pods, scanner.Spec.Template)
+		}
+		if head.Kind == "CronJob" {
+			o.pods = append(o.pods, job.Spec.JobTemplate.Spec.Template)
+		}
+	}
+
+	o.pods = append(o.pods, o.nodes.Spec.Template)
+	return o
+}
+
+func TestExamples(t *testing.T) {
+	examples, err := filepath.Glob(chart + "/examples/*.yaml")
+	must(t, err)
+
+	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	must(t, err)
+	restricted := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
+
+	dir := t.TempDir()
+	run(t, "helm", "package", chart, "--version", "9.0.0", "--app-version", "v9.0.0", "--destination", dir)
+
+	for _, values := range examples {
+		t.Run(filepath.Base(values), func(t *testing.T) {
+			run(t, "helm", "lint", "--strict", chart, oldestKubernetes, "-f", values)
+
+			rendered := render(t, chart, values)
+			if render(t, chart, values) != rendered {
+				t.Error("two renders differ")
+			}
+
+			o := decode(t, rendered)
+			for _, pod := range o.pods {
+				result := policy.AggregateCheckResults(checks.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec))
+				if !result.Allowed || len(pod.Spec.Containers) != 1 {
+					t.Errorf("a pod isn't restricted: %s", result.ForbiddenDetail())
+				}
+			}
+
+			next := decode(t, render(t, filepath.Join(dir, "pier-9.0.0.tgz"), values)).nodes.Spec
+			if next.Template = o.nodes.Spec.Template; !reflect.DeepEqual(next, o.nodes.Spec) {
+				t.Errorf("another version changes an immutable field: %+v", next)
+			}
+		})
+	}
+}
+
+// A rule without peers admits everyone, so an empty metricsFrom must not produce a rule.
+func TestNetworkPolicyOpensOnlyPublicPorts(t *testing.T) {
+	rendered := render(t, chart, threeNodes, "--set=networkPolicy.enabled=true,networkPolicy.publicPorts={5001}")
+
+	var public []int
+	for _, rule := range decode(t, rendered).network.Spec.Ingress {
+		for _, port := range rule.Ports {
+			if len(rule.From) == 0 {
+				public = append(public, port.Port.IntValue())
+			}
+		}
+	}
+
+	if !slices.Equal(public, []int{5000, 5001}) {
+		t.Errorf("the ports %v are open to everyone", public)
+	}
+}
+
+func TestNodesKnowThePublicURL(t *testing.T) {
+	const proxy = "settings.tls=,settings.trusted-proxies={10.0.0.0/8},"
+
+	for values, want := range map[string]any{
+		"service.port=5000": nil,
+		"service.port=443":  "https://r.lan",
+		"service.port=8443": "https://r.lan:8443",
+
+		proxy + "ingress.enabled=true":              "https://r.lan",
+		proxy + "httpRoute.enabled=true":            "https://r.lan",
+		proxy + "settings.public-url=https://p.lan": "https://p.lan",
+	} {
+		rendered := decode(t, render(t, chart, threeNodes, "--set=hostname=r.lan,"+values))
+
+		var settings map[string]any
+		must(t, yaml.Unmarshal([]byte(rendered.settings.Data["pier.yaml"]), &settings))
+		if got := settings["public-url"]; got != want {
+			t.Errorf("%s: public-url is %v, want %v", values, got, want)
+		}
+	}
+}
+
+func TestChartAsDependency(t *testing.T) {
+	const parentChart = "{apiVersion: v2, name: site, version: 1.0.0, " +
+		"dependencies: [{name: pier, version: '*', condition: pier.enabled}]}"
+	const parentValues = "pier: {image: {repository: pier}, hostname: r.lan, existingSecret: pier}"
+
+	parent := t.TempDir()
+	values := filepath.Join(parent, "values.yaml")
+	must(t, os.CopyFS(filepath.Join(parent, "charts", "pier"), os.DirFS(chart)))
+	must(t, os.WriteFile(filepath.Join(parent, "Chart.yaml"), []byte(parentChart), 0o644))
+	must(t, os.WriteFile(values, []byte(parentValues), 0o644))
+
+	for enabled, want := range map[string]bool{"true": true, "false": false} {
+		rendered := render(t, parent, values, "--set=pier.enabled="+enabled)
+		if got := strings.Contains(rendered, "kind: StatefulSet"); got != want {
+			t.Errorf("with pier.enabled=%s, the parent chart renders:\n%s", enabled, rendered)
+		}
+	}
+}
+
+func TestScalingRestartsNoPod(t *testing.T) {
+	three, five := decode(t, render(t, chart, threeNodes)), decode(t, render(t, chart, threeNodes, "--set=replicas=5"))
+	if !reflect.DeepEqual(three.nodes.Spec.Template, five.nodes.Spec.Template) {
+		t.Error("the pods of five nodes differ from those of three")
+	}
+}
+
+func TestWrongValuesAreRefused(t *testing.T) {
+	for value, want := range map[string]string{
+		"replica=5": "replica", "replicas=2": "replicas", "hostname=": "hostname", "settings.join=a": "sets join itself",
+		"ingress.enabled=true": "trusted-proxies", "inUse.enabled=true": "needs an existingSecret",
+		"scan.enabled=true,scan.existingSecret=s": "scan.image",
+	} {
+		out, err := exec.Command("helm", "template", "pier", chart, oldestKubernetes, "-f", threeNodes, "--set", value).
+			CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v: %.300s", value, err, out)
+		}
+	}
+}
+
+func TestCopiesAreUpToDate(t *testing.T) {
+	const manifest = "../../../deploy/kubernetes.yaml"
+	lines := strings.Split(render(t, chart, threeNodes, "--set=image.tag=latest"), "\n")
+	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" || strings.HasPrefix(line, "# Source:") })
+	want := "# Three nodes in Kubernetes: the output of deploy/chart for its example three-nodes.yaml.\n" +
+		"# Change the image and the host name, and create the Secret first, as docs/guides/kubernetes.md shows.\n" +
+		strings.Join(lines[1:], "\n") + "\n"
+	alerts, err := os.ReadFile("../../../deploy/monitoring/alerts.yaml")
+	must(t, err)
+	for path, want := range map[string]string{manifest: want, chart + "/files/alerts.yaml": string(alerts)} {
+		if *update {
+			must(t, os.WriteFile(path, []byte(want), 0o644))
+		}
+		if got, err := os.ReadFile(path); err != nil || string(got) != want {
+			t.Errorf("%s is out of date; run the test with -update (%v)", path, err)
+		}
+	}
+}

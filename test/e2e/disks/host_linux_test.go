@@ -1,0 +1,121 @@
+//go:build e2e
+
+package disks
+
+import (
+	"errors"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
+	"pier/internal/disk"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// A disk that is mounted on blobs/ alone can't take a push, and the node says so before a client tries.
+func TestHostWithAMountOnBlobs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		x.Stop()
+		blobs := filepath.Join(x.Dir, "blobs")
+		c.Must(syscall.Mount("tmpfs", blobs, "tmpfs", 0, ""))
+		defer func() { _ = syscall.Unmount(blobs, syscall.MNT_DETACH) }()
+		x.Start()
+		time.Sleep(10 * time.Second)
+		harness.WantFault(c, x, "cross-device")
+		c.Must(syscall.Unmount(blobs, syscall.MNT_DETACH))
+		c.WaitReady()
+	})
+}
+
+// The blobs fill their own disk, which is larger than that of the data directory.
+func TestHostWithTwoDisks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		large := t.TempDir()
+		harness.SmallDisk(t, large, 256<<20)
+		c := harness.StartOnDisks(t, 1, 48<<20, 100<<20, harness.Options{
+			Configure: func(_ *harness.Node, cfg *config.Config) { cfg.BlobDir = large },
+		})
+		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 80<<20)
+		c.Must(x.Push(img))
+		err := x.Push(harness.NewImage("team/app", "2", 80<<20))
+		if err == nil || !strings.Contains(err.Error(), "is full") {
+			t.Errorf("a push into the reserve: %v", err)
+		}
+		c.Must(x.Pull(img))
+
+		c.Must(syscall.Mount(large, large, "", syscall.MS_BIND, "")) // the first mount has files that are open for writing
+		defer func() { c.Must(syscall.Unmount(large, syscall.MNT_DETACH)) }()
+		c.Must(syscall.Mount("", large, "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_RDONLY, ""))
+		time.Sleep(time.Minute)
+		body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
+		if err != nil || !strings.Contains(string(body), large) || !strings.Contains(string(body), "read-only") {
+			t.Errorf("readyz: %s, %v", body, err)
+		}
+		c.Must(x.Pull(img))
+	})
+}
+
+// What root runs in the directories of the service's user leaves no file that this user can't use.
+func TestHostWhereRootRunsCommands(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const user = 65534
+		c, _ := harness.StartWithImage(t, 1)
+		x, backups := c.Nodes[0], t.TempDir()
+		x.Stop()
+		c.Must(filepath.WalkDir(x.Dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, user, user) }))
+		c.Must(os.Chown(backups, user, user))
+		key := filepath.Join(x.Dir, "root.key")
+		c.Must(os.WriteFile(key, nil, 0o600))
+
+		_, err := repair.Recover(x.Dir)
+		c.Must(err)
+		x.Start()
+		c.WaitReady()
+		c.Must(x.Push(harness.NewImage("team/app", "2", 1000)))
+		target, err := backup.Open(filepath.Join(backups, "new"), backup.Options{})
+		c.Must(err)
+		_, err = target.Run(t.Context(), x.Control(), func(done, total int64) {})
+		c.Must(err)
+		x.Stop()
+		for _, dir := range []string{x.Dir, backups} {
+			c.Must(filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+				if err == nil && (info.Sys().(*syscall.Stat_t).Uid == 0) != (path == key) {
+					t.Errorf("%s has the wrong owner", path)
+				}
+				return err
+			}))
+		}
+		x.Start()
+		c.WaitReady()
+	})
+}
+
+// The owner of a directory gets no other file of root by changing links or names while root's command runs.
+func TestHostWhereAUserTricksRoot(t *testing.T) {
+	mine, roots, link := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "link")
+	secret, old := filepath.Join(roots, "secret"), filepath.Join(mine, "old")
+	err := errors.Join(os.Chown(mine, 65534, 65534), os.Symlink(mine, link), os.WriteFile(secret, nil, 0o600),
+		os.WriteFile(old, nil, 0o600))
+	finish := disk.KeepOwner(link)
+	err = errors.Join(err, os.Remove(link), os.Symlink(roots, link), os.Link(secret, filepath.Join(mine, "second-name")),
+		os.Rename(old, old+"-renamed"), os.WriteFile(filepath.Join(mine, "new"), nil, 0o600), finish())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]int{roots: 0, secret: 0, old + "-renamed": 0, filepath.Join(mine, "new"): 65534} {
+		if got := disk.Owner(path); got != want {
+			t.Errorf("%s belongs to %d", path, got)
+		}
+	}
+}

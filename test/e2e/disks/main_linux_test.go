@@ -1,0 +1,11 @@
+//go:build e2e
+
+package disks
+
+import (
+	"testing"
+
+	"pier/test/kit/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }

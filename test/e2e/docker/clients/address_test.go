@@ -1,0 +1,164 @@
+//go:build e2e
+
+package clients
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/kit/wait"
+)
+
+// Each name of docs/guides/clients.md leads to all nodes, but in a different way.
+const (
+	severalAddresses = "several.lan:5000"
+	virtualAddress   = "virtual.lan:5000"
+	listOfNodes      = "list.lan:5000"
+)
+
+// TestOneAddress checks that clients can push and pull by the same name after a node has died, for each way that
+// docs/guides/clients.md describes. The node that dies is the first one that the name leads to. The log says how long
+// each client took.
+func TestOneAddress(t *testing.T) {
+	if !inLAN(t) {
+		return
+	}
+	must := must(t)
+	startEngines(t)
+	startNodes(t, severalAddresses, virtualAddress, listOfNodes)
+	must(attempt("/", nil, "10.99.0.100 virtual.lan\n10.99.0.12 list.lan\n", "sh",
+		"-c", "cat >>/etc/hosts && cp /etc/hosts /etc/hosts.before"))
+	startKeepalived(t)
+	first := holder(t)
+	resolve(t, first)
+	must(attempt("/", nil, "", "pier", append([]string{
+		"ca", "install", severalAddresses, virtualAddress, listOfNodes, "--fingerprint", fingerprint(t),
+	}, names()...)...))
+	docker, podman, ctr := newDocker(t, newKit(t)), newPodman(t, newKit(t)), newCtr(t, newKit(t))
+
+	list(t, first)
+	try := func(when, client string, c client, name string) {
+		t.Helper()
+		began, failed := time.Now(), 0
+		wait.Until(t, 2*time.Minute, client+" pushes to "+name, func() error {
+			_, err := c.push(name, "team/"+client)
+			if err != nil {
+				failed++
+			}
+			return err
+		})
+		pushed := time.Now()
+		must(c.pull(name, "team/"+client))
+		t.Logf("%s, %s at %s: push %.1f s (%d failed before), pull %.1f s",
+			when, client, name, pushed.Sub(began).Seconds(), failed, time.Since(pushed).Seconds())
+	}
+	all := func(when string) {
+		t.Helper()
+		try(when, "docker", docker, virtualAddress) // first, because only the first client waits until the address moves
+		try(when, "podman", podman, virtualAddress)
+		try(when, "containerd", ctr, virtualAddress)
+		try(when, "docker", docker, severalAddresses)
+		try(when, "podman", podman, severalAddresses)
+		try(when, "containerd", ctr, severalAddresses)
+		began := time.Now() // containerd pushes only to the first node of a list, but pulls from all
+		must(ctr.pull(listOfNodes, "team/containerd"))
+		t.Logf("%s, containerd at %s: pull %.1f s", when, listOfNodes, time.Since(began).Seconds())
+	}
+	all("all nodes are up")
+	dead := holder(t)
+	must(attempt("/", nil, "", "pkill", "-KILL", "-f", "^pier serve.*--name "+dead+" "))
+	all("the process on " + dead + " is dead")
+
+	startNode(t, dead, severalAddresses, virtualAddress, listOfNodes)
+	dead = holder(t)
+	resolve(t, dead)
+	list(t, dead)
+	must(attempt("/", nil, "", "ip", "link", "set", "port"+strings.TrimPrefix(dead, "node"), "down"))
+	all("the machine " + dead + " is gone")
+}
+
+// resolve makes severalAddresses resolve to all machines, in an order that begins with first.
+func resolve(t *testing.T, first string) {
+	t.Helper()
+	var hosts strings.Builder
+	for _, m := range startingWith(first) {
+		fmt.Fprintf(&hosts, "10.99.0.1%s several.lan\n", strings.TrimPrefix(m, "node"))
+	}
+	must(t)(attempt("/", nil, hosts.String(), "sh", "-c", "cat /etc/hosts.before - >/etc/hosts"))
+}
+
+// list configures containerd with all nodes for listOfNodes, in an order that begins with first.
+func list(t *testing.T, first string) {
+	t.Helper()
+	dir := "/etc/containerd/certs.d/" + listOfNodes
+	var hosts strings.Builder
+	for _, m := range startingWith(first) {
+		fmt.Fprintf(&hosts,
+			"[host.\"https://registry%s.lan:5000\"]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = \"%s/ca.crt\"\n",
+			strings.TrimPrefix(m, "node"), dir)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(hosts.String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func startingWith(first string) []string {
+	return append([]string{first}, slices.DeleteFunc(machines(), func(m string) bool { return m == first })...)
+}
+
+func fingerprint(t *testing.T) string {
+	t.Helper()
+	out := must(t)(on("node1", "pier", "ca", "-o", "json"))
+	_, rest, _ := strings.Cut(out, `"fingerprint": "`)
+	print, _, ok := strings.Cut(rest, `"`)
+	if !ok {
+		t.Fatalf("pier ca prints no fingerprint: %s", out)
+	}
+	return print
+}
+
+// startKeepalived runs deploy/keepalived.conf on every node, with this network's address and paths.
+func startKeepalived(t *testing.T) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(repository(t), "deploy", "keepalived.conf"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := must(t)(attempt("/", nil, "", "which", "pier"))
+	for _, m := range machines() {
+		conf := strings.NewReplacer("10.0.0.100/24", "10.99.0.100/24", "script_user pier ", "script_user root ",
+			"/usr/bin/pier", program, "/var/lib/pier", filepath.Join(home(m), "data")).Replace(string(text))
+		file := filepath.Join(home(m), "keepalived.conf")
+		if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		background(t, home(m), "keepalived on "+m, "ip", "netns", "exec", m, "keepalived",
+			"--dont-fork", "--log-console", "--vrrp", "--use-file", file, "--pid", file+".pid", "--vrrp_pid", file+".vrrp.pid")
+	}
+	holder(t)
+}
+
+// holder returns the machine that has the virtual address.
+func holder(t *testing.T) string {
+	t.Helper()
+	var found string
+	wait.Until(t, 60*time.Second, "one machine has the virtual address", func() error {
+		var have []string
+		for _, m := range machines() {
+			if out, err := on(m, "ip", "addr", "show", "eth0"); err == nil && strings.Contains(out, "10.99.0.100") {
+				have = append(have, m)
+			}
+		}
+		if len(have) != 1 {
+			return fmt.Errorf("%v have it", have)
+		}
+		found = have[0]
+		return nil
+	})
+	return found
+}

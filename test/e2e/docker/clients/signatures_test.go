@@ -1,0 +1,70 @@
+//go:build e2e
+
+package clients
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"testing"
+)
+
+// TestSignatures follows docs/guides/signatures.md. Cosign signs at one node, in both formats. Docker and Podman
+// pull at another one, as a user that may not push.
+func TestSignatures(t *testing.T) {
+	if !inLAN(t) {
+		return
+	}
+	startEngines(t)
+	startNodes(t)
+	must, node := must(t), names()
+	for _, user := range []string{"root", "kubelet"} {
+		must(attempt(home("node1"), nil, passwordOf(user)+"\n", "ip", "netns", "exec", "node1", "pier", "user", "add", user,
+			"--password-stdin"))
+	}
+	must(on("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
+	trustNodes(t)
+	ci := newKit(t).trusting()
+	ci.env = append(ci.env, "COSIGN_PASSWORD=")
+	for _, signer := range []string{"release", "checked"} {
+		must(ci.run("cosign", "generate-key-pair", "--output-key-prefix", signer))
+		must(on("node1", "pier", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
+	}
+	must(on("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
+	must(on("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
+	must(ci.enter(passwordOf("root"), "crane", "auth", "login", node[0], "-u", "root", "--password-stdin"))
+	cluster := newKit(t).trusting()
+	cluster.env = append(cluster.env, "REGISTRY_AUTH_FILE="+filepath.Join(cluster.home, ".docker", "config.json"))
+	must(cluster.enter(passwordOf("kubelet"), "docker", "login", "-u", "kubelet", "--password-stdin", node[1]))
+
+	sign := func(signer, image string, bundle bool) {
+		must(ci.run("cosign", "sign", "--key", signer+".key", "--yes", "--tlog-upload=false", "--use-signing-config=false",
+			fmt.Sprint("--new-bundle-format=", bundle), node[0]+"/"+image))
+	}
+	for image, bundle := range map[string]bool{"prod/tag:1": false, "prod/bundle:1": true, "prod/checked:1": true} {
+		must(ci.run("crane", "push", ci.layout, node[0]+"/"+image))
+		signer, policy := "release", `prod/\*\*`
+		if image == "prod/checked:1" {
+			sign(signer, image, bundle)
+			signer, policy = "checked", "prod/checked"
+		}
+		for _, engine := range []string{"docker", "podman"} {
+			refusedWith(t, cluster.env, engine+", unsigned image",
+				image+` is not signed by `+signer+` \(policy `+policy+`\)`, engine, "pull", node[1]+"/"+image)
+		}
+		sign(signer, image, bundle)
+		for _, engine := range []string{"docker", "podman"} {
+			must(cluster.run(engine, "pull", node[1]+"/"+image))
+		}
+		must(cluster.run("cosign", "verify", "--key", filepath.Join(ci.home, signer+".pub"), "--insecure-ignore-tlog",
+			fmt.Sprint("--new-bundle-format=", bundle), node[1]+"/"+image))
+		want(t, must(on("node3", "pier", "verify", image)), "is signed by "+signer)
+	}
+}
+
+// trustNodes installs the cluster's CA on the client.
+func trustNodes(t *testing.T) {
+	var ca struct{ Fingerprint string }
+	check(t, json.Unmarshal([]byte(must(t)(on("node1", "pier", "ca", "-o", "json"))), &ca))
+	must(t)(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], "--fingerprint", ca.Fingerprint))
+}

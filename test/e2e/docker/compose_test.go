@@ -1,0 +1,479 @@
+//go:build e2e
+
+package docker
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/kit/proxy"
+	"pier/test/kit/wait"
+)
+
+const healthLimit = 90 * time.Second
+
+// deployment is a Compose project of docker-compose.yml, in a copy of this repository.
+type deployment struct {
+	program []string
+	env     []string
+	dir     string
+}
+
+// nodes returns the services of docker-compose.yml, and ports the addresses that they publish.
+func nodes() []string { return []string{"node1", "node2", "node3"} }
+func ports() []string { return []string{"127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003"} }
+
+// cleanTree copies the tracked files to a new directory, like a fresh clone but with uncommitted changes.
+func cleanTree(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	script := `cd "$1" && git ls-files -z | tar -c --null -T - | tar -C "$2" -x`
+	if _, err := try("", nil, "sh", "-ec", script, "sh", repository(t), dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func (d deployment) compose(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := try(d.dir, d.env, d.program[0], append(d.program[1:], args...)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+func (d deployment) container(t *testing.T, node string) string {
+	t.Helper()
+	id := d.compose(t, "ps", "-q", node)
+	if id == "" {
+		t.Fatalf("%s has no container", node)
+	}
+	return id
+}
+
+// waitHealthy also waits until the engine reports every node as healthy. The engine checks that every five seconds.
+func (d deployment) waitHealthy(t *testing.T) {
+	t.Helper()
+	for _, node := range nodes() {
+		id := d.container(t, node)
+		wait.Until(t, healthLimit, node+" healthy", func() error { return healthy(id) })
+	}
+	d.waitAllNodes(t)
+}
+
+// waitAllNodes waits until every node accepts pushes and sees three live nodes.
+func (d deployment) waitAllNodes(t *testing.T) {
+	t.Helper()
+	for _, node := range nodes() {
+		id := d.container(t, node)
+		wait.Until(t, healthLimit, node+" ready", func() error {
+			_, err := try(d.dir, nil, "docker", "exec", id, "pier", "health", "--push")
+			return err
+		})
+	}
+	for _, node := range nodes() {
+		wait.Until(t, 30*time.Second, "three nodes in "+node+"'s cluster status", func() error {
+			s, err := d.status(t, node)
+			if err != nil {
+				return err
+			}
+			return s.check()
+		})
+	}
+}
+
+// status is what pier cluster status -o json prints.
+type status struct {
+	Leader          string
+	Quorum, Healthy bool
+	Nodes           []struct{ ID, Name, State, Role string }
+}
+
+// check returns an error unless the status shows three healthy nodes.
+func (s status) check() error {
+	names, leads := []string{}, 0
+	for _, n := range s.Nodes {
+		names = append(names, n.Name)
+		if n.State != "alive" {
+			return fmt.Errorf("%s is %s", n.Name, n.State)
+		}
+		if n.Role == "leader" && n.ID == s.Leader {
+			leads++
+		}
+	}
+	slices.Sort(names)
+	if !s.Quorum || !s.Healthy || leads != 1 || !slices.Equal(names, nodes()) {
+		return fmt.Errorf("%+v", s)
+	}
+	return nil
+}
+
+// status runs pier cluster status in a node's container. It returns an error if the cluster isn't healthy.
+func (d deployment) status(t *testing.T, node string) (status, error) {
+	t.Helper()
+	var s status
+	out, err := try(d.dir, nil, "docker", "exec", d.container(t, node), "pier", "cluster", "status", "-o", "json")
+	if err != nil {
+		return s, err
+	}
+	if err := json.Unmarshal([]byte(out), &s); err != nil {
+		return s, fmt.Errorf("%w in %q", err, out)
+	}
+	return s, nil
+}
+
+// leader returns the index of the leader.
+func (d deployment) leader(t *testing.T) int {
+	t.Helper()
+	s, err := d.status(t, "node1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range s.Nodes {
+		if n.ID == s.Leader {
+			return slices.Index(nodes(), n.Name)
+		}
+	}
+	t.Fatalf("there is no leader: %+v", s)
+	return -1
+}
+
+// pluginConfig returns the directory of a Docker client configuration with Compose v5 as a plugin.
+func pluginConfig(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dir, "cli-plugins"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(repository(t), ".build", "bin", "compose-v5")
+	if _, err := os.Stat(program); err != nil {
+		t.Fatalf("run .ci/clients first: %v", err)
+	}
+	if err := os.Symlink(program, filepath.Join(dir, "cli-plugins", "docker-compose")); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// oldCompose returns the path of Compose v1, which is a separate program.
+func oldCompose(t *testing.T) string {
+	t.Helper()
+	program, err := exec.LookPath("docker-compose")
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := try("", nil, program, "version", "--short")
+	if err != nil || !strings.HasPrefix(out, "1.") {
+		t.Fatalf("%s is version %q (%v), want 1.x", program, out, err)
+	}
+	return program
+}
+
+func TestCompose(t *testing.T) {
+	forgetStages(t)
+	dir := cleanTree(t)
+	built := buildAhead(t, dir)
+
+	for _, c := range []struct {
+		name     string
+		program  func(*testing.T) ([]string, []string)
+		scenario func(*testing.T, deployment)
+	}{
+		{"v5", func(t *testing.T) ([]string, []string) {
+			return []string{"docker", "compose"}, []string{"DOCKER_CONFIG=" + pluginConfig(t)}
+		}, fullScenario},
+		{"v1", func(t *testing.T) ([]string, []string) { return []string{oldCompose(t)}, nil }, shortScenario},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			program, env := c.program(t)
+			d := deployment{program: program, dir: dir, env: append(env, "COMPOSE_PROJECT_NAME="+prefix()+c.name)}
+			t.Cleanup(func() {
+				if t.Failed() {
+					logs, err := try(d.dir, d.env, program[0], append(program[1:], "logs", "--no-color", "--tail=60")...)
+					t.Logf("logs (%v):\n%s", err, logs)
+				}
+				d.compose(t, "down", "--volumes", "--timeout", "20")
+			})
+
+			c.scenario(t, d)
+			if !t.Failed() {
+				<-built
+				t.Run("the image is absent", func(t *testing.T) { builds(t, d) })
+			}
+		})
+	}
+}
+
+// buildAhead builds the image from source while other tests wait for nodes. The engine keeps the stages, so Compose's
+// own builds take seconds instead of minutes. .ci/run has built the first stage already, since that takes long on a
+// busy machine. The channel is closed at the end.
+func buildAhead(t *testing.T, dir string) <-chan struct{} {
+	name, done := prefix()+"-ahead:"+unique(t), make(chan struct{})
+	go func() {
+		defer close(done)
+		if _, err := try(dir, nil, "docker", "build", "-q", "-t", name, "-f", "deploy/Dockerfile", "."); err != nil {
+			t.Error(err)
+		}
+	}()
+	t.Cleanup(func() {
+		<-done
+		docker(t, "rmi", "-f", name)
+	})
+	return done
+}
+
+// builds starts a deployment without an image, so Compose has to build one. Then it removes both.
+func builds(t *testing.T, d deployment) {
+	d.compose(t, "down", "--volumes", "--timeout", "20")
+	kept := renameImage(t)
+	t.Cleanup(func() {
+		d.compose(t, "down", "--volumes", "--timeout", "20")
+		_, _ = try("", nil, "docker", "rmi", "-f", "pier") // fails if there was no build
+		docker(t, "tag", kept, "pier")
+	})
+	d.compose(t, "up", "-d")
+	d.waitHealthy(t)
+	built := docker(t, "inspect", "--format", "{{.Id}}", "pier")
+	if old := docker(t, "inspect", "--format", "{{.Id}}", kept); built == old {
+		t.Errorf("it runs the old image %s", old)
+	}
+	for _, node := range nodes() {
+		d.wantHardened(t, node, built)
+	}
+}
+
+// renameImage renames the image pier, and returns its new name.
+func renameImage(t *testing.T) string {
+	t.Helper()
+	kept := prefix() + "-kept:" + unique(t)
+	docker(t, "tag", "pier", kept)
+	t.Cleanup(func() { docker(t, "rmi", kept) })
+	docker(t, "rmi", "pier")
+	return kept
+}
+
+// forgetStages removes the unnamed images of build stages when the test ends.
+func forgetStages(t *testing.T) {
+	dangling := func() []string {
+		return strings.Fields(docker(t, "images", "-q", "--no-trunc", "--filter", "dangling=true"))
+	}
+	before := dangling()
+	t.Cleanup(func() {
+		for _, id := range dangling() {
+			if !slices.Contains(before, id) {
+				docker(t, "rmi", "-f", id)
+			}
+		}
+	})
+}
+
+// wantHardened checks a container's settings, and the user that its process runs as.
+func (d deployment) wantHardened(t *testing.T, node, image string) {
+	t.Helper()
+	id := d.container(t, node)
+	got := docker(t, "inspect",
+		"--format", "{{.Image}} {{.HostConfig.ReadonlyRootfs}} {{.Config.User}} {{.Config.Healthcheck.Test}}", id)
+	if want := image + " true 65532:65532 [CMD /pier health]"; got != want {
+		t.Errorf("%s is %q, want %q", node, got, want)
+	}
+	status, err := os.ReadFile(filepath.Join("/proc", docker(t, "inspect", "--format", "{{.State.Pid}}", id), "status"))
+	if err != nil || !strings.Contains(string(status), "\nUid:\t65532\t65532\t65532\t65532\n") {
+		t.Errorf("%s runs as (%v):\n%s", node, err, status)
+	}
+}
+
+// part is a part of a scenario. It leaves the deployment in the state that the next part expects.
+type part struct {
+	name string
+	run  func(*testing.T)
+}
+
+func runParts(t *testing.T, parts ...part) {
+	for _, p := range parts {
+		if !t.Run(p.name, p.run) {
+			return
+		}
+	}
+}
+
+// shortScenario leaves out what depends on Docker and Pier, but not on Compose.
+func shortScenario(t *testing.T, d deployment) {
+	runParts(t, d.starts(), d.moves(layered(t, 10, 300<<10)))
+}
+
+func fullScenario(t *testing.T, d deployment) {
+	small, large := layered(t, 10, 300<<10), layered(t, 1, 40<<20)
+	runParts(t,
+		part{"the commands of the README", d.followReadme},
+		d.starts(), d.moves(large), d.moves(small),
+		part{"every request to a random node", func(t *testing.T) { throughProxy(t, layered(t, 10, 300<<10), debian(t)) }},
+		part{"the node that took the push dies at once", func(t *testing.T) {
+			d.dieAfterPush(t, layered(t, 10, 300<<10))
+			d.dieAfterPush(t, layered(t, 1, 40<<20))
+		}},
+		part{"the leader crashes and pushes follow", func(t *testing.T) {
+			leader := d.leader(t)
+			crash(t, d.container(t, nodes()[leader]))
+
+			a, b := (leader+1)%3, (leader+2)%3
+			first, next := layered(t, 10, 300<<10), layered(t, 10, 300<<10)
+			first.push(t, ports()[a], repo("crashed:1"))
+			next.push(t, ports()[b], repo("crashed:2"))
+
+			d.waitAllNodes(t)
+			first.forget(t)
+			next.forget(t)
+			first.pull(t, ports()[leader], repo("crashed:1"))
+			next.pull(t, ports()[leader], repo("crashed:2"))
+		}},
+		part{"a container is killed and a push follows", func(t *testing.T) {
+			killed := d.container(t, "node2")
+			docker(t, "kill", killed)
+
+			i := layered(t, 10, 300<<10)
+			i.push(t, ports()[2], repo("killed:1"))
+
+			d.compose(t, "start", "node2")
+			d.waitAllNodes(t)
+			i.forget(t)
+			i.pull(t, ports()[1], repo("killed:1"))
+		}},
+		part{"the secret that they share is replaced", func(t *testing.T) {
+			out := docker(t, "exec", d.container(t, "node2"), "pier", "cluster", "secret", "rotate")
+			if !strings.Contains(out, "every node uses the new secret") {
+				t.Error(out)
+			}
+			d.waitHealthy(t)
+		}},
+		d.restarts(small),
+	)
+}
+
+func (d deployment) starts() part {
+	return part{"the nodes start from last to first, with the image there", d.startBackwards}
+}
+
+func (d deployment) moves(i image) part {
+	return part{"push to one, pull from the others", func(t *testing.T) {
+		i.push(t, ports()[0], repo("kept:1"))
+		i.forget(t)
+		i.pull(t, ports()[1], repo("kept:1"))
+		i.pull(t, ports()[2], repo("kept:1"))
+	}}
+}
+
+// restarts pulls an image that was pushed as kept:1.
+func (d deployment) restarts(kept image) part {
+	return part{"restart of all, and down and up with other addresses", func(t *testing.T) {
+		for _, restart := range []func(){
+			func() { d.compose(t, "restart", "--timeout", "20"); d.waitAllNodes(t) },
+			func() { d.changeAddresses(t) },
+		} {
+			restart()
+			for _, p := range ports() {
+				kept.pull(t, p, repo("kept:1"))
+			}
+		}
+		i := layered(t, 10, 300<<10)
+		i.push(t, ports()[1], repo("moved:1"))
+		i.forget(t)
+		i.pull(t, ports()[2], repo("moved:1"))
+	}}
+}
+
+// repo adds the prefix to a repository. .ci/run uses it to find images that an interrupted test left in the engine.
+func repo(ref string) string { return prefix() + "/" + ref }
+
+// startBackwards starts the nodes from last to first, and ignores Compose's dependencies between them.
+func (d deployment) startBackwards(t *testing.T) {
+	image := docker(t, "inspect", "--format", "{{.Id}}", "pier")
+	for _, node := range []string{"node3", "node2"} {
+		d.compose(t, "up", "-d", "--no-deps", node)
+		if _, err := try("", nil, "docker", "exec", d.container(t, node), "pier", "cluster", "status"); err == nil {
+			t.Errorf("%s reports a healthy cluster before the first node has started", node)
+		}
+	}
+	d.compose(t, "up", "-d")
+	d.waitHealthy(t)
+	for _, node := range nodes() {
+		d.wantHardened(t, node, image)
+	}
+	if now := docker(t, "inspect", "--format", "{{.Id}}", "pier"); now != image {
+		t.Errorf("an image was built: %s, there was %s", now, image)
+	}
+}
+
+// dieAfterPush kills a node right after it has accepted a push. The other nodes must serve the image while it is down.
+func (d deployment) dieAfterPush(t *testing.T, i image) {
+	id := d.container(t, "node1")
+	docker(t, "update", "--restart=no", id)
+	pid := processOf(t, id)
+	i.push(t, ports()[0], repo("orphan:1"), func() { kill(t, pid) })
+	i.forget(t)
+	i.pull(t, ports()[1], repo("orphan:1"))
+	i.pull(t, ports()[2], repo("orphan:1"))
+	docker(t, "update", "--restart=unless-stopped", id)
+	d.compose(t, "start", "node1")
+	d.waitAllNodes(t)
+	i.pull(t, ports()[0], repo("orphan:1"))
+}
+
+// changeAddresses removes everything except the volumes, and starts the nodes again with other addresses.
+func (d deployment) changeAddresses(t *testing.T) {
+	before := d.addresses(t)
+	d.compose(t, "down", "--timeout", "20")
+	docker(t, "network", "create", prefix()+"-taken") // takes the addresses that are free now
+	t.Cleanup(func() { docker(t, "network", "rm", prefix()+"-taken") })
+	d.compose(t, "up", "-d")
+	d.waitHealthy(t)
+	for i, address := range d.addresses(t) {
+		if slices.Contains(before, address) {
+			t.Errorf("%s still has one of the addresses %v", nodes()[i], before)
+		}
+	}
+}
+
+func (d deployment) addresses(t *testing.T) []string {
+	t.Helper()
+	var all []string
+	for _, node := range nodes() {
+		all = append(all,
+			docker(t, "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", d.container(t, node)))
+	}
+	return all
+}
+
+func throughProxy(t *testing.T, all ...image) {
+	var urls []string
+	for _, p := range ports() {
+		urls = append(urls, "http://"+p)
+	}
+
+	p, err := proxy.New(proxy.Config{Backends: urls})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	srv := httptest.NewServer(p)
+	defer srv.Close()
+	registry := strings.TrimPrefix(srv.URL, "http://")
+
+	for _, i := range all {
+		i.push(t, registry, repo("random:1"))
+		i.forget(t)
+		i.pull(t, registry, repo("random:1"))
+	}
+
+	if s := p.Stats(); s.Backend[0] == 0 || s.Backend[1] == 0 || s.Backend[2] == 0 || s.Failed > 0 || s.Retries > 0 {
+		t.Errorf("the proxy saw %+v", s)
+	}
+}

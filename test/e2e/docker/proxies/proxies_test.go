@@ -1,0 +1,141 @@
+//go:build e2e
+
+package proxies
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"pier/test/kit/ports"
+	"pier/test/kit/process"
+	"pier/test/kit/testca"
+	"pier/test/kit/wait"
+)
+
+const (
+	password = "a password for the test"
+	patience = 3 * time.Minute
+)
+
+// proxies have what each program needs around the manual's text, which takes the place of %s.
+var proxies = []struct{ heading, file, command string }{
+	{"nginx", "daemon off; pid pid; events {} http { access_log off; %s }", "/usr/sbin/nginx -e stderr -p . -c config"},
+	{"Caddy", "{\nadmin off\nauto_https disable_redirects\n}\n%s", "caddy run --adapter caddyfile --config config"},
+	{"HAProxy", "%s", "/usr/sbin/haproxy -db -f config"},
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Each proxy carries a login, a push and a pull. The test changes only ports and paths in the manual's text.
+func TestProxies(t *testing.T) {
+	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
+	must(t, err)
+
+	node := strings.TrimPrefix(startNode(t).URL, "http://")
+	ca := testca.NewCA("test", time.Hour)
+	pair := ca.Sign(&x509.Certificate{DNSNames: []string{"registry.lan"}})
+
+	var claim ports.Claim
+	defer claim.Release()
+
+	for _, p := range proxies {
+		t.Run(p.heading, func(t *testing.T) {
+			block := regexp.MustCompile("(?s)### " + p.heading + "\n.*?```\\w*\n(.*?)```").FindSubmatch(manual)
+			port, err := claim.Take()
+			if must(t, err); block == nil {
+				t.Fatal("the manual has no configuration")
+			}
+
+			dir, address := t.TempDir(), fmt.Sprint("127.0.0.1:", port)
+			config := strings.NewReplacer("127.0.0.1:5000", node, "/etc/ssl", dir, "listen 443", "listen "+address,
+				"bind :443", "bind "+address, "registry.lan {", fmt.Sprintf("registry.lan:%d {\nbind 127.0.0.1", port),
+			).Replace(string(block[1]))
+			for file, text := range map[string]string{
+				"config": fmt.Sprintf(p.file, config), "registry.crt": pair.PEM(), "registry.key": pair.KeyPEM(),
+				"registry.pem": pair.PEM() + pair.KeyPEM(),
+			} {
+				must(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
+			}
+
+			startProxy(t, dir, strings.Fields(p.command))
+			pushAndPull(t, ca, address, strings.ToLower(p.heading))
+		})
+	}
+}
+
+func startNode(t *testing.T) *process.Node {
+	c := process.StartForTest(t, process.Config{Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1/32"}})
+	_, err := c.Nodes[0].PierWithInput(t.Context(), password, "user", "add", "root", "--password-stdin")
+	must(t, err)
+	return c.Nodes[0]
+}
+
+func startProxy(t *testing.T, dir string, command []string) {
+	proxy := exec.CommandContext(t.Context(), command[0], command[1:]...)
+	proxy.Dir, proxy.Stderr, proxy.Env = dir, t.Output(), append(os.Environ(), "HOME="+dir)
+	proxy.Cancel = func() error { return proxy.Process.Signal(syscall.SIGTERM) } // so that nginx ends its workers
+	proxy.WaitDelay = time.Minute
+	must(t, proxy.Start())
+	t.Cleanup(func() { _ = proxy.Wait() })
+}
+
+// pushAndPull uses a layer that is larger than nginx's default limit for bodies.
+func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
+	roots := x509.NewCertPool()
+	roots.AddCert(ca.Certificate)
+	transport := &http.Transport{
+		TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, address)
+		},
+	}
+
+	wait.Until(t, patience, "the proxy", func() error {
+		resp, err := (&http.Client{Transport: transport}).Get("https://registry.lan/readyz")
+		if err != nil {
+			return err
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("it answers %s", resp.Status)
+		}
+		return nil
+	})
+
+	ref, err := name.ParseReference("registry.lan/" + repository + ":1")
+	must(t, err)
+	img, err := random.Image(3<<20, 1)
+	must(t, err)
+
+	if remote.Write(ref, img, remote.WithTransport(transport)) == nil {
+		t.Error("a push without a login was accepted")
+	}
+
+	login := remote.WithAuth(&authn.Basic{Username: "root", Password: password})
+	must(t, remote.Write(ref, img, remote.WithTransport(transport), login))
+	pulled, err := remote.Image(ref, remote.WithTransport(transport), login)
+	must(t, err)
+	must(t, validate.Image(pulled))
+}

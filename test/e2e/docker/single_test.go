@@ -1,0 +1,92 @@
+//go:build e2e
+
+package docker
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/kit/wait"
+)
+
+// TestClassicSteps follows the usual tutorial for private registries: start a container, push, pull.
+func TestClassicSteps(t *testing.T) {
+	name := prefix() + "-single-" + unique(t)
+	docker(t, "volume", "create", name)
+	t.Cleanup(func() { docker(t, "volume", "rm", name) })
+	docker(t, "run", "-d", "--name", name, "-p", "127.0.0.1::5000", "-v", name+":/data",
+		"--restart=always", "--read-only", "pier")
+	t.Cleanup(func() {
+		if t.Failed() {
+			logs, err := try("", nil, "sh", "-c", "docker logs --tail 60 "+name+" 2>&1")
+			t.Logf("logs (%v):\n%s", err, logs)
+		}
+		docker(t, "rm", "-f", name)
+	})
+	wait.Until(t, 60*time.Second, name+" healthy", func() error { return healthy(name) })
+	registry := docker(t, "port", name, "5000/tcp")
+
+	i := layered(t, 3, 100<<10)
+	i.push(t, registry, "mydocker:0.1")
+	for path, want := range map[string]string{
+		"/v2/_catalog":           `{"repositories":["mydocker"]}`,
+		"/v2/mydocker/tags/list": `{"name":"mydocker","tags":["0.1"]}`,
+	} {
+		got, err := get("http://" + registry + path)
+		if err != nil || got != want {
+			t.Errorf("%s says %q, %v; want %q", path, got, err, want)
+		}
+	}
+	i.forget(t)
+	i.pull(t, registry, "mydocker:0.1")
+
+	crash(t, name)
+	wait.Until(t, 60*time.Second, name+" healthy again", func() error {
+		if n := docker(t, "inspect", "--format", "{{.RestartCount}}", name); n != "1" {
+			return errors.New(n + " restarts")
+		}
+		return healthy(name)
+	})
+	i.pull(t, docker(t, "port", name, "5000/tcp"), "mydocker:0.1")
+	if out := docker(t, "exec", name, "pier", "cluster", "status"); !strings.Contains(out, "leader") {
+		t.Errorf("cluster status prints %q", out)
+	}
+	// The image has no shell, so a user couldn't correct the mode of the data directory.
+	if out := docker(t, "exec", name, "pier", "doctor", "--all"); !strings.Contains(out,
+		"the directory is not world-readable") {
+		t.Errorf("the doctor says %s", out)
+	}
+
+	// After a restart, a registry with users still accepts logins and pushes from its own machine.
+	if _, err := try("", nil, "sh",
+		"-c", "echo correct horse | docker exec -i "+name+" pier user add root --password-stdin"); err != nil {
+		t.Fatal(err)
+	}
+	docker(t, "restart", name)
+	wait.Until(t, 60*time.Second, name+" healthy with users", func() error { return healthy(name) })
+	registry = docker(t, "port", name, "5000/tcp")
+	docker(t, "login", "-u", "root", "-p", "correct horse", registry)
+	t.Cleanup(func() { docker(t, "logout", registry) })
+	layered(t, 1, 100<<10).push(t, registry, "mydocker:0.2")
+}
+
+func get(url string) (string, error) {
+	resp, err := (&http.Client{Timeout: 10 * time.Second}).Get(url)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return "", err
+	}
+	if resp.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s: %s", resp.Status, body)
+	}
+	return strings.TrimSpace(string(body)), nil
+}

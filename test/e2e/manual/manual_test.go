@@ -1,0 +1,163 @@
+//go:build e2e
+
+package manual
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestManual(t *testing.T) {
+	programs := programs(t)
+	for _, p := range pages(t) {
+		if !slices.ContainsFunc(p.blocks, block.runs) {
+			continue
+		}
+
+		t.Run(p.name, func(t *testing.T) {
+			t.Parallel()
+
+			first, hooks := readSetup(t, p.name)
+			r := &reader{T: t, shell: startShell(t, programs), page: p.name, hooks: hooks}
+			r.prepare("the beginning", "PAGE=$SOURCE/docs/"+p.name+".md\n"+first)
+
+			for _, b := range p.blocks {
+				if b.runs() {
+					r.runBlock(b)
+				}
+			}
+
+			if len(r.hooks) > 0 {
+				t.Errorf("testdata/%s.sh: no command is left for %q", p.name, r.hooks[0].heading)
+			}
+		})
+	}
+}
+
+// programs returns the paths of the programs that the system doesn't have.
+func programs(t *testing.T) []string {
+	dir := t.TempDir()
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "pier/cmd/pier", "filippo.io/age/cmd/age-keygen")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+
+	paths := []string{filepath.Join(dir, "pier"), filepath.Join(dir, "age-keygen")}
+	for _, name := range []string{"crane", "oras", "regctl", "helm", "cosign", "registry", "compose-v5"} {
+		path, err := exec.LookPath(filepath.Join(repository, ".build", "bin", name))
+		if err != nil {
+			path, err = exec.LookPath(name)
+		}
+		if err != nil {
+			t.Fatal("run .ci/clients first:", err)
+		}
+		paths = append(paths, path)
+	}
+
+	return paths
+}
+
+// hook is a part of a page's setup. The package's comment explains the headings.
+type hook struct{ heading, script string }
+
+func readSetup(t *testing.T, page string) (first string, hooks []hook) {
+	parts := strings.Split(read(t, "testdata/"+page+".sh"), "\n#> ")
+	for _, part := range parts[1:] {
+		heading, script, _ := strings.Cut(part, "\n")
+		hooks = append(hooks, hook{heading, script})
+	}
+	return parts[0], hooks
+}
+
+// reader follows one page.
+type reader struct {
+	*testing.T
+	shell *shell
+	page  string
+	hooks []hook // those that haven't run yet
+}
+
+// prepare runs a script that isn't from the manual.
+func (r *reader) prepare(what, script string) string {
+	out, err := r.shell.run("set -e\n" + script + "\nset +e")
+	if err != nil {
+		r.Fatalf("testdata/%s.sh: %s: %v\n%s", r.page, what, err, out)
+	}
+	return out
+}
+
+// take removes the next hook and returns it, if it has this kind and is for the command.
+func (r *reader) take(kind string, c command) (h hook, ok bool) {
+	if len(r.hooks) == 0 || !strings.HasPrefix(kind+" "+c.text, r.hooks[0].heading) {
+		return hook{}, false
+	}
+	h, r.hooks = r.hooks[0], r.hooks[1:]
+	return h, true
+}
+
+func (r *reader) runBlock(b block) {
+	r.prepare("stand-ins", "stand_ins "+strings.Join(b.standIns, " "))
+	for _, c := range b.commands {
+		if h, ok := r.take("before", c); ok {
+			r.prepare(h.heading, h.script)
+		}
+		out, err := r.runCommand(c)
+		if err != nil {
+			r.Fatalf("docs/%s.md:%d: %s: %v\n%s", r.page, c.line, c.text, err, out)
+		}
+		r.Logf("$ %s\n%s", c.text, out)
+		if word := missingWord(c.output, out); word != "" {
+			r.Errorf("docs/%s.md:%d: the output lacks %q. The page shows:\n%s", r.page, c.line, word, c.output)
+		}
+		if h, ok := r.take("after", c); ok {
+			r.prepare(h.heading, h.script)
+		}
+	}
+}
+
+func (r *reader) runCommand(c command) (string, error) {
+	if strings.Contains(c.output, "[y/N] y") {
+		r.prepare("the answer", "keys y")
+	}
+	line := "example '" + strings.ReplaceAll(c.text, "'", `'\''`)
+	if h, ok := r.take("background", c); ok {
+		r.prepare(h.heading, line+" >$OUTPUT 2>&1 &'\n"+h.script)
+		return r.shell.run("cat $OUTPUT")
+	}
+	out, err := r.shell.run(line + "'")
+	if h, ok := r.take("fails", c); ok {
+		if _, failed := err.(exitCode); !failed {
+			return out, fmt.Errorf("want an exit code other than 0, got %v", err)
+		}
+		r.prepare(h.heading, h.script)
+		return out, nil
+	}
+	return out, err
+}
+
+var (
+	word = regexp.MustCompile(`\w+`)
+	// varying matches the words that differ between runs, and the answer to a question.
+	varying = regexp.MustCompile(`\d|^(now|never|minutes?|seconds?|ago|ms|B|[KMG]iB|y)$`)
+)
+
+// missingWord returns the first word of shown that printed doesn't have in the same order, or "".
+func missingWord(shown, printed string) string {
+	rest := word.FindAllString(printed, -1)
+	for _, w := range slices.DeleteFunc(word.FindAllString(shown, -1), varying.MatchString) {
+		singular := strings.TrimRight(w, "es")
+		i := slices.IndexFunc(rest, func(p string) bool { return strings.TrimRight(p, "es") == singular })
+		if i < 0 {
+			return w
+		}
+		rest = rest[i+1:]
+	}
+	return ""
+}

@@ -1,0 +1,277 @@
+//go:build e2e
+
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"pier/api/client"
+	"pier/test/kit/process"
+)
+
+// During pushes, two nodes join by invite, the leader is removed, and another node leaves. The test uses the pier
+// commands and a common client library. No push fails, no blob is missing, and after each step the status of every
+// member is right.
+func TestMembershipUnderPushes(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	c := process.StartForTest(t, process.Config{Nodes: 3})
+	p := newPusher(ctx, t)
+	for _, n := range c.Nodes {
+		p.start(n)
+	}
+	for range 2 {
+		token := pier(ctx, t, c.Nodes[0], "cluster", "invite")
+		n, err := c.StartAlone(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pier(ctx, t, n, "cluster", "join", token)
+		if out, err := n.Pier(ctx, "cluster", "join", token); err == nil {
+			t.Errorf("an invite was accepted twice: %s", out)
+		}
+		p.start(n)
+		waitStatus(ctx, t, c.Nodes)
+	}
+
+	leader, err := c.Leader(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rest := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *process.Node) bool { return n == leader })
+	p.stop(leader) // clients of the leaving node first move to another
+	pier(ctx, t, rest[0], "cluster", "remove", leader.Name, "--yes")
+	waitStatus(ctx, t, rest)
+	wantOutside(ctx, t, leader)
+	if err := leader.Stop(); err != nil {
+		t.Errorf("the removed node: %v", err)
+	}
+
+	leaver := rest[1]
+	rest = slices.Delete(rest, 1, 2)
+	p.stop(leaver)
+	pier(ctx, t, leaver, "cluster", "leave")
+	if err := leaver.WaitEnd(ctx); err != nil {
+		t.Errorf("the node that left: %v", err)
+	}
+	waitStatus(ctx, t, rest)
+
+	for _, n := range rest {
+		p.stop(n)
+	}
+	waitStatus(ctx, t, rest, nothingMissing)
+	for _, img := range p.images {
+		for _, n := range rest {
+			if err := pull(ctx, n, img); err != nil {
+				t.Errorf("%s from %s: %v", img.ref, n.Name, err)
+			}
+		}
+	}
+	t.Logf("%d images were pushed", len(p.images))
+}
+
+// pier runs a command on a node, and fails the test if the command fails.
+func pier(ctx context.Context, t *testing.T, n *process.Node, args ...string) string {
+	t.Helper()
+	out, err := n.Pier(ctx, args...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// waitStatus waits until each member reports a healthy cluster of exactly these members, all with a vote and with the
+// same leader. more are additional checks of the status.
+func waitStatus(ctx context.Context, t *testing.T, members []*process.Node, more ...func(client.Status) error) {
+	t.Helper()
+
+	err := process.Poll(ctx, func() error {
+		leaders := map[string]bool{}
+		for _, n := range members {
+			s, err := n.Status(ctx)
+			if err == nil {
+				err = check(s, members)
+			}
+			for _, f := range more {
+				err = errors.Join(err, f(s))
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w", n.Name, err)
+			}
+			leaders[s.Leader] = true
+		}
+
+		if len(leaders) != 1 {
+			return fmt.Errorf("the members follow different leaders: %v", leaders)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func check(s client.Status, members []*process.Node) error {
+	var want, got []string
+	for _, m := range members {
+		want = append(want, m.Name+" "+m.URL)
+	}
+
+	leads := 0
+	for _, m := range s.Nodes {
+		got = append(got, m.Name+" http://"+m.API)
+		if m.Role == "leader" && m.ID == s.Leader {
+			leads++
+		} else if m.Role != "voter" {
+			return fmt.Errorf("%s is %s", m.Name, m.Role)
+		}
+		if m.State != "alive" {
+			return fmt.Errorf("%s is %s", m.Name, m.State)
+		}
+	}
+
+	slices.Sort(want)
+	slices.Sort(got)
+	if !slices.Equal(got, want) || leads != 1 || !s.Quorum || !s.Healthy {
+		return fmt.Errorf("want %v, the status is %+v", want, s)
+	}
+	return nil
+}
+
+func nothingMissing(s client.Status) error {
+	for _, m := range s.Nodes {
+		if m.BlobsMissing > 0 {
+			return fmt.Errorf("%s misses %d blobs", m.Name, m.BlobsMissing)
+		}
+	}
+	return nil
+}
+
+// wantOutside checks that a removed node knows that it was removed: it reports no healthy cluster, and accepts no push.
+func wantOutside(ctx context.Context, t *testing.T, n *process.Node) {
+	t.Helper()
+	err := process.Poll(ctx, func() error {
+		var exit *exec.ExitError
+		if s, err := n.Status(ctx); !errors.As(err, &exit) || s.Healthy || s.Quorum {
+			return fmt.Errorf("the removed node reports %+v (%v)", s, err)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	if img, err := push(ctx, n, 0); err == nil {
+		t.Errorf("a removed node accepted %s", img.ref)
+	}
+}
+
+// pushed is an image that a node has acknowledged.
+type pushed struct {
+	ref    name.Tag
+	digest v1.Hash
+}
+
+// in returns the image's reference at another node.
+func (p pushed) in(n *process.Node) (name.Tag, error) {
+	return name.NewTag(strings.TrimPrefix(n.URL, "http://")+"/"+p.ref.RepositoryStr()+":"+p.ref.TagStr(), name.Insecure)
+}
+
+// push pushes a new image through a node, with the same library as crane and only its retries.
+func push(ctx context.Context, n *process.Node, number int) (pushed, error) {
+	img, err := random.Image(20<<10, 3)
+	if err != nil {
+		return pushed{}, err
+	}
+	var p pushed
+	if p.digest, err = img.Digest(); err != nil {
+		return p, err
+	}
+	p.ref, err = name.NewTag(fmt.Sprintf("%s/team/%s:%d", strings.TrimPrefix(n.URL, "http://"), n.Name, number),
+		name.Insecure)
+	if err != nil {
+		return p, err
+	}
+	return p, remote.Write(p.ref, img, remote.WithContext(ctx))
+}
+
+// pull pulls an image from a node and checks every byte.
+func pull(ctx context.Context, n *process.Node, p pushed) error {
+	ref, err := p.in(n)
+	if err != nil {
+		return err
+	}
+	img, err := remote.Image(ref, remote.WithContext(ctx))
+	if err != nil {
+		return err
+	}
+	if got, err := img.Digest(); err != nil || got != p.digest {
+		return fmt.Errorf("it has %s (%v), pushed was %s", got, err, p.digest)
+	}
+	return validate.Image(img)
+}
+
+// pusher pushes through several nodes at once, until it is stopped for each of them.
+type pusher struct {
+	ctx   context.Context
+	t     *testing.T
+	stops map[*process.Node]func()
+
+	mu     sync.Mutex // guards what follows
+	images []pushed
+}
+
+func newPusher(ctx context.Context, t *testing.T) *pusher {
+	p := &pusher{ctx: ctx, t: t, stops: map[*process.Node]func(){}}
+	t.Cleanup(func() {
+		for n := range p.stops {
+			p.stop(n)
+		}
+	})
+	return p
+}
+
+func (p *pusher) start(n *process.Node) {
+	stop, ended := make(chan struct{}), make(chan struct{})
+	p.stops[n] = func() { close(stop); <-ended }
+
+	go func() {
+		defer close(ended)
+		for i := 0; ; i++ {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+
+			img, err := push(p.ctx, n, i)
+			if err != nil {
+				p.t.Errorf("push %d through %s: %v", i, n.Name, err)
+				return
+			}
+
+			p.mu.Lock()
+			p.images = append(p.images, img)
+			p.mu.Unlock()
+		}
+	}()
+}
+
+// stop ends the pushes through a node after the current one.
+func (p *pusher) stop(n *process.Node) {
+	p.stops[n]()
+	delete(p.stops, n)
+}

@@ -1,0 +1,88 @@
+//go:build e2e
+
+package release
+
+import (
+	"crypto/rand"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// run runs a program in the root of the repository, and returns its standard output.
+func run(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	var stderr strings.Builder
+	cmd.Dir, cmd.Stderr = "../../..", &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out)
+}
+
+func contains(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing in:\n%s", part, text)
+		}
+	}
+}
+
+func uniqueName() string { return "pierrelease-" + strings.ToLower(rand.Text()) }
+
+// create creates a container that is removed when the test ends.
+func create(t *testing.T, args ...string) string {
+	t.Helper()
+	name := uniqueName()
+	run(t, "docker", append([]string{"create", "--name", name, "--network", "none"}, args...)...)
+	t.Cleanup(func() { run(t, "docker", "rm", "--force", "--volumes", name) })
+	return name
+}
+
+func TestSecondRunIsEqualAndSigned(t *testing.T) {
+	first := run(t, "cat", "dist/SHA256SUMS")
+	contains(t, first, "darwin_arm64.tar.gz", "linux_amd64.cdx.json", "arm64.deb", "x86_64.rpm", "pier-image.tar")
+	home := t.TempDir()
+	if err := os.Chmod(home, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("GNUPGHOME", home)
+	t.Cleanup(func() { run(t, "gpgconf", "--kill", "gpg-agent") })
+	run(t, "gpg", "--batch", "--passphrase", "", "--quick-generate-key", "release-test", "ed25519")
+	signature := filepath.Join("dist", "SHA256SUMS.asc")
+	t.Cleanup(func() { run(t, "rm", "-f", signature) })
+
+	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v0.2.0 GPG_KEY=release-test")
+	if second := run(t, "cat", "dist/SHA256SUMS"); second != first {
+		t.Errorf("first run:\n%ssecond run:\n%s", first, second)
+	}
+	run(t, "gpg", "--verify", signature, "dist/SHA256SUMS")
+	run(t, "sh", "-c", "chmod -R go+rX dist && cd dist && sha256sum --check --strict SHA256SUMS")
+}
+
+func TestDeb(t *testing.T) {
+	container := create(t, "debian:bookworm-slim", "sh", "/deb.sh")
+	run(t, "docker", "cp", "dist/pier_0.2.0_amd64.deb", container+":/pier.deb")
+	run(t, "docker", "cp", "test/e2e/release/testdata/deb.sh", container+":/deb.sh")
+	run(t, "docker", "start", "--attach", container)
+}
+
+func TestLintian(t *testing.T) {
+	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.2.0_amd64.deb"))
+	contains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.2.0_arm64.deb"), "Architecture: arm64")
+}
+
+func TestRPM(t *testing.T) {
+	for _, arch := range []string{"x86_64", "aarch64"} {
+		name := "pier-0.2.0-1." + arch
+		path := "dist/" + name + ".rpm"
+		contains(t, run(t, "rpm", "-qp", path), name)
+		contains(t, run(t, "rpm", "-qp", "--configfiles", path), "/etc/pier/pier.yaml")
+		contains(t, run(t, "rpm", "-qp", "--list", path), "/usr/bin/pier\n", "/pier.service\n", "/pier-serve.1.gz\n")
+	}
+}

@@ -1,0 +1,104 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"flag"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/test/kit/process"
+)
+
+var update = flag.Bool("update", false, "add the backup and metrics of the previous version to testdata")
+
+// firstBackup predates createRecords.
+const firstBackup = "c7a92af4dbe6.tar"
+
+// This version restores the backup of each release. COMMIT.tar is the backup, and COMMIT.id names its image.
+func TestBackups(t *testing.T) {
+	newest := filepath.Join("testdata", previousCommit(t)[:12]+".tar")
+	if _, err := os.Stat(newest); err != nil && *update {
+		saveBackup(t, buildPrevious(t), newest)
+	}
+	archives, err := filepath.Glob("testdata/*.tar")
+	if err != nil || !slices.Contains(archives, newest) {
+		t.Fatalf("%s is missing (%v); run this test with -update", newest, err)
+	}
+	current := buildCurrent(t)
+	for _, archive := range archives {
+		t.Run(filepath.Base(archive), func(t *testing.T) { testRestore(t, current, archive) })
+	}
+}
+
+func idFile(archive string) string { return strings.TrimSuffix(archive, ".tar") + ".id" }
+
+func saveBackup(t *testing.T, p program, archive string) {
+	n := p.start(t, t.TempDir(), 1).Nodes[0]
+	img, id, err := newImage()
+	must(t, err)
+	must(t, login{}.push(t.Context(), n, "v1", img))
+
+	robot := login{"ci", configure(t, n, "http://127.0.0.1:1/hook")}
+	createRecords(t, n, robot)
+
+	r := &rollout{t: t, nodes: []*process.Node{n}, robot: robot}
+	vendor := mirrorImage(t, n)
+	r.useNamespace(p)
+	r.useScanner(p, vendor)
+	wantEveryKind(t, n)
+
+	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
+	must(t, err)
+	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
+	must(t, os.WriteFile(archive, []byte(backup), 0o644))
+}
+
+// restore verifies the backup in a directory, and starts a single node from it.
+func (p program) restore(t *testing.T, backup string) *process.Node {
+	t.Helper()
+
+	ctx, dir := t.Context(), t.TempDir()
+	_, err := p.run(ctx, "", "backup", "verify", backup)
+	must(t, err)
+	_, err = p.run(ctx, "", "restore", backup, "--data-dir", filepath.Join(dir, "n1"))
+	must(t, err)
+
+	return p.start(t, dir, 1).Nodes[0]
+}
+
+func testRestore(t *testing.T, p program, archive string) {
+	ctx, backup := t.Context(), t.TempDir()
+	unpack(t, archive, backup)
+	n := p.restore(t, backup)
+
+	wantRecords(t, n, configuredRecords)
+	switch filepath.Base(archive) {
+	case firstBackup:
+		wantRecords(t, n, map[string]string{"webhook ls": "deploy.example.org"})
+	case string(firstRelease) + ".tar":
+		wantRecords(t, n, lastingRecords)
+	default:
+		wantRecords(t, n, lastingRecords, teamRecords)
+	}
+
+	text, err := os.ReadFile(idFile(archive))
+	must(t, err)
+	alice, id := login{"alice", password}, strings.TrimSpace(string(text))
+	must(t, repeat(ctx, func(ctx context.Context) error { return alice.pull(ctx, n, "v1", id) }))
+	err = repeat(ctx, func(ctx context.Context) error { return login{}.pull(ctx, n, "v1", id) })
+	if !hasStatus(err, http.StatusUnauthorized) {
+		t.Errorf("a pull without a login: %v", err)
+	}
+	other, _, err := newImage()
+	must(t, err)
+	must(t, repeat(ctx, func(ctx context.Context) error { return alice.push(ctx, n, "v2", other) }))
+	if alice.push(ctx, n, "v1", other) == nil {
+		t.Error("the policy doesn't keep v1 from moving")
+	}
+}

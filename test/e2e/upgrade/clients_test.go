@@ -1,0 +1,188 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+const repository = "team/app"
+
+// pushFunc pushes an image through a node.
+type pushFunc func(ctx context.Context, n *process.Node, tag string, img v1.Image) error
+
+// login pushes and pulls with the same library as crane.
+type login struct{ user, secret string }
+
+func (l login) options(ctx context.Context) []remote.Option {
+	return []remote.Option{
+		remote.WithContext(ctx), remote.WithAuth(authn.FromConfig(authn.AuthConfig{Username: l.user, Password: l.secret})),
+	}
+}
+
+func reference(n *process.Node, tag string) (name.Tag, error) {
+	return name.NewTag(strings.TrimPrefix(n.URL, "http://")+"/"+repository+":"+tag, name.Insecure)
+}
+
+func (l login) push(ctx context.Context, n *process.Node, tag string, img v1.Image) error {
+	ref, err := reference(n, tag)
+	if err != nil {
+		return err
+	}
+	return remote.Write(ref, img, l.options(ctx)...)
+}
+
+// pull checks every byte of an image. id is the digest of its configuration, which covers the layers.
+func (l login) pull(ctx context.Context, n *process.Node, tag, id string) error {
+	ref, err := reference(n, tag)
+	if err != nil {
+		return err
+	}
+	img, err := remote.Image(ref, l.options(ctx)...)
+	if err != nil {
+		return err
+	}
+	if got, err := img.ConfigName(); err != nil || got.String() != id {
+		return fmt.Errorf("%s is the image %s (%v), want %s", ref, got, err, id)
+	}
+	return validate.Image(img)
+}
+
+// importWith returns a function that pushes with pier import.
+func importWith(t *testing.T, p program, token string) pushFunc {
+	file := filepath.Join(t.TempDir(), "image.tar")
+	return func(ctx context.Context, n *process.Node, tag string, img v1.Image) error {
+		ref, err := name.NewTag(repository + ":" + tag)
+		if err == nil {
+			err = tarball.WriteToFile(file, ref, img)
+		}
+		if err == nil {
+			_, err = p.run(ctx, token, "import", file, "--server", n.URL)
+		}
+		return err
+	}
+}
+
+// newImage returns a small random image and the digest of its configuration.
+func newImage() (v1.Image, string, error) {
+	img, err := random.Image(1<<10, 2)
+	if err != nil {
+		return nil, "", err
+	}
+	id, err := img.ConfigName()
+	return img, id.String(), err
+}
+
+func hasStatus(err error, statuses ...int) bool {
+	refusal, ok := errors.AsType[*transport.Error](err)
+	return ok && slices.Contains(statuses, refusal.StatusCode)
+}
+
+// repeat repeats a failed request, as clients do. No client repeats a request after its login was refused.
+func repeat(ctx context.Context, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		err := request(ctx)
+		if err == nil || hasStatus(err, http.StatusUnauthorized, http.StatusForbidden) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// pusher is a client that pushes new images through each node in turn.
+type pusher struct {
+	name   string
+	push   pushFunc
+	images map[string]string // the ID of each acknowledged tag
+}
+
+func newPusher(name string, push pushFunc) *pusher {
+	return &pusher{name: name, push: push, images: map[string]string{}}
+}
+
+// run pushes until done is closed, and then once more through each node.
+func (p *pusher) run(ctx context.Context, nodes []*process.Node, done <-chan struct{}) error {
+	for left := len(nodes); left > 0; {
+		if err := p.pushNext(ctx, nodes...); err != nil {
+			return err
+		}
+		select {
+		case <-done:
+			left--
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	return nil
+}
+
+// pushNext pushes one image. After a failure it tries the next node, as a client behind a load balancer would.
+func (p *pusher) pushNext(ctx context.Context, nodes ...*process.Node) error {
+	img, id, err := newImage()
+	if err != nil {
+		return err
+	}
+	tag := fmt.Sprintf("%s-%d", p.name, len(p.images))
+	turn := len(p.images)
+	err = repeat(ctx, func(ctx context.Context) error {
+		turn++
+		return p.push(ctx, nodes[turn%len(nodes)], tag, img)
+	})
+	if err != nil {
+		return fmt.Errorf("push %s: %w", tag, err)
+	}
+	p.images[tag] = id
+	return nil
+}
+
+// receiver keeps the requests of a webhook.
+type receiver struct {
+	mu     sync.Mutex
+	bodies strings.Builder
+}
+
+func (r *receiver) ServeHTTP(_ http.ResponseWriter, req *http.Request) {
+	body, _ := io.ReadAll(req.Body) // the sender repeats a broken request
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.bodies.Write(body)
+}
+
+func (r *receiver) await(t *testing.T, tag string) {
+	t.Helper()
+	wait.Until(t, patience, "the event of "+tag, func() error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if !strings.Contains(r.bodies.String(), `"`+tag+`"`) {
+			return errors.New("the webhook has not sent it")
+		}
+		return nil
+	})
+}

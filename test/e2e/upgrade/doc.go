@@ -1,0 +1,18 @@
+// Package upgrade tests compatibility with the previous release. The current version must run in one cluster with that
+// release, open its data directories, work with its command-line tool and restore its backups. The nodes are real
+// processes. Start reading at TestRollingUpgrade.
+//
+// The settings, metrics and OpenAPI description of every release must stay supported, not only those of the previous
+// one. Each release has a file testdata/COMMIT.metrics, which TestRollingUpgrade compares with real scrapes.
+// TestReleasedSettings and TestReleasedAPI read the references of the same commits from the history.
+//
+// The file named "previous" holds the commit of the last release, which the tests extract with `git archive` and build.
+// The tests have the build tag e2e, because they need the repository's history.
+//
+// After a release, write its commit to "previous", add its new kinds of records to createRecords and to
+// TestReleasedNames in package fsm, and add its backup and its metrics to testdata:
+//
+//	go test -tags e2e ./test/e2e/upgrade -run 'Backups|Rolling' -update
+//
+// Never change or remove a file in testdata, because every later version must stay compatible with it.
+package upgrade

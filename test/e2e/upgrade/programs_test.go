@@ -1,0 +1,169 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+// patience limits each wait. Only a failing test reaches it.
+const patience = 2 * time.Minute
+
+// program is a build of pier.
+type program struct{ version, path string }
+
+func previousCommit(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile("previous")
+	must(t, err)
+	return strings.TrimSpace(string(text))
+}
+
+func buildPrevious(t *testing.T) program {
+	t.Helper()
+	return buildRelease(t, release(previousCommit(t)))
+}
+
+func buildRelease(t *testing.T, r release) program {
+	t.Helper()
+
+	source, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
+	if _, err := output(exec.Command("git", "-C", "../../..", "archive", "-o", archive, string(r))); err != nil {
+		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
+	}
+	unpack(t, archive, source)
+	return build(t, "previous", source)
+}
+
+func buildCurrent(t *testing.T) program {
+	t.Helper()
+	return build(t, "current", "../../..")
+}
+
+// build uses -trimpath, so that both versions share their unchanged packages in Go's cache.
+func build(t *testing.T, version, source string) program {
+	t.Helper()
+	p := program{version: version, path: filepath.Join(t.TempDir(), "pier")}
+
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-buildvcs=false",
+		"-ldflags", "-s -w -X main.version="+version, "-o", p.path, "./cmd/pier")
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local") // the go.mod of 0.1.0 names a toolchain to download
+	_, err := output(cmd)
+	must(t, err)
+	return p
+}
+
+func unpack(t *testing.T, archive, dir string) {
+	t.Helper()
+	_, err := output(exec.Command("tar", "-x", "-f", archive, "-C", dir))
+	must(t, err)
+}
+
+// run runs a command without the caller's variables and saved logins. token is for --server, and may be empty.
+func (p program) run(ctx context.Context, token string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, p.path, args...)
+	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
+	cmd.Env = append(cmd.Env, "PATH="+os.Getenv("PATH")) // `pier scan --exec` needs a shell.
+	out, err := output(cmd)
+	if err != nil {
+		return out, fmt.Errorf("the %s version: %w", p.version, err)
+	}
+	return out, nil
+}
+
+// start starts a cluster in dir. It stops when the test ends.
+func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Host) *process.Cluster {
+	t.Helper()
+
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes, Hosts: hosts})
+	must(t, err)
+
+	t.Cleanup(func() {
+		if err := c.Stop(); err != nil {
+			t.Error(err)
+		}
+		for _, n := range c.Nodes {
+			for _, crash := range n.TakeCrashes() {
+				t.Error(crash)
+			}
+			if t.Failed() {
+				t.Logf("the log of %s ends with: %s", n.Name, n.LastLines(10))
+			}
+		}
+	})
+
+	return c
+}
+
+// password is the password of all users, also in the backups of testdata.
+const password = "correct horse battery"
+
+// confirming runs a command, and adds --yes only if the program asks for it, because earlier versions refuse that flag.
+func confirming(t *testing.T, n *process.Node, input, command string) (string, error) {
+	t.Helper()
+
+	out, err := n.PierWithInput(t.Context(), input, strings.Fields(command)...)
+	if err != nil && strings.Contains(err.Error(), "Add --yes") {
+		return n.PierWithInput(t.Context(), input, strings.Fields(command+" --yes")...)
+	}
+	return out, err
+}
+
+// configure adds users, a grant, a policy, a webhook and a robot. It returns the robot's secret.
+func configure(t *testing.T, n *process.Node, webhookURL string) (secret string) {
+	t.Helper()
+
+	for _, line := range []string{
+		"user add root --password-stdin",
+		"user add alice --password-stdin --group dev",
+		"access grant group:dev push team/**",
+		"policy set team/** --immutable v* --quota 1GiB",
+		"webhook add deploy " + webhookURL + " --registry registry.example.org",
+		"robot add ci --grant admin:** --grant push:**",
+	} {
+		wait.Until(t, patience, line, func() (err error) {
+			secret, err = n.PierWithInput(t.Context(), password, strings.Fields(line)...)
+			if err != nil && strings.Contains(err.Error(), "already") && !strings.HasPrefix(line, "robot") {
+				return nil // an attempt that timed out had its effect
+			} else if err != nil && strings.Contains(err.Error(), "already") {
+				secret, err = confirming(t, n, "", "robot rotate ci")
+			}
+			return err
+		})
+	}
+
+	return secret
+}
+
+// output returns the standard output of a command. Its error contains the standard error.
+func output(cmd *exec.Cmd) (string, error) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: %w: %s", cmd, err, stderr.Bytes())
+	}
+	return string(out), err
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

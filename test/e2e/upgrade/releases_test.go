@@ -1,0 +1,68 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// release is the abbreviated commit of a released version.
+type release string
+
+// firstRelease is version 0.1.0.
+const firstRelease release = "060eb24217de"
+
+// releases returns every release since 0.1.0. Each of them has a list of its metrics in testdata.
+func releases(t *testing.T) []release {
+	t.Helper()
+
+	files, err := filepath.Glob(release("*").metricsFile())
+	must(t, err)
+	if len(files) == 0 {
+		t.Fatal("testdata names no release")
+	}
+
+	var all []release
+	for _, file := range files {
+		all = append(all, release(strings.TrimSuffix(filepath.Base(file), ".metrics")))
+	}
+	return all
+}
+
+func (r release) metricsFile() string { return filepath.Join("testdata", string(r)+".metrics") }
+
+// read returns a file of the release from the repository's history.
+func (r release) read(t *testing.T, path string) string {
+	t.Helper()
+
+	text, err := output(exec.Command("git", "show", string(r)+":"+path))
+	if err != nil {
+		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
+	}
+	return text
+}
+
+// readReference returns one of the release's generated reference pages.
+func (r release) readReference(t *testing.T, page string) string {
+	t.Helper()
+
+	if r == firstRelease { // The manual of version 0.1.0 had no folders.
+		return r.read(t, "docs/"+page)
+	}
+	return r.read(t, "docs/reference/"+page)
+}
+
+// wantProblem checks that a comparison has found the planted problem. If want is empty, it must have found nothing.
+func wantProblem(t *testing.T, planted string, err error, want string) {
+	t.Helper()
+
+	switch {
+	case want == "" && err != nil:
+		t.Errorf("%s: a compatible change was reported: %v", planted, err)
+	case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
+		t.Errorf("%s: got %v, want %q", planted, err, want)
+	}
+}

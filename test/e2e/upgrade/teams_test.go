@@ -1,0 +1,280 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"pier/api/client"
+	"pier/test/kit/cosign"
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+var (
+	root = login{"root", password}
+	// chief has had the admin permission on team/** since version 0.1.0.
+	chief = login{"chief", password}
+	alice = login{"alice", password}
+)
+
+// The grants and policies of version 0.1.0 mean the same before, during and after an upgrade, except that an unknown
+// version suffix no longer displaces a release. Owners, scoped retention and the replicated audit log become available
+// when the last node has been upgraded.
+func TestUpgradeToTeams(t *testing.T) {
+	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
+	nodes := previous.start(t, t.TempDir(), 3).Nodes
+	first, last := nodes[0], nodes[2]
+	r := &rollout{t: t, nodes: nodes, robot: root}
+
+	createOldRules(t, first)
+	wantOldRules(t, first)
+	wantExpired(t, first, "1.2 1.3 build-1")
+
+	r.replace(first, current)
+	r.replace(nodes[1], current)
+	for _, leader := range []*process.Node{last, first} {
+		r.lead(leader)
+
+		for _, command := range teamCommands(t) {
+			wantNeedsUpgrade(t, first, command)
+		}
+
+		change(t, first, "", "access grant alice pull during/"+leader.Name)
+		change(t, first, "", "policy set during/"+leader.Name+" --keep-last 5")
+		wantAudited(t, nodes[1], client.AddGrant.Path, "during/"+leader.Name, false)
+		wantAudited(t, nodes[1], client.SetPolicy.Path, "during/"+leader.Name, false)
+		wantEqualStates(t, nodes)
+	}
+	wantOldRules(t, first)
+	wantOldRules(t, last)
+
+	r.replace(last, current)
+	wantOldRules(t, last)
+	wantExpired(t, last, "1.2 build-1")
+
+	change(t, first, "", "access limits --allow-host 127.0.0.1")
+	for _, command := range teamCommands(t) {
+		change(t, first, "", command)
+	}
+	wantAudited(t, last, client.AddGrant.Path, "during/"+first.Name, false)
+	wantAudited(t, last, client.AddRobot.Path, "team-ci", true)
+
+	// Now that the namespace has an owner, its admin still isn't one.
+	wantOwnerPowers(t, last, chief, http.StatusForbidden)
+	wantOwnerPowers(t, last, login{"olga", password}, http.StatusOK)
+	wantExpired(t, last, "1.2 build-1 pr-1")
+	wantEqualStates(t, nodes)
+}
+
+// teamCommands returns commands whose results a node of version 0.1.0 would misread.
+func teamCommands(t *testing.T) []string {
+	key := filepath.Join(t.TempDir(), "cosign.pub")
+	must(t, os.WriteFile(key, []byte(cosign.NewKey().Public()), 0o600))
+
+	return []string{
+		"access limits --public",
+		"access grant olga owner team/**",
+		"robot add lead --grant owner:team/**",
+		"robot add team-ci --namespace team --grant push:team/**",
+		"signer add qa --namespace team --key " + key,
+		"webhook add team-deploy http://127.0.0.1:1 --namespace team --registry registry.example.org",
+		"policy set team/** --namespace team --immutable stable",
+		"policy set ci/reviews --tags pr-* --keep-last 1",
+	}
+}
+
+func wantNeedsUpgrade(t *testing.T, n *process.Node, command string) {
+	t.Helper()
+
+	wait.Until(t, patience, command+" is refused", func() error {
+		_, err := confirming(t, n, "", command)
+		if err == nil {
+			t.Fatalf("pier %s succeeds although a node runs the previous version", command)
+		}
+
+		// A namespace's webhook needs an allowed host first, and allowing one needs the upgrade.
+		if strings.Contains(err.Error(), "needs a newer version") || strings.Contains(err.Error(), "--allow-host") {
+			return nil
+		}
+		return err
+	})
+}
+
+func createOldRules(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	for _, user := range []string{"root", "chief", "olga", "alice --group dev"} {
+		change(t, n, password, "user add --password-stdin "+user)
+	}
+
+	images := strings.Fields(`team/app:v1 team/sandbox:v1 other/app:1 ci/reviews:pr-1 ci/reviews:pr-2
+		ci/builds:v1 ci/builds:prod ci/builds:build-1 ci/builds:build-2 ci/builds:build-3
+		ci/versions:1.4 ci/versions:1.3 ci/versions:1.2 ci/versions:2.0-next.1 ci/versions:2.1-rc1`)
+	for _, image := range images {
+		must(t, repeat(t.Context(), func(ctx context.Context) error { return root.pushNew(ctx, n, image) }))
+	}
+
+	for _, command := range []string{
+		"access grant chief admin team/**",
+		"access grant group:dev push team/*",
+		"access grant authenticated pull ci/**",
+		"policy set ** --immutable v*",
+		"policy set team/sandbox --immutable frozen", // The longer pattern loosens the rule.
+		"policy set team/small --quota 1KiB",
+		"policy set ci/** --keep-last 2 --keep-tags prod",
+		"policy set ci/versions --keep-versions 2",
+	} {
+		change(t, n, "", command)
+	}
+}
+
+// wantOldRules checks that a node enforces the grants, immutable tags and quota of createOldRules.
+func wantOldRules(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	for _, push := range []struct {
+		caller         login
+		image, refusal string
+	}{
+		{alice, "team/app:dev", ""},
+		{alice, "team/deep/app:dev", "403 Forbidden"},
+		{alice, "ci/builds:dev", "DENIED"},
+		{chief, "team/deep/app:dev", ""},
+		{chief, "other/app:dev", "403 Forbidden"},
+		{alice, "team/app:v1", "immutable"},
+		{alice, "team/sandbox:v1", ""},
+		{alice, "team/small:dev", "quota"},
+	} {
+		wait.Until(t, patience, fmt.Sprintf("%s pushes %s", push.caller.user, push.image), func() error {
+			err := push.caller.pushNew(t.Context(), n, push.image)
+			if err == nil && push.refusal != "" {
+				t.Fatalf("%s lets %s push %s", n.Name, push.caller.user, push.image)
+			}
+			if push.refusal != "" && strings.Contains(err.Error(), push.refusal) {
+				return nil
+			}
+			return err
+		})
+	}
+
+	alice.wantStatus(t, n, http.StatusOK, "GET /v2/ci/builds/tags/list")
+	alice.wantStatus(t, n, http.StatusForbidden, "GET /v2/other/app/tags/list")
+
+	const collect = `POST /api/v1/collection/now?repository=team/sandbox {"repository":"team/sandbox"}`
+	alice.wantStatus(t, n, http.StatusForbidden, collect)
+	chief.wantStatus(t, n, http.StatusOK, collect)
+	wantOwnerPowers(t, n, chief, http.StatusForbidden)
+}
+
+// wantOwnerPowers checks the status of requests that need the owner permission on team/**.
+func wantOwnerPowers(t *testing.T, n *process.Node, caller login, status int) {
+	t.Helper()
+
+	for _, request := range []string{
+		`GET /api/v1/access`,
+		`GET /api/v1/access/trust`,
+		`GET /api/v1/audit`,
+		`GET /api/v1/signers`,
+		`GET /api/v1/webhooks`,
+		`POST /api/v1/access/grant {"subject":"alice","right":"pull","pattern":"team/**"}`,
+		`POST /api/v1/access/robot/rotate {"name":"team-ci"}`,
+		`POST /api/v1/policy/set {"pattern":"team/app","keep_last":100}`,
+	} {
+		caller.wantStatus(t, n, status, request)
+	}
+}
+
+// wantExpired checks which tags below ci/ the stored policies would delete, according to a node.
+func wantExpired(t *testing.T, n *process.Node, want string) {
+	t.Helper()
+
+	var effect client.PolicyEffect
+	must(t, repeat(t.Context(), func(ctx context.Context) (err error) {
+		unchanged := client.PolicyTest{Policy: client.Policy{Pattern: "ci/**"}}
+		effect, err = client.TestPolicy.Do(ctx, control(n), unchanged)
+		return err
+	}))
+
+	var expired []string
+	for _, result := range effect.Results {
+		if !result.Keep {
+			expired = append(expired, result.Tag)
+		}
+	}
+
+	slices.Sort(expired)
+	if got := strings.Join(expired, " "); got != want {
+		t.Fatalf("%s would delete %q, want %q: %+v", n.Name, got, want, effect.Results)
+	}
+}
+
+// wantAudited checks that the audit log shows a successful call, from the replicated state or from a node's file.
+func wantAudited(t *testing.T, n *process.Node, path, target string, replicated bool) {
+	t.Helper()
+
+	matches := func(line client.AuditLine) bool {
+		isCall := strings.HasSuffix(line.Action, path) && strings.Contains(line.Target, target)
+		return isCall && line.Status == http.StatusOK && line.Replicated == replicated
+	}
+
+	wait.Until(t, patience, "the audit log has "+path+" "+target, func() error {
+		page, err := client.ReadAudit.Do(t.Context(), control(n), client.AuditRequest{Only: "changes", Limit: 1000})
+		if err != nil {
+			return err
+		}
+		if len(page.Unreachable) > 0 || !slices.ContainsFunc(page.Lines, matches) {
+			return fmt.Errorf("the log is %+v", page)
+		}
+		return nil
+	})
+}
+
+// pushNew pushes a new image, whose name has the form REPOSITORY:TAG.
+func (l login) pushNew(ctx context.Context, n *process.Node, image string) error {
+	ref, refErr := name.NewTag(strings.TrimPrefix(n.URL, "http://")+"/"+image, name.Insecure)
+	img, _, imageErr := newImage()
+	if err := errors.Join(refErr, imageErr); err != nil {
+		return err
+	}
+	return remote.Write(ref, img, l.options(ctx)...)
+}
+
+// wantStatus checks the status of a request of the form "METHOD PATH BODY". It retries while the node is unavailable.
+func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) {
+	t.Helper()
+
+	method, rest, _ := strings.Cut(text, " ")
+	path, body, _ := strings.Cut(rest, " ")
+
+	wait.Until(t, patience, text, func() error {
+		request, err := http.NewRequestWithContext(t.Context(), method, n.URL+path, strings.NewReader(body))
+		must(t, err)
+		request.SetBasicAuth(l.user, l.secret)
+
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+		must(t, response.Body.Close())
+
+		if response.StatusCode == http.StatusServiceUnavailable || response.StatusCode == http.StatusTooManyRequests {
+			return errors.New(response.Status)
+		}
+		if response.StatusCode != want {
+			t.Fatalf("%s as %s on %s: got %s, want %d", text, l.user, n.Name, response.Status, want)
+		}
+		return nil
+	})
+}

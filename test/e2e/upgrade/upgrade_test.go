@@ -1,0 +1,247 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"pier/api/client"
+	"pier/test/kit/ports"
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+// Three nodes of the previous version are upgraded one by one, rolled back, upgraded again, and finalized. Meanwhile
+// the commands of both versions and a common library push. Each version leads the other. After each step all states are
+// equal. At the end, the cluster still exports all released metrics, and every node serves every acknowledged image.
+func TestRollingUpgrade(t *testing.T) {
+	previous, current := buildPrevious(t), buildCurrent(t)
+	events := &receiver{}
+	server := httptest.NewServer(events)
+	t.Cleanup(server.Close)
+
+	var hosts []process.Host
+	for _, zone := range []string{"north", "south", "west"} {
+		hosts = append(hosts, process.Host{
+			Listen: ports.Address(t), ClusterListen: ports.Address(t), Args: []string{"--zone", zone},
+		})
+	}
+	nodes := previous.start(t, t.TempDir(), len(hosts), hosts...).Nodes
+
+	robot := login{"ci", configure(t, nodes[0], server.URL)}
+	createRecords(t, nodes[0], robot)
+	vendor := mirrorImage(t, nodes[0])
+
+	r := &rollout{t: t, nodes: nodes, robot: robot, programs: []program{previous, current}, pushers: []*pusher{
+		newPusher("previous", importWith(t, previous, robot.secret)),
+		newPusher("current", importWith(t, current, robot.secret)),
+		newPusher("library", robot.push),
+	}}
+	a, b, c := nodes[0], nodes[1], nodes[2]
+
+	r.useNamespace(previous)
+	r.useScanner(previous, vendor)
+	wantEveryKind(t, a)
+	wantPreviousMetrics(t, nodes)
+
+	r.step("upgrade the first node", func() { r.replace(a, current) })
+	r.step("an old node leads", func() { r.lead(c) })
+	r.step("a new node leads", func() { r.lead(a) })
+	wantPullsOfAllNodes(t, a)
+	r.step("upgrade the second node", func() { r.replace(b, current) })
+	wantNeedsUpgrade(t, a, "cluster finalize")
+	r.step("upgrade the last node", func() { r.replace(c, current) })
+	wantPendingUpgrade(t, a)
+
+	pendingBackup := t.TempDir()
+	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
+	r.step("back up the pending upgrade", func() { change(t, b, "", "backup "+pendingBackup) })
+
+	r.step("roll all nodes back", func() { r.replaceAll(previous) })
+	r.step("upgrade all nodes again", func() { r.replaceAll(current) })
+	wantPendingUpgrade(t, b)
+
+	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
+	r.step("the previous version is locked out", func() { r.wantLockedOut(a, previous, current) })
+	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
+
+	for _, n := range nodes {
+		wantEveryKind(t, n)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords)
+		wantNoAlarm(t, n)
+	}
+
+	backup := t.TempDir()
+	r.step("scan images again", func() { r.useScanner(current, vendor) })
+	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
+	wantReleasedMetrics(t, nodes)
+
+	for _, p := range slices.Concat(r.pushers, r.finished) {
+		t.Logf("%s has pushed %d images", p.name, len(p.images))
+		for tag, id := range p.images {
+			for _, n := range nodes {
+				must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.pull(ctx, n, tag, id) }))
+			}
+			events.await(t, tag)
+		}
+	}
+
+	wantRecords(t, previous.restore(t, pendingBackup), configuredRecords, lastingRecords, teamRecords)
+	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords)
+}
+
+// wantPendingUpgrade checks that the status succeeds, and that it names the remaining step, as does the doctor. The
+// doctor's exit code isn't checked, because the test's identity provider is unreachable.
+func wantPendingUpgrade(t *testing.T, n *process.Node) {
+	t.Helper()
+	wantRecords(t, n, map[string]string{"cluster status": "healthy finalize"})
+
+	if said := fmt.Sprint(n.Pier(t.Context(), "doctor")); !strings.Contains(said, "pier cluster finalize") {
+		t.Errorf("the doctor doesn't mention the pending step: %s", said)
+	}
+}
+
+// wantNoAlarm checks that a node has never taken its state for damaged or disputed.
+func wantNoAlarm(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	if alarm := n.StateAlarm(); alarm != "" {
+		t.Errorf("%s has raised a false alarm: %s", n.Name, alarm)
+	}
+}
+
+// rollout is a cluster with its clients.
+type rollout struct {
+	t        *testing.T
+	nodes    []*process.Node
+	robot    login
+	programs []program
+	pushers  []*pusher
+	finished []*pusher // clients that have pushed only once
+	granted  []string  // the patterns of the acknowledged grants
+}
+
+// step makes a change while all clients push. Then it uses the commands of both versions, and compares the states.
+func (r *rollout) step(what string, change func()) {
+	r.t.Log(what)
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var pushes errgroup.Group
+	defer func() { cancel(); _ = pushes.Wait() }() // for a change that fails the test
+	done := make(chan struct{})
+	for _, p := range r.pushers {
+		pushes.Go(func() error { return p.run(ctx, r.nodes, done) })
+	}
+	change()
+	close(done)
+	must(r.t, pushes.Wait())
+	wantEqualStates(r.t, r.nodes)
+	for _, n := range r.nodes {
+		for _, p := range r.programs {
+			r.useCommands(p, n)
+		}
+	}
+}
+
+// replace restarts a node with another program, as docs/upgrade.md describes. A push must succeed while the node is
+// down.
+func (r *rollout) replace(n *process.Node, p program) {
+	must(r.t, n.Stop())
+
+	meanwhile := newPusher(fmt.Sprint("meanwhile", len(r.finished)), r.robot.push)
+	must(r.t, meanwhile.pushNext(r.t.Context(), r.nodes...))
+	r.finished = append(r.finished, meanwhile)
+
+	n.SetBinary(p.path)
+	must(r.t, n.Start())
+
+	wait.Until(r.t, patience, n.Name+" runs the "+p.version+" version in a healthy cluster", func() error {
+		if crashes := n.TakeCrashes(); len(crashes) > 0 {
+			r.t.Fatal(crashes)
+		}
+		if err := n.CheckReady(r.t.Context()); err != nil {
+			return err
+		}
+
+		s, err := client.GetStatus.Do(r.t.Context(), control(n), client.None{})
+		replaced := func(m client.NodeStatus) bool { return m.Name == n.Name && m.Version == p.version }
+		if err == nil && (!s.Healthy || !slices.ContainsFunc(s.Nodes, replaced)) {
+			return fmt.Errorf("the status is %+v", s)
+		}
+		return err
+	})
+}
+
+func (r *rollout) replaceAll(p program) {
+	for _, n := range r.nodes {
+		r.replace(n, p)
+	}
+}
+
+// wantLockedOut checks that the previous version refuses a node's data directory, and does it no harm.
+func (r *rollout) wantLockedOut(n *process.Node, previous, current program) {
+	must(r.t, n.Stop())
+
+	_, err := previous.run(r.t.Context(), "", "serve", "--data-dir", n.DataDir, "--listen", "127.0.0.1:0")
+	wantProblem(r.t, "start the previous version", err, "a newer version of pier has written this state")
+
+	r.replace(n, current)
+}
+
+// lead makes a node the leader for at least one whole push. On a busy machine that may take several elections.
+func (r *rollout) lead(n *process.Node) {
+	ctx := r.t.Context()
+
+	term := func() (uint64, error) {
+		s, err := client.GetStatus.Do(ctx, control(n), client.None{})
+		leads := func(m client.NodeStatus) bool { return m.Name == n.Name && m.ID == s.Leader }
+		if err == nil && !slices.ContainsFunc(s.Nodes, leads) {
+			_, err = n.Pier(ctx, "cluster", "transfer", n.Name)
+			return 0, fmt.Errorf("%s is not the leader (transfer: %v)", n.Name, err)
+		}
+		return s.Term, err
+	}
+
+	p := newPusher("leader-"+n.Name, r.robot.push)
+	wait.Until(r.t, patience, n.Name+" leads during a push", func() error {
+		before, err := term()
+		if err != nil {
+			return err
+		}
+
+		must(r.t, p.pushNext(ctx, n))
+		after, err := term()
+		if err == nil && after != before {
+			return fmt.Errorf("the term has changed from %d to %d", before, after)
+		}
+		return err
+	})
+
+	r.finished = append(r.finished, p)
+}
+
+// useCommands lets a program add a grant through a node, and list all grants so far.
+func (r *rollout) useCommands(p program, n *process.Node) {
+	run := func(args ...string) (out string) {
+		must(r.t, repeat(r.t.Context(), func(ctx context.Context) (err error) {
+			out, err = p.run(ctx, r.robot.secret, append(args, "--server", n.URL)...)
+			return err
+		}))
+		return out
+	}
+	pattern := fmt.Sprintf("project%d/**", len(r.granted))
+	run("access", "grant", "alice", "pull", pattern)
+	r.granted = append(r.granted, pattern)
+	list := run("access", "ls")
+	for _, pattern := range r.granted {
+		if !strings.Contains(list, pattern) {
+			r.t.Fatalf("the %s version lists no grant on %s at %s:\n%s", p.version, pattern, n.Name, list)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package promises
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"pier/fsm"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// pushMany pushes n images, whose tags are numbers from 0.
+func pushMany(c *harness.Cluster, x *harness.Node, n int) (images []harness.Image) {
+	c.T.Helper()
+	for i := range n {
+		images = append(images, harness.NewImage("team/app", fmt.Sprint(i), 10))
+		c.Must(x.PushPatiently(images[i]))
+	}
+	return images
+}
+
+// A node was away for longer than the log covers. During pushes, it gets the state as a snapshot and then the blobs. It
+// doesn't bring back images that were deleted meanwhile.
+func TestAwayBeyondTheLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
+		gone := harness.NewImage("team/app", "gone", 10)
+		c.Must(c.Nodes[0].Push(gone))
+		c.Whole(gone)
+
+		away := c.Follower()
+		away.Stop()
+		c.Must(harness.DeleteImage(c.Leader(), gone))
+		images := pushMany(c, c.Leader(), 30)
+		harness.CutLog()
+
+		pushes := startPushes(t, c.Others(away))
+		c.Eventually("pushes go through", func() bool { return pushes.count() > 0 })
+
+		away.Start()
+		c.WaitReady()
+		if away.State().Installs() == 0 {
+			t.Error("no snapshot was installed, so this tested nothing")
+		}
+
+		c.Whole(append(images, pushes.stop()...)...)
+		checkStaysDeleted(c, gone)
+	})
+}
+
+// A node is killed repeatedly while it receives a snapshot. At the next start it still gets everything.
+func TestKillDuringSnapshotInstall(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
+		gone := harness.NewImage("team/app", "gone", 10)
+		c.Must(c.Nodes[0].Push(gone))
+		c.Whole(gone)
+
+		away := c.Follower()
+		away.Stop()
+		here := c.Leader()
+		c.Must(harness.DeleteImage(here, gone))
+		images := pushMany(c, here, 20)
+		harness.CutLog()
+
+		for range 2 {
+			for _, x := range c.Others(away) {
+				c.Net.Delay(x.Name, away.Name, 150*time.Millisecond) // per write, and the state needs many writes
+			}
+
+			away.Start()
+			c.Eventually("the node receives a snapshot", func() bool {
+				under, err := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*"))
+				return err == nil && len(under) > 0
+			})
+
+			away.Kill()
+			c.Net.Heal()
+		}
+
+		away.Start()
+		c.WaitReady()
+		c.Whole(images...)
+
+		if away.State().Installs() == 0 {
+			t.Error("no snapshot was installed, so this tested nothing")
+		}
+		if left, _ := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*")); len(left) > 0 {
+			t.Errorf("the broken installs left %v", left)
+		}
+
+		checkStaysDeleted(c, gone)
+		if _, err := away.State().ResolveTag(fsm.Repo("team/app"), fsm.Tag("19")); err != nil {
+			t.Error(err)
+		}
+	})
+}

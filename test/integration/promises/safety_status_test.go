@@ -1,0 +1,174 @@
+package promises
+
+import (
+	"bytes"
+	"os"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+func TestStatusRightAfterARemoval(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "", "", "--capacity=900TiB")
+		first, survivors, lost := c.Nodes[0], c.Nodes[:3], c.Nodes[3]
+		images := pushLarge(c, 8)
+		settle(c)
+		restart(c, slowly, survivors...)
+
+		kill(lost)
+		c.Must(remove(c, lost))
+
+		s := status(c, first)
+		if s.Healthy || !s.UnderReplicated || s.PullsCanFail != 0 || s.LacksLayers {
+			t.Errorf("while layers have one replica, the status is %+v", s)
+		}
+		if okToStop(c, "n1") && okToStop(c, "n2") && okToStop(c, "n3") {
+			t.Error("a node with the last replica of a layer may be stopped")
+		}
+
+		wantText(c, first, "/metrics",
+			`pier_tolerated_node_failures{operation="pull"} 0`, "pier_cluster_healthy 0", "pier_cluster_under_replicated 1")
+		wantText(c, first, "/-/cluster", "too few replicas", "0 of 3 nodes can fail before pulls stop")
+		wantFinding(c, "too few replicas")
+
+		restart(c, "--replication-rate=0", survivors...)
+		if s := settle(c); s.PullsCanFail != 1 {
+			t.Errorf("after the repair, the status is %+v", s)
+		}
+		wantReplicas(c, images, 2)
+	})
+}
+
+// nearlyFill leaves a node enough free space for manifests, but so little that it leaves layers to other nodes.
+func nearlyFill(x *harness.Node) {
+	const reserve = 272 << 20 // what the logs may take on a disk of this size
+
+	x.Disk.Resize(10 << 30)
+	x.Disk.Fill(reserve + 50<<20)
+}
+
+func TestStatusOfAFullSecondSite(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=3 --zone=main", "", "", "", "--zone=second --voter=false")
+		second := c.Nodes[3]
+		nearlyFill(second)
+		push(c, 3, 1000)
+		time.Sleep(15 * time.Second)
+
+		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].PullsSurvive || s.PullsCanFail != 2 {
+			t.Errorf("with all replicas at the main site, the status is %+v", s)
+		}
+
+		second.Disk.Free()
+		if s := settle(c); !s.Zones[0].PullsSurvive {
+			t.Errorf("after the second site has got free space, the status is %+v", s)
+		}
+	})
+}
+
+func TestSmallDiskIsNoFault(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "", "--capacity=900TiB")
+		nearlyFill(c.Nodes[2])
+		images := push(c, 3, 1000)
+
+		if s := settle(c); s.PullsCanFail != 1 || s.CanFail != 0 {
+			t.Errorf("while only two nodes take layers, the status is %+v", s)
+		}
+		wantReplicas(c, images, 2)
+	})
+}
+
+func TestPushesDontMakeTheStatusFlap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "", "--replication-rate=2MiB")
+		settle(c)
+
+		for range 15 {
+			pushLarge(c, 1)
+			if s := status(c, c.Nodes[1]); !s.Healthy || s.CanFail != 1 || s.PullsCanFail != 2 {
+				t.Fatalf("right after a push, the status is %+v", s)
+			}
+		}
+	})
+}
+
+// The grace period of a new upload keeps the cluster healthy, but promises no replica that doesn't exist.
+func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--write-quorum=1", "", slowly, slowly)
+		settle(c)
+		pushLarge(c, 1)
+
+		if s := status(c, c.Nodes[1]); !s.Healthy || s.PullsCanFail != 0 || okToStop(c, "n1") {
+			t.Errorf("right after the push, the status is %+v", s)
+		}
+
+		time.Sleep(model.UploadGrace)
+		if s := status(c, c.Nodes[1]); s.Healthy {
+			t.Errorf("after the grace period, the status is %+v", s)
+		}
+
+		restart(c, "--replication-rate=0", c.Nodes[1:]...)
+	})
+}
+
+func TestLastReplicaIsVerified(t *testing.T) {
+	for name, giveUpOthers := range map[string]func(*harness.Cluster){
+		"release": func(c *harness.Cluster) {
+			c.Must(set(c, client.ReplicationRequest{Replicas: new(1)}))
+			c.Eventually("the other node releases its replicas", func() bool {
+				return status(c, c.Nodes[0]).Nodes[1].Blobs == 0
+			})
+		},
+		"leave": func(c *harness.Cluster) {
+			c.Must(client.LeaveCluster.Run(c.T.Context(), c.Nodes[1].Control(), client.LeaveRequest{}))
+			c.Nodes[1].Kill()
+		},
+		"remove": func(c *harness.Cluster) {
+			c.Eventually("the node is removed", func() bool { return remove(c, c.Nodes[1]) == nil })
+			c.Nodes[1].Kill()
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			c := harness.StartWithFlags(t, "", "--capacity=900TiB", "--capacity=1MB")
+			image := push(c, 1, 2<<20)[0]
+			settle(c)
+
+			for d, content := range image.Blobs {
+				path := c.Nodes[0].BlobPath(d)
+				info, err := os.Stat(path)
+				c.Must(err)
+				c.Must(os.WriteFile(path, make([]byte, len(content)), 0o600))
+				c.Must(os.Chtimes(path, time.Time{}, info.ModTime()))
+			}
+
+			giveUpOthers(c)
+
+			for d, content := range image.Blobs {
+				if stored, err := os.ReadFile(c.Nodes[0].BlobPath(d)); !bytes.Equal(stored, content) {
+					t.Errorf("the last replica of %s is damaged (%v)", d, err)
+				}
+			}
+		})
+	}
+}
+
+// A node needs some free space above its reserve to take an upload, however small the reserve is.
+func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		c.Nodes[0].Disk.Resize(16 << 20)
+		c.Nodes[0].Disk.Fill(10 << 20) // 6 MiB above the reserve, which is a quarter of this disk
+
+		if !status(c, c.Nodes[0]).Nodes[0].DiskFull {
+			t.Fatal("the status doesn't call the disk full")
+		}
+		wantFinding(c, "the disk is full")
+	})
+}

@@ -1,0 +1,206 @@
+package promises
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+func TestSecondDrainIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := harness.StartWithImage(t, 3)
+		first := c.Nodes[0]
+		if !okToStop(c, "n2") || !okToStop(c, "n3") || okToStop(c, "n2,n3") {
+			t.Error("exactly one of three nodes should be free to stop")
+		}
+
+		c.Must(drain(c, first, c.Nodes[1]))
+		wantRefusal(t, drain(c, first, c.Nodes[2]), "n2 is drained")
+		wantRefusal(t, remove(c, c.Nodes[2]), "no quorum")
+
+		if okToStop(c, "n3") || !okToStop(c, "n2") {
+			t.Error("only the drained node should be free to stop")
+		}
+		if status(c, first).Nodes[2].Draining {
+			t.Error("a refused drain has left the node drained")
+		}
+
+		c.Must(client.DrainNode.Run(t.Context(), first.Control(), client.DrainRequest{Node: "n3", Force: true}))
+	})
+}
+
+func TestOneOfThreeOperatorsMayStopANode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := harness.StartWithImage(t, 3)
+
+		var approved atomic.Int32
+		var operators sync.WaitGroup
+		for _, x := range c.Nodes {
+			operators.Go(func() {
+				if drain(c, x, x) == nil {
+					approved.Add(1)
+				}
+			})
+		}
+		operators.Wait()
+
+		if approved.Load() != 1 {
+			t.Errorf("%d simultaneous drains were approved, want 1", approved.Load())
+		}
+	})
+}
+
+func TestFullDiskMakesAStopUnsafe(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := harness.StartWithImage(t, 3)
+		c.Nodes[2].Disk.Fill(0)
+		defer c.Nodes[2].Disk.Free()
+
+		wantRefusal(t, drain(c, c.Nodes[0], c.Nodes[1]), "n3 has a full disk")
+		c.Must(drain(c, c.Nodes[0], c.Nodes[2]))
+	})
+}
+
+func TestRemovingADeadNodeKeepsPushes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=b", "--zone=c", "--capacity=0 --voter=false")
+		kill(c.Nodes[2])
+
+		c.Must(remove(c, c.Nodes[2]))
+		wantReplicas(c, push(c, 1, 1000), 2)
+	})
+}
+
+func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "--capacity=1MB", "")
+		image := push(c, 1, 12<<20)[0]
+		settle(c)
+
+		small, leaver := c.Nodes[1], c.Nodes[2]
+		small.Disk.Resize(48 << 20)
+		small.Disk.Fill(23 << 20) // 11 MiB above the reserve, which is a quarter of this disk
+		defer small.Disk.Free()
+
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		go func() { _ = client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}) }()
+
+		c.Eventually("the status names the node without free space", func() bool {
+			return strings.Contains(status(c, c.Nodes[0]).Nodes[2].WaitingFor, "copy 1 blob (12 MiB); n2 has only")
+		})
+
+		for _, through := range c.Nodes { // the interrupted leave would take a second command's reservation back
+			wantRefusal(t, drain(c, through, leaver), "under way")
+		}
+
+		interrupt()
+		c.Eventually("the reservation ends", func() bool { return !status(c, c.Nodes[0]).Nodes[2].Draining })
+
+		c.Must(client.LeaveCluster.Run(t.Context(), leaver.Control(), client.LeaveRequest{Force: true}))
+		leaver.Kill()
+		c.Must(c.Nodes[0].PullPatiently(image))
+	})
+}
+
+func TestForcedLeaveStillCopiesWhatItCan(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB --replication-rate=10KiB")
+		images := pushLarge(c, 1)
+
+		c.Must(client.LeaveCluster.Run(t.Context(), c.Nodes[0].Control(), client.LeaveRequest{Force: true}))
+		c.Nodes[0].Kill()
+		wantReplicas(c, images, 1)
+	})
+}
+
+func isReadyForRestart(x *harness.Node) bool {
+	_, _, err := x.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
+	return err == nil
+}
+
+func TestRestartProbeWaitsForItsVoteAndItsBlobs(t *testing.T) {
+	for name, flags := range map[string]string{"vote": "", "blobs": " --replication-rate=4KiB"} {
+		bubble.Run(t, name, func(t *testing.T) {
+			c := harness.Start(t, 3)
+			images := pushLarge(c, 1)
+			replaced := c.Nodes[2]
+			replaced.Kill()
+			replaced.Wipe()
+			replaced.Flags = flags
+			replaced.Start()
+
+			c.Eventually("the new node is ready", func() bool { return isReadyForRestart(replaced) })
+			wantReplicas(c, images, 3)
+
+			c.Nodes[1].Stop()
+			push(c, 1, 1000)
+			if !isReadyForRestart(replaced) {
+				t.Error("the probe fails because another node is down")
+			}
+		})
+	}
+}
+
+func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
+		kill(c.Nodes[1])
+		restart(c, "", c.Nodes[2:]...)
+		time.Sleep(5 * time.Second)
+
+		for _, x := range c.Nodes[2:] {
+			if !isReadyForRestart(x) {
+				t.Errorf("%s isn't ready", x.Name)
+			}
+		}
+	})
+}
+
+// A drain lowers a write quorum that needs every node. Without a drain, the stop isn't safe.
+func TestDrainWithAWriteQuorumOfAllNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--write-quorum=3", "", "", "")
+		if okToStop(c, "n3") {
+			t.Error("a node may stop although pushes wait for it")
+		}
+
+		c.Must(drain(c, c.Nodes[0], c.Nodes[2]))
+		c.Nodes[2].Stop()
+		push(c, 1, 1000)
+	})
+}
+
+func TestDrainOfADeadNodeEnds(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB", "--capacity=1MB")
+		dead, through := c.Nodes[0], c.Nodes[1]
+		push(c, 1, 1000)
+		kill(dead)
+
+		wantRefusal(t, drain(c, through, dead), "start the node if it is down")
+		c.Must(client.DrainNode.Run(t.Context(), through.Control(), client.DrainRequest{Node: dead.Name, Force: true}))
+	})
+}
+
+// The status counts a drained node as long as it runs, so pushes must be able to use it.
+func TestDrainedNodeStandsInForAFullOne(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
+		c.Must(drain(c, c.Nodes[0], c.Nodes[1]))
+		c.Nodes[2].Disk.Fill(0)
+
+		if s := status(c, c.Nodes[0]); !s.TakesPushes {
+			t.Fatalf("the status is %+v", s)
+		}
+		c.Must(c.Nodes[0].Push(harness.NewImage("team/app", "1", 1000)))
+	})
+}

@@ -1,0 +1,105 @@
+package promises
+
+import (
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/blobsync/store"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// skipToScrubOf waits until the nodes have read the folder of a blob. They read one folder after the other in 30 days,
+// and the clock says which one. So they are stopped for most of that time.
+func skipToScrubOf(c *harness.Cluster, d digest.Digest) {
+	const month = 30 * 24 * time.Hour
+	const turn = month / store.Folders
+	folder, err := strconv.ParseInt(d.Encoded()[:2], 16, 0)
+	c.Must(err)
+	for _, x := range c.Nodes {
+		x.Stop()
+	}
+	time.Sleep(month - time.Duration(time.Now().UnixNano())%month + time.Duration(folder)*turn)
+	for _, x := range c.Nodes {
+		x.Start()
+	}
+	time.Sleep(turn)
+}
+
+// A node finds a damaged layer that nobody pulls, and replaces it: when it is asked to look, and by itself.
+func TestScrub(t *testing.T) {
+	t.Parallel()
+	for name, now := range map[string]bool{"now": true, "by itself": false} {
+		bubble.Run(t, name, func(t *testing.T) {
+			c := harness.StartConfigured(t, 2, harness.Calm)
+			img := harness.NewImage("team/app", "1", 100_000)
+			c.Must(c.Nodes[0].Push(img))
+			c.Whole(img)
+
+			d := img.AnyBlob()
+			good, err := os.ReadFile(c.Nodes[1].BlobPath(d))
+			c.Must(err)
+			rotten := append([]byte{good[0] ^ 1}, good[1:]...)
+			c.Must(os.WriteFile(c.Nodes[1].BlobPath(d), rotten, 0o600))
+
+			if now {
+				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+				if c.Must(err); len(all) != 2 || all[0].Node != c.Nodes[0].Name || all[0].Done+all[1].Done != 0 {
+					t.Errorf("at the beginning, the nodes report %+v", all)
+				}
+			} else {
+				skipToScrubOf(c, d)
+			}
+
+			c.Eventually("the layer is whole again", func() bool {
+				got, err := os.ReadFile(c.Nodes[1].BlobPath(d))
+				return err == nil && string(got) == string(good)
+			})
+
+			nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+			if c.Must(err); len(nodes) != 2 || nodes[0].Damaged+nodes[1].Damaged != 1 {
+				t.Errorf("the nodes report %+v", nodes)
+			}
+
+			if now {
+				c.Eventually("the nodes report the end of the check", func() bool {
+					nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+					return err == nil && !nodes[0].Checked.IsZero() && !nodes[1].Checked.IsZero()
+				})
+			}
+		})
+	}
+}
+
+// A restart doesn't end a check that the operator has started, and its end is remembered too.
+func TestScrubGoesOnAfterARestart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		c.Must(x.Push(harness.NewImage("team/app", "1", 4<<20))) // takes 80 ms to check
+
+		restart := func() {
+			x.Kill()
+			x.Start()
+			c.WaitReady()
+			time.Sleep(time.Second)
+		}
+
+		_, err := client.StartScrub.Do(t.Context(), x.Control(), client.None{})
+		c.Must(err)
+		time.Sleep(time.Millisecond)
+
+		for _, read := range []bool{true, false} {
+			restart()
+			nodes, err := client.GetScrub.Do(t.Context(), x.Control(), client.None{})
+			if err != nil || nodes[0].Checked.IsZero() || read != (nodes[0].Files > 0) {
+				t.Errorf("%+v, %v", nodes, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,11 @@
+// Package rules tests that every rule about images holds on every path by which content enters or leaves Pier.
+//
+// Start reading in table_test.go, which has a row for each rule. A row either tests a path, or says why the rule
+// doesn't apply to it. Each test runs twice, in new repositories. Without the rule, its action must succeed. With the
+// rule, the action must get the expected refusal, leave the repositories unchanged, and receive nothing of the image.
+//
+// The words in the table are functions: states_test.go has the initial states and the rules, and actions_test.go has
+// the actions. rules_test.go runs the table, with one node for each row. To run a single row:
+//
+//	go test ./test/integration/rules -run TestRules/quota
+package rules

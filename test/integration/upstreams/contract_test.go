@@ -1,0 +1,155 @@
+package upstreams
+
+import (
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/test/kit/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+func TestRegistries(t *testing.T) {
+	for _, p := range profiles() {
+		withEachMethod(t, p, checkContract)
+	}
+}
+
+// checkConnection runs the check behind `pier upstream test`.
+func checkConnection(s *site) {
+	if s.method == importing {
+		return
+	}
+
+	result, err := client.TestUpstream.Do(s.t.Context(), s.node.Control(), client.UpstreamName{Name: s.upstream})
+	s.must(err)
+	if result.Failure != "" {
+		s.fatalf("the connection test failed: %s", result.Failure)
+	}
+}
+
+// checkContract checks what must hold for every registry and every method.
+func checkContract(s *site) {
+	checkConnection(s)
+
+	// Typos affect no other repository, even if there are enough of them to look like an outage.
+	tool := s.publish("team/tool", "latest")
+	s.wantIsolated(tool, "taem/tool", "team/tol", "team/otol", "team/toool", "team/ttool")
+
+	// All tags, platforms and referrers arrive.
+	patterns := []string{"team/app", "team/tool"}
+	if s.hasCatalog {
+		patterns = []string{"team/*"}
+	}
+	older := s.publish("team/app", "1.0")
+	app := s.publishIndex("team/app", "latest")
+	s.mustTransfer(patterns...)
+	checkBlobHead(s, older)
+	s.wantCurrent(older, app, tool)
+	checkTagList(s, s.publish("team/app", "unpulled"))
+
+	// Pier follows moved tags, even if its token expires on the way.
+	app = s.publishIndex("team/app", "latest")
+	tool = s.publish("team/tool", "latest")
+	s.tokens.expireAt(strings.TrimPrefix(tagPath(tool.Image), "/v2"))
+	s.mustTransfer(patterns...)
+	s.wantCurrent(tool, app)
+}
+
+// checkBlobHead asks a pull-through cache about a blob whose size no cached manifest reveals.
+func checkBlobHead(s *site, r release) {
+	if s.method != pullThrough {
+		return
+	}
+
+	blob := r.AnyBlob()
+	blobPath := "/v2/" + s.local(r.Image).Repo + "/blobs/" + blob.String()
+	_, response, err := s.node.Want(http.StatusOK, http.MethodHead, blobPath, nil)
+	s.must(err)
+
+	if want := int64(len(r.Blobs[blob])); response.ContentLength != want {
+		s.fatalf("HEAD %s: got the size %d, want %d", blobPath, response.ContentLength, want)
+	}
+}
+
+// checkTagList checks that a pull-through cache lists a tag that only the upstream has.
+func checkTagList(s *site, r release) {
+	if s.method != pullThrough {
+		return
+	}
+
+	list, _, err := s.node.Want(http.StatusOK, http.MethodGet, "/v2/"+s.local(r.Image).Repo+"/tags/list", nil)
+	s.must(err)
+	if !strings.Contains(string(list), strconv.Quote(r.Tag)) {
+		s.fatalf("the tag %s is missing from %s", r.Tag, list)
+	}
+}
+
+// TestFallbacks uses invented registries in which the ping, HEAD and the referrers API all fail with one status.
+func TestFallbacks(t *testing.T) {
+	for _, status := range []int{401, 403, 404, 405, 429, 500} {
+		isTemporary := status == http.StatusTooManyRequests || status == http.StatusInternalServerError
+		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: isTemporary}
+		p.traits = []trait{
+			on(ping, fail(status)),
+			// Private ECR responds to expired credentials with 403 (rules_img#715).
+			bearer{realm: "/token", onBadToken: fail(http.StatusForbidden)}.authenticate,
+			on(anyHead, fail(status)),
+			on(referrers, fail(status)),
+		}
+		withEachMethod(t, p, checkContract)
+	}
+}
+
+func TestUnlistedReferrersAreReported(t *testing.T) {
+	p := profile{name: "500", traits: []trait{on(referrers, fail(http.StatusInternalServerError))}}
+
+	withEachMethod(t, p, func(s *site) {
+		app := s.publish("team/app", "latest")
+		result := s.transfer(app.Repo)
+		s.wantCurrent(app)
+
+		if s.method != pullThrough && !strings.Contains(result.text, "referrers") {
+			s.fatalf("the report doesn't mention the referrers: %s", result.text)
+		}
+	})
+}
+
+// GitHub limits requests by owner, so one popular repository can get 429 while the others work (trivy-db#442).
+func TestBusyRepository(t *testing.T) {
+	p := github()
+	p.traits = append(p.traits, at("/v2/scanner/db/manifests/latest", fail(http.StatusTooManyRequests)))
+
+	withEachMethod(t, p, func(s *site) {
+		busy := s.publish("scanner/db", "latest")
+		s.wantIsolated(s.publish("team/app", "latest"), busy.Repo)
+	})
+}
+
+func TestPullRateLimit(t *testing.T) {
+	withEachMethod(t, dockerHub(), func(s *site) {
+		old := s.publishIndex("library/app", "latest")
+		s.mustTransfer(old.Repo)
+		s.wantCurrent(old)
+
+		// An unchanged tag needs only a HEAD request, which works without any pulls left.
+		s.limitUsedUp.Store(true)
+		s.mustTransfer(old.Repo)
+		s.wantCurrent(old)
+
+		// Pier sees that the tag has moved, but must not announce an image that it can't deliver.
+		current := s.publishIndex("library/app", "latest")
+		result := s.transfer(current.Repo)
+		if s.method != pullThrough && len(result.failures) == 0 {
+			s.fatalf("the transfer reports no failure: %s", result.text)
+		}
+		s.wantServed(old)
+
+		s.renewLimit()
+		s.mustTransfer(current.Repo)
+		s.wantCurrent(current)
+	})
+}

@@ -1,0 +1,126 @@
+package harness
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/fsm"
+)
+
+// The helpers in this file test how a cluster frees space. Those that let time pass need the fake clock of a bubble.
+
+// ShortLog is a number of log entries that a few pushes exceed.
+const ShortLog = 16
+
+// CutLog waits until the nodes have cut their logs. Raft does that within twice its snapshot interval.
+func CutLog() { <-time.After(time.Minute) }
+
+// Calm makes an idle cluster cheaper, for tests in which hours pass.
+func Calm(_ *Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Second }
+
+// SkipHour begins the next hour of leases at once, as the leader does after an hour. Then it lets the other nodes
+// remove files, as they do once an hour. It is for tests that need days of leases. Without a leader it does nothing.
+func SkipHour(c *Cluster) {
+	c.T.Helper()
+
+	x := c.Nodes[rand.IntN(len(c.Nodes))]
+	hour, err := x.State().Hour()
+	c.Must(err)
+	sweep, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
+	c.Must(err)
+
+	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+	defer cancel()
+	if _, _, err = x.Cluster().Propose(ctx, sweep); err != nil {
+		return
+	}
+
+	for _, y := range c.Others(x) {
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+y.ID()+"/collect", nil)
+		c.Must(err)
+		if resp, err := x.Cluster().Transport().RoundTrip(r); err == nil {
+			_ = resp.Body.Close()
+		}
+	}
+}
+
+// PassTwoDays waits until the leader has applied the policies, which it does when it begins an hour. Then it skips
+// hours until all leases have ended.
+func PassTwoDays(c *Cluster) {
+	c.T.Helper()
+	<-time.After(time.Hour + 2*time.Minute)
+	for range 47 {
+		SkipHour(c)
+	}
+}
+
+// HoldsExactly waits until each node's disk has the blobs of the images and no other ones.
+func HoldsExactly(c *Cluster, images ...Image) {
+	c.T.Helper()
+	want := map[digest.Digest]bool{}
+	for _, img := range images {
+		for d := range img.Blobs {
+			want[d] = true
+		}
+	}
+	for _, x := range c.Nodes {
+		var have map[digest.Digest]bool
+		c.Eventually(x.Name+" holds exactly what tags lead to", func() bool {
+			have = x.Files()
+			return maps.Equal(have, want)
+		})
+	}
+	c.Whole(images...)
+}
+
+// DeleteImage deletes an image's tag, its manifest and its blobs.
+func DeleteImage(x *Node, img Image) error {
+	paths := []string{"manifests/" + img.Tag, "manifests/" + img.Digest.String()}
+	for d := range img.Blobs {
+		paths = append(paths, "blobs/"+d.String())
+	}
+	for _, p := range paths {
+		if _, _, err := x.Want(http.StatusAccepted, "DELETE", "/v2/"+img.Repo+"/"+p, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// WantFault checks that readiness, status, doctor, the metrics and the cluster's page all report a node's disk.
+func WantFault(c *Cluster, x *Node, cause string) {
+	c.T.Helper()
+
+	body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
+	if err != nil || !strings.Contains(string(body), cause) {
+		c.T.Errorf("readyz: %s, %v", body, err)
+	}
+
+	for path, want := range map[string]string{"/readyz": "ready", "/-/cluster": "disk fault"} {
+		if body, _, err := x.Want(http.StatusOK, "GET", path, nil); err != nil || !strings.Contains(string(body), want) {
+			c.T.Errorf("%s lacks %q: %v", path, want, err)
+		}
+	}
+
+	s, err := client.GetStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+	if err != nil || s.Healthy || !strings.Contains(s.Nodes[slices.Index(c.Nodes, x)].DiskFault, cause) {
+		c.T.Errorf("status: %+v, %v", s, err)
+	}
+
+	found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
+	if err != nil || !slices.ContainsFunc(found, func(f client.Finding) bool {
+		return f.Node == x.Name && f.Level == client.LevelProblem && strings.Contains(f.Message, cause) &&
+			strings.Contains(f.Message, x.Dir)
+	}) {
+		c.T.Errorf("doctor: %+v, %v", found, err)
+	}
+}

@@ -1,0 +1,217 @@
+package repo
+
+import (
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// floors are the layers of the architecture, from top to bottom. Each is a top-level directory. A package may import
+// only from its own layer and from lower ones.
+var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsync", "internal"}
+
+// arrows lists the packages of this module that each package may import, where "*" allows all of them. A package
+// without an entry follows the entry of its nearest parent directory, and may import nothing if there is none. In
+// addition, every package outside internal may import the packages inside it.
+var arrows = map[string][]string{
+	"internal":           {"internal/wait"},
+	"internal/boltfile":  {"internal/disk"},
+	"fsm":                {},
+	"cluster/transport":  {},
+	"cluster/raftlog":    {},
+	"cluster/raftnet":    {"cluster/transport", "cluster/raftlog"},
+	"cluster/gossip":     {"cluster/transport"},
+	"cluster/rotation":   {"cluster/transport"},
+	"blobsync/store":     {},
+	"blobsync/placement": {},
+	"api/client":         {},
+	"api/history":        {},
+	"api/certs/acme":     {},
+	"api/auth":           {},
+	"api/identity":       {"api/auth", "api/client"},
+	"api/apierr":         {"blobsync", "cluster", "fsm", "images", "images/mirror", "images/webhook"},
+	"api/request":        {"api/apierr", "api/auth"},
+	"api/access":         {"api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images"},
+	"api/audit":          {"api/apierr", "api/client", "api/request", "fsm"},
+	"api/registry":       {"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror"},
+	"api/admin": {
+		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
+		"api/history", "api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images",
+		"images/inspect", "images/mirror", "images/remote", "images/report", "images/webhook",
+	},
+	"api/html": {"api/client"},
+	"api/ui": {
+		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request",
+		"fsm", "images", "images/inspect", "images/report",
+	},
+	"cluster": {
+		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
+		"cluster/rotation", "blobsync/placement",
+	},
+	"blobsync": {"blobsync/placement", "blobsync/store"},
+	"api": {
+		"api/history",
+		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
+		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
+		"images/webhook",
+	},
+	"images":           {"blobsync", "cluster", "fsm", "images/inspect", "images/report", "images/signature"},
+	"images/inspect":   {"fsm"},
+	"images/webhook":   {"fsm", "images"},
+	"images/report":    {"fsm", "images/inspect"},
+	"images/signature": {},
+	"images/transfer":  {"fsm", "images/inspect", "images/remote"},
+	"images/remote":    {"fsm"},
+	"images/mirror": {
+		"blobsync", "blobsync/placement", "fsm", "images", "images/inspect", "images/remote", "images/signature",
+		"images/transfer",
+	},
+	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
+	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images"},
+	"cmd/pier/node": {
+		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
+		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
+		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"cmd/pier/repair", "fsm", "images", "images/mirror", "images/remote",
+		"images/webhook",
+	},
+	"cmd/pier/apply": {
+		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",
+	},
+	"cmd/pier/backup":  {"api/client", "fsm", "images/inspect", "images/transfer"},
+	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir", "images/remote"},
+	"cmd/pier/datadir": {"blobsync/store", "cluster"},
+	"cmd/pier/doctor": {
+		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
+		"cmd/pier/datadir", "fsm",
+	},
+	"cmd/pier/demo": {"api/client"},
+	"cmd/pier/provision": {
+		"api/auth", "api/client", "cluster", "cmd/pier/config", "cmd/pier/datadir",
+		"cmd/pier/node", // Only the tests start nodes.
+	},
+	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
+	"cmd/pier/scan":      {"api/client", "images/report", "images/transfer"},
+	"cmd/pier/workloads": {},
+	"cmd/pier": {
+		"cmd/pier/demo", "cmd/pier/provision",
+		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"cmd/pier/node", "cmd/pier/repair", "cmd/pier/scan", "cmd/pier/workloads", "images/transfer",
+	},
+	"test/kit/bubble":    {},
+	"test/kit/cosign":    {"test/kit/image"},
+	"test/kit/image":     {},
+	"test/kit/golden":    {},
+	"test/kit/statefile": {},
+	"test/kit/stranger":  {},
+	"test/kit/testca":    {},
+	"test/kit/faultnet":  {},
+	"test/kit/oidc":      {},
+	"test/kit/ports":     {},
+	"test/kit/upstream":  {"test/kit/image"},
+	"test/kit/wait":      {},
+	"test":               {"*"},
+}
+
+// tools are the packages below test/ that every test may use. They import nothing of Pier itself.
+var tools = []string{
+	"test/kit/long", "test/kit/ramdisk", "test/kit/statefile",
+	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/image", "test/kit/oidc", "test/kit/ports",
+	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
+}
+
+// TestArrowsPointDown checks the table itself, so that a new entry can't allow an import from a higher layer.
+func TestArrowsPointDown(t *testing.T) {
+	depth := func(dir string) int {
+		top, _, _ := strings.Cut(dir, "/")
+		return slices.Index(floors, top)
+	}
+
+	for from, targets := range arrows {
+		for _, to := range targets {
+			pointsDown := depth(from) >= 0 && depth(to) >= depth(from)
+			if to != "*" && !pointsDown {
+				t.Errorf("the table allows %s to import %s, which isn't in the same or a lower layer", from, to)
+			}
+		}
+	}
+}
+
+// allowed returns the entry of arrows that applies to the package in dir.
+func allowed(dir string) []string {
+	for d := dir; d != "."; d = path.Dir(d) {
+		if list, ok := arrows[d]; ok {
+			return list
+		}
+	}
+	return nil
+}
+
+// reachable returns the listed packages, and all packages that they may import directly or indirectly.
+func reachable(list []string) []string {
+	out := slices.Clone(list)
+	for i := 0; i < len(out); i++ {
+		for _, next := range arrows[out[i]] {
+			if !slices.Contains(out, next) {
+				out = append(out, next)
+			}
+		}
+	}
+	return out
+}
+
+// allowedImports returns the packages that a file may import, apart from its own and those in internal.
+func (s source) allowedImports() []string {
+	dir := path.Dir(s.path)
+	if !s.test {
+		return allowed(dir)
+	}
+
+	isExternalTest := strings.HasSuffix(s.file.Name.Name, "_test")
+	switch {
+	case isExternalTest && strings.HasPrefix(s.path, "api/"):
+		// These tests send their requests through the whole API.
+		return slices.Concat(reachable([]string{"api"}), tools, []string{"test/kit/apitest"})
+	case isExternalTest && strings.HasPrefix(s.path, "images/"):
+		// These tests run whole nodes.
+		return []string{"*"}
+	default:
+		// A test may build its fixtures from the indirect dependencies of its package.
+		return slices.Concat(reachable(allowed(dir)), tools)
+	}
+}
+
+// mayImport reports whether a file may import a package of this module, which is given by its directory.
+func (s source) mayImport(target string) bool {
+	dir := path.Dir(s.path)
+	isShared := strings.HasPrefix(target, "internal/") && !strings.HasPrefix(dir, "internal/")
+	if isShared || target == dir {
+		return true
+	}
+
+	list := s.allowedImports()
+	return slices.Contains(list, "*") || slices.Contains(list, target)
+}
+
+// importViolations finds the imports that arrows doesn't allow.
+func importViolations(all []source) []string {
+	var violations []string
+	for _, s := range all {
+		for _, spec := range s.file.Imports {
+			importPath, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				violations = append(violations, s.line(spec.Pos())+": "+err.Error())
+				continue
+			}
+
+			target, inModule := strings.CutPrefix(importPath, "pier/")
+			if inModule && !s.mayImport(target) {
+				violations = append(violations, s.line(spec.Pos())+": "+path.Dir(s.path)+" may not import "+target)
+			}
+		}
+	}
+
+	return violations
+}

@@ -1,0 +1,142 @@
+//go:build e2e
+
+package monitoring
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"pier/test/kit/ports"
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+const patience = 4 * time.Minute
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAlertRules(t *testing.T) {
+	if out, err := exec.Command("promtool", "test", "rules", "testdata/alerts.yaml").CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// A real Prometheus scrapes three nodes while a client pushes.
+func TestPrometheus(t *testing.T) {
+	var claim ports.Claim
+	t.Cleanup(claim.Release)
+	address := func() string {
+		port, err := claim.Take()
+		must(t, err)
+		return fmt.Sprintf("127.0.0.1:%d", port)
+	}
+
+	targets := []string{address(), address(), address()}
+	var hosts []process.Host
+	for _, target := range targets {
+		hosts = append(hosts, process.Host{
+			Listen: address(), ClusterListen: address(), Args: []string{"--metrics-listen", target},
+		})
+	}
+
+	c := process.StartForTest(t, process.Config{Nodes: len(hosts), Hosts: hosts})
+	server := startPrometheus(t, address(), targets)
+
+	wait.Until(t, patience, "a backup", func() error {
+		_, err := c.Nodes[0].Pier(t.Context(), "backup", filepath.Join(t.TempDir(), "backup"))
+		return errors.Join(err, push(hosts[0].Listen), hasData(server, "pier_backup_last_success_timestamp_seconds"))
+	})
+	wait.Until(t, patience, "three scraped nodes", func() error { return hasData(server, "count(pier_build_info) == 3") })
+
+	for _, p := range panels {
+		query := strings.NewReplacer("$job", "pier", "$__rate_interval", "1m").Replace(p.query)
+		wait.Until(t, patience, p.title, func() error { return errors.Join(push(hosts[0].Listen), hasData(server, query)) })
+	}
+
+	resp, err := http.Get("http://" + targets[0] + "/v2/")
+	must(t, err)
+	if must(t, resp.Body.Close()); resp.StatusCode != http.StatusNotFound {
+		t.Errorf("the port of the metrics answers /v2/ with %s", resp.Status)
+	}
+
+	stopped := `ALERTS{alertname="PierNodeDown", alertstate="firing", instance="` + targets[2] + `"}`
+	if hasData(server, stopped) == nil {
+		t.Error("the alert fires while the node runs")
+	}
+
+	must(t, c.Nodes[2].Stop())
+	wait.Until(t, patience, "the alert of the stopped node", func() error { return hasData(server, stopped) })
+	wait.Until(t, patience, "the leader's finding", func() error {
+		return hasData(server, `ALERTS{alertname="PierDoctorProblem", check="reach", node="n3"}`)
+	})
+}
+
+// startPrometheus returns the server's URL.
+func startPrometheus(t *testing.T, address string, targets []string) string {
+	dir := t.TempDir()
+	rules, err := filepath.Abs(alertsFile)
+	must(t, err)
+	settings := fmt.Sprintf("global: {scrape_interval: 5s, evaluation_interval: 5s}\nrule_files: [%q]\n"+
+		"scrape_configs: [{job_name: pier, static_configs: [{targets: ['%s']}]}]\n", rules, strings.Join(targets, "', '"))
+	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
+	server := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data",
+		"--web.listen-address="+address, "--log.level=error")
+	server.Dir, server.Stderr = dir, t.Output()
+	must(t, server.Start())
+	t.Cleanup(func() { _ = server.Wait() }) // it was killed
+	return "http://" + address
+}
+
+// push pushes a small image, and lets a second pass, so that the client leaves the processors to other tests.
+func push(registry string) error {
+	paced := time.After(time.Second)
+	defer func() { <-paced }()
+	ref, badName := name.ParseReference(registry + "/app:1")
+	img, err := random.Image(10_000, 2)
+	if err := errors.Join(badName, err); err != nil {
+		return err
+	}
+	return remote.Write(ref, img)
+}
+
+// hasData returns an error unless a query returns a number.
+func hasData(server, query string) error {
+	resp, err := http.PostForm(server+"/api/v1/query", url.Values{"query": {query}})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }()
+
+	var answer struct {
+		Error string
+		Data  struct{ Result []struct{ Value [2]any } }
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+		return err
+	}
+
+	for _, r := range answer.Data.Result {
+		if r.Value[1] != "NaN" {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s has no data %s", query, answer.Error)
+}

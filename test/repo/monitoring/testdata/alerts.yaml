@@ -1,0 +1,260 @@
+# Tests for `promtool test rules`. In each, the alert fires for the job bad, and not for the job good.
+rule_files: [../../../../deploy/monitoring/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="bad", instance="a"}', values: '1 1 0x10'}
+      - {series: 'up{job="good", instance="b"}', values: '1x12'}
+      - {series: 'pier_build_info{job="bad", instance="a"}', values: '1 1'}
+      - {series: 'pier_build_info{job="good", instance="b"}', values: '1x12'}
+      - {series: 'up{job="other", instance="c"}', values: '0x12'}
+    alert_rule_test:
+      - alertname: PierNodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a does not answer."
+              remedy: Start the node. If it is lost, run `pier cluster remove NODE` and add a new one.
+              runbook: docs/runbooks/node-down.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_raft_has_leader{job="bad", instance="a"}', values: '0x10'}
+      - {series: 'pier_raft_has_leader{job="good", instance="b"}', values: '0x10'}
+      - {series: 'pier_raft_has_leader{job="good", instance="c"}', values: '1x10'}
+    alert_rule_test:
+      - alertname: PierNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: The cluster has no leader, so pushes fail and tags may be old.
+              remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
+              runbook: docs/runbooks/lost-quorum.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="push"}', values: '0x20'}
+      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="push"}', values: '0x20'}
+      - {series: 'pier_cluster_voters{job="bad", instance="a"}', values: '3x20'}
+      - {series: 'pier_cluster_voters{job="good", instance="b"}', values: '1x20'}
+    alert_rule_test:
+      - alertname: PierCannotLoseNode
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: Pushes stop if one more node fails.
+              remedy: Run `pier cluster status`, and start or replace the nodes that are down.
+              runbook: docs/runbooks/node-down.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_disk_free_bytes{job="bad", instance="a"}', values: '10000-10x70'}
+      - {series: 'pier_disk_free_bytes{job="good", instance="b"}', values: '10000-1x70'}
+      - {series: 'pier_disk_reserve_bytes{job="bad", instance="a"}', values: '500x70'}
+      - {series: 'pier_disk_reserve_bytes{job="good", instance="b"}', values: '500x70'}
+    alert_rule_test:
+      - alertname: PierDiskFillsUp
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: "The disk of a will be full within a day."
+              remedy: Find the largest repositories with `pier du`, delete images and run `pier gc --now`, or enlarge the disk.
+              runbook: docs/runbooks/full-disk.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_http_requests_total{job="bad", instance="a", route="blob", status="503"}', values: '0+10x20'}
+      - {series: 'pier_http_requests_total{job="good", instance="b", route="blob", status="503"}', values: '0+1x20'}
+      - {series: 'pier_http_requests_total{job="bad", instance="a", route="blob", status="200"}', values: '0+100x20'}
+      - {series: 'pier_http_requests_total{job="good", instance="b", route="blob", status="200"}', values: '0+100x20'}
+    alert_rule_test:
+      - alertname: PierErrors
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: "More than 5 % of the requests to a fail."
+              remedy: Run `pier doctor`, and read the node's log.
+              runbook: docs/runbooks/server-errors.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_replication_lag_seconds{job="bad", instance="a"}', values: '901x5'}
+      - {series: 'pier_replication_lag_seconds{job="good", instance="b"}', values: '60x5'}
+    alert_rule_test:
+      - alertname: PierReplicationLags
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a has lacked a layer for more than 15 minutes."
+              remedy: Run `pier cluster status`. If the copying makes no progress, run `pier doctor`.
+              runbook: docs/runbooks/missing-replicas.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_webhook_lag_seconds{job="bad", instance="a", webhook="argo"}', values: '901x5'}
+      - {series: 'pier_webhook_lag_seconds{job="good", instance="b", webhook="argo"}', values: '60x5'}
+    alert_rule_test:
+      - alertname: PierWebhookLags
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, webhook: argo, severity: warning}
+            exp_annotations:
+              summary: "Events have waited for the webhook argo for more than 15 minutes."
+              remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
+              runbook: docs/runbooks/failed-webhooks.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_doctor_findings{job="bad", node="n1", check="disk", level="problem"}', values: '1x70'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="disk", level="ok"}', values: '1x70'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="replication", level="problem"}', values: '1x70'}
+    alert_rule_test:
+      - alertname: PierDoctorProblem
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: bad, node: n1, check: disk, severity: critical}
+            exp_annotations:
+              summary: "The check disk has found a problem on n1."
+              remedy: Run `pier doctor`, which prints the cause and its remedy.
+              runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+  - interval: 1m
+    input_series:
+      - {series: 'pier_doctor_findings{job="bad", node="n1", check="clock", level="warning"}', values: '1x70'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="expiry", level="warning"}', values: '1x70'}
+    alert_rule_test:
+      - alertname: PierDoctorWarning
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, node: n1, check: clock, severity: info}
+            exp_annotations:
+              summary: "The check clock has a warning for n1."
+              remedy: Run `pier doctor`, which prints the cause and its remedy.
+              runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+  - interval: 1m
+    input_series:
+      - {series: 'pier_doctor_findings{job="bad", node="n1", check="certificate", level="warning"}', values: '1x70'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="certificate", level="ok"}', values: '1x70'}
+    alert_rule_test:
+      - alertname: PierCertificateExpires
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, node: n1, severity: warning}
+            exp_annotations:
+              summary: "A certificate of n1 expires soon."
+              remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
+              runbook: docs/runbooks/expiry.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_doctor_findings{job="bad", node="n1", check="expiry", level="warning"}', values: '1x5'}
+      - {series: 'pier_doctor_findings{job="good", node="n1", check="clock", level="warning"}', values: '1x5'}
+    alert_rule_test:
+      - alertname: PierCredentialsExpire
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
+              remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
+              runbook: docs/runbooks/expiry.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_backup_last_success_timestamp_seconds{job="bad", instance="a"}', values: '-172800x5'}
+      - {series: 'pier_backup_last_success_timestamp_seconds{job="good", instance="b"}', values: '-86400x5'}
+    alert_rule_test:
+      - alertname: PierBackupOld
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: The last complete backup is more than two days old.
+              remedy: Run `pier backup`, and see why its timer or job fails.
+              runbook: docs/runbooks/failed-backups.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_scan_last_success_timestamp_seconds{job="bad", instance="a"}', values: '-180000x70'}
+      - {series: 'pier_scan_last_success_timestamp_seconds{job="good", instance="b"}', values: '-86400x70'}
+    alert_rule_test:
+      - alertname: PierScansStopped
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: No image has been scanned successfully for two days.
+              remedy: Check that `pier scan` is still running, and read its log.
+              runbook: docs/runbooks/failed-scans.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_scan_failed_images{job="bad", instance="a"}', values: '2x70'}
+      - {series: 'pier_scan_failed_images{job="good", instance="b"}', values: '1x10 0x60'}
+    alert_rule_test:
+      - alertname: PierScansFail
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: info}
+            exp_annotations:
+              summary: The last scan of some images has failed.
+              remedy: Read the errors on the Security page, or in the log of `pier scan`.
+              runbook: docs/runbooks/failed-scans.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_blobs_damaged_total{job="bad", instance="a"}', values: '0 0 1x5'}
+      - {series: 'pier_blobs_damaged_total{job="good", instance="b"}', values: '3x7'}
+    alert_rule_test:
+      - alertname: PierDamagedBlobs
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a has found damaged files, so its disk may be failing."
+              remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
+              runbook: docs/runbooks/failing-disk.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="pull"}', values: '-1x20'}
+      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="pull"}', values: '0x20'}
+    alert_rule_test:
+      - alertname: PierLayersUnavailable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: Some layers may have no replica on the nodes that answer, so pulls may fail.
+              remedy: Start the nodes that are down. `pier doctor` names the images that have lost a layer.
+              runbook: docs/runbooks/missing-replicas.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_cluster_under_replicated{job="bad", instance="a"}', values: '1x20'}
+      - {series: 'pier_cluster_under_replicated{job="good", instance="b"}', values: '0x20'}
+      - {series: 'pier_cluster_replicas_unknown{job="bad", instance="a"}', values: '0x20'}
+      - {series: 'pier_cluster_replicas_unknown{job="good", instance="b"}', values: '0x20'}
+    alert_rule_test:
+      - alertname: PierUnderReplicated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: Some layers have too few confirmed replicas, or have all of them in one zone.
+              remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
+              runbook: docs/runbooks/missing-replicas.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_state_damaged{job="bad", instance="a"}', values: '1x40'}
+      - {series: 'pier_state_damaged{job="good", instance="b"}', values: '0x37 1 1 1'}
+      - {series: 'pier_state_last_agreement_timestamp_seconds{job="bad", instance="a"}', values: '0x40'}
+      - {series: 'pier_state_last_agreement_timestamp_seconds{job="good", instance="b"}', values: '0+60x40'}
+    alert_rule_test:
+      - alertname: PierStateDamaged
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: The state of a is damaged or differs from other nodes, and has not been repaired.
+              remedy: Start all voting nodes, because a repair needs an intact majority. Run `pier doctor` on the node.
+              runbook: docs/runbooks/damaged-state.md#symptoms
+      - alertname: PierStateNotCompared
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: No majority has confirmed the state of a for half an hour.
+              remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
+              runbook: docs/runbooks/damaged-state.md#symptoms
