@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  build-tags: [docker, disks, slapd, ceph, browser, upgrade, release, planted, scanners]
+  build-tags: [e2e, planted]
 
 formatters:
   enable: [gofmt]

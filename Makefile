@@ -1,25 +1,28 @@
-# Bare `make` prints what there is.
+# Run `make` without arguments to list the targets. Each test suite is defined here, and .ci/suites says when CI runs it.
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
-BIN := .build/bin
+
 IMAGE ?= pier
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-# The standard library of the Go version in go.mod has known vulnerabilities, so releases are built with a newer one.
+
+# The standard library of the Go version in go.mod has known vulnerabilities. The released binaries and the check for
+# vulnerabilities therefore use a newer version, which the go command downloads. All other targets use the installed Go.
 RELEASE_GO := go1.27.3
-GOLANGCI_LINT_VERSION := v2.15.0
-GOVULNCHECK_VERSION := v1.9.0
-VULNDB_VERSION := v0.0.0-20261105234957-e22db6528018
-DISTRIBUTION_VERSION := v3.1.3
-HELM3_VERSION := v3.22.1
-NFPM_VERSION := v2.48.0
-CYCLONEDX_VERSION := v1.10.0
-GRYPE_VERSION := v0.121.3
-TRIVY_VERSION := v0.74.0
-BENCHTIME ?= 1s
+cross release vuln: export GOTOOLCHAIN := $(RELEASE_GO)
+
+# CI replaces GO_TEST with a wrapper that fails if a test is skipped.
+GO_TEST ?= go test
+E2E_TEST = $(GO_TEST) -tags e2e -count=1
+
+# The targets find the tools that they have installed in this directory.
+BIN := .build/bin
+export PATH := $(abspath $(BIN)):$(PATH)
 
 .PHONY: help
-help: ## print the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
+
+##@ Everyday work
 
 .PHONY: build
 build: ## build bin/pier for this machine
@@ -30,45 +33,166 @@ dev: ## run a three-node cluster on 127.0.0.1:5001-5003
 	go run ./cmd/pier dev
 
 .PHONY: test
-test: ## run the tests
-	go test ./...
+test: ## run the tests of single packages and of the repository
+	$(GO_TEST) $$(go list ./... | grep -vE '^pier/test/(integration|simulation|e2e)')
 
-.PHONY: test-long
-test-long: ## run the tests with all their repetitions, as CI does
-	LONG_TESTS=1 go test ./...
-
-.PHONY: race
-race: ## run the tests with the race detector
-	.ci/race ./...
-
-.PHONY: check
-check: lint test ## what must pass before a commit: the linters and the tests
+.PHONY: test-full
+test-full: ## also run the integration suites and a few seeds of the simulation
+	$(GO_TEST) ./...
 
 .PHONY: lint
-lint: $(BIN)/golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
-	$(BIN)/golangci-lint run
-	cd test/e2e/chart && ../../$(BIN)/golangci-lint fmt --diff
+lint: tool-golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
+	GOGC=300 $(BIN)/golangci-lint run
+	cd test/e2e/chart && $(abspath $(BIN))/golangci-lint fmt --diff
 
-$(BIN)/golangci-lint:
-	GOBIN=$(abspath $(BIN)) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
+.PHONY: check
+check: lint test ## run the linters and the quick tests, before each commit
+
+.PHONY: docs
+docs: ## build the manual as a searchable site in .build/site; needs Debian's mkdocs and mkdocs-material
+	mkdocs build --strict
+
+.PHONY: screenshots
+screenshots: ## save pictures of every page of the web UI in .build/screenshots
+	rm -rf .build/screenshots && mkdir -p .build/screenshots
+	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots $(E2E_TEST) -run '^TestPages$$' ./test/e2e/browser
+
+.PHONY: ci
+ci: ## run the checks that CI runs for each change, as root
+	.ci/run
+
+.PHONY: clean
+clean: ## remove the build results and the installed tools
+	rm -rf bin dist .build
+
+##@ Longer checks
+
+.PHONY: test-long
+test-long: ## run all regular tests with all their repetitions, on a real disk
+	LONG_TESTS=1 $(GO_TEST) -timeout 15m ./...
+
+.PHONY: race-core
+race-core: ## run the race detector on the four core packages
+	.ci/race ./fsm ./cluster ./blobsync ./images
+
+.PHONY: race
+race: ## run the race detector on all regular tests
+	.ci/race -timeout 30m ./...
+
+.PHONY: fuzz
+fuzz: ## run every fuzz target for FUZZTIME (30s)
+	@.ci/fuzz $${FUZZTIME:-30s}
 
 .PHONY: vuln
-vuln: $(BIN)/govulncheck $(BIN)/indexdb ## look for known vulnerabilities in what the program calls
+vuln: tool-govulncheck tool-indexdb ## look for known vulnerabilities in the code that Pier calls
 	.ci/vuln
 
-$(BIN)/govulncheck:
-	GOBIN=$(abspath $(BIN)) go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+.PHONY: lint-workflows
+lint-workflows: tool-actionlint ## check the GitHub workflows
+	$(BIN)/actionlint
 
-# makes a database of what golang.org/x/vulndb has; the contents are always the newest
-$(BIN)/indexdb:
-	GOBIN=$(abspath $(BIN)) go install golang.org/x/vulndb/cmd/indexdb@$(VULNDB_VERSION)
+# The simulation syncs many small files, which is faster in memory.
+SIMULATE := GOGC=400 $(if $(wildcard /dev/shm),TMPDIR=/dev/shm)
+SEEDS ?= 1-200
+COUNT ?= 1
+.PHONY: simulate
+simulate: ## run random operations and faults against a model; SEEDS=1-200, COUNT=1, ONLY=operation,...
+	SEEDS=$(SEEDS) go test -vet=off -exec 'env $(SIMULATE)' -count=$(COUNT) -timeout 0 -run '^TestSimulation$$' ./test/simulation
 
-# Only the released binaries and the vulnerability check use RELEASE_GO, which the go command downloads. govulncheck must be
-# built with it too, or it can't parse that version's standard library. Everything else uses the installed Go.
-cross release vuln $(BIN)/govulncheck: export GOTOOLCHAIN := $(RELEASE_GO)
+.PHONY: planted-bugs
+planted-bugs: ## check that the simulation finds each bug in test/simulation/bugs_test.go; BUG=name selects one
+	go test -tags planted -count=1 -timeout 0 -v -run '^TestPlantedBugs$$/$(BUG)' ./test/simulation
 
-# These tools are rebuilt when RELEASE_GO may have changed.
-$(BIN)/govulncheck $(BIN)/nfpm $(BIN)/cyclonedx-gomod: Makefile
+.PHONY: chaos
+chaos: ## run real nodes through ten minutes of power cuts and other faults, ten more in zones, and every case, as root
+	go run ./test/chaos -minutes 10
+	go run ./test/chaos -zones -minutes 10
+	go run ./test/chaos -case all
+
+##@ Suites that need other programs
+
+.PHONY: conformance
+conformance: ## run the official OCI suite on one node, on three, and while leaders are killed
+	go run ./test/e2e/conformance -timeout 8m -every 6s
+
+.PHONY: test-upgrade
+test-upgrade: ## upgrade a cluster from the previous version, and restore the backups of all versions
+	$(E2E_TEST) -timeout 15m ./test/e2e/upgrade
+
+.PHONY: test-disks
+test-disks: ## run the tests that mount small disks, as root
+	$(E2E_TEST) -timeout 5m ./test/e2e/disks
+
+.PHONY: test-image
+test-image: image ## push to and pull from Pier's container image with Docker, as root
+	$(E2E_TEST) -timeout 5m -run '^TestClassicSteps$$' ./test/e2e/docker
+
+# Compose builds the image from source. Beside other tests that would take too long, so the first stage is built ahead.
+.PHONY: test-docker
+test-docker: image clients ## test Compose, registry clients, proxies and Prometheus, as root
+	tree=$$(mktemp -d) && git ls-files -z | tar -c --null -T - | tar -x -C $$tree && \
+		docker build -q --target build -t piertest-build-stage -f $$tree/deploy/Dockerfile $$tree && rm -rf $$tree
+	$(E2E_TEST) -timeout 20m ./test/e2e/docker/... ./test/e2e/membership ./test/repo/monitoring
+
+.PHONY: test-manual
+test-manual: clients ## run the manual's command blocks, as root
+	$(E2E_TEST) -timeout 20m ./test/e2e/manual
+
+.PHONY: test-browser
+test-browser: ## test the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
+	$(E2E_TEST) -timeout 5m ./test/e2e/browser
+
+.PHONY: test-chart
+test-chart: image tool-helm tool-helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root
+	cd test/e2e/chart && PATH=$(abspath $(BIN))/helm3:$$PATH $(GO_TEST) -count=1 -skip PodsInDocker ./...
+	cd test/e2e/chart && $(GO_TEST) -count=1 ./...
+
+.PHONY: test-ldap
+test-ldap: ## log in through Debian's slapd
+	$(E2E_TEST) -timeout 5m ./test/e2e/ldap
+
+.PHONY: test-s3
+test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
+	$(E2E_TEST) -timeout 10m ./test/e2e/s3
+
+MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name) | grep -v $(BIN)),,tool-$(name)))
+.PHONY: test-scanners
+test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqlite3; ARGS=-update records their output
+	$(E2E_TEST) -timeout 15m ./test/e2e/scanners $(ARGS)
+
+.PHONY: test-release
+test-release: tool-helm ## build a release twice into dist/, and install and run its files
+	$(MAKE) release VERSION=v0.2.0
+	$(E2E_TEST) -timeout 20m ./test/e2e/release
+
+##@ Benchmarks
+
+BENCHTIME ?= 1s
+.PHONY: bench
+bench: ## run every benchmark and print one table
+	@.ci/bench $(BENCHTIME)
+
+.PHONY: bench-peers
+bench-peers: build tool-registry ## compare the speed of one node with other registries, as root
+	go run ./test/bench/peers
+
+.PHONY: bench-fleet
+bench-fleet: build tool-registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
+	go run ./test/bench/peers -fleet
+
+.PHONY: bench-cache
+bench-cache: build tool-registry ## compare pulls through an upstream with distribution's proxy mode, as root
+	go run ./test/bench/peers -cache -rounds 5
+
+.PHONY: bench-import
+bench-import: build tool-registry ## compare pier import with skopeo sync, as root
+	go run ./test/bench/peers -import -rounds 5
+
+.PHONY: bench-large
+bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large
+	go run ./test/bench/large $(ARGS)
+
+##@ Packaging
 
 PLATFORMS ?= linux/amd64 linux/arm64 linux/arm darwin/amd64 darwin/arm64
 .PHONY: cross
@@ -92,138 +216,53 @@ CA_CERTS ?= /usr/share/ca-certificates/mozilla/*.crt
 MAINTAINER ?= $(shell git log -1 --format='%an <%ae>')
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
 .PHONY: release
-release: $(BIN)/nfpm $(BIN)/cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
+release: tool-nfpm tool-cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
 	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
 	rm -rf dist
-	PATH="$(abspath $(BIN)):$$PATH" CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) \
+	CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) \
 		-time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)" -ca-certs "$(CA_CERTS)"
 	$(if $(GPG_KEY),gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign dist/SHA256SUMS)
 
-$(BIN)/nfpm:
-	GOBIN=$(abspath $(BIN)) CGO_ENABLED=0 go install -trimpath github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
-
-# An SBOM contains the checksum of this program, so its build must be reproducible too.
-$(BIN)/cyclonedx-gomod:
-	GOBIN=$(abspath $(BIN)) CGO_ENABLED=0 go install -trimpath github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@$(CYCLONEDX_VERSION)
-
-.PHONY: test-release
-test-release: clients ## build a release twice into dist/, and install and run its files
-	$(MAKE) release VERSION=v0.2.0
-	go test -tags e2e -count=1 -timeout 20m -v ./test/e2e/release
-
-.PHONY: fuzz
-fuzz: ## run every fuzz target for FUZZTIME (30s)
-	@.ci/fuzz $${FUZZTIME:-30s}
-
-.PHONY: bench
-bench: ## run every benchmark and print one table
-	@.ci/bench $(BENCHTIME)
-
-.PHONY: bench-peers
-bench-peers: build $(BIN)/registry ## compare the speed of one node with other registries, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers
-
-.PHONY: bench-fleet
-bench-fleet: build $(BIN)/registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -fleet
-
-.PHONY: bench-cache
-bench-cache: build $(BIN)/registry ## compare pulls through an upstream with distribution's proxy mode, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -cache -rounds 5
-
-.PHONY: bench-import
-bench-import: build $(BIN)/registry ## compare pier import with skopeo sync, as root
-	PATH=$(abspath $(BIN)):$$PATH go run ./test/bench/peers -import -rounds 5
-
-.PHONY: bench-large
-bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large
-	go run ./test/bench/large $(ARGS)
-
-$(BIN)/registry:
-	GOBIN=$(abspath $(BIN)) go install github.com/distribution/distribution/v3/cmd/registry@$(DISTRIBUTION_VERSION)
-
-.PHONY: conformance
-conformance: ## run the official conformance suite: one node, three, three with leaders killed
-	go run ./test/e2e/conformance
+##@ Tools
 
 .PHONY: clients
-clients: ## install the Go programs of the Docker tests, at their pinned versions, into .build/bin
-	@.ci/clients
+clients: $(addprefix tool-,crane oras regctl helm compose-v5 cosign registry) ## install the clients that the Docker tests use
 
-.PHONY: test-docker
-test-docker: image clients ## run the tests that need a Docker engine, skopeo and podman
-	go test -tags e2e -count=1 -timeout 20m -v ./test/e2e/docker/... ./test/kit/process ./test/repo/monitoring
+# $(call tool,NAME,PACKAGE,VERSION,COMMAND,SUFFIX) declares the target tool-NAME, which installs a Go program with
+# COMMAND and links it into $(BIN). The file's name contains VERSION and SUFFIX, so a new value rebuilds the program.
+define tool
+.PHONY: tool-$1
+tool-$1: .build/tools/$1-$3$5
+	@mkdir -p $(dir $(BIN)/$1) && ln -f $$< $(BIN)/$1
 
-.PHONY: test-chart
-test-chart: image clients $(BIN)/helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root
-	cd test/e2e/chart && PATH=$(abspath $(BIN))/helm3:$$PATH go test -count=1 -skip PodsInDocker ./...
-	cd test/e2e/chart && PATH=$(abspath $(BIN)):$$PATH go test -count=1 ./...
+.build/tools/$1-$3$5:
+	GOBIN=$$(abspath $$@.new) GOGC=400 CGO_ENABLED=0 $4 -trimpath $2@$3
+	@mv $$@.new/* $$@ && rmdir $$@.new
+endef
 
-$(BIN)/helm3/helm:
-	GOBIN=$(abspath $(BIN))/helm3 go install helm.sh/helm/v3/cmd/helm@$(HELM3_VERSION)
+INSTALL := go install
 
-.PHONY: test-disks
-test-disks: ## run the tests that mount small disks, as root
-	go test -tags e2e -count=1 -timeout 5m -run '^Test(FullDisk|Host)' ./test/integration/promises
+# The clients take far longer to compile than to run, so only their standard library is optimized. Pier's own builds
+# share that library through Go's build cache.
+INSTALL_QUICKLY := go install -gcflags='all=-N -l -dwarf=false' -gcflags=std= -ldflags='-s -w'
 
-# The simulation syncs many small files, which is faster in memory.
-SIMULATE := GOGC=400 $(if $(wildcard /dev/shm),TMPDIR=/dev/shm)
-SEEDS ?= 1-200
-COUNT ?= 1
-.PHONY: simulate
-simulate: ## run random operations and faults against a model; SEEDS=1-200, COUNT=1, ONLY=operation,...
-	SEEDS=$(SEEDS) go test -vet=off -exec 'env $(SIMULATE)' -count=$(COUNT) -timeout 0 -run '^TestSimulation$$' ./test/simulation
+# govulncheck can only parse the standard library of the Go version that built it. An SBOM contains the checksum of the
+# program that wrote it, so that program's build must be as reproducible as the release.
+INSTALL_FOR_RELEASE := GOTOOLCHAIN=$(RELEASE_GO) go install
 
-.PHONY: planted-bugs
-planted-bugs: ## check that the simulation finds each bug in test/simulation/bugs_test.go; BUG=name selects one
-	go test -tags planted -count=1 -timeout 0 -v -run '^TestPlantedBugs$$/$(BUG)' ./test/simulation
-
-.PHONY: chaos
-chaos: ## run real nodes through ten minutes of power cuts and other faults, ten more in zones, and every case, as root
-	go run ./test/chaos -minutes 10
-	go run ./test/chaos -zones -minutes 10
-	go run ./test/chaos -case all
-
-.PHONY: test-upgrade
-test-upgrade: ## upgrade a cluster from the previous version, and restore the backups of all versions
-	go test -tags e2e -count=1 -timeout 15m ./test/e2e/upgrade
-
-.PHONY: test-ldap
-test-ldap: ## run the tests that need Debian's slapd
-	go test -tags e2e -count=1 -timeout 5m ./test/e2e/ldap
-
-.PHONY: test-s3
-test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
-	go test -tags e2e -count=1 -timeout 10m ./test/e2e/s3
-
-MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name)),,$(BIN)/$(name)))
-.PHONY: test-scanners
-test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqlite3; ARGS=-update records their output
-	PATH="$$PATH:$(abspath $(BIN))" go test -tags e2e -count=1 -timeout 15m ./test/e2e/scanners $(ARGS)
-
-$(BIN)/grype:
-	GOBIN=$(abspath $(BIN)) go install github.com/anchore/grype/cmd/grype@$(GRYPE_VERSION)
-
-$(BIN)/trivy:
-	GOBIN=$(abspath $(BIN)) GOEXPERIMENT=jsonv2 go install github.com/aquasecurity/trivy/cmd/trivy@$(TRIVY_VERSION)
-
-.PHONY: test-browser
-test-browser: ## run the tests of the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
-	go test -tags e2e -count=1 -timeout 5m ./test/e2e/browser
-
-.PHONY: docs
-docs: ## build the manual as a searchable site in .build/site; needs Debian's mkdocs and mkdocs-material
-	mkdocs build --strict
-
-.PHONY: screenshots
-screenshots: ## save pictures of every page of the web UI in .build/screenshots
-	rm -rf .build/screenshots && mkdir -p .build/screenshots
-	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots go test -tags e2e -count=1 -run '^TestPages$$' ./test/e2e/browser
-
-.PHONY: ci
-ci: ## everything, as CI does it
-	.ci/run
-
-.PHONY: clean
-clean: ## remove what make made, caches and installed tools too
-	rm -rf bin dist .build
+$(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.15.0,$(INSTALL)))
+$(eval $(call tool,actionlint,github.com/rhysd/actionlint/cmd/actionlint,v1.7.12,$(INSTALL_QUICKLY)))
+$(eval $(call tool,indexdb,golang.org/x/vulndb/cmd/indexdb,v0.0.0-20261105234957-e22db6528018,$(INSTALL)))
+$(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.9.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
+$(eval $(call tool,nfpm,github.com/goreleaser/nfpm/v2/cmd/nfpm,v2.48.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
+$(eval $(call tool,cyclonedx-gomod,github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod,v1.10.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
+$(eval $(call tool,registry,github.com/distribution/distribution/v3/cmd/registry,v3.1.3,$(INSTALL)))
+$(eval $(call tool,crane,github.com/google/go-containerregistry/cmd/crane,v0.22.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,oras,oras.land/oras/cmd/oras,v1.3.6,$(INSTALL_QUICKLY)))
+$(eval $(call tool,regctl,github.com/regclient/regclient/cmd/regctl,v0.11.7,$(INSTALL_QUICKLY)))
+$(eval $(call tool,helm,helm.sh/helm/v4/cmd/helm,v4.3.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,helm3/helm,helm.sh/helm/v3/cmd/helm,v3.22.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,compose-v5,github.com/docker/compose/v5/cmd,v5.0.2,$(INSTALL_QUICKLY)))
+$(eval $(call tool,cosign,github.com/sigstore/cosign/v3/cmd/cosign,v3.1.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,grype,github.com/anchore/grype/cmd/grype,v0.121.3,$(INSTALL)))
+$(eval $(call tool,trivy,github.com/aquasecurity/trivy/cmd/trivy,v0.74.0,GOEXPERIMENT=jsonv2 $(INSTALL)))

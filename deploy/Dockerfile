@@ -1,16 +1,18 @@
-# Pier's image, from source. `docker compose build` and `docker build -f deploy/Dockerfile .` use it; `make image` builds the
-# same image from the local Go toolchain with no base image at all.
+# This file builds Pier's image from source, for `docker compose build` and `docker build -f deploy/Dockerfile .`.
+# `make image` builds the same image with the local Go toolchain, and needs no base image.
 FROM golang:1.26 AS build
-# An optional Go module proxy; empty means Go's own default.
+
+# If GOPROXY is empty, Go uses its default module proxy.
 ARG GOPROXY=
 ARG VERSION=dev
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN if [ -z "$GOPROXY" ]; then unset GOPROXY; fi; go mod download
 COPY . .
-# A named volume takes the owner and the mode of the directory that it covers, so there is one of each, for the user below alone. COPY
-# keeps the mode of what is in a directory, not that of the directory itself. One RUN, and none of what the compiler keeps: Docker's
-# older builder looks through all of the image after each step.
+
+# A named volume takes the owner and the mode of the directory that it covers, so the image needs private directories.
+# They are created below /out/root, because COPY keeps the modes of a directory's entries, but not its own mode.
+# The build cache is removed in the same step, because Docker's legacy builder reads the whole image after each step.
 RUN if [ -z "$GOPROXY" ]; then unset GOPROXY; fi; \
     CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o /out/pier ./cmd/pier && \
     mkdir -p -m 0700 /out/root/data /out/root/secret /out/root/backup && rm -rf "$(go env GOCACHE)"
@@ -20,7 +22,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 COPY --from=build --chown=65532:65532 /out/root/ /
 COPY --from=build /out/pier /pier
 ENV PATH=/ TMPDIR=/data PIER_DATA_DIR=/data PIER_LISTEN=0.0.0.0:5000 PIER_CLUSTER_LISTEN=0.0.0.0:7000
-# The published ports decide who reaches the registry. The first user closes it.
+# The published ports decide who can reach the registry. Adding the first user makes it require authentication.
 ENV PIER_OPEN=true
 USER 65532:65532
 VOLUME /data

@@ -1,33 +1,36 @@
-# Publishes a release from a tag such as v0.1.0. All addresses come from the repository that runs it.
-# The project has no home yet, so this workflow has never run.
+# Publishes a release from a tag such as v0.1.0, once every suite has passed. All addresses come from the repository
+# that runs the workflow.
 name: release
 on:
   push:
     tags: ["v[0-9]+.[0-9]+.[0-9]+*"]
 permissions:
-  contents: write
-  packages: write
+  contents: read
 jobs:
+  checks:
+    uses: ./.github/workflows/nightly.yml
   release:
+    needs: checks
+    permissions:
+      contents: write
+      packages: write
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@44694675825211faa026b3c33043df3e48a5fa00 # v6.0.0
         with:
-          go-version-file: go.mod # make release switches to RELEASE_GO of the Makefile
+          go-version-file: go.mod # `make release` switches to the Makefile's RELEASE_GO.
           cache: false
       - name: Build
         run: make release VERSION="$GITHUB_REF_NAME"
-      - name: Sign, if there is a key
+      - name: Sign
         env:
-          KEY: ${{ secrets.RELEASE_GPG_KEY }} # armored, without a passphrase
+          KEY: ${{ secrets.RELEASE_GPG_KEY }} # The key is armored and has no passphrase. Without it, the release fails.
         run: |
-          if [ -n "$KEY" ]; then
-            printenv KEY | gpg --batch --import
-            gpg --batch --armor --detach-sign dist/SHA256SUMS
-          fi
+          printenv KEY | gpg --batch --import
+          gpg --batch --armor --detach-sign dist/SHA256SUMS
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}

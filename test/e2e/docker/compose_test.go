@@ -156,7 +156,7 @@ func pluginConfig(t *testing.T) string {
 	}
 	program := filepath.Join(repository(t), ".build", "bin", "compose-v5")
 	if _, err := os.Stat(program); err != nil {
-		t.Fatalf("run .ci/clients first: %v", err)
+		t.Fatalf("run `make clients` first: %v", err)
 	}
 	if err := os.Symlink(program, filepath.Join(dir, "cli-plugins", "docker-compose")); err != nil {
 		t.Fatal(err)
@@ -214,7 +214,7 @@ func TestCompose(t *testing.T) {
 }
 
 // buildAhead builds the image from source while other tests wait for nodes. The engine keeps the stages, so Compose's
-// own builds take seconds instead of minutes. .ci/run has built the first stage already, since that takes long on a
+// own builds take seconds instead of minutes. The Makefile has built the first stage, since that takes long on a
 // busy machine. The channel is closed at the end.
 func buildAhead(t *testing.T, dir string) <-chan struct{} {
 	name, done := prefix()+"-ahead:"+unique(t), make(chan struct{})

@@ -7,7 +7,7 @@
 //   - the images pier (from `make image`), golang:1.26 and debian:bookworm-slim,
 //   - the ports 5001 to 5003 of 127.0.0.1,
 //   - root, to kill the processes of containers,
-//   - the programs that .ci/clients installs.
+//   - the programs that `make clients` installs.
 //
 // The name of every container, network, volume and image that the tests create begins with "piertest", or with
 // $PIER_TEST_PROJECT if that is set. The tests remove all of them afterwards.

@@ -114,7 +114,7 @@ func Start(t testing.TB) *Server {
 
 	const installed = "/usr/sbin/slapd"
 	if _, err := os.Stat(installed); errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("there is no %s: these tests need Debian's package slapd (apt-get install slapd, or .ci/run tools)",
+		t.Fatalf("there is no %s: these tests need Debian's package slapd (apt-get install slapd, or .ci/run test-ldap)",
 			installed)
 	}
 

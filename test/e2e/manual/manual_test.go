@@ -56,7 +56,7 @@ func programs(t *testing.T) []string {
 			path, err = exec.LookPath(name)
 		}
 		if err != nil {
-			t.Fatal("run .ci/clients first:", err)
+			t.Fatal("run `make clients` first:", err)
 		}
 		paths = append(paths, path)
 	}

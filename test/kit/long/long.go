@@ -6,7 +6,7 @@ package long
 
 import "os"
 
-// Enabled reports whether the environment variable LONG_TESTS is set. Both CI and `make test-long` set it.
+// Enabled reports whether the environment variable LONG_TESTS is set. `make test-long` sets it.
 // The name must not start with PIER_, because nodes refuse such a variable as an unknown setting.
 func Enabled() bool {
 	return os.Getenv("LONG_TESTS") != ""

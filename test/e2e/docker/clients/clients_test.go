@@ -30,12 +30,12 @@ func repository(t *testing.T) string {
 	return run(t, nil, "go", "list", "-m", "-f", "{{.Dir}}")
 }
 
-// program returns the path of a client that .ci/clients installed.
+// program returns the path of a client that `make clients` installed.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(repository(t), ".build", "bin", name)
 	if _, err := os.Stat(path); err != nil {
-		t.Fatalf("run .ci/clients first: %v", err)
+		t.Fatalf("run `make clients` first: %v", err)
 	}
 	return path
 }
