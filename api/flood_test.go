@@ -19,6 +19,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
@@ -43,7 +44,7 @@ func stuckPulls(f *apitest.Fixture, address string, trust *tls.Config, source, p
 func bigManifest(f *apitest.Fixture, size int) string {
 	f.Helper()
 	body := image.Index{Annotations: image.Note(strings.Repeat("x", size-150))}.Build().Body
-	f.Want(f.Do("PUT", "/v2/a/manifests/big", body, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+	f.Want(f.Do("PUT", "/v2/a/manifests/big", body, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 	return "/v2/a/manifests/" + digest.FromBytes(body).String()
 }
 
@@ -53,7 +54,7 @@ func TestStuckPullsLeaveRoom(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 64, apitest.Prefixes("127.0.0.0/8")
 		})
-		path := bigManifest(f, fsm.MaxManifest)
+		path := bigManifest(f, oci.MaxManifest)
 		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for i := range 40 {
 			stuckPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, 10)
@@ -70,7 +71,7 @@ func TestStuckPullsLeaveRoom(t *testing.T) {
 func TestUnreadManifestsAreBounded(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
-		path := bigManifest(f, fsm.MaxManifest)
+		path := bigManifest(f, oci.MaxManifest)
 		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		before := apitest.Heap()
 		stuckPulls(f, address, trust, "192.0.2.1", path, 400)
@@ -95,7 +96,7 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 			put.Digest, err = f.Nodes[0].State.ResolveTag("a", "big")
 			f.Must(put.Digest, err)
 			for i := range 1000 {
-				put.Tags = append(put.Tags, fsm.Tag(fmt.Sprintf("%0128d", i)))
+				put.Tags = append(put.Tags, oci.Tag(fmt.Sprintf("%0128d", i)))
 			}
 			f.Propose(put)
 			address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))

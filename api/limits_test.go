@@ -18,7 +18,7 @@ import (
 	"pier/api"
 	"pier/api/apierr"
 	"pier/api/request"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
@@ -354,7 +354,7 @@ func TestHangUps(t *testing.T) {
 		const host = " HTTP/1.1\r\nHost: x\r\n"
 		sized := "Content-Length: 4000\r\n\r\n" + content
 		chunked := "Transfer-Encoding: chunked\r\n\r\nfa0\r\n" + content + "\r\n0\r\n\r\n"
-		manifest := fmt.Sprintf("Content-Type: %s\r\nContent-Length: %d\r\n\r\n%s", fsm.TypeOCIManifest, len(m), m)
+		manifest := fmt.Sprintf("Content-Type: %s\r\nContent-Length: %d\r\n\r\n%s", oci.TypeOCIManifest, len(m), m)
 		for name, request := range map[string]string{
 			"whole":     "POST /v2/a/blobs/uploads/?digest=" + d.String() + host + sized,
 			"patch":     "PATCH " + local + host + sized,

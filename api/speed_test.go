@@ -13,6 +13,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/cosign"
 	"pier/test/kit/image"
@@ -104,14 +105,14 @@ func BenchmarkPage(b *testing.B) {
 		var parts []v1.Descriptor
 		for _, arch := range []string{"amd64", "arm64", "arm"} {
 			m := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%s%d"}`, arch, i), config)
-			f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(m).String(), m, "Content-Type: "+fsm.TypeOCIManifest),
+			f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(m).String(), m, "Content-Type: "+oci.TypeOCIManifest),
 				201, "")
-			part := image.Describe(fsm.TypeOCIManifest, m)
+			part := image.Describe(oci.TypeOCIManifest, m)
 			part.Platform = &v1.Platform{OS: "linux", Architecture: arch}
 			parts = append(parts, part)
 		}
 		index := image.Index{Manifests: parts}.Build().Body
-		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 	}
 	million(f, n, config)
 	for name, path := range map[string]string{"tags": "/team/app", "search": "/?q=nothing", "repositories": "/"} {
@@ -135,15 +136,15 @@ func BenchmarkPage(b *testing.B) {
 func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
 	f.Helper()
 	for r := range 1000 {
-		repo := fsm.Repo(fmt.Sprintf("group/app-%d", r))
+		repo := oci.Repo(fmt.Sprintf("group/app-%d", r))
 		commands := []fsm.Command{fsm.LinkBlob{
 			Repo: repo, Digest: digest.FromBytes(config), Size: int64(len(config)), Origin: n.ID,
 		}}
 		for m := range 10 {
 			body := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%d"}`, m), config)
-			put := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIManifest, Body: body}
+			put := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: oci.TypeOCIManifest, Body: body}
 			for t := range 100 {
-				put.Tags = append(put.Tags, fsm.Tag(fmt.Sprintf("%d.%d", m, t)))
+				put.Tags = append(put.Tags, oci.Tag(fmt.Sprintf("%d.%d", m, t)))
 			}
 			commands = append(commands, put)
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // entries returns the log entries of commands, beginning behind the one of configure.
@@ -118,7 +120,7 @@ func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 		}
 		body = fmt.Appendf(body, `"":%d}`, i)
 		if i%2 == 0 {
-			body = fmt.Appendf(nil, `{"%d":%q}`, i, strings.Repeat("x", MaxManifest-20))
+			body = fmt.Appendf(nil, `{"%d":%q}`, i, strings.Repeat("x", oci.MaxManifest-20))
 		}
 		put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body}
 		must(t, s, put)

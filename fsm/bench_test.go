@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // million makes a state with a million tags, 100,000 manifests and 1,000 repositories. It applies real commands, but in
@@ -24,12 +26,12 @@ func million(b *testing.B) string {
 	s.db.NoSync = true
 	index := uint64(1)
 	for r := range 1000 {
-		repo := Repo(fmt.Sprintf("team/repo-%04d", r))
+		repo := oci.Repo(fmt.Sprintf("team/repo-%04d", r))
 		commands := []Command{LinkBlob{Repo: repo, Digest: blobDigest(r), Size: 1, Origin: "n1"}}
 		for m := range 100 {
-			var tags []Tag
+			var tags []oci.Tag
 			for t := range 10 {
-				tags = append(tags, Tag(fmt.Sprintf("v%04d", 10*m+t)))
+				tags = append(tags, oci.Tag(fmt.Sprintf("v%04d", 10*m+t)))
 			}
 			subject := digest.FromString(fmt.Sprint(r, m))
 			commands = append(commands, image(repo, []digest.Digest{blobDigest(r)}, subject, tags...))
@@ -76,7 +78,7 @@ func BenchmarkMillionTags(b *testing.B) {
 	s := open(b, path)
 	b.Run("tags", func(b *testing.B) {
 		pages(b, func(repo, tag string) (int, error) {
-			got, _, err := s.Tags(Repo(repo), tag, 100)
+			got, _, err := s.Tags(oci.Repo(repo), tag, 100)
 			return len(got), err
 		})
 		b.ReportMetric(max(heap()-before, 0)/1e6, "MB-heap")
@@ -110,7 +112,7 @@ func retain(b *testing.B, s *State) {
 	for r := range 1000 {
 		keep := newRetention(Policy{KeepLast: 1000}, nil)
 		for after, more := "", true; more; more = after != "" {
-			tags, next, err := s.TagsByTime(Repo(fmt.Sprintf("team/repo-%04d", r)), after, 1000)
+			tags, next, err := s.TagsByTime(oci.Repo(fmt.Sprintf("team/repo-%04d", r)), after, 1000)
 			if err != nil {
 				b.Fatal(err)
 			}

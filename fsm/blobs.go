@@ -7,6 +7,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // blobRecord is the stored metadata of a blob. All repositories that contain the blob share one record.
@@ -22,7 +23,7 @@ type blobRecord struct {
 // The command is refused with ErrSizeMismatch if the registry already has the blob with a different size, and with
 // ErrQuota if the blob would exceed a quota.
 type LinkBlob struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	Size   int64
 	// Origin is the node that received the upload, and therefore has the first replica.
@@ -65,9 +66,9 @@ func (cmd LinkBlob) apply(c *change) (Result, error) {
 // MountBlob adds an existing blob to a repository, without an upload. The command is refused with ErrBlobUnknown if the
 // source repository doesn't have the blob, and with ErrQuota if the blob would exceed a quota.
 type MountBlob struct {
-	Repo Repo
+	Repo oci.Repo
 	// From is the source repository. If it is empty, the blob may come from any repository.
-	From   Repo
+	From   oci.Repo
 	Digest digest.Digest
 }
 
@@ -100,7 +101,7 @@ func (c *change) hasLink(repo repoID, h hash) bool {
 
 // link adds a blob to a repository, creating the repository if necessary. It also stores the blob's record and renews
 // its lease.
-func (c *change) link(name Repo, h hash, blob blobRecord) {
+func (c *change) link(name oci.Repo, h hash, blob blobRecord) {
 	repo := c.addRepo(name)
 	rec := c.repo(repo)
 
@@ -179,7 +180,7 @@ func (c *change) unlink(repo repoID, h hash) {
 // DeleteBlob removes a blob from a repository. The command is refused with ErrBlobUnknown if the repository doesn't
 // have the blob, and with a *ReferencedError if a manifest in the repository references the blob.
 type DeleteBlob struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	// Since is the log index of the blob's latest upload, as the caller last saw it. If the blob has been uploaded
 	// again since then, the command is refused with ErrConditionFailed. A value of 0 disables the check.
@@ -238,18 +239,18 @@ func (c *change) keepUntilSweep(repo repoID, h hash) {
 
 // checkNames validates the repository name and the digest in a command. The proposing node has already validated them,
 // but that node may be running a different version of Pier.
-func checkNames(name Repo, d digest.Digest) error {
-	if _, err := ParseRepo(string(name)); err != nil {
+func checkNames(name oci.Repo, d digest.Digest) error {
+	if _, err := oci.ParseRepo(string(name)); err != nil {
 		return err
 	}
 
-	_, err := ParseDigest(string(d))
+	_, err := oci.ParseDigest(string(d))
 	return err
 }
 
 // Blob returns the metadata of a blob in a repository. It returns ErrBlobUnknown if the repository doesn't have the
 // blob.
-func (s *State) Blob(name Repo, d digest.Digest) (model.Blob, error) {
+func (s *State) Blob(name oci.Repo, d digest.Digest) (model.Blob, error) {
 	return s.blob(d, func(tx *bolt.Tx) bool {
 		return exists(tx, linkItem(findRepo(tx, name), hashOf(d)))
 	})

@@ -9,6 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // Copies that a push has counted may be gone if the blob was deleted meanwhile, also if somebody uploaded it again.
@@ -32,9 +34,9 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 	// Others may upload a manifest's bytes as a blob, and that holds up no index.
 	listed := image("a", []digest.Digest{blobDigest(0)}, "", "x")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
-		TypeOCIManifest, listed.Digest, len(listed.Body))
+		oci.TypeOCIManifest, listed.Digest, len(listed.Body))
 	index := PutManifest{
-		Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Counted: s.AppliedIndex(),
+		Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Counted: s.AppliedIndex(),
 	}
 	must(t, s, LinkBlob{Repo: "b", Digest: listed.Digest, Size: int64(len(listed.Body))})
 	must(t, s, index)
@@ -44,7 +46,7 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 func TestUsageHoldsNoRepositories(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i := range 20 {
-		must(t, s, LinkBlob{Repo: Repo(string(rune('a' + i))), Digest: blobDigest(i), Size: 1})
+		must(t, s, LinkBlob{Repo: oci.Repo(string(rune('a' + i))), Digest: blobDigest(i), Size: 1})
 	}
 	undone := errors.New("undone")
 	err := s.db.Update(func(tx *bolt.Tx) error {
@@ -69,7 +71,7 @@ func testNeeded(t *testing.T, pass passFunc) {
 	tagged := image("a", []digest.Digest{blobDigest(0)}, "", "t")
 	deleted := image("a", []digest.Digest{blobDigest(1)}, "", "gone")
 	removed := image("b", []digest.Digest{blobDigest(2)}, "", "t")
-	for i, r := range []Repo{"a", "a", "b", "a"} {
+	for i, r := range []oci.Repo{"a", "a", "b", "a"} {
 		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1})
 	}
 	for _, put := range []PutManifest{tagged, deleted, removed} {

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // Check verifies the consistency of the whole state. It returns an error for the first record that is damaged or that
@@ -264,7 +266,7 @@ func (c *checker) manifests() error {
 // manifest checks one manifest's body, its index entries and the presence of its blobs.
 func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 	body := valueOf(c.tx, bucketBodies, repo.key(string(h)))
-	if !matchesDigest(body, h.digest()) {
+	if !oci.MatchesDigest(body, h.digest()) {
 		return &DamagedManifestError{Repo: c.repo(repo).Name, Digest: h.digest()}
 	}
 	if int64(len(body)) != manifest.Size {
@@ -278,13 +280,13 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 		}
 	}
 
-	parsed, err := ParseManifest(manifest.MediaType, body)
+	parsed, err := oci.ParseManifest(manifest.MediaType, body)
 	if err != nil {
 		return err
 	}
 
 	// Only blobs must be present, because an index may list attachments that have since been deleted.
-	missing := missingReferences(c.tx, repo.live(), Parsed{Blobs: parsed.Blobs}, repo.isTrash())
+	missing := missingReferences(c.tx, repo.live(), oci.Parsed{Blobs: parsed.Blobs}, repo.isTrash())
 	if len(missing) > 0 && !manifest.Partial {
 		return fmt.Errorf("the repository lacks %v, which the manifest needs", missing)
 	}
@@ -307,7 +309,7 @@ func (c *checker) tags() error {
 	liveTags := 0
 
 	err := c.each(bucketTags, func(repo repoID, tag string, _ []byte) error {
-		position, h := readTag(c.tx, repo, Tag(tag))
+		position, h := readTag(c.tx, repo, oci.Tag(tag))
 		if !c.has(bucketTagged, repo.key(string(h), tag)) {
 			return fmt.Errorf("the index of tags by manifest lacks this tag of %s", h.digest())
 		}
@@ -352,7 +354,7 @@ func (c *checker) histories() error {
 
 	return c.each(bucketHistory, func(repo repoID, k string, v []byte) error {
 		// The tag is followed by a separator and a log index of eight bytes.
-		tag := Tag(k[:len(k)-len(separator)-8])
+		tag := oci.Tag(k[:len(k)-len(separator)-8])
 
 		var entry move
 		if err := decode(v, &entry); err != nil {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // clockedState applies commands with the time stamps of a leader's clock.
@@ -32,9 +34,9 @@ func (s clockedState) at(stamp time.Time, c Command) error {
 	return err
 }
 
-func (s clockedState) push(stamp time.Time, tag Tag) {
+func (s clockedState) push(stamp time.Time, tag oci.Tag) {
 	body := fmt.Appendf(nil, `{"n":%d}`, s.AppliedIndex())
-	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []Tag{tag}}
+	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []oci.Tag{tag}}
 	if err := s.at(stamp, put); err != nil {
 		s.t.Fatal(err)
 	}
@@ -68,11 +70,11 @@ func TestWrongClock(t *testing.T) {
 		s.push(now, "moved")
 		s.push(now, "after")
 		tags, _, err := s.TagsByTime("a", "", 10)
-		var order []Tag
+		var order []oci.Tag
 		for _, info := range tags {
 			order = append(order, info.Tag)
 		}
-		if err != nil || !slices.Equal(order, []Tag{"after", "moved", "during", "before"}) {
+		if err != nil || !slices.Equal(order, []oci.Tag{"after", "moved", "during", "before"}) {
 			t.Fatalf("off by %s: the order is %v: %v", off, order, err)
 		}
 		for _, info := range tags[:2] {

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/golden"
 )
 
@@ -17,11 +18,11 @@ import (
 func goldens() []Command {
 	d := digest.FromString("x")
 	return []Command{
-		PutManifest{Repo: "team/app", Digest: d, MediaType: TypeOCIManifest, Body: []byte(`{}`), Tags: []Tag{"a", "b"},
+		PutManifest{Repo: "team/app", Digest: d, MediaType: oci.TypeOCIManifest, Body: []byte(`{}`), Tags: []oci.Tag{"a", "b"},
 			If: Condition{Digest: d}},
 		DeleteManifest{Repo: "team/app", Digest: d}, DeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
-		RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}, Replace: true, Pushed: 1e12, Body: []byte("{}")},
-		UndeleteManifest{Restore: RestoreManifest{Repo: "team/app", Digest: d, Tags: []Tag{"a"}}},
+		RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"a"}, Replace: true, Pushed: 1e12, Body: []byte("{}")},
+		UndeleteManifest{Restore: RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"a"}}},
 		UndeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
 		DeleteRepository{Repo: "a"}, DescribeRepository{Repo: "a", Description: new("b")},
 		RestoreRepository{Repo: "a", As: "b"}, RenameRepository{Repo: "a", To: "b"},

@@ -13,6 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/disk"
+	"pier/internal/oci"
 )
 
 // duringCopy calls fn once, in the middle of the next compaction's read transaction.
@@ -136,7 +137,7 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 				}
 				return w.err
 			}))
-			must(t, s, LinkBlob{Repo: Repo(fmt.Sprint("app", to)), Digest: blobDigest(0), Size: 1})
+			must(t, s, LinkBlob{Repo: oci.Repo(fmt.Sprint("app", to)), Digest: blobDigest(0), Size: 1})
 		}
 		expect := func(want uint64) {
 			t.Helper()

@@ -9,6 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 const (
@@ -74,7 +76,7 @@ func (c *contentChanges) lastIndex(repo repoID) uint64 {
 
 // ContentVersion returns the version of a repository's content. Call it before you read the content. It returns
 // ErrNameUnknown if the repository doesn't exist.
-func (s *State) ContentVersion(name Repo) (ContentVersion, error) {
+func (s *State) ContentVersion(name oci.Repo) (ContentVersion, error) {
 	installs := s.Installs()
 
 	return query(s, func(tx *bolt.Tx) (ContentVersion, error) {
@@ -92,7 +94,7 @@ func (s *State) ContentVersion(name Repo) (ContentVersion, error) {
 // ImageStamp returns a checksum of the manifests that are related to the image d: its attachments, its platforms, the
 // indexes that list it, and their attachments. As long as the stamp stays the same, so do the image's reports and
 // signatures. The stamp is 0 if there is no related manifest. ImageStamp fails only if the state can't be read.
-func (s *State) ImageStamp(name Repo, d digest.Digest) (uint64, error) {
+func (s *State) ImageStamp(name oci.Repo, d digest.Digest) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
 		checksum := sha256.New()
 		walk := stampWalk{tx: tx, repo: findRepo(tx, name), out: checksum, seen: make(map[hash]bool)}
@@ -188,7 +190,7 @@ func (w stampWalk) addReferences(record []byte) ([]hash, error) {
 	if err := decode(record, &manifest); err != nil {
 		return nil, err
 	}
-	if manifest.MediaType == TypeOCIIndex || manifest.MediaType == TypeDockerList {
+	if manifest.MediaType == oci.TypeOCIIndex || manifest.MediaType == oci.TypeDockerList {
 		return manifest.Needs, nil
 	}
 

@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // These are the maximum sizes of a repository's description and README, in bytes.
@@ -24,7 +26,7 @@ const (
 // The command is refused with ErrNameUnknown if the repository doesn't exist, and with ErrCommandInvalid if a text is
 // too long or contains a zero byte.
 type DescribeRepository struct {
-	Repo                Repo
+	Repo                oci.Repo
 	Description, Readme *string
 }
 
@@ -64,7 +66,7 @@ func (c *change) replaceText(k []byte, text *string) {
 
 // Readme returns a repository's README as Markdown, or "" if it has none. It returns ErrNameUnknown if the repository
 // doesn't exist. The description is part of RepoInfo.
-func (s *State) Readme(name Repo) (string, error) {
+func (s *State) Readme(name oci.Repo) (string, error) {
 	return query(s, func(tx *bolt.Tx) (string, error) {
 		repo := findRepo(tx, name)
 		if repo == 0 {

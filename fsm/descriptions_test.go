@@ -5,9 +5,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"pier/internal/oci"
 )
 
-func wantTexts(t *testing.T, s *State, repo Repo, description, readme string) {
+func wantTexts(t *testing.T, s *State, repo oci.Repo, description, readme string) {
 	t.Helper()
 
 	info, infoErr := s.RepoInfo(repo)

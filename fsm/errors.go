@@ -5,18 +5,15 @@ import (
 	"fmt"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // Commands and queries return these errors. When a command is refused, errors.Is recognizes the error even after it has
 // been sent over the network to the proposing node.
 var (
-	ErrNameInvalid      = errors.New("not a repository name")
-	ErrTagInvalid       = errors.New("not a valid tag name")
-	ErrDigestInvalid    = errors.New("not a sha256 or sha512 digest")
 	ErrNameUnknown      = errors.New("no such repository")
 	ErrManifestUnknown  = errors.New("no such manifest")
-	ErrManifestInvalid  = errors.New("not a valid manifest")
-	ErrManifestTooBig   = errors.New("the manifest is larger than 4 MiB")
 	ErrBlobUnknown      = errors.New("no such blob in the repository")
 	ErrConditionFailed  = errors.New("the tag or blob was changed by another request")
 	ErrSizeMismatch     = errors.New("the registry already has this blob with a different size")
@@ -52,18 +49,9 @@ var (
 	ErrNewerState       = errors.New("a newer version of pier has written this state; start that version on this node")
 )
 
-// ManifestError explains why a manifest is invalid. The reason isn't replicated, so a command with an invalid manifest
-// is refused with a plain ErrManifestInvalid.
-type ManifestError struct{ Reason string }
-
-func (e *ManifestError) Error() string { return ErrManifestInvalid.Error() + ": " + e.Reason }
-
-// Is makes errors.Is(err, ErrManifestInvalid) true for every ManifestError.
-func (e *ManifestError) Is(target error) bool { return target == ErrManifestInvalid }
-
 // DamagedManifestError reports that a manifest in this node's state file no longer matches its digest.
 type DamagedManifestError struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	// Deleted is set by DamagedManifests if the manifest or its repository is in the trash.
 	Deleted bool
@@ -110,8 +98,8 @@ func (e *UnknownCommandError) Error() string {
 // numberedErrors lists the errors with which commands are refused. The state stores an error as its index in this list,
 // so new errors must be added at the end.
 var numberedErrors = []error{
-	ErrCommandInvalid, ErrNameInvalid, ErrTagInvalid, ErrDigestInvalid, ErrNameUnknown, ErrManifestUnknown,
-	ErrManifestTooBig, ErrManifestInvalid, ErrBlobUnknown, ErrConditionFailed, ErrSizeMismatch, ErrInviteUnknown,
+	ErrCommandInvalid, oci.ErrNameInvalid, oci.ErrTagInvalid, oci.ErrDigestInvalid, ErrNameUnknown, ErrManifestUnknown,
+	oci.ErrManifestTooBig, oci.ErrManifestInvalid, ErrBlobUnknown, ErrConditionFailed, ErrSizeMismatch, ErrInviteUnknown,
 	ErrInviteExpired, ErrStale, ErrIDInvalid, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged,
 	ErrGrantUnknown, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged, ErrDocumentTooBig, ErrAccessChanged,
 	ErrTooManyTags, ErrTagExists, ErrTagImmutable, ErrRepoExists, ErrQuota, ErrPolicyInvalid, ErrPolicyUnknown,

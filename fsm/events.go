@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -48,9 +49,9 @@ type Event struct {
 	Type     string
 	Time     time.Time
 	By       string // the user who made the change; empty for anonymous callers
-	Repo     Repo
-	To       Repo // the repository's name after it was renamed or restored
-	Tag      Tag
+	Repo     oci.Repo
+	To       oci.Repo // the repository's name after it was renamed or restored
+	Tag      oci.Tag
 	// Digest is the manifest that was pushed, and Previous is the manifest that the tag pointed at before.
 	Digest, Previous digest.Digest
 	MediaType        string
@@ -67,7 +68,7 @@ const restoredFlag = 1 << 8
 
 // Restrict returns the event without the repository names for which isVisible is false, and reports whether any name
 // is left. A rename across that boundary keeps only one of its two names.
-func (e Event) Restrict(isVisible func(Repo) bool) (Event, bool) {
+func (e Event) Restrict(isVisible func(oci.Repo) bool) (Event, bool) {
 	if e.To != "" && !isVisible(e.To) {
 		e.To = ""
 	}
@@ -82,8 +83,8 @@ type eventRecord struct {
 	Type                      int
 	Time                      uint64
 	By                        string
-	Repo, To                  Repo
-	Tag                       Tag
+	Repo, To                  oci.Repo
+	Tag                       oci.Tag
 	Digest, Previous, Subject hash
 	MediaType, ArtifactType   string
 	Size                      int64
@@ -148,7 +149,7 @@ func (c *change) addEvent(eventType string, event eventRecord) {
 
 // addTagEvent stores the event for a tag that has moved from one manifest to another. For a deleted tag current is
 // empty, and for a new tag previous is empty. Changes inside a deleted repository produce no events.
-func (c *change) addTagEvent(repo repoID, tag Tag, current, previous hash) {
+func (c *change) addTagEvent(repo repoID, tag oci.Tag, current, previous hash) {
 	rec := c.repo(repo)
 	if rec.Deleted != 0 {
 		return

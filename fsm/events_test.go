@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // checkEvents replays all events, and compares the result with the tags of the state.
@@ -14,8 +16,8 @@ func checkEvents(t *testing.T, s *State) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	type tags = map[Tag]digest.Digest
-	live, deleted := map[Repo]tags{}, map[Repo][]tags{}
+	type tags = map[oci.Tag]digest.Digest
+	live, deleted := map[oci.Repo]tags{}, map[oci.Repo][]tags{}
 	for _, e := range events {
 		if live[e.Repo] == nil {
 			live[e.Repo] = tags{}

@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // open opens a state file for the duration of the test. The test fails if the state stops.
@@ -86,10 +88,10 @@ func blobDigest(i int) digest.Digest { return digest.FromString(fmt.Sprintf("blo
 
 // image returns a command that pushes an image manifest. The first blob is its config, and the rest are its layers. The
 // subject may be empty.
-func image(repo Repo, blobs []digest.Digest, subject digest.Digest, tags ...Tag) PutManifest {
+func image(repo oci.Repo, blobs []digest.Digest, subject digest.Digest, tags ...oci.Tag) PutManifest {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `{"schemaVersion":2,"mediaType":%q,"config":{"mediaType":"c","digest":%q,"size":1},"layers":[`,
-		TypeOCIManifest, blobs[0])
+		oci.TypeOCIManifest, blobs[0])
 
 	for i, d := range blobs[1:] {
 		if i > 0 {
@@ -107,7 +109,7 @@ func image(repo Repo, blobs []digest.Digest, subject digest.Digest, tags ...Tag)
 	return PutManifest{
 		Repo:      repo,
 		Digest:    digest.FromBytes(b.Bytes()),
-		MediaType: TypeOCIManifest,
+		MediaType: oci.TypeOCIManifest,
 		Body:      b.Bytes(),
 		Tags:      tags,
 	}
@@ -155,7 +157,7 @@ func compare(t *testing.T, how string, want, got map[string]string) {
 }
 
 // push links the test blobs with the given numbers, stores an image that consists of them, and returns its digest.
-func push(t *testing.T, s *State, r Repo, list []int, subject digest.Digest, tags ...Tag) digest.Digest {
+func push(t *testing.T, s *State, r oci.Repo, list []int, subject digest.Digest, tags ...oci.Tag) digest.Digest {
 	t.Helper()
 	var parts []digest.Digest
 	for _, i := range list {
@@ -210,7 +212,7 @@ func finishSweepInBatches(t *testing.T, s *State, sweep Sweep) {
 }
 
 // blobs returns the numbers of the test blobs, from 0 to 9, that a repository contains.
-func blobs(t *testing.T, s *State, r Repo) []int {
+func blobs(t *testing.T, s *State, r oci.Repo) []int {
 	t.Helper()
 	var out []int
 	for i := range 10 {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // hourTime estimates the wall-clock time of a cluster hour, assuming that the cluster keeps running until then.
@@ -20,7 +22,7 @@ func hourTime(tx *bolt.Tx, hour uint32) time.Time {
 // KeptUntil estimates the earliest time at which garbage collection may remove an unreferenced or deleted manifest. It
 // returns the zero time if the manifest is pinned or still referenced, and ErrManifestUnknown if it is neither in the
 // repository nor in its trash.
-func (s *State) KeptUntil(name Repo, d digest.Digest) (time.Time, error) {
+func (s *State) KeptUntil(name oci.Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		repo := findRepo(tx, name)
 		h := hashOf(d)
@@ -53,7 +55,7 @@ func leaseEnd(tx *bolt.Tx, it item) time.Time {
 // Reclaimable is an amount of blob data that garbage collection will remove from a repository at a certain time, unless
 // clients use the blobs before then.
 type Reclaimable struct {
-	Repo Repo
+	Repo oci.Repo
 	When time.Time
 	// Bytes is the size of the blobs that leave the registry, which frees their space.
 	Bytes int64
@@ -63,7 +65,7 @@ type Reclaimable struct {
 
 // Reclaimable forecasts what garbage collection will remove from a repository, earliest first. The list is empty for a
 // deleted repository. Reclaimable fails only if the state can't be read.
-func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
+func (s *State) Reclaimable(name oci.Repo) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		repo := findRepo(tx, name)
 		if repo == 0 {
@@ -77,7 +79,7 @@ func (s *State) Reclaimable(name Repo) ([]Reclaimable, error) {
 // ReclaimableBySweep forecasts what sweeps with the given Sweep.Repo will remove, earliest first. That includes deleted
 // repositories. If include isn't nil, only the repositories for which it returns true count; it must not query the
 // state. ReclaimableBySweep returns ErrNameUnknown if no repository has the name, and fails if ctx ends.
-func (s *State) ReclaimableBySweep(ctx context.Context, name Repo, include func(Repo) bool) ([]Reclaimable, error) {
+func (s *State) ReclaimableBySweep(ctx context.Context, name oci.Repo, include func(oci.Repo) bool) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		named, err := Sweep{Repo: name}.selectRepos(tx)
 		if err != nil {
@@ -97,7 +99,7 @@ func (s *State) ReclaimableBySweep(ctx context.Context, name Repo, include func(
 
 // reclaimable combines the forecasts of repositories. A blob that several of them share is freed by the last one.
 func (s *State) reclaimable(
-	ctx context.Context, tx *bolt.Tx, repos []repoID, include func(Repo) bool,
+	ctx context.Context, tx *bolt.Tx, repos []repoID, include func(oci.Repo) bool,
 ) ([]Reclaimable, error) {
 	sum := forecastSum{amounts: make(map[removalSlot]Reclaimable), shared: make(map[hash]sharedRemoval)}
 
@@ -187,7 +189,7 @@ type forecastSum struct {
 }
 
 type removalSlot struct {
-	repo Repo
+	repo oci.Repo
 	hour uint32
 }
 
@@ -204,7 +206,7 @@ func (s forecastSum) add(slot removalSlot, freed, shared int64) {
 	s.amounts[slot] = amount
 }
 
-func (s forecastSum) addRepo(name Repo, f *repoForecast) {
+func (s forecastSum) addRepo(name oci.Repo, f *repoForecast) {
 	for hour, size := range f.bytes {
 		s.add(removalSlot{repo: name, hour: hour}, size, 0)
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 const (
@@ -163,7 +165,7 @@ func (r *removals) tagsHour(it item) (hour uint32, found bool) {
 	cursor := r.tx.Bucket(bucketTagged).Cursor()
 
 	for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix) && hour != neverRemoved; k, _ = cursor.Next() {
-		tag := Tag(k[len(keyPrefix):])
+		tag := oci.Tag(k[len(keyPrefix):])
 		subject, ok := SubjectOfTag(tag)
 		if !ok || !slices.Contains(AttachedTags(subject), tag) {
 			return neverRemoved, true

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 func openForSweeps(t *testing.T) *State {
@@ -39,7 +41,7 @@ func sweepInBatches(t *testing.T, s *State, sweep Sweep) (freed int64, batches i
 }
 
 // forecastBytes returns how many bytes are going to be freed within the given number of hours.
-func forecastBytes(t *testing.T, s *State, repo Repo, hours time.Duration) (sum int64) {
+func forecastBytes(t *testing.T, s *State, repo oci.Repo, hours time.Duration) (sum int64) {
 	amounts, _ := s.ReclaimableBySweep(t.Context(), repo, nil)
 	for _, amount := range amounts {
 		if time.Until(amount.When) <= hours*time.Hour {
@@ -54,9 +56,9 @@ const allHours = 100_000
 
 // changeImages makes a random change that matters to garbage collection. The state may refuse it.
 func changeImages(t *testing.T, s *State, h *history) {
-	repo := one(h, Repo("a"), "a", "a", "b")
+	repo := one(h, oci.Repo("a"), "a", "a", "b")
 	other := one(h, h.put...)
-	tags := one(h, nil, nil, []Tag{"t"}, []Tag{"u"}, []Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))})
+	tags := one(h, nil, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))})
 
 	n := h.rnd.IntN(20)
 	must(t, s, LinkBlob{Repo: repo, Digest: blobDigest(n), Size: 1 << n})
@@ -65,7 +67,7 @@ func changeImages(t *testing.T, s *State, h *history) {
 	if h.rnd.IntN(4) == 0 {
 		put.Body = fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1}]}`, other)
 		put.Digest = digest.FromBytes(put.Body)
-		put.MediaType = TypeOCIIndex
+		put.MediaType = oci.TypeOCIIndex
 	}
 	if _, err := do(t, s, ImportManifest{Put: put, Keep: len(tags) == 0 && n%8 == 0}); err == nil {
 		h.put = append(h.put, put.Digest)
@@ -90,7 +92,7 @@ func TestForecastEqualsWhatIsFreed(t *testing.T) {
 			changeImages(t, s, h)
 		}
 
-		for _, repo := range []Repo{one(h, Repo("a"), "b", ""), ""} {
+		for _, repo := range []oci.Repo{one(h, oci.Repo("a"), "b", ""), ""} {
 			want := forecastBytes(t, s, repo, allHours)
 			if freed, _ := sweepInBatches(t, s, Sweep{Repo: repo}); freed != want {
 				t.Errorf("seed %d, repository %q: freed the blobs %b, but the forecast was %b", seed, repo, freed, want)

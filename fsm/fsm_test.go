@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 func TestManifestNeedsItsBlobs(t *testing.T) {
@@ -107,15 +109,15 @@ func testHistoryKeepsWhatCanBeUndone(t *testing.T, pass passFunc) {
 
 func TestFindTags(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	for _, repo := range []Repo{"a", "gone", "hidden", "secret", "b"} {
+	for _, repo := range []oci.Repo{"a", "gone", "hidden", "secret", "b"} {
 		must(t, s, LinkBlob{Repo: repo, Digest: blobDigest(0), Size: 1})
 		must(t, s, image(repo, []digest.Digest{blobDigest(0)}, "", "1.0-RC1", "1.0", "old-rc2"))
 	}
 	must(t, s, DeleteTags{Repo: "b", Tags: []TagAt{{Tag: "old-rc2"}}})
 	must(t, s, DeleteRepository{Repo: "gone"})
-	shown := func(r Repo) bool { return r != "hidden" && r != "secret" }
+	shown := func(r oci.Repo) bool { return r != "hidden" && r != "secret" }
 	var found []string
-	visit := func(r Repo, tag Tag) bool {
+	visit := func(r oci.Repo, tag oci.Tag) bool {
 		found = append(found, string(r)+":"+string(tag))
 		return len(found) < 3
 	}
@@ -127,7 +129,7 @@ func TestFindTags(t *testing.T) {
 		t.Errorf("the search went on: %v, %v", found, err)
 	}
 	tags, err := s.TagsOf("a", image("a", []digest.Digest{blobDigest(0)}, "").Digest, 2)
-	if err != nil || !slices.Equal(tags, []Tag{"1.0", "1.0-RC1"}) {
+	if err != nil || !slices.Equal(tags, []oci.Tag{"1.0", "1.0-RC1"}) {
 		t.Errorf("the image has %v, %v", tags, err)
 	}
 }
@@ -137,26 +139,26 @@ func TestPages(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "A", "b", "a", "a-1", "a.1"))
 	must(t, s, LinkBlob{Repo: "a/b", Digest: blobDigest(0), Size: 1})
-	var all []Tag
+	var all []oci.Tag
 	after, more := "", true
 	for more {
-		var got []Tag
+		var got []oci.Tag
 		var err error
 		if got, more, err = s.Tags("a", after, 2); err != nil || len(got) == 0 {
 			t.Fatal(got, err)
 		}
 		all, after = append(all, got...), string(got[len(got)-1])
 	}
-	if want := []Tag{"A", "a", "a-1", "a.1", "b"}; !slices.Equal(all, want) {
+	if want := []oci.Tag{"A", "a", "a-1", "a.1", "b"}; !slices.Equal(all, want) {
 		t.Errorf("%v, not %v", all, want)
 	}
-	if got, more, err := s.Tags("a", "aa", 10); err != nil || more || !slices.Equal(got, []Tag{"b"}) {
+	if got, more, err := s.Tags("a", "aa", 10); err != nil || more || !slices.Equal(got, []oci.Tag{"b"}) {
 		t.Errorf("after a tag that isn't there: %v %v %v", got, more, err)
 	}
 	if _, _, err := s.Tags("nobody", "", 10); !errors.Is(err, ErrNameUnknown) {
 		t.Error(err)
 	}
-	if got, _, err := s.Repositories("", "", 10); err != nil || !slices.Equal(got, []Repo{"a", "a/b"}) {
+	if got, _, err := s.Repositories("", "", 10); err != nil || !slices.Equal(got, []oci.Repo{"a", "a/b"}) {
 		t.Error(got, err)
 	}
 }
@@ -174,11 +176,11 @@ func TestReferrersHoweverPushed(t *testing.T) {
 	must(t, s, plain)
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"manifests":[
 		{"mediaType":%q,"digest":%q,"size":3,"artifactType":"x/y"},{"mediaType":%q,"digest":%q,"size":4}]}`,
-		TypeOCIIndex, TypeOCIManifest, plain.Digest, TypeOCIManifest, own.Digest)
-	fallback := Tag("sha256-" + base.Digest.Encoded())
-	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: TypeOCIIndex, Body: index,
-		Tags: []Tag{fallback}})
-	list := func(kind string) []Descriptor { return referrers(t, s, base.Digest, kind) }
+		oci.TypeOCIIndex, oci.TypeOCIManifest, plain.Digest, oci.TypeOCIManifest, own.Digest)
+	fallback := oci.Tag("sha256-" + base.Digest.Encoded())
+	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
+		Tags: []oci.Tag{fallback}})
+	list := func(kind string) []oci.Descriptor { return referrers(t, s, base.Digest, kind) }
 	if got := list(""); len(got) != 2 {
 		t.Errorf("%d referrers: %v", len(got), got)
 	}
@@ -206,9 +208,9 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[
 		{"mediaType":"m","digest":%q,"size":3,"artifactType":"x/y"},{"mediaType":"m","digest":%q,"size":4}]}`,
 		plain.Digest, own.Digest)
-	fallback := Tag("sha256-" + blobDigest(9).Encoded())
-	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: TypeOCIIndex, Body: index,
-		Tags: []Tag{fallback}})
+	fallback := oci.Tag("sha256-" + blobDigest(9).Encoded())
+	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
+		Tags: []oci.Tag{fallback}})
 	for _, step := range []struct {
 		c    Command
 		want int
@@ -232,7 +234,7 @@ func TestMediaTypeStays(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	body := fmt.Appendf(nil, `{"artifactType":"c","base":%q,"subject":{"digest":%q}}`, blobDigest(0), blobDigest(9))
-	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []Tag{"t"}}
+	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []oci.Tag{"t"}}
 	must(t, s, put)
 	put.MediaType = "x/z"
 	if _, err := do(t, s, put); !errors.Is(err, ErrMediaType) {
@@ -273,7 +275,7 @@ func TestReferrersByTypeInPages(t *testing.T) {
 	var got []string
 	for after, more := "", true; more; {
 		more = false
-		err := s.Referrers("a", blobDigest(9), ReferrerQuery{ArtifactType: "a/b", After: after}, func(d Descriptor) bool {
+		err := s.Referrers("a", blobDigest(9), ReferrerQuery{ArtifactType: "a/b", After: after}, func(d oci.Descriptor) bool {
 			got, after = append(got, d.Digest.String()), d.Digest.String()
 			more = len(got)%3 == 0 // the page is full
 			return !more
@@ -342,7 +344,7 @@ func TestTooManyTagsToDelete(t *testing.T) {
 	put := image("a", []digest.Digest{blobDigest(0)}, "")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1, Origin: "n"})
 	for i := range maxTagsDeleted + 1 {
-		put.Tags = append(put.Tags, Tag(fmt.Sprint("t", i)))
+		put.Tags = append(put.Tags, oci.Tag(fmt.Sprint("t", i)))
 	}
 	must(t, s, put)
 	if _, err := do(t, s, DeleteManifest{Repo: "a", Digest: put.Digest}); !errors.Is(err, ErrTooManyTags) {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // A blob or a manifest stays in a repository as long as a tag or another manifest references it. After that, it stays
@@ -42,7 +44,7 @@ func manifestItem(repo repoID, h hash) item {
 	return item{repo: repo, kind: kindManifest, name: string(h)}
 }
 
-func deletedTagItem(repo repoID, tag Tag) item {
+func deletedTagItem(repo repoID, tag oci.Tag) item {
 	return item{repo: repo.trash(), kind: kindTag, name: string(tag)}
 }
 
@@ -211,7 +213,7 @@ type Sweep struct {
 	// haven't expired. Pinned manifests stay.
 	Before uint64
 	// Repo, unless it is empty, limits the sweep to the repositories with this name, including deleted ones.
-	Repo Repo
+	Repo oci.Repo
 	// Trash limits the sweep to the items in the trash, and removes their images completely, as Purge does.
 	Trash bool
 	// Revoked limits the sweep to the items whose leases a purge has revoked.
@@ -420,10 +422,10 @@ func (c *change) expire(it item, budget int, mode sweepMode) (cost int, gone boo
 	switch it.kind {
 	case kindTag:
 		if mode == sweepPurge {
-			_, manifest := c.tag(it.repo, Tag(it.name))
+			_, manifest := c.tag(it.repo, oci.Tag(it.name))
 			c.revoke(manifestItem(it.repo.live(), manifest))
 		}
-		return 1, c.expireTag(it.repo, Tag(it.name))
+		return 1, c.expireTag(it.repo, oci.Tag(it.name))
 
 	case kindLink:
 		if !c.hasLink(it.repo, hash(it.name)) || isReferenced(c.tx, it) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // recentMoves is how many of the newest entries in a tag's history are always kept. An older entry is kept for the undo
@@ -14,7 +16,7 @@ import (
 const recentMoves = 100
 
 // addHistory records that a tag now points at the manifest h, or was deleted if h is empty. It also prunes old entries.
-func (c *change) addHistory(repo repoID, tag Tag, h hash, pushed uint64) {
+func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	entry := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
 
 	var manifest manifestRecord
@@ -83,7 +85,7 @@ func (c *change) dropExpired(tagPrefix []byte, undoHours uint32) {
 }
 
 // dropHistory removes the whole history of a tag.
-func (c *change) dropHistory(repo repoID, tag Tag) {
+func (c *change) dropHistory(repo repoID, tag oci.Tag) {
 	tagPrefix := repo.key(string(tag), separator)
 	for _, k := range keysBelow[string](c.tx, bucketHistory, tagPrefix, math.MaxInt) {
 		c.del(bucketHistory, slices.Concat(tagPrefix, []byte(k)))
@@ -91,7 +93,7 @@ func (c *change) dropHistory(repo repoID, tag Tag) {
 }
 
 // readHistory returns up to limit entries of a tag's history, newest first.
-func readHistory(tx *bolt.Tx, repo repoID, tag Tag, limit int) ([]move, error) {
+func readHistory(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) ([]move, error) {
 	tagPrefix := repo.key(string(tag), separator)
 	var moves []move
 
@@ -112,7 +114,7 @@ const MaxHistory = 10_000
 
 // History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it
 // can be restored. History fails only if the state can't be read.
-func (s *State) History(name Repo, tag Tag, limit int) ([]Move, error) {
+func (s *State) History(name oci.Repo, tag oci.Tag, limit int) ([]Move, error) {
 	return query(s, func(tx *bolt.Tx) ([]Move, error) {
 		stored, err := readHistory(tx, findRepo(tx, name), tag, limit)
 

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // history generates log entries with the indexes and time stamps of a leader. Every second index is left for a repeated
@@ -83,14 +84,14 @@ func (h *history) log(kind raft.LogType, data []byte) {
 
 // command generates a command that often fits the earlier ones, and sometimes one that no node would propose.
 func (h *history) command(node model.NodeID) Command {
-	repo := one(h, Repo("a"), "b", "a/b")
-	tag := one(h, Tag("t"), "u", Tag("sha256-"+blobDigest(0).Encoded()))
+	repo := one(h, oci.Repo("a"), "b", "a/b")
+	tag := one(h, oci.Tag("t"), "u", oci.Tag("sha256-"+blobDigest(0).Encoded()))
 	blob := blobDigest(h.rnd.IntN(4))
 	switch h.rnd.IntN(22) {
 	case 0, 1, 2:
 		return LinkBlob{Repo: repo, Digest: blob, Size: 1, Origin: node}
 	case 3:
-		return MountBlob{Repo: repo, From: one(h, Repo(""), "a"), Digest: blob}
+		return MountBlob{Repo: repo, From: one(h, oci.Repo(""), "a"), Digest: blob}
 	case 4, 5, 6, 7, 8:
 		return h.manifest(repo, blob, tag)
 	case 9:
@@ -124,14 +125,14 @@ func (h *history) command(node model.NodeID) Command {
 }
 
 // maintenanceCommand generates a command that deletes, restores, renames or sweeps.
-func (h *history) maintenanceCommand(repo Repo, tag Tag) Command {
-	other := one(h, Repo("a"), "b", "a/b", "c")
+func (h *history) maintenanceCommand(repo oci.Repo, tag oci.Tag) Command {
+	other := one(h, oci.Repo("a"), "b", "a/b", "c")
 	m := blobDigest(0)
 	if len(h.put) > 0 {
 		m = one(h, h.put...)
 	}
 	return one(h, []Command{
-		RestoreManifest{Repo: repo, Digest: m, Tags: one(h, nil, []Tag{tag}, []Tag{"v", tag}), Replace: h.rnd.IntN(2) == 0},
+		RestoreManifest{Repo: repo, Digest: m, Tags: one(h, nil, []oci.Tag{tag}, []oci.Tag{"v", tag}), Replace: h.rnd.IntN(2) == 0},
 		RestoreManifest{Repo: repo, Digest: m},
 		DeleteRepository{Repo: repo}, RestoreRepository{Repo: repo, As: other}, RenameRepository{Repo: repo, To: other},
 		Renew{Uses: []Use{{Repo: repo, Digest: m, Pull: true}, {Repo: repo, Digest: blobDigest(1), Blob: true}}},
@@ -173,7 +174,7 @@ func (h *history) access() Command {
 	}...)
 }
 
-func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
+func (h *history) manifest(repo oci.Repo, blob digest.Digest, tag oci.Tag) Command {
 	var p PutManifest
 	switch h.rnd.IntN(6) {
 	case 0:
@@ -183,7 +184,7 @@ func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
 			`"subject":{"digest":%q}}`, blob,
 			blobDigest(0))
 		p = PutManifest{Repo: repo, Digest: digest.FromBytes(body), Body: body,
-			MediaType: one(h, TypeOCIManifest, TypeDockerManifest, "x/y")}
+			MediaType: one(h, oci.TypeOCIManifest, oci.TypeDockerManifest, "x/y")}
 	case 2:
 		var list []string
 		for range h.rnd.IntN(3) {
@@ -194,12 +195,12 @@ func (h *history) manifest(repo Repo, blob digest.Digest, tag Tag) Command {
 		}
 		body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[%s]}`, strings.Join(list, ","))
 		p = PutManifest{Repo: repo, Digest: digest.FromBytes(body), Body: body,
-			MediaType: one(h, TypeOCIIndex, TypeOCIIndex, TypeDockerList, "x/y")}
+			MediaType: one(h, oci.TypeOCIIndex, oci.TypeOCIIndex, oci.TypeDockerList, "x/y")}
 	default:
 		p = image(repo, []digest.Digest{blob, blobDigest(h.rnd.IntN(4))}, "")
 	}
-	if p.Tags = []Tag{tag}; h.rnd.IntN(4) == 0 {
-		p.Tags = one(h, nil, []Tag{"v", tag}, []Tag{tag, tag})
+	if p.Tags = []oci.Tag{tag}; h.rnd.IntN(4) == 0 {
+		p.Tags = one(h, nil, []oci.Tag{"v", tag}, []oci.Tag{tag, tag})
 	}
 	if h.rnd.IntN(8) == 0 {
 		p.If = Condition{Absent: true}
@@ -217,17 +218,17 @@ func hostile() []Command {
 		SetSetting{Key: long, Value: "v"},
 		LinkBlob{Repo: "A", Digest: blobDigest(0)}, LinkBlob{Repo: "a", Digest: "sha256:0"},
 		LinkBlob{Repo: "a", Digest: blobDigest(0), Size: -1},
-		MountBlob{Repo: "a", From: Repo(long), Digest: blobDigest(9)}, DeleteBlob{}, DeleteTags{},
-		DeleteTags{Repo: "a", Tags: []TagAt{{Tag: Tag(long)}, {}}}, DeleteRepository{}, RenameRepository{},
+		MountBlob{Repo: "a", From: oci.Repo(long), Digest: blobDigest(9)}, DeleteBlob{}, DeleteTags{},
+		DeleteTags{Repo: "a", Tags: []TagAt{{Tag: oci.Tag(long)}, {}}}, DeleteRepository{}, RenameRepository{},
 		RenameRepository{Repo: "a", To: "A"}, RestoreRepository{}, RestoreManifest{}, Renew{}, Renew{Uses: []Use{{}}},
 		Sweep{}, Sweep{Hour: 1 << 31}, PutPolicy{}, PutPolicy{Policy: Policy{Pattern: "A/**"}}, DeletePolicy{},
-		RestoreManifest{Repo: "a", Digest: blobDigest(0), Tags: []Tag{"", "\x00"}},
+		RestoreManifest{Repo: "a", Digest: blobDigest(0), Tags: []oci.Tag{"", "\x00"}},
 		DeleteManifest{Digest: digest.Digest(long)}, PutManifest{}, PutManifest{Repo: "a", Digest: blobDigest(0),
 			Body: []byte("{}")},
 		PutPrincipal{}, PutPrincipal{Principal: Principal{Name: "p"}, Grants: []Grant{{}}}, PutGrant{}, DeleteGrant{},
 		DeletePrincipal{},
 		PutManifest{Repo: "a", Digest: digest.FromString("{}"), MediaType: "x/y", Body: []byte("{}"),
-			Tags: []Tag{"", "\x00"}},
+			Tags: []oci.Tag{"", "\x00"}},
 		PutPrincipal{}, PutPrincipal{Principal: Principal{Name: long}}, DeletePrincipal{}, DeletePrincipal{Name: long},
 		PutGrant{}, DeleteGrant{}, ChangeGroup{}, ChangeGroup{Group: "g", Members: []string{"", long}},
 		PutGrant{Grant: Grant{Subject: SubjectAnonymous, Right: "pull", Pattern: long}},
@@ -334,7 +335,7 @@ func TestCheckBetweenTheBatchesThatRemoveRepositories(t *testing.T) {
 
 		h := newHistory(seed, 80)
 		id := h.seq["n1"]
-		for _, repo := range []Repo{"a", "b", "a/b"} {
+		for _, repo := range []oci.Repo{"a", "b", "a/b"} {
 			h.add(id, DeleteRepository{Repo: repo, Force: true})
 		}
 		s.ApplyBatch(h.logs)

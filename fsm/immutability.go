@@ -3,11 +3,13 @@ package fsm
 import (
 	"slices"
 	"strings"
+
+	"pier/internal/oci"
 )
 
 // isImmutable is Policy.IsImmutable for commands. Versions before level 3 exempt every tag that starts with "sha256-",
 // and all nodes must follow the same rule for as long as such a version may apply the log.
-func (c *change) isImmutable(policy Policy, tag Tag) bool {
+func (c *change) isImmutable(policy Policy, tag oci.Tag) bool {
 	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(c.tx) < 3 {
 		return false
 	}
@@ -16,7 +18,7 @@ func (c *change) isImmutable(policy Policy, tag Tag) bool {
 }
 
 // checkTagsMovable returns ErrTagImmutable if pointing the tags at the manifest h would change an immutable tag.
-func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
+func (c *change) checkTagsMovable(repo repoID, h hash, tags []oci.Tag) error {
 	for _, tag := range tags {
 		_, current := c.tag(repo, tag)
 		wouldMove := current != "" && current != h
@@ -29,9 +31,9 @@ func (c *change) checkTagsMovable(repo repoID, h hash, tags []Tag) error {
 }
 
 // anyImmutable reports whether a policy makes any of the tags immutable.
-func (c *change) anyImmutable(repo repoID, tags []Tag) bool {
+func (c *change) anyImmutable(repo repoID, tags []oci.Tag) bool {
 	policy := c.policyOf(c.peekRepo(repo).Name)
-	return slices.ContainsFunc(tags, func(tag Tag) bool { return c.isImmutable(policy, tag) })
+	return slices.ContainsFunc(tags, func(tag oci.Tag) bool { return c.isImmutable(policy, tag) })
 }
 
 // hasImmutable reports whether a repository has an immutable tag. The search blocks all other commands, so it gives up
@@ -47,9 +49,9 @@ func (c *change) hasImmutable(repo repoID) bool {
 			literalPrefix = pattern[:i]
 		}
 
-		candidates, more := page[Tag](c.tx, bucketTags, repo.key(literalPrefix), "", budget)
+		candidates, more := page[oci.Tag](c.tx, bucketTags, repo.key(literalPrefix), "", budget)
 		for i := range candidates {
-			candidates[i] = Tag(literalPrefix) + candidates[i]
+			candidates[i] = oci.Tag(literalPrefix) + candidates[i]
 		}
 		budget -= len(candidates)
 

@@ -3,6 +3,8 @@ package fsm
 import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // ImportManifest stores a manifest that comes from another registry or from an archive. It works like PutManifest, with
@@ -33,7 +35,7 @@ func (cmd ImportManifest) apply(c *change) (Result, error) {
 
 // IsKept reports whether a manifest is kept for the sake of its digest, because an import has pinned it or a
 // pull-through cache holds it. It fails only if the state can't be read.
-func (s *State) IsKept(name Repo, d digest.Digest) (bool, error) {
+func (s *State) IsKept(name oci.Repo, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		policy, err := policyOf(tx, name)
 		if err != nil {
@@ -49,7 +51,7 @@ func (s *State) IsKept(name Repo, d digest.Digest) (bool, error) {
 // and no index that lists them. To continue, pass next as after, until next is empty. UntaggedImages fails only if the
 // state can't be read.
 func (s *State) UntaggedImages(
-	name Repo, after digest.Digest, limit int,
+	name oci.Repo, after digest.Digest, limit int,
 ) (untagged []digest.Digest, next digest.Digest, err error) {
 	all, more, err := s.Manifests(name, after, limit)
 	if err != nil || len(all) == 0 {

@@ -9,16 +9,18 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // index returns an index that lists manifests, all of one type.
-func index(repo Repo, mediaType string, list []digest.Digest, tags ...Tag) PutManifest {
+func index(repo oci.Repo, mediaType string, list []digest.Digest, tags ...oci.Tag) PutManifest {
 	var entries []string
 	for _, d := range list {
 		entries = append(entries, fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":1}`, mediaType, d))
 	}
 	body := []byte(`{"schemaVersion":2,"manifests":[` + strings.Join(entries, ",") + `]}`)
-	return PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: tags}
+	return PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags}
 }
 
 // An index that lists large indexes costs no more than its own size, since all other changes wait for it.
@@ -30,7 +32,7 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 	must(t, s, part)
 	last := part.Digest
 	for depth := range 7 { // each one claims to be 1,000 times as large
-		large := index("a", TypeOCIManifest, slices.Repeat([]digest.Digest{last}, 1000), Tag(fmt.Sprint(depth)))
+		large := index("a", oci.TypeOCIManifest, slices.Repeat([]digest.Digest{last}, 1000), oci.Tag(fmt.Sprint(depth)))
 		must(t, s, large)
 		last = large.Digest
 	}

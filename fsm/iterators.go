@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // iteratorPage is how many items an iterator reads in one transaction.
@@ -18,8 +19,8 @@ const iteratorPage = 1000
 // Like the other iterators of State, AllRepositories reads one page in each transaction, and no transaction is open
 // while the body of the loop runs. The body may therefore be slow or propose commands, but the loop doesn't see a
 // consistent snapshot. If a page can't be read, the iterator yields the error and ends.
-func (s *State) AllRepositories(prefix, after string) iter.Seq2[Repo, error] {
-	return paginate(after, func(after string) ([]Repo, string, error) {
+func (s *State) AllRepositories(prefix, after string) iter.Seq2[oci.Repo, error] {
+	return paginate(after, func(after string) ([]oci.Repo, string, error) {
 		page, more, err := s.Repositories(prefix, after, iteratorPage)
 		return page, strings.TrimPrefix(string(lastIfMore(page, more)), prefix), err
 	})
@@ -27,8 +28,8 @@ func (s *State) AllRepositories(prefix, after string) iter.Seq2[Repo, error] {
 
 // RepositoryNamed is like AllRepositories, but yields only the repository with exactly this name, if it exists. It
 // yields an error if the state can't be read.
-func (s *State) RepositoryNamed(name string) iter.Seq2[Repo, error] {
-	return paginate("", func(string) ([]Repo, string, error) {
+func (s *State) RepositoryNamed(name string) iter.Seq2[oci.Repo, error] {
+	return paginate("", func(string) ([]oci.Repo, string, error) {
 		first, _, err := s.Repositories(name, "", 1)
 		if len(first) == 0 || string(first[0]) != name {
 			return nil, "", err
@@ -40,8 +41,8 @@ func (s *State) RepositoryNamed(name string) iter.Seq2[Repo, error] {
 
 // AllTags iterates over the tags of a repository in byte order, starting after the given tag, or at the first tag if
 // after is empty. It yields ErrNameUnknown if the repository doesn't exist.
-func (s *State) AllTags(repo Repo, after string) iter.Seq2[Tag, error] {
-	return paginate(after, func(after string) ([]Tag, string, error) {
+func (s *State) AllTags(repo oci.Repo, after string) iter.Seq2[oci.Tag, error] {
+	return paginate(after, func(after string) ([]oci.Tag, string, error) {
 		page, more, err := s.Tags(repo, after, iteratorPage)
 		return page, string(lastIfMore(page, more)), err
 	})
@@ -49,7 +50,7 @@ func (s *State) AllTags(repo Repo, after string) iter.Seq2[Tag, error] {
 
 // AllTagsByTime iterates over the tags of a repository, the most recently pushed first. It yields ErrNameUnknown if the
 // repository doesn't exist.
-func (s *State) AllTagsByTime(repo Repo) iter.Seq2[TagInfo, error] {
+func (s *State) AllTagsByTime(repo oci.Repo) iter.Seq2[TagInfo, error] {
 	return paginate("", func(after string) ([]TagInfo, string, error) {
 		return s.TagsByTime(repo, after, iteratorPage)
 	})
@@ -57,12 +58,12 @@ func (s *State) AllTagsByTime(repo Repo) iter.Seq2[TagInfo, error] {
 
 // AllManifests iterates over the manifests of a repository, sorted by digest. It yields an error if the state can't be
 // read.
-func (s *State) AllManifests(repo Repo) iter.Seq2[digest.Digest, error] {
+func (s *State) AllManifests(repo oci.Repo) iter.Seq2[digest.Digest, error] {
 	return s.ManifestsAfter(repo, "")
 }
 
 // ManifestsAfter is like AllManifests, and yields the same errors, but starts after the given digest.
-func (s *State) ManifestsAfter(repo Repo, after digest.Digest) iter.Seq2[digest.Digest, error] {
+func (s *State) ManifestsAfter(repo oci.Repo, after digest.Digest) iter.Seq2[digest.Digest, error] {
 	return paginate(after, func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
 		page, more, err := s.Manifests(repo, after, iteratorPage)
 		return page, lastIfMore(page, more), err

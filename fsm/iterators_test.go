@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // collect returns the items of an iterator, and fails the test at an error.
@@ -36,9 +38,9 @@ func TestIteratorsCrossPages(t *testing.T) {
 	var batch []*raft.Log
 	for i := range count {
 		for _, cmd := range []Command{
-			LinkBlob{Repo: Repo(fmt.Sprintf("team/%04d", i)), Digest: blobDigest(i), Size: 1},
+			LinkBlob{Repo: oci.Repo(fmt.Sprintf("team/%04d", i)), Digest: blobDigest(i), Size: 1},
 			LinkBlob{Repo: "app", Digest: blobDigest(i), Size: 1},
-			image("app", []digest.Digest{blobDigest(i)}, "", Tag(fmt.Sprintf("v%04d", i))),
+			image("app", []digest.Digest{blobDigest(i)}, "", oci.Tag(fmt.Sprintf("v%04d", i))),
 		} {
 			data, err := Encode(CommandID{}, cmd)
 			if err != nil {

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"strings"
+	"unicode"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -162,6 +164,18 @@ func readNumber(tx *bolt.Tx, k []byte) uint64 {
 	}
 
 	return binary.BigEndian.Uint64(value)
+}
+
+// maxID is the maximum length of an ID, in bytes.
+const maxID = 255
+
+// checkID returns ErrIDInvalid if an ID or a name can't be used as a key in the state file. Without this check the
+// write would fail, and that log entry would stop every node, and would stop it again after each restart.
+func checkID(s string) error {
+	if len(s) == 0 || len(s) > maxID || strings.ContainsFunc(s, unicode.IsControl) {
+		return fmt.Errorf("%w: %.80q", ErrIDInvalid, s)
+	}
+	return nil
 }
 
 // repoID identifies a repository. Keys contain the ID instead of the name, so they don't change when the repository is

@@ -8,13 +8,15 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // attachment returns a manifest without blobs that refers to a subject. Its annotations have a number of bytes.
 func attachment(i, size int) PutManifest {
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"subject":{"digest":%q},"annotations":{"n":"%d","x":%q}}`,
 		blobDigest(0), i, strings.Repeat("x", size))
-	return PutManifest{Repo: "team/app", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body}
+	return PutManifest{Repo: "team/app", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body}
 }
 
 // A tiny manifest costs little, also next to large ones: many of them would take gigabytes of memory at once.

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // Version 0.1.0 refuses a file or a snapshot whose format is above 1.
@@ -49,7 +51,7 @@ func TestOrdinarySha256TagIsImmutableOnceFinalized(t *testing.T) {
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "app", Immutable: []string{"*"}}})
 
 	const ordinary = "sha256-3f9a1c2"
-	signature := Tag("sha256-" + blobDigest(9).Encoded() + ".sig")
+	signature := oci.Tag("sha256-" + blobDigest(9).Encoded() + ".sig")
 
 	// Version 0.2.0 moves both tags.
 	push(t, s, "app", []int{1}, "", ordinary, signature)

@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -70,11 +71,11 @@ type manifestRecord struct {
 //   - ErrTagImmutable or ErrQuota if a policy forbids the push
 //   - ErrMediaType if the repository already has the manifest with a different media type
 type PutManifest struct {
-	Repo      Repo
+	Repo      oci.Repo
 	Digest    digest.Digest
 	MediaType string
 	Body      []byte
-	Tags      []Tag
+	Tags      []oci.Tag
 	// If is a precondition on the first tag.
 	If Condition
 	// Counted is the last log index that the proposing node had applied before it counted the replicas of the blobs. If a
@@ -122,7 +123,7 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 	h := hashOf(cmd.Digest)
 	policy := c.policyOf(cmd.Repo)
 
-	isPresent := func(child Descriptor) bool { return exists(c.tx, manifestItem(repo, hashOf(child.Digest))) }
+	isPresent := func(child oci.Descriptor) bool { return exists(c.tx, manifestItem(repo, hashOf(child.Digest))) }
 	if o.sparse && slices.ContainsFunc(parsed.Manifests, isPresent) {
 		policy.SparseIndexes = true
 	}
@@ -154,27 +155,27 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 }
 
 // parse runs the checks that don't depend on the state, and returns the parsed manifest.
-func (cmd PutManifest) parse() (Parsed, error) {
+func (cmd PutManifest) parse() (oci.Parsed, error) {
 	if err := checkNames(cmd.Repo, cmd.Digest); err != nil {
-		return Parsed{}, err
+		return oci.Parsed{}, err
 	}
 
 	for _, tag := range cmd.Tags {
-		if _, err := ParseTag(string(tag)); err != nil {
-			return Parsed{}, err
+		if _, err := oci.ParseTag(string(tag)); err != nil {
+			return oci.Parsed{}, err
 		}
 	}
 
-	if !matchesDigest(cmd.Body, cmd.Digest) {
-		return Parsed{}, ErrDigestInvalid
+	if !oci.MatchesDigest(cmd.Body, cmd.Digest) {
+		return oci.Parsed{}, oci.ErrDigestInvalid
 	}
 
-	return ParseManifest(cmd.MediaType, cmd.Body)
+	return oci.ParseManifest(cmd.MediaType, cmd.Body)
 }
 
 // checkAllowed checks the push against its preconditions, the repository's policies, and any earlier push of the same
 // manifest. repo is 0 if the repository doesn't exist yet.
-func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed Parsed) error {
+func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed oci.Parsed) error {
 	if cmd.Counted > 0 && c.anyBlobNewer(repo, parsed.Needs, cmd.Counted) {
 		return ErrBlobReplaced
 	}
@@ -200,10 +201,6 @@ func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed Parse
 	}
 
 	return nil
-}
-
-func matchesDigest(content []byte, d digest.Digest) bool {
-	return d.Algorithm().FromBytes(content) == d
 }
 
 // anyBlobNewer reports whether any of the given blobs in a repository was created after a log index. A blob is created
@@ -242,7 +239,7 @@ func (c *change) checkCondition(repo repoID, cmd PutManifest) error {
 }
 
 // tagOrLease points tags at a manifest. If there are no tags, the manifest may be unreferenced, so it gets a lease.
-func (c *change) tagOrLease(repo repoID, h hash, tags []Tag, pushed uint64) {
+func (c *change) tagOrLease(repo repoID, h hash, tags []oci.Tag, pushed uint64) {
 	if len(tags) == 0 {
 		policy := c.policyOf(c.repo(repo).Name)
 		c.lease(manifestItem(repo, h), policy.untagged())
@@ -256,7 +253,7 @@ func (c *change) tagOrLease(repo repoID, h hash, tags []Tag, pushed uint64) {
 
 // setOldTags points tags at a manifest and backdates them to their original push time, but never to before a tag's
 // previous push. It skips tags that already point at the manifest.
-func (c *change) setOldTags(repo repoID, h hash, tags []Tag, pushed uint64) {
+func (c *change) setOldTags(repo repoID, h hash, tags []oci.Tag, pushed uint64) {
 	for _, tag := range tags {
 		position, current := c.tag(repo, tag)
 		if current == h {
@@ -270,7 +267,7 @@ func (c *change) setOldTags(repo repoID, h hash, tags []Tag, pushed uint64) {
 
 // putManifest adds a manifest to a repository, and registers it as a referrer if it has a subject. It does nothing if
 // the repository already has the manifest.
-func (c *change) putManifest(repo repoID, h hash, parsed Parsed, body []byte, partial bool) {
+func (c *change) putManifest(repo repoID, h hash, parsed oci.Parsed, body []byte, partial bool) {
 	if exists(c.tx, manifestItem(repo, h)) {
 		return
 	}
@@ -306,7 +303,7 @@ func (c *change) putManifest(repo repoID, h hash, parsed Parsed, body []byte, pa
 }
 
 // totalSize adds up the sizes of a manifest, its blobs and the images that it lists, up to maxImageSize.
-func (c *change) totalSize(repo repoID, parsed Parsed) int64 {
+func (c *change) totalSize(repo repoID, parsed oci.Parsed) int64 {
 	total := parsed.Size
 	add := func(size int64) {
 		total = min(total+min(size, maxImageSize), maxImageSize)
@@ -417,7 +414,7 @@ func (c *change) removeManifest(repo repoID, h hash, manifest manifestRecord) {
 //   - ErrTooManyTags if the manifest has more than 10,000 tags
 //   - ErrDeletesImmutable if one of the tags is immutable and Force is false
 type DeleteManifest struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	Force  bool
 }
@@ -439,7 +436,7 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
 
-	tags := keysBelow[Tag](c.tx, bucketTagged, repo.key(string(h)), maxTagsDeleted+1)
+	tags := keysBelow[oci.Tag](c.tx, bucketTagged, repo.key(string(h)), maxTagsDeleted+1)
 	if len(tags) > maxTagsDeleted {
 		return nil, ErrTooManyTags
 	}
@@ -531,7 +528,7 @@ func needKey(repo repoID, referenced hash, created uint64, manifest hash) []byte
 
 // Manifest returns a manifest with its body. It returns ErrManifestUnknown if the repository doesn't have the manifest,
 // and a *DamagedManifestError if the stored body no longer matches the digest.
-func (s *State) Manifest(name Repo, d digest.Digest) (Manifest, error) {
+func (s *State) Manifest(name oci.Repo, d digest.Digest) (Manifest, error) {
 	return query(s, func(tx *bolt.Tx) (Manifest, error) {
 		info, err := manifestInfo(tx, name, d)
 		if err != nil {
@@ -544,7 +541,7 @@ func (s *State) Manifest(name Repo, d digest.Digest) (Manifest, error) {
 }
 
 // ManifestBody returns only the body of a manifest. It returns the same errors as Manifest.
-func (s *State) ManifestBody(name Repo, d digest.Digest) ([]byte, error) {
+func (s *State) ManifestBody(name oci.Repo, d digest.Digest) ([]byte, error) {
 	return query(s, func(tx *bolt.Tx) ([]byte, error) {
 		body, err := manifestBody(tx, name, d)
 		if err != nil {
@@ -559,19 +556,19 @@ func (s *State) ManifestBody(name Repo, d digest.Digest) ([]byte, error) {
 	})
 }
 
-func manifestBody(tx *bolt.Tx, name Repo, d digest.Digest) ([]byte, error) {
+func manifestBody(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]byte, error) {
 	return checkedBody(tx, findRepo(tx, name), name, d)
 }
 
 // checkedBody reads a manifest's body from location, which is the named repository or its trash. It returns a
 // *DamagedManifestError if the body doesn't match the digest, or if the disk can't read it. The bytes are only valid
 // during the transaction.
-func checkedBody(tx *bolt.Tx, location repoID, name Repo, d digest.Digest) ([]byte, error) {
+func checkedBody(tx *bolt.Tx, location repoID, name oci.Repo, d digest.Digest) ([]byte, error) {
 	body := valueOf(tx, bucketBodies, location.key(string(hashOf(d))))
 
 	intact := false
 	err := boltfile.Guard(tx.DB().Path(), func() error {
-		intact = matchesDigest(body, d)
+		intact = oci.MatchesDigest(body, d)
 		return nil
 	})
 	if err != nil || !intact {
@@ -614,8 +611,8 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 	if err := s.Damage(); err != nil {
 		return err
 	}
-	if !matchesDigest(body, d) {
-		return ErrDigestInvalid
+	if !oci.MatchesDigest(body, d) {
+		return oci.ErrDigestInvalid
 	}
 
 	s.writing.Lock()
@@ -709,7 +706,7 @@ func checkManifests(tx *bolt.Tx, from []byte) (next []byte, err error) {
 
 // Manifests lists the digests of up to limit manifests in a repository, in sorted order, and reports whether there are
 // more. To get the next page, pass the last returned digest as after. Manifests fails only if the state can't be read.
-func (s *State) Manifests(name Repo, after digest.Digest, limit int) (list []digest.Digest, more bool, err error) {
+func (s *State) Manifests(name oci.Repo, after digest.Digest, limit int) (list []digest.Digest, more bool, err error) {
 	afterKey := ""
 	if after != "" {
 		afterKey = string(hashOf(after))
@@ -727,13 +724,13 @@ func (s *State) Manifests(name Repo, after digest.Digest, limit int) (list []dig
 
 // StatManifest returns the metadata of a manifest without reading its body. It returns ErrManifestUnknown if the
 // repository doesn't have the manifest.
-func (s *State) StatManifest(name Repo, d digest.Digest) (ManifestInfo, error) {
+func (s *State) StatManifest(name oci.Repo, d digest.Digest) (ManifestInfo, error) {
 	return query(s, func(tx *bolt.Tx) (ManifestInfo, error) {
 		return manifestInfo(tx, name, d)
 	})
 }
 
-func manifestInfo(tx *bolt.Tx, name Repo, d digest.Digest) (ManifestInfo, error) {
+func manifestInfo(tx *bolt.Tx, name oci.Repo, d digest.Digest) (ManifestInfo, error) {
 	k := findRepo(tx, name).key(string(hashOf(d)))
 
 	manifest, found, err := read[manifestRecord](tx, bucketManifests, k)

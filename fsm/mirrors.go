@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // A mirrored repository gets its content from an upstream registry; see package mirror. Content is fetched on demand,
@@ -23,7 +24,7 @@ const cacheLease = 10 * 365 * 24
 
 // checkMirrored returns ErrNotMirrored if the upstream doesn't exist, or if the repository exists but doesn't mirror
 // it.
-func (c *change) checkMirrored(upstream string, name Repo) error {
+func (c *change) checkMirrored(upstream string, name oci.Repo) error {
 	if !hasUpstream(c.tx, upstream) {
 		return ErrNotMirrored
 	}
@@ -104,7 +105,7 @@ func (cmd CopyBlob) apply(c *change) (Result, error) {
 // with ErrNotMirrored if the repository doesn't mirror the upstream.
 type EvictBlobs struct {
 	Upstream string
-	Repo     Repo
+	Repo     oci.Repo
 	Digests  []digest.Digest
 }
 
@@ -126,7 +127,7 @@ func (cmd EvictBlobs) apply(c *change) (Result, error) {
 // WasDeleted reports whether a tag was deleted from a mirrored repository while it pointed at d, and hasn't been set
 // again. The state remembers such deletions beyond the undo period, until the repository is empty. WasDeleted fails
 // only if the state can't be read.
-func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
+func (s *State) WasDeleted(name oci.Repo, tag oci.Tag, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		deleted := tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(tag)))
 		return hash(deleted) == hashOf(d), nil
@@ -135,7 +136,7 @@ func (s *State) WasDeleted(name Repo, tag Tag, d digest.Digest) (bool, error) {
 
 // DeletedImage returns the image that a tag of a mirrored repository had when the tag or the whole repository was
 // deleted, or "" if the state doesn't remember one. It fails only if the state can't be read.
-func (s *State) DeletedImage(name Repo, tag Tag) (digest.Digest, error) {
+func (s *State) DeletedImage(name oci.Repo, tag oci.Tag) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
 		// A repository that was created later has a higher ID.
 		for _, repo := range slices.Backward(slices.Sorted(maps.Keys(reposNamed(tx, name)))) {
@@ -189,9 +190,9 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 // IsComplete reports whether a repository has everything that a client needs to pull an image: the manifest and all its
 // blobs. For an index, one complete image among those that it lists is enough. IsComplete returns false if the state
 // can't be read.
-func (s *State) IsComplete(name Repo, d digest.Digest) bool {
+func (s *State) IsComplete(name oci.Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
-		budget := maxReferences
+		budget := oci.MaxReferences
 		return isComplete(tx, name, d, &budget), nil
 	})
 
@@ -200,7 +201,7 @@ func (s *State) IsComplete(name Repo, d digest.Digest) bool {
 
 // isComplete implements State.IsComplete. The budget limits how many manifests it parses, because nested indexes can
 // list the same manifests a huge number of times.
-func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
+func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int) bool {
 	repo := findRepo(tx, name)
 
 	*budget--
@@ -214,12 +215,12 @@ func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 		return false
 	}
 
-	parsed, err := ParseManifest(manifest.MediaType, body)
+	parsed, err := oci.ParseManifest(manifest.MediaType, body)
 	if err != nil {
 		return false
 	}
 
-	withoutChildren := Parsed{Blobs: parsed.Blobs, Others: parsed.Others}
+	withoutChildren := oci.Parsed{Blobs: parsed.Blobs, Others: parsed.Others}
 	if len(missingReferences(tx, repo, withoutChildren, false)) > 0 {
 		return false
 	}
@@ -227,7 +228,7 @@ func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 		return true
 	}
 
-	return slices.ContainsFunc(parsed.Manifests, func(child Descriptor) bool {
+	return slices.ContainsFunc(parsed.Manifests, func(child oci.Descriptor) bool {
 		return isComplete(tx, name, child.Digest, budget)
 	})
 }
@@ -235,7 +236,7 @@ func isComplete(tx *bolt.Tx, name Repo, d digest.Digest, budget *int) bool {
 // IncompleteImages lists the images in a repository that are missing content, as defined by IsComplete. It returns up
 // to limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
 // aren't listed separately. IncompleteImages fails only if the state can't be read.
-func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []string, err error) {
+func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
@@ -245,11 +246,11 @@ func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []strin
 			if err != nil {
 				return err
 			}
-			if !manifest.Partial || isComplete(tx, name, h.digest(), new(maxReferences)) {
+			if !manifest.Partial || isComplete(tx, name, h.digest(), new(oci.MaxReferences)) {
 				continue
 			}
 
-			for _, tag := range keysBelow[Tag](tx, bucketTagged, k, limit-len(tagged)) {
+			for _, tag := range keysBelow[oci.Tag](tx, bucketTagged, k, limit-len(tagged)) {
 				tagged = append(tagged, string(name)+":"+string(tag))
 			}
 
@@ -267,7 +268,7 @@ func (s *State) IncompleteImages(name Repo, limit int) (tagged, untagged []strin
 
 // NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
 // fails only if the state can't be read.
-func (s *State) NewestParent(name Repo, d digest.Digest) (digest.Digest, error) {
+func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
 		keyPrefix := findRepo(tx, name).key(string(hashOf(d)))
 
@@ -294,7 +295,7 @@ func seekPastParents(tx *bolt.Tx, keyPrefix []byte) *bolt.Cursor {
 // present in the repository.
 type StoredImage struct {
 	Digest digest.Digest
-	Tags   []Tag
+	Tags   []oci.Tag
 	Blobs  []model.Blob
 	// Stored is the last time that one of the image's manifests was stored.
 	Stored time.Time
@@ -306,7 +307,7 @@ type StoredImage struct {
 
 // StoredImages returns the images in a repository. A blob can appear in several of them. The last element has no
 // digest, and holds the blobs that no manifest references. StoredImages fails only if the state can't be read.
-func (s *State) StoredImages(name Repo) ([]StoredImage, error) {
+func (s *State) StoredImages(name oci.Repo) ([]StoredImage, error) {
 	return query(s, func(tx *bolt.Tx) ([]StoredImage, error) {
 		repo := findRepo(tx, name)
 
@@ -318,7 +319,7 @@ func (s *State) StoredImages(name Repo) ([]StoredImage, error) {
 
 			img := StoredImage{
 				Digest: h.digest(),
-				Tags:   keysBelow[Tag](tx, bucketTagged, repo.key(string(h)), math.MaxInt),
+				Tags:   keysBelow[oci.Tag](tx, bucketTagged, repo.key(string(h)), math.MaxInt),
 				Local:  isLocalAttachment(tx, repo, h),
 			}
 			if err := img.add(tx, repo, h, map[hash]bool{}); err != nil {

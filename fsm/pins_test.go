@@ -7,6 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
@@ -23,7 +25,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 		"pushed again": {[]Command{put}, true},
 		"restored":     {[]Command{remove, RestoreManifest{Repo: "a", Digest: put.Digest}}, true},
 		"tag purged": {[]Command{
-			RestoreManifest{Repo: "a", Digest: put.Digest, Tags: []Tag{"1"}},
+			RestoreManifest{Repo: "a", Digest: put.Digest, Tags: []oci.Tag{"1"}},
 			DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "1"}}},
 			emptyTrash,
 		}, true},

@@ -8,6 +8,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -70,7 +71,7 @@ const maxPolicyPatterns = 100
 // Check returns ErrPolicyInvalid if the policy's pattern or one of its rules is invalid.
 func (p Policy) Check() error {
 	if p.Pattern != "**" {
-		if _, err := ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil {
+		if _, err := oci.ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil {
 			return ErrPolicyInvalid
 		}
 	}
@@ -190,7 +191,7 @@ func (p *Policy) unset(name string) bool {
 
 // PatternsOf lists all policy patterns that match a repository, most specific first. For a/b, these are a/b, a/** and
 // **.
-func PatternsOf(name Repo) []string {
+func PatternsOf(name oci.Repo) []string {
 	patterns := []string{string(name)}
 
 	parent := string(name)
@@ -206,7 +207,7 @@ func PatternsOf(name Repo) []string {
 }
 
 // matches reports whether the policy applies to a repository. It runs for every upload, so it avoids allocations.
-func (p Policy) matches(name Repo) bool {
+func (p Policy) matches(name oci.Repo) bool {
 	if namePrefix, isWildcard := strings.CutSuffix(p.Pattern, "**"); isWildcard {
 		return strings.HasPrefix(string(name), namePrefix)
 	}
@@ -216,7 +217,7 @@ func (p Policy) matches(name Repo) bool {
 
 // policiesOf returns the matching policies while a command is applied. A damaged record stops the node, which would
 // otherwise ignore that policy and diverge from the other nodes.
-func (w *writer) policiesOf(name Repo) []PolicyUse {
+func (w *writer) policiesOf(name oci.Repo) []PolicyUse {
 	policies, err := policiesOf(w.tx, name)
 	w.noteError(err)
 	return policies
@@ -224,14 +225,14 @@ func (w *writer) policiesOf(name Repo) []PolicyUse {
 
 // policyOf returns the effective rules for a repository, merged from all matching policies. Pattern and Quota aren't
 // set.
-func policyOf(tx *bolt.Tx, name Repo) (Policy, error) {
+func policyOf(tx *bolt.Tx, name oci.Repo) (Policy, error) {
 	policies, err := policiesOf(tx, name)
 	return merge(policies), err
 }
 
 // policyOf returns the effective rules for a repository, and caches them for the current command. A command may need
 // the rules for each of thousands of tags, and a name can match more than a hundred patterns.
-func (c *change) policyOf(name Repo) Policy {
+func (c *change) policyOf(name oci.Repo) Policy {
 	if c.rules.index != c.index || c.rules.repo != name {
 		c.rules = cachedRules{index: c.index, repo: name, policy: merge(c.policiesOf(name))}
 	}
@@ -242,18 +243,18 @@ func (c *change) policyOf(name Repo) Policy {
 // cachedRules holds the effective rules for one repository. They are only valid for the command at the given log index.
 type cachedRules struct {
 	index  uint64
-	repo   Repo
+	repo   oci.Repo
 	policy Policy
 }
 
 // IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that are named after a
 // digest are exempt, because clients update them to attach signatures.
-func (p Policy) IsImmutable(t Tag) bool {
+func (p Policy) IsImmutable(t oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(t)
 	return !isAttachment && matchesTag(p.Immutable, t)
 }
 
-func matchesTag(patterns []string, t Tag) bool {
+func matchesTag(patterns []string, t oci.Tag) bool {
 	return pattern.MatchTag(string(t), patterns...)
 }
 
@@ -302,12 +303,12 @@ func (s *State) Policies() ([]PolicyUse, error) {
 // MatchingPolicies returns the policies that match a repository, or all repositories of a policy pattern, most specific
 // first. Unlike PoliciesOf, it includes overridden rules. It fails only if the state can't be read.
 func (s *State) MatchingPolicies(name string) ([]PolicyUse, error) {
-	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, Repo(name)) })
+	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, oci.Repo(name)) })
 }
 
 // PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
 // from them. Overridden rules are cleared in the returned policies. PoliciesOf fails only if the state can't be read.
-func (s *State) PoliciesOf(r Repo) (applied []PolicyUse, rules Policy, err error) {
+func (s *State) PoliciesOf(r oci.Repo) (applied []PolicyUse, rules Policy, err error) {
 	return s.PoliciesWith(Policy{}, string(r))
 }
 
@@ -327,12 +328,12 @@ func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, ru
 }
 
 func policiesWith(tx *bolt.Tx, draft Policy, name string) ([]PolicyUse, error) {
-	matching, err := policiesOf(tx, Repo(name))
-	if err != nil || draft.Pattern == "" || !draft.matches(Repo(name)) {
+	matching, err := policiesOf(tx, oci.Repo(name))
+	if err != nil || draft.Pattern == "" || !draft.matches(oci.Repo(name)) {
 		return matching, err
 	}
 
-	patterns := PatternsOf(Repo(name))
+	patterns := PatternsOf(oci.Repo(name))
 	i, isStored := slices.BinarySearchFunc(matching, draft, func(stored PolicyUse, draft Policy) int {
 		bySpecificity := slices.Index(patterns, stored.Pattern) - slices.Index(patterns, draft.Pattern)
 		return cmp.Or(bySpecificity, cmp.Compare(stored.Namespace, draft.Namespace))

@@ -11,21 +11,23 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // A check of a quota looks at each upload on the node. Uploads to repositories with many folders must not slow it down.
 func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	deep := Repo(strings.Repeat("a/", 127) + "a")
-	for pattern, want := range map[string]map[Repo]bool{
+	deep := oci.Repo(strings.Repeat("a/", 127) + "a")
+	for pattern, want := range map[string]map[oci.Repo]bool{
 		"**":     {"a": true, "a/b": true, deep: true},
 		"a/**":   {"a": false, "ab": false, "a/b": true, deep: true, "b/a/b": false},
 		"a/a/**": {"a": false, "a/a": false, "a/ab": false, "a/a/b": true, deep: true},
 		"a":      {"a": true, "ab": false, "a/b": false},
 	} {
 		must(t, s, PutPolicy{Policy: Policy{Pattern: pattern, Quota: 1 << 30}})
-		in := Repo(strings.Replace(pattern, "**", "x/y", 1))
-		err := s.CheckQuota(in, func(to func(Repo) bool) int64 {
+		in := oci.Repo(strings.Replace(pattern, "**", "x/y", 1))
+		err := s.CheckQuota(in, func(to func(oci.Repo) bool) int64 {
 			for repo, matches := range want {
 				if to(repo) != matches {
 					t.Errorf("%s: the quota of %s counts uploads to %.10s: %t", in, pattern, repo, !matches)
@@ -46,12 +48,12 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 // A name with 127 parts matches 128 patterns. To look them up for each of 10,000 tags would hold up all other changes
 // for seconds.
 func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
-	allocations := func(r Repo) uint64 {
+	allocations := func(r oci.Repo) uint64 {
 		s := open(t, filepath.Join(t.TempDir(), "s"))
 		must(t, s, PutPolicy{Policy: Policy{Pattern: "other", Quota: 1}})
-		var tags []Tag
+		var tags []oci.Tag
 		for i := range 1000 {
-			tags = append(tags, Tag(fmt.Sprint("t", i)))
+			tags = append(tags, oci.Tag(fmt.Sprint("t", i)))
 		}
 		d := push(t, s, r, []int{0}, "", tags...)
 		var before, after runtime.MemStats
@@ -60,7 +62,7 @@ func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		return after.Mallocs - before.Mallocs
 	}
-	if short, deep := allocations("a"), allocations(Repo(strings.Repeat("a/", 126)+"a")); deep > 2*short {
+	if short, deep := allocations("a"), allocations(oci.Repo(strings.Repeat("a/", 126)+"a")); deep > 2*short {
 		t.Errorf("%d allocations with a deep name, %d with a short one", deep, short)
 	}
 }
@@ -75,7 +77,7 @@ func TestTagsCountInQuotas(t *testing.T) {
 		if i == 20 {
 			t.Fatal("the quota takes any number of tags")
 		}
-		_, err = do(t, s, RestoreManifest{Repo: "a", Digest: first, Tags: []Tag{Tag(fmt.Sprint("t", i))}})
+		_, err = do(t, s, RestoreManifest{Repo: "a", Digest: first, Tags: []oci.Tag{oci.Tag(fmt.Sprint("t", i))}})
 	}
 	if !errors.Is(err, ErrQuota) {
 		t.Fatal(err)
@@ -83,9 +85,9 @@ func TestTagsCountInQuotas(t *testing.T) {
 	if _, err := do(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "new")); !errors.Is(err, ErrQuota) {
 		t.Errorf("a push with a new tag: %v", err)
 	}
-	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []Tag{"one"}, Replace: true})
+	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"one"}, Replace: true})
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "two"}}})
-	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []Tag{"two"}})
+	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"two"}})
 }
 
 // The file of a deleted blob stays for a while. A client that uploads and deletes must not fill the disks.

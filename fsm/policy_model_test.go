@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -20,7 +21,7 @@ func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.Int
 func keptTags(policy Policy, names []string) []string {
 	var tags []TagAt
 	for _, name := range names {
-		tags = append(tags, TagAt{Tag: Tag(name), Digest: digest.FromString(name)})
+		tags = append(tags, TagAt{Tag: oci.Tag(name), Digest: digest.FromString(name)})
 	}
 
 	var kept []string
@@ -52,7 +53,7 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 
 		var selected, kept []string
 		for _, rule := range policy.RetentionRules() {
-			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !matchesTag(rule.Tags, Tag(tag)) })
+			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !matchesTag(rule.Tags, oci.Tag(tag)) })
 			selected = append(selected, own...)
 			kept = append(kept, keptTags(rule.asPolicy(), own)...)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -101,7 +102,7 @@ func countPolicies(tx *bolt.Tx, namespace pattern.Namespace) int {
 
 // policiesOf returns the policies that match a repository, or all repositories of a policy pattern, most specific
 // first. It fails if a record is damaged.
-func policiesOf(tx *bolt.Tx, name Repo) ([]PolicyUse, error) {
+func policiesOf(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
 	if !hasPrefix(tx, bucketPolicies, nil) {
 		return nil, nil
 	}

@@ -3,6 +3,8 @@ package fsm
 import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // A purge removes an image permanently, without an undo period. It removes the manifest and revokes the leases of the
@@ -50,7 +52,7 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 		return
 	}
 
-	for _, referrer := range keysBelow[hash](c.tx, bucketReferrers, repo.key(string(h)), maxReferences) {
+	for _, referrer := range keysBelow[hash](c.tx, bucketReferrers, repo.key(string(h)), oci.MaxReferences) {
 		c.revoke(manifestItem(repo, referrer))
 	}
 }
@@ -62,7 +64,7 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 // Purge is refused with ErrHeld while a backup is running. It also fails whenever a forced DeleteManifest would, except
 // that the manifest may already be in the trash.
 type Purge struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 }
 
@@ -84,7 +86,7 @@ func (cmd Purge) apply(c *change) (Result, error) {
 		}
 	}
 
-	for _, tag := range keysBelow[Tag](c.tx, bucketTagged, repo.trash().key(string(h)), maxTagsDeleted) {
+	for _, tag := range keysBelow[oci.Tag](c.tx, bucketTagged, repo.trash().key(string(h)), maxTagsDeleted) {
 		c.purgeTag(repo, tag, h)
 	}
 
@@ -97,7 +99,7 @@ func (cmd Purge) apply(c *change) (Result, error) {
 
 // purgeTag handles a deleted tag whose manifest is being purged. It points the tag at its previous image, or removes
 // the tag from the trash if there is no such image.
-func (c *change) purgeTag(repo repoID, tag Tag, purged hash) {
+func (c *change) purgeTag(repo repoID, tag oci.Tag, purged hash) {
 	trash := repo.trash()
 
 	previous := c.previousImage(repo, tag, purged)
@@ -116,7 +118,7 @@ func (c *change) purgeTag(repo repoID, tag Tag, purged hash) {
 
 // previousImage searches the history of a deleted tag for the newest manifest, other than the purged one, that is still
 // in the repository. It returns an empty hash if there is none, or if the tag has been pushed again.
-func (c *change) previousImage(repo repoID, tag Tag, purged hash) hash {
+func (c *change) previousImage(repo repoID, tag oci.Tag, purged hash) hash {
 	if _, current := c.tag(repo, tag); current != "" {
 		return ""
 	}
@@ -135,7 +137,7 @@ func (c *change) previousImage(repo repoID, tag Tag, purged hash) hash {
 
 // LayersOf lists the blobs that a manifest references, directly or through other manifests. The manifest may be in the
 // trash. LayersOf stops after visiting limit blobs and manifests, and fails only if the state can't be read.
-func (s *State) LayersOf(name Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
+func (s *State) LayersOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 		seen := make(map[hash]bool)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // sweepAll repeats a sweep until it removes nothing, as the admin API does.
@@ -91,18 +93,18 @@ func TestPurgedTagCanGoBack(t *testing.T) {
 	if _, err := do(t, s, RestoreManifest{Repo: "a", Digest: leak}); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("restore the purged image: %v", err)
 	}
-	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []Tag{"latest"}})
+	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []oci.Tag{"latest"}})
 	checkWhole(t, s)
 }
 
 func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	for i, name := range []Repo{"a", "a", "b"} {
+	for i, name := range []oci.Repo{"a", "a", "b"} {
 		push(t, s, name, []int{i}, "", "t")
 		must(t, s, DeleteRepository{Repo: name})
 	}
 	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
-	left, _, _ := s.DeletedRepositories("**", "", 10, func(Repo) bool { return true })
+	left, _, _ := s.DeletedRepositories("**", "", 10, func(oci.Repo) bool { return true })
 	if counts, _ := s.Counts(); len(left) != 1 || left[0].Repo != "b" || counts.Blobs != 1 {
 		t.Errorf("%v and %d blobs are left", left, counts.Blobs)
 	}
@@ -112,7 +114,7 @@ func TestEmptyTrashKeepsSignaturesOfOtherImages(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	signed := push(t, s, "a", []int{0}, "", "t")
 	signature := push(t, s, "a", []int{1}, signed)
-	must(t, s, index("a", TypeOCIManifest, []digest.Digest{signature}, "list"))
+	must(t, s, index("a", oci.TypeOCIManifest, []digest.Digest{signature}, "list"))
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "list"}}})
 	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
 	if got := referrersOf(t, s, "a", signed); len(got) != 1 {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // EntrySize is the overhead in bytes that each tag, manifest and blob counts against a quota, roughly the space that it
@@ -28,7 +30,7 @@ type quotas struct {
 
 // checkNewTags returns ErrQuota if creating the tags would exceed a quota. Tags that already exist in the repository or
 // in its trash don't count.
-func (q quotas) checkNewTags(name Repo, repo repoID, tags []Tag) error {
+func (q quotas) checkNewTags(name oci.Repo, repo repoID, tags []oci.Tag) error {
 	if !q.hasPolicies {
 		return nil
 	}
@@ -48,7 +50,7 @@ func (q quotas) checkNewTags(name Repo, repo repoID, tags []Tag) error {
 
 // checkNewBlob returns ErrQuota if adding a blob to a repository would exceed a quota. A blob that is already in the
 // repository or in its trash doesn't count.
-func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
+func (q quotas) checkNewBlob(name oci.Repo, h hash, size int64) error {
 	if !q.hasPolicies {
 		return nil
 	}
@@ -62,13 +64,13 @@ func (q quotas) checkNewBlob(name Repo, h hash, size int64) error {
 }
 
 // appliesTo reports whether any quota applies to a repository.
-func (q quotas) appliesTo(name Repo) bool {
+func (q quotas) appliesTo(name oci.Repo) bool {
 	hasQuota := func(policy PolicyUse) bool { return policy.Quota > 0 }
 	return q.hasPolicies && slices.ContainsFunc(q.policiesOf(name), hasQuota)
 }
 
 // check returns ErrQuota if adding size bytes to a repository would exceed a quota.
-func (q quotas) check(name Repo, size int64) error {
+func (q quotas) check(name oci.Repo, size int64) error {
 	for _, policy := range q.policiesOf(name) {
 		if q.mirroring && !policy.fitsMirrored(size) {
 			return ErrQuota
@@ -84,7 +86,7 @@ func (q quotas) check(name Repo, size int64) error {
 // CheckQuota returns ErrQuota if a quota leaves no space to push another blob to a repository. Uploads in progress
 // count too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches
 // is true.
-func (s *State) CheckQuota(name Repo, uploading func(matches func(Repo) bool) int64) error {
+func (s *State) CheckQuota(name oci.Repo, uploading func(matches func(oci.Repo) bool) int64) error {
 	return s.view(func(tx *bolt.Tx) error {
 		policies, err := policiesOf(tx, name)
 		if err != nil {
@@ -125,7 +127,7 @@ func (q quotas) addUsage(repo repoRecord, delta int64) {
 
 // checkRenameQuota returns ErrQuota if a repository would exceed a quota under its new name. It ignores the quotas that
 // already cover the repository, unless the new name turns mirrored content into content that counts against pushes.
-func (c *change) checkRenameQuota(repo repoID, newName Repo) error {
+func (c *change) checkRenameQuota(repo repoID, newName oci.Repo) error {
 	rec := c.repo(repo)
 	startsToCount := newName != rec.Name && hasSeparateMirrorQuotas(c.tx) && hasUpstream(c.tx, rec.Upstream)
 

@@ -8,11 +8,12 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // required removes the references that a policy makes optional: if the policy allows sparse indexes, the manifests that
 // an index lists needn't be in the repository.
-func required(parsed Parsed, policy Policy) Parsed {
+func required(parsed oci.Parsed, policy Policy) oci.Parsed {
 	if policy.SparseIndexes {
 		parsed.Manifests = nil
 	}
@@ -23,7 +24,7 @@ func required(parsed Parsed, policy Policy) Parsed {
 // missingReferences lists the digests that a manifest requires but the repository doesn't have, without duplicates and
 // in the manifest's order. If restoring is true, blobs in the trash count as present, because they are restored
 // together with the manifest.
-func missingReferences(tx *bolt.Tx, repo repoID, parsed Parsed, restoring bool) []digest.Digest {
+func missingReferences(tx *bolt.Tx, repo repoID, parsed oci.Parsed, restoring bool) []digest.Digest {
 	hasBlob := func(h hash) bool {
 		if exists(tx, linkItem(repo, h)) {
 			return true
@@ -36,7 +37,7 @@ func missingReferences(tx *bolt.Tx, repo repoID, parsed Parsed, restoring bool) 
 	var missing []digest.Digest
 	seen := make(map[digest.Digest]bool)
 
-	check := func(descriptors []Descriptor, isPresent func(hash) bool) {
+	check := func(descriptors []oci.Descriptor, isPresent func(hash) bool) {
 		for _, d := range descriptors {
 			if !seen[d.Digest] && !isPresent(hashOf(d.Digest)) {
 				missing = append(missing, d.Digest)
@@ -74,7 +75,7 @@ type References struct {
 // References checks each descriptor in a manifest against the content of a repository, and returns the referenced
 // blobs. It returns a *MissingError if required content is missing, a *SizeError if a descriptor has the wrong size,
 // and a *ManifestError if the descriptor of a manifest has the wrong media type.
-func (s *State) References(name Repo, parsed Parsed) (References, error) {
+func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error) {
 	return query(s, func(tx *bolt.Tx) (References, error) {
 		var refs References
 		repo := findRepo(tx, name)
@@ -103,7 +104,7 @@ func (s *State) References(name Repo, parsed Parsed) (References, error) {
 			case claimed.Size != actual.Size:
 				return refs, &SizeError{Digest: claimed.Digest, Claimed: claimed.Size, Actual: actual.Size}
 			case claimed.MediaType != actual.MediaType:
-				return refs, invalid("the manifest lists %s with the media type %.80q, but its actual type is %s",
+				return refs, oci.InvalidManifest("the manifest lists %s with the media type %.80q, but its actual type is %s",
 					claimed.Digest, claimed.MediaType, actual.MediaType)
 			}
 		}
@@ -129,18 +130,18 @@ func (s *State) References(name Repo, parsed Parsed) (References, error) {
 // describe looks up the actual size and media type of the content that a descriptor points at. It looks for a manifest
 // first, unless mustBeBlob is true. Blobs have no stored media type, so for a blob describe returns the media type of
 // d.
-func describe(tx *bolt.Tx, repo repoID, d Descriptor, mustBeBlob bool) (actual Descriptor, found bool, err error) {
+func describe(tx *bolt.Tx, repo repoID, d oci.Descriptor, mustBeBlob bool) (actual oci.Descriptor, found bool, err error) {
 	h := hashOf(d.Digest)
 
 	if !mustBeBlob && exists(tx, manifestItem(repo, h)) {
 		summary, err := decodeSummary(valueOf(tx, bucketManifests, repo.key(string(h))))
-		return Descriptor{MediaType: summary.MediaType, Size: summary.Size}, true, err
+		return oci.Descriptor{MediaType: summary.MediaType, Size: summary.Size}, true, err
 	}
 
 	if exists(tx, linkItem(repo, h)) {
 		blob, err := blobOf(d.Digest, tx.Bucket(bucketBlobs).Get([]byte(h)))
-		return Descriptor{MediaType: d.MediaType, Size: blob.Size}, true, err
+		return oci.Descriptor{MediaType: d.MediaType, Size: blob.Size}, true, err
 	}
 
-	return Descriptor{}, false, nil
+	return oci.Descriptor{}, false, nil
 }

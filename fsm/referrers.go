@@ -12,6 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // referrer is the stored descriptor of a manifest, such as a signature, that names another manifest as its subject.
@@ -24,7 +26,7 @@ type referrer struct {
 }
 
 // addReferrer adds the manifest h to the referrers of its subject.
-func (c *change) addReferrer(repo repoID, h hash, parsed Parsed) {
+func (c *change) addReferrer(repo repoID, h hash, parsed oci.Parsed) {
 	rec := referrer{MediaType: parsed.MediaType, Size: parsed.Size, ArtifactType: parsed.ArtifactType}
 	for _, name := range slices.Sorted(maps.Keys(parsed.Annotations)) {
 		rec.Annotations = append(rec.Annotations, [2]string{name, parsed.Annotations[name]})
@@ -77,7 +79,7 @@ const briefSize = 16 << 10
 // Referrers calls visit for each referrer of a subject in a repository, sorted by digest, until visit returns false. A
 // manifest is a referrer if its subject field says so, or if it is listed in the index under the subject's fallback tag
 // (sha256-…). Referrers returns a *DamagedManifestError if that index is damaged.
-func (s *State) Referrers(name Repo, subject digest.Digest, q ReferrerQuery, visit func(Descriptor) bool) error {
+func (s *State) Referrers(name oci.Repo, subject digest.Digest, q ReferrerQuery, visit func(oci.Descriptor) bool) error {
 	return s.view(func(tx *bolt.Tx) error {
 		fallback, err := listedReferrers(tx, name, subject, q)
 		if err != nil {
@@ -156,7 +158,7 @@ func readReferrer(record []byte, brief bool) (referrer, error) {
 // listedReferrers returns the referrers that match q in the index under the subject's fallback tag, sorted by digest.
 // Clients that don't use the referrers API maintain this index; see "Referrers Tag Schema" in the OCI distribution
 // spec. Deleted manifests are omitted, and so are those that Referrers already finds through their own subject field.
-func listedReferrers(tx *bolt.Tx, name Repo, subject digest.Digest, q ReferrerQuery) ([]Descriptor, error) {
+func listedReferrers(tx *bolt.Tx, name oci.Repo, subject digest.Digest, q ReferrerQuery) ([]oci.Descriptor, error) {
 	repo := findRepo(tx, name)
 	subjectHash := hashOf(subject)
 
@@ -170,7 +172,7 @@ func listedReferrers(tx *bolt.Tx, name Repo, subject digest.Digest, q ReferrerQu
 		return nil, err
 	}
 
-	listed = slices.DeleteFunc(listed, func(d Descriptor) bool {
+	listed = slices.DeleteFunc(listed, func(d oci.Descriptor) bool {
 		hasOtherType := q.ArtifactType != "" && d.ArtifactType != q.ArtifactType
 		if hasOtherType || string(d.Digest) <= q.After {
 			return true
@@ -185,18 +187,18 @@ func listedReferrers(tx *bolt.Tx, name Repo, subject digest.Digest, q ReferrerQu
 		return namesSubjectItself
 	})
 
-	slices.SortStableFunc(listed, func(a, b Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
-	return slices.CompactFunc(listed, func(a, b Descriptor) bool { return a.Digest == b.Digest }), nil
+	slices.SortStableFunc(listed, func(a, b oci.Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
+	return slices.CompactFunc(listed, func(a, b oci.Descriptor) bool { return a.Digest == b.Digest }), nil
 }
 
 // indexEntries returns the descriptors in a stored OCI index, or nil if the manifest has another media type. Unlike
 // ParseManifest, it keeps their annotations and artifact types.
-func indexEntries(tx *bolt.Tx, name Repo, d digest.Digest) ([]Descriptor, error) {
+func indexEntries(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]oci.Descriptor, error) {
 	info, err := manifestInfo(tx, name, d)
 	if err != nil {
 		return nil, err
 	}
-	if info.MediaType != TypeOCIIndex {
+	if info.MediaType != oci.TypeOCIIndex {
 		return nil, nil
 	}
 
@@ -206,17 +208,17 @@ func indexEntries(tx *bolt.Tx, name Repo, d digest.Digest) ([]Descriptor, error)
 	}
 
 	var index struct {
-		Manifests []Descriptor `json:"manifests"`
+		Manifests []oci.Descriptor `json:"manifests"`
 	}
 	if err := json.Unmarshal(body, &index); err != nil {
-		return nil, &ManifestError{Reason: err.Error()}
+		return nil, &oci.ManifestError{Reason: err.Error()}
 	}
 
 	return index.Manifests, nil
 }
 
-func (r referrer) descriptor(d digest.Digest) Descriptor {
-	descriptor := Descriptor{MediaType: r.MediaType, Digest: d, Size: r.Size, ArtifactType: r.ArtifactType}
+func (r referrer) descriptor(d digest.Digest) oci.Descriptor {
+	descriptor := oci.Descriptor{MediaType: r.MediaType, Digest: d, Size: r.Size, ArtifactType: r.ArtifactType}
 
 	if len(r.Annotations) > 0 {
 		descriptor.Annotations = make(map[string]string, len(r.Annotations))
@@ -275,17 +277,17 @@ func (c *change) dropAttachments(repo repoID, h hash, mode sweepMode) {
 // The tag without a suffix is the fallback tag of the referrers API.
 var attachmentSuffixes = []string{"", ".sig", ".att", ".sbom"}
 
-func attachedTag(h hash, suffix string) Tag {
-	return Tag(strings.Replace(string(h.digest()), ":", "-", 1) + suffix)
+func attachedTag(h hash, suffix string) oci.Tag {
+	return oci.Tag(strings.Replace(string(h.digest()), ":", "-", 1) + suffix)
 }
 
 // AttachedTags returns the tag names, such as sha256-….sig, under which clients may store an image's signatures and
 // other attachments. The list is empty for a SHA-512 digest, which is too long for a tag.
-func AttachedTags(d digest.Digest) []Tag {
-	var tags []Tag
+func AttachedTags(d digest.Digest) []oci.Tag {
+	var tags []oci.Tag
 	for _, suffix := range attachmentSuffixes {
 		name := attachedTag(hashOf(d), suffix)
-		if tag, err := ParseTag(string(name)); err == nil {
+		if tag, err := oci.ParseTag(string(name)); err == nil {
 			tags = append(tags, tag)
 		}
 	}
@@ -295,7 +297,7 @@ func AttachedTags(d digest.Digest) []Tag {
 
 // SubjectOfTag returns the digest of the image that an attachment tag such as sha256-….sig is named after. It returns
 // false if the tag isn't named after a digest.
-func SubjectOfTag(tag Tag) (digest.Digest, bool) {
+func SubjectOfTag(tag oci.Tag) (digest.Digest, bool) {
 	name, _, _ := strings.Cut(string(tag), ".")
 	d := digest.Digest(strings.Replace(name, "-", ":", 1))
 	return d, hashOf(d) != noHash
@@ -303,7 +305,7 @@ func SubjectOfTag(tag Tag) (digest.Digest, bool) {
 
 // IsTagged reports whether a manifest is reachable from a tag, either directly or through an index. It returns false if
 // the state can't be read.
-func (s *State) IsTagged(name Repo, d digest.Digest) bool {
+func (s *State) IsTagged(name oci.Repo, d digest.Digest) bool {
 	tagged, _ := query(s, func(tx *bolt.Tx) (bool, error) {
 		manifest := manifestItem(findRepo(tx, name), hashOf(d))
 		return exists(tx, manifest) && anyTagged(reasons(tx, name, manifest)), nil
@@ -315,7 +317,7 @@ func (s *State) IsTagged(name Repo, d digest.Digest) bool {
 // NamesUntagged reports whether a tag is an attachment tag, such as sha256-….sig, whose image is in the trash or isn't
 // reachable from any tag. Showing such a tag would reveal the digest of a deleted or replaced image. To be safe,
 // NamesUntagged returns true for any attachment tag if the state can't be read.
-func (s *State) NamesUntagged(name Repo, tag Tag) bool {
+func (s *State) NamesUntagged(name oci.Repo, tag oci.Tag) bool {
 	subject, ok := SubjectOfTag(tag)
 	if !ok {
 		return false

@@ -9,13 +9,15 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // referrers lists the referrers of a subject in repository a.
-func referrers(t *testing.T, s *State, subject digest.Digest, artifactType string) []Descriptor {
+func referrers(t *testing.T, s *State, subject digest.Digest, artifactType string) []oci.Descriptor {
 	t.Helper()
-	var out []Descriptor
-	err := s.Referrers("a", subject, ReferrerQuery{ArtifactType: artifactType}, func(d Descriptor) bool {
+	var out []oci.Descriptor
+	err := s.Referrers("a", subject, ReferrerQuery{ArtifactType: artifactType}, func(d oci.Descriptor) bool {
 		out = append(out, d)
 		return true
 	})
@@ -34,13 +36,13 @@ func TestFallbackTagWritesNoReferrers(t *testing.T) {
 	for i := range 20 {
 		m := image("a", slices.Repeat([]digest.Digest{blobDigest(0)}, i+1), "")
 		must(t, s, m)
-		entries = append(entries, fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":3}`, TypeOCIManifest, m.Digest))
+		entries = append(entries, fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":3}`, oci.TypeOCIManifest, m.Digest))
 	}
 	index := []byte(`{"schemaVersion":2,"manifests":[` + strings.Join(entries, ",") + `]}`)
 	for i := range 10 {
-		tag := Tag("sha256-" + blobDigest(i).Encoded())
-		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: TypeOCIIndex, Body: index,
-			Tags: []Tag{tag}})
+		tag := oci.Tag("sha256-" + blobDigest(i).Encoded())
+		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
+			Tags: []oci.Tag{tag}})
 	}
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(bucketReferrers)) {
@@ -60,7 +62,7 @@ func TestBriefReferrers(t *testing.T) {
 		body := fmt.Appendf(nil, `{"artifactType":"a/b","subject":{"digest":%q},"annotations":{"x":%q}}`,
 			blobDigest(n), strings.Repeat("x", n))
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body})
-		err := s.Referrers("a", blobDigest(n), ReferrerQuery{Brief: true}, func(d Descriptor) bool {
+		err := s.Referrers("a", blobDigest(n), ReferrerQuery{Brief: true}, func(d oci.Descriptor) bool {
 			if len(d.Annotations) != want || d.ArtifactType != "a/b" || d.MediaType != "x/y" || d.Size != int64(len(body)) {
 				t.Errorf("with %d bytes of annotations: %d, %s, %s, %d", n, len(d.Annotations), d.ArtifactType, d.MediaType, d.Size)
 			}
@@ -98,12 +100,12 @@ func TestListedReferrerCantBeDeleted(t *testing.T) {
 	for i := range 20 { // older indexes of a fallback tag, which don't prevent the deletion
 		list := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1}],"annotations":{"n":"%d"}}`,
 			attestation, i)
-		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(list), MediaType: TypeOCIIndex, Body: list})
+		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(list), MediaType: oci.TypeOCIIndex, Body: list})
 	}
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1},{"digest":%q,"size":1}]}`,
 		img, attestation)
 	must(t, s,
-		PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: TypeOCIIndex, Body: index, Tags: []Tag{"1"}})
+		PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index, Tags: []oci.Tag{"1"}})
 	for _, d := range []digest.Digest{img, attestation} {
 		if _, err := do(t, s, DeleteManifest{Repo: "a", Digest: d}); !errors.As(err, new(*ReferencedError)) {
 			t.Errorf("deleted %s: %v", d, err)

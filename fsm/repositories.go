@@ -8,11 +8,13 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // repoRecord is the stored metadata of a repository. Its times are in Unix milliseconds.
 type repoRecord struct {
-	Name                   Repo
+	Name                   oci.Repo
 	Manifests, Tags, Links uint64
 	Trash                  uint64 // number of tags, manifests and blobs in the trash
 	Bytes                  int64  // total size of the blobs and manifests, including those in the trash
@@ -34,7 +36,7 @@ const (
 
 // findRepo returns the ID of a repository, or 0 if it doesn't exist. Nothing is stored under ID 0, so callers can use
 // the result for lookups without checking it.
-func findRepo(tx *bolt.Tx, name Repo) repoID {
+func findRepo(tx *bolt.Tx, name oci.Repo) repoID {
 	value := tx.Bucket(bucketNames).Get([]byte(name))
 	if value == nil {
 		return 0
@@ -44,7 +46,7 @@ func findRepo(tx *bolt.Tx, name Repo) repoID {
 }
 
 // reposNamed returns the IDs of the repository with the given name and of the deleted repositories that had this name.
-func reposNamed(tx *bolt.Tx, name Repo) map[repoID]bool {
+func reposNamed(tx *bolt.Tx, name oci.Repo) map[repoID]bool {
 	repos := make(map[repoID]bool)
 	if repo := findRepo(tx, name); repo != 0 {
 		repos[repo] = true
@@ -59,7 +61,7 @@ func reposNamed(tx *bolt.Tx, name Repo) map[repoID]bool {
 
 // addRepo returns the ID of a repository, and creates the repository if it doesn't exist. The command must then store
 // something in it, because empty repositories are removed.
-func (c *change) addRepo(name Repo) repoID {
+func (c *change) addRepo(name oci.Repo) repoID {
 	if repo := findRepo(c.tx, name); repo != 0 {
 		return repo
 	}
@@ -141,7 +143,7 @@ func (c *change) countTags(repo repoID, delta int) {
 // ErrNameUnknown if the repository doesn't exist, and with ErrDeletesImmutable if it has immutable tags and Force is
 // false.
 type DeleteRepository struct {
-	Repo  Repo
+	Repo  oci.Repo
 	Force bool
 }
 
@@ -196,12 +198,12 @@ func (c *change) sparedUntil(repo repoID) uint32 {
 //   - ErrDeletesImmutable if the repository has immutable tags and Force is false
 //   - ErrQuota if the repository would exceed a quota that applies to the new name
 type RenameRepository struct {
-	Repo, To Repo
+	Repo, To oci.Repo
 	Force    bool
 }
 
 func (cmd RenameRepository) apply(c *change) (Result, error) {
-	if _, err := ParseRepo(string(cmd.To)); err != nil {
+	if _, err := oci.ParseRepo(string(cmd.To)); err != nil {
 		return nil, err
 	}
 
@@ -269,11 +271,11 @@ func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool)
 // Repositories lists up to limit repositories whose names start with prefix, in byte order, and reports whether there
 // are more. To get the next page, pass the last returned name, without the prefix, as after. Repositories fails only if
 // the state can't be read.
-func (s *State) Repositories(prefix, after string, limit int) (names []Repo, more bool, err error) {
+func (s *State) Repositories(prefix, after string, limit int) (names []oci.Repo, more bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
-		names, more = page[Repo](tx, bucketNames, []byte(prefix), after, limit)
+		names, more = page[oci.Repo](tx, bucketNames, []byte(prefix), after, limit)
 		for i, suffix := range names {
-			names[i] = Repo(prefix) + suffix
+			names[i] = oci.Repo(prefix) + suffix
 		}
 		return nil
 	})
@@ -283,7 +285,7 @@ func (s *State) Repositories(prefix, after string, limit int) (names []Repo, mor
 
 // RepoInfo describes a repository.
 type RepoInfo struct {
-	Name            Repo
+	Name            oci.Repo
 	Tags, Manifests uint64
 	// Bytes is the total size of the repository's blobs and manifests, including those in its trash.
 	Bytes int64
@@ -300,11 +302,11 @@ type RepoInfo struct {
 
 // RepoInfo returns the size and the last activity of a repository. It returns ErrNameUnknown if the repository doesn't
 // exist.
-func (s *State) RepoInfo(name Repo) (RepoInfo, error) {
+func (s *State) RepoInfo(name oci.Repo) (RepoInfo, error) {
 	return query(s, func(tx *bolt.Tx) (RepoInfo, error) { return readRepoInfo(tx, findRepo(tx, name), name) })
 }
 
-func readRepoInfo(tx *bolt.Tx, repo repoID, name Repo) (RepoInfo, error) {
+func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
 	texts := tx.Bucket(bucketDescriptions)
 
 	rec, err := repoOf(tx, repo)
@@ -350,6 +352,6 @@ func (s *State) Counts() (Counts, error) {
 	})
 }
 
-func nameUnknown(name Repo) error {
+func nameUnknown(name oci.Repo) error {
 	return fmt.Errorf("%w: %s", ErrNameUnknown, name)
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // maxSkippedAttachments limits how many attachment tags ListedRepos skips on its way to a repository's newest image.
@@ -20,7 +22,7 @@ type ListedRepo struct {
 
 // ListedRepos describes the named repositories, and leaves out those that don't exist. It reads them all in one
 // transaction, so callers should pass no more than a few hundred names.
-func (s *State) ListedRepos(names ...Repo) ([]ListedRepo, error) {
+func (s *State) ListedRepos(names ...oci.Repo) ([]ListedRepo, error) {
 	return query(s, func(tx *bolt.Tx) ([]ListedRepo, error) {
 		moves := tx.Bucket(bucketMoves).Cursor()
 		history := tx.Bucket(bucketHistory)
@@ -60,7 +62,7 @@ func newestImageMove(moves *bolt.Cursor, repo repoID) []byte {
 	for skipped := 0; skipped < maxSkippedAttachments && bytes.HasPrefix(key, prefix); skipped++ {
 		rest := string(key[len(prefix):])
 		position := sortKey(rest[:sortKeyBytes])
-		tag := Tag(rest[sortKeyBytes:])
+		tag := oci.Tag(rest[sortKeyBytes:])
 
 		if _, isAttachment := SubjectOfTag(tag); !isAttachment {
 			return repo.key(position.historyKey(tag))

@@ -7,6 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // RestoreRepository restores the deleted repository Repo under the name As. If several deleted repositories were named
@@ -17,11 +19,11 @@ import (
 //   - ErrRepoExists if the name As is taken
 //   - ErrQuota if the repository would exceed a quota that applies to the name As
 type RestoreRepository struct {
-	Repo, As Repo
+	Repo, As oci.Repo
 }
 
 func (cmd RestoreRepository) apply(c *change) (Result, error) {
-	if _, err := ParseRepo(string(cmd.As)); err != nil {
+	if _, err := oci.ParseRepo(string(cmd.As)); err != nil {
 		return nil, err
 	}
 
@@ -60,7 +62,7 @@ func (cmd RestoreRepository) apply(c *change) (Result, error) {
 }
 
 // findDeletedRepo returns the most recently deleted repository with the given name that can still be restored, or 0.
-func (c *change) findDeletedRepo(name Repo) repoID {
+func (c *change) findDeletedRepo(name oci.Repo) repoID {
 	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(name)), maxPurging) {
 		repo := trailingRepo(k)
 		if !c.repo(repo).Purging {
@@ -73,7 +75,7 @@ func (c *change) findDeletedRepo(name Repo) repoID {
 
 // DeletedUpstream returns the upstream of the deleted repository that RestoreRepository would restore. It returns "" if
 // there is no such repository or if it wasn't mirrored, and fails only if the state can't be read.
-func (s *State) DeletedUpstream(name Repo) (string, error) {
+func (s *State) DeletedUpstream(name oci.Repo) (string, error) {
 	return query(s, func(tx *bolt.Tx) (string, error) {
 		for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), maxPurging) {
 			rec, err := repoOf(tx, trailingRepo(k))
@@ -88,7 +90,7 @@ func (s *State) DeletedUpstream(name Repo) (string, error) {
 
 // DeletedBody returns the body of a deleted manifest, for use in RestoreManifest. It returns nil if the manifest isn't
 // in the trash or has been pushed again, and a *DamagedManifestError if the stored body no longer matches the digest.
-func (s *State) DeletedBody(name Repo, d digest.Digest) ([]byte, error) {
+func (s *State) DeletedBody(name oci.Repo, d digest.Digest) ([]byte, error) {
 	return query(s, func(tx *bolt.Tx) ([]byte, error) {
 		repo := findRepo(tx, name)
 		h := hashOf(d)
@@ -112,9 +114,9 @@ func (s *State) DeletedBody(name Repo, d digest.Digest) ([]byte, error) {
 //   - ErrDigestInvalid if Body doesn't match Digest
 //   - a *MissingError if the repository lacks a required blob or manifest
 type RestoreManifest struct {
-	Repo    Repo
+	Repo    oci.Repo
 	Digest  digest.Digest
-	Tags    []Tag
+	Tags    []oci.Tag
 	Replace bool
 	// Pushed is the push time to record for the tags that change, in Unix milliseconds. TagsByTime sorts by it. If it is
 	// 0, a tag from the trash keeps its original push time, and other tags count as pushed now.
@@ -155,7 +157,7 @@ func (cmd RestoreManifest) checkTags(c *change, repo repoID, h hash) error {
 	}
 
 	for _, tag := range cmd.Tags {
-		if _, err := ParseTag(string(tag)); err != nil {
+		if _, err := oci.ParseTag(string(tag)); err != nil {
 			return err
 		}
 
@@ -175,7 +177,7 @@ func (cmd RestoreManifest) checkTags(c *change, repo repoID, h hash) error {
 
 // restoreTag points a tag at the manifest h, and removes the matching deleted tag from the trash. pushed has the same
 // meaning as RestoreManifest.Pushed.
-func (c *change) restoreTag(repo repoID, tag Tag, h hash, pushed uint64) {
+func (c *change) restoreTag(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	_, trashed := c.tag(repo.trash(), tag)
 	_, previous := c.tag(repo, tag)
 
@@ -198,7 +200,7 @@ func (c *change) restoreTag(repo repoID, tag Tag, h hash, pushed uint64) {
 
 // markReturned records that a tag's last move was a restore or a rollback rather than a push. The next rollback can
 // then go further back in the history instead of undoing this move.
-func (c *change) markReturned(repo repoID, tag Tag) {
+func (c *change) markReturned(repo repoID, tag oci.Tag) {
 	position, h := c.tag(repo, tag)
 	if h == "" {
 		return
@@ -225,7 +227,7 @@ func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 		return err
 	}
 
-	parsed, err := ParseManifest(manifest.MediaType, body)
+	parsed, err := oci.ParseManifest(manifest.MediaType, body)
 	if err != nil {
 		return err
 	}
@@ -236,7 +238,7 @@ func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 		// that children in the trash have to be restored first.
 		needed.Blobs = nil
 		needed.Others = nil
-		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(child Descriptor) bool {
+		needed.Manifests = slices.DeleteFunc(slices.Clone(parsed.Manifests), func(child oci.Descriptor) bool {
 			return !c.hasManifest(repo, hashOf(child.Digest))
 		})
 	}
@@ -265,15 +267,15 @@ func (c *change) bodyToRestore(repo repoID, h hash, manifest manifestRecord, pro
 	d := h.digest()
 
 	if len(proposed) > 0 {
-		if !matchesDigest(proposed, d) {
-			return nil, ErrDigestInvalid
+		if !oci.MatchesDigest(proposed, d) {
+			return nil, oci.ErrDigestInvalid
 		}
 		return proposed, nil
 	}
 
 	// The command has no body if the manifest was deleted after the command had been proposed.
 	stored := c.copyBody(repo.trash(), h, manifest)
-	if matchesDigest(stored, d) {
+	if oci.MatchesDigest(stored, d) {
 		return stored, nil
 	}
 

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
@@ -33,7 +35,7 @@ type Retention struct {
 // versionedTag is a tag whose name is a version number, together with the parsed version.
 type versionedTag struct {
 	TagAt
-	version Version
+	version oci.Version
 }
 
 // isAbove reports whether t has a higher version than other. It is always true if other is the zero value.
@@ -43,13 +45,13 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 
 // Retention prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
 // state can't be read.
-func (s *State) Retention(name Repo, policy Policy) (*Retention, error) {
+func (s *State) Retention(name oci.Repo, policy Policy) (*Retention, error) {
 	keepsVersions := func(rule RetentionRule) bool { return rule.KeepVersions > 0 }
 
 	var tags []TagAt
 	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
 		err := s.EachTag(name, func(tag TagAt) {
-			if _, isVersion := ParseVersion(tag.Tag); isVersion {
+			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion {
 				tags = append(tags, tag)
 			}
 		})
@@ -77,7 +79,7 @@ func newRetention(policy Policy, tags []TagAt) *Retention {
 func sortByVersion(tags []TagAt) []versionedTag {
 	var versions []versionedTag
 	for _, tag := range tags {
-		if version, ok := ParseVersion(tag.Tag); ok {
+		if version, ok := oci.ParseVersion(tag.Tag); ok {
 			versions = append(versions, versionedTag{TagAt: tag, version: version})
 		}
 	}
@@ -98,7 +100,7 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 	}
 
 	// It is no inversion if a rule for 2.* deletes some of its tags, and leaves 1.0 alone.
-	if version, isVersion := ParseVersion(info.Tag); isVersion && reason != reasonUnselected {
+	if version, isVersion := oci.ParseVersion(info.Tag); isVersion && reason != reasonUnselected {
 		tag := versionedTag{TagAt: TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
 		switch {
 		case keep && tag.isAbove(r.kept[tag.Digest]):
@@ -114,14 +116,14 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 // Inversion reports whether the policy deletes a version while it keeps a lower one. That can happen with time-based
 // rules if old versions were pushed last. Inversion returns the highest deleted version and the next lower version that
 // is kept. Call it after all tags have been passed to Keeps.
-func (r *Retention) Inversion() (deleted, kept Tag, found bool) {
+func (r *Retention) Inversion() (deleted, kept oci.Tag, found bool) {
 	if r.deleted.Tag == "" {
 		return "", "", false
 	}
 
 	var closest versionedTag
 	for _, tag := range r.kept {
-		isComparable := tag.version.bare == r.deleted.version.bare
+		isComparable := tag.version.IsBare == r.deleted.version.IsBare
 		if !isComparable || !r.deleted.isAbove(tag) {
 			continue
 		}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // RetentionRule says which of the tags that match Tags are kept. The Keep fields mean the same as in Policy, but they
@@ -73,10 +75,10 @@ type ruleEvaluator struct {
 	// newest holds the images that KeepLast has kept so far.
 	newest map[digest.Digest]bool
 	// lowest is the lowest version that KeepVersions keeps.
-	lowest Version
+	lowest oci.Version
 	// highest holds the images that KeepVersions keeps, with all their tags. Each image maps to a version for which it
 	// is kept, which is a release if there is one.
-	highest map[digest.Digest]Version
+	highest map[digest.Digest]oci.Version
 }
 
 // newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
@@ -84,8 +86,8 @@ func newRuleEvaluator(rule RetentionRule, versions []versionedTag) *ruleEvaluato
 	e := &ruleEvaluator{
 		RetentionRule: rule,
 		newest:        make(map[digest.Digest]bool),
-		lowest:        Version{bare: true, prerelease: true}, // This value is lower than any real version.
-		highest:       make(map[digest.Digest]Version),
+		lowest:        oci.Version{IsBare: true, IsPrerelease: true}, // This value is lower than any real version.
+		highest:       make(map[digest.Digest]oci.Version),
 	}
 
 	if !slices.Equal(rule.Tags, allTags) {
@@ -103,12 +105,12 @@ func newRuleEvaluator(rule RetentionRule, versions []versionedTag) *ruleEvaluato
 // 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with and without such
 // tags, and the count that keeps more wins.
 func (e *ruleEvaluator) findHighest(versions []versionedTag) {
-	mayBeRelease := func(v Version) bool { return !v.prerelease }
+	mayBeRelease := func(v oci.Version) bool { return !v.IsPrerelease }
 	if lowest, count := countReleases(versions, e.KeepVersions, mayBeRelease); count == e.KeepVersions {
 		e.lowest = lowest
 	}
 
-	lowest, count := countReleases(versions, e.KeepVersions, Version.isKnownRelease)
+	lowest, count := countReleases(versions, e.KeepVersions, oci.Version.IsKnownRelease)
 	if count > 0 && lowest.Compare(e.lowest) < 0 {
 		e.lowest = lowest
 	}
@@ -118,7 +120,7 @@ func (e *ruleEvaluator) findHighest(versions []versionedTag) {
 			continue
 		}
 
-		if known, found := e.highest[tag.Digest]; !found || known.prerelease {
+		if known, found := e.highest[tag.Digest]; !found || known.IsPrerelease {
 			e.highest[tag.Digest] = tag.version
 		}
 	}
@@ -126,7 +128,7 @@ func (e *ruleEvaluator) findHighest(versions []versionedTag) {
 
 // countReleases counts up to limit releases from the highest down, and returns the last one. A release counts once even
 // if it has several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
-func countReleases(versions []versionedTag, limit int, isRelease func(Version) bool) (last Version, count int) {
+func countReleases(versions []versionedTag, limit int, isRelease func(oci.Version) bool) (last oci.Version, count int) {
 	counted := make(map[digest.Digest]bool)
 
 	for _, tag := range versions {
@@ -175,24 +177,24 @@ func (e *ruleEvaluator) decide(info TagInfo) (keep bool, reason string) {
 }
 
 // keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
-func (e *ruleEvaluator) keptVersion(info TagInfo) (Version, bool) {
+func (e *ruleEvaluator) keptVersion(info TagInfo) (oci.Version, bool) {
 	if e.KeepVersions <= 0 {
-		return Version{}, false
+		return oci.Version{}, false
 	}
 	if version, found := e.highest[info.Digest]; found {
 		return version, true
 	}
 
 	// The tag may have been pushed after the versions were read.
-	version, isVersion := ParseVersion(info.Tag)
+	version, isVersion := oci.ParseVersion(info.Tag)
 	return version, isVersion && version.Compare(e.lowest) >= 0
 }
 
 // versionReason explains to users why KeepVersions keeps a version. A pre-release has its own reason, because it
 // doesn't count as one of the highest versions.
-func (e *ruleEvaluator) versionReason(version Version) string {
+func (e *ruleEvaluator) versionReason(version oci.Version) string {
 	switch {
-	case !version.prerelease:
+	case !version.IsPrerelease:
 		return among(e.KeepVersions, "highest version")
 	case e.KeepVersions == 1:
 		return "a pre-release with no higher release"

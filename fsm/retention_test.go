@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // Nodes may report pulls late. A policy must not delete an image that clients pull every hour.
@@ -111,7 +113,7 @@ func tagsOfImages(images string) []TagAt {
 	var tags []TagAt
 	for image := range strings.FieldsSeq(images) {
 		for name := range strings.SplitSeq(image, "=") {
-			tags = append(tags, TagAt{Tag: Tag(name), Digest: digest.FromString(image)})
+			tags = append(tags, TagAt{Tag: oci.Tag(name), Digest: digest.FromString(image)})
 		}
 	}
 	return tags
@@ -136,23 +138,6 @@ func TestReasonsForPrereleases(t *testing.T) {
 		_, got := retention.Keeps(TagInfo{Tag: tags[0].Tag, Move: Move{Digest: tags[0].Digest}})
 		if got != test.want {
 			t.Errorf("keeping %d of %q: got the reason %q, want %q", test.keepVersions, test.images, got, test.want)
-		}
-	}
-}
-
-func TestOrderOfVersions(t *testing.T) {
-	var last Version
-	for i, tag := range strings.Fields("9 10 20261201 0.1 1.0.0-alpha 1.0-beta.2 1.0-beta.11 1.0-rc9 1.0-rc10 1.0 " +
-		"v1.0.1 1.9-alpine 1.10b1 1.10 v2") {
-		v, ok := ParseVersion(Tag(tag))
-		if !ok || i > 0 && (v.Compare(last) <= 0 || last.Compare(v) >= 0) {
-			t.Errorf("%s is not above the version before it", tag)
-		}
-		last = v
-	}
-	for _, tag := range []Tag{"latest", "v", "3f2a1bc", "pr-12", "1.99999999999999999999"} {
-		if _, ok := ParseVersion(tag); ok {
-			t.Errorf("%s is a version", tag)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -44,7 +45,7 @@ type fullHistory struct {
 	*history
 	level int
 	id    CommandID
-	repo  Repo          // the repository of the current scenario
+	repo  oci.Repo      // the repository of the current scenario
 	shift time.Duration // how far the leader's clock has jumped
 }
 
@@ -54,7 +55,7 @@ func newFullHistory(seed uint64, level, count int) *history {
 
 	h.configuration()
 	for range count {
-		h.repo = one(h.history, Repo("a"), "b", "a/b", "a/mirror")
+		h.repo = one(h.history, oci.Repo("a"), "b", "a/b", "a/mirror")
 		one(h.history, scenarios...)(h)
 	}
 	return h.history
@@ -64,8 +65,8 @@ func (h *fullHistory) oneIn(n int) bool { return h.rnd.IntN(n) == 0 }
 
 func (h *fullHistory) word(choices ...string) string { return one(h.history, choices...) }
 
-func (h *fullHistory) tags() []Tag {
-	return one(h.history, nil, []Tag{"t"}, []Tag{"u"}, []Tag{"v", "t"}, []Tag{"sha256-3f9a1c2"})
+func (h *fullHistory) tags() []oci.Tag {
+	return one(h.history, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{"v", "t"}, []oci.Tag{"sha256-3f9a1c2"})
 }
 
 // send appends a command to the log, unless its level is too high. It returns the command's log index, which is also
@@ -122,7 +123,7 @@ func (h *fullHistory) sendUnrelatedCommands() {
 }
 
 // newImage returns the commands that upload a blob, and push an image that consists of this blob.
-func (h *fullHistory) newImage(subject digest.Digest, tags ...Tag) (LinkBlob, PutManifest) {
+func (h *fullHistory) newImage(subject digest.Digest, tags ...oci.Tag) (LinkBlob, PutManifest) {
 	blob := h.rnd.IntN(8)
 	if subject != "" {
 		blob += 8 // Attachments have their own blobs, because nodes don't evict a blob that a local attachment needs.
@@ -135,7 +136,7 @@ func (h *fullHistory) newImage(subject digest.Digest, tags ...Tag) (LinkBlob, Pu
 	return link, put
 }
 
-func (h *fullHistory) push(subject digest.Digest, tags ...Tag) PutManifest {
+func (h *fullHistory) push(subject digest.Digest, tags ...oci.Tag) PutManifest {
 	link, put := h.newImage(subject, tags...)
 	put.Counted = h.send(link)
 	if h.oneIn(10) {
@@ -152,7 +153,7 @@ func (h *fullHistory) pushAndDelete() {
 	_, replacement := h.newImage("", "t")
 	replacement.If = Condition{Digest: put.Digest}
 	retyped := h.newIndex(nil)
-	retyped.MediaType = h.word(TypeOCIIndex, TypeDockerList)
+	retyped.MediaType = h.word(oci.TypeOCIIndex, oci.TypeDockerList)
 	h.sendSome(replacement, retyped)
 
 	h.deleteAndRestore(put)
@@ -179,7 +180,7 @@ func (h *fullHistory) deleteAndRestore(put PutManifest) {
 	)
 }
 
-func (h *fullHistory) newIndex(tags []Tag, children ...PutManifest) PutManifest {
+func (h *fullHistory) newIndex(tags []oci.Tag, children ...PutManifest) PutManifest {
 	var descriptors []string
 	for _, child := range children {
 		descriptors = append(descriptors,
@@ -188,7 +189,7 @@ func (h *fullHistory) newIndex(tags []Tag, children ...PutManifest) PutManifest 
 
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[%s]}`, strings.Join(descriptors, ","))
 	algorithm := one(h.history, digest.SHA256, digest.SHA512)
-	return PutManifest{Repo: h.repo, Digest: algorithm.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: tags}
+	return PutManifest{Repo: h.repo, Digest: algorithm.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags}
 }
 
 func (h *fullHistory) pushIndex() {
@@ -223,9 +224,9 @@ func (h *fullHistory) deleteManyTags() {
 		return
 	}
 
-	var tags []Tag
+	var tags []oci.Tag
 	for i := range sweepSize + 1 {
-		tags = append(tags, Tag(fmt.Sprint(i)))
+		tags = append(tags, oci.Tag(fmt.Sprint(i)))
 	}
 
 	put := h.push("", tags...)
@@ -244,11 +245,11 @@ func (h *fullHistory) pullByDigest() {
 
 func (h *fullHistory) attach() {
 	subject := h.push("", h.tags()...)
-	fallbackTag := Tag("sha256-" + subject.Digest.Encoded())
+	fallbackTag := oci.Tag("sha256-" + subject.Digest.Encoded())
 
-	h.push("", fallbackTag+Tag(h.word(".sig", ".att", ".sbom")))
+	h.push("", fallbackTag+oci.Tag(h.word(".sig", ".att", ".sbom")))
 	attachment := h.push(subject.Digest)
-	h.sendSome(h.newIndex([]Tag{fallbackTag}, attachment))
+	h.sendSome(h.newIndex([]oci.Tag{fallbackTag}, attachment))
 
 	h.attachReports(subject.Digest)
 	h.deleteAndRestore(one(h.history, subject, subject, attachment))

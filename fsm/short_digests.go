@@ -7,6 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // ShortDigest is an abbreviated digest, with or without its algorithm. It has at least the 12 hex digits that Pier
@@ -23,7 +25,7 @@ var shortDigest = regexp.MustCompile(`^(?:(sha256|sha512):)?([0-9a-f]{12,128})$`
 func ParseShortDigest(text string) (ShortDigest, error) {
 	match := shortDigest.FindStringSubmatch(text)
 	if match == nil {
-		return ShortDigest{}, ErrDigestInvalid
+		return ShortDigest{}, oci.ErrDigestInvalid
 	}
 
 	return ShortDigest{algorithm: digest.Algorithm(match[1]), digits: match[2]}, nil
@@ -33,7 +35,7 @@ func ParseShortDigest(text string) (ShortDigest, error) {
 // is usually at most one match. An abbreviation normally matches only content that is reachable from a tag. If
 // includePast is true, untagged content and the trash are searched too. CompleteDigest fails only if the state can't be
 // read.
-func (s *State) CompleteDigest(name Repo, short ShortDigest, includePast bool) ([]digest.Digest, error) {
+func (s *State) CompleteDigest(name oci.Repo, short ShortDigest, includePast bool) ([]digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 
@@ -84,7 +86,7 @@ func (s ShortDigest) completions(tx *bolt.Tx, repo repoID) []digest.Digest {
 }
 
 // isTagged reports whether a manifest or a blob is reachable from a tag.
-func isTagged(tx *bolt.Tx, name Repo, d digest.Digest) bool {
+func isTagged(tx *bolt.Tx, name oci.Repo, d digest.Digest) bool {
 	repo := findRepo(tx, name)
 	h := hashOf(d)
 

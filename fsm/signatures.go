@@ -7,6 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // SignerRule describes the signatures that policies require in a repository. If Signers is empty, none are required.
@@ -34,7 +36,7 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 }
 
 // SignerRule returns the signature requirements for a repository. It fails only if the state can't be read.
-func (s *State) SignerRule(name Repo) (SignerRule, error) {
+func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 	return query(s, func(tx *bolt.Tx) (SignerRule, error) {
 		// This query runs for every pull, so return early if the registry has no policies at all.
 		if !hasPrefix(tx, bucketPolicies, nil) {
@@ -54,7 +56,7 @@ func (s *State) SignerRule(name Repo) (SignerRule, error) {
 
 // Protects reports whether a tag may only point at signed images. Attachment tags such as sha256-….sig are exempt,
 // because they hold the signatures themselves.
-func (r SignerRule) Protects(tag Tag) bool {
+func (r SignerRule) Protects(tag oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(tag)
 	return len(r.Signers) > 0 && !isAttachment && matchesTag(r.SignedTags, tag)
 }
@@ -62,7 +64,7 @@ func (r SignerRule) Protects(tag Tag) bool {
 // IndexesOf returns the indexes that list a manifest, newest first, followed by the indexes that list those indexes.
 // The manifest itself needn't be in the repository. IndexesOf examines at most limit manifests, and fails only if the
 // state can't be read.
-func (s *State) IndexesOf(name Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
+func (s *State) IndexesOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 
@@ -100,7 +102,7 @@ func indexesListing(tx *bolt.Tx, repo repoID, h hash, budget *int) ([]hash, erro
 			return nil, err
 		}
 
-		if summary.MediaType == TypeOCIIndex || summary.MediaType == TypeDockerList {
+		if summary.MediaType == oci.TypeOCIIndex || summary.MediaType == oci.TypeDockerList {
 			indexes = append(indexes, parent)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // What a tag leads to stays, and the rest goes when its time is over.
@@ -24,7 +26,7 @@ func testSweep(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	old := push(t, s, "a", []int{0, 1}, "", "latest")
 	signature := push(t, s, "a", []int{2}, old)
-	cosign := push(t, s, "a", []int{3}, "", Tag("sha256-"+old.Encoded()+".sig"))
+	cosign := push(t, s, "a", []int{3}, "", oci.Tag("sha256-"+old.Encoded()+".sig"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(4), Size: 1})
 	pass(t, s, uploadLease+1)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2, 3}) {
@@ -57,15 +59,15 @@ func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, m := range []struct{ mediaType, body string }{
-		{TypeOCIIndex, `{"schemaVersion":2,"manifests":[
+		{oci.TypeOCIIndex, `{"schemaVersion":2,"manifests":[
 			{"mediaType":"application/vnd.oci.image.layer.v1.tar+gzip","digest":%q,"size":1}]}`},
-		{TypeOCIManifest, `{"schemaVersion":2,"config":{"mediaType":"c","digest":%[1]q,"size":1},"layers":[
+		{oci.TypeOCIManifest, `{"schemaVersion":2,"config":{"mediaType":"c","digest":%[1]q,"size":1},"layers":[
 			{"mediaType":"application/vnd.oci.image.layer.nondistributable.v1.tar","digest":%[1]q,"size":1}]}`},
 		{"application/vnd.oci.artifact.manifest.v1+json", `{"blobs":[{"digest":%q}]}`},
 	} {
 		body := fmt.Appendf(nil, m.body, blobDigest(i))
 		put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: m.mediaType, Body: body,
-			Tags: []Tag{Tag(fmt.Sprint("t", i))}}
+			Tags: []oci.Tag{oci.Tag(fmt.Sprint("t", i))}}
 		if _, err := do(t, s, put); err == nil && i < 2 {
 			t.Errorf("%s was stored without its layer", m.mediaType)
 		}
@@ -138,7 +140,7 @@ func TestClocksRemoveNothing(t *testing.T) {
 }
 
 // visibleState returns what clients can read of a repository.
-func visibleState(t *testing.T, s *State, r Repo) map[string]string {
+func visibleState(t *testing.T, s *State, r oci.Repo) map[string]string {
 	t.Helper()
 	out := make(map[string]string)
 	tags, _, err := s.Tags(r, "", 1000)
@@ -160,9 +162,9 @@ func visibleState(t *testing.T, s *State, r Repo) map[string]string {
 	return out
 }
 
-func referrersOf(t *testing.T, s *State, r Repo, subject digest.Digest) (out []Descriptor) {
+func referrersOf(t *testing.T, s *State, r oci.Repo, subject digest.Digest) (out []oci.Descriptor) {
 	t.Helper()
-	err := s.Referrers(r, subject, ReferrerQuery{}, func(d Descriptor) bool {
+	err := s.Referrers(r, subject, ReferrerQuery{}, func(d oci.Descriptor) bool {
 		out = append(out, d)
 		return true
 	})
@@ -177,8 +179,8 @@ func pushIndex(t *testing.T, s *State) digest.Digest {
 	t.Helper()
 	child := push(t, s, "a", []int{1}, "")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":1}]}`,
-		TypeOCIManifest, child)
-	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: []Tag{"x"}}
+		oci.TypeOCIManifest, child)
+	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"x"}}
 	must(t, s, put)
 	return put.Digest
 }
@@ -196,7 +198,7 @@ func deletions(t *testing.T) map[string]deletion {
 				return err
 			},
 			func(s *State, d digest.Digest) error {
-				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []Tag{"x"}})
+				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				return err
 			},
 		},
@@ -206,7 +208,7 @@ func deletions(t *testing.T) map[string]deletion {
 				if err != nil {
 					return err
 				}
-				p, err := ParseManifest(m.MediaType, m.Body)
+				p, err := oci.ParseManifest(m.MediaType, m.Body)
 				must(t, s, DeleteManifest{Repo: "a", Digest: d})
 				must(t, s, DeleteManifest{Repo: "a", Digest: p.Manifests[0].Digest})
 				must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(1)})
@@ -214,12 +216,12 @@ func deletions(t *testing.T) map[string]deletion {
 			},
 			func(s *State, d digest.Digest) error {
 				var missing *MissingError
-				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []Tag{"x"}})
+				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				if !errors.As(err, &missing) {
 					return fmt.Errorf("an index came back without its image: %w", err)
 				}
 				must(t, s, RestoreManifest{Repo: "a", Digest: missing.Digests[0]})
-				_, err = do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []Tag{"x"}})
+				_, err = do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				return err
 			},
 		},
@@ -279,7 +281,7 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	put := image("a", []digest.Digest{blobDigest(0)}, "")
 	for i := range tags {
-		put.Tags = append(put.Tags, Tag(fmt.Sprint("t", i)))
+		put.Tags = append(put.Tags, oci.Tag(fmt.Sprint("t", i)))
 	}
 	must(t, s, put)
 	all := RestoreManifest{Repo: "a", Digest: put.Digest, Tags: put.Tags}
@@ -301,7 +303,7 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 		if _, err := do(t, s, RestoreRepository{Repo: "b", As: "b"}); !errors.Is(err, ErrNameUnknown) {
 			t.Fatalf("what was left of a repository came back: %v", err)
 		}
-		all := func(Repo) bool { return true }
+		all := func(oci.Repo) bool { return true }
 		if list, _, err := s.DeletedRepositories("**", "", 10, all); err != nil || len(list) > 0 {
 			t.Fatalf("it is in the trash: %v, %v", list, err)
 		}
@@ -373,8 +375,8 @@ func testSameBytesUnderAnotherType(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
-	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, Tags: []Tag{"x"}}
-	for _, put.MediaType = range []string{"x/y", TypeOCIIndex} {
+	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, Tags: []oci.Tag{"x"}}
+	for _, put.MediaType = range []string{"x/y", oci.TypeOCIIndex} {
 		must(t, s, put)
 		must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 		pass(t, s, uploadLease+1)
@@ -402,7 +404,7 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	for i := range 3 {
 		must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(i)})
 	}
-	put.MediaType = TypeOCIIndex // by which it doesn't name the blob
+	put.MediaType = oci.TypeOCIIndex // by which it doesn't name the blob
 	must(t, s, put)
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	other := fmt.Appendf(nil, `{"base":%q}`, blobDigest(2))
@@ -455,7 +457,7 @@ func testPolicies(t *testing.T, pass passFunc) {
 	if _, err := do(t, s, other); !errors.Is(err, ErrTagImmutable) {
 		t.Errorf("an immutable tag was moved: %v", err)
 	}
-	other.Tags = []Tag{Tag("sha256-" + first.Encoded()), "latest"}
+	other.Tags = []oci.Tag{oci.Tag("sha256-" + first.Encoded()), "latest"}
 	must(t, s, other)
 	must(t, s, DeleteTags{Repo: "team/a", Tags: []TagAt{{Tag: "v1"}}, Force: true})
 
@@ -498,7 +500,7 @@ func testPolicies(t *testing.T, pass passFunc) {
 
 func TestRetention(t *testing.T) {
 	tag := func(name string, image int, unused uint32) TagInfo {
-		return TagInfo{Tag: Tag(name), Move: Move{Digest: blobDigest(image)}, Unused: 24 * unused}
+		return TagInfo{Tag: oci.Tag(name), Move: Move{Digest: blobDigest(image)}, Unused: 24 * unused}
 	}
 	keep := newRetention(Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},
@@ -564,8 +566,8 @@ func TestReclaimableNeedsLittle(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 7})
 	for i := range 10 {
 		body := fmt.Appendf(nil, `{"of":"%s`, blobDigest(0))
-		for n := range maxReferences - 1 {
-			body = fmt.Appendf(body, " %s", blobDigest(1+i*maxReferences+n))
+		for n := range oci.MaxReferences - 1 {
+			body = fmt.Appendf(body, " %s", blobDigest(1+i*oci.MaxReferences+n))
 		}
 		body = append(body, `"}`...)
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "application/x", Body: body})
@@ -573,7 +575,7 @@ func TestReclaimableNeedsLittle(t *testing.T) {
 	var days []Reclaimable
 	var err error
 	allocations := testing.AllocsPerRun(1, func() { days, err = s.Reclaimable("a") })
-	if err != nil || len(days) != 1 || days[0].Bytes != 7 || allocations > maxReferences {
+	if err != nil || len(days) != 1 || days[0].Bytes != 7 || allocations > oci.MaxReferences {
 		t.Errorf("%v, %v, with %.0f allocations", days, err, allocations)
 	}
 }

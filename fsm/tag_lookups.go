@@ -7,12 +7,13 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
 // storedTag is an entry of bucketTags.
 type storedTag struct {
-	name     Tag
+	name     oci.Tag
 	position sortKey
 	manifest hash
 }
@@ -36,7 +37,7 @@ func scanTags(tx *bolt.Tx, repo repoID, glob, from string, limit int) (tags []st
 		limit--
 
 		if len(v) >= sortKeyBytes && pattern.MatchTag(name, glob) {
-			tag := storedTag{name: Tag(name), position: sortKey(v[:sortKeyBytes]), manifest: hash(v[sortKeyBytes:])}
+			tag := storedTag{name: oci.Tag(name), position: sortKey(v[:sortKeyBytes]), manifest: hash(v[sortKeyBytes:])}
 			tags = append(tags, tag)
 		}
 	}
@@ -47,7 +48,7 @@ func scanTags(tx *bolt.Tx, repo repoID, glob, from string, limit int) (tags []st
 // MatchingTags lists the tags of a repository that match a tag pattern, in byte order. It reads at most limit tags, so
 // a page may be short or empty: pass next as from until next is empty. MatchingTags returns ErrNameUnknown if the
 // repository doesn't exist.
-func (s *State) MatchingTags(name Repo, glob, from string, limit int) (tags []TagInfo, next string, err error) {
+func (s *State) MatchingTags(name oci.Repo, glob, from string, limit int) (tags []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
@@ -78,7 +79,7 @@ func (s *State) MatchingTags(name Repo, glob, from string, limit int) (tags []Ta
 
 // EachTag calls visit for each tag of a repository, in byte order. Like the iterators, it reads one page in each
 // transaction. EachTag fails only if the state can't be read.
-func (s *State) EachTag(name Repo, visit func(TagAt)) error {
+func (s *State) EachTag(name oci.Repo, visit func(TagAt)) error {
 	readPage := func(from string) (tags []storedTag, next string, err error) {
 		err = s.view(func(tx *bolt.Tx) error {
 			tags, next = scanTags(tx, findRepo(tx, name), "*", from, iteratorPage)
@@ -112,7 +113,7 @@ const imagePage = 250
 // AllTaggedImages iterates over the images of a repository in the byte order of their first tags, starting after the
 // given tag. Only the tags for which include returns true count, and include must not query the state. The iterator
 // yields an error only if the state can't be read.
-func (s *State) AllTaggedImages(name Repo, after string, include func(Tag) bool) iter.Seq2[TaggedImage, error] {
+func (s *State) AllTaggedImages(name oci.Repo, after string, include func(oci.Tag) bool) iter.Seq2[TaggedImage, error] {
 	return paginate(after+separator, func(from string) (images []TaggedImage, next string, err error) {
 		err = s.view(func(tx *bolt.Tx) error {
 			repo := findRepo(tx, name)
@@ -149,7 +150,7 @@ func newImageReader(tx *bolt.Tx, repo repoID) imageReader {
 }
 
 // imagesOf returns the images whose first included tag is among the given tags, which must be sorted by name.
-func (r imageReader) imagesOf(tags []storedTag, include func(Tag) bool) []TaggedImage {
+func (r imageReader) imagesOf(tags []storedTag, include func(oci.Tag) bool) []TaggedImage {
 	images := make([]TaggedImage, 0, len(tags))
 	seen := make(map[hash]bool, len(tags))
 
@@ -170,10 +171,10 @@ func (r imageReader) imagesOf(tags []storedTag, include func(Tag) bool) []Tagged
 	return images
 }
 
-func (r imageReader) firstTag(h hash, include func(Tag) bool) Tag {
+func (r imageReader) firstTag(h hash, include func(oci.Tag) bool) oci.Tag {
 	keyPrefix := r.repo.key(string(h))
 	for k, _ := r.tagged.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = r.tagged.Next() {
-		if tag := Tag(k[len(keyPrefix):]); include(tag) {
+		if tag := oci.Tag(k[len(keyPrefix):]); include(tag) {
 			return tag
 		}
 	}
@@ -203,5 +204,5 @@ func (r imageReader) mayHaveAttachments(h hash) bool {
 	}
 
 	mediaType, err := r.decoder.DecodeString()
-	return err != nil || mediaType == TypeOCIIndex || mediaType == TypeDockerList
+	return err != nil || mediaType == oci.TypeOCIIndex || mediaType == oci.TypeDockerList
 }

@@ -5,15 +5,17 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"pier/internal/oci"
 )
 
 // The limit of a page counts the keys that are read, so a lookup that ends on its first page has read no more.
 func TestTagLookupsReadOnlyWhatCanMatch(t *testing.T) {
 	for _, size := range []int{3, 30} {
 		s := open(t, filepath.Join(t.TempDir(), "s"))
-		tags := []Tag{"v", "w1", "w2"}
+		tags := []oci.Tag{"v", "w1", "w2"}
 		for i := range size {
-			tags = append(tags, Tag(fmt.Sprint("v", i)))
+			tags = append(tags, oci.Tag(fmt.Sprint("v", i)))
 		}
 		d := push(t, s, "a", []int{1}, "", tags...)
 		keysRead := map[string]int{"v": 1, "w*": 2, "w[12]": 2, "w": 0}
@@ -52,7 +54,7 @@ func TestTaggedImagesAppearUnderTheirFirstTag(t *testing.T) {
 
 	for after, want := range map[string][]string{"": {"a false", "b true", "c true"}, "b": {"c true"}} {
 		var got []string
-		for found, err := range s.AllTaggedImages("a", after, func(tag Tag) bool { return len(tag) == 1 }) {
+		for found, err := range s.AllTaggedImages("a", after, func(tag oci.Tag) bool { return len(tag) == 1 }) {
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // move is the stored form of a Move: one entry in the history of a tag.
@@ -37,7 +39,7 @@ type sortKey string
 const sortKeyBytes = 16
 
 // historyKey returns the key of the tag's last move in bucketHistory, without the leading repository ID.
-func (k sortKey) historyKey(tag Tag) string {
+func (k sortKey) historyKey(tag oci.Tag) string {
 	return string(tag) + separator + string(k[8:])
 }
 
@@ -51,11 +53,11 @@ func (k sortKey) time() uint64 {
 }
 
 // tag returns a tag's sort key and the manifest that it points at. Both are empty if the tag doesn't exist.
-func (c *change) tag(repo repoID, tag Tag) (sortKey, hash) {
+func (c *change) tag(repo repoID, tag oci.Tag) (sortKey, hash) {
 	return readTag(c.tx, repo, tag)
 }
 
-func readTag(tx *bolt.Tx, repo repoID, tag Tag) (sortKey, hash) {
+func readTag(tx *bolt.Tx, repo repoID, tag oci.Tag) (sortKey, hash) {
 	value := tx.Bucket(bucketTags).Get(repo.key(string(tag)))
 	if len(value) < sortKeyBytes {
 		return "", ""
@@ -66,7 +68,7 @@ func readTag(tx *bolt.Tx, repo repoID, tag Tag) (sortKey, hash) {
 
 // moveTag points a tag at a manifest in the repository, and records an event and a history entry. The push time, in
 // Unix milliseconds, determines the tag's position in TagsByTime.
-func (c *change) moveTag(repo repoID, tag Tag, h hash, pushed uint64) {
+func (c *change) moveTag(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	if position, current := c.tag(repo, tag); current == h {
 		c.renewTag(repo, tag, h, position)
 		return
@@ -89,7 +91,7 @@ func (c *change) moveTag(repo repoID, tag Tag, h hash, pushed uint64) {
 
 // renewTag handles a push to a tag that already points at the pushed manifest. The tag becomes the newest one and
 // counts as just used, but its history keeps the time and the user of the first push.
-func (c *change) renewTag(repo repoID, tag Tag, h hash, position sortKey) {
+func (c *change) renewTag(repo repoID, tag oci.Tag, h hash, position sortKey) {
 	oldKey := repo.key(position.historyKey(tag))
 
 	var lastMove move
@@ -107,7 +109,7 @@ func (c *change) renewTag(repo repoID, tag Tag, h hash, position sortKey) {
 }
 
 // putTag writes a tag and its index entries to a repository or to its trash, and returns the tag's new sort key.
-func (c *change) putTag(repo repoID, tag Tag, h hash, pushed uint64) sortKey {
+func (c *change) putTag(repo repoID, tag oci.Tag, h hash, pushed uint64) sortKey {
 	position := sortKey(append(number(^pushed), number(^c.index)...))
 
 	c.put(bucketTags, repo.key(string(tag)), []byte(string(position)+string(h)))
@@ -121,7 +123,7 @@ func (c *change) putTag(repo repoID, tag Tag, h hash, pushed uint64) sortKey {
 
 // removeTag removes a tag and returns the manifest that it pointed at, or an empty hash if the tag doesn't exist. The
 // manifest gets a lease for the undo period, so that the tag can be rolled back to it.
-func (c *change) removeTag(repo repoID, tag Tag) hash {
+func (c *change) removeTag(repo repoID, tag oci.Tag) hash {
 	position, h := c.tag(repo, tag)
 	if h == "" {
 		return ""
@@ -137,7 +139,7 @@ func (c *change) removeTag(repo repoID, tag Tag) hash {
 }
 
 // deleteTag moves a tag to the trash, where it replaces any older tag with the same name.
-func (c *change) deleteTag(repo repoID, tag Tag) {
+func (c *change) deleteTag(repo repoID, tag oci.Tag) {
 	pushed := c.pushedAt(repo, tag)
 
 	if c.repo(repo).Upstream != "" {
@@ -160,7 +162,7 @@ func (c *change) deleteTag(repo repoID, tag Tag) {
 
 // pushedAt returns when a tag was last pushed, in Unix milliseconds, or 0 if the tag doesn't exist. For a deleted tag,
 // pass the ID of the trash.
-func (c *change) pushedAt(repo repoID, tag Tag) uint64 {
+func (c *change) pushedAt(repo repoID, tag oci.Tag) uint64 {
 	position, h := c.tag(repo, tag)
 	if h == "" {
 		return 0
@@ -172,7 +174,7 @@ func (c *change) pushedAt(repo repoID, tag Tag) uint64 {
 }
 
 // dropTrashedTag removes a tag from a repository's trash, and reports whether it was there.
-func (c *change) dropTrashedTag(repo repoID, tag Tag) bool {
+func (c *change) dropTrashedTag(repo repoID, tag oci.Tag) bool {
 	trash := repo.trash()
 	_, h := c.tag(trash, tag)
 	if h == "" {
@@ -189,7 +191,7 @@ func (c *change) dropTrashedTag(repo repoID, tag Tag) bool {
 
 // expireTag permanently removes a deleted tag, and reports whether it was in the trash. It also removes the tag's
 // history, unless a tag with the same name has been pushed since.
-func (c *change) expireTag(repo repoID, tag Tag) bool {
+func (c *change) expireTag(repo repoID, tag oci.Tag) bool {
 	if _, current := c.tag(repo.live(), tag); current == "" {
 		c.dropHistory(repo.live(), tag)
 	}
@@ -201,14 +203,14 @@ func (c *change) expireTag(repo repoID, tag Tag) bool {
 // skips those that no longer exist or have moved. The command is refused with ErrManifestUnknown if that leaves nothing
 // to delete, and with ErrDeletesImmutable if a tag is immutable and Force is false.
 type DeleteTags struct {
-	Repo  Repo
+	Repo  oci.Repo
 	Tags  []TagAt
 	Force bool
 }
 
 // TagAt is a tag together with the manifest that it points at. In DeleteTags, an empty Digest matches any manifest.
 type TagAt struct {
-	Tag    Tag
+	Tag    oci.Tag
 	Digest digest.Digest
 }
 
@@ -218,8 +220,8 @@ type DeleteTagsResult struct{ Deleted int }
 func (cmd DeleteTags) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Repo)
 
-	var tags []Tag
-	seen := make(map[Tag]bool)
+	var tags []oci.Tag
+	seen := make(map[oci.Tag]bool)
 	for _, requested := range cmd.Tags[:min(len(cmd.Tags), maxTagsDeleted)] {
 		_, current := c.tag(repo, requested.Tag)
 		hasMoved := requested.Digest != "" && current != hashOf(requested.Digest)
@@ -247,7 +249,7 @@ func (cmd DeleteTags) apply(c *change) (Result, error) {
 
 // ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository
 // doesn't exist.
-func (s *State) ResolveTag(name Repo, tag Tag) (digest.Digest, error) {
+func (s *State) ResolveTag(name oci.Repo, tag oci.Tag) (digest.Digest, error) {
 	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
 		_, h := readTag(tx, findRepo(tx, name), tag)
 		if h == "" {
@@ -260,14 +262,14 @@ func (s *State) ResolveTag(name Repo, tag Tag) (digest.Digest, error) {
 
 // Tags lists up to limit tags of a repository in byte order, and reports whether there are more. To get the next page,
 // pass the last returned tag as after. Tags returns ErrNameUnknown if the repository doesn't exist.
-func (s *State) Tags(name Repo, after string, limit int) (tags []Tag, more bool, err error) {
+func (s *State) Tags(name oci.Repo, after string, limit int) (tags []oci.Tag, more bool, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nameUnknown(name)
 		}
 
-		tags, more = page[Tag](tx, bucketTags, repo.key(), after, limit)
+		tags, more = page[oci.Tag](tx, bucketTags, repo.key(), after, limit)
 		return nil
 	})
 
@@ -275,16 +277,16 @@ func (s *State) Tags(name Repo, after string, limit int) (tags []Tag, more bool,
 }
 
 // TagsOf lists up to limit tags that point at a manifest, in byte order. It fails only if the state can't be read.
-func (s *State) TagsOf(name Repo, d digest.Digest, limit int) ([]Tag, error) {
-	return query(s, func(tx *bolt.Tx) ([]Tag, error) {
-		return keysBelow[Tag](tx, bucketTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
+func (s *State) TagsOf(name oci.Repo, d digest.Digest, limit int) ([]oci.Tag, error) {
+	return query(s, func(tx *bolt.Tx) ([]oci.Tag, error) {
+		return keysBelow[oci.Tag](tx, bucketTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
 	})
 }
 
 // FindTags calls visit for each tag whose name contains text, ignoring case, until visit returns false. It scans all
 // tags of the repositories for which include returns true. Neither callback may query the state. FindTags fails only if
 // the state can't be read.
-func (s *State) FindTags(text string, include func(Repo) bool, visit func(Repo, Tag) bool) error {
+func (s *State) FindTags(text string, include func(oci.Repo) bool, visit func(oci.Repo, oci.Tag) bool) error {
 	want := []byte(strings.ToLower(text))
 
 	return s.view(func(tx *bolt.Tx) error {
@@ -308,7 +310,7 @@ func (s *State) FindTags(text string, include func(Repo) bool, visit func(Repo, 
 			for ; k != nil && leadingRepo(k) == repo; k, _ = cursor.Next() {
 				tag := k[repoBytes:]
 				lowerTag = appendLower(lowerTag[:0], tag)
-				if bytes.Contains(lowerTag, want) && !visit(rec.Name, Tag(tag)) {
+				if bytes.Contains(lowerTag, want) && !visit(rec.Name, oci.Tag(tag)) {
 					return nil
 				}
 			}
@@ -355,7 +357,7 @@ func (m move) public() Move {
 
 // TagInfo describes a tag and the image that it points at.
 type TagInfo struct {
-	Tag Tag
+	Tag oci.Tag
 	Move
 	// Pushed is when the tag was last pushed, even if that push didn't change its image.
 	Pushed time.Time
@@ -372,7 +374,7 @@ const pullHours = 25
 
 // TagsByTime lists up to limit tags of a repository, most recently pushed first. To get the following page, pass next
 // as after; next is empty on the last page. TagsByTime returns ErrNameUnknown if the repository doesn't exist.
-func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, next string, err error) {
+func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagInfo, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
@@ -389,7 +391,7 @@ func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, 
 
 		for _, k := range keys {
 			position := sortKey(k[:sortKeyBytes])
-			tag := Tag(k[sortKeyBytes:])
+			tag := oci.Tag(k[sortKeyBytes:])
 
 			info, err := readTagInfo(tx, repo, tag, position, rec.Restored, hour)
 			if err != nil {
@@ -410,7 +412,7 @@ func (s *State) TagsByTime(name Repo, after string, limit int) (tags []TagInfo, 
 
 // readTagInfo describes an existing tag. restored is the cluster hour in which the repository was last restored, and
 // hour is the current one.
-func readTagInfo(tx *bolt.Tx, repo repoID, tag Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
+func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
 	var lastMove move
 	record := tx.Bucket(bucketHistory).Get(repo.key(position.historyKey(tag)))
 	if err := decode(record, &lastMove); err != nil {

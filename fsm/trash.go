@@ -10,14 +10,15 @@ import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
 // Deleted describes a tag, a manifest or a repository that can be restored. Tag is empty for a manifest, and both Tag
 // and Digest are empty for a repository.
 type Deleted struct {
-	Repo      Repo
-	Tag       Tag
+	Repo      oci.Repo
+	Tag       oci.Tag
 	Digest    digest.Digest
 	Time      time.Time // when the tag or repository was deleted; zero for a manifest
 	Pushed    time.Time // when the tag was last pushed; zero for other items
@@ -38,7 +39,7 @@ var trashParts = []struct {
 // Trash lists up to limit deleted items of a repository that can be restored: first the tags, then the untagged
 // manifests. To get the following page, pass next as after. A page may be short, so continue until next is empty. Trash
 // fails only if the state can't be read.
-func (s *State) Trash(name Repo, after string, limit int) (items []Deleted, next string, err error) {
+func (s *State) Trash(name oci.Repo, after string, limit int) (items []Deleted, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
@@ -87,7 +88,7 @@ func (s *State) Trash(name Repo, after string, limit int) (items []Deleted, next
 
 // TrashedTags lists the deleted tags of a repository that match a tag pattern. Its pages work like those of
 // MatchingTags. TrashedTags fails only if the state can't be read.
-func (s *State) TrashedTags(name Repo, glob, from string, limit int) (items []Deleted, next string, err error) {
+func (s *State) TrashedTags(name oci.Repo, glob, from string, limit int) (items []Deleted, next string, err error) {
 	err = s.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
@@ -110,7 +111,7 @@ func (s *State) TrashedTags(name Repo, glob, from string, limit int) (items []De
 
 // TrashedImages returns the first entry that Trash lists for each image whose digest starts with short. There is
 // usually at most one such image. TrashedImages fails only if the state can't be read.
-func (s *State) TrashedImages(name Repo, short ShortDigest) ([]Deleted, error) {
+func (s *State) TrashedImages(name oci.Repo, short ShortDigest) ([]Deleted, error) {
 	return query(s, func(tx *bolt.Tx) ([]Deleted, error) {
 		repo := findRepo(tx, name)
 
@@ -121,7 +122,7 @@ func (s *State) TrashedImages(name Repo, short ShortDigest) ([]Deleted, error) {
 		var items []Deleted
 		for _, d := range slices.Compact(candidates) {
 			it := manifestItem(repo.trash(), hashOf(d))
-			if tags := keysBelow[Tag](tx, bucketTagged, it.repo.key(it.name), 1); len(tags) > 0 {
+			if tags := keysBelow[oci.Tag](tx, bucketTagged, it.repo.key(it.name), 1); len(tags) > 0 {
 				it = deletedTagItem(repo, tags[0])
 			} else if !exists(tx, it) {
 				continue
@@ -145,7 +146,7 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 	h := hash(it.name)
 
 	if it.kind == kindTag {
-		tag := Tag(it.name)
+		tag := oci.Tag(it.name)
 		position, target := readTag(tx, it.repo, tag)
 		deletion, _, err := read[move](tx, bucketHistory, it.repo.live().key(position.historyKey(tag)))
 		if err != nil {
@@ -177,7 +178,7 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 // the following page, pass next as after; next is empty on the last page. DeletedRepositories fails only if the state
 // can't be read.
 func (s *State) DeletedRepositories(
-	selected pattern.Pattern, after string, limit int, include func(Repo) bool,
+	selected pattern.Pattern, after string, limit int, include func(oci.Repo) bool,
 ) (repos []Deleted, next string, err error) {
 	keyPrefix := []byte(selected.Prefix())
 	if selected.IsLiteral() {
@@ -191,7 +192,7 @@ func (s *State) DeletedRepositories(
 		cursor := tx.Bucket(bucketDeleted).Cursor()
 		for k, _ := cursor.Seek(start); k != nil && bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
 			name, _, _ := strings.Cut(string(k), separator)
-			if string(k) == after || !selected.Match(name) || !include(Repo(name)) {
+			if string(k) == after || !selected.Match(name) || !include(oci.Repo(name)) {
 				continue
 			}
 

@@ -3,6 +3,8 @@ package fsm
 import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // UndeleteManifest is like RestoreManifest, but its events have Event.Restored set.
@@ -25,7 +27,7 @@ func (cmd UndeleteManifest) apply(c *change) (Result, error) {
 //
 // The command is refused with ErrTooManyTags if there are more than 10,000 tags.
 type UndeleteTags struct {
-	Repo Repo
+	Repo oci.Repo
 	Tags []TagAt
 }
 
@@ -36,7 +38,7 @@ func (UndeleteTags) Level() int { return 2 }
 func (cmd UndeleteTags) Restores() []RestoreManifest {
 	restores := make([]RestoreManifest, len(cmd.Tags))
 	for i, tag := range cmd.Tags {
-		restores[i] = RestoreManifest{Repo: cmd.Repo, Digest: tag.Digest, Tags: []Tag{tag.Tag}}
+		restores[i] = RestoreManifest{Repo: cmd.Repo, Digest: tag.Digest, Tags: []oci.Tag{tag.Tag}}
 	}
 
 	return restores
@@ -58,14 +60,14 @@ func (cmd UndeleteTags) apply(c *change) (Result, error) {
 	return Done{}, nil
 }
 
-func isTrashed(tx *bolt.Tx, repo repoID, tag Tag, h hash) bool {
+func isTrashed(tx *bolt.Tx, repo repoID, tag oci.Tag, h hash) bool {
 	_, trashed := readTag(tx, repo.trash(), tag)
 	return trashed != "" && trashed == h
 }
 
 // AreTrashed reports whether all the tags are in a repository's trash, and pointed at d when they were deleted. It
 // fails only if the state can't be read.
-func (s *State) AreTrashed(name Repo, d digest.Digest, tags ...Tag) (bool, error) {
+func (s *State) AreTrashed(name oci.Repo, d digest.Digest, tags ...oci.Tag) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		repo := findRepo(tx, name)
 		for _, tag := range tags {

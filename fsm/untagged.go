@@ -5,6 +5,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // pullLease is the minimum number of hours that an untagged manifest is kept after a pull. It covers two full days, so
@@ -20,7 +22,7 @@ type Renew struct {
 
 // Use reports that a client checked whether a blob or a manifest exists, or that it pulled a manifest.
 type Use struct {
-	Repo   Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	Blob   bool // whether Digest identifies a blob rather than a manifest
 	Pull   bool // whether the client pulled the manifest
@@ -107,7 +109,7 @@ func pullHour(pull []byte) uint32 { return binary.BigEndian.Uint32(pull[8:]) }
 // EndsSoon reports whether a blob or manifest is unreferenced and has less than half of its lease (its protection from
 // garbage collection) left. If so, propose a Renew before you tell a client that the item exists, or it may be garbage
 // collected while the client still relies on it. EndsSoon fails only if the state can't be read.
-func (s *State) EndsSoon(name Repo, d digest.Digest, isBlob bool) (bool, error) {
+func (s *State) EndsSoon(name oci.Repo, d digest.Digest, isBlob bool) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, name), hashOf(d))
 		if !isBlob {

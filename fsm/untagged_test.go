@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/oci"
 )
 
 // An image without a tag stays while it is pulled every day, also if deleted images are kept for only a day.
@@ -38,9 +40,9 @@ func TestPulledPlatformStays(t *testing.T) {
 	child := image("a", []digest.Digest{blobDigest(1)}, "")
 	must(t, s, child)
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
-		TypeOCIManifest, child.Digest, len(child.Body))
+		oci.TypeOCIManifest, child.Digest, len(child.Body))
 	must(t, s,
-		PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: TypeOCIIndex, Body: body, Tags: []Tag{"x"}})
+		PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"x"}})
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
 	for hour := uint32(1); hour <= 500; hour++ {
 		must(t, s, Sweep{Hour: hour})

@@ -6,6 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // maxNested is how many levels of nested manifests a query follows. No real client nests manifests this deeply.
@@ -14,12 +16,12 @@ const maxNested = 10
 // Reason is one reason why a blob or a manifest hasn't been garbage collected: a chain of references that ends at a
 // tag, or at a lease that protects untagged content for a limited time.
 type Reason struct {
-	Repo Repo
+	Repo oci.Repo
 	// Path is a chain of manifests. The first one references the item, and each later one references its predecessor.
 	// If Path is empty, Tags and Until describe the item itself.
 	Path []digest.Digest
 	// Tags holds up to three tags of the last manifest in Path.
-	Tags []Tag
+	Tags []oci.Tag
 	// Until is when garbage collection will remove the item or, if something else keeps the item, the last manifest in
 	// Path. It is zero if that manifest has tags, or stays because it is attached to an image.
 	Until time.Time
@@ -33,7 +35,7 @@ func (s *State) Why(d digest.Digest) ([]Reason, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
 		var found []Reason
 		err := tx.Bucket(bucketNames).ForEach(func(name, _ []byte) error {
-			inRepo, err := reasonsIn(tx, Repo(name), d)
+			inRepo, err := reasonsIn(tx, oci.Repo(name), d)
 			found = append(found, inRepo...)
 			return err
 		})
@@ -44,13 +46,13 @@ func (s *State) Why(d digest.Digest) ([]Reason, error) {
 
 // WhyIn explains which tags and leases keep a blob or a manifest in one repository. It fails only if the state can't be
 // read.
-func (s *State) WhyIn(name Repo, d digest.Digest) ([]Reason, error) {
+func (s *State) WhyIn(name oci.Repo, d digest.Digest) ([]Reason, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
 		return reasonsIn(tx, name, d)
 	})
 }
 
-func reasonsIn(tx *bolt.Tx, name Repo, d digest.Digest) ([]Reason, error) {
+func reasonsIn(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]Reason, error) {
 	repo := findRepo(tx, name)
 	h := hashOf(d)
 
@@ -100,7 +102,7 @@ const (
 
 // reasons searches breadth-first from an item through the manifests that reference it, at most maxNested levels up. It
 // returns a Reason for each tagged manifest on the way, and for each point at which a chain of references ends.
-func reasons(tx *bolt.Tx, name Repo, start item) []Reason {
+func reasons(tx *bolt.Tx, name oci.Repo, start item) []Reason {
 	type step struct {
 		item
 		path []digest.Digest
@@ -114,9 +116,9 @@ func reasons(tx *bolt.Tx, name Repo, start item) []Reason {
 		current := queue[0]
 		queue = queue[1:]
 
-		var tags []Tag
+		var tags []oci.Tag
 		if current.kind == kindManifest {
-			tags = keysBelow[Tag](tx, bucketTagged, current.repo.key(current.name), maxReasonTags)
+			tags = keysBelow[oci.Tag](tx, bucketTagged, current.repo.key(current.name), maxReasonTags)
 		}
 
 		var parents []hash

@@ -6,6 +6,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // Two kinds of pushes may only attach something to an existing image: those to a mirrored repository, and those of a
@@ -14,7 +15,7 @@ import (
 // CheckUpload returns an error if the repository accepts neither an image nor an attachment from the caller. It lets a
 // handler refuse content before the client has sent it. The errors are those of Mirrors.CheckPush and
 // GuardedLog.Wait, and fsm.ErrNameUnknown.
-func (g *Gate) CheckUpload(ctx context.Context, caller Caller, repo fsm.Repo) error {
+func (g *Gate) CheckUpload(ctx context.Context, caller Caller, repo oci.Repo) error {
 	check := func() error {
 		if caller.Scanning {
 			if _, err := g.state.RepoInfo(repo); err != nil {
@@ -34,9 +35,9 @@ func (g *Gate) CheckUpload(ctx context.Context, caller Caller, repo fsm.Repo) er
 	return check()
 }
 
-func (g *Gate) isMirrored(repo fsm.Repo) bool { return g.mirrors().UpstreamOf(repo) != nil }
+func (g *Gate) isMirrored(repo oci.Repo) bool { return g.mirrors().UpstreamOf(repo) != nil }
 
-func (g *Gate) checkAcceptsAttachments(ctx context.Context, repo fsm.Repo) error {
+func (g *Gate) checkAcceptsAttachments(ctx context.Context, repo oci.Repo) error {
 	if g.isMirrored(repo) {
 		return nil
 	}
@@ -52,7 +53,7 @@ func (g *Gate) checkAttachment(ctx context.Context, content Reference) error {
 }
 
 // checkOrdinaryPush returns an error if the caller may push nothing but attachments to the repository.
-func (g *Gate) checkOrdinaryPush(ctx context.Context, caller Caller, repo fsm.Repo) error {
+func (g *Gate) checkOrdinaryPush(ctx context.Context, caller Caller, repo oci.Repo) error {
 	if caller.isScanner(repo) {
 		return refuse(Forbidden, "%s has no push permission on %s; the scan permission only allows attaching an SBOM "+
 			"or a report to an image, by digest", caller.Name, repo)
@@ -62,7 +63,7 @@ func (g *Gate) checkOrdinaryPush(ctx context.Context, caller Caller, repo fsm.Re
 
 // onlyAttaches reports whether the caller's blobs and attachments are stored with fsm.LinkAttachmentBlob and
 // fsm.Attach.
-func (g *Gate) onlyAttaches(caller Caller, repo fsm.Repo) bool {
+func (g *Gate) onlyAttaches(caller Caller, repo oci.Repo) bool {
 	return caller.Scanning || caller.isScanner(repo) || g.isMirrored(repo)
 }
 
@@ -90,7 +91,7 @@ func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.LinkBlob) error
 
 // attach is the part of Put for an attachment in a mirrored repository, and for the result of a scan.
 func (m *Manifests) attach(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed,
 ) (fsm.PutManifestResult, error) {
 	// The subject, the blobs and the attachments to replace may all have been pushed through other nodes.
 	if err := m.log.waitLatest(ctx, caller); err != nil {
@@ -121,7 +122,7 @@ func (m *Manifests) attach(
 // checkAttachable checks that a manifest's subject and blobs are stored, and that it can't be run as a container. It
 // returns the decoded manifest.
 func (m *Manifests) checkAttachable(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed,
 ) (inspect.Manifest, error) {
 	_, err := m.state.StatManifest(cmd.Repo, parsed.Subject)
 	if IsUnknown(err) {
@@ -132,7 +133,7 @@ func (m *Manifests) checkAttachable(
 		return inspect.Manifest{}, err
 	}
 
-	if parsed.MediaType != fsm.TypeOCIManifest || parsed.Size > inspect.MaxListed {
+	if parsed.MediaType != oci.TypeOCIManifest || parsed.Size > inspect.MaxListed {
 		return inspect.Manifest{}, refuse(Forbidden,
 			"this attachment in %s must be an OCI image manifest of at most %d KiB", cmd.Repo, inspect.MaxListed>>10)
 	}
@@ -156,7 +157,7 @@ func (m *Manifests) checkAttachable(
 
 // completeReferences returns the errors of fsm.State.References. In a mirrored repository, it first fetches the blobs
 // that are missing: a client skips the upload of a blob that the upstream has, such as the empty configuration.
-func (m *Manifests) completeReferences(ctx context.Context, caller Caller, repo fsm.Repo, parsed fsm.Parsed) error {
+func (m *Manifests) completeReferences(ctx context.Context, caller Caller, repo oci.Repo, parsed oci.Parsed) error {
 	_, err := m.state.References(repo, parsed)
 	missing, isMissing := errors.AsType[*fsm.MissingError](err)
 	upstream := m.gate.mirrors().UpstreamOf(repo)

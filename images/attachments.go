@@ -9,8 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // maxTextBytes limits the total size of the layers that are scanned to prove that a manifest isn't a runnable image.
@@ -31,7 +31,7 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 		return false, nil
 	}
 
-	if mediaType != fsm.TypeOCIIndex {
+	if mediaType != oci.TypeOCIIndex {
 		return c.cannotRun(ctx, d)
 	}
 
@@ -74,7 +74,7 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 	if err != nil {
 		return false, ignoreUnknown(err)
 	}
-	if mediaType != fsm.TypeOCIManifest && mediaType != fsm.TypeDockerManifest {
+	if mediaType != oci.TypeOCIManifest && mediaType != oci.TypeDockerManifest {
 		return false, nil
 	}
 
@@ -91,7 +91,7 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 // JSON layers. The second test is needed because cosign 2 and BuildKit give their attachments an image configuration.
 func (c *check) hasInertContent(ctx context.Context, manifest inspect.Manifest, mediaType string) (bool, error) {
 	// In a Docker manifest, Podman treats any configuration as an image configuration, so only the layers count there.
-	if mediaType == fsm.TypeOCIManifest {
+	if mediaType == oci.TypeOCIManifest {
 		notAnImage, err := c.isNonImageConfig(ctx, manifest.Config)
 		if err != nil {
 			return false, err
@@ -128,7 +128,7 @@ func (c *check) hasPlaceholderConfig(ctx context.Context, manifest inspect.Manif
 
 // namesOtherContent reports whether a layer has the annotations of lazy or partial pulls, by which containerd's
 // snapshotters and Podman can look up its files without using its digest.
-func namesOtherContent(layer fsm.Descriptor) bool {
+func namesOtherContent(layer oci.Descriptor) bool {
 	for name := range layer.Annotations {
 		if strings.HasPrefix(name, "containerd.io/snapshot") || strings.HasPrefix(name, "io.github.containers.") {
 			return true
@@ -144,7 +144,7 @@ var imageConfigTypes = []string{
 }
 
 // isNonImageConfig reports whether both the media type and the content of a configuration rule out a container image.
-func (c *check) isNonImageConfig(ctx context.Context, config fsm.Descriptor) (bool, error) {
+func (c *check) isNonImageConfig(ctx context.Context, config oci.Descriptor) (bool, error) {
 	if slices.Contains(imageConfigTypes, config.MediaType) || strings.Contains(config.MediaType, "vnd.docker.") {
 		return false, nil
 	}
@@ -157,7 +157,7 @@ func (c *check) isNonImageConfig(ctx context.Context, config fsm.Descriptor) (bo
 }
 
 // areJSON reports whether all layers look like JSON objects. It reads at most maxTextBytes in total.
-func (c *check) areJSON(ctx context.Context, layers []fsm.Descriptor) (bool, error) {
+func (c *check) areJSON(ctx context.Context, layers []oci.Descriptor) (bool, error) {
 	if len(layers) > maxBundles {
 		return false, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -32,18 +33,18 @@ type Caller struct {
 
 // Scans reports whether the caller's reads from a repository are part of a scan. Such reads don't count as a use of the
 // image, and must not reach an upstream.
-func (c Caller) Scans(repo fsm.Repo) bool {
+func (c Caller) Scans(repo oci.Repo) bool {
 	return c.Scanning || c.Permissions.ReadsOnlyToScan(repo)
 }
 
 // isScanner reports whether the caller may attach the results of scans to a repository, but push nothing else.
-func (c Caller) isScanner(repo fsm.Repo) bool {
+func (c Caller) isScanner(repo oci.Repo) bool {
 	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
 }
 
 // mayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
 // images are often scanned before they are signed.
-func (c Caller) mayReadUnsigned(repo fsm.Repo) bool {
+func (c Caller) mayReadUnsigned(repo oci.Repo) bool {
 	return c.Permissions.MayPush(repo) || (c.Scans(repo) && c.Permissions.MayScan(repo))
 }
 
@@ -56,16 +57,16 @@ type Permissions interface {
 	// if the request is no longer allowed.
 	Recheck() error
 	// MayPush reports whether the caller may push to a repository.
-	MayPush(repo fsm.Repo) bool
+	MayPush(repo oci.Repo) bool
 	// MayScan reports whether the caller has the scan permission on a repository, which the push permission includes.
-	MayScan(repo fsm.Repo) bool
+	MayScan(repo oci.Repo) bool
 	// ReadsOnlyToScan reports whether the caller's permissions make each of its reads from a repository a scan.
-	ReadsOnlyToScan(repo fsm.Repo) bool
+	ReadsOnlyToScan(repo oci.Repo) bool
 	// MayAdmin reports whether the caller has the admin permission on a repository.
-	MayAdmin(repo fsm.Repo) bool
+	MayAdmin(repo oci.Repo) bool
 	// MayLoosen reports whether the caller may move a repository away from the rules of a namespace's policies, or from
 	// those of the administrators if the namespace is empty.
-	MayLoosen(rulesOf pattern.Namespace, repo fsm.Repo) bool
+	MayLoosen(rulesOf pattern.Namespace, repo oci.Repo) bool
 }
 
 // Request is a client request that holds limited resources, such as memory or a connection.
@@ -85,9 +86,9 @@ type allPermissions struct{}
 
 func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
 func (allPermissions) Recheck() error           { return nil }
-func (allPermissions) MayPush(fsm.Repo) bool    { return true }
-func (allPermissions) MayScan(fsm.Repo) bool    { return true }
-func (allPermissions) MayAdmin(fsm.Repo) bool   { return true }
+func (allPermissions) MayPush(oci.Repo) bool    { return true }
+func (allPermissions) MayScan(oci.Repo) bool    { return true }
+func (allPermissions) MayAdmin(oci.Repo) bool   { return true }
 
-func (allPermissions) ReadsOnlyToScan(fsm.Repo) bool              { return false }
-func (allPermissions) MayLoosen(pattern.Namespace, fsm.Repo) bool { return true }
+func (allPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
+func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }

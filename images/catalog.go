@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 const (
@@ -26,13 +27,13 @@ const (
 // Viewer decides what a client may see in lists. The digests of deleted and replaced images are shown only to clients
 // that may push, because anyone who knows such a digest can still pull the image.
 type Viewer interface {
-	MayPull(repo fsm.Repo) bool
-	MayPush(repo fsm.Repo) bool
+	MayPull(repo oci.Repo) bool
+	MayPush(repo oci.Repo) bool
 	// HidesTag reports whether the name of a tag would reveal a digest that the client must not learn.
-	HidesTag(repo fsm.Repo, tag fsm.Tag) bool
+	HidesTag(repo oci.Repo, tag oci.Tag) bool
 	// EachRepository visits the repositories that match a pattern and that the client may pull, sorted by name. It
 	// starts after the given name, and stops when visit returns false or an error.
-	EachRepository(ctx context.Context, pattern, after string, visit func(fsm.Repo) (bool, error)) error
+	EachRepository(ctx context.Context, pattern, after string, visit func(oci.Repo) (bool, error)) error
 }
 
 // Catalog answers the queries behind lists and pages. It reads this node's state without waiting for newer changes.
@@ -45,7 +46,7 @@ type Catalog struct {
 
 // CompleteDigest expands an abbreviated digest. It returns fsm.ErrManifestUnknown if nothing that the viewer may see
 // matches, and a *RequestError if several digests match.
-func (c *Catalog) CompleteDigest(viewer Viewer, repo fsm.Repo, short fsm.ShortDigest) (digest.Digest, error) {
+func (c *Catalog) CompleteDigest(viewer Viewer, repo oci.Repo, short fsm.ShortDigest) (digest.Digest, error) {
 	found, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
 	switch {
 	case err != nil:
@@ -71,7 +72,7 @@ func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 
 // Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, and latest comes last. It
 // returns nil if the tags can't be read.
-func (c *Catalog) Names(repo fsm.Repo, d digest.Digest) []string {
+func (c *Catalog) Names(repo oci.Repo, d digest.Digest) []string {
 	tags, err := c.state.TagsOf(repo, d, maxNames)
 	if err != nil {
 		return nil
@@ -104,12 +105,12 @@ type Move struct {
 }
 
 // History returns the last n moves of a tag, newest first. It returns fsm.ErrManifestUnknown if the tag has no history.
-func (c *Catalog) History(repo fsm.Repo, tag fsm.Tag, n int) ([]Move, error) {
+func (c *Catalog) History(repo oci.Repo, tag oci.Tag, n int) ([]Move, error) {
 	return c.HistoryPage(repo, tag, 0, n)
 }
 
 // HistoryPage is like History, but leaves out the newest skip entries.
-func (c *Catalog) HistoryPage(repo fsm.Repo, tag fsm.Tag, skip, n int) ([]Move, error) {
+func (c *Catalog) HistoryPage(repo oci.Repo, tag oci.Tag, skip, n int) ([]Move, error) {
 	stored, err := c.state.History(repo, tag, skip+n)
 	if err != nil {
 		return nil, err
@@ -133,7 +134,7 @@ func (c *Catalog) HistoryPage(repo fsm.Repo, tag fsm.Tag, skip, n int) ([]Move, 
 	return moves, nil
 }
 
-func (c *Catalog) otherTags(repo fsm.Repo, d digest.Digest, except fsm.Tag) []string {
+func (c *Catalog) otherTags(repo oci.Repo, d digest.Digest, except oci.Tag) []string {
 	tags, _ := c.state.TagsOf(repo, d, maxOtherTags+1) // A history is still useful without the other tags.
 
 	var others []string
@@ -147,12 +148,12 @@ func (c *Catalog) otherTags(repo fsm.Repo, d digest.Digest, except fsm.Tag) []st
 
 // Previous returns the image that d replaced: the most recent other image that any of the tags pointed at. It returns
 // "" if the recent history of the tags has no other image.
-func (c *Catalog) Previous(repo fsm.Repo, d digest.Digest, tags []string) digest.Digest {
+func (c *Catalog) Previous(repo oci.Repo, d digest.Digest, tags []string) digest.Digest {
 	isOtherImage := func(move fsm.Move) bool { return move.Digest != "" && move.Digest != d }
 
 	var previous fsm.Move
 	for _, tag := range tags {
-		moves, err := c.state.History(repo, fsm.Tag(tag), recentMoves)
+		moves, err := c.state.History(repo, oci.Tag(tag), recentMoves)
 		if err != nil {
 			continue
 		}
@@ -167,12 +168,12 @@ func (c *Catalog) Previous(repo fsm.Repo, d digest.Digest, tags []string) digest
 
 // Subject returns the image that the manifest d is attached to, whether by its subject field, by its tag, or as an
 // attestation in an index. It returns "" if the repository has no such image.
-func (c *Catalog) Subject(viewer Viewer, repo fsm.Repo, d digest.Digest, manifest inspect.Manifest) digest.Digest {
+func (c *Catalog) Subject(viewer Viewer, repo oci.Repo, d digest.Digest, manifest inspect.Manifest) digest.Digest {
 	subject := manifest.Subject.Digest
 
 	for _, name := range c.Names(repo, d) {
-		named, isAttachment := fsm.SubjectOfTag(fsm.Tag(name))
-		if subject == "" && isAttachment && !viewer.HidesTag(repo, fsm.Tag(name)) {
+		named, isAttachment := fsm.SubjectOfTag(oci.Tag(name))
+		if subject == "" && isAttachment && !viewer.HidesTag(repo, oci.Tag(name)) {
 			subject = named
 		}
 	}
@@ -192,7 +193,7 @@ func (c *Catalog) Subject(viewer Viewer, repo fsm.Repo, d digest.Digest, manifes
 
 // Description returns the description of a repository. Unless one has been set, the text comes from the image tagged
 // latest or else from the newest image, and is empty if that image has no description or can't be read.
-func (c *Catalog) Description(ctx context.Context, repo fsm.Repo) string {
+func (c *Catalog) Description(ctx context.Context, repo oci.Repo) string {
 	if info, err := c.state.RepoInfo(repo); err == nil && info.Description != "" {
 		return info.Description
 	}

@@ -7,11 +7,12 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/test/kit/cosign"
 )
 
-func tagNames(tags []fsm.TagInfo) []fsm.Tag {
-	var names []fsm.Tag
+func tagNames(tags []fsm.TagInfo) []oci.Tag {
+	var names []oci.Tag
 	for _, tag := range tags {
 		names = append(names, tag.Tag)
 	}

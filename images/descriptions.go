@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxDescription is the maximum length of a repository's description, in characters.
@@ -14,7 +15,7 @@ const maxDescription = 200
 
 // ParseTexts validates a change of a repository's description and README, and returns it in the form that is stored. A
 // nil text stays unchanged, and an empty one is removed. The error is a *RequestError.
-func ParseTexts(repo fsm.Repo, description, readme *string) (fsm.DescribeRepository, error) {
+func ParseTexts(repo oci.Repo, description, readme *string) (fsm.DescribeRepository, error) {
 	cmd := fsm.DescribeRepository{Repo: repo}
 
 	if description != nil {
@@ -49,7 +50,7 @@ func isPlainText(text, allowed string) bool {
 // Describe changes the description and the README of an existing repository, which may be a mirrored one. It returns
 // the errors of ParseTexts, fsm.ErrNameUnknown, disk.ErrNoSpace or blobsync.ErrNodesFull. Removing a text needs no free
 // space.
-func (r *Repositories) Describe(ctx context.Context, caller Caller, repo fsm.Repo, description, readme *string) error {
+func (r *Repositories) Describe(ctx context.Context, caller Caller, repo oci.Repo, description, readme *string) error {
 	cmd, err := ParseTexts(repo, description, readme)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -70,11 +71,11 @@ type viewer struct {
 	readOnly bool
 }
 
-func (v viewer) MayPull(repo fsm.Repo) bool      { return repo != "secret" }
-func (v viewer) MayPush(repo fsm.Repo) bool      { return v.MayPull(repo) && !v.readOnly }
-func (v viewer) HidesTag(fsm.Repo, fsm.Tag) bool { return false }
+func (v viewer) MayPull(repo oci.Repo) bool      { return repo != "secret" }
+func (v viewer) MayPush(repo oci.Repo) bool      { return v.MayPull(repo) && !v.readOnly }
+func (v viewer) HidesTag(oci.Repo, oci.Tag) bool { return false }
 
-func (v viewer) EachRepository(_ context.Context, _, after string, visit func(fsm.Repo) (bool, error)) error {
+func (v viewer) EachRepository(_ context.Context, _, after string, visit func(oci.Repo) (bool, error)) error {
 	for repo, err := range v.state.AllRepositories("", after) {
 		if err != nil {
 			return err

@@ -6,6 +6,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // maxForecastExamples limits each list in a Forecast.
@@ -36,7 +37,7 @@ type Forecast struct {
 // Decision says whether retention would keep a tag, and why.
 type Decision struct {
 	fsm.TagInfo
-	Repo   fsm.Repo
+	Repo   oci.Repo
 	Keep   bool
 	Reason string
 }
@@ -50,9 +51,9 @@ type UnsignedTag struct {
 
 // Inversion reports that retention would delete a version while it keeps a lower one, which is usually a mistake.
 type Inversion struct {
-	Repo    fsm.Repo
-	Deleted fsm.Tag
-	Kept    fsm.Tag
+	Repo    oci.Repo
+	Deleted oci.Tag
+	Kept    oci.Tag
 }
 
 // Forecast predicts what would happen if policy replaced the stored policy with the same pattern. It examines only the
@@ -69,7 +70,7 @@ func (i *Images) Forecast(
 	}
 
 	f := forecaster{state: state, signatures: i.Signatures, usage: usage, policy: policy, detailed: detailed}
-	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo fsm.Repo) (bool, error) {
+	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo oci.Repo) (bool, error) {
 		err := f.addRepository(ctx, repo)
 		if errors.Is(err, fsm.ErrNameUnknown) {
 			return true, nil // The repository was deleted in the meantime.
@@ -90,7 +91,7 @@ type forecaster struct {
 	detailed   bool
 }
 
-func (f *forecaster) addRepository(ctx context.Context, repo fsm.Repo) error {
+func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 	policies, rules, err := f.state.PoliciesWith(f.policy, string(repo))
 	if err != nil {
 		return err
@@ -139,7 +140,7 @@ type baseline struct {
 }
 
 // storedRules returns the rules that apply to a repository now. They are empty unless the forecast is detailed.
-func (f *forecaster) storedRules(repo fsm.Repo) (baseline, error) {
+func (f *forecaster) storedRules(repo oci.Repo) (baseline, error) {
 	if !f.detailed {
 		return baseline{}, nil
 	}
@@ -153,7 +154,7 @@ func (f *forecaster) storedRules(repo fsm.Repo) (baseline, error) {
 	return baseline{retention: retention, signers: fsm.SignerRuleOf(policies)}, err
 }
 
-func (f *forecaster) addDecision(repo fsm.Repo, tag fsm.TagInfo, retention, stored *fsm.Retention) {
+func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, retention, stored *fsm.Retention) {
 	keep, reason := retention.Keeps(tag)
 
 	if stored != nil {

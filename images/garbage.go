@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxPurgedLayers limits how many layers of a purged image are checked for other uses.
@@ -34,7 +35,7 @@ type Collected struct {
 // backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
 // image, unless it is pinned.
 func (r *Repositories) Collect(
-	ctx context.Context, caller Caller, repo fsm.Repo, onlyTrash bool, step Step,
+	ctx context.Context, caller Caller, repo oci.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
 	// The admin of one repository must not be able to make the node read its whole state again and again.
 	err := r.state.WaitChecked(ctx)
@@ -89,7 +90,7 @@ func (r *Repositories) Collect(
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
 // Purge fails whenever the fsm.Purge command does.
-func (r *Repositories) Purge(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) (Collected, error) {
+func (r *Repositories) Purge(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) (Collected, error) {
 	layers, err := r.state.LayersOf(repo, d, maxPurgedLayers)
 	if err != nil {
 		return Collected{}, err
@@ -124,13 +125,13 @@ type ReclaimableDay struct {
 	When  time.Time
 	Bytes int64
 	// Largest is the repository that frees the most bytes on that day.
-	Largest fsm.Repo
+	Largest oci.Repo
 }
 
 // Reclaimable returns the upcoming garbage collections in the repositories that the viewer may pull, including deleted
 // repositories, sorted by time. Unless repo is empty, only the repositories with that name count. Reclaimable returns
 // fsm.ErrNameUnknown if there are none, and fails if ctx ends.
-func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo fsm.Repo) ([]ReclaimableDay, error) {
+func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo oci.Repo) ([]ReclaimableDay, error) {
 	upcoming, err := c.state.ReclaimableBySweep(ctx, repo, viewer.MayPull)
 	if err != nil {
 		return nil, err
@@ -138,7 +139,7 @@ func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo fsm.Repo)
 
 	var days []ReclaimableDay
 	var date time.Time
-	bytesByRepo := make(map[fsm.Repo]int64)
+	bytesByRepo := make(map[oci.Repo]int64)
 
 	for _, amount := range upcoming {
 		if amount.Bytes == 0 {

@@ -10,34 +10,35 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // Mirrors knows which repositories belong to an upstream. Package mirror implements it.
 type Mirrors interface {
 	// CheckPush returns an error if the name belongs to an upstream, so that no other content may be stored under it.
-	CheckPush(ctx context.Context, name fsm.Repo) error
+	CheckPush(ctx context.Context, name oci.Repo) error
 	// UpstreamOf returns the upstream of an existing mirrored repository, and nil for any other name. Such a repository
 	// accepts attachments, although CheckPush refuses it.
-	UpstreamOf(name fsm.Repo) Upstream
+	UpstreamOf(name oci.Repo) Upstream
 	// ReserveQuota evicts cached layers if a mirrored repository's quota has no space for size more bytes, and keeps
 	// that space until release is called. It returns fsm.ErrQuota if too little can be evicted.
-	ReserveQuota(ctx context.Context, name fsm.Repo, d digest.Digest, size int64) (release func(), err error)
+	ReserveQuota(ctx context.Context, name oci.Repo, d digest.Digest, size int64) (release func(), err error)
 	// CheckPull returns an error if the repository is mirrored, but the allow list of its upstream now excludes it.
-	CheckPull(name fsm.Repo) error
+	CheckPull(name oci.Repo) error
 	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream, or if a new name
 	// would let the caller evade the upstream's delay.
-	CheckRename(caller Caller, name fsm.Repo) error
+	CheckRename(caller Caller, name oci.Repo) error
 	// CheckRestoreElsewhere returns an error if restoring the deleted repository under a new name would let the caller
 	// evade the delay or the allow list of its upstream.
-	CheckRestoreElsewhere(caller Caller, name fsm.Repo) error
+	CheckRestoreElsewhere(caller Caller, name oci.Repo) error
 	// CheckBlocked returns an error if the repository is mirrored, and the manifest or blob belongs only to an image
 	// that was purged from it.
-	CheckBlocked(ctx context.Context, name fsm.Repo, d digest.Digest) error
+	CheckBlocked(ctx context.Context, name oci.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
 	// upstream.
-	Purge(ctx context.Context, caller Caller, name fsm.Repo, d digest.Digest, remove func() error) (bool, error)
+	Purge(ctx context.Context, caller Caller, name oci.Repo, d digest.Digest, remove func() error) (bool, error)
 	// Stranded returns a few images of the repository that lack layers, and have no upstream to fetch them from.
-	Stranded(name fsm.Repo) ([]string, error)
+	Stranded(name oci.Repo) ([]string, error)
 }
 
 // Gate applies the rules about content. Whatever the path, content enters a repository through Enter, and leaves it
@@ -234,7 +235,7 @@ func (g *Gate) checkRename(ctx context.Context, caller Caller, cmd fsm.RenameRep
 
 // signedTagsRule returns the signature rule for a repository's new name. It reports whether that rule reserves tags for
 // signed images, and differs from the rule for the old name.
-func (g *Gate) signedTagsRule(oldName, newName fsm.Repo) (rule fsm.SignerRule, isNew bool, err error) {
+func (g *Gate) signedTagsRule(oldName, newName oci.Repo) (rule fsm.SignerRule, isNew bool, err error) {
 	old, err := g.state.SignerRule(oldName)
 	if err != nil {
 		return fsm.SignerRule{}, false, err
@@ -251,14 +252,14 @@ func (g *Gate) signedTagsRule(oldName, newName fsm.Repo) (rule fsm.SignerRule, i
 
 // Content describes what a caller is about to read from a repository.
 type Content struct {
-	Repo fsm.Repo
+	Repo oci.Repo
 	// Manifest is the image that is being pulled. It is empty for a blob, a listing or a description of an image, to which
 	// signature policies don't apply.
 	Manifest digest.Digest
 	// Blob is the blob that is being read, if any.
 	Blob digest.Digest
 	// Tag is the tag by which the caller has requested the manifest, if any.
-	Tag fsm.Tag
+	Tag oci.Tag
 	// Upstream fetches missing signatures. If it is nil, only stored signatures count.
 	Upstream Upstream
 }

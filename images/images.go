@@ -15,6 +15,7 @@ import (
 	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -40,7 +41,7 @@ type Config struct {
 	Blobs *blobsync.Sync
 	Log   Log
 	// FetchManifest downloads a manifest from another node, to repair a damaged one. It need not verify the digest.
-	FetchManifest func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error)
+	FetchManifest func(ctx context.Context, from model.NodeID, repo oci.Repo, d digest.Digest) ([]byte, error)
 	// RequestPulls makes another node call Leases.ReportPulls. If it is nil, only this node's pulls are gathered.
 	RequestPulls func(ctx context.Context, from model.NodeID) error
 	// AuditRetention writes the tags that a retention policy has deleted to the audit log.
@@ -110,7 +111,7 @@ func New(cfg Config) *Images {
 			request:   cfg.RequestPulls,
 			reporting: make(chan struct{}, 1),
 		},
-		changes: limits.Pool{Size: 2 * fsm.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
+		changes: limits.Pool{Size: 2 * oci.MaxManifest, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 
 	hour := cmp.Or(cfg.Hour, time.Hour)

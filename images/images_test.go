@@ -14,13 +14,14 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
 
 // push stores an image as a client would: first the blobs, then the manifest.
 func push(ctx context.Context, to *images.Images, who images.Caller, img harness.Image) error {
-	repo := fsm.Repo(img.Repo)
+	repo := oci.Repo(img.Repo)
 	for d, content := range img.Blobs {
 		if err := to.Blobs.Put(ctx, who, repo, d, bytes.NewReader(content)); err != nil {
 			return err
@@ -58,7 +59,7 @@ func pull(ctx context.Context, from *images.Images, who images.Caller, img harne
 }
 
 func reference(img harness.Image) images.Reference {
-	return images.Reference{Repo: fsm.Repo(img.Repo), Tag: fsm.Tag(img.Tag)}
+	return images.Reference{Repo: oci.Repo(img.Repo), Tag: oci.Tag(img.Tag)}
 }
 
 // An image is pushed, pulled and deleted on three nodes without a single request to their API.
@@ -145,12 +146,12 @@ func TestArguments(t *testing.T) {
 		for _, d := range []digest.Digest{"", "sha256", "md5:1"} {
 			_, err := x.Images().Manifests.Put(ctx, who, images.Reference{Repo: "a", Digest: d}, images.Push{})
 			for _, err := range []error{err, x.Images().Blobs.Put(ctx, who, "a", d, bytes.NewReader(nil))} {
-				if !errors.Is(err, fsm.ErrDigestInvalid) {
+				if !errors.Is(err, oci.ErrDigestInvalid) {
 					t.Errorf("the digest %q: %v", d, err)
 				}
 			}
 		}
-		_, err := x.Images().Manifests.Put(ctx, who, reference(img), images.Push{Body: img.Manifest, Tags: []fsm.Tag{"more"}})
+		_, err := x.Images().Manifests.Put(ctx, who, reference(img), images.Push{Body: img.Manifest, Tags: []oci.Tag{"more"}})
 		c.Must(err)
 		img.Tag = "more"
 		c.Must(pull(ctx, x.Images(), who, img))

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxUsedIndexes limits how many parent indexes are protected for each digest that is in use.
@@ -28,15 +29,15 @@ type InUseList struct {
 	Owner     string `json:"owner,omitempty"`
 	AdminOnly bool   `json:"admin_only,omitempty"`
 	// Tags and Digests hold the reported images of each repository. They may include images that don't exist here.
-	Tags    map[fsm.Repo][]fsm.Tag       `json:"tags,omitempty"`
-	Digests map[fsm.Repo][]digest.Digest `json:"digests,omitempty"`
+	Tags    map[oci.Repo][]oci.Tag       `json:"tags,omitempty"`
+	Digests map[oci.Repo][]digest.Digest `json:"digests,omitempty"`
 }
 
 // Add adds the tag and the digest of ref to the list, unless they are empty or already listed.
 func (l *InUseList) Add(ref Reference) {
 	if l.Tags == nil {
-		l.Tags = make(map[fsm.Repo][]fsm.Tag)
-		l.Digests = make(map[fsm.Repo][]digest.Digest)
+		l.Tags = make(map[oci.Repo][]oci.Tag)
+		l.Digests = make(map[oci.Repo][]digest.Digest)
 	}
 
 	if ref.Tag != "" && !slices.Contains(l.Tags[ref.Repo], ref.Tag) {
@@ -226,7 +227,7 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 
 // Of returns the lists that report the image d as in use. A list counts if it names d itself, a manifest that d
 // contains, or the given tag. That tag must point to d. If tag is empty, any tag that points to d counts.
-func (u Usage) Of(repo fsm.Repo, tag fsm.Tag, d digest.Digest) []*InUseList {
+func (u Usage) Of(repo oci.Repo, tag oci.Tag, d digest.Digest) []*InUseList {
 	image := Reference{Repo: repo, Digest: d}
 
 	byTag := u.tagged[image]
@@ -245,7 +246,7 @@ func (u Usage) Of(repo fsm.Repo, tag fsm.Tag, d digest.Digest) []*InUseList {
 
 // Untagged returns the manifests that are in use but not reachable from any tag, sorted by repository and digest. An
 // empty repo selects all repositories. Untagged fails only if the state can't be read.
-func (u Usage) Untagged(state *fsm.State, repo fsm.Repo) ([]Reference, error) {
+func (u Usage) Untagged(state *fsm.State, repo oci.Repo) ([]Reference, error) {
 	var untagged []Reference
 
 	for _, list := range u.lists {
@@ -267,7 +268,7 @@ func (u Usage) Untagged(state *fsm.State, repo fsm.Repo) ([]Reference, error) {
 }
 
 // untaggedAmong returns the digests that exist in the repository, but aren't reachable from any tag.
-func untaggedAmong(state *fsm.State, repo fsm.Repo, digests []digest.Digest) ([]Reference, error) {
+func untaggedAmong(state *fsm.State, repo oci.Repo, digests []digest.Digest) ([]Reference, error) {
 	hasTags := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 }
 
 	var untagged []Reference
@@ -286,7 +287,7 @@ func untaggedAmong(state *fsm.State, repo fsm.Repo, digests []digest.Digest) ([]
 
 // Retention prepares the retention rules for a repository, extended so that they also keep every tag that is in use.
 // It returns the errors of fsm.State.Retention.
-func (u Usage) Retention(state *fsm.State, repo fsm.Repo, rules fsm.Policy) (*fsm.Retention, error) {
+func (u Usage) Retention(state *fsm.State, repo oci.Repo, rules fsm.Policy) (*fsm.Retention, error) {
 	retention, err := state.Retention(repo, rules)
 	if err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -55,9 +56,9 @@ type InUseReport struct {
 	// Images contains references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
 	Images []string
 	// Resolve maps a reported repository name to the name in this registry, which can differ for a mirrored repository.
-	Resolve func(fsm.Repo) fsm.Repo
+	Resolve func(oci.Repo) oci.Repo
 	// MayReport reports whether the client has the report permission on a repository.
-	MayReport func(fsm.Repo) bool
+	MayReport func(oci.Repo) bool
 }
 
 // ReportInUse replaces a list of images in use, and returns the new list and the entries that it skipped. It skips
@@ -217,7 +218,7 @@ func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
 		return nil, err
 	}
 
-	untagged := func(repo fsm.Repo) ([]digest.Digest, error) {
+	untagged := func(repo oci.Repo) ([]digest.Digest, error) {
 		refs, err := usage.Untagged(c.state, repo)
 		digests := make([]digest.Digest, len(refs))
 		for i, ref := range refs {
@@ -227,7 +228,7 @@ func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
 	}
 
 	return &report.Scope{
-		Includes:       func(repo fsm.Repo, d digest.Digest) bool { return len(usage.Of(repo, "", d)) > 0 },
+		Includes:       func(repo oci.Repo, d digest.Digest) bool { return len(usage.Of(repo, "", d)) > 0 },
 		Untagged:       untagged,
 		MaySeeUntagged: viewer.MayPush,
 	}, nil

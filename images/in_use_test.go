@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -43,7 +44,7 @@ func TestImagesInUseStay(t *testing.T) {
 		}
 		push("platform", "new")
 		index := image.Index{Manifests: []v1.Descriptor{f.Describe("app", pushed["platform"])}}.Build()
-		f.Want(f.Do("PUT", "/v2/app/manifests/index", index.Body, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", "/v2/app/manifests/index", index.Body, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		push("replaced", "new")
 		push("new", "new")
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1}})
@@ -54,7 +55,7 @@ func TestImagesInUseStay(t *testing.T) {
 		}
 		reportInUse(t, n, running...)
 
-		want := func(tags []fsm.Tag, names ...string) {
+		want := func(tags []oci.Tag, names ...string) {
 			t.Helper()
 			if got, _, err := n.State.Tags("app", "", 10); err != nil || !slices.Equal(got, tags) {
 				t.Errorf("the tags are %v, want %v: %v", got, tags, err)
@@ -67,11 +68,11 @@ func TestImagesInUseStay(t *testing.T) {
 		}
 
 		leadFor(t, n, 31*24*time.Hour)
-		want([]fsm.Tag{"by-digest", "by-tag", "index", "new"}, "by-tag", "by-digest", "platform", "replaced", "new")
+		want([]oci.Tag{"by-digest", "by-tag", "index", "new"}, "by-tag", "by-digest", "platform", "replaced", "new")
 
 		f.Propose(fsm.DeleteDocument{Kind: fsm.KindInUse, Name: "prod"})
 		leadFor(t, n, 3*24*time.Hour)
-		want([]fsm.Tag{"new"}, "new")
+		want([]oci.Tag{"new"}, "new")
 	})
 }
 
@@ -84,9 +85,9 @@ func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 		Name:      "prod",
 		Time:      time.Now(),
 		Images:    running,
-		Resolve:   func(repo fsm.Repo) fsm.Repo { return repo },
+		Resolve:   func(repo oci.Repo) oci.Repo { return repo },
 		Owner:     "prod",
-		MayReport: func(repo fsm.Repo) bool { return repo != "secret" },
+		MayReport: func(repo oci.Repo) bool { return repo != "secret" },
 	})
 	if err != nil {
 		t.Fatal(err)

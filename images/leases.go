@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -131,7 +132,7 @@ type pendingPulls struct {
 }
 
 // record adds a pull to the set, unless the manifest's stored pull time is recent.
-func (p *pendingPulls) record(repo fsm.Repo, manifest fsm.ManifestInfo) {
+func (p *pendingPulls) record(repo oci.Repo, manifest fsm.ManifestInfo) {
 	// Use the absolute difference, because a leader with a wrong clock may have stored a time far in the future.
 	age := time.Since(manifest.Pulled).Abs()
 	if age < p.resolution {

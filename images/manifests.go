@@ -10,12 +10,13 @@ import (
 	"pier/fsm"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // bulkCost is how many bytes of the shared.changes pool are reserved by a command that may touch thousands of tags or
 // layers, such as a manifest deletion. The value equals a client's whole share of the pool, so each client has at most
 // one such command in the Raft queue.
-const bulkCost = fsm.MaxManifest
+const bulkCost = oci.MaxManifest
 
 // Manifests stores, resolves and deletes manifests and tags. In addition to the errors that they document, its methods
 // can return the errors of GuardedLog. Manifests is safe for concurrent use.
@@ -24,13 +25,13 @@ type Manifests struct {
 	parsing    *limits.Pool
 	signatures *Signatures
 	scans      *Scans
-	fetch      func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error)
+	fetch      func(context.Context, model.NodeID, oci.Repo, digest.Digest) ([]byte, error)
 }
 
 // Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.
 type Reference struct {
-	Repo   fsm.Repo
-	Tag    fsm.Tag
+	Repo   oci.Repo
+	Tag    oci.Tag
 	Digest digest.Digest
 }
 
@@ -45,14 +46,14 @@ func (r Reference) String() string {
 // parseReference parses REPOSITORY:TAG or REPOSITORY@DIGEST.
 func parseReference(text string) (Reference, error) {
 	if name, digestText, ok := strings.Cut(text, "@"); ok {
-		repo, repoErr := fsm.ParseRepo(name)
-		d, digestErr := fsm.ParseDigest(digestText)
+		repo, repoErr := oci.ParseRepo(name)
+		d, digestErr := oci.ParseDigest(digestText)
 		return Reference{Repo: repo, Digest: d}, errors.Join(repoErr, digestErr)
 	}
 
 	name, tagText, _ := strings.Cut(text, ":")
-	repo, repoErr := fsm.ParseRepo(name)
-	tag, tagErr := fsm.ParseTag(tagText)
+	repo, repoErr := oci.ParseRepo(name)
+	tag, tagErr := oci.ParseTag(tagText)
 	return Reference{Repo: repo, Tag: tag}, errors.Join(repoErr, tagErr)
 }
 
@@ -140,7 +141,7 @@ func (m *Manifests) resolveTag(ctx context.Context, caller Caller, ref Reference
 
 // statTag looks up the manifest of a tag in the local state. It retries once if the manifest is missing, because the
 // tag may have moved, and its old manifest been deleted, between the two reads.
-func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error) {
+func (m *Manifests) statTag(repo oci.Repo, tag oci.Tag) (fsm.ManifestInfo, error) {
 	const maxAttempts = 2
 
 	for attempt := 1; ; attempt++ {
@@ -159,7 +160,7 @@ func (m *Manifests) statTag(repo fsm.Repo, tag fsm.Tag) (fsm.ManifestInfo, error
 // Read returns the content of a manifest that Resolve has found, exactly as it was pushed. If the local copy is
 // damaged, Read first repairs it from another node. It returns fsm.ErrManifestUnknown if the manifest no longer exists,
 // and an *fsm.DamagedManifestError if the repair fails.
-func (m *Manifests) Read(ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest) ([]byte, error) {
+func (m *Manifests) Read(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) ([]byte, error) {
 	body, err := m.state.ManifestBody(repo, d)
 	if m.Repair(ctx, caller, err) {
 		return m.state.ManifestBody(repo, d)

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 const (
@@ -42,10 +43,10 @@ type Overview struct {
 	wake      chan struct{}
 
 	mu    sync.Mutex
-	repos map[fsm.Repo]*countedRepo
-	queue []fsm.Repo
+	repos map[oci.Repo]*countedRepo
+	queue []oci.Repo
 	// queued has a channel for each repository in the queue, which is closed when the repository has been counted.
-	queued map[fsm.Repo]chan struct{}
+	queued map[oci.Repo]chan struct{}
 }
 
 func newOverview(cfg Config, inspector *inspect.Reader, reports *report.Reader, signatures *Signatures) *Overview {
@@ -57,8 +58,8 @@ func newOverview(cfg Config, inspector *inspect.Reader, reports *report.Reader, 
 		logger:     cfg.Logger,
 		seed:       maphash.MakeSeed(),
 		wake:       make(chan struct{}, 1),
-		repos:      make(map[fsm.Repo]*countedRepo),
-		queued:     make(map[fsm.Repo]chan struct{}),
+		repos:      make(map[oci.Repo]*countedRepo),
+		queued:     make(map[oci.Repo]chan struct{}),
 	}
 }
 
@@ -66,8 +67,8 @@ func newOverview(cfg Config, inspector *inspect.Reader, reports *report.Reader, 
 // second for changed repositories to be counted, and marks the remaining ones with Tally.Counting. View fails if the
 // pattern is invalid, ctx ends, or the state can't be read.
 func (o *Overview) View(ctx context.Context, viewer Viewer, pattern string) (*SecurityView, error) {
-	var names []fsm.Repo
-	err := viewer.EachRepository(ctx, pattern, "", func(name fsm.Repo) (bool, error) {
+	var names []oci.Repo
+	err := viewer.EachRepository(ctx, pattern, "", func(name oci.Repo) (bool, error) {
 		names = append(names, name)
 		return true, nil
 	})
@@ -79,11 +80,11 @@ func (o *Overview) View(ctx context.Context, viewer Viewer, pattern string) (*Se
 }
 
 // ViewOf is like View for the named repositories. The caller must have checked that the viewer may pull them.
-func (o *Overview) ViewOf(ctx context.Context, viewer Viewer, names []fsm.Repo) (*SecurityView, error) {
+func (o *Overview) ViewOf(ctx context.Context, viewer Viewer, names []oci.Repo) (*SecurityView, error) {
 	return o.view(ctx, names, viewer.MayPush)
 }
 
-func (o *Overview) view(ctx context.Context, names []fsm.Repo, mayPush func(fsm.Repo) bool) (*SecurityView, error) {
+func (o *Overview) view(ctx context.Context, names []oci.Repo, mayPush func(oci.Repo) bool) (*SecurityView, error) {
 	inputs, err := o.currentInputs()
 	if err != nil {
 		return nil, err
@@ -115,7 +116,7 @@ func (o *Overview) view(ctx context.Context, names []fsm.Repo, mayPush func(fsm.
 
 // request queues a repository, and returns a channel that is closed when it has been counted. It returns nil if the
 // counts already match the basis.
-func (o *Overview) request(name fsm.Repo, basis overviewBasis) <-chan struct{} {
+func (o *Overview) request(name oci.Repo, basis overviewBasis) <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -156,7 +157,7 @@ func (o *Overview) await(ctx context.Context, repo *viewedRepo) (counted *counte
 	return counted, counting && counted.basis != repo.wanted
 }
 
-func (o *Overview) lookUp(name fsm.Repo) *countedRepo {
+func (o *Overview) lookUp(name oci.Repo) *countedRepo {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.repos[name]
@@ -195,7 +196,7 @@ func (o *Overview) countQueued(ctx context.Context) {
 }
 
 // dequeue removes the next repository from the queue. The channel is nil if the queue is empty.
-func (o *Overview) dequeue() (fsm.Repo, chan struct{}) {
+func (o *Overview) dequeue() (oci.Repo, chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -212,7 +213,7 @@ func (o *Overview) dequeue() (fsm.Repo, chan struct{}) {
 }
 
 // store replaces the counts of a repository, or removes them if counted is nil.
-func (o *Overview) store(name fsm.Repo, counted *countedRepo) {
+func (o *Overview) store(name oci.Repo, counted *countedRepo) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 

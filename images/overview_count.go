@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -62,7 +63,7 @@ type overviewCounter struct {
 // repoCounter counts one repository.
 type repoCounter struct {
 	*overviewCounter
-	name  fsm.Repo
+	name  oci.Repo
 	rule  fsm.SignerRule
 	usage Usage
 
@@ -72,7 +73,7 @@ type repoCounter struct {
 }
 
 // count returns the current counts of a repository. It reads the reports only of the images that have changed.
-func (c *overviewCounter) count(ctx context.Context, name fsm.Repo) (*countedRepo, error) {
+func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRepo, error) {
 	inputs, err := c.currentInputs()
 	if err != nil {
 		return nil, err
@@ -117,7 +118,7 @@ func (c *overviewCounter) count(ctx context.Context, name fsm.Repo) (*countedRep
 	return counter.result, nil
 }
 
-func (c *overviewCounter) newRepoCounter(name fsm.Repo, basis overviewBasis, previous *countedRepo) *repoCounter {
+func (c *overviewCounter) newRepoCounter(name oci.Repo, basis overviewBasis, previous *countedRepo) *repoCounter {
 	if previous == nil {
 		previous = &countedRepo{}
 	}
@@ -139,7 +140,7 @@ func (c *overviewCounter) newRepoCounter(name fsm.Repo, basis overviewBasis, pre
 }
 
 func (c *repoCounter) addAll(ctx context.Context) error {
-	isImageTag := func(tag fsm.Tag) bool { return !inspect.IsAttachmentTag(tag) }
+	isImageTag := func(tag oci.Tag) bool { return !inspect.IsAttachmentTag(tag) }
 	for image, err := range c.state.AllTaggedImages(c.name, "", isImageTag) {
 		if err != nil {
 			return err
@@ -166,7 +167,7 @@ func (c *repoCounter) addAll(ctx context.Context) error {
 }
 
 // add counts one image. The tag is empty if the image has none.
-func (c *repoCounter) add(ctx context.Context, tag fsm.Tag, d digest.Digest) error {
+func (c *repoCounter) add(ctx context.Context, tag oci.Tag, d digest.Digest) error {
 	image, err := c.examine(ctx, d)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // overviewBasis identifies everything that the counts of a repository depend on.
@@ -20,12 +21,12 @@ type overviewBasis struct {
 type overviewInputs struct {
 	index   uint64 // the log index before they were read
 	signing uint64
-	inUse   map[fsm.Repo]uint64
+	inUse   map[oci.Repo]uint64
 	lists   []InUseList
 }
 
 // basisOf returns fsm.ErrNameUnknown if the repository doesn't exist.
-func (o *Overview) basisOf(name fsm.Repo, inputs *overviewInputs) (overviewBasis, error) {
+func (o *Overview) basisOf(name oci.Repo, inputs *overviewInputs) (overviewBasis, error) {
 	content, err := o.state.ContentVersion(name)
 	return overviewBasis{content: content, signing: inputs.signing, inUse: inputs.inUse[name]}, err
 }
@@ -48,7 +49,7 @@ func (o *Overview) currentInputs() (*overviewInputs, error) {
 	}
 
 	// A sum ignores the order, so a cluster that reports the same images again invalidates nothing.
-	inputs := &overviewInputs{index: index, signing: signing, inUse: make(map[fsm.Repo]uint64), lists: lists}
+	inputs := &overviewInputs{index: index, signing: signing, inUse: make(map[oci.Repo]uint64), lists: lists}
 	for _, list := range lists {
 		for _, ref := range list.References() {
 			inputs.inUse[ref.Repo] += maphash.Comparable(o.seed, ref)
@@ -83,11 +84,11 @@ func (o *Overview) signingChecksum() (uint64, error) {
 }
 
 // usageIn is like ReadUsage, but looks up only the images of one repository.
-func (in *overviewInputs) usageIn(state *fsm.State, repo fsm.Repo) (Usage, error) {
+func (in *overviewInputs) usageIn(state *fsm.State, repo oci.Repo) (Usage, error) {
 	narrowed := make([]InUseList, len(in.lists))
 	for i, list := range in.lists {
-		narrowed[i].Tags = map[fsm.Repo][]fsm.Tag{repo: list.Tags[repo]}
-		narrowed[i].Digests = map[fsm.Repo][]digest.Digest{repo: list.Digests[repo]}
+		narrowed[i].Tags = map[oci.Repo][]oci.Tag{repo: list.Tags[repo]}
+		narrowed[i].Digests = map[oci.Repo][]digest.Digest{repo: list.Digests[repo]}
 	}
 	return newUsage(state, narrowed)
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // ListedImage is an image in one of the lists of a SecurityView. Its Tag is empty if the image has none.
@@ -126,7 +126,7 @@ func (l ImageList) resolve(entry listEntry) (Reference, bool) {
 		return Reference{Repo: entry.repo.name, Digest: digest.Digest(entry.image.name)}, true
 	}
 
-	tag := fsm.Tag(entry.image.name)
+	tag := oci.Tag(entry.image.name)
 	d, err := l.overview.state.ResolveTag(entry.repo.name, tag)
 	isSameImage := err == nil && maphash.Comparable(l.overview.seed, d) == entry.image.key
 	return Reference{Repo: entry.repo.name, Tag: tag, Digest: d}, isSameImage

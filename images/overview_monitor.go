@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -54,7 +54,7 @@ func (o *Overview) countIfScanned(ctx context.Context) (Tally, error) {
 		return Tally{}, err
 	}
 
-	var names []fsm.Repo
+	var names []oci.Repo
 	for name, err := range o.state.AllRepositories("", "") {
 		if err != nil {
 			return Tally{}, err

@@ -10,10 +10,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -75,7 +75,7 @@ func (s *countedScan) within(limit int) *countedScan {
 }
 
 // readScan reads the reports of an image. It returns nil if nobody has tried to scan the image.
-func (o *Overview) readScan(ctx context.Context, repo fsm.Repo, d digest.Digest) *countedScan {
+func (o *Overview) readScan(ctx context.Context, repo oci.Repo, d digest.Digest) *countedScan {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 
@@ -102,7 +102,7 @@ func (o *Overview) readScan(ctx context.Context, repo fsm.Repo, d digest.Digest)
 }
 
 // lastByScanner returns when `pier scan` last pushed one of the scans, which are sorted newest first, or the zero time.
-func (o *Overview) lastByScanner(repo fsm.Repo, scans []*report.Attached) time.Time {
+func (o *Overview) lastByScanner(repo oci.Repo, scans []*report.Attached) time.Time {
 	for _, scan := range scans {
 		annotations := o.inspector.Manifest(repo, scan.Manifest, inspect.MaxListed).Annotations
 		if annotations[model.AnnotationScanRole] == model.ScanReport {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // Tally counts the images of one or more repositories: those that have a tag or are in use. An index and its platforms
@@ -118,7 +118,7 @@ type SecurityView struct {
 
 // viewedRepo is a repository in a SecurityView.
 type viewedRepo struct {
-	name   fsm.Repo
+	name   oci.Repo
 	wanted overviewBasis
 	done   <-chan struct{} // nil unless the repository had to be counted
 
@@ -139,8 +139,8 @@ func (r *viewedRepo) tally() Tally {
 }
 
 // Of returns the counts of a repository, which are all zero if the view doesn't include it.
-func (v *SecurityView) Of(name fsm.Repo) Tally {
-	i, found := slices.BinarySearchFunc(v.repos, name, func(repo viewedRepo, name fsm.Repo) int {
+func (v *SecurityView) Of(name oci.Repo) Tally {
+	i, found := slices.BinarySearchFunc(v.repos, name, func(repo viewedRepo, name oci.Repo) int {
 		return cmp.Compare(repo.name, name)
 	})
 	if !found {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -179,7 +180,7 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 }
 
 // checkKeepsSafeguards refuses a new name under which a repository would escape a rule that the caller may not loosen.
-func (g *Gate) checkKeepsSafeguards(caller Caller, oldName, newName fsm.Repo) error {
+func (g *Gate) checkKeepsSafeguards(caller Caller, oldName, newName oci.Repo) error {
 	before, err := g.state.MatchingPolicies(string(oldName))
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // MaxTags is how many tags one request may set. It is limited because all other changes wait while the tags are set.
@@ -36,11 +37,11 @@ const (
 
 // Push holds a manifest and the options for storing it.
 type Push struct {
-	// MediaType is the type that the client has declared. It may be empty or generic; see fsm.ParseManifest.
+	// MediaType is the type that the client has declared. It may be empty or generic; see oci.ParseManifest.
 	MediaType string
 	Body      []byte
 	// Tags lists tags to set in addition to the tag in the Reference.
-	Tags []fsm.Tag
+	Tags []oci.Tag
 	// If holds an optional precondition for the push. It is called with the digest that the reference currently
 	// resolves to, or with "" if the reference doesn't exist yet. If a push by digest sets exactly one tag, the
 	// precondition applies to that tag.
@@ -54,7 +55,7 @@ type Push struct {
 // AllowedOptions returns the push without Sparse and Keep if the caller can't use them. All nodes must
 // support them, and Keep needs the admin permission, because it overrides retention. AllowedOptions fails if it can't
 // find out what the nodes support, as without a quorum.
-func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo fsm.Repo, push Push) (Push, error) {
+func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo oci.Repo, push Push) (Push, error) {
 	if !push.Sparse && !push.Keep {
 		return push, nil
 	}
@@ -82,7 +83,7 @@ func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo fsm.
 // which can take minutes for large layers.
 //
 // Its errors fall into four groups:
-//   - The manifest is invalid: fsm.ErrManifestTooBig, *fsm.ManifestError, *DigestError or *fsm.SizeError.
+//   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
 //   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
 //     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
@@ -157,11 +158,11 @@ func (p Push) command(ref Reference) (fsm.PutManifest, error) {
 
 	if ref.Tag != "" {
 		cmd.Digest = digest.FromBytes(p.Body)
-		cmd.Tags = append([]fsm.Tag{ref.Tag}, p.Tags...)
+		cmd.Tags = append([]oci.Tag{ref.Tag}, p.Tags...)
 		return cmd, nil
 	}
 
-	if _, err := fsm.ParseDigest(string(ref.Digest)); err != nil {
+	if _, err := oci.ParseDigest(string(ref.Digest)); err != nil {
 		return fsm.PutManifest{}, err
 	}
 
@@ -173,16 +174,16 @@ func (p Push) command(ref Reference) (fsm.PutManifest, error) {
 }
 
 // parse parses and validates the pushed manifest, once the parsing pool has capacity for it.
-func (m *Manifests) parse(ctx context.Context, caller Caller, push Push) (fsm.Parsed, error) {
+func (m *Manifests) parse(ctx context.Context, caller Caller, push Push) (oci.Parsed, error) {
 	permit, err := m.parsing.Acquire(ctx, caller.Source, int64(len(push.Body)), nil)
 	if err != nil {
-		return fsm.Parsed{}, err
+		return oci.Parsed{}, err
 	}
 	defer permit.Release()
 
-	parsed, err := fsm.ParseManifest(push.MediaType, push.Body)
+	parsed, err := oci.ParseManifest(push.MediaType, push.Body)
 	if err != nil {
-		return fsm.Parsed{}, err
+		return oci.Parsed{}, err
 	}
 
 	parsed.Annotations = nil // Annotations can be large, and the rest of the push doesn't need them.
@@ -229,7 +230,7 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
 // and both steps are repeated once. wrap turns cmd into the command to propose.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed fsm.Parsed, wrap func(fsm.PutManifest) fsm.Command,
+	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed, wrap func(fsm.PutManifest) fsm.Command,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
@@ -264,7 +265,7 @@ func (m *Manifests) replicateAndStore(
 // referencedBlobs returns the blobs that a manifest references, and the log index at which they were looked up. It
 // fails early on references that the state machine would reject.
 func (m *Manifests) referencedBlobs(
-	ctx context.Context, caller Caller, repo fsm.Repo, parsed fsm.Parsed,
+	ctx context.Context, caller Caller, repo oci.Repo, parsed oci.Parsed,
 ) ([]model.Blob, uint64, error) {
 	index := m.state.AppliedIndex()
 	found, err := m.state.References(repo, parsed)

@@ -5,13 +5,14 @@ import (
 	"io"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // checkQuota returns fsm.ErrQuota if the uploads on this node would exceed a quota. It then also cancels this upload,
 // whose bytes would otherwise keep counting and make other uploads fail.
 func (u Upload) checkQuota() error {
-	uploadedBytes := func(covers func(fsm.Repo) bool) int64 {
-		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(fsm.Repo(label)) })
+	uploadedBytes := func(covers func(oci.Repo) bool) int64 {
+		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(oci.Repo(label)) })
 	}
 
 	err := u.blobs.state.CheckQuota(u.repo, uploadedBytes)

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -57,7 +57,7 @@ func waitForCleanup(c *harness.Cluster, hour uint32) {
 func wantTag(c *harness.Cluster, img harness.Image, want bool) {
 	c.T.Helper()
 
-	_, err := c.Leader().State().ResolveTag(fsm.Repo(img.Repo), fsm.Tag(img.Tag))
+	_, err := c.Leader().State().ResolveTag(oci.Repo(img.Repo), oci.Tag(img.Tag))
 	if exists := err == nil; exists != want {
 		c.T.Errorf("in hour %d, %s:%s exists: got %t, want %t", clusterHour(c), img.Repo, img.Tag, exists, want)
 	}
@@ -108,7 +108,7 @@ func TestKeepUsedKeepsATagThatWasJustPulled(t *testing.T) {
 // deploymentPermissions may not push, so a pull doesn't renew a lease at once.
 type deploymentPermissions struct{ images.Permissions }
 
-func (deploymentPermissions) MayPush(fsm.Repo) bool { return false }
+func (deploymentPermissions) MayPush(oci.Repo) bool { return false }
 
 func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/limits"
+	"pier/internal/oci"
 )
 
 // Repositories changes content that is already stored: it sets and deletes tags, and renames, deletes and restores
@@ -44,7 +45,7 @@ func (r *Repositories) submit(ctx context.Context, caller Caller, cmd fsm.Comman
 // upstream had. It is a warning and not an error: refusing a restore would keep the complete images in the trash too.
 type Stranded []string
 
-func (r *Repositories) stranded(repo fsm.Repo) Stranded {
+func (r *Repositories) stranded(repo oci.Repo) Stranded {
 	images, err := r.gate.mirrors().Stranded(repo)
 	if err != nil {
 		return nil // The change itself has succeeded.
@@ -54,7 +55,7 @@ func (r *Repositories) stranded(repo fsm.Repo) Stranded {
 
 // Rename gives a repository a new name. It can fail with fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota. It
 // returns fsm.ErrDeletesImmutable if the repository has immutable tags and the caller is not its administrator.
-func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.Repo) (Stranded, error) {
+func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to oci.Repo) (Stranded, error) {
 	// The Gate needs the latest state, because another node may have just evicted a layer or set a tag.
 	if err := r.log.waitLatest(ctx, caller); err != nil {
 		return nil, err
@@ -69,7 +70,7 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to fsm.R
 
 // Delete moves a repository to the trash. It returns fsm.ErrNameUnknown, or fsm.ErrDeletesImmutable if the repository
 // has immutable tags and the caller is not its administrator.
-func (r *Repositories) Delete(ctx context.Context, caller Caller, repo fsm.Repo) error {
+func (r *Repositories) Delete(ctx context.Context, caller Caller, repo oci.Repo) error {
 	_, err := r.submit(ctx, caller, fsm.DeleteRepository{Repo: repo, Force: caller.Permissions.MayAdmin(repo)})
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/image"
 )
@@ -37,7 +38,7 @@ func TestEveryPushedImageCanBeRestored(t *testing.T) {
 			r.Must(nil, r.all.Manifests.Delete(ctx, r.caller, images.Reference{Repo: "app", Digest: manifest.Digest}))
 		}
 
-		r.Must(r.repos.SetTags(ctx, r.caller, images.TagChange{Repo: "app", Digest: top.Digest, Tags: []fsm.Tag{"back"}}))
+		r.Must(r.repos.SetTags(ctx, r.caller, images.TagChange{Repo: "app", Digest: top.Digest, Tags: []oci.Tag{"back"}}))
 		r.Must(r.repos.Rename(ctx, r.caller, "app", "renamed"))
 		r.Must(nil, r.repos.Delete(ctx, r.caller, "renamed"))
 		r.Must(r.repos.Restore(ctx, r.caller, "renamed", "restored"))
@@ -55,7 +56,7 @@ func TestRollBack(t *testing.T) {
 		current := r.push("latest")
 		r.expect(r.all.Catalog.Previous("app", current, []string{"latest"}), old)
 
-		change := images.TagChange{Repo: "app", Digest: old, Tags: []fsm.Tag{"latest", "1.2", "1.2.3"}}
+		change := images.TagChange{Repo: "app", Digest: old, Tags: []oci.Tag{"latest", "1.2", "1.2.3"}}
 		_, err := r.repos.SetTags(ctx, r.caller, change)
 		r.expect(err, fsm.ErrTagExists)
 
@@ -68,7 +69,7 @@ func TestRollBack(t *testing.T) {
 		r.expect(len(moves), 3)
 		r.expect(moves[0].OtherTags, "[1.2 1.2.3]")
 
-		change.Tags = make([]fsm.Tag, images.MaxTags+1)
+		change.Tags = make([]oci.Tag, images.MaxTags+1)
 		_, err = r.repos.SetTags(ctx, r.caller, change)
 		r.expect(err, images.ErrTagLimit)
 	})
@@ -78,11 +79,11 @@ func TestTrashIsListedInPages(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		for _, repo := range []string{"old", "secret"} {
 			r.PushPlatform(repo, "amd64")
-			r.Must(nil, r.repos.Delete(ctx, r.caller, fsm.Repo(repo)))
+			r.Must(nil, r.repos.Delete(ctx, r.caller, oci.Repo(repo)))
 		}
 		for _, tag := range []string{"1", "2"} {
 			r.push(tag)
-			r.Must(r.repos.DeleteTags(ctx, r.caller, "app", []fsm.TagAt{{Tag: fsm.Tag(tag)}}))
+			r.Must(r.repos.DeleteTags(ctx, r.caller, "app", []fsm.TagAt{{Tag: oci.Tag(tag)}}))
 		}
 
 		first, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, images.TrashFilter{Repositories: "**"}, "", 2)
@@ -158,7 +159,7 @@ func TestDeletionDoesNotHoldUpPushes(t *testing.T) {
 		synctest.Wait()
 
 		running.Go(func() {
-			push := images.Push{MediaType: fsm.TypeOCIIndex, Body: image.Index{}.Build().Body}
+			push := images.Push{MediaType: oci.TypeOCIIndex, Body: image.Index{}.Build().Body}
 			_, _ = r.all.Manifests.Put(ctx, r.caller, images.Reference{Repo: "other", Tag: "new"}, push)
 		})
 		synctest.Wait()

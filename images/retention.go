@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // retentionBatch is how many repositories or tags retention examines at a time. Pushes have to wait while a batch
@@ -50,7 +51,7 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 		}
 
 		if step.Resume != "" && after == step.Resume {
-			repos = slices.Insert(repos, 0, fsm.Repo(step.Resume))
+			repos = slices.Insert(repos, 0, oci.Repo(step.Resume))
 		}
 
 		if err := c.applyRetentionToBatch(ctx, repos, step, total); err != nil {
@@ -68,7 +69,7 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 // applyRetentionToBatch applies retention to several repositories. The images in use are read once per batch, so that a
 // long run notices new reports without reading them for every repository.
 func (c *collector) applyRetentionToBatch(
-	ctx context.Context, repos []fsm.Repo, step Step, total *RetentionResult,
+	ctx context.Context, repos []oci.Repo, step Step, total *RetentionResult,
 ) error {
 	// The hourly run keeps this node from making its periodic reports.
 	if err := c.leases.ReportPulls(ctx); err != nil {
@@ -106,7 +107,7 @@ func (c *collector) applyRetentionToBatch(
 // Whether a tag is kept depends on the newer tags, so a step that resumes a repository reads its kept tags again. Only
 // the time spent deleting counts toward the end of the step, because that reading could otherwise use up every step.
 func (c *collector) applyRetentionTo(
-	ctx context.Context, repo fsm.Repo, usage Usage, step Step, total *RetentionResult,
+	ctx context.Context, repo oci.Repo, usage Usage, step Step, total *RetentionResult,
 ) error {
 	start := time.Now()
 	deletedBefore := total.Deleted
@@ -172,7 +173,7 @@ func expiredTags(tags []fsm.TagInfo, retention *fsm.Retention) []fsm.TagAt {
 }
 
 // deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.
-func (c *collector) deleteTags(ctx context.Context, repo fsm.Repo, tags []fsm.TagAt, total *RetentionResult) error {
+func (c *collector) deleteTags(ctx context.Context, repo oci.Repo, tags []fsm.TagAt, total *RetentionResult) error {
 	if len(tags) == 0 {
 		return nil
 	}

@@ -10,17 +10,18 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 )
 
 // pushTags gives one image many tags with a single command.
-func (r registry) pushTags(repo fsm.Repo, count int) {
+func (r registry) pushTags(repo oci.Repo, count int) {
 	r.Helper()
 
 	body := apitest.EmptyIndex()
-	push := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIIndex, Body: body}
+	push := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body}
 	for i := range count {
-		push.Tags = append(push.Tags, fsm.Tag(fmt.Sprintf("build-%04d", i)))
+		push.Tags = append(push.Tags, oci.Tag(fmt.Sprintf("build-%04d", i)))
 	}
 
 	r.Propose(push)

@@ -14,6 +14,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -40,7 +41,7 @@ type Scans struct {
 // ScanResult is an attachment that a scanner has pushed.
 type ScanResult struct {
 	fsm.ManifestInfo
-	Document    fsm.Descriptor
+	Document    oci.Descriptor
 	Annotations map[string]string
 }
 
@@ -64,7 +65,7 @@ func declaredSeries(annotations map[string]string) series {
 
 // seriesOf returns the series of a result. For a result without annotations, as from `oras attach`, the document's own
 // tool, kind and name decide.
-func (s *Scans) seriesOf(ctx context.Context, repo fsm.Repo, result ScanResult) series {
+func (s *Scans) seriesOf(ctx context.Context, repo oci.Repo, result ScanResult) series {
 	if declared := declaredSeries(result.Annotations); declared.role != "" {
 		return declared
 	}
@@ -129,7 +130,7 @@ func (s *Scans) admitResult(
 
 // checkResult returns an error unless a manifest with one layer is an SBOM, a report or the mark of a failure.
 // Allowing no other references also keeps a result from protecting an image or its layers from garbage collection.
-func (s *Scans) checkResult(ctx context.Context, repo fsm.Repo, manifest inspect.Manifest) error {
+func (s *Scans) checkResult(ctx context.Context, repo oci.Repo, manifest inspect.Manifest) error {
 	layer := manifest.Layers[0]
 	empty := v1.DescriptorEmptyJSON.Digest
 	subject := s.inspector.Manifest(repo, manifest.Subject.Digest, inspect.MaxListed)
@@ -174,9 +175,9 @@ func refuseResult(reason string) error {
 }
 
 // resultsOf returns an author's attachments of an image that have the form of a scan's result, oldest first.
-func (s *Scans) resultsOf(repo fsm.Repo, image digest.Digest, author string) ([]ScanResult, error) {
+func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]ScanResult, error) {
 	var referrers []digest.Digest
-	err := s.state.Referrers(repo, image, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
+	err := s.state.Referrers(repo, image, fsm.ReferrerQuery{Brief: true}, func(referrer oci.Descriptor) bool {
 		referrers = append(referrers, referrer.Digest)
 		return true
 	})

@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -23,9 +24,9 @@ const (
 // ScanTarget is a container image for one platform, whose layers are all stored.
 type ScanTarget struct {
 	fsm.ManifestInfo
-	Repo fsm.Repo
+	Repo oci.Repo
 	// Tags holds a few of the tags that lead to the image, directly or through an index.
-	Tags []fsm.Tag
+	Tags []oci.Tag
 	// Platform is empty unless an index names the image's platform.
 	Platform string
 	InUse    bool
@@ -74,7 +75,7 @@ func (s *Scans) NewTargetPage(ctx context.Context, query TargetQuery) (*TargetPa
 
 // Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty. It
 // reports whether the page can take more. It fails if ctx ends or the state can't be read.
-func (p *TargetPage) Repository(ctx context.Context, repo fsm.Repo, after digest.Digest) (bool, error) {
+func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest.Digest) (bool, error) {
 	isExcluded := p.scans.gate.mirrors().CheckPull(repo) != nil
 	if isExcluded || (p.query.OnlyInUse && !p.usage.namesRepository(repo)) {
 		return true, nil
@@ -130,8 +131,8 @@ func (p *TargetPage) Image(ref Reference) error {
 	}
 
 	digests := []digest.Digest{ref.Digest}
-	index := inspector.Manifest(ref.Repo, ref.Digest, fsm.MaxManifest)
-	for entry := range inspector.Entries(ref.Repo, index, fsm.MaxManifest) {
+	index := inspector.Manifest(ref.Repo, ref.Digest, oci.MaxManifest)
+	for entry := range inspector.Entries(ref.Repo, index, oci.MaxManifest) {
 		digests = append(digests, entry.Digest)
 	}
 
@@ -151,7 +152,7 @@ func (p *TargetPage) Image(ref Reference) error {
 
 // add adds a manifest to the page if it is a target, and reports whether it is. isNamed is true if the client has asked
 // for this very image.
-func (p *TargetPage) add(repo fsm.Repo, d digest.Digest, isNamed bool) (bool, error) {
+func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, error) {
 	p.examined++
 	state := p.scans.state
 
@@ -159,7 +160,7 @@ func (p *TargetPage) add(repo fsm.Repo, d digest.Digest, isNamed bool) (bool, er
 	if err != nil {
 		return false, ignoreUnknown(err)
 	}
-	if info.MediaType != fsm.TypeOCIManifest && info.MediaType != fsm.TypeDockerManifest {
+	if info.MediaType != oci.TypeOCIManifest && info.MediaType != oci.TypeDockerManifest {
 		return false, nil
 	}
 
@@ -178,7 +179,7 @@ func (p *TargetPage) add(repo fsm.Repo, d digest.Digest, isNamed bool) (bool, er
 
 	isReachable := isNamed || len(target.Tags) > 0
 	isWanted := target.InUse || (isReachable && !p.query.OnlyInUse)
-	if !isWanted || p.scans.inspector.Manifest(repo, d, fsm.MaxManifest).Kind() != inspect.KindImage {
+	if !isWanted || p.scans.inspector.Manifest(repo, d, oci.MaxManifest).Kind() != inspect.KindImage {
 		return false, nil
 	}
 	if !state.IsComplete(repo, d) {
@@ -218,7 +219,7 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 }
 
 // selectedTags returns the tags of a manifest that match the query's pattern, or the first few if there is no pattern.
-func (p *TargetPage) selectedTags(repo fsm.Repo, d digest.Digest) ([]fsm.Tag, error) {
+func (p *TargetPage) selectedTags(repo oci.Repo, d digest.Digest) ([]oci.Tag, error) {
 	if p.query.TagPattern == "" {
 		return p.scans.state.TagsOf(repo, d, maxTargetTags)
 	}
@@ -228,7 +229,7 @@ func (p *TargetPage) selectedTags(repo fsm.Repo, d digest.Digest) ([]fsm.Tag, er
 		return nil, err
 	}
 
-	isExcluded := func(tag fsm.Tag) bool { return !pattern.MatchTag(string(tag), p.query.TagPattern) }
+	isExcluded := func(tag oci.Tag) bool { return !pattern.MatchTag(string(tag), p.query.TagPattern) }
 	return slices.DeleteFunc(tags, isExcluded), nil
 }
 
@@ -262,7 +263,7 @@ func (p *TargetPage) latestResults(target ScanTarget) (map[string]ScanResult, er
 }
 
 // namesRepository reports whether any list has a tag or a digest in the repository.
-func (u Usage) namesRepository(repo fsm.Repo) bool {
+func (u Usage) namesRepository(repo oci.Repo) bool {
 	return slices.ContainsFunc(u.lists, func(list InUseList) bool {
 		return len(list.Tags[repo]) > 0 || len(list.Digests[repo]) > 0
 	})

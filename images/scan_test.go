@@ -17,6 +17,7 @@ import (
 	"pier/images"
 	"pier/images/signature"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -191,7 +192,7 @@ func TestScanPermissionIsNarrow(t *testing.T) {
 		taggedByQuery.Tag += "?tag=1"
 
 		other := harness.NewImage("team/app", "1", 100)
-		subject := image.Describe(fsm.TypeOCIManifest, s.app.Manifest)
+		subject := image.Describe(oci.TypeOCIManifest, s.app.Manifest)
 		const vex = `{"@context":"https://openvex.dev/ns/v0.2.0",
 			"statements":[{"vulnerability":{"name":"CVE-2026-1"},"status":"not_affected"}]}`
 

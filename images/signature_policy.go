@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // UnsignedError means that an image lacks signatures that a policy requires.
@@ -144,7 +145,7 @@ func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.Si
 // a required signature. The manifest need not be stored yet. CheckTags returns model.ErrUnavailable if a signature may
 // exist but can't be read now.
 func (s *Signatures) CheckTags(
-	ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag,
+	ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
 ) error {
 	if len(tags) == 0 {
 		return nil
@@ -162,7 +163,7 @@ func (s *Signatures) CheckTags(
 
 // evaluateTags is like CheckTags, but uses the local state without catching up.
 func (s *Signatures) evaluateTags(
-	ctx context.Context, caller Caller, repo fsm.Repo, d digest.Digest, tags []fsm.Tag,
+	ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
 ) error {
 	rule, err := s.state.SignerRule(repo)
 	if err != nil {
@@ -194,7 +195,7 @@ func (c *check) requireSigned(ctx context.Context, image Reference, rule fsm.Sig
 
 // checkAllTags checks the tags of a repository against the rule that applies to its new name.
 func (s *Signatures) checkAllTags(
-	ctx context.Context, caller Caller, repo, newName fsm.Repo, rule fsm.SignerRule,
+	ctx context.Context, caller Caller, repo, newName oci.Repo, rule fsm.SignerRule,
 ) error {
 	var protected []fsm.TagAt
 	err := s.state.EachTag(repo, func(tag fsm.TagAt) {

@@ -18,6 +18,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/signature"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -81,7 +82,7 @@ func (v Verdict) Missing(rule fsm.SignerRule) []string {
 
 // Verify checks the signatures of the manifest d against the keys of all signers, using the local state. If a signature
 // can't be read now, it returns an error together with the verdict from the remaining signatures.
-func (s *Signatures) Verify(ctx context.Context, repo fsm.Repo, d digest.Digest) (Verdict, error) {
+func (s *Signatures) Verify(ctx context.Context, repo oci.Repo, d digest.Digest) (Verdict, error) {
 	signers, err := s.state.Documents(fsm.KindSigner)
 	if err != nil {
 		return Verdict{}, err
@@ -100,12 +101,12 @@ func (s *Signatures) Verify(ctx context.Context, repo fsm.Repo, d digest.Digest)
 type check struct {
 	*Signatures
 	caller   Caller
-	repo     fsm.Repo
+	repo     oci.Repo
 	upstream Upstream // nil unless the repository is mirrored
 	reads    int      // the number of reads so far, which maxReads limits
 }
 
-func (s *Signatures) newCheck(caller Caller, repo fsm.Repo, upstream Upstream) *check {
+func (s *Signatures) newCheck(caller Caller, repo oci.Repo, upstream Upstream) *check {
 	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream}
 }
 
@@ -161,8 +162,8 @@ func (v *Verdict) add(names []string, signed bool) {
 }
 
 // SignatureTag returns the tag under which cosign 2 stores the signatures of a manifest.
-func SignatureTag(d digest.Digest) fsm.Tag {
-	return fsm.Tag(strings.Replace(string(d), ":", "-", 1) + signature.TagSuffix)
+func SignatureTag(d digest.Digest) oci.Tag {
+	return oci.Tag(strings.Replace(string(d), ":", "-", 1) + signature.TagSuffix)
 }
 
 // signaturesOf lists the manifests that may hold signatures for a subject: the manifest under the signature tag of
@@ -194,7 +195,7 @@ func (c *check) signatureReferrers(subject digest.Digest, artifactType string) (
 	examined := 0
 	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true}
 
-	err := c.state.Referrers(c.repo, subject, query, func(referrer fsm.Descriptor) bool {
+	err := c.state.Referrers(c.repo, subject, query, func(referrer oci.Descriptor) bool {
 		examined++
 		if !signature.IsAttestation(referrer.Annotations) {
 			manifests = append(manifests, referrer.Digest)
@@ -272,7 +273,7 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 		return inspect.Manifest{}, "", err
 	}
 
-	attachmentTypes := []string{fsm.TypeOCIManifest, fsm.TypeDockerManifest, fsm.TypeOCIIndex}
+	attachmentTypes := []string{oci.TypeOCIManifest, oci.TypeDockerManifest, oci.TypeOCIIndex}
 	if info.Size > signature.MaxSize || !slices.Contains(attachmentTypes, info.MediaType) {
 		return inspect.Manifest{}, "", nil
 	}
@@ -335,7 +336,7 @@ func (c *check) readSignatures(
 }
 
 // isForeign reports whether a layer may be stored outside the registry, so that the repository need not contain it.
-func isForeign(layer fsm.Descriptor) bool {
+func isForeign(layer oci.Descriptor) bool {
 	return len(layer.URLs) > 0 ||
 		strings.Contains(layer.MediaType, ".foreign.") ||
 		strings.Contains(layer.MediaType, ".nondistributable.")

@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -317,7 +318,7 @@ func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
 		for d, content := range a.Blobs { // no node has their files
 			f.Propose(fsm.LinkBlob{Repo: "prod/app", Digest: d, Size: int64(len(content)), Origin: f.Nodes[0].ID})
 		}
-		f.Propose(fsm.PutManifest{Repo: "prod/app", Digest: a.Digest(), MediaType: fsm.TypeOCIManifest, Body: a.Body()})
+		f.Propose(fsm.PutManifest{Repo: "prod/app", Digest: a.Digest(), MediaType: oci.TypeOCIManifest, Body: a.Body()})
 		f.pull("1", 503)
 		f.Want(f.Do("GET", prodManifests+"1", nil, f.As("ci")), 200, "")
 		f.push(a)

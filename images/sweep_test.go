@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -58,8 +59,8 @@ func TestFailedSweepIsAWarning(t *testing.T) {
 // Retention goes on after a failure in one repository, but not when the cluster is unavailable.
 func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 	t.Parallel()
-	all, kept := []fsm.Tag{"new", "old"}, []fsm.Tag{"new"}
-	for failure, last := range map[error][]fsm.Tag{errRefused: kept, model.ErrUnavailable: all} {
+	all, kept := []oci.Tag{"new", "old"}, []oci.Tag{"new"}
+	for failure, last := range map[error][]oci.Tag{errRefused: kept, model.ErrUnavailable: all} {
 		bubble.Run(t, failure.Error(), func(t *testing.T) {
 			f := apitest.New(t, 1, nil)
 			n := f.Nodes[0]
@@ -75,7 +76,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 				}
 				return nil
 			})
-			for repo, want := range map[fsm.Repo][]fsm.Tag{"a": kept, "b": all, "c": last} {
+			for repo, want := range map[oci.Repo][]oci.Tag{"a": kept, "b": all, "c": last} {
 				if tags, _, err := n.State.Tags(repo, "", 10); err != nil || !slices.Equal(tags, want) {
 					t.Errorf("%s has the tags %v, want %v: %v", repo, tags, want, err)
 				}

@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 )
 
 // Tag returns a tag together with its last move. It reports false if the tag doesn't exist or can't be read.
-func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
+func (c *Catalog) Tag(repo oci.Repo, tag oci.Tag) (fsm.TagInfo, bool) {
 	found, _, err := c.state.MatchingTags(repo, string(tag), "", 1)
 	if err != nil || len(found) == 0 || found[0].Tag != tag {
 		return fsm.TagInfo{}, false
@@ -29,12 +30,12 @@ func (c *Catalog) Tag(repo fsm.Repo, tag fsm.Tag) (fsm.TagInfo, bool) {
 
 // CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't
 // be read, or if there are more than 1,000.
-func (c *Catalog) CountAttachmentTags(repo fsm.Repo) (count uint64, ok bool) {
+func (c *Catalog) CountAttachmentTags(repo oci.Repo) (count uint64, ok bool) {
 	return countAttachmentTags(c.state, repo, maxScannedTags)
 }
 
 // countAttachmentTags reports false if the tags can't be read, or if it would have to read more than limit tags.
-func countAttachmentTags(state *fsm.State, repo fsm.Repo, limit int) (count uint64, ok bool) {
+func countAttachmentTags(state *fsm.State, repo oci.Repo, limit int) (count uint64, ok bool) {
 	scanned := 0
 	for _, prefix := range []string{"sha256-", "sha512-"} {
 		for tag, err := range state.AllTags(repo, prefix) {
@@ -59,13 +60,13 @@ func countAttachmentTags(state *fsm.State, repo fsm.Repo, limit int) (count uint
 }
 
 // HasNewerTag reports whether another tag of the same image was pushed later than this one.
-func (c *Catalog) HasNewerTag(repo fsm.Repo, tag fsm.TagInfo) bool {
+func (c *Catalog) HasNewerTag(repo oci.Repo, tag fsm.TagInfo) bool {
 	names, err := c.state.TagsOf(repo, tag.Digest, maxNames)
 	if err != nil || len(names) < 2 {
 		return false
 	}
 
-	return slices.ContainsFunc(names, func(name fsm.Tag) bool {
+	return slices.ContainsFunc(names, func(name oci.Tag) bool {
 		other, ok := c.Tag(repo, name)
 		return ok && other.Pushed.After(tag.Pushed)
 	})
@@ -74,7 +75,7 @@ func (c *Catalog) HasNewerTag(repo fsm.Repo, tag fsm.TagInfo) bool {
 // NewestTags returns about n of the newest tags after a cursor, and the cursor for the next page, which is empty after
 // the last page. It leaves out attachment tags, and returns a short page rather than read more than 1,000 tags. It
 // returns fsm.ErrNameUnknown if the repository doesn't exist.
-func (c *Catalog) NewestTags(repo fsm.Repo, cursor string, n int) ([]fsm.TagInfo, string, error) {
+func (c *Catalog) NewestTags(repo oci.Repo, cursor string, n int) ([]fsm.TagInfo, string, error) {
 	isAttachment := func(tag fsm.TagInfo) bool { return inspect.IsAttachmentTag(tag.Tag) }
 	batch := max(n, 5)
 
@@ -96,7 +97,7 @@ func (c *Catalog) NewestTags(repo fsm.Repo, cursor string, n int) ([]fsm.TagInfo
 
 // MovedTags returns up to n tags that have changed since they were first set: latest, and then the others among the 500
 // newest tags. It returns fsm.ErrNameUnknown if the repository doesn't exist.
-func (c *Catalog) MovedTags(repo fsm.Repo, n int) ([]fsm.Tag, error) {
+func (c *Catalog) MovedTags(repo oci.Repo, n int) ([]oci.Tag, error) {
 	const maxCandidates = 500
 
 	candidates, _, err := c.NewestTags(repo, "", maxCandidates)
@@ -107,7 +108,7 @@ func (c *Catalog) MovedTags(repo fsm.Repo, n int) ([]fsm.Tag, error) {
 		candidates = slices.Insert(candidates, 0, latest)
 	}
 
-	var moved []fsm.Tag
+	var moved []oci.Tag
 	for _, candidate := range candidates {
 		moves, err := c.state.History(repo, candidate.Tag, 2)
 		if err != nil {
@@ -126,7 +127,7 @@ func (c *Catalog) MovedTags(repo fsm.Repo, n int) ([]fsm.Tag, error) {
 
 // FilterTags finds the tags that contain text, ignoring case. It keeps the first n in name order, and returns them
 // newest first. It returns fsm.ErrNameUnknown if the repository doesn't exist.
-func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) ([]fsm.TagInfo, error) {
+func (c *Catalog) FilterTags(viewer Viewer, repo oci.Repo, text string, n int) ([]fsm.TagInfo, error) {
 	text = strings.ToLower(text)
 
 	var found []fsm.TagInfo
@@ -154,7 +155,7 @@ func (c *Catalog) FilterTags(viewer Viewer, repo fsm.Repo, text string, n int) (
 // attachment tags, and fails only if the state can't be read.
 func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, error) {
 	var found []Reference
-	err := c.state.FindTags(text, viewer.MayPull, func(repo fsm.Repo, tag fsm.Tag) bool {
+	err := c.state.FindTags(text, viewer.MayPull, func(repo oci.Repo, tag oci.Tag) bool {
 		if !inspect.IsAttachmentTag(tag) {
 			found = append(found, Reference{Repo: repo, Tag: tag})
 		}
@@ -166,7 +167,7 @@ func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, erro
 // TagsByName returns the first tag of up to n images, sorted by name and starting after the given tag, and reports
 // whether there are more. It selects tags as SortedTags does, but reads only as far as the page needs. It fails only if
 // the state can't be read.
-func (c *Catalog) TagsByName(repo fsm.Repo, filter, after string, n int) (tags []fsm.Tag, more bool, err error) {
+func (c *Catalog) TagsByName(repo oci.Repo, filter, after string, n int) (tags []oci.Tag, more bool, err error) {
 	for image, err := range c.state.AllTaggedImages(repo, after, tagFilter(filter)) {
 		if err != nil {
 			return nil, false, err
@@ -181,10 +182,10 @@ func (c *Catalog) TagsByName(repo fsm.Repo, filter, after string, n int) (tags [
 }
 
 // tagFilter returns a function that accepts the tags that contain text, ignoring case, except for attachment tags.
-func tagFilter(text string) func(fsm.Tag) bool {
+func tagFilter(text string) func(oci.Tag) bool {
 	text = strings.ToLower(text)
 
-	return func(tag fsm.Tag) bool {
+	return func(tag oci.Tag) bool {
 		return strings.Contains(strings.ToLower(string(tag)), text) && !inspect.IsAttachmentTag(tag)
 	}
 }
@@ -207,14 +208,14 @@ func (o TagOrder) IsValid() bool {
 // sortableTag is a tag with its sort keys. Keys that the chosen order doesn't use are left empty.
 type sortableTag struct {
 	fsm.TagAt
-	version *fsm.Version
+	version *oci.Version
 	size    int64
 }
 
 // SortedTags sorts the tags that contain filter, ignoring case, and returns the first tag of each image. It leaves out
 // attachment tags. If more than 100,000 tags match, it sorts the first 100,000 by name and sets truncated. It fails if
 // the repository can't be read.
-func (c *Catalog) SortedTags(repo fsm.Repo, filter string, order TagOrder) (tags []fsm.Tag, truncated bool, err error) {
+func (c *Catalog) SortedTags(repo oci.Repo, filter string, order TagOrder) (tags []oci.Tag, truncated bool, err error) {
 	isListed := tagFilter(filter)
 
 	var matches []sortableTag
@@ -244,9 +245,9 @@ func (c *Catalog) SortedTags(repo fsm.Repo, filter string, order TagOrder) (tags
 	return tags, truncated, nil
 }
 
-func (c *Catalog) sortTags(repo fsm.Repo, tags []sortableTag, order TagOrder) {
+func (c *Catalog) sortTags(repo oci.Repo, tags []sortableTag, order TagOrder) {
 	for i, tag := range tags {
-		if version, ok := fsm.ParseVersion(tag.Tag); ok && order != ByName {
+		if version, ok := oci.ParseVersion(tag.Tag); ok && order != ByName {
 			tags[i].version = &version
 		}
 		if order == BySize {

@@ -7,14 +7,15 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // TagChange is a request to point tags at an image that is in a repository or in its trash.
 type TagChange struct {
-	Repo   fsm.Repo
+	Repo   oci.Repo
 	Digest digest.Digest
 	// Tags may be empty, to restore an image without tagging it.
-	Tags []fsm.Tag
+	Tags []oci.Tag
 	// Replace allows moving tags that point at another image.
 	Replace bool
 	// Pushed overrides the push time of the tags. If it is zero, a tag from the trash keeps its time, and other tags
@@ -57,7 +58,7 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 // DeleteTags moves tags to the trash, and returns how many it moved. If a tag is given with a digest but now points at
 // another image, it is skipped. DeleteTags returns the errors of fsm.DeleteTags; only an administrator of the
 // repository may delete immutable tags.
-func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt) (int, error) {
+func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo oci.Repo, tags []fsm.TagAt) (int, error) {
 	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Permissions.MayAdmin(repo)}
 	result, err := r.submit(ctx, caller, deletion)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -17,7 +18,7 @@ const maxScannedTrash = 1000
 
 // Restore takes a deleted repository out of the trash, and gives it the name in the "as" parameter. It returns
 // fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota.
-func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as fsm.Repo) (Stranded, error) {
+func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as oci.Repo) (Stranded, error) {
 	// The Gate needs the latest state, because the repository may have just been deleted through another node.
 	if err := r.log.waitLatest(ctx, caller); err != nil {
 		return nil, err
@@ -94,11 +95,11 @@ func (c *Catalog) Trash(
 	const separator = "\x00"
 	first, position, _ := strings.Cut(cursor, separator)
 	selected := filter.Repositories
-	isVisible := func(repo fsm.Repo) bool { return selected.Match(string(repo)) && viewer.MayPush(repo) }
+	isVisible := func(repo oci.Repo) bool { return selected.Match(string(repo)) && viewer.MayPush(repo) }
 
 	var items []fsm.Deleted
 	var nextCursor string
-	addFrom := func(repo fsm.Repo, position string) (more bool, err error) {
+	addFrom := func(repo oci.Repo, position string) (more bool, err error) {
 		var page []fsm.Deleted
 		var next string
 		switch {
@@ -121,12 +122,12 @@ func (c *Catalog) Trash(
 		return next == "", err
 	}
 
-	more, err := addFrom(fsm.Repo(first), position)
+	more, err := addFrom(oci.Repo(first), position)
 	if err != nil || !more {
 		return items, nextCursor, err
 	}
 
-	err = viewer.EachRepository(ctx, string(selected), first, func(repo fsm.Repo) (bool, error) {
+	err = viewer.EachRepository(ctx, string(selected), first, func(repo oci.Repo) (bool, error) {
 		if len(items) >= n && filter.Digest != nil {
 			nextCursor = string(repo) + separator
 			return false, nil
@@ -139,7 +140,7 @@ func (c *Catalog) Trash(
 // DeletedTags returns the n most recently deleted tags of a repository. The trash is sorted by name, so they can only
 // be found by reading all its tags. If there are more than 1,000, DeletedTags reports tooMany instead. It fails only if
 // the state can't be read.
-func (c *Catalog) DeletedTags(repo fsm.Repo, n int) (tags []fsm.Deleted, tooMany bool, err error) {
+func (c *Catalog) DeletedTags(repo oci.Repo, n int) (tags []fsm.Deleted, tooMany bool, err error) {
 	tags, next, err := c.state.TrashedTags(repo, "*", "", maxScannedTrash)
 	if err != nil {
 		return nil, false, err

@@ -7,12 +7,13 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // RestoredTags is the result of RestoreTags.
 type RestoredTags struct {
 	// Failed holds the reason for each tag that wasn't restored.
-	Failed   map[fsm.Tag]error
+	Failed   map[oci.Tag]error
 	Stranded Stranded
 }
 
@@ -20,9 +21,9 @@ type RestoredTags struct {
 // a refused tag doesn't hold up the others. The local state must be up to date. If the cluster becomes unavailable or
 // ctx ends, RestoreTags fails, and some tags may have been restored.
 func (r *Repositories) RestoreTags(
-	ctx context.Context, caller Caller, repo fsm.Repo, tags []fsm.TagAt,
+	ctx context.Context, caller Caller, repo oci.Repo, tags []fsm.TagAt,
 ) (RestoredTags, error) {
-	result := RestoredTags{Failed: make(map[fsm.Tag]error)}
+	result := RestoredTags{Failed: make(map[oci.Tag]error)}
 
 	// Signatures come first, because a policy may require them for the other tags.
 	var attachments, others []fsm.TagAt
@@ -81,12 +82,12 @@ func isOutage(ctx context.Context, err error) bool {
 }
 
 // finishRestore restores a single tag, unless it is already back.
-func (r *Repositories) finishRestore(ctx context.Context, caller Caller, repo fsm.Repo, tag fsm.TagAt) error {
+func (r *Repositories) finishRestore(ctx context.Context, caller Caller, repo oci.Repo, tag fsm.TagAt) error {
 	if current, err := r.state.ResolveTag(repo, tag.Tag); err == nil && current == tag.Digest {
 		return nil
 	}
 
-	_, err := r.SetTags(ctx, caller, TagChange{Repo: repo, Digest: tag.Digest, Tags: []fsm.Tag{tag.Tag}})
+	_, err := r.SetTags(ctx, caller, TagChange{Repo: repo, Digest: tag.Digest, Tags: []oci.Tag{tag.Tag}})
 	return err
 }
 

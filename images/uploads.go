@@ -12,6 +12,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/oci"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 // and survives a restart of that node.
 type Upload struct {
 	blobs *Blobs
-	repo  fsm.Repo
+	repo  oci.Repo
 	file  *blobsync.Upload
 }
 
@@ -47,7 +48,7 @@ const AtEnd = -1
 // If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can. If
 // there is no such node, it returns disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if
 // too many uploads are open, and ErrNoMajority during an outage.
-func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
 	upload, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
 		return Upload{}, err
@@ -61,7 +62,7 @@ func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo fsm.Repo, a
 }
 
 // newUpload creates an upload on this node, or returns an *ElsewhereError if another node should receive the blob.
-func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
 	if err := b.CheckMajority(caller); err != nil {
 		return Upload{}, err
 	}
@@ -93,7 +94,7 @@ func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo fsm.Repo, alg
 }
 
 // createIfHealthy creates the file for an upload. If the disk has a known fault, it returns that fault instead.
-func (b *Blobs) createIfHealthy(repo fsm.Repo, alg digest.Algorithm) (*blobsync.Upload, error) {
+func (b *Blobs) createIfHealthy(repo oci.Repo, alg digest.Algorithm) (*blobsync.Upload, error) {
 	if err := b.sync.Fault(); err != nil {
 		return nil, err
 	}
@@ -109,7 +110,7 @@ func (u openUpload) End() { _ = u.Cancel() }
 
 // FindUpload returns the upload with the given ID. It returns blobsync.ErrUploadUnknown if this node has no such upload
 // for the repository.
-func (b *Blobs) FindUpload(repo fsm.Repo, id string) (Upload, error) {
+func (b *Blobs) FindUpload(repo oci.Repo, id string) (Upload, error) {
 	file, err := b.sync.Uploads.Find(string(repo), id)
 	return Upload{blobs: b, repo: repo, file: file}, err
 }

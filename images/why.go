@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // Reason is one reason why a repository keeps a blob or a manifest.
@@ -18,7 +19,7 @@ type Reason struct {
 
 // WhyTag returns the reason why a tag is kept. If the tag doesn't exist or the viewer may not see it, WhyTag returns an
 // error that satisfies IsUnknown.
-func (c *Catalog) WhyTag(viewer Viewer, repo fsm.Repo, tag fsm.Tag) (Reason, error) {
+func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, error) {
 	if !viewer.MayPull(repo) || viewer.HidesTag(repo, tag) {
 		return Reason{}, fsm.ErrManifestUnknown
 	}
@@ -32,7 +33,7 @@ func (c *Catalog) WhyTag(viewer Viewer, repo fsm.Repo, tag fsm.Tag) (Reason, err
 	if err != nil {
 		return Reason{}, err
 	}
-	return Reason{Reason: fsm.Reason{Repo: repo, Tags: []fsm.Tag{tag}}, InUse: usage.Of(repo, tag, d)}, nil
+	return Reason{Reason: fsm.Reason{Repo: repo, Tags: []oci.Tag{tag}}, InUse: usage.Of(repo, tag, d)}, nil
 }
 
 // Why explains why a blob or manifest is still stored. It searches the repositories that match pattern, and returns the
@@ -47,7 +48,7 @@ func (c *Catalog) Why(
 	}
 
 	var reasons []Reason
-	err = viewer.EachRepository(ctx, pattern, "", func(repo fsm.Repo) (bool, error) {
+	err = viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {
 		digests, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
 		if err != nil {
 			return false, err
@@ -65,7 +66,7 @@ func (c *Catalog) Why(
 	return reasons, err
 }
 
-func (c *Catalog) whyIn(viewer Viewer, repo fsm.Repo, d digest.Digest, usage Usage) ([]Reason, error) {
+func (c *Catalog) whyIn(viewer Viewer, repo oci.Repo, d digest.Digest, usage Usage) ([]Reason, error) {
 	all, err := c.state.WhyIn(repo, d)
 	if err != nil {
 		return nil, err
@@ -73,7 +74,7 @@ func (c *Catalog) whyIn(viewer Viewer, repo fsm.Repo, d digest.Digest, usage Usa
 
 	var visible []Reason
 	for _, reason := range all {
-		reason.Tags = slices.DeleteFunc(reason.Tags, func(tag fsm.Tag) bool { return viewer.HidesTag(repo, tag) })
+		reason.Tags = slices.DeleteFunc(reason.Tags, func(tag oci.Tag) bool { return viewer.HidesTag(repo, tag) })
 		if len(reason.Tags) == 0 && !viewer.MayPush(repo) {
 			continue // Otherwise a shared layer would reveal the digests of deleted images.
 		}

@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -28,7 +29,7 @@ func TestDeletingNeedsPulling(t *testing.T) {
 		f.User("broom", "delete:**")
 		index := digest.FromBytes(apitest.EmptyIndex())
 		f.Propose(fsm.PutManifest{
-			Repo: "secret/app", Digest: index, MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"},
+			Repo: "secret/app", Digest: index, MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"},
 		})
 		broom := f.Basic("broom")
 		bearer := "Bearer " + f.Token(f.Nodes[0], "broom", "repository:secret/app:delete", "repository:other/app:delete")
@@ -97,7 +98,7 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 			f := apitest.WithAccess(t, len(requests)+1, nil)
 			blob := f.PushBlob(f.Nodes[0], "team/app", apitest.RandomBytes(100))
 			f.Propose(fsm.PutManifest{Repo: "team/app", Digest: digest.FromBytes(
-				apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}})
+				apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}})
 			var headers []string
 			if was {
 				f.User("root")
@@ -188,7 +189,7 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 		a := f.Nodes[0].API
 		for _, header := range []string{"", "x", "root"} {
 			r := httptest.NewRequest("PUT", "/relay/v2/a/manifests/1", bytes.NewReader(apitest.EmptyIndex()))
-			r.Header.Set("Content-Type", fsm.TypeOCIIndex)
+			r.Header.Set("Content-Type", oci.TypeOCIIndex)
 			if header != "" {
 				r.Header.Set(access.HeaderVersion, header)
 			}
@@ -230,8 +231,8 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 		}
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+secret.String(), nil, "Authorization: "+root), 201, "")
 		for i := range 5 {
-			f.Propose(fsm.MountBlob{Repo: fsm.Repo(fmt.Sprintf("team/m%d", i)), Digest: secret})
-			f.Propose(fsm.MountBlob{Repo: fsm.Repo(fmt.Sprintf("secret/m%d", i)), Digest: secret})
+			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("team/m%d", i)), Digest: secret})
+			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("secret/m%d", i)), Digest: secret})
 		}
 		// A full page has no Link if only hidden repositories follow.
 		f.Propose(fsm.MountBlob{Repo: "zoo", Digest: secret})

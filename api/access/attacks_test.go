@@ -22,6 +22,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -223,7 +224,7 @@ func TestPathTricks(t *testing.T) {
 		f.User("root")
 		f.User("alice", "push:team/**", "delete:team/**")
 		root, alice := f.Basic("root"), f.Basic("alice")
-		f.Want(f.Do("PUT", "/v2/secret/app/manifests/1", index, "Content-Type: "+fsm.TypeOCIIndex, "Authorization: "+root),
+		f.Want(f.Do("PUT", "/v2/secret/app/manifests/1", index, "Content-Type: "+oci.TypeOCIIndex, "Authorization: "+root),
 			201, "")
 		var targets []string
 		for _, up := range []string{"..", "%2e%2e", ".%2e", "%2E.", "%252e%252e", "..;", "..%00", "%c0%ae%c0%ae"} {
@@ -248,7 +249,7 @@ func TestPathTricks(t *testing.T) {
 			for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 				for _, credentials := range []string{"", "Authorization: " + alice + "\r\n"} {
 					status, said := asSent(f, f.Nodes[i%3], method+" "+target+" HTTP/1.1\r\nHost: x\r\n"+credentials+"Content-Type: "+
-						fsm.TypeOCIIndex+"\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
+						oci.TypeOCIIndex+"\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
 					if status >= 200 && status < 400 || status >= 500 || strings.Contains(said, marker) {
 						t.Errorf("%s %s, %q: %d %s", method, target, credentials, status, said)
 					}
@@ -277,7 +278,7 @@ func TestRepositoriesNamedLikeRoutes(t *testing.T) {
 			own, other := f.As(name), odd[(i+1)%len(odd)]
 			n := f.Nodes[i%3]
 			put := func(n *apitest.Node, repo string) apitest.Answer {
-				return f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/1", apitest.EmptyIndex(), "Content-Type: "+fsm.TypeOCIIndex, own)
+				return f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/1", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex, own)
 			}
 			f.Want(put(n, repo), 201, "")
 			f.Want(f.DoOn(f.Nodes[(i+1)%3], "GET", "/v2/"+repo+"/manifests/1", nil, own), 200, "")

@@ -12,6 +12,7 @@ import (
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // errNoSession means that a handler attempted an operation for which its session wasn't authorized.
@@ -151,13 +152,13 @@ func (s *Session) PullPrefixes() []string {
 }
 
 // MayPull reports whether the caller may pull the repository, regardless of its token's scopes.
-func (s *Session) MayPull(repo fsm.Repo) bool { return s.may(auth.Pull, repo) }
+func (s *Session) MayPull(repo oci.Repo) bool { return s.may(auth.Pull, repo) }
 
 // MayPush reports whether the caller may push to the repository, regardless of its token's scopes.
-func (s *Session) MayPush(repo fsm.Repo) bool { return s.may(auth.Push, repo) }
+func (s *Session) MayPush(repo oci.Repo) bool { return s.may(auth.Push, repo) }
 
 // MayScan reports whether the caller may scan the repository's images, regardless of its token's scopes.
-func (s *Session) MayScan(repo fsm.Repo) bool { return s.may(auth.Scan, repo) }
+func (s *Session) MayScan(repo oci.Repo) bool { return s.may(auth.Scan, repo) }
 
 // MayScanAny reports whether the caller has the scan permission on any pattern, regardless of its token's scopes.
 func (s *Session) MayScanAny() bool {
@@ -169,19 +170,19 @@ func (s *Session) MayScanAny() bool {
 }
 
 // ReadsOnlyToScan reports whether each of the caller's reads from the repository counts as part of a scan.
-func (s *Session) ReadsOnlyToScan(repo fsm.Repo) bool {
+func (s *Session) ReadsOnlyToScan(repo oci.Repo) bool {
 	return s.snapshot != nil && s.snapshot.Permissions.ReadsOnlyToScan(s.caller, string(repo))
 }
 
 // MayDelete reports whether the caller may delete from the repository, regardless of its token's scopes.
-func (s *Session) MayDelete(repo fsm.Repo) bool { return s.may(auth.Delete, repo) }
+func (s *Session) MayDelete(repo oci.Repo) bool { return s.may(auth.Delete, repo) }
 
 // MayReport reports whether the caller may report the repository's images as in use, regardless of its token's scopes.
-func (s *Session) MayReport(repo fsm.Repo) bool { return s.may(auth.Report, repo) }
+func (s *Session) MayReport(repo oci.Repo) bool { return s.may(auth.Report, repo) }
 
 // MayAdmin reports whether the caller has the admin permission on the repository, regardless of its token's scopes.
 // While access control is off, it returns true for every caller.
-func (s *Session) MayAdmin(repo fsm.Repo) bool {
+func (s *Session) MayAdmin(repo oci.Repo) bool {
 	accessControlOff := s.snapshot != nil && !s.snapshot.Permissions.On()
 	return accessControlOff || s.may(auth.Admin, repo)
 }
@@ -195,7 +196,7 @@ func (s *Session) MayPullAll() bool {
 	return s.snapshot != nil && s.snapshot.Permissions.HasOnAll(s.caller.Unlimited(), auth.Pull)
 }
 
-func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
+func (s *Session) may(right auth.Right, repo oci.Repo) bool {
 	if s.snapshot == nil {
 		return s.IsOperator()
 	}
@@ -210,7 +211,7 @@ func (s *Session) may(right auth.Right, repo fsm.Repo) bool {
 //
 // The error is ErrLogin if logging in or using a token with more scopes could help, and an *apierr.Error with status
 // 403 if the caller lacks the permission.
-func (s *Session) Also(need Need, repo fsm.Repo) error {
+func (s *Session) Also(need Need, repo oci.Repo) error {
 	return s.require(Permission{Need: need, Repo: repo})
 }
 
@@ -235,7 +236,7 @@ func (s *Session) require(extra Permission) error {
 //
 // If the caller lacks that permission, ForMount returns a nil session and no error. If the caller has the permission
 // but its token lacks the scope, ForMount returns ErrLogin.
-func (s *Session) ForMount(from fsm.Repo) (*Session, error) {
+func (s *Session) ForMount(from oci.Repo) (*Session, error) {
 	mount := *s
 	mount.needs.MountFrom = from
 	mount.needs.mounts = true
@@ -279,7 +280,7 @@ type relayedCaller struct {
 // AuthorizeRelayedPull authorizes a relayed pull again with this node's permissions, because the relaying node lags
 // behind and may have used outdated permissions. The session must come from FromPeer. AuthorizeRelayedPull returns
 // fsm.ErrAccessChanged if the caller may no longer pull the repository.
-func (s *Session) AuthorizeRelayedPull(r *http.Request, repo fsm.Repo) error {
+func (s *Session) AuthorizeRelayedPull(r *http.Request, repo oci.Repo) error {
 	if s.IsOperator() {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -45,7 +46,7 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 				blob := f.PushBlob(f.Nodes[0], "team/app", content)
 				index := digest.FromBytes(apitest.EmptyIndex())
 				f.Propose(fsm.PutManifest{
-					Repo: "team/app", Digest: index, MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"},
+					Repo: "team/app", Digest: index, MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"},
 				})
 				upload := f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil), 202, "").Header.Get("Location")
 				relayed := f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil), 202, "").Header.Get("Location")
@@ -65,7 +66,7 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 				var body []byte
 				switch {
 				case strings.Contains(path, "/manifests/2"):
-					body, headers = apitest.EmptyIndex(), append(headers, "Content-Type: "+fsm.TypeOCIIndex)
+					body, headers = apitest.EmptyIndex(), append(headers, "Content-Type: "+oci.TypeOCIIndex)
 				case strings.Contains(path, "?digest="):
 					body = content
 				}

@@ -20,6 +20,7 @@ import (
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/image"
 )
@@ -45,11 +46,11 @@ func fuzzNode(t testing.TB) (*apitest.Node, *auth.Keys) {
 		fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "delete", Pattern: "team/**"}},
 		fsm.PutGrant{Grant: fsm.Grant{Subject: "anonymous", Right: "pull", Pattern: "public/**"}},
 		fsm.PutManifest{Repo: "secret/app", Digest: digest.FromBytes(
-			index), MediaType: fsm.TypeOCIIndex, Body: index, Tags: []fsm.Tag{"1", fuzzMarker}},
+			index), MediaType: oci.TypeOCIIndex, Body: index, Tags: []oci.Tag{"1", fuzzMarker}},
 		fsm.PutManifest{Repo: "team/app", Digest: digest.FromBytes(
-			apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}},
+			apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}},
 		fsm.PutManifest{Repo: "public/x", Digest: digest.FromBytes(
-			apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}},
+			apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}},
 	} {
 		f.Must(n.Log.Propose(f.Context(), c))
 	}
@@ -147,7 +148,7 @@ func FuzzRequest(f *testing.F) {
 			t.Fatal(err)
 		}
 		tags, _, err := n.State.Tags("secret/app", "", 10)
-		if err != nil || !slices.Equal(tags, []fsm.Tag{"1", fuzzMarker}) {
+		if err != nil || !slices.Equal(tags, []oci.Tag{"1", fuzzMarker}) {
 			t.Errorf("%q: the tags of secret/app are %v, %v", raw, tags, err)
 		}
 		for _, repo := range repos {

@@ -20,6 +20,7 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -93,8 +94,8 @@ func newAccessMatrix(t *testing.T) *accessMatrix {
 		if strings.Contains(repo, "none") {
 			continue
 		}
-		s.Propose(fsm.PutManifest{Repo: fsm.Repo(repo), Digest: digest.FromBytes(
-			apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []fsm.Tag{"1"}})
+		s.Propose(fsm.PutManifest{Repo: oci.Repo(repo), Digest: digest.FromBytes(
+			apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}})
 	}
 	s.User("root")
 	for name, grants := range map[string][]string{

@@ -7,7 +7,7 @@ import (
 
 	"pier/api/auth"
 	"pier/api/request"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // A client that uses Pier as a registry mirror sends its credentials for the upstream registry, such as Docker Hub. If
@@ -19,7 +19,7 @@ type Namespaces interface {
 	// Mirrors reports whether Pier mirrors the registry ns, such as "docker.io".
 	Mirrors(ns string) bool
 	// Resolve returns the local repository that mirrors a repository of the registry ns.
-	Resolve(ns string, name fsm.Repo) (fsm.Repo, bool)
+	Resolve(ns string, name oci.Repo) (oci.Repo, bool)
 }
 
 // withoutLogin returns the caller to fall back on when the login of a mirror request has failed. It returns the owner
@@ -92,7 +92,7 @@ func (c *Control) resolveScopes(ns string, scopes []auth.Scope) []auth.Scope {
 
 	resolved := scopes
 	for _, scope := range scopes {
-		local, ok := c.Namespaces().Resolve(ns, fsm.Repo(scope.Name))
+		local, ok := c.Namespaces().Resolve(ns, oci.Repo(scope.Name))
 		if !ok || scope.Type != "repository" {
 			continue
 		}

@@ -2,7 +2,7 @@ package access
 
 import (
 	"pier/api/auth"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -64,12 +64,12 @@ func (n Need) isAdministrative() bool {
 type Permission struct {
 	Need Need
 	// Repo is the repository that a Pull, Push, Delete or Purge applies to.
-	Repo fsm.Repo
+	Repo oci.Repo
 	// Namespace names the upstream registry if the client is using Pier as a mirror, and is empty otherwise.
 	Namespace string
 	// MountFrom is the repository from which a push wants to mount a blob. If it is set, the challenge in a 401
 	// response asks for a token that can also pull from that repository.
-	MountFrom fsm.Repo
+	MountFrom oci.Repo
 
 	// mounts requires the pull permission on MountFrom, or on all repositories if MountFrom is empty.
 	mounts bool

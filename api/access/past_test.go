@@ -9,6 +9,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -25,7 +26,7 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 		f.Want(f.Do("POST", "/v2/public/app/blobs/uploads/?digest="+apitest.DigestOf(base), base, alice), 201, "")
 		push := func(tag, note string) string {
 			body := apitest.Image(`,"annotations":{"note":"`+note+`"}`, base, base)
-			f.Want(f.Do("PUT", "/v2/public/app/manifests/"+tag, body, alice, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
+			f.Want(f.Do("PUT", "/v2/public/app/manifests/"+tag, body, alice, "Content-Type: "+oci.TypeOCIManifest), 201, "")
 			return apitest.DigestOf(body)
 		}
 		signature := func(d string) string { return strings.Replace(d, ":", "-", 1) + ".sig" }
@@ -113,7 +114,7 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 				f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Immutable: []string{"*-rc", "v*"}}})
 				for _, tag := range []string{"latest", "v1", "other"} {
 					f.Want(f.Do("PUT", "/v2/team/app/manifests/"+tag, index, f.As("mallory"),
-						"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+						"Content-Type: "+oci.TypeOCIIndex), 201, "")
 				}
 				f.Want(f.Do(r.method, r.path, r.body, f.As("mallory")), 403, "DENIED")
 				f.Want(f.Do("DELETE", "/v2/team/app/manifests/other", nil, f.As("mallory")), 202, "")

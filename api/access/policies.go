@@ -5,6 +5,7 @@ import (
 
 	"pier/api/auth"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -13,7 +14,7 @@ import (
 //
 // Those who manage the rules may, and so may those to whom an administrator has granted admin or delete. No permission
 // that stems from an owner is enough, because owners could otherwise grant it to themselves or to a robot.
-func (s *Session) MayLoosen(rulesOf pattern.Namespace, repo fsm.Repo) bool {
+func (s *Session) MayLoosen(rulesOf pattern.Namespace, repo oci.Repo) bool {
 	if s.snapshot == nil {
 		return s.IsOperator()
 	}
@@ -46,7 +47,7 @@ func (s *Session) MayLoosen(rulesOf pattern.Namespace, repo fsm.Repo) bool {
 // access control is off, it returns true for every caller.
 func (s *Session) MaySeePolicy(policyPattern string) bool {
 	isCovered := func(owned pattern.Namespace) bool {
-		return slices.Contains(fsm.PatternsOf(fsm.Repo(owned.Pattern())), policyPattern)
+		return slices.Contains(fsm.PatternsOf(oci.Repo(owned.Pattern())), policyPattern)
 	}
 
 	accessControlOff := s.snapshot != nil && !s.snapshot.Permissions.On()
@@ -61,6 +62,6 @@ func (s *Session) MaySeeUsage(policyPattern, askedAbout string) bool {
 	}
 
 	isInTeam := len(s.Namespaces()) > 0 || s.snapshot.Permissions.HasOwner(askedAbout)
-	mayPullPattern := policyPattern != pattern.All && s.MayPull(fsm.Repo(policyPattern))
+	mayPullPattern := policyPattern != pattern.All && s.MayPull(oci.Repo(policyPattern))
 	return !isInTeam || mayPullPattern
 }

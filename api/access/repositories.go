@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"pier/api/apierr"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -16,7 +16,7 @@ import (
 //
 // EachRepository returns an error if the pattern is invalid, visit fails, the state can't be read, or ctx is done.
 func (s *Session) EachRepository(
-	ctx context.Context, patternText, after string, visit func(fsm.Repo) (next bool, err error),
+	ctx context.Context, patternText, after string, visit func(oci.Repo) (next bool, err error),
 ) error {
 	selected, err := ParsePattern(patternText)
 	if err != nil {
@@ -88,6 +88,6 @@ func ParsePattern(text string) (pattern.Pattern, error) {
 // HidesTag reports whether a tag must be left out of listings for this caller. A tag such as sha256-DIGEST.sig reveals
 // the digest of an image. If that image has been deleted or replaced, the tag is listed only for callers who may push.
 // Other callers can still pull the tag, to verify an image whose digest they already know.
-func (s *Session) HidesTag(repo fsm.Repo, t fsm.Tag) bool {
+func (s *Session) HidesTag(repo oci.Repo, t oci.Tag) bool {
 	return strings.HasPrefix(string(t), "sha") && !s.MayPush(repo) && s.control.state.NamesUntagged(repo, t)
 }

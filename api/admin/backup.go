@@ -18,6 +18,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/blobbatch"
+	"pier/internal/oci"
 )
 
 // backup serves the calls that `pier backup` uses to download the replicated state and the blobs.
@@ -95,7 +96,7 @@ func (b backup) getState(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
-	d, err := fsm.ParseDigest(chi.URLParam(r, "digest"))
+	d, err := oci.ParseDigest(chi.URLParam(r, "digest"))
 	if err != nil {
 		return err
 	}
@@ -122,7 +123,7 @@ func (b backup) getBlobBatch(w http.ResponseWriter, r *http.Request) error {
 	list := strings.ReplaceAll(r.URL.Query().Get("digests"), ",", "\n")
 	digests, err := blobbatch.ReadRequest(strings.NewReader(list))
 	if err != nil {
-		return fmt.Errorf("%w: %w", fsm.ErrDigestInvalid, err)
+		return fmt.Errorf("%w: %w", oci.ErrDigestInvalid, err)
 	}
 
 	w.WriteHeader(http.StatusOK)

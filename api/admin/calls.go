@@ -16,6 +16,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // maxRequest is the maximum size of a request body, in bytes. The settings of an identity provider or a trust rule can
@@ -78,7 +79,7 @@ func (a *Admin) authorize(
 // receive reserves memory for a request, reads it, and performs the call. repo is the repository that the caller was
 // authorized for; a request whose body names a different repository is rejected.
 func receive[In, Out any](
-	a *Admin, r *http.Request, s *access.Session, call client.Call[In, Out], handle handler[In, Out], repo fsm.Repo,
+	a *Admin, r *http.Request, s *access.Session, call client.Call[In, Out], handle handler[In, Out], repo oci.Repo,
 ) (Out, error) {
 	var zero Out
 
@@ -306,7 +307,7 @@ func repositoryPermission(right client.Right, name string) (access.Permission, e
 		return access.Permission{Need: access.Admin}, nil
 	}
 
-	repo, err := fsm.ParseRepo(name)
+	repo, err := oci.ParseRepo(name)
 	return access.Permission{Need: needs[right], Repo: repo}, err
 }
 

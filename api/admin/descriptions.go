@@ -5,11 +5,11 @@ import (
 
 	"pier/api/access"
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 func (rs Repositories) getReadme(_ context.Context, in client.ReadmeRequest) (client.RepositoryTexts, error) {
-	info, err := rs.state.RepoInfo(fsm.Repo(in.Repository))
+	info, err := rs.state.RepoInfo(oci.Repo(in.Repository))
 	if err != nil {
 		return client.RepositoryTexts{}, err
 	}
@@ -21,5 +21,5 @@ func (rs Repositories) getReadme(_ context.Context, in client.ReadmeRequest) (cl
 func (rs Repositories) setRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryChange,
 ) (client.None, error) {
-	return client.None{}, rs.changes.Describe(ctx, s.Who(), fsm.Repo(in.Repository), in.Description, in.Readme)
+	return client.None{}, rs.changes.Describe(ctx, s.Who(), oci.Repo(in.Repository), in.Description, in.Readme)
 }

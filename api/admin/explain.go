@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/oci"
 )
 
 var errExplainsOthers error = apierr.New(403, apierr.Denied, "you can check your own permissions; checking those of "+
@@ -121,7 +122,7 @@ func (e explainer) parseQuestion(in client.ExplainRequest) (accessQuestion, erro
 	if right.IsClusterWide() {
 		in.Repository = "any" // The result is the same for every repository.
 	}
-	repo, err := fsm.ParseRepo(in.Repository)
+	repo, err := oci.ParseRepo(in.Repository)
 	if err != nil {
 		return accessQuestion{}, err
 	}

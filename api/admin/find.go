@@ -8,9 +8,9 @@ import (
 
 	"pier/api/access"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // Finder searches the SBOMs and vulnerability reports that are attached to images.
@@ -48,14 +48,14 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 
 	// Finish the repository in which the previous page ended.
 	name, position, _ := strings.Cut(in.After, ":")
-	if name != "" && selected.Match(name) && s.MayPull(fsm.Repo(name)) {
-		more, err := search.Repository(ctx, fsm.Repo(name), position)
+	if name != "" && selected.Match(name) && s.MayPull(oci.Repo(name)) {
+		more, err := search.Repository(ctx, oci.Repo(name), position)
 		if err != nil || !more {
 			return clientFound(search), err
 		}
 	}
 
-	err = s.EachRepository(ctx, in.Pattern, name, func(repo fsm.Repo) (bool, error) {
+	err = s.EachRepository(ctx, in.Pattern, name, func(repo oci.Repo) (bool, error) {
 		return search.Repository(ctx, repo, "")
 	})
 	return clientFound(search), err

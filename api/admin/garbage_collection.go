@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // stepDuration is how long one request of a stepwise garbage collection or retention run works.
@@ -60,7 +61,7 @@ func (c garbageCollection) getCollection(
 		return client.Collection{}, err
 	}
 
-	upcoming, err := c.catalog.Reclaimable(ctx, s, fsm.Repo(in.Repository))
+	upcoming, err := c.catalog.Reclaimable(ctx, s, oci.Repo(in.Repository))
 	if err != nil {
 		return client.Collection{}, err
 	}
@@ -82,7 +83,7 @@ func (c garbageCollection) collect(
 ) (client.Collected, error) {
 	step := newStep(in.Stepwise, in.Resume)
 	since := c.state.AppliedIndex()
-	collected, err := c.changes.Collect(ctx, s.Who(), fsm.Repo(in.Repository), in.Trash, step)
+	collected, err := c.changes.Collect(ctx, s.Who(), oci.Repo(in.Repository), in.Trash, step)
 	if err != nil {
 		return client.Collected{}, err
 	}
@@ -101,14 +102,14 @@ func (c garbageCollection) collect(
 func (c garbageCollection) purge(
 	ctx context.Context, s *access.Session, in client.PurgeRequest,
 ) (client.Collected, error) {
-	d, err := fsm.ParseDigest(in.Digest)
+	d, err := oci.ParseDigest(in.Digest)
 	if err != nil {
 		return client.Collected{}, err
 	}
 
 	since := c.state.AppliedIndex()
 
-	collected, err := c.changes.Purge(ctx, s.Who(), fsm.Repo(in.Repository), d)
+	collected, err := c.changes.Purge(ctx, s.Who(), oci.Repo(in.Repository), d)
 	if err != nil {
 		return client.Collected{}, err
 	}
@@ -174,7 +175,7 @@ func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, s
 
 func (c garbageCollection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
 	if in.Tag != "" {
-		reason, err := c.catalog.WhyTag(s, fsm.Repo(in.Repository), fsm.Tag(in.Tag))
+		reason, err := c.catalog.WhyTag(s, oci.Repo(in.Repository), oci.Tag(in.Tag))
 		return []client.Reason{clientReason(reason)}, err
 	}
 

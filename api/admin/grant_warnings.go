@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/spelling"
 )
@@ -202,7 +203,7 @@ func suggestPattern(ctx context.Context, s *access.Session, text string) string 
 // managedRepositories returns up to limit repositories that match a pattern, and that the caller administers or owns.
 func managedRepositories(ctx context.Context, s *access.Session, text string, limit int) ([]string, error) {
 	var names []string
-	err := s.EachRepository(ctx, text, "", func(repo fsm.Repo) (bool, error) {
+	err := s.EachRepository(ctx, text, "", func(repo oci.Repo) (bool, error) {
 		if s.Manages(string(repo)) {
 			names = append(names, string(repo))
 		}

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/oci"
 )
 
 // inUse serves the calls that manage in-use lists. Clients use these lists to report which images they are running, so
@@ -81,7 +82,7 @@ func (u inUse) newReport(s *access.Session, requested string) (images.InUseRepor
 		Time:      u.access.Now().UTC(),
 		ByAdmin:   s.IsAdmin() || !snapshot.Permissions.On(),
 		MayReport: s.MayReport,
-		Resolve: func(repo fsm.Repo) fsm.Repo {
+		Resolve: func(repo oci.Repo) oci.Repo {
 			resolved, _ := u.mirror.Upstreams().Resolve("", repo)
 			return resolved
 		},
@@ -165,7 +166,7 @@ func (u inUse) mirroredNames(external []string) []string {
 			continue
 		}
 
-		repo, err := fsm.ParseRepo(name[:repoEnd])
+		repo, err := oci.ParseRepo(name[:repoEnd])
 		if err != nil {
 			continue
 		}

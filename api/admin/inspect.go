@@ -16,6 +16,7 @@ import (
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // inspectImage describes an image. Like the image's web page, it also describes an image that lacks a required
@@ -23,7 +24,7 @@ import (
 func (rs Repositories) inspectImage(
 	ctx context.Context, s *access.Session, in client.InspectRequest,
 ) (client.Image, error) {
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	if _, err := rs.images.Gate.Leave(ctx, s.Who(), images.Content{Repo: repo}); err != nil {
 		return client.Image{}, err
 	}
@@ -57,7 +58,7 @@ func (rs Repositories) inspectImage(
 		tags = tags[:pageSize]
 		image.Omitted = append(image.Omitted, fmt.Sprintf("only %d tags are shown; `pier tag ls` lists all", pageSize))
 	}
-	image.Tags = toStrings(slices.DeleteFunc(tags, func(tag fsm.Tag) bool { return s.HidesTag(repo, tag) }))
+	image.Tags = toStrings(slices.DeleteFunc(tags, func(tag oci.Tag) bool { return s.HidesTag(repo, tag) }))
 
 	rs.addContents(ctx, &image, info, in.Platform)
 	if in.Platform != "" && in.Platform != image.Platform {
@@ -70,7 +71,7 @@ func (rs Repositories) inspectImage(
 
 // addContents adds an image's attachments, and the details of one of its platforms.
 func (rs Repositories) addContents(ctx context.Context, image *client.Image, info fsm.ManifestInfo, platform string) {
-	repo := fsm.Repo(image.Repository)
+	repo := oci.Repo(image.Repository)
 	inspector := rs.images.Inspector
 
 	manifest := inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)

@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // names serves the calls that help the pier command resolve user input: abbreviated digests, and image references that
@@ -30,12 +31,12 @@ func (n names) routes() []route {
 }
 
 func (n names) completeDigest(_ context.Context, s *access.Session, in client.DigestRequest) (string, error) {
-	d, err := expandDigest(n.catalog, s, fsm.Repo(in.Repository), in.Digest)
+	d, err := expandDigest(n.catalog, s, oci.Repo(in.Repository), in.Digest)
 	return d.String(), err
 }
 
 // expandDigest resolves an abbreviated digest. It fails unless exactly one digest in the repository begins with text.
-func expandDigest(catalog *images.Catalog, s *access.Session, repo fsm.Repo, text string) (digest.Digest, error) {
+func expandDigest(catalog *images.Catalog, s *access.Session, repo oci.Repo, text string) (digest.Digest, error) {
 	short, err := parseShortDigest(text)
 	if err != nil {
 		return "", err
@@ -45,9 +46,9 @@ func expandDigest(catalog *images.Catalog, s *access.Session, repo fsm.Repo, tex
 
 // resolveImage returns the digest of the manifest that a request names.
 func resolveImage(catalog *images.Catalog, s *access.Session, in client.ImageRequest) (digest.Digest, error) {
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	if in.Digest == "" {
-		return catalog.Lookup(images.Reference{Repo: repo, Tag: fsm.Tag(in.Tag)})
+		return catalog.Lookup(images.Reference{Repo: repo, Tag: oci.Tag(in.Tag)})
 	}
 
 	d, err := expandDigest(catalog, s, repo, in.Digest)

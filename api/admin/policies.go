@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -232,7 +233,7 @@ func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client
 		s.Request.Warn(err.Error())
 	}
 
-	all, _, err := ps.state.PoliciesOf(fsm.Repo(in.Repository))
+	all, _, err := ps.state.PoliciesOf(oci.Repo(in.Repository))
 	if err != nil {
 		return nil, err
 	}
@@ -390,12 +391,12 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 
 // rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name.
 func (rs Repositories) rulesAfterRename(s *access.Session, in client.RepositoryRequest) (client.RuleChange, error) {
-	before, _, err := rs.state.PoliciesOf(fsm.Repo(in.Repository))
+	before, _, err := rs.state.PoliciesOf(oci.Repo(in.Repository))
 	if err != nil {
 		return client.RuleChange{}, err
 	}
 
-	after, _, err := rs.state.PoliciesOf(fsm.Repo(in.To))
+	after, _, err := rs.state.PoliciesOf(oci.Repo(in.To))
 	if err != nil {
 		return client.RuleChange{}, err
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -15,10 +16,10 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
-		want := func(order ...fsm.Tag) []fsm.TagInfo {
+		want := func(order ...oci.Tag) []fsm.TagInfo {
 			t.Helper()
 			tags, _, err := n.State.TagsByTime("a", "", 10)
-			if err != nil || !slices.EqualFunc(tags, order, func(a fsm.TagInfo, b fsm.Tag) bool { return a.Tag == b }) {
+			if err != nil || !slices.EqualFunc(tags, order, func(a fsm.TagInfo, b oci.Tag) bool { return a.Tag == b }) {
 				t.Fatalf("the tags are %v, want %v: %v", tags, order, err)
 			}
 			time.Sleep(time.Second)
@@ -33,13 +34,13 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 		} {
 			f.Propose(deletion)
 			want("new")
-			f.Propose(fsm.RestoreManifest{Repo: "a", Digest: old.Digest, Tags: []fsm.Tag{"old"}})
+			f.Propose(fsm.RestoreManifest{Repo: "a", Digest: old.Digest, Tags: []oci.Tag{"old"}})
 			if got := want("new", "old")[1]; !got.Pushed.Equal(old.Pushed) {
 				t.Errorf("the tag was pushed at %v, and now says %v", old.Pushed, got.Pushed)
 			}
 		}
 		// A tag that is moved is in use now, and must not be the next to go.
-		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: newer.Digest, Tags: []fsm.Tag{"old"}, Replace: true})
+		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: newer.Digest, Tags: []oci.Tag{"old"}, Replace: true})
 		want("old", "new")
 	})
 }

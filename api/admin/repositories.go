@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -54,7 +55,7 @@ func (rs Repositories) List(
 ) (client.Repositories, error) {
 	page := client.Repositories{Repositories: []client.Repository{}}
 
-	err := s.EachRepository(ctx, in.Pattern, in.After, func(name fsm.Repo) (bool, error) {
+	err := s.EachRepository(ctx, in.Pattern, in.After, func(name oci.Repo) (bool, error) {
 		if len(page.Repositories) == pageSize {
 			page.Next = page.Repositories[pageSize-1].Name
 			return false, nil
@@ -74,7 +75,7 @@ func (rs Repositories) List(
 	return page, err
 }
 
-func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimable bool) (client.Repository, error) {
+func (rs Repositories) describe(s *access.Session, name oci.Repo, withReclaimable bool) (client.Repository, error) {
 	listed, err := rs.state.ListedRepos(name)
 	if err != nil {
 		return client.Repository{}, err
@@ -113,7 +114,7 @@ func (rs Repositories) describe(s *access.Session, name fsm.Repo, withReclaimabl
 
 // Origin returns the name of the upstream that a repository is mirrored from, and the repository's name at that
 // upstream. The repository need not exist locally yet. Both results are empty if the repository isn't mirrored.
-func (rs Repositories) Origin(repo fsm.Repo) (upstream, home string) {
+func (rs Repositories) Origin(repo oci.Repo) (upstream, home string) {
 	if c := rs.mirror.Repository(repo); c != nil {
 		return c.Upstream(), c.Home()
 	}
@@ -123,7 +124,7 @@ func (rs Repositories) Origin(repo fsm.Repo) (upstream, home string) {
 func (rs Repositories) deleteRepository(
 	ctx context.Context, s *access.Session, in client.RepositoryRequest,
 ) (client.None, error) {
-	return client.None{}, rs.changes.Delete(ctx, s.Who(), fsm.Repo(in.Repository))
+	return client.None{}, rs.changes.Delete(ctx, s.Who(), oci.Repo(in.Repository))
 }
 
 func (rs Repositories) renameRepository(
@@ -133,7 +134,7 @@ func (rs Repositories) renameRepository(
 		return client.RuleChange{}, err
 	}
 
-	stranded, err := rs.changes.Rename(ctx, s.Who(), fsm.Repo(in.Repository), fsm.Repo(in.To))
+	stranded, err := rs.changes.Rename(ctx, s.Who(), oci.Repo(in.Repository), oci.Repo(in.To))
 	if err != nil {
 		return client.RuleChange{}, err
 	}
@@ -152,7 +153,7 @@ func (rs Repositories) restoreRepository(
 		}
 	}
 
-	stranded, err := rs.changes.Restore(ctx, s.Who(), fsm.Repo(in.Repository), fsm.Repo(in.To))
+	stranded, err := rs.changes.Restore(ctx, s.Who(), oci.Repo(in.Repository), oci.Repo(in.To))
 	if err != nil {
 		return client.RuleChange{}, err
 	}
@@ -175,8 +176,8 @@ func warnIfStranded(s *access.Session, stranded images.Stranded) {
 // name. It also needs the delete permission on the old name, because other users can no longer pull from there. A
 // rename is refused if it would give the caller the admin permission on the images, which allows purging them.
 func authorizeRename(s *access.Session, in client.RepositoryRequest) error {
-	from := fsm.Repo(in.Repository)
-	to, err := fsm.ParseRepo(in.To)
+	from := oci.Repo(in.Repository)
+	to, err := oci.ParseRepo(in.To)
 	if err != nil {
 		return err
 	}
@@ -237,7 +238,7 @@ func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
 // DeletedTags returns the n most recently deleted tags of a repository, or reports that its trash has too many tags to
 // find them. The caller must have checked that the visitor may push to that repository. DeletedTags fails only if the
 // state can't be read.
-func (rs Repositories) DeletedTags(repo fsm.Repo, n int) (_ []client.Deleted, tooMany bool, _ error) {
+func (rs Repositories) DeletedTags(repo oci.Repo, n int) (_ []client.Deleted, tooMany bool, _ error) {
 	tags, tooMany, err := rs.images.Catalog.DeletedTags(repo, n)
 	return convertAll(tags, clientDeleted), tooMany, err
 }

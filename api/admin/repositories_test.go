@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -42,7 +43,7 @@ func TestPlatformsOfAnotherRepository(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		hidden := f.PushBlob(f.Nodes[0], "hidden", []byte(`{"os":"secret"}`))
 		index := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"digest":%q,"size":1}}`, hidden)
-		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		body := f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content
 		if bytes.Contains(body, []byte("secret")) {
 			t.Errorf("the list of tags is %s", body)
@@ -56,7 +57,7 @@ func TestWhyIsCheapForACommonBlob(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		common := f.PushBlob(f.Nodes[0], "a", []byte("common"))
 		for i := range 1100 {
-			f.Propose(fsm.MountBlob{Repo: fsm.Repo(fmt.Sprint("b", i)), Digest: common})
+			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprint("b", i)), Digest: common})
 		}
 		var got []client.Reason
 		body := f.Want(f.Do("GET", "/api/v1/why?digest="+common.String(), nil), 200, "").Content

@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // restoreTags takes a list of tags out of the trash, and reports those that stay there.
@@ -25,7 +26,7 @@ func (rs Repositories) restoreTags(
 		return client.RestoredTags{}, err
 	}
 
-	result, err := rs.changes.RestoreTags(ctx, s.Who(), fsm.Repo(in.Repository), tags)
+	result, err := rs.changes.RestoreTags(ctx, s.Who(), oci.Repo(in.Repository), tags)
 	if err != nil {
 		return client.RestoredTags{}, err
 	}
@@ -35,7 +36,7 @@ func (rs Repositories) restoreTags(
 	done := client.RestoreTagsRequest{Repository: in.Repository}
 
 	for _, tag := range in.Tags {
-		if err := result.Failed[fsm.Tag(tag.Tag)]; err != nil {
+		if err := result.Failed[oci.Tag(tag.Tag)]; err != nil {
 			response.Failed = append(response.Failed, client.FailedTag{Tag: tag.Tag, Reason: apierr.From(err).Message})
 		} else {
 			done.Tags = append(done.Tags, tag)
@@ -57,10 +58,10 @@ func parseDeletedTags(in []client.TagAt) ([]fsm.TagAt, error) {
 	}
 
 	var tags []fsm.TagAt
-	seen := make(map[fsm.Tag]bool)
+	seen := make(map[oci.Tag]bool)
 
 	for _, entry := range in {
-		tag, err := fsm.ParseTag(entry.Tag)
+		tag, err := oci.ParseTag(entry.Tag)
 		if err != nil {
 			return nil, err
 		}
@@ -69,7 +70,7 @@ func parseDeletedTags(in []client.TagAt) ([]fsm.TagAt, error) {
 		}
 		seen[tag] = true
 
-		d, err := fsm.ParseDigest(entry.Digest)
+		d, err := oci.ParseDigest(entry.Digest)
 		if err != nil {
 			return nil, err
 		}

@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -42,7 +43,7 @@ func (st scanTargets) list(
 	}
 
 	if in.Reference != "" {
-		err = addNamedTarget(page, fsm.Repo(selected), in.Reference)
+		err = addNamedTarget(page, oci.Repo(selected), in.Reference)
 	} else {
 		err = addMatchingTargets(ctx, s, page, selected, in.After)
 	}
@@ -78,23 +79,23 @@ func (st scanTargets) checkRequest(s *access.Session, in client.ScanTargetsReque
 		return "", invalid(errors.New("tool is missing; name the scanner, such as grype"))
 	case in.Reference != "" && !isOneRepository:
 		return "", invalid(errors.New("a tag or a digest needs the name of one repository, not a pattern"))
-	case !s.MayScanAny() || (isOneRepository && !s.MayScan(fsm.Repo(selected))):
+	case !s.MayScanAny() || (isOneRepository && !s.MayScan(oci.Repo(selected))):
 		return "", apierr.New(403, apierr.Denied,
 			"scanning %s needs the scan or push permission; `pier access grant NAME scan '%[1]s'` grants it", selected)
 	case isOneRepository:
-		_, err = st.state.RepoInfo(fsm.Repo(selected))
+		_, err = st.state.RepoInfo(oci.Repo(selected))
 	}
 	return selected, err
 }
 
-func addNamedTarget(page *images.TargetPage, repo fsm.Repo, reference string) error {
+func addNamedTarget(page *images.TargetPage, repo oci.Repo, reference string) error {
 	image := images.Reference{Repo: repo}
 
 	var err error
 	if strings.Contains(reference, ":") {
-		image.Digest, err = fsm.ParseDigest(reference)
+		image.Digest, err = oci.ParseDigest(reference)
 	} else {
-		image.Tag, err = fsm.ParseTag(reference)
+		image.Tag, err = oci.ParseTag(reference)
 	}
 	if err != nil {
 		return err
@@ -108,14 +109,14 @@ func addMatchingTargets(
 ) error {
 	// Finish the repository in which the previous page ended.
 	name, position, isUnfinished := strings.Cut(after, "@")
-	if isUnfinished && selected.Match(name) && s.MayScan(fsm.Repo(name)) {
-		more, err := page.Repository(ctx, fsm.Repo(name), digest.Digest(position))
+	if isUnfinished && selected.Match(name) && s.MayScan(oci.Repo(name)) {
+		more, err := page.Repository(ctx, oci.Repo(name), digest.Digest(position))
 		if err != nil || !more {
 			return err
 		}
 	}
 
-	return s.EachRepository(ctx, string(selected), name, func(repo fsm.Repo) (bool, error) {
+	return s.EachRepository(ctx, string(selected), name, func(repo oci.Repo) (bool, error) {
 		if !s.MayScan(repo) {
 			return true, nil
 		}

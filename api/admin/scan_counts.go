@@ -9,9 +9,9 @@ import (
 
 	"pier/api/access"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/report"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // countTimeout limits the wait for the documents of one image.
@@ -28,7 +28,7 @@ func (f Finder) countScan(
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 
-	counts, dismissed, err := f.images.Reports.CountScan(ctx, fsm.Repo(in.Repository), image, digest.Digest(in.Report))
+	counts, dismissed, err := f.images.Reports.CountScan(ctx, oci.Repo(in.Repository), image, digest.Digest(in.Report))
 	switch {
 	case errors.Is(err, report.ErrNoScan):
 		return client.ScanFindings{}, nil

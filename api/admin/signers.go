@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // signers serves the calls that manage signers and verify the signatures of images.
@@ -130,7 +131,7 @@ func (ss signers) verify(ctx context.Context, s *access.Session, in client.Image
 		return client.Verification{}, err
 	}
 
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	rule, err := ss.state.SignerRule(repo)
 	if err != nil {
 		return client.Verification{}, err

@@ -4,16 +4,17 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // tagPager reads the tags of a repository page by page.
 type tagPager struct {
 	state *fsm.State
-	repo  fsm.Repo
+	repo  oci.Repo
 	// glob is a tag pattern, whose matches are sorted by name. If it is empty, all tags are sorted by time.
 	glob string
 	// hides reports whether the caller must not learn a tag's name. It is nil if the caller may see all tags.
-	hides func(fsm.Tag) bool
+	hides func(oci.Tag) bool
 }
 
 // page returns up to limit tags, and the cursor of the next page, which is empty after the last page.

@@ -10,9 +10,10 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
-func stateWithTags(t *testing.T, tags ...fsm.Tag) *fsm.State {
+func stateWithTags(t *testing.T, tags ...oci.Tag) *fsm.State {
 	t.Helper()
 
 	state, err := fsm.Open(fsm.Config{Path: filepath.Join(t.TempDir(), "state.db")})
@@ -23,7 +24,7 @@ func stateWithTags(t *testing.T, tags ...fsm.Tag) *fsm.State {
 
 	body := []byte(`{"schemaVersion":2,"manifests":[]}`)
 	data, err := fsm.Encode(fsm.CommandID{}, fsm.PutManifest{
-		Repo: "app", Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIIndex, Body: body, Tags: tags,
+		Repo: "app", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -39,13 +40,13 @@ func stateWithTags(t *testing.T, tags ...fsm.Tag) *fsm.State {
 
 func TestPagesRevealNoHiddenTag(t *testing.T) {
 	state := stateWithTags(t, "a", "b-hidden", "c-hidden", "d", "e", "f-hidden")
-	hides := func(tag fsm.Tag) bool { return strings.HasSuffix(string(tag), "hidden") }
+	hides := func(tag oci.Tag) bool { return strings.HasSuffix(string(tag), "hidden") }
 
 	for _, glob := range []string{"", "*"} {
 		for limit := 1; limit <= 4; limit++ {
 			pager := tagPager{state: state, repo: "app", glob: glob, hides: hides}
 
-			var listed []fsm.Tag
+			var listed []oci.Tag
 			cursor := ""
 			for {
 				tags, next, err := pager.page(t.Context(), cursor, limit)
@@ -67,7 +68,7 @@ func TestPagesRevealNoHiddenTag(t *testing.T) {
 			}
 
 			slices.Sort(listed)
-			if !slices.Equal(listed, []fsm.Tag{"a", "d", "e"}) {
+			if !slices.Equal(listed, []oci.Tag{"a", "d", "e"}) {
 				t.Errorf("pattern %q, limit %d: listed %v", glob, limit, listed)
 			}
 		}

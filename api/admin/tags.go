@@ -17,6 +17,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -54,10 +55,10 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		}
 	}
 
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	pager := tagPager{state: rs.state, repo: repo, glob: in.Tag}
 	if !s.MayPush(repo) {
-		pager.hides = func(tag fsm.Tag) bool { return s.HidesTag(repo, tag) }
+		pager.hides = func(tag oci.Tag) bool { return s.HidesTag(repo, tag) }
 	}
 
 	tags, next, err := pager.page(ctx, cursor, limit)
@@ -93,7 +94,7 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 }
 
 // dropPastFailures removes kindScanFailed from the tags whose failed scans a later scan has superseded.
-func (rs Repositories) dropPastFailures(ctx context.Context, repo fsm.Repo, tags []client.Tag) {
+func (rs Repositories) dropPastFailures(ctx context.Context, repo oci.Repo, tags []client.Tag) {
 	for i, tag := range tags {
 		position := slices.Index(tag.Attached, kindScanFailed)
 		if position < 0 {
@@ -111,7 +112,7 @@ func (rs Repositories) dropPastFailures(ctx context.Context, repo fsm.Repo, tags
 func (rs Repositories) describeTag(
 	ctx context.Context, in client.ListRequest, info fsm.TagInfo, usage images.Usage,
 ) client.Tag {
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	tag := client.Tag{
 		Name:   string(info.Tag),
 		Digest: info.Digest.String(),
@@ -162,7 +163,7 @@ func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in clien
 		return nil, invalid(errors.New("skip: want the number of entries that you have already read"))
 	}
 
-	moves, err := rs.images.Catalog.HistoryPage(fsm.Repo(in.Repository), fsm.Tag(in.Tag), in.Skip, client.HistoryPageSize)
+	moves, err := rs.images.Catalog.HistoryPage(oci.Repo(in.Repository), oci.Tag(in.Tag), in.Skip, client.HistoryPageSize)
 	return convertAll(moves, clientMove), err
 }
 
@@ -180,15 +181,15 @@ func clientMove(move images.Move) client.Move {
 }
 
 func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client.SetTagsRequest) (client.None, error) {
-	d, err := fsm.ParseDigest(in.Digest)
+	d, err := oci.ParseDigest(in.Digest)
 	if err != nil {
 		return client.None{}, err
 	}
 
 	stranded, err := rs.changes.SetTags(ctx, s.Who(), images.TagChange{
-		Repo:    fsm.Repo(in.Repository),
+		Repo:    oci.Repo(in.Repository),
 		Digest:  d,
-		Tags:    convertAll(in.Tags, func(tag string) fsm.Tag { return fsm.Tag(tag) }),
+		Tags:    convertAll(in.Tags, func(tag string) oci.Tag { return oci.Tag(tag) }),
 		Replace: in.Replace,
 		Pushed:  in.Pushed,
 	})
@@ -200,14 +201,14 @@ func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client
 func (rs Repositories) deleteImages(
 	ctx context.Context, s *access.Session, in client.DeleteRequest,
 ) (client.DeleteAnswer, error) {
-	repo := fsm.Repo(in.Repository)
+	repo := oci.Repo(in.Repository)
 	if in.Digest != "" {
 		image := images.Reference{Repo: repo, Digest: digest.Digest(in.Digest)}
 		return client.DeleteAnswer{}, rs.images.Manifests.Delete(ctx, s.Who(), image)
 	}
 
 	tags := convertAll(in.Tags, func(tag client.TagAt) fsm.TagAt {
-		return fsm.TagAt{Tag: fsm.Tag(tag.Tag), Digest: digest.Digest(tag.Digest)}
+		return fsm.TagAt{Tag: oci.Tag(tag.Tag), Digest: digest.Digest(tag.Digest)}
 	})
 	deleted, err := rs.changes.DeleteTags(ctx, s.Who(), repo, tags)
 	return client.DeleteAnswer{Deleted: deleted}, err

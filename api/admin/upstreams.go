@@ -11,9 +11,9 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/mirror"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // maxCollisions is the maximum number of name collisions that a response lists. A collision is a locally pushed
@@ -115,7 +115,7 @@ func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 	return syncRun
 }
 
-func repoNames(repos []fsm.Repo) (names []string) {
+func repoNames(repos []oci.Repo) (names []string) {
 	for _, r := range repos {
 		names = append(names, string(r))
 	}
@@ -163,7 +163,7 @@ func clientBlockedImage(image mirror.PurgedImage) client.BlockedImage {
 func (us upstreams) unblock(
 	ctx context.Context, s *access.Session, in client.BlockedImage,
 ) (client.BlockedImage, error) {
-	repo, err := fsm.ParseRepo(in.Repository)
+	repo, err := oci.ParseRepo(in.Repository)
 	if err != nil {
 		return client.BlockedImage{}, err
 	}
@@ -332,13 +332,13 @@ func (us upstreams) sync(ctx context.Context, s *access.Session, in client.Upstr
 
 // accept applies a pending update of a mirrored tag now, without waiting for the upstream's delay to pass.
 func (us upstreams) accept(ctx context.Context, s *access.Session, in client.MoveRequest) (client.WaitingMove, error) {
-	repo, err := fsm.ParseRepo(in.Repository)
+	repo, err := oci.ParseRepo(in.Repository)
 	if err != nil {
 		return client.WaitingMove{}, err
 	}
 	repo, _ = us.mirror.Upstreams().Resolve("", repo)
 
-	update, err := us.mirror.Updates.Accept(ctx, s.Who(), repo, fsm.Tag(in.Tag), digest.Digest(in.Digest))
+	update, err := us.mirror.Updates.Accept(ctx, s.Who(), repo, oci.Tag(in.Tag), digest.Digest(in.Digest))
 	s.Request.Object.Repository = string(repo)
 	s.Request.Object.Digest = update.To.String()
 	return us.describeUpdate(update), err

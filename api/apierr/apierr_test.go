@@ -14,14 +14,15 @@ import (
 	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 func TestEveryErrorHasAnAnswer(t *testing.T) {
 	for _, err := range []error{
-		fsm.ErrNameInvalid, fsm.ErrTagInvalid, fsm.ErrDigestInvalid, fsm.ErrNameUnknown, fsm.ErrManifestUnknown,
-		fsm.ErrManifestTooBig,
+		oci.ErrNameInvalid, oci.ErrTagInvalid, oci.ErrDigestInvalid, fsm.ErrNameUnknown, fsm.ErrManifestUnknown,
+		oci.ErrManifestTooBig,
 		fsm.ErrBlobUnknown, fsm.ErrConditionFailed, fsm.ErrSizeMismatch, fsm.ErrStale, fsm.ErrHalted, fsm.ErrCommandInvalid,
-		fsm.ErrManifestInvalid, &fsm.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{},
+		oci.ErrManifestInvalid, &oci.ManifestError{Reason: "x"}, &fsm.MissingError{}, &fsm.ReferencedError{},
 		model.ErrUnavailable, &model.UnavailableError{},
 		blobsync.ErrUploadUnknown, blobsync.ErrUploadBusy, blobsync.ErrDigestMismatch, disk.ErrNoSpace,
 		blobsync.ErrNoHolder, &blobsync.TooFewReplicasError{}, &blobsync.FewHoldersError{},

@@ -19,6 +19,7 @@ import (
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -46,22 +47,22 @@ var responses = []struct {
 	retry   time.Duration
 	message string
 }{
-	{fsm.ErrNameInvalid, 400, NameInvalid, 0,
+	{oci.ErrNameInvalid, 400, NameInvalid, 0,
 		"invalid repository name: use lower-case letters, digits and single . _ - between them, with parts " +
 			"separated by /, at most 255 characters"},
-	{fsm.ErrTagInvalid, 400, TagInvalid, 0,
+	{oci.ErrTagInvalid, 400, TagInvalid, 0,
 		"invalid tag: start with a letter, digit or _, then use letters, digits and . _ -, at most 128 " +
 			"characters"},
-	{fsm.ErrDigestInvalid, 400, DigestInvalid, 0,
+	{oci.ErrDigestInvalid, 400, DigestInvalid, 0,
 		"invalid digest: use sha256 with 64 or sha512 with 128 lower-case hex digits"},
 	{fsm.ErrNameUnknown, 404, NameUnknown, 0, "no such repository; `pier repo ls` lists the repositories"},
 	{fsm.ErrManifestUnknown, 404, ManifestUnknown, 0,
 		"no such image in this repository; `pier tag ls` lists its tags"},
-	{fsm.ErrManifestInvalid, 400, ManifestInvalid, 0,
+	{oci.ErrManifestInvalid, 400, ManifestInvalid, 0,
 		"another version of pier refuses this manifest; run the same version on all nodes"},
 	{fsm.ErrMediaType, 409, ManifestInvalid, 0,
 		"the repository has this image with another media type; delete the image before you push it with this media type"},
-	{fsm.ErrManifestTooBig, 413, ManifestInvalid, 0, "the manifest is larger than 4 MiB; move data into blobs"},
+	{oci.ErrManifestTooBig, 413, ManifestInvalid, 0, "the manifest is larger than 4 MiB; move data into blobs"},
 	{fsm.ErrBlobUnknown, 404, BlobUnknown, 0, "no such blob in this repository; push it or mount it"},
 	{fsm.ErrBlobReplaced, 503, Unavailable, retrySoon, "a blob was deleted and uploaded again during the push; try again"},
 	{fsm.ErrConditionFailed, 412, PreconditionFailed, 0,
@@ -218,7 +219,7 @@ func fromContent(err error) *Error {
 		return fromBody(body)
 	}
 
-	if invalid, ok := errors.AsType[*fsm.ManifestError](err); ok {
+	if invalid, ok := errors.AsType[*oci.ManifestError](err); ok {
 		return New(400, ManifestInvalid, "invalid manifest: %s", invalid.Reason)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -77,7 +78,7 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 		for _, repo := range []string{"pay/leaves", "secret/enters", "pay-secret/app"} {
 			path := "/v2/" + repo + "/manifests/1"
 			f.Want(f.DoOn(f.Nodes[1], "PUT", path, apitest.EmptyIndex(), f.As("root"),
-				"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+				"Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
 		post(f, "root", "/repository/rename?repository=pay/leaves", `{"repository":"pay/leaves","to":"secret/left"}`)
 		post(f, "root", "/repository/rename?repository=secret/enters", `{"repository":"secret/enters","to":"pay/came"}`)
@@ -114,7 +115,7 @@ func TestOwnerCannotFlushAPurge(t *testing.T) {
 		f.User("bob", "owner:retail/**")
 
 		index := apitest.EmptyIndex()
-		f.Want(f.Do("PUT", "/v2/pay/a/manifests/1", index, f.As("alice"), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", "/v2/pay/a/manifests/1", index, f.As("alice"), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		post(f, "alice", "/images/purge?repository=pay/a", `{"repository":"pay/a","digest":"`+apitest.DigestOf(index)+`"}`)
 
 		grant := `{"right":"pull","pattern":"pay/` + strings.Repeat("x", 240) + `"}`

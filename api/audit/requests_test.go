@@ -18,6 +18,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -32,7 +33,7 @@ func TestAudit(t *testing.T) {
 		f.Want(f.Do("PATCH", upload, nil, f.As("root")), 202, "") // not recorded: it changes nothing yet
 		f.Want(f.Do("PUT", upload+"?digest="+apitest.DigestOf(nil), nil, f.As("root")), 201, "")
 		f.Want(f.DoOn(f.Nodes[1], "PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), f.As("alice"),
-			"Content-Type: "+fsm.TypeOCIIndex), 403, apierr.Denied)
+			"Content-Type: "+oci.TypeOCIIndex), 403, apierr.Denied)
 		f.Want(f.Do("GET", "/v2/", nil, f.As("nobody")), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/a/tags/list", nil, f.As("alice")), 404, apierr.NameUnknown)
@@ -176,7 +177,7 @@ func TestAuditOfPulls(t *testing.T) {
 			content := apitest.RandomBytes(100)
 			upload := f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/a/blobs/uploads/", nil, alice), 202, "").Header.Get("Location")
 			f.Want(f.DoOn(f.Nodes[1], "PUT", upload+"?digest="+apitest.DigestOf(content), content, alice), 201, "")
-			f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), alice, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+			f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), alice, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 			f.Want(f.Do("GET", "/v2/a/manifests/1", nil, alice), 200, "")
 			f.Want(f.Do("HEAD", "/v2/a/blobs/"+apitest.DigestOf(content), nil, alice), 200, "")
 			f.Want(f.Do("GET", "/v2/a/tags/list", nil, alice), 200, "")
@@ -304,7 +305,7 @@ func TestAuditOfTagParameters(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
 		path := "/v2/a/manifests/" + digest.FromBytes(apitest.EmptyIndex()).String() + "?tag=prod&tag=latest"
-		f.Want(f.Do("PUT", path, apitest.EmptyIndex(), f.As("root"), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", path, apitest.EmptyIndex(), f.As("root"), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		apitest.Eventually(t, func() error {
 			lines := f.Nodes[0].AuditLines()
 			if text := fmt.Sprintf("%+v", lines); !strings.Contains(text, "prod") || !strings.Contains(text, "latest") {

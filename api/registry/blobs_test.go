@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -325,7 +325,7 @@ func TestBlobOnLaggingNode(t *testing.T) {
 		got := f.Want(f.DoOn(late, "GET", "/v2/a/blobs/"+other.String(), nil), 503, apierr.Unavailable)
 		f.WantHeader(got, "Retry-After: 2")
 		f.Want(f.DoOn(late, "HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
-		var repos []fsm.Repo
+		var repos []oci.Repo
 		if repos, _, _ = late.State.Repositories("", "", 10); len(repos) != 1 {
 			t.Errorf("repositories: %v", repos)
 		}

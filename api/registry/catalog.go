@@ -4,12 +4,12 @@ import (
 	"net/http"
 
 	"pier/api/access"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // catalog is the response body of /v2/_catalog.
 type catalog struct {
-	Repositories []fsm.Repo `json:"repositories"`
+	Repositories []oci.Repo `json:"repositories"`
 }
 
 // getCatalog lists the repositories that the caller may pull, in byte order. If more repositories follow, next is the
@@ -17,12 +17,12 @@ type catalog struct {
 func (h *base) getCatalog(
 	_ http.ResponseWriter, r *http.Request, _ route, s *access.Session, p page,
 ) (response any, next string, err error) {
-	repos := []fsm.Repo{}
+	repos := []oci.Repo{}
 	if p.n == 0 {
 		return catalog{Repositories: repos}, "", nil
 	}
 
-	err = s.EachRepository(r.Context(), "", p.after, func(repo fsm.Repo) (bool, error) {
+	err = s.EachRepository(r.Context(), "", p.after, func(repo oci.Repo) (bool, error) {
 		if len(repos) == p.n {
 			next = string(repos[p.n-1])
 			return false, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -24,7 +25,7 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 		n := f.Nodes[0]
 		d := digest.FromString("x")
 		add := func(repo string) {
-			f.Must(n.Log.Propose(f.Context(), fsm.LinkBlob{Repo: fsm.Repo(repo), Digest: d, Size: 1, Origin: n.ID}))
+			f.Must(n.Log.Propose(f.Context(), fsm.LinkBlob{Repo: oci.Repo(repo), Digest: d, Size: 1, Origin: n.ID}))
 		}
 		for _, repo := range []string{
 			"public/base", "public/z", "publicity", "team/app", "team/app/b", "team/app2", "x1/a", "x1/b", "y",
@@ -61,7 +62,7 @@ func TestCatalogPagesOfSingleGrants(t *testing.T) {
 		f.User("root")
 		f.User("pat", "pull:a/x", "pull:b/y", "pull:c/*")
 		n := f.Nodes[0]
-		for _, repo := range []fsm.Repo{"a/x", "a/x2", "b/y", "c/z"} {
+		for _, repo := range []oci.Repo{"a/x", "a/x2", "b/y", "c/z"} {
 			f.Must(n.Log.Propose(t.Context(), fsm.LinkBlob{Repo: repo, Digest: digest.FromString("x"), Size: 1, Origin: n.ID}))
 		}
 		var all []string

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"pier/api/access"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // endpoint pairs the handler for one HTTP method of a route with the permission that callers need.
@@ -21,7 +21,7 @@ type handler func(w http.ResponseWriter, r *http.Request, rt route, s *access.Se
 func (h *base) endpoints() map[kind]map[string]endpoint {
 	repos := h.pages("application/json", maxPage, h.getCatalog)
 	tags := h.pages("application/json", maxPage, h.getTags)
-	referrers := h.pages(fsm.TypeOCIIndex, maxReferrers, h.getReferrers)
+	referrers := h.pages(oci.TypeOCIIndex, maxReferrers, h.getReferrers)
 
 	blob := &blobs{h}
 	manifest := &manifests{h}

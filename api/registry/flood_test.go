@@ -16,6 +16,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -69,7 +70,7 @@ func TestManySmallChanges(t *testing.T) {
 				method, body = "PUT", string(index.Body)
 				path = "/v2/a/manifests/" + index.Digest.String()
 			}
-			f.Want(f.Do(method, path, []byte(body), "Content-Type: "+fsm.TypeOCIIndex, "X-Forwarded-For: "+from), 201, "")
+			f.Want(f.Do(method, path, []byte(body), "Content-Type: "+oci.TypeOCIIndex, "X-Forwarded-For: "+from), 201, "")
 		})
 	})
 }
@@ -108,8 +109,8 @@ func TestManifestMemory(t *testing.T) {
 			return f.Do("PUT", "/v2/a/manifests/t", []byte("{}"), append(headers, apitest.TypeManifest)...)
 		}
 		var held []net.Conn
-		for range 64 << 20 / (2 * fsm.MaxManifest) {
-			head := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", fsm.MaxManifest)
+		for range 64 << 20 / (2 * oci.MaxManifest) {
+			head := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", oci.MaxManifest)
 			held = append(held, f.Dial(f.Nodes[0], head))
 		}
 		time.Sleep(time.Second)
@@ -169,12 +170,12 @@ func TestManyTagsDelayNoOthers(t *testing.T) {
 				}
 				m := apitest.Image(fmt.Sprintf(`,"annotations":{"i":"%d"}`, i), config)
 				path := "/v2/a/manifests/" + digest.FromBytes(m).String() + "?" + strings.Join(tags, "&")
-				f.Do("PUT", path, m, "Content-Type: "+fsm.TypeOCIManifest, "X-Forwarded-For: 192.0.2.1")
+				f.Do("PUT", path, m, "Content-Type: "+oci.TypeOCIManifest, "X-Forwarded-For: 192.0.2.1")
 			})
 		}
 		f.AwaitBusy(pushes / 2)
 		before := log.done.Load()
-		f.Want(f.Do("PUT", "/v2/b/manifests/1", apitest.Image("", config), "Content-Type: "+fsm.TypeOCIManifest,
+		f.Want(f.Do("PUT", "/v2/b/manifests/1", apitest.Image("", config), "Content-Type: "+oci.TypeOCIManifest,
 			"X-Forwarded-For: 198.51.100.1"), 201, "")
 		if waited := log.done.Load() - before; waited > 40 {
 			t.Errorf("a push waited for %d pushes of another client, with %d tags each", waited, maxTags)

@@ -12,6 +12,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // Each entry of a tag's history has these annotations. They come from a draft of the distribution spec (pull request
@@ -48,7 +49,7 @@ func parseHistoryQuery(query url.Values) (historyQuery, error) {
 
 	q := historyQuery{n: p.n}
 	if text := query.Get("digest"); text != "" {
-		q.digest, err = fsm.ParseDigest(text)
+		q.digest, err = oci.ParseDigest(text)
 		if err != nil {
 			return historyQuery{}, err
 		}
@@ -86,7 +87,7 @@ func timeParameter(query url.Values, name string) (time.Time, error) {
 type historyIndex struct {
 	SchemaVersion int              `json:"schemaVersion"`
 	MediaType     string           `json:"mediaType"`
-	Manifests     []fsm.Descriptor `json:"manifests"`
+	Manifests     []oci.Descriptor `json:"manifests"`
 }
 
 // getHistory lists the images that a tag has pointed at, newest first.
@@ -109,18 +110,18 @@ func (h *base) getHistory(w http.ResponseWriter, r *http.Request, rt route, s *a
 		linkNextPage(w, r, rt, q.n, "before", entries[q.n-1].Annotations[annotationTime])
 	}
 
-	body, err := request.EncodeJSON(historyIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: entries})
+	body, err := request.EncodeJSON(historyIndex{SchemaVersion: 2, MediaType: oci.TypeOCIIndex, Manifests: entries})
 	if err != nil {
 		return err
 	}
 
 	w.Header().Set("Cache-Control", cacheNever)
-	return request.WriteBody(w, fsm.TypeOCIIndex, body)
+	return request.WriteBody(w, oci.TypeOCIIndex, body)
 }
 
 // collectHistory returns one page of a tag's history, and reports whether more entries follow. It returns
 // fsm.ErrManifestUnknown if the tag has no history.
-func (h *base) collectHistory(rt route, q historyQuery) (entries []fsm.Descriptor, more bool, err error) {
+func (h *base) collectHistory(rt route, q historyQuery) (entries []oci.Descriptor, more bool, err error) {
 	changes, err := h.state.History(rt.repo, rt.tag, fsm.MaxHistory)
 	if err != nil {
 		return nil, false, err
@@ -129,7 +130,7 @@ func (h *base) collectHistory(rt route, q historyQuery) (entries []fsm.Descripto
 		return nil, false, fsm.ErrManifestUnknown
 	}
 
-	entries = []fsm.Descriptor{}
+	entries = []oci.Descriptor{}
 	for i, change := range changes {
 		event := "created"
 		image := change
@@ -146,8 +147,8 @@ func (h *base) collectHistory(rt route, q historyQuery) (entries []fsm.Descripto
 			return entries, true, nil
 		}
 
-		entries = append(entries, fsm.Descriptor{
-			MediaType: cmp.Or(image.MediaType, fsm.TypeOCIManifest),
+		entries = append(entries, oci.Descriptor{
+			MediaType: cmp.Or(image.MediaType, oci.TypeOCIManifest),
 			Digest:    image.Digest,
 			Size:      image.Size,
 			Annotations: map[string]string{

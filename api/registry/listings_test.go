@@ -12,6 +12,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -104,11 +105,11 @@ func TestTagsAreCapped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, body := f.PushImage(f.Nodes[0], "a", "latest", "")
-		tags := make([]fsm.Tag, 0, 10_000+5)
+		tags := make([]oci.Tag, 0, 10_000+5)
 		for i := range 10_000 + 5 {
-			tags = append(tags, fsm.Tag(fmt.Sprintf("t%05d", i)))
+			tags = append(tags, oci.Tag(fmt.Sprintf("t%05d", i)))
 		}
-		f.Propose(fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIManifest, Body: body, Tags: tags})
+		f.Propose(fsm.PutManifest{Repo: "a", Digest: d, MediaType: oci.TypeOCIManifest, Body: body, Tags: tags})
 		for _, path := range []string{"/v2/a/tags/list?n=1000000000", "/v2/a/tags/list"} {
 			all, pages := follow(f, path, tagsOf)
 			if len(all) != 10_000+6 || pages != 2 {
@@ -171,7 +172,7 @@ func TestNoReferrers(t *testing.T) {
 		subject, _ := f.PushImage(f.Nodes[0], "a", "t", "")
 		for _, p := range []string{"/v2/a/referrers/" + subject.String(), "/v2/none/referrers/" + apitest.SomeDigest} {
 			got := f.Want(f.Do("GET", p, nil), 200, "")
-			f.WantHeader(got, "Content-Type: "+fsm.TypeOCIIndex, "OCI-Filters-Applied: ")
+			f.WantHeader(got, "Content-Type: "+oci.TypeOCIIndex, "OCI-Filters-Applied: ")
 			if string(got.Content) != noReferrers {
 				t.Errorf("none: %s", got.Content)
 			}
@@ -180,7 +181,7 @@ func TestNoReferrers(t *testing.T) {
 	})
 }
 
-const noReferrers = `{"schemaVersion":2,"mediaType":"` + fsm.TypeOCIIndex + `","manifests":[]}`
+const noReferrers = `{"schemaVersion":2,"mediaType":"` + oci.TypeOCIIndex + `","manifests":[]}`
 
 func TestReferrers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -192,7 +193,7 @@ func TestReferrers(t *testing.T) {
 			f.Helper()
 			extra := fmt.Sprintf(
 				`,"artifactType":%q,"annotations":{"i":"%d","note":%q},"subject":{"mediaType":%q,"digest":%q,"size":%d}`,
-				kind, i, note, fsm.TypeOCIManifest, subject, len(manifest))
+				kind, i, note, oci.TypeOCIManifest, subject, len(manifest))
 			got := f.Want(f.Do("PUT", fmt.Sprintf("/v2/a/manifests/ref-%d", i), apitest.Image(extra, config),
 				apitest.TypeManifest), 201, "")
 			f.WantHeader(got, "OCI-Subject: "+subject.String())
@@ -202,12 +203,12 @@ func TestReferrers(t *testing.T) {
 		}
 		digests := func(body []byte) []string {
 			var l struct {
-				Manifests []fsm.Descriptor
+				Manifests []oci.Descriptor
 			}
 			_ = json.Unmarshal(body, &l)
 			var out []string
 			for _, m := range l.Manifests {
-				if m.Annotations["i"] == "" || m.ArtifactType == "" || m.MediaType != fsm.TypeOCIManifest {
+				if m.Annotations["i"] == "" || m.ArtifactType == "" || m.MediaType != oci.TypeOCIManifest {
 					t.Errorf("descriptor %+v", m)
 				}
 				out = append(out, m.Digest.String())
@@ -249,7 +250,7 @@ func TestReferrers(t *testing.T) {
 			attach(i, "example/large", strings.Repeat("z", 1<<20))
 		}
 		found, pages := follow(f, path+"?artifactType=example/large", func(body []byte) []string {
-			if len(body) > fsm.MaxManifest {
+			if len(body) > oci.MaxManifest {
 				t.Errorf("a page of %d bytes", len(body))
 			}
 			return digests(body)
@@ -271,7 +272,7 @@ func TestTagHistory(t *testing.T) {
 		var got []string
 		for next := "/v2/a/_oci/tag-history/t?n=1"; next != ""; {
 			a := f.Want(f.Do("GET", next, nil), 200, "")
-			var index struct{ Manifests []fsm.Descriptor }
+			var index struct{ Manifests []oci.Descriptor }
 			f.Must(a, json.Unmarshal(a.Content, &index))
 			for _, m := range index.Manifests {
 				got = append(got, m.Annotations["org.opencontainers.distribution.tag.event"]+" "+m.Digest.String())

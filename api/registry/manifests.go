@@ -13,16 +13,16 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
-	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
 	// maxTags is how many tags one push by digest may set.
 	maxTags = images.MaxTags
 	// maxReferenceMemory is the most memory, in bytes, that a push reserves for the parsed references of a manifest.
-	maxReferenceMemory = fsm.MaxManifest
+	maxReferenceMemory = oci.MaxManifest
 	// manifestTimeout is how long a client may take to send a manifest. The limit is needed because memory stays reserved
 	// for the manifest in the meantime.
 	manifestTimeout = time.Minute
@@ -84,15 +84,15 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 // ManifestFetcher returns a function for images.Config.FetchManifest, which downloads a manifest from another node in
 // order to repair a damaged one. The function fails if that node is unreachable or can't supply the manifest. The other
 // node serves the request with ServePeer.
-func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, fsm.Repo, digest.Digest) ([]byte, error) {
-	return func(ctx context.Context, from model.NodeID, repo fsm.Repo, d digest.Digest) ([]byte, error) {
-		if body, err := self.Get(ctx, from, "/manifests/"+d.String(), fsm.MaxManifest); err == nil {
+func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, oci.Repo, digest.Digest) ([]byte, error) {
+	return func(ctx context.Context, from model.NodeID, repo oci.Repo, d digest.Digest) ([]byte, error) {
+		if body, err := self.Get(ctx, from, "/manifests/"+d.String(), oci.MaxManifest); err == nil {
 			return body, nil
 		}
 
 		// Version 0.2.0 only answers a relayed pull, which doesn't find deleted manifests.
 		manifest := route{kind: kindManifest, repo: repo, digest: d}
-		return self.Get(ctx, from, "/relay"+manifest.path(), fsm.MaxManifest)
+		return self.Get(ctx, from, "/relay"+manifest.path(), oci.MaxManifest)
 	}
 }
 
@@ -103,12 +103,12 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 
 	size := r.ContentLength
-	if size > fsm.MaxManifest {
-		return fsm.ErrManifestTooBig
+	if size > oci.MaxManifest {
+		return oci.ErrManifestTooBig
 	}
 	if size < 0 {
 		// The client hasn't declared a length, so assume the maximum until the body has been read.
-		size = fsm.MaxManifest
+		size = oci.MaxManifest
 	}
 
 	memory, err := h.reserveMemory(r.Context(), s, pushMemory(size))
@@ -206,7 +206,7 @@ func precondition(header http.Header) func(current digest.Digest) bool {
 }
 
 // readManifestBody reads the whole request body. The caller must have checked the Content-Length. A body of unknown
-// length fails with fsm.ErrManifestTooBig once it exceeds the limit for manifests.
+// length fails with oci.ErrManifestTooBig once it exceeds the limit for manifests.
 func readManifestBody(r *http.Request) ([]byte, error) {
 	if r.ContentLength >= 0 {
 		body := make([]byte, r.ContentLength)
@@ -216,22 +216,22 @@ func readManifestBody(r *http.Request) ([]byte, error) {
 		return body, nil
 	}
 
-	body, err := io.ReadAll(io.LimitReader(r.Body, fsm.MaxManifest+1))
+	body, err := io.ReadAll(io.LimitReader(r.Body, oci.MaxManifest+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(body) > fsm.MaxManifest {
-		return nil, fsm.ErrManifestTooBig
+	if len(body) > oci.MaxManifest {
+		return nil, oci.ErrManifestTooBig
 	}
 
 	return body, nil
 }
 
 // tagParameters parses the "tag" query parameters, which let a push by digest set several tags at once.
-func tagParameters(query url.Values) ([]fsm.Tag, error) {
-	var tags []fsm.Tag
+func tagParameters(query url.Values) ([]oci.Tag, error) {
+	var tags []oci.Tag
 	for _, text := range query["tag"] {
-		tag, err := fsm.ParseTag(text)
+		tag, err := oci.ParseTag(text)
 		if err != nil {
 			return nil, err
 		}

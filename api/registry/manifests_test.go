@@ -17,6 +17,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -122,36 +123,36 @@ func TestManifestRefusals(t *testing.T) {
 		good := string(apitest.Image("", config, layer))
 		wrongSize := strings.Replace(good, `"size":10`, `"size":11`, 1)
 		index := func(d string) string {
-			return fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":2}]}`, fsm.TypeOCIManifest, d)
+			return fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":2}]}`, oci.TypeOCIManifest, d)
 		}
 		for name, c := range map[string]struct {
 			ref, body, mediaType string
 			status               int
 			code                 string
 		}{
-			"not JSON":      {"t", "hello", fsm.TypeOCIManifest, 400, apierr.ManifestInvalid},
-			"nothing":       {"t", "", fsm.TypeOCIManifest, 400, apierr.ManifestInvalid},
-			"not an object": {"t", "[]", fsm.TypeOCIManifest, 400, apierr.ManifestInvalid},
-			"lies":          {"t", good, fsm.TypeOCIIndex, 400, apierr.ManifestInvalid},
-			"twice a key": {"t", good[:len(good)-1] + `,"schemaVersion":2}`, fsm.TypeOCIManifest, 400,
+			"not JSON":      {"t", "hello", oci.TypeOCIManifest, 400, apierr.ManifestInvalid},
+			"nothing":       {"t", "", oci.TypeOCIManifest, 400, apierr.ManifestInvalid},
+			"not an object": {"t", "[]", oci.TypeOCIManifest, 400, apierr.ManifestInvalid},
+			"lies":          {"t", good, oci.TypeOCIIndex, 400, apierr.ManifestInvalid},
+			"twice a key": {"t", good[:len(good)-1] + `,"schemaVersion":2}`, oci.TypeOCIManifest, 400,
 				apierr.ManifestInvalid},
 			"deep": {"t", good[:len(good)-1] + `,"x":` + strings.Repeat("[", 10000) + strings.Repeat("]",
-				10000) + "}", fsm.TypeOCIManifest, 400, apierr.ManifestInvalid},
-			"deep, cut short": {"t", `{"x":` + strings.Repeat(`{"a":`, 100000), fsm.TypeOCIManifest, 400,
+				10000) + "}", oci.TypeOCIManifest, 400, apierr.ManifestInvalid},
+			"deep, cut short": {"t", `{"x":` + strings.Repeat(`{"a":`, 100000), oci.TypeOCIManifest, 400,
 				apierr.ManifestInvalid},
 			"no media type":    {"t", `{"schemaVersion":2}`, "", 400, apierr.ManifestInvalid},
 			"broken, no type":  {"t", `{"config":5}`, "", 400, apierr.ManifestInvalid},
-			"broken, own type": {"t", `{"mediaType":"` + fsm.TypeOCIManifest + `","config":5}`, "", 400, apierr.ManifestInvalid},
-			"broken, lies": {"t", `{"mediaType":"` + fsm.TypeOCIManifest + `","config":5}`, "application/x", 400,
+			"broken, own type": {"t", `{"mediaType":"` + oci.TypeOCIManifest + `","config":5}`, "", 400, apierr.ManifestInvalid},
+			"broken, lies": {"t", `{"mediaType":"` + oci.TypeOCIManifest + `","config":5}`, "application/x", 400,
 				apierr.ManifestInvalid},
-			"missing layer": {"t", string(apitest.Image("", config, absent)), fsm.TypeOCIManifest, 400,
+			"missing layer": {"t", string(apitest.Image("", config, absent)), oci.TypeOCIManifest, 400,
 				apierr.ManifestBlobUnknown},
-			"missing child":  {"t", index(apitest.SomeDigest), fsm.TypeOCIIndex, 400, apierr.ManifestBlobUnknown},
-			"another size":   {"t", wrongSize, fsm.TypeOCIManifest, 400, apierr.SizeInvalid},
-			"another digest": {apitest.SomeDigest, good, fsm.TypeOCIManifest, 400, apierr.DigestInvalid},
-			"short digest":   {"sha256:baddigeststring", good, fsm.TypeOCIManifest, 400, apierr.DigestInvalid},
-			"bad tag":        {"-t", good, fsm.TypeOCIManifest, 400, apierr.TagInvalid},
-			"long tag":       {strings.Repeat("t", 129), good, fsm.TypeOCIManifest, 400, apierr.TagInvalid},
+			"missing child":  {"t", index(apitest.SomeDigest), oci.TypeOCIIndex, 400, apierr.ManifestBlobUnknown},
+			"another size":   {"t", wrongSize, oci.TypeOCIManifest, 400, apierr.SizeInvalid},
+			"another digest": {apitest.SomeDigest, good, oci.TypeOCIManifest, 400, apierr.DigestInvalid},
+			"short digest":   {"sha256:baddigeststring", good, oci.TypeOCIManifest, 400, apierr.DigestInvalid},
+			"bad tag":        {"-t", good, oci.TypeOCIManifest, 400, apierr.TagInvalid},
+			"long tag":       {strings.Repeat("t", 129), good, oci.TypeOCIManifest, 400, apierr.TagInvalid},
 		} {
 			if got := f.Do("PUT", "/v2/a/manifests/"+c.ref, c.body, "Content-Type: "+c.mediaType); got.StatusCode != c.status ||
 				got.Code() != c.code {
@@ -175,14 +176,14 @@ func TestManifestSizes(t *testing.T) {
 			bare := apitest.Image(`,"annotations":{"x":""}`, config)
 			return apitest.Image(`,"annotations":{"x":"`+strings.Repeat("y", n-len(bare))+`"}`, config)
 		}
-		f.Want(f.Do("PUT", "/v2/a/manifests/max", sized(fsm.MaxManifest), apitest.TypeManifest), 201, "")
-		f.Want(f.Do("PUT", "/v2/a/manifests/over", sized(fsm.MaxManifest+1), apitest.TypeManifest), 413,
+		f.Want(f.Do("PUT", "/v2/a/manifests/max", sized(oci.MaxManifest), apitest.TypeManifest), 201, "")
+		f.Want(f.Do("PUT", "/v2/a/manifests/over", sized(oci.MaxManifest+1), apitest.TypeManifest), 413,
 			apierr.ManifestInvalid)
 		f.Want(f.Do("PUT", "/v2/a/manifests/over", io.MultiReader(bytes.NewReader(sized(5<<20))), apitest.TypeManifest), 413,
 			apierr.ManifestInvalid)
 		f.Want(f.Do("PUT", "/v2/a/manifests/stream", io.MultiReader(bytes.NewReader(sized(5<<10))), apitest.TypeManifest),
 			201, "")
-		if got := f.Do("GET", "/v2/a/manifests/max", nil); len(got.Content) != fsm.MaxManifest {
+		if got := f.Do("GET", "/v2/a/manifests/max", nil); len(got.Content) != oci.MaxManifest {
 			t.Errorf("the largest manifest comes back with %d bytes", len(got.Content))
 		}
 	})
@@ -332,7 +333,7 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		for _, tag := range []string{"1", "sha256-" + digest.Digest(apitest.SomeDigest).Encoded()} {
-			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, apitest.EmptyIndex(), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
 		want, damaged := digest.FromBytes(apitest.EmptyIndex()), f.Nodes[1]
 		damage := func(n *apitest.Node) {

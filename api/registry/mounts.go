@@ -9,6 +9,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // mount attempts a cross-repository mount, which adds a blob from another repository without an upload. If it returns
@@ -47,7 +48,7 @@ func (h *uploads) mount(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 // mountSource returns the repository that a request wants to mount a blob from. An empty name means any repository. The
 // second result is false if the request isn't a mount, or if the name is invalid.
-func mountSource(r *http.Request) (fsm.Repo, bool) {
+func mountSource(r *http.Request) (oci.Repo, bool) {
 	query := r.URL.Query()
 	if !query.Has("mount") {
 		return "", false
@@ -56,6 +57,6 @@ func mountSource(r *http.Request) (fsm.Repo, bool) {
 		return "", true
 	}
 
-	from, err := fsm.ParseRepo(request.Unescape(query.Get("from")))
+	from, err := oci.ParseRepo(request.Unescape(query.Get("from")))
 	return from, err == nil
 }

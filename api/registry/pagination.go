@@ -8,8 +8,8 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/request"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 const (
@@ -79,7 +79,7 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 		defer memory.Release()
 
 		// Building a long page takes as much CPU time as parsing a large manifest, so both share one limit.
-		cpu, err := h.images.Parsing.Acquire(r.Context(), s.Request.Source, fsm.MaxManifest, nil)
+		cpu, err := h.images.Parsing.Acquire(r.Context(), s.Request.Source, oci.MaxManifest, nil)
 		if err != nil {
 			return err
 		}

@@ -11,11 +11,12 @@ import (
 
 	"pier/api/apierr"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
 
-const typeIndex = "Content-Type: " + fsm.TypeOCIIndex
+const typeIndex = "Content-Type: " + oci.TypeOCIIndex
 
 func descriptor(mediaType string, content []byte, sizeError int) string {
 	return fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d}`, mediaType, apitest.DigestOf(content),
@@ -36,7 +37,7 @@ func TestContentTellsTheType(t *testing.T) {
 		} {
 			layer := []byte(strconv.Itoa(i))
 			named := apitest.Image("", layer)
-			unnamed := bytes.Replace(named, []byte(`"mediaType":"`+fsm.TypeOCIManifest+`",`), nil, 1)
+			unnamed := bytes.Replace(named, []byte(`"mediaType":"`+oci.TypeOCIManifest+`",`), nil, 1)
 			for _, body := range [][]byte{named, unnamed} {
 				f.Want(f.Do("PUT", "/v2/a/manifests/t", body, "Content-Type: "+generic), 400, apierr.ManifestBlobUnknown)
 			}
@@ -63,18 +64,18 @@ func TestManifestsThatNoClientCouldPull(t *testing.T) {
 		for _, c := range []struct{ mediaType, body, says string }{
 			{"application/vnd.docker.distribution.manifest.v1+prettyjws", schema1, "schema 1"},
 			{"application/json", schema1, "schema 1"},
-			{fsm.TypeDockerManifest, schema1, "schema 1"},
+			{oci.TypeDockerManifest, schema1, "schema 1"},
 			{"application/json", `{"a":1}`, "doesn't show its type"},
 			{"application/vnd.oci.image.manifest.v2+json", config + "}", "no client could pull it"},
-			{fsm.TypeDockerManifest, config + "}", "Docker needs"},
-			{fsm.TypeOCIIndex, `{"manifests":[]}`, "schemaVersion"},
-			{fsm.TypeOCIIndex, indexOf(descriptor(fsm.TypeOCIManifest, image, 1)), "a size of"},
-			{fsm.TypeOCIIndex, indexOf(descriptor(fsm.TypeOCIIndex, image, 0)), "the media type"},
-			{fsm.TypeOCIIndex, indexOf(descriptor("x/y", image, 0)), "the media type"},
-			{fsm.TypeOCIIndex, indexOf(descriptor("x/y", layer, -1)), "a size of"},
-			{fsm.TypeOCIManifest, config + `,"layers":[` + descriptor("l", layer, 1) + `]}`, "a size of"},
-			{fsm.TypeOCIManifest, config + `,"layers":[` + foreign + `]}`, "a size of"},
-			{fsm.TypeOCIManifest, config + `,"subject":` + descriptor(fsm.TypeOCIManifest, image, 1) + `}`, "a size of"},
+			{oci.TypeDockerManifest, config + "}", "Docker needs"},
+			{oci.TypeOCIIndex, `{"manifests":[]}`, "schemaVersion"},
+			{oci.TypeOCIIndex, indexOf(descriptor(oci.TypeOCIManifest, image, 1)), "a size of"},
+			{oci.TypeOCIIndex, indexOf(descriptor(oci.TypeOCIIndex, image, 0)), "the media type"},
+			{oci.TypeOCIIndex, indexOf(descriptor("x/y", image, 0)), "the media type"},
+			{oci.TypeOCIIndex, indexOf(descriptor("x/y", layer, -1)), "a size of"},
+			{oci.TypeOCIManifest, config + `,"layers":[` + descriptor("l", layer, 1) + `]}`, "a size of"},
+			{oci.TypeOCIManifest, config + `,"layers":[` + foreign + `]}`, "a size of"},
+			{oci.TypeOCIManifest, config + `,"subject":` + descriptor(oci.TypeOCIManifest, image, 1) + `}`, "a size of"},
 		} {
 			got := f.Do("PUT", "/v2/a/manifests/bad", c.body, "Content-Type: "+c.mediaType)
 			if got.StatusCode != 400 || !strings.Contains(string(got.Content), c.says) {
@@ -90,7 +91,7 @@ func TestSparseIndex(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, here := f.PushImage(f.Nodes[0], "a", "amd64", "")
 		absent := apitest.Image(`,"annotations":{"arch":"arm64"}`, []byte("{}"))
-		index := indexOf(descriptor(fsm.TypeOCIManifest, here, 0), descriptor(fsm.TypeOCIManifest, absent, 0))
+		index := indexOf(descriptor(oci.TypeOCIManifest, here, 0), descriptor(oci.TypeOCIManifest, absent, 0))
 		f.Want(f.Do("PUT", "/v2/a/manifests/t", index, typeIndex), 400, apierr.ManifestBlobUnknown)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", SparseIndexes: true}})
 		f.Want(f.Do("PUT", "/v2/a/manifests/t", index, typeIndex), 201, "")
@@ -98,7 +99,7 @@ func TestSparseIndex(t *testing.T) {
 		f.Want(f.Do("DELETE", "/v2/a/manifests/"+apitest.DigestOf(here), nil), 405, apierr.Unsupported)
 
 		f.Want(f.Do("DELETE", "/v2/a/manifests/"+apitest.DigestOf([]byte(index)), nil), 202, "")
-		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: digest.FromString(index), Tags: []fsm.Tag{"t"}, Body: []byte(index)})
+		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: digest.FromString(index), Tags: []oci.Tag{"t"}, Body: []byte(index)})
 		f.Want(f.Do("GET", "/v2/a/manifests/t", nil), 200, "")
 
 		f.PushBlob(f.Nodes[0], "a", []byte("{}"))

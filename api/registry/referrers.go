@@ -14,6 +14,7 @@ import (
 	"pier/api/access"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 const (
@@ -48,7 +49,7 @@ func (h *base) getReferrers(
 		found, next, err = h.collectReferrers(rt, artifactType, p)
 	}
 
-	return referrerIndex{SchemaVersion: 2, MediaType: fsm.TypeOCIIndex, Manifests: found}, next, err
+	return referrerIndex{SchemaVersion: 2, MediaType: oci.TypeOCIIndex, Manifests: found}, next, err
 }
 
 // artifactTypeFilter returns the request's artifactType parameter. Some clients don't escape the plus sign in a type
@@ -68,16 +69,16 @@ func (h *base) collectReferrers(
 		return []json.RawMessage{}, "", nil
 	}
 
-	remote := slices.DeleteFunc(slices.Clone(p.remote.referrers), func(d fsm.Descriptor) bool {
+	remote := slices.DeleteFunc(slices.Clone(p.remote.referrers), func(d oci.Descriptor) bool {
 		onEarlierPage := string(d.Digest) <= p.after
 		otherType := artifactType != "" && d.ArtifactType != artifactType
 		return onEarlierPage || otherType
 	})
-	slices.SortFunc(remote, func(a, b fsm.Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
+	slices.SortFunc(remote, func(a, b oci.Descriptor) int { return cmp.Compare(a.Digest, b.Digest) })
 
 	result := referrerPage{limit: p.n, remote: remote, entries: []json.RawMessage{}}
 	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
-	err = h.state.Referrers(rt.repo, rt.digest, query, func(local fsm.Descriptor) bool {
+	err = h.state.Referrers(rt.repo, rt.digest, query, func(local oci.Descriptor) bool {
 		return result.addRemoteBefore(local.Digest) && result.add(local)
 	})
 	if result.next == "" {
@@ -90,7 +91,7 @@ func (h *base) collectReferrers(
 // referrerPage builds one page of referrers from descriptors that are added in digest order.
 type referrerPage struct {
 	limit  int              // the maximum number of entries
-	remote []fsm.Descriptor // the upstream's referrers that haven't been added yet, sorted by digest
+	remote []oci.Descriptor // the upstream's referrers that haven't been added yet, sorted by digest
 
 	entries []json.RawMessage
 	size    int    // the encoded size of the entries, in bytes
@@ -100,7 +101,7 @@ type referrerPage struct {
 }
 
 // add appends a descriptor. It returns false if the page is full or the descriptor can't be encoded.
-func (p *referrerPage) add(d fsm.Descriptor) bool {
+func (p *referrerPage) add(d oci.Descriptor) bool {
 	if string(d.Digest) == p.last {
 		// The referrer exists both here and at the upstream, and is listed only once.
 		return true

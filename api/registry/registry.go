@@ -17,6 +17,7 @@ import (
 	"pier/images/mirror"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -78,7 +79,7 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
 
 	rt, err := parseRoute(r.URL.EscapedPath())
-	if errors.Is(err, fsm.ErrTagInvalid) && r.Method != http.MethodPut {
+	if errors.Is(err, oci.ErrTagInvalid) && r.Method != http.MethodPut {
 		// An invalid tag can't exist, so anything but a push gets "not found".
 		return fsm.ErrManifestUnknown
 	}

@@ -10,6 +10,7 @@ import (
 	"pier/api"
 	"pier/api/apierr"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -55,9 +56,9 @@ func TestMirrorRequestsOfOtherRegistries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.Access.Names = func() []string { return []string{"registry.lan"} } })
 		f.Propose(fsm.PutManifest{
-			Repo: "team/app", Digest: digest.FromBytes(apitest.EmptyIndex()), MediaType: fsm.TypeOCIIndex,
+			Repo: "team/app", Digest: digest.FromBytes(apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex,
 			Body: apitest.EmptyIndex(),
-			Tags: []fsm.Tag{"1"},
+			Tags: []oci.Tag{"1"},
 		})
 		f.Propose(fsm.BootNode{ID: "node-0", API: "pier-0.example:5000", Epoch: 2})
 		for ns, status := range map[string]int{

@@ -11,8 +11,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/blobsync"
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // kind identifies the type of resource that a /v2 path refers to. Its value names the route in metrics and logs.
@@ -33,14 +33,14 @@ const (
 // route is a parsed /v2 path. Only the fields that apply to its kind are set.
 type route struct {
 	kind   kind
-	repo   fsm.Repo
-	tag    fsm.Tag       // set for a tag's history, and for a manifest that is addressed by tag
+	repo   oci.Repo
+	tag    oci.Tag       // set for a tag's history, and for a manifest that is addressed by tag
 	digest digest.Digest // set for a blob, for referrers, and for a manifest that is addressed by digest
 	owner  model.NodeID  // the node that stores the upload, to which the request may have to be relayed
 	upload string        // the upload's ID on its owner
 
 	// resolveName sets these fields when it maps the requested name to a local repository.
-	requested fsm.Repo // the repository name as the client sent it
+	requested oci.Repo // the repository name as the client sent it
 	ns        string   // the upstream's host, if the client uses Pier as a mirror
 }
 
@@ -67,7 +67,7 @@ const (
 // colons anyway, sometimes twice. Repeated and trailing slashes are ignored.
 func parseRoute(escaped string) (route, error) {
 	if len(escaped) > maxPath {
-		return route{}, fmt.Errorf("%w: the path has %d bytes", fsm.ErrNameInvalid, len(escaped))
+		return route{}, fmt.Errorf("%w: the path has %d bytes", oci.ErrNameInvalid, len(escaped))
 	}
 
 	rest, hasPrefix := strings.CutPrefix(request.Unescape(escaped), Prefix)
@@ -125,7 +125,7 @@ func parseNamed(path string) (route, error) {
 		}
 	}
 
-	if _, err := fsm.ParseRepo(path); err != nil {
+	if _, err := oci.ParseRepo(path); err != nil {
 		return route{}, err
 	}
 	return route{}, ErrNoEndpoint
@@ -139,7 +139,7 @@ func cutLast(s string) (head, last string) {
 
 // named validates a repository name, and returns a route of the given kind for it.
 func named(k kind, name string) (route, error) {
-	repo, err := fsm.ParseRepo(name)
+	repo, err := oci.ParseRepo(name)
 	return route{kind: k, repo: repo}, err
 }
 
@@ -150,7 +150,7 @@ func parseDigested(k kind, name, ref string) (route, error) {
 		return rt, err
 	}
 
-	rt.digest, err = fsm.ParseDigest(ref)
+	rt.digest, err = oci.ParseDigest(ref)
 	return rt, err
 }
 
@@ -161,7 +161,7 @@ func parseTagged(k kind, name, ref string) (route, error) {
 		return rt, err
 	}
 
-	rt.tag, err = fsm.ParseTag(ref)
+	rt.tag, err = oci.ParseTag(ref)
 	return rt, err
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"pier/api/apierr"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 const someDigest = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
@@ -70,28 +70,28 @@ func TestParseRouteRefuses(t *testing.T) {
 		"/v2/a/tags":                   ErrNoEndpoint,
 		"/v2/tags/list":                ErrNoEndpoint,
 		"/v2//tags/list":               ErrNoEndpoint,
-		"/v2/A/tags/list":              fsm.ErrNameInvalid,
-		"/v2/a/../b/tags/list":         fsm.ErrNameInvalid,
-		"/v2/../tags/list":             fsm.ErrNameInvalid,
-		"/v2/./a/tags/list":            fsm.ErrNameInvalid,
-		"/v2/%41/tags/list":            fsm.ErrNameInvalid,
-		"/v2/a%2F%2e%2e%2Fb/tags/list": fsm.ErrNameInvalid,
-		"/v2/a%25252Fb/tags/list":      fsm.ErrNameInvalid,
-		"/v2/a/manifests/%zz":          fsm.ErrTagInvalid,
-		"/v2/a.../manifests/x":         fsm.ErrNameInvalid,
-		"/v2/a b/manifests/x":          fsm.ErrNameInvalid,
-		"/v2/" + strings.Repeat("a", 256) + "/manifests/x":   fsm.ErrNameInvalid,
-		"/v2/" + strings.Repeat("a/", 600) + "a/manifests/x": fsm.ErrNameInvalid,
-		"/v2/a/manifests/.hidden":                            fsm.ErrTagInvalid,
-		"/v2/a/manifests/%2e%2e":                             fsm.ErrTagInvalid,
+		"/v2/A/tags/list":              oci.ErrNameInvalid,
+		"/v2/a/../b/tags/list":         oci.ErrNameInvalid,
+		"/v2/../tags/list":             oci.ErrNameInvalid,
+		"/v2/./a/tags/list":            oci.ErrNameInvalid,
+		"/v2/%41/tags/list":            oci.ErrNameInvalid,
+		"/v2/a%2F%2e%2e%2Fb/tags/list": oci.ErrNameInvalid,
+		"/v2/a%25252Fb/tags/list":      oci.ErrNameInvalid,
+		"/v2/a/manifests/%zz":          oci.ErrTagInvalid,
+		"/v2/a.../manifests/x":         oci.ErrNameInvalid,
+		"/v2/a b/manifests/x":          oci.ErrNameInvalid,
+		"/v2/" + strings.Repeat("a", 256) + "/manifests/x":   oci.ErrNameInvalid,
+		"/v2/" + strings.Repeat("a/", 600) + "a/manifests/x": oci.ErrNameInvalid,
+		"/v2/a/manifests/.hidden":                            oci.ErrTagInvalid,
+		"/v2/a/manifests/%2e%2e":                             oci.ErrTagInvalid,
 		"/v2/a/manifests/x%2Fy":                              ErrNoEndpoint,
-		"/v2/a/manifests/" + strings.Repeat("t", 129):        fsm.ErrTagInvalid,
+		"/v2/a/manifests/" + strings.Repeat("t", 129):        oci.ErrTagInvalid,
 		"/v2/a/manifests/":                                   ErrNoEndpoint,
-		"/v2/a/manifests/sha256:short":                       fsm.ErrDigestInvalid,
-		"/v2/a/blobs/latest":                                 fsm.ErrDigestInvalid,
-		"/v2/a/blobs/md5:d41d8cd98f00b204e9800998ecf8427e":   fsm.ErrDigestInvalid,
-		"/v2/a/blobs/" + strings.ToUpper(someDigest):         fsm.ErrDigestInvalid,
-		"/v2/a/referrers/x":                                  fsm.ErrDigestInvalid,
+		"/v2/a/manifests/sha256:short":                       oci.ErrDigestInvalid,
+		"/v2/a/blobs/latest":                                 oci.ErrDigestInvalid,
+		"/v2/a/blobs/md5:d41d8cd98f00b204e9800998ecf8427e":   oci.ErrDigestInvalid,
+		"/v2/a/blobs/" + strings.ToUpper(someDigest):         oci.ErrDigestInvalid,
+		"/v2/a/referrers/x":                                  oci.ErrDigestInvalid,
 	} {
 		if rt, err := parseRoute(path); !errors.Is(err, want) {
 			t.Errorf("%s: got %+v, %v, want %v", path, rt, err, want)
@@ -127,7 +127,7 @@ func FuzzParseRoute(f *testing.F) {
 			return
 		}
 		if rt.kind != kindRoot && rt.kind != kindCatalog {
-			if _, err := fsm.ParseRepo(string(rt.repo)); err != nil {
+			if _, err := oci.ParseRepo(string(rt.repo)); err != nil {
 				t.Fatalf("%q has the repository %q", path, rt.repo)
 			}
 		}

@@ -8,14 +8,14 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // tagList is the response body of /v2/NAME/tags/list.
 type tagList struct {
-	Name fsm.Repo  `json:"name"`
-	Tags []fsm.Tag `json:"tags"`
+	Name oci.Repo  `json:"name"`
+	Tags []oci.Tag `json:"tags"`
 	// Manifest has the digests of untagged images as its keys. Google's registries use the same field.
 	Manifest map[digest.Digest]untaggedImage `json:"manifest,omitzero"`
 	// Withheld is set instead of Manifest if the caller may not list untagged images.
@@ -58,8 +58,8 @@ func (h *base) getTags(
 
 // getUntagged lists a repository's untagged images instead of its tags. These include deleted and replaced images, so
 // the list is omitted unless the caller may push. A page may be empty even though another one follows.
-func (h *base) getUntagged(repo fsm.Repo, s *access.Session, p page) (tagList, string, error) {
-	list := tagList{Name: repo, Tags: []fsm.Tag{}}
+func (h *base) getUntagged(repo oci.Repo, s *access.Session, p page) (tagList, string, error) {
+	list := tagList{Name: repo, Tags: []oci.Tag{}}
 	if !s.MayPush(repo) {
 		list.Withheld = true
 		return list, "", nil
@@ -90,8 +90,8 @@ func (h *base) getUntagged(repo fsm.Repo, s *access.Session, p page) (tagList, s
 
 // localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page
 // follows, it returns more than p.n tags.
-func (h *base) localTags(repo fsm.Repo, s *access.Session, p page) ([]fsm.Tag, error) {
-	visible := []fsm.Tag{}
+func (h *base) localTags(repo oci.Repo, s *access.Session, p page) ([]oci.Tag, error) {
+	visible := []oci.Tag{}
 	after := p.after
 
 	for {

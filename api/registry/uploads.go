@@ -15,8 +15,8 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/blobsync"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // uploads holds the handlers for the paths under /v2/NAME/blobs/uploads/.
@@ -79,7 +79,7 @@ func (h *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 // digestParameter parses the named query parameter as a digest.
 func digestParameter(r *http.Request, name string) (digest.Digest, error) {
-	return fsm.ParseDigest(request.Unescape(r.URL.Query().Get(name)))
+	return oci.ParseDigest(request.Unescape(r.URL.Query().Get(name)))
 }
 
 // uploadHandler serves a request for an existing upload session.
@@ -99,7 +99,7 @@ func (h *uploads) withUpload(serve uploadHandler) handler {
 
 // describe sets the headers that tell the client the upload's URL and which bytes have arrived. As in other registries,
 // the range of an empty upload is 0-0.
-func (h *uploads) describe(w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload) {
+func (h *uploads) describe(w http.ResponseWriter, r *http.Request, repo oci.Repo, up images.Upload) {
 	rt := route{kind: kindUpload, repo: repo, owner: h.node.ID, upload: up.ID()}
 	lastByte := max(up.Size()-1, 0)
 
@@ -258,7 +258,7 @@ func (b *rangeBody) Read(p []byte) (int, error) {
 // explainOffset handles a chunk that didn't start at the end of its upload: it turns blobsync.ErrOffset into a response
 // that tells the client where to continue. It returns other errors unchanged.
 func (h *uploads) explainOffset(
-	w http.ResponseWriter, r *http.Request, repo fsm.Repo, up images.Upload, err error,
+	w http.ResponseWriter, r *http.Request, repo oci.Repo, up images.Upload, err error,
 ) error {
 	if !errors.Is(err, blobsync.ErrOffset) {
 		return err

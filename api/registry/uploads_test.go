@@ -17,6 +17,7 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
@@ -409,7 +410,7 @@ func TestUploadOnFullDisk(t *testing.T) {
 		content := []byte("before")
 		d := f.PushBlob(n, "a", content)
 		loc := f.Begin(n, "a", "")
-		f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		f.Want(f.Do("PATCH", loc, []byte("some ")), 202, "")
 		full, err := store.Open(store.Config{Dir: n.Dir, Space: disk.NewSpace(n.Dir, disk.Reserve{Bytes: 1 << 60}, nil)})
 		f.Must(full, err)
@@ -424,7 +425,7 @@ func TestUploadOnFullDisk(t *testing.T) {
 				t.Errorf("%s %s: %s", c.method, c.path, got.Content)
 			}
 		}
-		f.Want(f.Do("PUT", "/v2/a/manifests/2", apitest.EmptyIndex(), "Content-Type: "+fsm.TypeOCIIndex), 408,
+		f.Want(f.Do("PUT", "/v2/a/manifests/2", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 408,
 			apierr.Unavailable)
 		tags := fmt.Sprintf(`{"repository":"a","digest":%q,"tags":["2"]}`, digest.FromBytes(apitest.EmptyIndex()))
 		f.Want(f.Do("POST", "/api/v1/tag/set?repository=a", tags), 408, apierr.Unavailable)

@@ -8,9 +8,9 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/blobsync"
-	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // This file hides the difference between ordinary and mirrored repositories from the handlers. Reads of an ordinary
@@ -78,8 +78,8 @@ func (h *base) openBlob(ctx context.Context, blob model.Blob, ranges bool) (*blo
 
 // remoteList holds the entries that an upstream registry contributes to a listing of a mirrored repository.
 type remoteList struct {
-	tags      []fsm.Tag
-	referrers []fsm.Descriptor
+	tags      []oci.Tag
+	referrers []oci.Descriptor
 	known     bool  // the repository exists at the upstream
 	err       error // why the upstream's entries couldn't be fetched
 }

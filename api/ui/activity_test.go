@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -28,7 +28,7 @@ func TestPageOfActivity(t *testing.T) {
 			for _, tag := range tags {
 				f.Do("POST", "/v2/"+repo+"/blobs/uploads/?digest="+apitest.DigestOf([]byte("{}")), []byte("{}"), as)
 				f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/"+tag, apitest.Image("", []byte("{}")), as,
-					"Content-Type: "+fsm.TypeOCIManifest)
+					"Content-Type: "+oci.TypeOCIManifest)
 			}
 		}
 		push(f.Nodes[0], "team/app", "1.0")

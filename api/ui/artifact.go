@@ -20,6 +20,7 @@ import (
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // filePath is the prefix of download URLs, which have the form /-/file/REPOSITORY@MANIFEST_DIGEST?layer=INDEX.
@@ -28,7 +29,7 @@ const filePath = "/-/file/"
 // artifact lists the files of an artifact, and shows the contents of those that Pier can read, such as scan reports and
 // SBOMs. The argument from is the index of the first finding or package to show.
 func (im imageViews) artifact(
-	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, manifest inspect.Manifest, from int,
+	ctx context.Context, repo oci.Repo, info fsm.ManifestInfo, manifest inspect.Manifest, from int,
 ) *html.Artifact {
 	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
 	for i, layer := range manifest.Layers[:min(len(manifest.Layers), maxRows)] {
@@ -54,7 +55,7 @@ func (im imageViews) artifact(
 
 // fileName returns the name under which a layer is listed and downloaded: its title annotation without any directories,
 // or else NAME-VERSION.tgz for a Helm chart, or else its short digest.
-func (im imageViews) fileName(ctx context.Context, repo fsm.Repo, layers []fsm.Descriptor, index int) string {
+func (im imageViews) fileName(ctx context.Context, repo oci.Repo, layers []oci.Descriptor, index int) string {
 	layer := layers[index]
 	if name := inspect.FileName(layer); name != "" {
 		return apierr.OneLine(name)
@@ -78,11 +79,11 @@ func (im imageViews) fileName(ctx context.Context, repo fsm.Repo, layers []fsm.D
 	}
 }
 
-func isChartArchive(layer fsm.Descriptor) bool { return layer.MediaType == report.ChartType }
+func isChartArchive(layer oci.Descriptor) bool { return layer.MediaType == report.ChartType }
 
 // chartFileName names a chart's archive after its Chart.yaml. It returns "" if the archive can't be read in time, or
 // has no usable name.
-func (im imageViews) chartFileName(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) string {
+func (im imageViews) chartFileName(ctx context.Context, repo oci.Repo, layer oci.Descriptor) string {
 	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
 	defer cancel()
 
@@ -123,7 +124,7 @@ func (p fileDownloads) serve(w http.ResponseWriter, r *http.Request) error {
 }
 
 // download sends the layer that the URL names. The caller must have checked that the visitor may pull from repo.
-func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *access.Session, repo fsm.Repo) error {
+func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *access.Session, repo oci.Repo) error {
 	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
 		return err
 	}

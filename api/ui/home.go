@@ -8,7 +8,7 @@ import (
 	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/html"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxFound is the maximum number of tags in the results of a search.
@@ -99,7 +99,7 @@ func (p homePage) welcome(r *http.Request, s *access.Session) (html.Body, error)
 	// The example commands need a repository name that this visitor can push to.
 	for _, prefix := range s.PullPrefixes() {
 		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
-			repo, err := fsm.ParseRepo(name)
+			repo, err := oci.ParseRepo(name)
 			if err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
 				page.Repository = name
 			}

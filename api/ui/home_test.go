@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/api/ui"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -68,7 +69,7 @@ func TestHomeKeepsMirroredRegistriesApart(t *testing.T) {
 		root := logIn(f, f.Nodes[0], "root")
 
 		upstream := f.Serve(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", fsm.TypeOCIIndex)
+			w.Header().Set("Content-Type", oci.TypeOCIIndex)
 			w.Header().Set("Docker-Content-Digest", apitest.DigestOf(apitest.EmptyIndex()))
 			_, _ = w.Write(apitest.EmptyIndex())
 		})}, f.Listen()).Address()
@@ -135,7 +136,7 @@ func TestLongListsOfRepositories(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		push := func(repo string) {
-			f.Want(f.Do("PUT", "/v2/"+repo+"/manifests/1", apitest.EmptyIndex(), "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+			f.Want(f.Do("PUT", "/v2/"+repo+"/manifests/1", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
 
 		for i := range ui.PageRows + 1 {

@@ -16,6 +16,7 @@ import (
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 const (
@@ -33,7 +34,7 @@ type imageViews struct {
 	gate       *images.Gate
 	signatures *images.Signatures
 	reports    *report.Reader
-	isMirrored func(fsm.Repo) bool
+	isMirrored func(oci.Repo) bool
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
@@ -104,7 +105,7 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 	if ref.digest != "" {
 		// An imported image is as old as its oldest tag.
 		for _, name := range page.Aliases {
-			if tag, ok := im.catalog.Tag(ref.repo, fsm.Tag(name)); ok && tag.Pushed.Before(page.Pushed) {
+			if tag, ok := im.catalog.Tag(ref.repo, oci.Tag(name)); ok && tag.Pushed.Before(page.Pushed) {
 				page.Pushed = tag.Pushed
 			}
 		}
@@ -125,7 +126,7 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 // addContents adds the image's contents and attachments to the page. For a multi-platform index, the page shows only
 // the selected platform.
 func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.Image, info fsm.ManifestInfo) {
-	repo := fsm.Repo(page.Repository)
+	repo := oci.Repo(page.Repository)
 	manifest := im.inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)
 
 	page.Kind = html.Kind(manifest.Kind())
@@ -147,7 +148,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
-	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: fsm.Tag(page.Name), Digest: info.Digest})
+	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest})
 	if page.Kind == html.KindImage {
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
@@ -162,7 +163,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 }
 
 // referenceTo returns ":TAG" with the most specific tag of an image, or "@DIGEST" if the image has no tag.
-func (im imageViews) referenceTo(repo fsm.Repo, d digest.Digest) string {
+func (im imageViews) referenceTo(repo oci.Repo, d digest.Digest) string {
 	if names := im.catalog.Names(repo, d); len(names) > 0 {
 		return ":" + names[0]
 	}
@@ -170,7 +171,7 @@ func (im imageViews) referenceTo(repo fsm.Repo, d digest.Digest) string {
 }
 
 // description returns the description of a repository, shortened for its page.
-func (im imageViews) description(ctx context.Context, repo fsm.Repo) string {
+func (im imageViews) description(ctx context.Context, repo oci.Repo) string {
 	text := im.catalog.Description(ctx, repo)
 	if runes := []rune(text); len(runes) > maxDescription {
 		return string(runes[:maxDescription]) + "…"

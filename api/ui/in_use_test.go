@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -39,8 +39,8 @@ func TestRemovingAnAccountWarnsAboutItsList(t *testing.T) {
 			Owner:     "alice",
 			Time:      time.Now(),
 			Images:    []string{"team/app:1"},
-			Resolve:   func(repo fsm.Repo) fsm.Repo { return repo },
-			MayReport: func(fsm.Repo) bool { return true },
+			Resolve:   func(repo oci.Repo) oci.Repo { return repo },
+			MayReport: func(oci.Repo) bool { return true },
 		})
 		f.Must(nil, err)
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -17,10 +18,10 @@ func TestRepositoryPageWithLargeTrash(t *testing.T) {
 		f.User("root", "admin:**")
 		root := logIn(f, n, "root")
 
-		push := fsm.PutManifest{Repo: "team/app", Digest: d, MediaType: fsm.TypeOCIManifest, Body: body}
+		push := fsm.PutManifest{Repo: "team/app", Digest: d, MediaType: oci.TypeOCIManifest, Body: body}
 		deletion := fsm.DeleteTags{Repo: "team/app"}
 		for i := range 1001 {
-			tag := fsm.Tag(fmt.Sprintf("build-%04d", i))
+			tag := oci.Tag(fmt.Sprintf("build-%04d", i))
 			push.Tags = append(push.Tags, tag)
 			deletion.Tags = append(deletion.Tags, fsm.TagAt{Tag: tag, Digest: d})
 		}

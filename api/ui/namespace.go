@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -37,9 +38,9 @@ func (p namespacePage) show(r *http.Request, s *access.Session) (html.Body, erro
 
 // sampleRepository returns a repository of the namespace that the visitor may pull. Only owners see a namespace
 // without one, and any name will do for them.
-func (p namespacePage) sampleRepository(ctx context.Context, s *access.Session) fsm.Repo {
-	sample := fsm.Repo(p.name + "/a")
-	_ = s.EachRepository(ctx, string(p.name.Pattern()), "", func(repo fsm.Repo) (bool, error) {
+func (p namespacePage) sampleRepository(ctx context.Context, s *access.Session) oci.Repo {
+	sample := oci.Repo(p.name + "/a")
+	_ = s.EachRepository(ctx, string(p.name.Pattern()), "", func(repo oci.Repo) (bool, error) {
 		sample = repo
 		return false, nil
 	})
@@ -48,7 +49,7 @@ func (p namespacePage) sampleRepository(ctx context.Context, s *access.Session) 
 
 // coveringPatterns returns the patterns of policies and owners that cover the whole namespace.
 func (p namespacePage) coveringPatterns() []string {
-	return fsm.PatternsOf(fsm.Repo(p.name.Pattern()))
+	return fsm.PatternsOf(oci.Repo(p.name.Pattern()))
 }
 
 // includes reports whether an object that belongs to the given namespace belongs on this page.

@@ -13,6 +13,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/image"
 )
@@ -100,7 +101,7 @@ func fillRepository(f *apitest.Fixture, repo string) {
 	for i := range imagesPerRepository {
 		tag := strconv.Itoa(i)
 		subject := notedImage(tag)
-		commands = append(commands, putCommand(repo, subject, fsm.Tag(tag)))
+		commands = append(commands, putCommand(repo, subject, oci.Tag(tag)))
 		if i < imagesPerRepository-reportsPerRepository {
 			continue
 		}
@@ -129,9 +130,9 @@ func notedImage(note string) image.Blob {
 	return image.Manifest{Config: image.Describe(imageConfig, []byte("{}")), Annotations: image.Note(note)}.Build()
 }
 
-func putCommand(repo string, manifest image.Blob, tags ...fsm.Tag) fsm.Command {
+func putCommand(repo string, manifest image.Blob, tags ...oci.Tag) fsm.Command {
 	return fsm.PutManifest{
-		Repo: fsm.Repo(repo), Digest: manifest.Digest, MediaType: manifest.MediaType, Body: manifest.Body, Tags: tags,
+		Repo: oci.Repo(repo), Digest: manifest.Digest, MediaType: manifest.MediaType, Body: manifest.Body, Tags: tags,
 	}
 }
 

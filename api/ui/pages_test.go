@@ -18,6 +18,7 @@ import (
 	"pier/api/ui"
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -64,16 +65,16 @@ func TestPagesOfImages(t *testing.T) {
 			`"},{"created_by":"USER 1","empty_layer":true}]}`
 		old := f.PushConfigured("team/app", "1.0", imageConfig, `{"os":"linux","architecture":"amd64"}`, "first layer")
 		f.Want(f.Do("PUT", "/v2/team/app/manifests/latest", f.Do("GET", "/v2/team/app/manifests/1.0", nil).Content,
-			"Content-Type: "+fsm.TypeOCIManifest), 201, "")
+			"Content-Type: "+oci.TypeOCIManifest), 201, "")
 		d := f.PushConfigured("team/app", "1.1", imageConfig, config, "first layer")
 		f.Want(f.Do("PUT", "/v2/team/app/manifests/latest", f.Do("GET", "/v2/team/app/manifests/1.1", nil).Content,
-			"Content-Type: "+fsm.TypeOCIManifest), 201, "")
+			"Content-Type: "+oci.TypeOCIManifest), 201, "")
 		f.PushBlob(n, "team/app", []byte("{}"))
 		signature := apitest.Image(fmt.Sprintf(
 			`,"artifactType":"application/<b>sig","subject":{"mediaType":%q,"digest":%q,"size":%d}`,
-			fsm.TypeOCIManifest, d, len(f.Do("GET", "/v2/team/app/manifests/1.1", nil).Content)), []byte("{}"))
+			oci.TypeOCIManifest, d, len(f.Do("GET", "/v2/team/app/manifests/1.1", nil).Content)), []byte("{}"))
 		f.Want(f.Do("PUT", "/v2/team/app/manifests/"+digest.FromBytes(signature).String(), signature,
-			"Content-Type: "+fsm.TypeOCIManifest), 201, "")
+			"Content-Type: "+oci.TypeOCIManifest), 201, "")
 		f.PushConfigured("v2/taken", "1", imageConfig, "{}", "x")
 		f.PushConfigured("charts/web", "1.2.3", chartConfig, `{"name":"web"}`, "x")
 		f.PushConfigured("files/model", "3", "application/x.model", "{}", "x")
@@ -135,13 +136,13 @@ func TestListsReadLittle(t *testing.T) {
 			d, _ := f.PushImage(n, tag, "1", `,"annotations":{"for":"`+tag+`"}`)
 			signature := apitest.Image(`,"artifactType":"application/sig"`, []byte("x"))
 			f.PushBlob(n, tag, []byte("x"))
-			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/signature", signature, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
-			entry := image.NewBlob(fsm.TypeOCIManifest, signature)
+			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/signature", signature, "Content-Type: "+oci.TypeOCIManifest), 201, "")
+			entry := image.NewBlob(oci.TypeOCIManifest, signature)
 			entry.ArtifactType = "application/sig"
 			padding := image.Note(strings.Repeat("x", size))
 			list := image.Index{Manifests: image.Descriptors(entry), Annotations: padding}.Build().Body
 			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/"+strings.Replace(d.String(), ":", "-", 1), list,
-				"Content-Type: "+fsm.TypeOCIIndex), 201, "")
+				"Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
 		f.See(n, "/small", 200, "", `aria-label="Signature"`)
 		f.See(n, "/large", 200, "", `!aria-label="Signature"`)
@@ -193,8 +194,8 @@ func TestListsDoWithoutOtherNodes(t *testing.T) {
 			f.Must(n.Log.Propose(f.Context(),
 				fsm.LinkBlob{Repo: "app", Digest: digest.FromBytes(config), Size: int64(len(config)), Origin: "silent"}))
 			f.Must(n.Log.Propose(f.Context(), fsm.PutManifest{
-				Repo: "app", Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIManifest, Body: body,
-				Tags: []fsm.Tag{fsm.Tag(fmt.Sprint(i))},
+				Repo: "app", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIManifest, Body: body,
+				Tags: []oci.Tag{oci.Tag(fmt.Sprint(i))},
 			}))
 		}
 		for _, path := range []string{"/app", "/api/v1/tags?repository=app&platforms=true"} {

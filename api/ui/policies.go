@@ -14,6 +14,7 @@ import (
 	"pier/api/html"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -138,7 +139,7 @@ func (p policyPages) storedForm(r *http.Request, s *access.Session) (html.Policy
 		return html.PolicyForm{}, err
 	}
 
-	covering := fsm.PatternsOf(fsm.Repo(page.Pattern))
+	covering := fsm.PatternsOf(oci.Repo(page.Pattern))
 	for _, policy := range policies {
 		if policy.Pattern == page.Pattern && policy.Namespace == page.Namespace {
 			fillPolicyForm(&page, policy)

@@ -9,12 +9,13 @@ import (
 	"pier/api/access"
 	"pier/api/html"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // reference names a repository and, optionally, one of its images. It doesn't include the registry's host.
 type reference struct {
-	repo fsm.Repo
-	tag  fsm.Tag
+	repo oci.Repo
+	tag  oci.Tag
 	// digest may be abbreviated. imageViews.resolve looks up the full digest.
 	digest digest.Digest
 }
@@ -29,14 +30,14 @@ func parseReference(name string) (reference, error) {
 	name, hash, hasDigest := strings.Cut(name, "@")
 	name, tag, hasTag := strings.Cut(name, ":")
 
-	repo, err := fsm.ParseRepo(name)
+	repo, err := oci.ParseRepo(name)
 	if err != nil {
 		return reference{}, err
 	}
 	ref := reference{repo: repo}
 
 	if hasTag {
-		ref.tag, err = fsm.ParseTag(tag)
+		ref.tag, err = oci.ParseTag(tag)
 		if err != nil {
 			return reference{}, err
 		}

@@ -10,9 +10,9 @@ import (
 
 	"pier/api/admin"
 	"pier/api/html"
-	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 const (
@@ -25,12 +25,12 @@ const (
 )
 
 // listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
-func (im imageViews) listedScan(repo fsm.Repo, d digest.Digest) *html.Reports {
+func (im imageViews) listedScan(repo oci.Repo, d digest.Digest) *html.Reports {
 	return reportsOf(repo, report.Combine(im.reports.Cached(repo, d)))
 }
 
 // attachments lists the attachments of an image, without those of other platforms than the selected one, if any.
-func (im imageViews) attachments(repo fsm.Repo, d, platform digest.Digest) (rows []html.Attachment, more bool) {
+func (im imageViews) attachments(repo oci.Repo, d, platform digest.Digest) (rows []html.Attachment, more bool) {
 	attachments, more := im.inspector.Attachments(repo, d)
 	for _, a := range attachments {
 		if platform != "" && a.Platform != "" && !a.AppliesTo(platform) {
@@ -48,7 +48,7 @@ func (im imageViews) attachments(repo fsm.Repo, d, platform digest.Digest) (rows
 // imageReports returns the findings and the documents of an image, or of one platform of an index. It previews the
 // findings, unless the query's parameter "from" asks for a full page of them.
 func (im imageViews) imageReports(
-	ctx context.Context, query url.Values, repo fsm.Repo, d digest.Digest, platform inspect.PlatformImage,
+	ctx context.Context, query url.Values, repo oci.Repo, d digest.Digest, platform inspect.PlatformImage,
 ) *html.Reports {
 	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform.Digest)
 	view := reportsOf(repo, summary)
@@ -84,7 +84,7 @@ func (im imageViews) imageReports(
 }
 
 // reportsOf converts the counts of a summary for display, together with what they don't cover.
-func reportsOf(repo fsm.Repo, summary report.Summary) *html.Reports {
+func reportsOf(repo oci.Repo, summary report.Summary) *html.Reports {
 	view := &html.Reports{
 		Repository: string(repo),
 		Pending:    summary.IsPending(),
@@ -120,7 +120,7 @@ func severityCountsOf(counts report.Counts) []html.SeverityCount {
 }
 
 // originOf returns a document that says only where it comes from.
-func originOf(repo fsm.Repo, attached *report.Attached) *html.Document {
+func originOf(repo oci.Repo, attached *report.Attached) *html.Document {
 	return &html.Document{
 		Repository: string(repo),
 		Digest:     attached.Manifest.String(),
@@ -135,7 +135,7 @@ func originOf(repo fsm.Repo, attached *report.Attached) *html.Document {
 
 // documentOf converts a report for display, with up to limit findings and packages starting at the index from. It
 // returns nil if attached is nil.
-func documentOf(repo fsm.Repo, attached *report.Attached, from, limit int) *html.Document {
+func documentOf(repo oci.Repo, attached *report.Attached, from, limit int) *html.Document {
 	if attached == nil {
 		return nil
 	}

@@ -12,8 +12,8 @@ import (
 
 	"pier/api/client"
 	"pier/api/html"
-	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -120,7 +120,7 @@ func TestReportsOfAnIndex(t *testing.T) {
 		}
 		entries := []v1.Descriptor{entry(amd, "linux", "amd64"), entry(arm, "linux", "arm64"), attestation}
 		index := image.Index{Manifests: entries}.Build().Body
-		f.Want(f.Do("PUT", "/v2/app/manifests/both", index, "Content-Type: "+fsm.TypeOCIIndex), 201, "")
+		f.Want(f.Do("PUT", "/v2/app/manifests/both", index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 
 		f.See(n, "/app:both", 200, "", "https://git.lan/app", "c0ffee", "Not scanned")
 		f.See(n, "/app:both?platform=linux/arm64", 200, "", "CVE-2026-1234", "!c0ffee")
@@ -193,7 +193,7 @@ func TestReportOfAnotherRepository(t *testing.T) {
 		body := bytes.Replace(f.Do("GET", "/v2/secret/manifests/1", nil).Content, []byte(`"annotations"`),
 			[]byte(`"urls":["https://example.com/a"],"annotations"`), 1)
 		f.PushBlob(n, "other", []byte("{}"))
-		f.Want(f.Do("PUT", "/v2/other/manifests/1", body, "Content-Type: "+fsm.TypeOCIManifest), 201, "")
+		f.Want(f.Do("PUT", "/v2/other/manifests/1", body, "Content-Type: "+oci.TypeOCIManifest), 201, "")
 		f.See(n, "/other:1", 200, "", "!CVE-2026-1234")
 		f.See(n, "/-/file/other@"+apitest.DigestOf(body)+"?layer=0", 404, "")
 	})

@@ -16,6 +16,7 @@ import (
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -59,7 +60,7 @@ func (p repositoryPages) named(r *http.Request, s *access.Session) (html.Body, e
 }
 
 // checkVisible returns an error unless the visitor may pull from the repository and the repository exists.
-func (p repositoryPages) checkVisible(s *access.Session, repo fsm.Repo) error {
+func (p repositoryPages) checkVisible(s *access.Session, repo oci.Repo) error {
 	if err := s.Also(access.Pull, repo); err != nil {
 		return err
 	}
@@ -69,8 +70,8 @@ func (p repositoryPages) checkVisible(s *access.Session, repo fsm.Repo) error {
 }
 
 // hasBelow reports whether the visitor can see any repository nested under name, such as team/app under team.
-func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool) {
-	_ = s.EachRepository(ctx, string(name)+"/**", "", func(fsm.Repo) (bool, error) {
+func hasBelow(ctx context.Context, s *access.Session, name oci.Repo) (found bool) {
+	_ = s.EachRepository(ctx, string(name)+"/**", "", func(oci.Repo) (bool, error) {
 		found = true
 		return false, nil
 	})
@@ -78,7 +79,7 @@ func hasBelow(ctx context.Context, s *access.Session, name fsm.Repo) (found bool
 }
 
 // repository shows one tab of a repository's page.
-func (p repositoryPages) repository(r *http.Request, s *access.Session, repo fsm.Repo) (html.Body, error) {
+func (p repositoryPages) repository(r *http.Request, s *access.Session, repo oci.Repo) (html.Body, error) {
 	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
 	if s.Stale == nil {
 		p.admin.Repositories.Pulls.Gather(r.Context())
@@ -142,7 +143,7 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 		return err
 	}
 
-	_, rules, err := p.state.PoliciesOf(fsm.Repo(page.Name))
+	_, rules, err := p.state.PoliciesOf(oci.Repo(page.Name))
 	if err != nil {
 		return err
 	}
@@ -153,7 +154,7 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 	isOlderPage := r.URL.Query().Get("after") != ""
 	p.addImages(ctx, page, tags, isOlderPage)
 
-	isMutable := func(name string) bool { return !rules.IsImmutable(fsm.Tag(name)) }
+	isMutable := func(name string) bool { return !rules.IsImmutable(oci.Tag(name)) }
 	for i, row := range page.Tags {
 		page.Tags[i].Immutable = slices.DeleteFunc(row.Names(), isMutable)
 	}
@@ -163,7 +164,7 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 // addImages adds one row to the page for each distinct image among tags. When the visitor pages through older tags,
 // addImages skips images that also have a newer tag, because those have already been listed.
 func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []fsm.TagInfo, isOlderPage bool) {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 	shown := map[digest.Digest]bool{}
 
 	for _, tag := range tags {
@@ -189,7 +190,7 @@ func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []
 // rows returns the tags for one page, in the order that the visitor asked for. It also sets the pagination fields of
 // page.
 func (p repositoryPages) rows(r *http.Request, s *access.Session, page *html.Tags) ([]fsm.TagInfo, error) {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 	query := r.URL.Query()
 	order := images.TagOrder(query.Get("sort"))
 
@@ -223,7 +224,7 @@ func (p repositoryPages) rows(r *http.Request, s *access.Session, page *html.Tag
 
 // sortedRows returns one page of a sorted list of tags, starting at the row with the index from.
 func (p repositoryPages) sortedRows(page *html.Tags, order images.TagOrder, from int) ([]fsm.TagInfo, error) {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 	names, truncated, err := p.catalog.SortedTags(repo, page.Filter, order)
 	if err != nil {
 		return nil, err
@@ -243,7 +244,7 @@ func (p repositoryPages) sortedRows(page *html.Tags, order images.TagOrder, from
 
 // rowsByName returns one page of the tags in name order. last is the last tag of the previous page, if there is one.
 func (p repositoryPages) rowsByName(page *html.Tags, last string) ([]fsm.TagInfo, error) {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 	names, more, err := p.catalog.TagsByName(repo, page.Filter, last, PageRows)
 	if err != nil {
 		return nil, err
@@ -259,7 +260,7 @@ func (p repositoryPages) rowsByName(page *html.Tags, last string) ([]fsm.TagInfo
 }
 
 // describeTags looks tags up by name, and skips those that were deleted in the meantime.
-func (p repositoryPages) describeTags(repo fsm.Repo, names []fsm.Tag) []fsm.TagInfo {
+func (p repositoryPages) describeTags(repo oci.Repo, names []oci.Tag) []fsm.TagInfo {
 	var tags []fsm.TagInfo
 	for _, name := range names {
 		if tag, ok := p.catalog.Tag(repo, name); ok {
@@ -270,7 +271,7 @@ func (p repositoryPages) describeTags(repo fsm.Repo, names []fsm.Tag) []fsm.TagI
 }
 
 // policy returns the combined rules of the policies that match a repository.
-func (p repositoryPages) policy(s *access.Session, repo fsm.Repo) (html.Policy, error) {
+func (p repositoryPages) policy(s *access.Session, repo oci.Repo) (html.Policy, error) {
 	_, rules, err := p.state.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err

@@ -14,6 +14,7 @@ import (
 	"pier/api/html"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // repositoryForms handles the forms that change repositories and their tags.
@@ -39,7 +40,7 @@ func (p repositoryForms) route() {
 // needsOnRepository requires a permission on the repository that is named in the "repository" query parameter.
 func needsOnRepository(need access.Need) permission {
 	return func(r *http.Request) (access.Permission, error) {
-		repo, err := fsm.ParseRepo(r.URL.Query().Get("repository"))
+		repo, err := oci.ParseRepo(r.URL.Query().Get("repository"))
 		if err != nil {
 			return access.Permission{Need: access.Catalog}, err
 		}
@@ -54,12 +55,12 @@ func (p repositoryForms) selection(query url.Values, limit int) (html.Confirmati
 
 	selected := query["image"]
 	for _, image := range selected[:min(limit, len(selected))] {
-		d, err := fsm.ParseDigest(image)
+		d, err := oci.ParseDigest(image)
 		if err != nil {
 			return html.Confirmation{}, err
 		}
 
-		tags := p.catalog.Names(fsm.Repo(repo), d)
+		tags := p.catalog.Names(oci.Repo(repo), d)
 		page.Images = append(page.Images, html.Selected{Digest: image, Tags: tags})
 	}
 	return page, nil
@@ -164,7 +165,7 @@ func parsePurge(form url.Values) client.PurgeRequest {
 
 func (p repositoryForms) purgedNotice(form url.Values, req client.PurgeRequest, result client.Collected) html.Notice {
 	// Purging the last image also removes the repository, so the visitor can't return to its page.
-	if _, err := p.state.RepoInfo(fsm.Repo(req.Repository)); err != nil {
+	if _, err := p.state.RepoInfo(oci.Repo(req.Repository)); err != nil {
 		form.Set("to", "/")
 	}
 

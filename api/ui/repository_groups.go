@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"pier/api/html"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -87,7 +87,7 @@ func (l *repositoryList) addGroups(ctx context.Context, entries []*listEntry) er
 		}
 
 		if namespace := pattern.Namespace(group.name); namespace != "" {
-			shown.Quotas, err = l.quotasOn(l.session, fsm.Repo(group.members[0].name), string(namespace.Pattern()))
+			shown.Quotas, err = l.quotasOn(l.session, oci.Repo(group.members[0].name), string(namespace.Pattern()))
 			if err != nil {
 				return err
 			}

@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/report"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -153,12 +154,12 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 }
 
 // matchingNames returns the repositories that the visitor may pull, and whose names contain the view's text.
-func (l *repositoryList) matchingNames(ctx context.Context, namespace pattern.Namespace) ([]fsm.Repo, error) {
+func (l *repositoryList) matchingNames(ctx context.Context, namespace pattern.Namespace) ([]oci.Repo, error) {
 	search := strings.ToLower(l.page.View.Search)
 	filter := strings.ToLower(l.page.View.Filter)
 
-	var names []fsm.Repo
-	err := l.session.EachRepository(ctx, string(namespace.Pattern()), "", func(name fsm.Repo) (bool, error) {
+	var names []oci.Repo
+	err := l.session.EachRepository(ctx, string(namespace.Pattern()), "", func(name oci.Repo) (bool, error) {
 		if strings.Contains(string(name), search) && strings.Contains(string(name), filter) {
 			names = append(names, name)
 		}
@@ -183,9 +184,9 @@ func (l *repositoryList) entry(repo fsm.ListedRepo) *listEntry {
 // addCounts fills in the image counts of the entries, and subtracts the attachment tags from their tag counts. It may
 // wait for the overview, so it holds no slot of Scans.
 func (l *repositoryList) addCounts(ctx context.Context, entries []*listEntry) error {
-	names := make([]fsm.Repo, len(entries))
+	names := make([]oci.Repo, len(entries))
 	for i, entry := range entries {
-		names[i] = fsm.Repo(entry.name)
+		names[i] = oci.Repo(entry.name)
 	}
 
 	findings, err := l.cfg.Images.Overview.ViewOf(ctx, l.session, names)
@@ -276,7 +277,7 @@ func (l *repositoryList) paginate(entries []*listEntry, size int) []*listEntry {
 func (l *repositoryList) rows(ctx context.Context, entries []*listEntry) ([]html.Repository, error) {
 	var rows []html.Repository
 	for _, entry := range entries {
-		repo := fsm.Repo(entry.name)
+		repo := oci.Repo(entry.name)
 		newest, _, err := l.catalog.NewestTags(repo, "", 1)
 		if err != nil {
 			// The repository was deleted after it was listed.

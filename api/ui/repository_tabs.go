@@ -13,6 +13,7 @@ import (
 	"pier/api/html"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -27,7 +28,7 @@ const (
 
 // addTab adds the content of the page's selected tab, if the visitor may see it.
 func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.Tags) error {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 
 	var err error
 	switch page.Tab {
@@ -48,13 +49,13 @@ func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.T
 
 // addHistory adds the recently deleted tags, and the history of the chosen tag or else of the recently moved ones.
 func (p repositoryPages) addHistory(s *access.Session, page *html.Tags, chosen string) error {
-	repo := fsm.Repo(page.Name)
+	repo := oci.Repo(page.Name)
 	if err := s.Also(access.Push, repo); err != nil {
 		return err
 	}
 
 	page.Filter = chosen
-	tags := []fsm.Tag{fsm.Tag(chosen)}
+	tags := []oci.Tag{oci.Tag(chosen)}
 	rows := longHistoryRows
 
 	var err error
@@ -79,7 +80,7 @@ func (p repositoryPages) addHistory(s *access.Session, page *html.Tags, chosen s
 }
 
 // rollbacks returns what `pier tag rollback` would do to each of the recently moved tags.
-func (p repositoryPages) rollbacks(s *access.Session, repo fsm.Repo) ([]html.Rollback, error) {
+func (p repositoryPages) rollbacks(s *access.Session, repo oci.Repo) ([]html.Rollback, error) {
 	tags, err := p.catalog.MovedTags(repo, maxMovedTags)
 	if err != nil {
 		return nil, err
@@ -113,7 +114,7 @@ func (p repositoryPages) rollbacks(s *access.Session, repo fsm.Repo) ([]html.Rol
 }
 
 // accessTo says who may access a repository. As on the Access page, owners see no grant from outside their namespaces.
-func (p repositoryPages) accessTo(s *access.Session, repo fsm.Repo) (html.RepositoryAccess, error) {
+func (p repositoryPages) accessTo(s *access.Session, repo oci.Repo) (html.RepositoryAccess, error) {
 	var view html.RepositoryAccess
 	if !s.Manages(string(repo)) {
 		return view, apierr.New(http.StatusForbidden, apierr.Denied,
@@ -149,7 +150,7 @@ func (p repositoryForms) saveTexts(w http.ResponseWriter, r *http.Request) error
 
 	response := apierr.From(err)
 	isWorthRetrying := response.Status == http.StatusBadRequest || response.Status > http.StatusInternalServerError
-	if !isWorthRetrying || name == "" || errors.Is(err, fsm.ErrNameInvalid) {
+	if !isWorthRetrying || name == "" || errors.Is(err, oci.ErrNameInvalid) {
 		return p.failForm(w, r, err)
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -96,7 +97,7 @@ func TestFormsOfARepository(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		d := pushVersions(f, "team/app", "1", "2", "3")
-		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: digest.Digest(d["2"]), Tags: []fsm.Tag{"latest"}})
+		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: digest.Digest(d["2"]), Tags: []oci.Tag{"latest"}})
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: []string{"v*"}}})
 		f.User("root", "admin:**")
 		f.User("alice", "push:team/**", "delete:team/**")

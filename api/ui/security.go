@@ -10,10 +10,10 @@ import (
 	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/html"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
+	"pier/internal/oci"
 )
 
 // maxSecurityTags is how many tags of an image the Security pages show.
@@ -132,7 +132,7 @@ func (p securityPages) row(image images.ListedImage) html.SecurityRow {
 		Failure:    image.Failure,
 	}
 
-	isAttachmentTag := func(name string) bool { return inspect.IsAttachmentTag(fsm.Tag(name)) }
+	isAttachmentTag := func(name string) bool { return inspect.IsAttachmentTag(oci.Tag(name)) }
 	if tags := slices.DeleteFunc(p.catalog.Names(image.Repo, image.Digest), isAttachmentTag); len(tags) > 0 {
 		row.Reference = ":" + tags[0]
 		row.OtherTags = tags[1:min(len(tags), maxSecurityTags)]

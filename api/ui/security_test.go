@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -249,7 +250,7 @@ func TestSecurityPageRetriesUnavailableReports(t *testing.T) {
 		artifact.Manifest.Subject = new(f.Describe("app", d))
 		f.Propose(fsm.LinkBlob{Repo: "app", Digest: digest.FromBytes(content), Size: int64(len(content))})
 		f.Propose(fsm.PutManifest{
-			Repo: "app", Digest: artifact.Digest(), MediaType: fsm.TypeOCIManifest, Body: artifact.Body(),
+			Repo: "app", Digest: artifact.Digest(), MediaType: oci.TypeOCIManifest, Body: artifact.Body(),
 		})
 		f.see("/-/security")
 		time.Sleep(20 * time.Second)

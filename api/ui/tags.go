@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // historyRows is the number of rows shown in a tag's history, and in a repository's list of recently deleted tags.
@@ -18,7 +19,7 @@ const historyRows = 6
 
 // tag returns the row for the image of a tag. The row is named after the image's most specific tag, which may differ
 // from the given tag. The remaining tags are listed as aliases.
-func (im imageViews) tag(ctx context.Context, repo fsm.Repo, tag fsm.TagInfo) html.Tag {
+func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) html.Tag {
 	row := html.Tag{
 		Repository: string(repo),
 		Name:       string(tag.Tag),
@@ -50,13 +51,13 @@ func (im imageViews) tag(ctx context.Context, repo fsm.Repo, tag fsm.TagInfo) ht
 }
 
 // kind returns the kind of content, which selects the icon and the pull command in a row of a list.
-func (im imageViews) kind(repo fsm.Repo, d digest.Digest) html.Kind {
+func (im imageViews) kind(repo oci.Repo, d digest.Digest) html.Kind {
 	return html.Kind(im.inspector.Manifest(repo, d, inspect.MaxListed).Kind())
 }
 
 // history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only
 // the latest change.
-func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag, n int) *html.History {
+func (im imageViews) history(s *access.Session, repo oci.Repo, tag oci.Tag, n int) *html.History {
 	moves, err := im.catalog.History(repo, tag, n+1)
 	if err != nil {
 		return nil
@@ -91,12 +92,12 @@ func (im imageViews) history(s *access.Session, repo fsm.Repo, tag fsm.Tag, n in
 }
 
 // mayTag reports whether the visitor can set tags now. The tags of a mirrored repository follow its upstream.
-func (im imageViews) mayTag(s *access.Session, repo fsm.Repo) bool {
+func (im imageViews) mayTag(s *access.Session, repo oci.Repo) bool {
 	return mayChange(s, repo) && !im.isMirrored(repo)
 }
 
 // mayChange reports whether the visitor can push to a repository now. The result is always false while the cluster has
 // no quorum.
-func mayChange(s *access.Session, repo fsm.Repo) bool {
+func mayChange(s *access.Session, repo oci.Repo) bool {
 	return s.Stale == nil && s.MayPush(repo)
 }

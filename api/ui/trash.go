@@ -11,8 +11,8 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // trashPage lists deleted tags, images and repositories, and lets visitors restore them or empty the trash.
@@ -66,14 +66,14 @@ func mayEmptyTrash(s *access.Session, pattern string) bool {
 		return s.IsAdmin()
 	}
 
-	repo, err := fsm.ParseRepo(pattern)
+	repo, err := oci.ParseRepo(pattern)
 	return err == nil && s.MayAdmin(repo)
 }
 
 // item returns the row for an entry in the trash, with the actions that the visitor may take.
 func (p trashPage) item(s *access.Session, deleted client.Deleted) html.TrashItem {
-	repo := fsm.Repo(deleted.Repository)
-	ref := images.Reference{Repo: repo, Tag: fsm.Tag(deleted.Tag), Digest: digest.Digest(deleted.Digest)}
+	repo := oci.Repo(deleted.Repository)
+	ref := images.Reference{Repo: repo, Tag: oci.Tag(deleted.Tag), Digest: digest.Digest(deleted.Digest)}
 	taken := p.catalog.IsTaken(ref)
 
 	// A repository whose name has been reused must be restored under a new name, which requires the delete permission.

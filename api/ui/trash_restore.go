@@ -13,8 +13,8 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
-	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/internal/units"
 )
 
@@ -49,7 +49,7 @@ func (p trashPage) deletedSince(
 // restorableTags returns the deleted tags that a form's filter selects, and separately those whose names are in use
 // again. It stops reading once it has more tags than one call can restore.
 func (p trashPage) restorableTags(
-	info *request.Info, r *http.Request, repo fsm.Repo,
+	info *request.Info, r *http.Request, repo oci.Repo,
 ) (tags []client.TagAt, taken []string, err error) {
 	req := client.ListRequest{Pattern: string(repo), Tag: cmp.Or(r.PostForm.Get("tags"), "*")}
 
@@ -60,7 +60,7 @@ func (p trashPage) restorableTags(
 		}
 
 		for _, entry := range page.Deleted {
-			if p.catalog.IsTaken(images.Reference{Repo: repo, Tag: fsm.Tag(entry.Tag)}) {
+			if p.catalog.IsTaken(images.Reference{Repo: repo, Tag: oci.Tag(entry.Tag)}) {
 				taken = append(taken, entry.Tag)
 			} else {
 				tags = append(tags, client.TagAt{Tag: entry.Tag, Digest: entry.Digest})
@@ -77,7 +77,7 @@ func (p trashPage) restorableTags(
 // restoreAll restores the tags of one repository that match the page's filter. It makes a single change, because a
 // request has a single line in the audit log.
 func (p trashPage) restoreAll(w http.ResponseWriter, r *http.Request) error {
-	repo, err := fsm.ParseRepo(r.PostForm.Get("repository"))
+	repo, err := oci.ParseRepo(r.PostForm.Get("repository"))
 	if err != nil {
 		return err
 	}

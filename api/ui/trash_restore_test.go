@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -40,13 +41,13 @@ func TestRestoreAllTags(t *testing.T) {
 		events, _, err := n.State.Events(0, 100)
 		f.Must(nil, err)
 
-		var restored []fsm.Tag
+		var restored []oci.Tag
 		for _, event := range events {
 			if event.Restored && event.Type == fsm.EventPushed {
 				restored = append(restored, event.Tag)
 			}
 		}
-		if want := []fsm.Tag{"pr-1", "pr-2"}; !slices.Equal(restored, want) {
+		if want := []oci.Tag{"pr-1", "pr-2"}; !slices.Equal(restored, want) {
 			t.Errorf("the events mark %v as restored, want %v", restored, want)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -81,13 +82,13 @@ func TestLongTrash(t *testing.T) {
 		d, _ := f.PushImage(n, "big/app", "1", "")
 		tags := fsm.RestoreManifest{Repo: "big/app", Digest: d}
 		for i := range 1500 {
-			tags.Tags = append(tags.Tags, fsm.Tag(fmt.Sprint("t", i)))
+			tags.Tags = append(tags.Tags, oci.Tag(fmt.Sprint("t", i)))
 		}
 		f.Must(n.Log.Propose(f.Context(), tags))
 		f.Must(n.Log.Propose(f.Context(), fsm.DeleteManifest{Repo: "big/app", Digest: d}))
 		want := 1 + len(tags.Tags)
 		for i := range 1200 {
-			repo := fsm.Repo(fmt.Sprint("big/", i))
+			repo := oci.Repo(fmt.Sprint("big/", i))
 			f.Must(n.Log.Propose(f.Context(), fsm.LinkBlob{Repo: repo, Digest: apitest.SomeDigest, Size: 1, Origin: n.ID}))
 			f.Must(n.Log.Propose(f.Context(), fsm.DeleteRepository{Repo: repo}))
 			want++

@@ -19,6 +19,7 @@ import (
 	"pier/images"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -329,7 +330,7 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *access.Session, err
 	}
 
 	// To a visitor, a URL with an invalid image name is simply a page that doesn't exist.
-	if errors.Is(err, fsm.ErrNameInvalid) || errors.Is(err, fsm.ErrTagInvalid) {
+	if errors.Is(err, oci.ErrNameInvalid) || errors.Is(err, oci.ErrTagInvalid) {
 		status = http.StatusNotFound
 	}
 

@@ -13,7 +13,7 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // upstreamPages lists and edits upstream registries. If an upstream has a scheduled sync, the visitor is offered the
@@ -178,7 +178,7 @@ func parseUpstream(form url.Values) client.UpstreamRequest {
 
 // isMirrored reports whether a repository is mirrored from an upstream. Pages don't offer pushes or rollbacks for
 // mirrored repositories.
-func (p *UI) isMirrored(repo fsm.Repo) bool {
+func (p *UI) isMirrored(repo oci.Repo) bool {
 	upstream, _ := p.admin.Repositories.Origin(repo)
 	return upstream != ""
 }

@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxTypeLength is the length of the longest valid media type (RFC 6838).
@@ -18,7 +19,7 @@ const maxTypeLength = 255
 // IsAttachmentTag reports whether a tag is named after a digest, like sha256-….sig. Clients use such tags to attach
 // signatures and other artifacts to an image. The rule is implemented in fsm.SubjectOfTag, because the state machine
 // needs it too.
-func IsAttachmentTag(tag fsm.Tag) bool {
+func IsAttachmentTag(tag oci.Tag) bool {
 	_, ok := fsm.SubjectOfTag(tag)
 	return ok
 }
@@ -42,7 +43,7 @@ var rolesBySuffix = map[string]TagRole{
 }
 
 // attachmentTags iterates over the roles and the targets of the tags that are named after the image d.
-func (r *Reader) attachmentTags(repo fsm.Repo, d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
+func (r *Reader) attachmentTags(repo oci.Repo, d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
 	return func(yield func(TagRole, digest.Digest) bool) {
 		for _, tag := range fsm.AttachedTags(d) {
 			target, err := r.state.ResolveTag(repo, tag)
@@ -54,7 +55,7 @@ func (r *Reader) attachmentTags(repo fsm.Repo, d digest.Digest) iter.Seq2[TagRol
 }
 
 // HasSubjectOf reports whether tag is an attachment tag whose image is in the repository.
-func (r *Reader) HasSubjectOf(repo fsm.Repo, tag fsm.Tag) bool {
+func (r *Reader) HasSubjectOf(repo oci.Repo, tag oci.Tag) bool {
 	subject, ok := fsm.SubjectOfTag(tag)
 	return ok && r.Has(repo, subject)
 }
@@ -106,7 +107,7 @@ var knownArtifacts = []struct{ keyword, kind, format string }{
 	{"sig", "Signature", ""},
 }
 
-func describeReferrer(referrer fsm.Descriptor) Attachment {
+func describeReferrer(referrer oci.Descriptor) Attachment {
 	artifactType := shortType(referrer.ArtifactType)
 	predicateType := shortType(referrer.Annotations["dev.sigstore.bundle.predicateType"])
 

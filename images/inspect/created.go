@@ -8,7 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxEntriesTried limits how many entries of an index Created tries to load.
@@ -17,7 +17,7 @@ const maxEntriesTried = 32
 // Source loads the parts of an image, from this registry or from elsewhere.
 type Source struct {
 	// Manifest loads a manifest that an index lists. It returns an error for a manifest that should be skipped.
-	Manifest func(context.Context, digest.Digest) (fsm.Parsed, error)
+	Manifest func(context.Context, digest.Digest) (oci.Parsed, error)
 	// Blob opens the configuration of an image.
 	Blob func(context.Context, digest.Digest) (io.ReadCloser, error)
 }
@@ -25,7 +25,7 @@ type Source struct {
 // Created returns when an image was built, according to its annotation or else its configuration. For an index without
 // the annotation, Created uses the time of the first entry that source can load. Created returns the zero time if the
 // image records no time, can't be read, or claims a time before 2000, as reproducible builds do.
-func Created(ctx context.Context, source Source, manifest fsm.Parsed) time.Time {
+func Created(ctx context.Context, source Source, manifest oci.Parsed) time.Time {
 	for range MaxDepth + 1 {
 		if created, ok := parseCreated(manifest.Annotations[v1.AnnotationCreated]); ok {
 			return created
@@ -62,16 +62,16 @@ func parseCreated(text string) (time.Time, bool) {
 }
 
 // firstEntry returns the first manifest of an index that can be loaded, or an empty manifest.
-func (s Source) firstEntry(ctx context.Context, index fsm.Parsed) fsm.Parsed {
+func (s Source) firstEntry(ctx context.Context, index oci.Parsed) oci.Parsed {
 	for _, entry := range index.Manifests[:min(len(index.Manifests), maxEntriesTried)] {
 		if manifest, err := s.Manifest(ctx, entry.Digest); err == nil {
 			return manifest
 		}
 	}
-	return fsm.Parsed{}
+	return oci.Parsed{}
 }
 
-func (s Source) createdByConfig(ctx context.Context, config fsm.Descriptor) time.Time {
+func (s Source) createdByConfig(ctx context.Context, config oci.Descriptor) time.Time {
 	if config.Size > MaxConfig {
 		return time.Time{}
 	}

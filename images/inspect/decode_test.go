@@ -15,6 +15,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 func expect[T any](t *testing.T, what string, got, want T) {
@@ -62,19 +63,19 @@ func TestCreated(t *testing.T) {
 	const annotated, configured = "2026-01-02T00:00:00Z", "2025-01-02T00:00:00Z"
 	never := time.Time{}.Format(time.RFC3339)
 
-	config := []fsm.Descriptor{{Digest: "config"}}
-	manifests := map[digest.Digest]fsm.Parsed{
+	config := []oci.Descriptor{{Digest: "config"}}
+	manifests := map[digest.Digest]oci.Parsed{
 		"image":        {Blobs: config},
 		"annotated":    {Blobs: config, Annotations: map[string]string{v1.AnnotationCreated: annotated}},
 		"reproducible": {Blobs: config, Annotations: map[string]string{v1.AnnotationCreated: "1970-01-01T00:00:00Z"}},
-		"huge":         {Blobs: []fsm.Descriptor{{Size: inspect.MaxConfig + 1}}},
-		"sparse":       {Manifests: []fsm.Descriptor{{Digest: "missing"}, {Digest: "image"}}},
-		"endless":      {Manifests: []fsm.Descriptor{{Digest: "endless"}}},
+		"huge":         {Blobs: []oci.Descriptor{{Size: inspect.MaxConfig + 1}}},
+		"sparse":       {Manifests: []oci.Descriptor{{Digest: "missing"}, {Digest: "image"}}},
+		"endless":      {Manifests: []oci.Descriptor{{Digest: "endless"}}},
 	}
 	source := inspect.Source{
-		Manifest: func(_ context.Context, d digest.Digest) (fsm.Parsed, error) {
+		Manifest: func(_ context.Context, d digest.Digest) (oci.Parsed, error) {
 			if d == "missing" {
-				return fsm.Parsed{}, fsm.ErrManifestUnknown
+				return oci.Parsed{}, fsm.ErrManifestUnknown
 			}
 			return manifests[d], nil
 		},
@@ -96,8 +97,8 @@ func TestCreated(t *testing.T) {
 }
 
 func TestSteps(t *testing.T) {
-	layer := fsm.Descriptor{MediaType: "x/tar", Size: 7}
-	manifest := inspect.Manifest{Layers: []fsm.Descriptor{layer}}
+	layer := oci.Descriptor{MediaType: "x/tar", Size: 7}
+	manifest := inspect.Manifest{Layers: []oci.Descriptor{layer}}
 	config := inspect.Config{History: []inspect.BuildStep{
 		{CreatedBy: "/bin/sh -c #(nop) USER 1", EmptyLayer: true},
 		{CreatedBy: "/bin/sh -c make # buildkit"},

@@ -7,5 +7,5 @@
 // Manifests and configurations come from untrusted clients, and an artifact may put anything in them. Decoding is
 // therefore lenient, and leaves a field empty if its value has the wrong type. Decoded JSON can take a hundred times
 // its size in memory, so callers choose a byte limit. This package does not decide whether a manifest is valid:
-// fsm.ParseManifest does that inside the state machine.
+// oci.ParseManifest does that inside the state machine.
 package inspect

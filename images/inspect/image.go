@@ -8,7 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // MaxShownManifest and MaxShownConfig are the byte limits for displaying a single image. They are higher than the
@@ -30,7 +30,7 @@ type Selection struct {
 
 // Select returns manifest itself, unless it is an index. From an index it selects one of the platforms that are
 // present: the platform named want if possible, and otherwise the first one that has all of its layers.
-func (r *Reader) Select(repo fsm.Repo, manifest Manifest, want string) Selection {
+func (r *Reader) Select(repo oci.Repo, manifest Manifest, want string) Selection {
 	if len(manifest.Manifests) == 0 {
 		return Selection{Manifest: manifest}
 	}
@@ -45,7 +45,7 @@ func (r *Reader) Select(repo fsm.Repo, manifest Manifest, want string) Selection
 
 // Description returns the standard OCI description of an image, from its annotations or else from its labels. It
 // returns "" if the image has no description or can't be read.
-func (r *Reader) Description(ctx context.Context, repo fsm.Repo, d digest.Digest) string {
+func (r *Reader) Description(ctx context.Context, repo oci.Repo, d digest.Digest) string {
 	manifest := r.Manifest(repo, d, MaxListed)
 	if text := manifest.Annotations[v1.AnnotationDescription]; text != "" {
 		return text
@@ -62,7 +62,7 @@ func (r *Reader) Description(ctx context.Context, repo fsm.Repo, d digest.Digest
 // ENV, which change no files.
 type Step struct {
 	Instruction string
-	Layer       fsm.Descriptor
+	Layer       oci.Descriptor
 }
 
 // Steps pairs the build history of an image with its layers. If the two don't match, or if the history has more than
@@ -111,7 +111,7 @@ func (s BuildStep) instruction() string {
 }
 
 // LayerSet returns the layers of a stored image. For an index, it uses the platform that Select chooses.
-func (r *Reader) LayerSet(repo fsm.Repo, d digest.Digest, platform string) map[digest.Digest]bool {
+func (r *Reader) LayerSet(repo oci.Repo, d digest.Digest, platform string) map[digest.Digest]bool {
 	selected := r.Select(repo, r.Manifest(repo, d, MaxShownManifest), platform)
 
 	layers := make(map[digest.Digest]bool)

@@ -6,6 +6,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // These limits bound the work for one image, including all its platforms, because a single page can list many images.
@@ -18,7 +19,7 @@ const (
 
 // Members returns the entries of the index d that are images and that the repository has. It returns nothing for other
 // manifests. The second result is true if there may be more, because the index is very large.
-func (r *Reader) Members(repo fsm.Repo, d digest.Digest) (members []Entry, more bool) {
+func (r *Reader) Members(repo oci.Repo, d digest.Digest) (members []Entry, more bool) {
 	l := r.newListing(repo)
 	members = l.members(l.entries(d))
 	return members, l.more
@@ -29,7 +30,7 @@ func (r *Reader) Members(repo fsm.Repo, d digest.Digest) (members []Entry, more 
 //
 // The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
 // and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
-func (r *Reader) Attachments(repo fsm.Repo, d digest.Digest) (attachments []Attachment, more bool) {
+func (r *Reader) Attachments(repo oci.Repo, d digest.Digest) (attachments []Attachment, more bool) {
 	l := r.newListing(repo)
 	l.addAttachedTo(d)
 
@@ -91,7 +92,7 @@ func (e Entry) PlatformName() string {
 // listing collects the attachments of one image.
 type listing struct {
 	*Reader
-	repo      fsm.Repo
+	repo      oci.Repo
 	bytesLeft int64
 
 	found    []Attachment
@@ -100,7 +101,7 @@ type listing struct {
 	more     bool
 }
 
-func (r *Reader) newListing(repo fsm.Repo) *listing {
+func (r *Reader) newListing(repo oci.Repo) *listing {
 	return &listing{
 		Reader:    r,
 		repo:      repo,
@@ -148,7 +149,7 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 		return
 	}
 
-	err := l.state.Referrers(l.repo, subject, fsm.ReferrerQuery{Brief: true}, func(referrer fsm.Descriptor) bool {
+	err := l.state.Referrers(l.repo, subject, fsm.ReferrerQuery{Brief: true}, func(referrer oci.Descriptor) bool {
 		return l.add(subject, describeReferrer(referrer))
 	})
 	l.more = l.more || err != nil

@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // MaxDepth is how many levels of nested indexes Pier follows when it inspects or copies an image.
@@ -26,10 +26,10 @@ const (
 // Layers, and an index has Manifests.
 type Manifest struct {
 	ArtifactType string            `json:"artifactType"`
-	Config       fsm.Descriptor    `json:"config"`
-	Layers       []fsm.Descriptor  `json:"layers"`
+	Config       oci.Descriptor    `json:"config"`
+	Layers       []oci.Descriptor  `json:"layers"`
 	Manifests    []Entry           `json:"manifests"`
-	Subject      fsm.Descriptor    `json:"subject"`
+	Subject      oci.Descriptor    `json:"subject"`
 	Annotations  map[string]string `json:"annotations"`
 }
 
@@ -54,7 +54,7 @@ func Subject(body []byte) digest.Digest {
 	}
 
 	manifest := decode[struct{ Subject struct{ Digest string } }](body)
-	subject, err := fsm.ParseDigest(manifest.Subject.Digest)
+	subject, err := oci.ParseDigest(manifest.Subject.Digest)
 	if err != nil {
 		return ""
 	}
@@ -63,7 +63,7 @@ func Subject(body []byte) digest.Digest {
 
 // IsIndex reports whether mediaType is that of an OCI index or a Docker manifest list.
 func IsIndex(mediaType string) bool {
-	return mediaType == fsm.TypeOCIIndex || mediaType == fsm.TypeDockerList
+	return mediaType == oci.TypeOCIIndex || mediaType == oci.TypeDockerList
 }
 
 // Kind says what sort of content a manifest describes.
@@ -82,7 +82,7 @@ func (m Manifest) Kind() Kind {
 	switch m.Config.MediaType {
 	case "", v1.MediaTypeImageConfig, dockerConfigType:
 		// Cosign 2 and BuildKit give their attachments the configuration type of an image, but only JSON layers.
-		isArchive := func(layer fsm.Descriptor) bool { return !strings.HasSuffix(layer.MediaType, "json") }
+		isArchive := func(layer oci.Descriptor) bool { return !strings.HasSuffix(layer.MediaType, "json") }
 		if len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, isArchive) {
 			return KindFile
 		}
@@ -96,7 +96,7 @@ func (m Manifest) Kind() Kind {
 
 // Entry is an index's reference to one manifest.
 type Entry struct {
-	fsm.Descriptor
+	oci.Descriptor
 	Platform Platform `json:"platform"`
 
 	// within lists the nested indexes through which Reader.Entries has reached the entry.
@@ -126,7 +126,7 @@ func (m Manifest) Type(mediaType string) string {
 
 // FileName returns the name that the author of an artifact has given to a layer, without any directories. It returns ""
 // if the layer has no usable title.
-func FileName(layer fsm.Descriptor) string {
+func FileName(layer oci.Descriptor) string {
 	title := strings.ReplaceAll(layer.Annotations[v1.AnnotationTitle], `\`, "/")
 	return strings.Trim(path.Base(title), "./")
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 const (
@@ -88,7 +88,7 @@ func (m Manifest) Matched(filters []string) []string {
 
 // Entries iterates over the entries of an index, and replaces each nested index with its own entries. It reads at most
 // limit bytes of nested indexes in total, down to MaxDepth. A nested index that it can't read is yielded as it is.
-func (r *Reader) Entries(repo fsm.Repo, index Manifest, limit int64) iter.Seq[Entry] {
+func (r *Reader) Entries(repo oci.Repo, index Manifest, limit int64) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		walk := entryWalk{reader: r, repo: repo, remaining: limit, yield: yield}
 		walk.visit(index, Platform{}, nil)
@@ -98,7 +98,7 @@ func (r *Reader) Entries(repo fsm.Repo, index Manifest, limit int64) iter.Seq[En
 // entryWalk holds the state of one iteration of Reader.Entries.
 type entryWalk struct {
 	reader    *Reader
-	repo      fsm.Repo
+	repo      oci.Repo
 	remaining int64 // how many more bytes of nested indexes may be read
 	yield     func(Entry) bool
 }
@@ -145,7 +145,7 @@ type PlatformImage struct {
 // Platforms returns each platform of an index once, in the order of the index. If the index lists several images for a
 // platform, Platforms picks the first image that the repository contains. At most limit bytes of nested indexes are
 // read.
-func (r *Reader) Platforms(repo fsm.Repo, index Manifest, limit int64) []PlatformImage {
+func (r *Reader) Platforms(repo oci.Repo, index Manifest, limit int64) []PlatformImage {
 	var platforms []PlatformImage
 	positions := make(map[string]int)
 
@@ -183,7 +183,7 @@ func PresentNames(platforms []PlatformImage, n int) []string {
 }
 
 // choosePlatform picks the platform for Select. It returns false if no platform is present.
-func (r *Reader) choosePlatform(repo fsm.Repo, platforms []PlatformImage, want string) (PlatformImage, bool) {
+func (r *Reader) choosePlatform(repo oci.Repo, platforms []PlatformImage, want string) (PlatformImage, bool) {
 	var present []PlatformImage
 	for _, platform := range platforms {
 		if !platform.Present {
@@ -209,7 +209,7 @@ func (r *Reader) choosePlatform(repo fsm.Repo, platforms []PlatformImage, want s
 
 // hasLayers reports whether the repository has all layers of an image. To keep the check cheap, it reports false for
 // indexes and unusually large manifests.
-func (r *Reader) hasLayers(repo fsm.Repo, d digest.Digest) bool {
+func (r *Reader) hasLayers(repo oci.Repo, d digest.Digest) bool {
 	info, err := r.state.StatManifest(repo, d)
 	if err != nil || info.Size > MaxListed || IsIndex(info.MediaType) {
 		return false
@@ -219,7 +219,7 @@ func (r *Reader) hasLayers(repo fsm.Repo, d digest.Digest) bool {
 
 // PlatformNames returns up to 20 present platforms of an index, or the single platform of an image, for one row of a
 // list. It returns nil for other artifacts, and for an image that is too large or can't be read before ctx ends.
-func (r *Reader) PlatformNames(ctx context.Context, repo fsm.Repo, d digest.Digest) []string {
+func (r *Reader) PlatformNames(ctx context.Context, repo oci.Repo, d digest.Digest) []string {
 	manifest := r.Manifest(repo, d, MaxListed)
 	if len(manifest.Manifests) > 0 {
 		return PresentNames(r.Platforms(repo, manifest, MaxListed), maxListedPlatforms)

@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // MaxListed is the size in bytes of the largest manifest that is decoded for one row of a list. The manifests of real
@@ -27,14 +28,14 @@ func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.
 }
 
 // Has reports whether the repository has the manifest d.
-func (r *Reader) Has(repo fsm.Repo, d digest.Digest) bool {
+func (r *Reader) Has(repo oci.Repo, d digest.Digest) bool {
 	_, err := r.state.StatManifest(repo, d)
 	return err == nil
 }
 
 // Manifest decodes a stored manifest. The result is empty if the manifest is missing, damaged, or larger than limit
 // bytes.
-func (r *Reader) Manifest(repo fsm.Repo, d digest.Digest, limit int64) Manifest {
+func (r *Reader) Manifest(repo oci.Repo, d digest.Digest, limit int64) Manifest {
 	info, err := r.state.StatManifest(repo, d)
 	if err != nil || info.Size > limit {
 		return Manifest{}
@@ -48,18 +49,18 @@ func (r *Reader) Manifest(repo fsm.Repo, d digest.Digest, limit int64) Manifest 
 }
 
 // IsArtifact reports whether a stored manifest is a chart or another file, rather than a container image or an index.
-func (r *Reader) IsArtifact(repo fsm.Repo, d digest.Digest) bool {
+func (r *Reader) IsArtifact(repo oci.Repo, d digest.Digest) bool {
 	return r.Manifest(repo, d, MaxListed).Kind() != KindImage
 }
 
 // Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is
 // larger than limit bytes, or can't be read before ctx ends.
-func (r *Reader) Config(ctx context.Context, repo fsm.Repo, image Manifest, limit int64) Config {
+func (r *Reader) Config(ctx context.Context, repo oci.Repo, image Manifest, limit int64) Config {
 	return decode[Config](r.readBlob(ctx, repo, image.Config.Digest, limit))
 }
 
 // readBlob returns the contents of a blob, or nil if the blob is unavailable or larger than limit bytes.
-func (r *Reader) readBlob(ctx context.Context, repo fsm.Repo, d digest.Digest, limit int64) []byte {
+func (r *Reader) readBlob(ctx context.Context, repo oci.Repo, d digest.Digest, limit int64) []byte {
 	// Look only in this repository: a manifest could name a private blob in another repository.
 	blob, err := r.state.Blob(repo, d)
 	if err != nil || blob.Size > limit {

@@ -7,6 +7,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -76,8 +77,8 @@ func TestAttachmentsAndDescription(t *testing.T) {
 			{Kind: "SBOM", Type: "SPDX", Digest: sbom, Subject: d, Declared: " application/spdx+json"},
 		})
 
-		expect(t, "subject is here", reader.HasSubjectOf("app", fsm.Tag(signature.Tag)), true)
-		expect(t, "subject is elsewhere", reader.HasSubjectOf("other", fsm.Tag(signature.Tag)), false)
+		expect(t, "subject is here", reader.HasSubjectOf("app", oci.Tag(signature.Tag)), true)
+		expect(t, "subject is elsewhere", reader.HasSubjectOf("other", oci.Tag(signature.Tag)), false)
 		expect(t, "tag with a short hash", inspect.IsAttachmentTag("sha256-abc.sig"), false)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"pier/images"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -23,7 +24,7 @@ func (all Upstreams) excludes(repo fsm.RepoInfo) bool {
 }
 
 // CheckPull returns an *images.RequestError if a repository is mirrored, but its upstream's allow list excludes it.
-func (m *Mirror) CheckPull(name fsm.Repo) error {
+func (m *Mirror) CheckPull(name oci.Repo) error {
 	// Every pull makes this check, so read the state only if the name can be affected.
 	all := m.Upstreams()
 	mayBeExcluded := slices.ContainsFunc(all, func(u Upstream) bool {
@@ -49,12 +50,12 @@ func (m *Mirror) CheckPull(name fsm.Repo) error {
 
 // Excluded returns up to limit repositories that were mirrored from an upstream, but that its allow list excludes. It
 // fails only if this node's state can't be read.
-func (m *Mirror) Excluded(u Upstream, limit int) ([]fsm.Repo, error) {
+func (m *Mirror) Excluded(u Upstream, limit int) ([]oci.Repo, error) {
 	if len(u.Allow) == 0 {
 		return nil, nil
 	}
 
-	var names []fsm.Repo
+	var names []oci.Repo
 	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
 		if (Upstreams{u}).excludes(info) && len(names) < limit {
 			names = append(names, info.Name)

@@ -5,14 +5,14 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // UpstreamOf returns the upstream of a mirrored repository that exists in this node's state, and nil for any other
 // name. Such a repository accepts attachments, although CheckPush refuses it.
-func (m *Mirror) UpstreamOf(name fsm.Repo) images.Upstream {
+func (m *Mirror) UpstreamOf(name oci.Repo) images.Upstream {
 	r := m.Repository(name)
 	if r == nil || !r.exists {
 		return nil
@@ -24,7 +24,7 @@ func (m *Mirror) UpstreamOf(name fsm.Repo) images.Upstream {
 // to fill its quota. It returns fsm.ErrQuota if too few layers can be evicted, and does nothing for an ordinary
 // repository.
 func (m *Mirror) ReserveQuota(
-	ctx context.Context, name fsm.Repo, d digest.Digest, size int64,
+	ctx context.Context, name oci.Repo, d digest.Digest, size int64,
 ) (release func(), err error) {
 	r := m.Repository(name)
 	if r == nil {

@@ -18,6 +18,7 @@ import (
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // bridge connects transfer.Sync to an upstream and its mirrored repositories. It implements transfer.SyncDestination,
@@ -47,7 +48,7 @@ func (m *Mirror) newBridge(upstream *client) *bridge {
 }
 
 func (b *bridge) repository(name string) *Repository {
-	return &Repository{m: b.m, upstream: b.upstream, name: fsm.Repo(name), syncStart: b.start}
+	return &Repository{m: b.m, upstream: b.upstream, name: oci.Repo(name), syncStart: b.start}
 }
 
 // Manifest downloads a manifest only if the mirrored repository lacks it, to use as little of the upstream's rate limit
@@ -63,7 +64,7 @@ func (b *bridge) Manifest(ctx context.Context, repo, reference string) (string, 
 var _ transfer.ManifestParser = (*bridge)(nil)
 
 // ParseManifest parses a manifest within the node's memory budget for parsing.
-func (b *bridge) ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error) {
+func (b *bridge) ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (oci.Parsed, error) {
 	m, err := b.repository(repo).parse(ctx, "", mediaType, body)
 	return m.Parsed, err
 }
@@ -85,7 +86,7 @@ func (b *bridge) SelectPlatforms(
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
 	referrers, err := b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
 
-	wasPurged := func(d digest.Digest) bool { return b.m.CheckPurged(fsm.Repo(repo), d) != nil }
+	wasPurged := func(d digest.Digest) bool { return b.m.CheckPurged(oci.Repo(repo), d) != nil }
 	return slices.DeleteFunc(referrers, wasPurged), err
 }
 
@@ -93,7 +94,7 @@ func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Dige
 // image was purged, or whose update is being delayed.
 func (b *bridge) PlanTag(ctx context.Context, repo, name string) (current, next digest.Digest, err error) {
 	r := b.repository(repo)
-	tag := fsm.Tag(name)
+	tag := oci.Tag(name)
 
 	// Read the local tag first. If a pull moves it afterwards, PushManifest won't overwrite it with an older image.
 	current, _ = b.m.cfg.State.ResolveTag(r.name, tag)
@@ -147,7 +148,7 @@ func (b *bridge) entriesInUse(
 	entries := slices.Collect(b.m.cfg.Images.Inspector.Entries(r.name, decoded, inspect.MaxListed))
 	permit.Release()
 
-	update := tagUpdate{Repository: r, move: tagMove{tag: fsm.Tag(tag), from: current}, image: next}
+	update := tagUpdate{Repository: r, move: tagMove{tag: oci.Tag(tag), from: current}, image: next}
 	return update.selectInUse(ctx, entries), nil
 }
 
@@ -155,12 +156,12 @@ func (b *bridge) entriesInUse(
 // machine checks this policy for a push, but can't do so for mirrored repositories, where a pull stores an index before
 // any of its platforms.
 func (b *bridge) AcceptsSparseIndexes(repo string) bool {
-	_, rules, err := b.m.cfg.State.PoliciesOf(fsm.Repo(repo))
+	_, rules, err := b.m.cfg.State.PoliciesOf(oci.Repo(repo))
 	return err == nil && rules.SparseIndexes
 }
 
 func (b *bridge) HasManifest(_ context.Context, repo string, d digest.Digest) (bool, error) {
-	_, err := b.m.cfg.State.Manifest(fsm.Repo(repo), d)
+	_, err := b.m.cfg.State.Manifest(oci.Repo(repo), d)
 	return err == nil, nil
 }
 
@@ -172,7 +173,7 @@ func (b *bridge) PushManifest(ctx context.Context, repo string, push model.Manif
 		return err
 	}
 
-	move := tagMove{tag: fsm.Tag(push.Tag), from: push.Replaces}
+	move := tagMove{tag: oci.Tag(push.Tag), from: push.Replaces}
 	var pushed time.Time
 	if move.addsTag() {
 		pushed = r.timeOfNewTag(ctx, m, b.previous.notBefore(r, move.tag))
@@ -187,7 +188,7 @@ func (b *bridge) PushManifest(ctx context.Context, repo string, push model.Manif
 
 // FetchBlobs downloads the blobs of a manifest. Like a push, it then waits until enough nodes have replicas.
 func (b *bridge) FetchBlobs(
-	ctx context.Context, repo string, manifest digest.Digest, required, optional []fsm.Descriptor,
+	ctx context.Context, repo string, manifest digest.Digest, required, optional []oci.Descriptor,
 ) ([]digest.Digest, error) {
 	r := b.repository(repo)
 	if b.dryRun {
@@ -198,7 +199,7 @@ func (b *bridge) FetchBlobs(
 	// For an image that is already stored, only the blobs that were never pulled or were evicted need any work.
 	state := b.m.cfg.State
 	if _, err := state.StatManifest(r.name, manifest); err == nil {
-		isLinked := func(d fsm.Descriptor) bool {
+		isLinked := func(d oci.Descriptor) bool {
 			_, err := state.Blob(r.name, d.Digest)
 			return err == nil
 		}
@@ -214,7 +215,7 @@ func (b *bridge) FetchBlobs(
 }
 
 // countDownloads reports the blobs that the cluster doesn't have from this upstream yet.
-func (b *bridge) countDownloads(r *Repository, blobs []fsm.Descriptor) {
+func (b *bridge) countDownloads(r *Repository, blobs []oci.Descriptor) {
 	for _, d := range blobs {
 		if _, ok := r.delivered(d.Digest); !ok {
 			b.onDownload(model.Blob{Digest: d.Digest, Size: max(d.Size, 0)})
@@ -223,7 +224,7 @@ func (b *bridge) countDownloads(r *Repository, blobs []fsm.Descriptor) {
 }
 
 // countOptionalDownloads is like countDownloads, but reports only the blobs that the upstream serves.
-func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blobs []fsm.Descriptor) error {
+func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blobs []oci.Descriptor) error {
 	for _, d := range blobs {
 		if _, ok := r.delivered(d.Digest); ok {
 			continue
@@ -245,7 +246,7 @@ func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blob
 
 // fetchAll fetches blobs concurrently. It returns those that the repository now has, and those that the upstream lacks.
 func (b *bridge) fetchAll(
-	ctx context.Context, r *Repository, required, optional []fsm.Descriptor,
+	ctx context.Context, r *Repository, required, optional []oci.Descriptor,
 ) (linked []model.Blob, missing []digest.Digest, err error) {
 	var mu sync.Mutex
 	var group errgroup.Group

@@ -17,6 +17,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // PendingUpdate is a tag that has moved at the upstream, but keeps its old image in Pier until the upstream's delay has
@@ -24,8 +25,8 @@ import (
 // as JSON.
 type PendingUpdate struct {
 	Upstream string   `json:"upstream"`
-	Repo     fsm.Repo `json:"repo"`
-	Tag      fsm.Tag  `json:"tag"`
+	Repo     oci.Repo `json:"repo"`
+	Tag      oci.Tag  `json:"tag"`
 	// From is the image that the tag keeps during the delay. Version 0.1.0 didn't record it.
 	From digest.Digest `json:"from,omitempty"`
 	// To is the tag's new image at the upstream, and Since is when Pier first saw the tag point at it.
@@ -42,11 +43,11 @@ type PendingUpdates struct{ m *Mirror }
 
 // documentOf returns the name of the fsm.Document that stores a tag's pending update. The name is a hash, because a
 // repository name and a tag together can be too long.
-func documentOf(repo fsm.Repo, tag fsm.Tag) string {
+func documentOf(repo oci.Repo, tag oci.Tag) string {
 	return digest.FromString(string(repo) + ":" + string(tag)).Encoded()
 }
 
-func (p *PendingUpdates) find(repo fsm.Repo, tag fsm.Tag) (update PendingUpdate, found bool, err error) {
+func (p *PendingUpdates) find(repo oci.Repo, tag oci.Tag) (update PendingUpdate, found bool, err error) {
 	document, found, err := p.m.cfg.State.Document(fsm.KindWaiting, documentOf(repo, tag))
 	if !found {
 		return PendingUpdate{}, false, err
@@ -117,7 +118,7 @@ func (p *PendingUpdates) record(ctx context.Context, r *Repository, update Pendi
 }
 
 // finish removes a tag's pending update if the tag has just moved to that update's image.
-func (p *PendingUpdates) finish(ctx context.Context, repo fsm.Repo, tag fsm.Tag, image digest.Digest) error {
+func (p *PendingUpdates) finish(ctx context.Context, repo oci.Repo, tag oci.Tag, image digest.Digest) error {
 	update, _, err := p.find(repo, tag)
 	if err != nil || update.To != image {
 		return err
@@ -126,7 +127,7 @@ func (p *PendingUpdates) finish(ctx context.Context, repo fsm.Repo, tag fsm.Tag,
 }
 
 // forget removes a tag's pending update, if it has one.
-func (p *PendingUpdates) forget(ctx context.Context, repo fsm.Repo, tag fsm.Tag) error {
+func (p *PendingUpdates) forget(ctx context.Context, repo oci.Repo, tag oci.Tag) error {
 	if _, found, err := p.find(repo, tag); !found {
 		return err
 	}
@@ -165,7 +166,7 @@ func (p *PendingUpdates) List(upstream string) ([]PendingUpdate, error) {
 // Accept fails with ErrNotWaiting if the tag has no pending update, with a *model.SettingError if the digest differs,
 // with a *remote.Error if the image can't be fetched, or with an error of images.GuardedLog.
 func (p *PendingUpdates) Accept(
-	ctx context.Context, caller images.Caller, repo fsm.Repo, tag fsm.Tag, expected digest.Digest,
+	ctx context.Context, caller images.Caller, repo oci.Repo, tag oci.Tag, expected digest.Digest,
 ) (PendingUpdate, error) {
 	if _, err := p.m.cfg.Images.Log.Wait(ctx, caller, images.Latest); err != nil {
 		return PendingUpdate{}, err
@@ -200,7 +201,7 @@ func (p *PendingUpdates) Accept(
 
 // findOrDiscover is like find, but queries the upstream if a cached tag has no pending update. Pier doesn't know that a
 // tag has moved until someone asks for the tag.
-func (p *PendingUpdates) findOrDiscover(ctx context.Context, r *Repository, tag fsm.Tag) (PendingUpdate, bool, error) {
+func (p *PendingUpdates) findOrDiscover(ctx context.Context, r *Repository, tag oci.Tag) (PendingUpdate, bool, error) {
 	update, found, err := p.find(r.name, tag)
 	if found || err != nil {
 		return update, found, err

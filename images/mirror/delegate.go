@@ -6,10 +6,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // delegateTimeout bounds how long a node waits for another node's download of one blob.
@@ -17,7 +17,7 @@ const delegateTimeout = time.Hour
 
 // blobRequest asks another node to download a blob from the upstream, and to link it to a mirrored repository.
 type blobRequest struct {
-	Repo       fsm.Repo      `json:"repo"`
+	Repo       oci.Repo      `json:"repo"`
 	Digest     digest.Digest `json:"digest"`
 	Size       int64         `json:"size"`
 	Background bool          `json:"background,omitempty"` // This is set if no client is waiting for the blob.

@@ -8,6 +8,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxExamples is how many incomplete images a message names.
@@ -34,7 +35,7 @@ func (all Upstreams) With(u Upstream) Upstreams {
 // CheckRename returns a *model.SettingError if renaming a repository would detach it from an upstream that its tags
 // still need. It returns an *images.RequestError if the caller may not end the delay of those tags. CheckRename reads
 // the local state.
-func (m *Mirror) CheckRename(caller images.Caller, name fsm.Repo) error {
+func (m *Mirror) CheckRename(caller images.Caller, name oci.Repo) error {
 	r := m.Repository(name)
 	if r == nil || !r.exists {
 		return nil
@@ -49,7 +50,7 @@ func (m *Mirror) CheckRename(caller images.Caller, name fsm.Repo) error {
 // CheckRestoreElsewhere returns an *images.RequestError if a deleted repository must not get a new name, because the
 // allow list of its upstream excludes it, or because the caller may not end the delay of its tags. It reads the local
 // state.
-func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name fsm.Repo) error {
+func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name oci.Repo) error {
 	upstream, err := m.cfg.State.DeletedUpstream(name)
 	if err != nil {
 		return err
@@ -69,7 +70,7 @@ func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name fsm.Repo) erro
 
 // checkEndOfDelay lets only its administrators give a new name to a repository whose tags are delayed. The tags leave
 // together with the repository, so the next pull of the old name would take a moved tag for a new one.
-func (u Upstream) checkEndOfDelay(caller images.Caller, name fsm.Repo) error {
+func (u Upstream) checkEndOfDelay(caller images.Caller, name oci.Repo) error {
 	if u.Delay == 0 || caller.Permissions.MayAdmin(name) {
 		return nil
 	}
@@ -90,7 +91,7 @@ func (m *Mirror) checkTransition(changed Upstream, next Upstreams, remedy string
 
 // checkDetach guards every change that turns a mirrored repository into an ordinary one. If a tag can't be pulled
 // without the upstream, checkDetach returns a *model.SettingError whose message ends with remedy.
-func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
+func (m *Mirror) checkDetach(name oci.Repo, remedy string) error {
 	tagged, _, err := m.cfg.State.IncompleteImages(name, maxExamples)
 	if err != nil || len(tagged) == 0 {
 		return err
@@ -104,7 +105,7 @@ func (m *Mirror) checkDetach(name fsm.Repo, remedy string) error {
 // Stranded returns references to a few images that can't be pulled, because their repository used to be mirrored and
 // lacks their layers. The result is empty while an upstream can still fetch the layers. Stranded fails only if this
 // node's state can't be read.
-func (m *Mirror) Stranded(name fsm.Repo) ([]string, error) {
+func (m *Mirror) Stranded(name oci.Repo) ([]string, error) {
 	if m.Repository(name) != nil {
 		return nil, nil
 	}

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"pier/fsm"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 var (
@@ -19,7 +19,7 @@ var (
 
 // ReadOnlyError is the error for a push to a mirrored repository.
 type ReadOnlyError struct {
-	Repo fsm.Repo
+	Repo oci.Repo
 	// Home is the repository's full name at the upstream.
 	Home string
 }

@@ -15,6 +15,7 @@ import (
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -119,7 +120,7 @@ func (e *evictor) makeSpaceForState(ctx context.Context, size int64) error {
 
 // makeSpace tries to free space if downloading a blob would bring this disk close to its reserve. It returns
 // disk.ErrNoSpace if the blob still doesn't fit.
-func (e *evictor) makeSpace(ctx context.Context, repo fsm.Repo, b model.Blob) error {
+func (e *evictor) makeSpace(ctx context.Context, repo oci.Repo, b model.Blob) error {
 	blobs := e.m.cfg.Blobs
 	usage, err := blobs.Usage()
 	if err != nil || spareBytes(usage) >= b.Size || blobs.IsArriving(b) {
@@ -263,7 +264,7 @@ type goal struct {
 // imageOf returns a function that selects the image to which a blob or manifest belongs. An eviction that makes space
 // for one part of an image must spare the other parts, or the pull would leave the image incomplete. The order of
 // eviction doesn't guarantee that, because the times of pulls are only approximate.
-func (e *evictor) imageOf(repo fsm.Repo, part digest.Digest) func(candidate) bool {
+func (e *evictor) imageOf(repo oci.Repo, part digest.Digest) func(candidate) bool {
 	if part == "" {
 		return func(candidate) bool { return false }
 	}
@@ -315,7 +316,7 @@ func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error
 	})
 
 	down := make(map[string]bool)
-	failing := make(map[fsm.Repo]bool)
+	failing := make(map[oci.Repo]bool)
 	for _, img := range candidates {
 		if down[img.repo.Upstream()] || failing[img.repo.name] || len(img.Blobs) == 0 {
 			continue
@@ -356,7 +357,7 @@ func (e *evictor) evictableBytes(candidates []candidate, want goal) int64 {
 
 // mayEvict reports whether the current settings let Pier evict an upstream's layers from a repository: a pull would
 // fetch them again, and no scheduled sync selects them.
-func (m *Mirror) mayEvict(upstream string, name fsm.Repo) bool {
+func (m *Mirror) mayEvict(upstream string, name oci.Repo) bool {
 	r := m.Repository(name)
 	return r != nil && r.Upstream() == upstream && !r.upstream.selects(r.upstream.Ahead, name)
 }

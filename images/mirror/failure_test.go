@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/egress"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/upstream"
 )
@@ -210,7 +211,7 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 // replace is the fault that answers a GET with other content.
 func replace(body []byte, parts ...string) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
-		w.Header().Set("Content-Type", fsm.TypeOCIManifest)
+		w.Header().Set("Content-Type", oci.TypeOCIManifest)
 		_, _ = w.Write(body)
 	}, append(parts, "GET")...)
 }
@@ -218,7 +219,7 @@ func replace(body []byte, parts ...string) upstream.Fault {
 // endless is the fault that answers a GET with a body that begins with head, and repeats more.
 func endless(head, more string, pause time.Duration, parts ...string) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		w.Header().Set("Content-Type", fsm.TypeOCIIndex)
+		w.Header().Set("Content-Type", oci.TypeOCIIndex)
 		_, err := fmt.Fprint(w, head)
 		for ; err == nil && r.Context().Err() == nil; time.Sleep(pause) {
 			_, err = fmt.Fprint(w, more)
@@ -251,7 +252,7 @@ func TestHostileManifestsAndLists(t *testing.T) {
 		bubble.Run(t, name, func(t *testing.T) {
 			s := start(t, 1, nil)
 			img := s.publish("app", "1", 1000)
-			s.hub.Put("app", "junk", []byte(`{"mediaType":"`+fsm.TypeOCIManifest+`","layers":7}`), nil)
+			s.hub.Put("app", "junk", []byte(`{"mediaType":"`+oci.TypeOCIManifest+`","layers":7}`), nil)
 			s.hub.Fail(tc.fault)
 			s.get("/v2/hub/app/"+tc.path, http.StatusServiceUnavailable, tc.reason)
 			if _, err := s.Nodes[0].State().RepoInfo("hub/app"); !errors.Is(err, fsm.ErrNameUnknown) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // A client that uses Pier as a mirror falls back to the upstream when Pier refuses an image, and so bypasses a
@@ -36,6 +37,6 @@ func (u Upstream) isSignedUnder(policy fsm.Policy) bool {
 	}
 
 	_, coversPart := below(u.As, policy.Pattern)
-	coversAll := slices.Contains(fsm.PatternsOf(fsm.Repo(u.As+"/**")), policy.Pattern)
+	coversAll := slices.Contains(fsm.PatternsOf(oci.Repo(u.As+"/**")), policy.Pattern)
 	return coversPart || coversAll
 }

@@ -14,10 +14,10 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/egress"
+	"pier/internal/oci"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
 	"pier/test/kit/upstream"
@@ -109,7 +109,7 @@ func edit(img harness.Image, change func(*v1.Manifest)) harness.Image {
 }
 
 func describe(img harness.Image) v1.Descriptor {
-	return v1.Descriptor{MediaType: fsm.TypeOCIManifest, Digest: img.Digest, Size: int64(len(img.Manifest))}
+	return v1.Descriptor{MediaType: oci.TypeOCIManifest, Digest: img.Digest, Size: int64(len(img.Manifest))}
 }
 
 // attach puts a referrer of an image into the upstream.
@@ -183,7 +183,7 @@ func (s *site) setPolicy(policy client.Policy) {
 
 // has reports whether the leader's state has the whole image.
 func (s *site) has(img harness.Image) bool {
-	return s.Leader().State().IsComplete(fsm.Repo(img.Repo), img.Digest)
+	return s.Leader().State().IsComplete(oci.Repo(img.Repo), img.Digest)
 }
 
 func (s *site) status() mirror.Status {

@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // listResponse is the upstream's cached response to a request for a list.
@@ -48,15 +49,15 @@ func (r *Repository) listTimeout() time.Duration {
 	return remote.LongTimeout
 }
 
-func (r *Repository) remoteTags(ctx context.Context) ([]fsm.Tag, error) {
-	return cachedList(ctx, r, r.key("tags", ""), sizeOfTag, func(ctx context.Context) ([]fsm.Tag, error) {
+func (r *Repository) remoteTags(ctx context.Context) ([]oci.Tag, error) {
+	return cachedList(ctx, r, r.key("tags", ""), sizeOfTag, func(ctx context.Context) ([]oci.Tag, error) {
 		return r.upstream.registry.Tags(remote.WithTimeout(ctx, r.listTimeout()), r.remoteName())
 	})
 }
 
 // Tags returns the tags that the upstream has, in byte order. The list is cached, so the caller must not modify it.
 // Tags returns fsm.ErrNameUnknown if the upstream lacks the repository, and a *remote.Error if the upstream fails.
-func (r *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
+func (r *Repository) Tags(ctx context.Context) ([]oci.Tag, error) {
 	tags, err := r.remoteTags(ctx)
 	if errors.Is(err, remote.ErrNotFound) {
 		return nil, fsm.ErrNameUnknown
@@ -66,26 +67,26 @@ func (r *Repository) Tags(ctx context.Context) ([]fsm.Tag, error) {
 
 // Referrers returns the referrers that the upstream has for a manifest. The list is cached, so the caller must not
 // modify it. If the list may be incomplete, it comes with an error that wraps remote.ErrReferrersUnknown.
-func (r *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]fsm.Descriptor, error) {
+func (r *Repository) Referrers(ctx context.Context, subject digest.Digest) ([]oci.Descriptor, error) {
 	return r.remoteReferrers(ctx, subject, r.listTimeout())
 }
 
 func (r *Repository) remoteReferrers(
 	ctx context.Context, subject digest.Digest, timeout time.Duration,
-) ([]fsm.Descriptor, error) {
+) ([]oci.Descriptor, error) {
 	key := r.key("referrers within "+timeout.String(), subject)
 
-	return cachedList(ctx, r, key, sizeOfReferrer, func(ctx context.Context) ([]fsm.Descriptor, error) {
+	return cachedList(ctx, r, key, sizeOfReferrer, func(ctx context.Context) ([]oci.Descriptor, error) {
 		return r.upstream.registry.Referrers(remote.WithTimeout(ctx, timeout), r.remoteName(), subject)
 	})
 }
 
-func sizeOfTag(tag fsm.Tag) int {
+func sizeOfTag(tag oci.Tag) int {
 	const stringHeader = 16
 	return stringHeader + len(tag)
 }
 
-func sizeOfReferrer(d fsm.Descriptor) int {
+func sizeOfReferrer(d oci.Descriptor) int {
 	const mapEntry = 64
 
 	size := entryOverhead + len(d.MediaType) + len(d.ArtifactType)

@@ -10,6 +10,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // fallbackHistory is how many entries of a tag's history are searched for a complete image when the upstream fails.
@@ -98,7 +99,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 
 // describeNew returns the result of a cache miss.
 func (r *Repository) describeNew(
-	ctx context.Context, caller images.Caller, tag fsm.Tag, result resolution, fetch bool,
+	ctx context.Context, caller images.Caller, tag oci.Tag, result resolution, fetch bool,
 ) (Found, error) {
 	if !result.Stored {
 		// The owner remembers the tag too, but it doesn't see the pull of a platform that is already cached.
@@ -128,7 +129,7 @@ func (r *Repository) countHit(found Found, fetch bool) Found {
 // fallBack returns the newest complete image in a tag's history, with cause as the warning. If no image is complete, it
 // returns the current one, since the client may already have the missing layers.
 func (r *Repository) fallBack(
-	ctx context.Context, caller images.Caller, tag fsm.Tag, current images.Resolved, cause error, fetch bool,
+	ctx context.Context, caller images.Caller, tag oci.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
 	r.upstream.stats.fallbacks.Add(1)
 
@@ -150,7 +151,7 @@ func (r *Repository) fallBack(
 
 // newestCompleteImage returns the latest image of a tag that can be pulled without the upstream, or "" if there is
 // none.
-func (r *Repository) newestCompleteImage(tag fsm.Tag) (digest.Digest, error) {
+func (r *Repository) newestCompleteImage(tag oci.Tag) (digest.Digest, error) {
 	history, err := r.m.cfg.State.History(r.name, tag, fallbackHistory)
 	if err != nil {
 		return "", err
@@ -170,7 +171,7 @@ func (r *Repository) newestCompleteImage(tag fsm.Tag) (digest.Digest, error) {
 // tagMove is a conditional request to move a tag: the tag must still point at the digest in the from field. The zero
 // value moves no tag.
 type tagMove struct {
-	tag  fsm.Tag
+	tag  oci.Tag
 	from digest.Digest // If this is empty, the tag must not exist yet.
 }
 
@@ -208,7 +209,7 @@ func (r *Repository) cacheManifest(ctx context.Context, d digest.Digest, move ta
 
 // parsedManifest is a parsed manifest together with its original bytes.
 type parsedManifest struct {
-	fsm.Parsed
+	oci.Parsed
 	digest digest.Digest
 	body   []byte
 	stored bool // The manifest was read from the mirrored repository, and not from the upstream.
@@ -269,7 +270,7 @@ func (r *Repository) parse(
 	}
 	defer permit.Release()
 
-	parsed, err := fsm.ParseManifest(mediaType, body)
+	parsed, err := oci.ParseManifest(mediaType, body)
 	if err != nil {
 		return parsedManifest{}, r.failure("the registry sent unusable content: " + remote.Describe(err))
 	}
@@ -288,7 +289,7 @@ func (r *Repository) store(
 
 	put := fsm.PutManifest{Repo: r.name, Digest: m.digest, MediaType: m.MediaType, Body: m.body}
 	if move.tag != "" {
-		put.Tags = []fsm.Tag{move.tag}
+		put.Tags = []oci.Tag{move.tag}
 		put.If = fsm.Condition{Absent: move.from == "", Digest: move.from}
 	}
 	if pushed.Unix() > 0 {

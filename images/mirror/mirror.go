@@ -19,6 +19,7 @@ import (
 	"pier/images/remote"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxPrefetches is how many partly pulled images this node completes at a time.
@@ -173,7 +174,7 @@ func (m *Mirror) clientFor(u Upstream, old *client) *client {
 
 // Repository returns the mirrored repository with the given name, which need not exist yet. It returns nil for an
 // ordinary repository: one that no upstream covers, whose upstream is offline, or that clients have pushed to.
-func (m *Mirror) Repository(name fsm.Repo) *Repository {
+func (m *Mirror) Repository(name oci.Repo) *Repository {
 	s := m.settings()
 	u, ok := s.upstreams.Covering(name)
 	if !ok || u.Offline {
@@ -190,7 +191,7 @@ func (m *Mirror) Repository(name fsm.Repo) *Repository {
 }
 
 // RepositoryFor is like Repository, for a client's read. It returns nil for a scan, which sees only what is stored.
-func (m *Mirror) RepositoryFor(caller images.Caller, name fsm.Repo) *Repository {
+func (m *Mirror) RepositoryFor(caller images.Caller, name oci.Repo) *Repository {
 	r := m.Repository(name)
 	if r == nil || caller.Scans(name) {
 		return nil
@@ -203,7 +204,7 @@ func (m *Mirror) RepositoryFor(caller images.Caller, name fsm.Repo) *Repository 
 type Repository struct {
 	m        *Mirror
 	upstream *client
-	name     fsm.Repo
+	name     oci.Repo
 	exists   bool
 	// syncStart is the log index at which the sync that uses this value began. It is 0 for a pull.
 	syncStart uint64
@@ -219,7 +220,7 @@ func (r *Repository) remoteName() string { return r.upstream.remoteName(r.name) 
 
 // CheckPush returns a *ReadOnlyError if a repository name belongs to an upstream, and so can't be pushed to. It may
 // query the upstream, and returns a *remote.Error if the upstream can't tell for now whether it has the name.
-func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
+func (m *Mirror) CheckPush(ctx context.Context, name oci.Repo) error {
 	r := m.Repository(name)
 	if r == nil {
 		return m.checkReserved(name)
@@ -241,7 +242,7 @@ func (m *Mirror) CheckPush(ctx context.Context, name fsm.Repo) error {
 
 // checkReserved refuses a repository that only looks mirrored or is no longer updated, such as docker.io/bitnami/redis
 // when the allow list of docker.io excludes it. Clients would mistake its images for those of the upstream.
-func (m *Mirror) checkReserved(name fsm.Repo) error {
+func (m *Mirror) checkReserved(name oci.Repo) error {
 	all := m.Upstreams()
 	if u, ok := all.Covering(name); ok && u.Offline {
 		return nil
@@ -289,7 +290,7 @@ func (r *Repository) enter(ctx context.Context, cmd fsm.Command) error {
 type blobSource struct{ m *Mirror }
 
 func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (io.ReadCloser, error) {
-	r := s.m.Repository(fsm.Repo(b.CopyIn))
+	r := s.m.Repository(oci.Repo(b.CopyIn))
 	if r == nil {
 		return nil, fsm.ErrNotMirrored
 	}
@@ -302,7 +303,7 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 }
 
 func (s blobSource) UpstreamOf(repository string) string {
-	if u, ok := s.m.Upstreams().Covering(fsm.Repo(repository)); ok {
+	if u, ok := s.m.Upstreams().Covering(oci.Repo(repository)); ok {
 		return u.Name
 	}
 	return ""

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -32,7 +32,7 @@ func (all Upstreams) CoversPattern(text string) bool {
 	fetchesBelowPrefix := func(u Upstream) bool { return !u.Offline && u.As != "" }
 
 	if pattern.Pattern(text).IsLiteral() {
-		u, found := all.Covering(fsm.Repo(text))
+		u, found := all.Covering(oci.Repo(text))
 		return found && fetchesBelowPrefix(u)
 	}
 

@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images/remote"
 	"pier/images/transfer"
+	"pier/internal/oci"
 )
 
 // prefetch starts to fetch the rest of the image that a blob belongs to. A client skips the layers that it already has,
@@ -109,7 +110,7 @@ func (r *Repository) fetchAttachments(ctx context.Context, subject digest.Digest
 // attachments limits a transfer to the attachments of one manifest.
 type attachments struct {
 	*bridge
-	repo    fsm.Repo
+	repo    oci.Repo
 	subject digest.Digest
 }
 

@@ -16,8 +16,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/cmd/pier/config"
-	"pier/fsm"
 	"pier/images/mirror"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -294,7 +294,7 @@ func TestMirroredRepositoriesTakeNoPushes(t *testing.T) {
 			t.Errorf("a push to a copy: %v", err)
 		}
 		names, err := s.Nodes[0].Mirror().Collisions(t.Context(), s.status().Upstream, 10)
-		if s.Must(err); len(names) != 1 || names[0] != fsm.Repo(ours.Repo) {
+		if s.Must(err); len(names) != 1 || names[0] != oci.Repo(ours.Repo) {
 			t.Errorf("collisions: %v", names)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"pier/images"
 	"pier/images/inspect"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxPurgedParts limits how many platforms and layers of a purged image are recorded, so that they fit in a document.
@@ -23,7 +24,7 @@ const maxPurgedParts = 1500
 // administrator unblocks it. A PurgedImage is stored in the replicated state as JSON.
 type PurgedImage struct {
 	Upstream string        `json:"upstream"`
-	Repo     fsm.Repo      `json:"repo"`
+	Repo     oci.Repo      `json:"repo"`
 	Digest   digest.Digest `json:"digest"`
 	// Parts lists the image's platforms and layers. They are fetched again only for another image that shares them.
 	Parts []digest.Digest `json:"parts,omitempty"`
@@ -40,7 +41,7 @@ func (p PurgedImage) refusal() error {
 
 // purgeDocument returns the name of the document for a purged image. It starts with a hash of the repository's name,
 // which itself can be too long. With a partial or empty digest, the result is a prefix of such names.
-func purgeDocument(repo fsm.Repo, d digest.Digest) string {
+func purgeDocument(repo oci.Repo, d digest.Digest) string {
 	return digest.FromString(string(repo)).Encoded() + string(d)
 }
 
@@ -79,7 +80,7 @@ func (m *Mirror) Purged(upstream string) ([]PurgedImage, error) {
 }
 
 // CheckPurged returns an *images.RequestError if a manifest was purged from a mirrored repository.
-func (m *Mirror) CheckPurged(name fsm.Repo, d digest.Digest) error {
+func (m *Mirror) CheckPurged(name oci.Repo, d digest.Digest) error {
 	purged, err := m.purgedImages(purgeDocument(name, d))
 	if err != nil || len(purged) == 0 {
 		return err
@@ -92,7 +93,7 @@ type syncStartKey struct{}
 
 // CheckBlocked returns an *images.RequestError if a repository is mirrored, and a manifest or a blob belongs only to an
 // image that was purged from it.
-func (m *Mirror) CheckBlocked(ctx context.Context, name fsm.Repo, d digest.Digest) error {
+func (m *Mirror) CheckBlocked(ctx context.Context, name oci.Repo, d digest.Digest) error {
 	r := m.Repository(name)
 	if r == nil {
 		return nil
@@ -135,7 +136,7 @@ func (r *Repository) checkPurgedPart(d digest.Digest) error {
 // blocks the image, so that a concurrent pull can't bring it back. Purge returns the errors of remove and of
 // images.GuardedLog.
 func (m *Mirror) Purge(
-	ctx context.Context, caller images.Caller, name fsm.Repo, d digest.Digest, remove func() error,
+	ctx context.Context, caller images.Caller, name oci.Repo, d digest.Digest, remove func() error,
 ) (blocked bool, err error) {
 	log := m.cfg.Images.Log
 	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
@@ -179,7 +180,7 @@ func (m *Mirror) Purge(
 }
 
 // partsOf lists the manifests and blobs below an image, as far as its stored manifests name them.
-func (m *Mirror) partsOf(name fsm.Repo, image digest.Digest) []digest.Digest {
+func (m *Mirror) partsOf(name oci.Repo, image digest.Digest) []digest.Digest {
 	found := []digest.Digest{image}
 
 	for i := 0; i < len(found); i++ {
@@ -207,7 +208,7 @@ func (m *Mirror) partsOf(name fsm.Repo, image digest.Digest) []digest.Digest {
 // Unblock lets Pier fetch a purged image from its upstream again, and returns the image. The digest may be shortened.
 // Unblock returns ErrNotPurged unless exactly one purged image matches, and the errors of images.GuardedLog.
 func (m *Mirror) Unblock(
-	ctx context.Context, caller images.Caller, name fsm.Repo, shortDigest string,
+	ctx context.Context, caller images.Caller, name oci.Repo, shortDigest string,
 ) (PurgedImage, error) {
 	purged, err := m.purgedImages(purgeDocument(name, ""))
 	if err != nil {

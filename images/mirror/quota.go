@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -35,7 +36,7 @@ type quotas struct {
 
 // addition is a blob or a manifest that is about to be stored in a mirrored repository.
 type addition struct {
-	repo   fsm.Repo
+	repo   oci.Repo
 	digest digest.Digest
 	bytes  int64 // how much the addition counts against a quota
 }
@@ -206,7 +207,7 @@ func (q *quotas) evict(ctx context.Context, lacking shortfall, neededFor additio
 
 // usage returns how many bytes count against a policy's quota now.
 func (q *quotas) usage(policy fsm.PolicyUse) int64 {
-	current, _, err := q.m.cfg.State.PoliciesOf(fsm.Repo(policy.Pattern))
+	current, _, err := q.m.cfg.State.PoliciesOf(oci.Repo(policy.Pattern))
 	if err != nil || len(current) == 0 {
 		return policy.Used
 	}
@@ -214,7 +215,7 @@ func (q *quotas) usage(policy fsm.PolicyUse) int64 {
 }
 
 // topImage follows the newest references to a blob or a manifest up to the image that no index lists.
-func (m *Mirror) topImage(repo fsm.Repo, d digest.Digest) digest.Digest {
+func (m *Mirror) topImage(repo oci.Repo, d digest.Digest) digest.Digest {
 	for {
 		parent, _ := m.cfg.State.NewestParent(repo, d)
 		if parent == "" {

@@ -12,13 +12,14 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // resolveRequest asks for a manifest by Tag, or by Digest if Tag is empty. It is sent as JSON to the repository's
 // owner: the one node that queries the upstream on behalf of the cluster.
 type resolveRequest struct {
-	Repo   fsm.Repo      `json:"repo"`
-	Tag    fsm.Tag       `json:"tag,omitempty"`
+	Repo   oci.Repo      `json:"repo"`
+	Tag    oci.Tag       `json:"tag,omitempty"`
 	Digest digest.Digest `json:"digest,omitempty"`
 	// Fetch asks the owner to store the manifest and to move the tag.
 	Fetch bool `json:"fetch,omitempty"`
@@ -126,7 +127,7 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 
 // resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed. If a
 // cached image can be served instead, it waits only for the upstream's timeout, and finishes in the background.
-func (r *Repository) resolveTag(ctx context.Context, tag fsm.Tag, fetch bool) resolution {
+func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag, fetch bool) resolution {
 	current, _ := r.m.cfg.State.ResolveTag(r.name, tag)
 	move := tagMove{tag: tag, from: current}
 

@@ -17,6 +17,7 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/egress"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -213,10 +214,10 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 		img := harness.NewImage("hub/ours", "1", 10)
 		c.Must(c.Nodes[0].Push(img))
 		s := withHub(c, nil)
-		for name, repo := range map[string]fsm.Repo{hubName: "hub/ours", "removed.example": "hub/new"} {
+		for name, repo := range map[string]oci.Repo{hubName: "hub/ours", "removed.example": "hub/new"} {
 			for _, cmd := range []fsm.Command{
 				fsm.CopyManifest{Upstream: name, Put: fsm.PutManifest{
-					Repo: repo, Digest: img.Digest, MediaType: fsm.TypeOCIManifest, Body: img.Manifest, Tags: []fsm.Tag{"2"},
+					Repo: repo, Digest: img.Digest, MediaType: oci.TypeOCIManifest, Body: img.Manifest, Tags: []oci.Tag{"2"},
 				}},
 				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
 				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},

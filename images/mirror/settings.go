@@ -11,6 +11,7 @@ import (
 	"pier/images"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -226,7 +227,7 @@ func (all Upstreams) Admit(u Upstream) error {
 // Collisions returns up to limit existing repositories that conflict with an upstream. The upstream covers their names,
 // but will never update them, because their content came from elsewhere. Collisions fails only if this node's state
 // can't be read.
-func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]fsm.Repo, error) {
+func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]oci.Repo, error) {
 	if u.Offline {
 		return nil, nil
 	}
@@ -237,7 +238,7 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]fsm.R
 	ctx, cancel := context.WithTimeout(ctx, remote.LongTimeout/2)
 	defer cancel()
 
-	var names []fsm.Repo
+	var names []oci.Repo
 	err := m.eachRepository(u, func(info fsm.RepoInfo) error {
 		if info.Upstream == u.Name || !u.allows(info.Name) || len(names) == limit {
 			return nil

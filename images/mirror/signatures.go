@@ -13,6 +13,7 @@ import (
 	"pier/images/remote"
 	"pier/images/signature"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // signatureSource implements images.Upstream, through which the signature check fetches signatures. It uses the same
@@ -40,7 +41,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 	}
 
 	// An image with a SHA-512 digest has no signature tag, because the tag would be too long.
-	if tag, err := fsm.ParseTag(string(images.SignatureTag(d))); err == nil {
+	if tag, err := oci.ParseTag(string(images.SignatureTag(d))); err == nil {
 		current, _ := s.m.cfg.State.ResolveTag(s.name, tag)
 		fetch(resolveRequest{Repo: s.name, Tag: tag, Fetch: true}, current)
 		s.prefetchConfig(ctx, tag)
@@ -59,7 +60,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 // prefetchConfig stores the configuration of a tagged signature. The signature policy reads it before it serves the
 // signature, which must also work during an outage of the upstream. Failures are ignored, because verifying the image
 // doesn't need the configuration, and the first pull of the signature tries again.
-func (s signatureSource) prefetchConfig(ctx context.Context, tag fsm.Tag) {
+func (s signatureSource) prefetchConfig(ctx context.Context, tag oci.Tag) {
 	state := s.m.cfg.State
 	d, err := state.ResolveTag(s.name, tag)
 	if err != nil {
@@ -78,7 +79,7 @@ func (s signatureSource) prefetchConfig(ctx context.Context, tag fsm.Tag) {
 }
 
 // signatureBundles returns the digests of the first images.MaxSignatures referrers that are signatures.
-func signatureBundles(referrers []fsm.Descriptor) []digest.Digest {
+func signatureBundles(referrers []oci.Descriptor) []digest.Digest {
 	var bundles []digest.Digest
 	for _, referrer := range referrers {
 		hasSignatureType := slices.Contains(signature.ArtifactTypes, referrer.ArtifactType)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -46,7 +46,7 @@ type Progress struct {
 	MoreNotes int             `json:"MoreNotes,omitempty"`
 	// Collisions lists up to 100 repositories that were skipped because clients have already pushed to a repository of
 	// the same name.
-	Collisions []fsm.Repo `json:"Collisions"`
+	Collisions []oci.Repo `json:"Collisions"`
 	// Error explains why the run ended early. It is empty otherwise.
 	Error string `json:"Error"`
 }
@@ -126,7 +126,7 @@ func (s *syncRun) Repositories(ctx context.Context) ([]string, error) {
 	all := s.m.Upstreams().With(u) // A dry run uses settings that aren't stored yet.
 
 	var names []string
-	var collisions []fsm.Repo
+	var collisions []oci.Repo
 	for _, name := range candidates {
 		if owner, _ := all.Covering(name); owner.Name != u.Name || !u.selects(u.Ahead, name) {
 			continue
@@ -150,10 +150,10 @@ func (s *syncRun) Repositories(ctx context.Context) ([]string, error) {
 
 // candidates returns the sorted local names of the repositories that the "ahead" patterns might select. It reads the
 // upstream's catalog only if a pattern has a wildcard.
-func (s *syncRun) candidates(ctx context.Context) ([]fsm.Repo, error) {
+func (s *syncRun) candidates(ctx context.Context) ([]oci.Repo, error) {
 	u := s.upstream
 
-	var names []fsm.Repo
+	var names []oci.Repo
 	for _, text := range u.Ahead {
 		withoutPrefix, _ := below(u.As, u.resolvePattern(text))
 		if name, ok := u.localName(remote.Name(u.Name).Expand(withoutPrefix)); ok {
@@ -187,14 +187,14 @@ func (s *syncRun) Images(ctx context.Context, repo string) ([]transfer.Image, er
 	tags, err := s.upstream.registry.Tags(ctx, s.repository(repo).remoteName())
 
 	// A repository from the catalog may simply have no tags, but one that the settings name has to exist.
-	if errors.Is(err, remote.ErrNotFound) && !s.namesLiterally(fsm.Repo(repo)) {
+	if errors.Is(err, remote.ErrNotFound) && !s.namesLiterally(oci.Repo(repo)) {
 		return nil, fs.ErrNotExist
 	}
 	return transfer.ImagesOfTags(tags), err
 }
 
 // namesLiterally reports whether an "ahead" pattern without wildcards selects the repository.
-func (s *syncRun) namesLiterally(repo fsm.Repo) bool {
+func (s *syncRun) namesLiterally(repo oci.Repo) bool {
 	return slices.ContainsFunc(s.upstream.Ahead, func(text string) bool {
 		return pattern.Pattern(text).IsLiteral() && s.upstream.selects([]string{text}, repo)
 	})

@@ -13,9 +13,9 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/egress"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -33,7 +33,7 @@ func (s *site) sync() mirror.Progress {
 }
 
 // tags returns the tags of a repository here, the newest first.
-func (s *site) tags(repo fsm.Repo) (names []string) {
+func (s *site) tags(repo oci.Repo) (names []string) {
 	tags, _, err := s.Leader().State().TagsByTime(repo, "", 100)
 	s.Must(err)
 	for _, t := range tags {
@@ -234,7 +234,7 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 			u.URL, u.As, u.Network, u.Ahead = sites[there].URL(), there, egress.Loopback, []string{"**"}
 			a.Must(sites[here].Mirror().Put(t.Context(), admin(), u))
 			a.Eventually(here+" has the other site's image", func() bool {
-				_, err := sites[here].State().ResolveTag(fsm.Repo(there+"/app"), "1")
+				_, err := sites[here].State().ResolveTag(oci.Repo(there+"/app"), "1")
 				return err == nil
 			})
 		}

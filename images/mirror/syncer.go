@@ -11,6 +11,7 @@ import (
 	"pier/images"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -50,7 +51,7 @@ type syncRecord struct {
 // notBefore returns the earliest push time that a newly synced tag may get. A tag that an earlier run didn't see is new
 // even if its image is old, and a retention policy must not delete it as the oldest. The result is the zero time if the
 // earlier run could have missed the tag.
-func (r syncRecord) notBefore(repo *Repository, tag fsm.Tag) time.Time {
+func (r syncRecord) notBefore(repo *Repository, tag oci.Tag) time.Time {
 	if r.Settings != repo.upstream.Generation {
 		return time.Time{}
 	}

@@ -8,15 +8,15 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // timeOfNewTag returns the push time to record for a newly synced tag: the creation time of its image, but no earlier
 // than notBefore. If the creation time is unknown, it returns the zero time, which stands for now.
 func (r *Repository) timeOfNewTag(ctx context.Context, m parsedManifest, notBefore time.Time) time.Time {
 	source := inspect.Source{
-		Manifest: func(ctx context.Context, d digest.Digest) (fsm.Parsed, error) {
+		Manifest: func(ctx context.Context, d digest.Digest) (oci.Parsed, error) {
 			child, err := r.load(ctx, d)
 			return r.keepOnePlatform(child.Parsed), err
 		},
@@ -38,14 +38,14 @@ func (r *Repository) timeOfNewTag(ctx context.Context, m parsedManifest, notBefo
 
 // keepOnePlatform reduces an index to the entry from which to read the creation time. It prefers an image that is
 // already stored, so that no other platform is downloaded just for its date.
-func (r *Repository) keepOnePlatform(m fsm.Parsed) fsm.Parsed {
+func (r *Repository) keepOnePlatform(m oci.Parsed) oci.Parsed {
 	if len(m.Manifests) == 0 {
 		return m
 	}
 
-	stored := slices.IndexFunc(m.Manifests, func(d fsm.Descriptor) bool {
+	stored := slices.IndexFunc(m.Manifests, func(d oci.Descriptor) bool {
 		return r.m.cfg.State.IsComplete(r.name, d.Digest)
 	})
-	m.Manifests = []fsm.Descriptor{m.Manifests[max(stored, 0)]}
+	m.Manifests = []oci.Descriptor{m.Manifests[max(stored, 0)]}
 	return m
 }

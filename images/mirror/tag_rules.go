@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // verdict says which image a mirrored tag may have now.
@@ -43,7 +44,7 @@ func (r *Repository) judge(ctx context.Context, move tagMove, latest digest.Dige
 
 // isImmutable reports whether a policy makes a tag immutable. To be safe, it also returns true if the policies can't be
 // read.
-func (r *Repository) isImmutable(tag fsm.Tag) bool {
+func (r *Repository) isImmutable(tag oci.Tag) bool {
 	_, rules, err := r.m.cfg.State.PoliciesOf(r.name)
 	return err != nil || rules.IsImmutable(tag)
 }
@@ -70,7 +71,7 @@ func (r *Repository) fetchSignaturesFor(ctx context.Context, move tagMove, image
 }
 
 // needsSignedImage reports whether a policy reserves a tag for signed images.
-func (r *Repository) needsSignedImage(tag fsm.Tag) bool {
+func (r *Repository) needsSignedImage(tag oci.Tag) bool {
 	rule, _ := r.m.cfg.State.SignerRule(r.name) // If the rule can't be read, images.Gate refuses the tag.
 	return tag != "" && rule.Protects(tag)
 }

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"time"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/cafile"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -98,7 +98,7 @@ func (u Upstream) checkNames() error {
 		return &model.SettingError{Err: err}
 	}
 
-	if _, err := fsm.ParseRepo(u.As); u.As != "" && err != nil {
+	if _, err := oci.ParseRepo(u.As); u.As != "" && err != nil {
 		return model.InvalidSetting("as", "%.80q is not a repository prefix; use one such as docker.io, or /", u.As)
 	}
 
@@ -174,25 +174,25 @@ func below(prefix, name string) (string, bool) {
 }
 
 // remoteName returns the upstream's name for a mirrored repository, relative to the path in Name.
-func (u Upstream) remoteName(repo fsm.Repo) string {
+func (u Upstream) remoteName(repo oci.Repo) string {
 	name, _ := below(u.As, string(repo))
 	return name
 }
 
 // localName is the inverse of remoteName. It reports false if the result is not a valid repository name.
-func (u Upstream) localName(remoteName string) (fsm.Repo, bool) {
-	repo, err := fsm.ParseRepo(strings.TrimPrefix(u.As+"/"+remoteName, "/"))
+func (u Upstream) localName(remoteName string) (oci.Repo, bool) {
+	repo, err := oci.ParseRepo(strings.TrimPrefix(u.As+"/"+remoteName, "/"))
 	return repo, err == nil
 }
 
 // home returns the full name of a mirrored repository at the upstream, including the host.
-func (u Upstream) home(repo fsm.Repo) string {
+func (u Upstream) home(repo oci.Repo) string {
 	return u.Host() + "/" + remote.Name(u.Name).Absolute(u.remoteName(repo))
 }
 
 // selects reports whether one of the patterns matches a mirrored repository. For example, docker.io/library/alpine is
 // matched by its full name, by docker.io/alpine, by library/alpine, and by alpine.
-func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
+func (u Upstream) selects(patterns []string, repo oci.Repo) bool {
 	name := u.remoteName(repo)
 
 	for _, text := range patterns {
@@ -209,7 +209,7 @@ func (u Upstream) selects(patterns []string, repo fsm.Repo) bool {
 	return false
 }
 
-func (u Upstream) allows(repo fsm.Repo) bool {
+func (u Upstream) allows(repo oci.Repo) bool {
 	return len(u.Allow) == 0 || u.selects(u.Allow, repo)
 }
 
@@ -230,7 +230,7 @@ func (all Upstreams) Named(name string) (Upstream, bool) {
 // upstreams with the longest matching prefix are considered, so a name that docker.io doesn't allow never falls through
 // to an upstream without a prefix. Covering looks only at the name; Mirror.Repository also excludes pushed
 // repositories.
-func (all Upstreams) Covering(repo fsm.Repo) (Upstream, bool) {
+func (all Upstreams) Covering(repo oci.Repo) (Upstream, bool) {
 	var best Upstream
 	found := false
 	longest := -1
@@ -258,7 +258,7 @@ func (all Upstreams) Covering(repo fsm.Repo) (Upstream, bool) {
 // Resolve maps the repository name in a request to the name in Pier. If the client uses Pier as a mirror of another
 // registry, ns is that registry's host, as in containerd's ns parameter; otherwise ns is empty. Resolve reports false
 // if ns is set and no upstream serves that repository.
-func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
+func (all Upstreams) Resolve(ns string, name oci.Repo) (oci.Repo, bool) {
 	if ns == "" {
 		return all.expandShortName(name), true
 	}
@@ -278,7 +278,7 @@ func (all Upstreams) Resolve(ns string, name fsm.Repo) (fsm.Repo, bool) {
 	}
 
 	// An upstream on another host can stand in for the registry, by using the registry's name as its prefix.
-	repo, err := fsm.ParseRepo(ns + "/" + string(name))
+	repo, err := oci.ParseRepo(ns + "/" + string(name))
 	if err != nil {
 		return repo, false
 	}
@@ -299,13 +299,13 @@ func (all Upstreams) hasHost(host string) bool {
 }
 
 // expandShortName applies addLibrary to a repository name, unless the result would be too long.
-func (all Upstreams) expandShortName(name fsm.Repo) fsm.Repo {
+func (all Upstreams) expandShortName(name oci.Repo) oci.Repo {
 	expanded := all.addLibrary(string(name))
 	if expanded == string(name) {
 		return name
 	}
 
-	repo, err := fsm.ParseRepo(expanded)
+	repo, err := oci.ParseRepo(expanded)
 	if err != nil {
 		return name
 	}

@@ -12,16 +12,16 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/egress"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/upstream"
 )
 
 const (
-	manifest = `{"mediaType":"` + fsm.TypeOCIManifest + `"}`
+	manifest = `{"mediaType":"` + oci.TypeOCIManifest + `"}`
 	layer    = "0123456789"
 )
 
@@ -109,7 +109,7 @@ func TestBackoff(t *testing.T) {
 		"refused credentials":            {upstream.Status(401), false, "401", remote.DefaultBackoff},
 		"refused repository":             {upstream.Only(upstream.Status(401), "/app/"), false, "doesn't exist", 0},
 		"wrong bytes":                    {respond("{}"), false, "wrong bytes", 0},
-		"oversized manifest":             {respond(strings.Repeat(" ", fsm.MaxManifest+1)), false, "larger than", 0},
+		"oversized manifest":             {respond(strings.Repeat(" ", oci.MaxManifest+1)), false, "larger than", 0},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			f := start(t)
@@ -204,7 +204,7 @@ func TestListsAreValidatedAndBounded(t *testing.T) {
 		f := start(t)
 
 		f.hub.Fail(respond(`{"tags":["b","../a","a","b"],"repositories":["team/app","team/../x","other/app"]}`))
-		if tags, err := f.Tags(t.Context(), "app"); !slices.Equal(tags, []fsm.Tag{"a", "b"}) {
+		if tags, err := f.Tags(t.Context(), "app"); !slices.Equal(tags, []oci.Tag{"a", "b"}) {
 			t.Errorf("got the tags %v and %v", tags, err)
 		}
 		if names, err := f.Catalog(t.Context()); !slices.Equal(names, []string{"app"}) {

@@ -13,11 +13,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
-const acceptedTypes = fsm.TypeOCIIndex + ", " + fsm.TypeOCIManifest + ", " + fsm.TypeDockerList + ", " +
-	fsm.TypeDockerManifest + ", */*;q=0.1"
+const acceptedTypes = oci.TypeOCIIndex + ", " + oci.TypeOCIManifest + ", " + oci.TypeDockerList + ", " +
+	oci.TypeDockerManifest + ", */*;q=0.1"
 
 const (
 	// blobHeadPause is how long blobs are looked up with GET alone, after GET has succeeded where HEAD failed.
@@ -62,7 +62,7 @@ func isConnectTimeout(ctx context.Context, err error) bool {
 }
 
 // GetManifest downloads a manifest by tag or by digest, without parsing it. It fails with ErrNotFound or an *Error. A
-// manifest that exceeds fsm.MaxManifest or doesn't match the requested digest results in an *Error.
+// manifest that exceeds oci.MaxManifest or doesn't match the requested digest results in an *Error.
 func (c *Client) GetManifest(ctx context.Context, repo, ref string) (Manifest, error) {
 	return c.findManifest(ctx, repo, func(ctx context.Context) (Manifest, error) {
 		return c.downloadManifest(ctx, repo, ref)
@@ -101,9 +101,9 @@ func (c *Client) headManifest(ctx context.Context, repo, ref string) (Manifest, 
 	discard(resp)
 
 	m := Manifest{MediaType: mediaTypeOf(resp), Size: resp.ContentLength}
-	m.Digest, _ = fsm.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
+	m.Digest, _ = oci.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
 
-	requested, _ := fsm.ParseDigest(ref)
+	requested, _ := oci.ParseDigest(ref)
 	wrongDigest := requested != "" && requested != m.Digest
 	incomplete := m.Digest == "" || m.Size <= 0 || !strings.HasSuffix(m.MediaType, "+json")
 	if incomplete || wrongDigest {
@@ -130,15 +130,15 @@ func (c *Client) downloadManifest(ctx context.Context, repo, ref string) (Manife
 
 // readManifest reads the manifest in a response, and verifies it if ref is a digest.
 func readManifest(resp *http.Response, ref string) (Manifest, error) {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, fsm.MaxManifest+1))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, oci.MaxManifest+1))
 	if err != nil {
 		return Manifest{}, err
 	}
-	if len(body) > fsm.MaxManifest {
+	if len(body) > oci.MaxManifest {
 		return Manifest{}, invalidContent("the manifest is larger than 4 MiB")
 	}
 
-	d, err := fsm.ParseDigest(ref)
+	d, err := oci.ParseDigest(ref)
 	if err != nil { // The reference is a tag.
 		d = digest.FromBytes(body)
 	} else if d.Algorithm().FromBytes(body) != d {

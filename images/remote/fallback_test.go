@@ -10,8 +10,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/images/remote"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
 	"pier/test/kit/upstream"
@@ -103,7 +103,7 @@ func TestReferrersFallBackToTheTag(t *testing.T) {
 		}
 		f.wantImage(t)
 
-		index := image.Index{Manifests: []v1.Descriptor{image.Describe(fsm.TypeOCIManifest, []byte("{}"))}}
+		index := image.Index{Manifests: []v1.Descriptor{image.Describe(oci.TypeOCIManifest, []byte("{}"))}}
 		f.hub.Put("team/app", "sha256-"+subject.Encoded(), index.Build().Body, nil)
 		if found, err := f.Referrers(t.Context(), "app", subject); err != nil || len(found) != 1 {
 			t.Errorf("with the tag: got %v and %v", found, err)

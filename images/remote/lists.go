@@ -11,7 +11,7 @@ import (
 
 	oras "oras.land/oras-go/v2/registry/remote"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 const (
@@ -27,14 +27,14 @@ const (
 )
 
 // Tags returns the valid tags of a repository, in byte order. It fails with ErrNotFound or an *Error.
-func (c *Client) Tags(ctx context.Context, repo string) ([]fsm.Tag, error) {
+func (c *Client) Tags(ctx context.Context, repo string) ([]oci.Tag, error) {
 	lister := c.lister(repo)
 	lister.MaxMetadataBytes = maxListBytes
 
-	var tags []fsm.Tag
+	var tags []oci.Tag
 	err := c.list(ctx, repo, func(ctx context.Context) error {
 		return lister.Tags(ctx, "", eachEntry(func(entry string) {
-			if tag, err := fsm.ParseTag(entry); err == nil {
+			if tag, err := oci.ParseTag(entry); err == nil {
 				tags = append(tags, tag)
 			}
 		}))
@@ -60,7 +60,7 @@ func (c *Client) Catalog(ctx context.Context) ([]string, error) {
 	err := c.list(ctx, "", func(ctx context.Context) error {
 		return lister.Repositories(ctx, "", eachEntry(func(entry string) {
 			name, isBelow := c.cfg.Name.Relative(entry)
-			if _, err := fsm.ParseRepo(name); isBelow && err == nil {
+			if _, err := oci.ParseRepo(name); isBelow && err == nil {
 				names = append(names, name)
 			}
 		}))

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // DockerHub is the registry that clients mean when an image reference has no host.
@@ -51,7 +51,7 @@ func ParseName(text string) (name Name, address string) {
 // Check returns an error if the name is too long, or if its host or path is invalid.
 func (n Name) Check() error {
 	host, prefix, hasPath := strings.Cut(string(n), "/")
-	_, pathErr := fsm.ParseRepo(prefix)
+	_, pathErr := oci.ParseRepo(prefix)
 	validPath := !hasPath || pathErr == nil
 
 	if !IsOrigin("https://"+host) || !validPath || len(n) > maxNameLength {

@@ -14,7 +14,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // unsupportedStatuses are the statuses with which registries say that they have no referrers API.
@@ -26,7 +26,7 @@ var unsupportedStatuses = []int{
 // Referrers returns the manifests that have the given subject. If the referrers API is missing or fails, it reads the
 // index under the subject's fallback tag (sha256-…) instead. If that doesn't settle the question, Referrers returns
 // what it has found, with an error that wraps ErrReferrersUnknown. Its failures never start a backoff.
-func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]fsm.Descriptor, error) {
+func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]oci.Descriptor, error) {
 	search := referrerSearch{client: c, repo: repo, subject: subject}
 
 	err := search.try(ctx, search.readAPI)
@@ -110,7 +110,7 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 	}
 
 	// Some tools tag an image with its own digest.
-	if m.MediaType != fsm.TypeOCIIndex || m.Digest == s.subject {
+	if m.MediaType != oci.TypeOCIIndex || m.Digest == s.subject {
 		return errdef.ErrNotFound
 	}
 
@@ -125,22 +125,22 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 
 // referrerList accumulates pages of referrers, and bounds their number and size.
 type referrerList struct {
-	referrers []fsm.Descriptor
+	referrers []oci.Descriptor
 	bytes     int
 }
 
 func (l *referrerList) addPage(page []v1.Descriptor) error {
 	for _, d := range page {
 		l.bytes += len(d.MediaType) + len(d.ArtifactType) + len(fmt.Sprint(d.Annotations))
-		if len(l.referrers) == maxReferrers || l.bytes > fsm.MaxManifest {
+		if len(l.referrers) == maxReferrers || l.bytes > oci.MaxManifest {
 			return invalidContent(fmt.Sprintf("the registry lists more than %d referrers, or 4 MiB of them", maxReferrers))
 		}
 
-		if _, err := fsm.ParseDigest(string(d.Digest)); err != nil {
+		if _, err := oci.ParseDigest(string(d.Digest)); err != nil {
 			continue
 		}
 
-		l.referrers = append(l.referrers, fsm.Descriptor{
+		l.referrers = append(l.referrers, oci.Descriptor{
 			MediaType:    d.MediaType,
 			Digest:       d.Digest,
 			Size:         d.Size,

@@ -11,8 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // manifestPage is a page of a tag list with the "manifest" extension. Google's registries always send that field, and
@@ -33,7 +33,7 @@ func (c *Client) Untagged(ctx context.Context, repo string) (map[digest.Digest]b
 	var page manifestPage
 
 	add := eachEntry(func(entry string) {
-		if d, err := fsm.ParseDigest(entry); err == nil && len(page.Manifest[entry].Tag) == 0 {
+		if d, err := oci.ParseDigest(entry); err == nil && len(page.Manifest[entry].Tag) == 0 {
 			expires[d] = page.Manifest[entry].Expires
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -30,7 +31,7 @@ type Artifact struct {
 // ReadArtifact reads up to four documents from the layers of a manifest. It starts with the last layer, because cosign
 // appends new attestations.
 func (r *Reader) ReadArtifact(
-	ctx context.Context, repo fsm.Repo, info fsm.ManifestInfo, manifest inspect.Manifest,
+	ctx context.Context, repo oci.Repo, info fsm.ManifestInfo, manifest inspect.Manifest,
 ) Artifact {
 	artifactType := cmp.Or(manifest.ArtifactType, manifest.Config.MediaType)
 	lastLayers := manifest.Layers[max(len(manifest.Layers)-maxArtifactLayers, 0):]

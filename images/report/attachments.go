@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // These limits bound the work for one image, including all its platforms, because a single page can list many images.
@@ -21,7 +21,7 @@ const (
 // walk reads the documents of one image, and tracks how much more work it may do.
 type walk struct {
 	*Reader
-	repo  fsm.Repo
+	repo  oci.Repo
 	image digest.Digest
 
 	bytesLeft                                 int64
@@ -30,7 +30,7 @@ type walk struct {
 
 // Cached is like Summarize, but never waits for a document, which suits pages that list many images. Documents that
 // aren't cached are reported as pending, and queued for Run.
-func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
+func (r *Reader) Cached(repo oci.Repo, d digest.Digest) []Summary {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	return r.Summarize(ended, repo, d)
@@ -39,7 +39,7 @@ func (r *Reader) Cached(repo fsm.Repo, d digest.Digest) []Summary {
 // Summarize returns a Summary for each stored platform of an index, or else a single one. Each includes the documents
 // that the platform inherits. Pass the result to Combine or ForPlatform. Once ctx has ended, Summarize uses only cached
 // documents.
-func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) []Summary {
+func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
 	w := &walk{
 		Reader:          r,
 		repo:            repo,
@@ -58,7 +58,7 @@ func (r *Reader) Summarize(ctx context.Context, repo fsm.Repo, d digest.Digest) 
 
 	members, hasMoreMembers := r.inspector.Members(repo, d)
 	if len(members) == 0 {
-		members = []inspect.Entry{{Descriptor: fsm.Descriptor{Digest: d}}}
+		members = []inspect.Entry{{Descriptor: oci.Descriptor{Digest: d}}}
 	}
 
 	var summaries []Summary
@@ -130,7 +130,7 @@ func (w *walk) isOnlyManifest(summary Summary) bool {
 	}
 
 	layers := w.inspector.Manifest(w.repo, summary.Digest, inspect.MaxListed).Layers
-	return len(layers) > 0 && !slices.ContainsFunc(layers, func(layer fsm.Descriptor) bool {
+	return len(layers) > 0 && !slices.ContainsFunc(layers, func(layer oci.Descriptor) bool {
 		_, err := w.state.Blob(w.repo, layer.Digest)
 		return err == nil
 	})

@@ -7,7 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // ErrNoScan means that an attachment isn't among the current vulnerability scans of an image.
@@ -16,7 +16,7 @@ var ErrNoScan = errors.New("the report has been replaced, exceeds a limit, or is
 // CountScan counts the findings of one scan, after applying the image's VEX statements. It returns ErrNoScan, or
 // ErrPending if a document that could change the result can't be read yet.
 func (r *Reader) CountScan(
-	ctx context.Context, repo fsm.Repo, image, attachment digest.Digest,
+	ctx context.Context, repo oci.Repo, image, attachment digest.Digest,
 ) (counts Counts, dismissed int, err error) {
 	all := ForPlatform(r.Summarize(ctx, repo, image), image)
 	if all.IsPending() {

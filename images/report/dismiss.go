@@ -11,7 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxComparisons limits how many products and packages of VEX statements are compared with the findings of one image.
@@ -123,7 +123,7 @@ func (w *walk) namesImage(product Component, images []digest.Digest) bool {
 		return true
 	}
 
-	tagged, err := w.state.ResolveTag(w.repo, fsm.Tag(tag))
+	tagged, err := w.state.ResolveTag(w.repo, oci.Tag(tag))
 	return err == nil && slices.Contains(images, tagged)
 }
 

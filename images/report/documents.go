@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxDocuments limits how many documents are examined for one manifest, including those that turn out to be replaced.
@@ -34,7 +35,7 @@ func suggestsDocument(types string) bool {
 }
 
 // isDocument reports whether the types of an artifact and its layer suggest a document.
-func isDocument(artifactType string, layer fsm.Descriptor) bool {
+func isDocument(artifactType string, layer oci.Descriptor) bool {
 	return layer.MediaType == ChartType || suggestsDocument(artifactType) || suggestsDocument(layer.MediaType)
 }
 
@@ -60,7 +61,7 @@ type attachment struct {
 
 // mayBeReport reports whether a layer is declared to list packages or vulnerabilities, or is an attestation that
 // doesn't declare what it attests. The annotations are those of cosign 2 and BuildKit.
-func (a attachment) mayBeReport(layer fsm.Descriptor) bool {
+func (a attachment) mayBeReport(layer oci.Descriptor) bool {
 	predicate, _, _ := strings.Cut(a.Declared, " ")
 	predicate = cmp.Or(predicate, layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"])
 
@@ -193,7 +194,7 @@ func takeTurns[Group comparable](attachments []attachment, groupOf func(attachme
 }
 
 // readLayer adds the document in a layer, unless a newer document has replaced it.
-func (s *subject) readLayer(ctx context.Context, a attachment, layer fsm.Descriptor) {
+func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descriptor) {
 	if header, ok := s.headers.Get(layer.Digest); ok && s.isReplaced(a, a.document(header)) {
 		return
 	}
@@ -292,7 +293,7 @@ func (s *subject) isReplaced(a attachment, document *Attached) bool {
 }
 
 // addError records why a layer couldn't be read. Attestations that aren't reports, such as test results, are ignored.
-func (s *subject) addError(a attachment, layer fsm.Descriptor, err error) {
+func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 	// A pull-through cache may have an attestation without its layers. Waiting for them wouldn't help.
 	isMissing := errors.Is(err, errNotStored)
 

@@ -13,6 +13,7 @@ import (
 	"pier/images/inspect"
 	"pier/internal/cache"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 const (
@@ -95,7 +96,7 @@ func (r *Reader) Run(ctx context.Context) error {
 
 // Read returns the parsed document in a layer. If ctx ends first, it queues the document for Run. It returns ErrPending
 // if the document isn't available yet, ErrFormat if its format is unknown, and ErrInvalid if it is malformed.
-func (r *Reader) Read(ctx context.Context, repo fsm.Repo, layer fsm.Descriptor) (*Report, error) {
+func (r *Reader) Read(ctx context.Context, repo oci.Repo, layer oci.Descriptor) (*Report, error) {
 	// Check the repository before the cache, because a manifest can name a blob that belongs to another repository.
 	blob, err := r.state.Blob(repo, layer.Digest)
 	if errors.Is(err, fsm.ErrBlobUnknown) {
@@ -177,7 +178,7 @@ func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
 	}
 
 	if blob.Digest.Algorithm().FromBytes(data) != blob.Digest {
-		return nil, fsm.ErrDigestInvalid
+		return nil, oci.ErrDigestInvalid
 	}
 	return data, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 const (
@@ -27,18 +28,18 @@ const (
 // Scope selects the images to search, such as those that are in use.
 type Scope struct {
 	// Includes reports whether a tagged image should be searched.
-	Includes func(fsm.Repo, digest.Digest) bool
+	Includes func(oci.Repo, digest.Digest) bool
 	// Untagged returns the images without a tag that should be searched too, sorted by digest.
-	Untagged func(fsm.Repo) ([]digest.Digest, error)
+	Untagged func(oci.Repo) ([]digest.Digest, error)
 	// MaySeeUntagged reports whether the client may learn the digests of those images. If not, the images count as
 	// unreadable.
-	MaySeeUntagged func(fsm.Repo) bool
+	MaySeeUntagged func(oci.Repo) bool
 }
 
 // Match is a package or a vulnerability that a search has found in an image.
 type Match struct {
 	Finding
-	Repo     fsm.Repo
+	Repo     oci.Repo
 	Tags     []string
 	Digest   digest.Digest
 	Platform string // set if the document is attached to one platform of an index
@@ -94,9 +95,9 @@ func (r *Reader) NewSearch(query Query, scope *Scope) (*Search, error) {
 
 // Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
 // empty. It reports whether the page can take more results. It fails if ctx ends or the state can't be read.
-func (s *Search) Repository(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
+func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (bool, error) {
 	// As a position in Next, an attachment tag could reveal the digest of a deleted image.
-	isImageTag := func(tag fsm.Tag) bool { return !inspect.IsAttachmentTag(tag) }
+	isImageTag := func(tag oci.Tag) bool { return !inspect.IsAttachmentTag(tag) }
 
 	for image, err := range s.reader.state.AllTaggedImages(repo, after, isImageTag) {
 		if err != nil {
@@ -118,7 +119,7 @@ func (s *Search) Repository(ctx context.Context, repo fsm.Repo, after string) (b
 }
 
 // endIfFull reports whether the page has enough matches or has run out of time. If so, it sets Next.
-func (s *Search) endIfFull(repo fsm.Repo, position string) bool {
+func (s *Search) endIfFull(repo oci.Repo, position string) bool {
 	if len(s.Matches) < maxPageMatches && !time.Now().After(s.deadline) {
 		return false
 	}
@@ -128,7 +129,7 @@ func (s *Search) endIfFull(repo fsm.Repo, position string) bool {
 }
 
 // searchUntagged searches the scope's untagged images. Their positions are ~DIGEST, which sorts after all tags.
-func (s *Search) searchUntagged(ctx context.Context, repo fsm.Repo, after string) (bool, error) {
+func (s *Search) searchUntagged(ctx context.Context, repo oci.Repo, after string) (bool, error) {
 	digests, err := s.scope.Untagged(repo)
 	if err != nil {
 		return false, err
@@ -155,7 +156,7 @@ func (s *Search) searchUntagged(ctx context.Context, repo fsm.Repo, after string
 }
 
 // searchTagged searches a tagged image. An image without attachments is only counted.
-func (s *Search) searchTagged(ctx context.Context, repo fsm.Repo, image fsm.TaggedImage) error {
+func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.TaggedImage) error {
 	if s.scope != nil && !s.scope.Includes(repo, image.Digest) {
 		return ctx.Err()
 	}
@@ -236,7 +237,7 @@ func (m Match) with(result Result) Match {
 }
 
 // count adds a manifest to the coverage. Scanners skip charts and other artifacts, so their lack of a scan is no gap.
-func (s *Search) count(repo fsm.Repo, d digest.Digest, summary Summary) {
+func (s *Search) count(repo oci.Repo, d digest.Digest, summary Summary) {
 	switch {
 	case summary.MayHaveScan() || !s.reader.inspector.IsArtifact(repo, d):
 		s.Coverage.add(summary)

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/report"
+	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -56,7 +57,7 @@ func TestFind(t *testing.T) {
 			return data
 		}
 		d := pushDescribed(f, "team/app", "1", read("grype.cdx.json"))
-		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: []fsm.Tag{"latest"}})
+		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"latest"}})
 		f.PushFile("team/app", apitest.File{Type: "x/y", Content: []byte("x"), Tag: "sha256-" + d.Encoded() + ".sig"})
 		pushDescribed(f, "team/app", "2", read("syft.cdx.json"))
 		pushDescribed(f, "team/web", "1", nil)

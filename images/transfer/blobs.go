@@ -12,16 +12,16 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxMounts is how many other destination repositories are searched for a blob before the blob is sent.
 const maxMounts = 5
 
 func (p *pusher) addBlobs(
-	ctx context.Context, r *repository, _ manifest, required, optional []fsm.Descriptor,
+	ctx context.Context, r *repository, _ manifest, required, optional []oci.Descriptor,
 ) (map[digest.Digest]error, error) {
 	r.blobs.forgetIfFull()
 	p.holders.forgetIfFull()
@@ -53,7 +53,7 @@ func (p *pusher) addBlobs(
 
 // addBlob adds a blob to a repository. If several repositories need the same blob, the first one sends it, while the
 // others wait and then mount it.
-func (p *pusher) addBlob(ctx context.Context, r *repository, blob fsm.Descriptor) error {
+func (p *pusher) addBlob(ctx context.Context, r *repository, blob oci.Descriptor) error {
 	var isFirst bool
 	var err error
 
@@ -74,7 +74,7 @@ func (p *pusher) addBlob(ctx context.Context, r *repository, blob fsm.Descriptor
 
 // mountOrSend adds a blob unless the repository already has it. holder names another destination repository that has
 // the blob, or is empty if none is known.
-func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob fsm.Descriptor, holder string) error {
+func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob oci.Descriptor, holder string) error {
 	if err := p.blobSlots.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest)
 }
 
 // send streams a blob from the source to the destination. A dry run only opens the blob and counts its size.
-func (p *pusher) send(ctx context.Context, r *repository, blob fsm.Descriptor) error {
+func (p *pusher) send(ctx context.Context, r *repository, blob oci.Descriptor) error {
 	u := &upload{from: p.from, repo: r, blob: model.Blob{Digest: blob.Digest, Size: blob.Size}}
 
 	first, err := u.open(ctx)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -99,7 +99,7 @@ func openBundle(in files) (Opened, error) {
 
 	for _, images := range list.Changes {
 		for i, image := range images {
-			_, images[i].Err = fsm.ParseDigest(string(image.Digest))
+			_, images[i].Err = oci.ParseDigest(string(image.Digest))
 		}
 	}
 
@@ -250,7 +250,7 @@ func (d *delivery) count(ctx context.Context, to Destination, s Selection) (foun
 		}
 
 		selected := slices.DeleteFunc(slices.Clone(d.Changes[repo]), func(image Image) bool {
-			_, err := fsm.ParseDigest(string(image.Digest))
+			_, err := oci.ParseDigest(string(image.Digest))
 			return err != nil || !pattern.MatchTag(image.Tag, patterns...)
 		})
 

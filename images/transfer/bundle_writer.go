@@ -15,8 +15,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // metadataFiles is the number of files in a bundle besides its blobs: oci-layout, pier-bundle.json and index.json.
@@ -171,7 +171,7 @@ func (w *bundleWriter) PushBlob(_ context.Context, _ string, b model.Blob, open 
 // PushManifest records a manifest. The manifest is written to the file only if it is tagged or kept, or if no earlier
 // bundle has delivered it to this repository.
 func (w *bundleWriter) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
-	parsed, err := fsm.ParseManifest(m.MediaType, m.Body)
+	parsed, err := oci.ParseManifest(m.MediaType, m.Body)
 	if err != nil {
 		return err
 	}

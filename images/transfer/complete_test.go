@@ -10,12 +10,12 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/transfer"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/upstream"
 )
 
@@ -34,7 +34,7 @@ func (s site) keeps(repo string, o object, want bool) {
 	_, err := s.Nodes[0].Control().Tags(s.T.Context(), repo) // This brings the state up to date.
 	s.Must(err)
 
-	if kept, err := s.Nodes[0].State().IsKept(fsm.Repo(repo), o.Digest); kept != want || err != nil {
+	if kept, err := s.Nodes[0].State().IsKept(oci.Repo(repo), o.Digest); kept != want || err != nil {
 		s.T.Errorf("%s@%s: kept is %v, want %v; %v", repo, o.Digest, kept, want, err)
 	}
 }

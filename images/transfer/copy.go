@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // These limit how many repositories, images and blobs one transfer copies at a time.
@@ -163,7 +163,7 @@ type strategy interface {
 	// source lacks, and err reports any other failure. An optional blob also counts as missing if the source refuses to
 	// serve it.
 	addBlobs(
-		ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
+		ctx context.Context, r *repository, m manifest, required, optional []oci.Descriptor,
 	) (missing map[digest.Digest]error, err error)
 	// acceptSparse reports whether an index may be pushed although some of its manifests are missing.
 	acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // maxLinkFile bounds the size in bytes of a link file, which holds one digest.
@@ -86,7 +86,7 @@ func (s *distribution) readLink(name string) (digest.Digest, time.Time, error) {
 		return "", modTime, err
 	}
 
-	d, err := fsm.ParseDigest(strings.TrimSpace(string(text)))
+	d, err := oci.ParseDigest(strings.TrimSpace(string(text)))
 	if err != nil {
 		return "", modTime, fmt.Errorf("%s has no digest", name)
 	}
@@ -112,7 +112,7 @@ func (s *distribution) Manifest(_ context.Context, repo, reference string) (stri
 		return "", nil, err
 	}
 
-	body, _, err := readFile(s, name, fsm.MaxManifest)
+	body, _, err := readFile(s, name, oci.MaxManifest)
 	return "", body, err
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 const (
@@ -145,7 +145,7 @@ func (s *dockerArchive) describeConfig(image dockerImage) (v1.Descriptor, []dige
 	id := digest.FromBytes(data)
 
 	// The file is usually named after its digest, which lets us detect damage.
-	if claimed, err := fsm.ParseDigest(string(image.id())); err == nil && claimed != id {
+	if claimed, err := oci.ParseDigest(string(image.id())); err == nil && claimed != id {
 		return v1.Descriptor{}, nil, wrongBytes(claimed)
 	}
 
@@ -173,7 +173,7 @@ func (s *dockerArchive) describeLayer(name string, diffID digest.Digest) (v1.Des
 
 	switch {
 	case layer.MediaType == v1.MediaTypeImageLayer:
-		layer.Digest, err = fsm.ParseDigest(string(diffID))
+		layer.Digest, err = oci.ParseDigest(string(diffID))
 	case s.hashed[name] != "":
 		layer.Digest = s.hashed[name]
 	default:

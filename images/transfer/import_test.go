@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/transfer"
+	"pier/internal/oci"
 )
 
 // sample has an index, signatures as tags and as referrers, and a referrer of a referrer.
@@ -187,7 +188,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 		}))
 		_, err := x.Images().Gate.Enter(t.Context(), images.Internal("test"), fsm.CopyManifest{
 			Upstream: "hub", Put: fsm.PutManifest{
-				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []fsm.Tag{"1"},
+				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []oci.Tag{"1"},
 			},
 		})
 		s.Must(err)
@@ -271,8 +272,8 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 // busySource is a source that has no memory left for parsing.
 type busySource struct{ transfer.Source }
 
-func (busySource) ParseManifest(context.Context, string, string, []byte) (fsm.Parsed, error) {
-	return fsm.Parsed{}, errors.New("busy")
+func (busySource) ParseManifest(context.Context, string, string, []byte) (oci.Parsed, error) {
+	return oci.Parsed{}, errors.New("busy")
 }
 
 func (busySource) SelectPlatforms(context.Context, []byte, []string) (map[digest.Digest]bool, []string, error) {

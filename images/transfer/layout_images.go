@@ -13,6 +13,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // attachmentSuffixes maps the kinds of attachments to the suffixes of the tags under which cosign looks for them.
@@ -80,7 +81,7 @@ func (l *layoutLister) addEntries(ctx context.Context, entries []indexEntry) err
 // subject, which is the image that has the same name.
 func (l *layoutLister) addAttachment(entry indexEntry, sameName []digest.Digest) {
 	repo, tag := splitReference(entry.name())
-	_, isAttachmentTag := fsm.SubjectOfTag(fsm.Tag(tag))
+	_, isAttachmentTag := fsm.SubjectOfTag(oci.Tag(tag))
 	image := entry.image()
 
 	switch {
@@ -199,19 +200,19 @@ func (l *layoutLister) reach(ctx context.Context, root digest.Digest) {
 }
 
 // parse reads a manifest. It returns the zero value if that fails, and leaves the error for the transfer to report.
-func (l *layoutLister) parse(ctx context.Context, d digest.Digest) fsm.Parsed {
-	if _, err := fsm.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
-		return fsm.Parsed{}
+func (l *layoutLister) parse(ctx context.Context, d digest.Digest) oci.Parsed {
+	if _, err := oci.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
+		return oci.Parsed{}
 	}
 
 	mediaType, body, err := l.Manifest(ctx, "", string(d))
 	if err != nil {
-		return fsm.Parsed{}
+		return oci.Parsed{}
 	}
 
-	parsed, err := fsm.ParseManifest(mediaType, body)
+	parsed, err := oci.ParseManifest(mediaType, body)
 	if err != nil {
-		return fsm.Parsed{}
+		return oci.Parsed{}
 	}
 	return parsed
 }

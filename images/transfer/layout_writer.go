@@ -15,8 +15,8 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // WriteLayout copies one image, without its referrers, into a new OCI layout in dir. It verifies all content against
@@ -87,7 +87,7 @@ func (w *layoutWriter) PushManifest(_ context.Context, _ string, m model.Manifes
 }
 
 func (w *layoutWriter) FetchBlobs(
-	ctx context.Context, _ string, _ digest.Digest, required, optional []fsm.Descriptor,
+	ctx context.Context, _ string, _ digest.Digest, required, optional []oci.Descriptor,
 ) (missing []digest.Digest, err error) {
 	for _, blob := range slices.Concat(required, optional) {
 		content, _, err := w.from.PullBlob(ctx, w.repo, blob.Digest)

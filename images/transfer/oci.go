@@ -14,8 +14,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // index is the index.json file of an OCI layout. The file can list hundreds of thousands of images, so this type has
@@ -41,7 +41,7 @@ type indexEntry struct {
 
 // image returns the entry as an untagged Image, with Err set if the digest is invalid.
 func (e indexEntry) image() Image {
-	_, err := fsm.ParseDigest(string(e.Digest))
+	_, err := oci.ParseDigest(string(e.Digest))
 	return Image{Digest: e.Digest, Err: err}
 }
 
@@ -200,7 +200,7 @@ func (l *ociLayout) Manifest(_ context.Context, _, reference string) (string, []
 	}
 
 	d := digest.Digest(reference)
-	body, _, err := readFile(l, blobPath("", d), fsm.MaxManifest)
+	body, _, err := readFile(l, blobPath("", d), oci.MaxManifest)
 	return l.types[d], body, err
 }
 

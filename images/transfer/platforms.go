@@ -10,8 +10,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // PartialImages says in which way a source's multi-platform images may be incomplete without being damaged. Such an
@@ -97,7 +97,7 @@ func (w *walk) copyChildren(ctx context.Context, m manifest, depth int) (digest.
 	if len(missing) == 0 {
 		return "", nil
 	}
-	if !slices.ContainsFunc(children, func(d fsm.Descriptor) bool { return !missing[d.Digest] }) {
+	if !slices.ContainsFunc(children, func(d oci.Descriptor) bool { return !missing[d.Digest] }) {
 		return "", errNoPlatform
 	}
 
@@ -152,7 +152,7 @@ func (p *pusher) acceptSparse(r *repository, index manifest, missing map[digest.
 }
 
 // selectPlatforms returns the manifests that an index lists, without those for unwanted platforms.
-func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descriptor, error) {
+func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]oci.Descriptor, error) {
 	if len(w.platforms) == 0 || len(m.Manifests) == 0 {
 		return m.Manifests, nil
 	}
@@ -168,10 +168,10 @@ func (w *walk) selectPlatforms(ctx context.Context, m manifest) ([]fsm.Descripto
 	if len(matched) == 0 && len(excluded) > 0 && !slices.ContainsFunc(m.Manifests, isIndex) {
 		return nil, nil // The remaining entries have no platform, and are of no use by themselves.
 	}
-	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d fsm.Descriptor) bool { return excluded[d.Digest] }), nil
+	return slices.DeleteFunc(slices.Clone(m.Manifests), func(d oci.Descriptor) bool { return excluded[d.Digest] }), nil
 }
 
-func isIndex(d fsm.Descriptor) bool { return inspect.IsIndex(d.MediaType) }
+func isIndex(d oci.Descriptor) bool { return inspect.IsIndex(d.MediaType) }
 
 // reportUnmatchedPlatforms records a failure for each selected platform that no image has, since it may be mistyped.
 func (c *copier) reportUnmatchedPlatforms(ctx context.Context) {

@@ -12,9 +12,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/semaphore"
 
-	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // pusher is the strategy of Copy. It pushes to the destination as a registry client does. Its methods for blobs are in
@@ -153,7 +153,7 @@ func (p *pusher) pushTime(ctx context.Context, r *repository, image Image, m man
 
 	var readErr error
 	source := inspect.Source{
-		Manifest: func(ctx context.Context, d digest.Digest) (fsm.Parsed, error) {
+		Manifest: func(ctx context.Context, d digest.Digest) (oci.Parsed, error) {
 			child, err := r.loadDigest(ctx, d, true)
 			readErr = cmp.Or(err, readErr)
 			return child.Parsed, err

@@ -5,8 +5,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // referrerCache finds referrers in a source that keeps no index of them. The zero value is ready to use.
@@ -41,7 +41,7 @@ func (c *referrerCache) lookUp(
 
 // subjectOf returns the subject of a manifest, or "" if the manifest has no subject or can't be read.
 func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) digest.Digest {
-	if _, err := fsm.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
+	if _, err := oci.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
 		return ""
 	}
 

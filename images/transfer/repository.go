@@ -13,9 +13,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/remote"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -150,13 +150,13 @@ func (r *repository) listImages(ctx context.Context) ([]Image, error) {
 // namedImages returns the selected tags of a repository that refuses to list its tags. It fails with listErr if a
 // pattern has a wildcard.
 func (r *repository) namedImages(listErr error) ([]Image, error) {
-	var tags []fsm.Tag
+	var tags []oci.Tag
 	for _, text := range r.tagPatterns {
 		if text == noTags {
 			continue
 		}
 
-		tag, err := fsm.ParseTag(text)
+		tag, err := oci.ParseTag(text)
 		if err != nil {
 			return nil, listErr
 		}
@@ -485,7 +485,7 @@ func (r *repository) loadDigest(ctx context.Context, d digest.Digest, mayBeAtDes
 
 // hasManifest validates a digest that came from the source, and reports whether the destination has that manifest.
 func (r *repository) hasManifest(ctx context.Context, d digest.Digest) (bool, error) {
-	if _, err := fsm.ParseDigest(string(d)); err != nil {
+	if _, err := oci.ParseDigest(string(d)); err != nil {
 		return false, err
 	}
 	return r.to.HasManifest(ctx, r.destName, d)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -32,8 +32,8 @@ type Selection struct {
 func (s Selection) Check() error {
 	for _, text := range s.pinnedReferences() {
 		repo, d := splitPinned(text)
-		_, repoErr := fsm.ParseRepo(repo)
-		_, digestErr := fsm.ParseDigest(string(d))
+		_, repoErr := oci.ParseRepo(repo)
+		_, digestErr := oci.ParseDigest(string(d))
 		if err := cmp.Or(repoErr, digestErr); err != nil {
 			return fmt.Errorf("%.400q is not of the form REPOSITORY@DIGEST: %w", text, err)
 		}
@@ -54,7 +54,7 @@ func (s Selection) Check() error {
 	}
 
 	if prefix := strings.TrimSuffix(s.As, "/"); prefix != "" {
-		if _, err := fsm.ParseRepo(prefix); err != nil {
+		if _, err := oci.ParseRepo(prefix); err != nil {
 			return fmt.Errorf("--as: %w", err)
 		}
 	}
@@ -133,7 +133,7 @@ func (s Selection) tagPatterns(repo string) []string {
 
 // rename returns the destination name of a selected repository. It fails if either name is invalid.
 func (s Selection) rename(repo string) (string, error) {
-	if _, err := fsm.ParseRepo(repo); err != nil && repo != "" {
+	if _, err := oci.ParseRepo(repo); err != nil && repo != "" {
 		return "", err
 	}
 
@@ -151,6 +151,6 @@ func (s Selection) rename(repo string) (string, error) {
 		return "", errors.New("the source doesn't name the repository; give it a name with --as")
 	}
 
-	_, err := fsm.ParseRepo(repo)
+	_, err := oci.ParseRepo(repo)
 	return repo, err
 }

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // ManifestSource lists images and reads their manifests. It must be safe for concurrent use, and return an error that
@@ -45,8 +46,8 @@ type BlobChecker interface {
 // ManifestParser is implemented by a ManifestSource that has to limit the memory used for parsing, as a node does. The
 // transfer then uses these methods for all parsing of the source's manifests.
 type ManifestParser interface {
-	// ParseManifest does the work of fsm.ParseManifest.
-	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (fsm.Parsed, error)
+	// ParseManifest does the work of oci.ParseManifest.
+	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (oci.Parsed, error)
 	// SelectPlatforms decodes an index, and returns the results of inspect.Manifest.Excluded and Matched.
 	SelectPlatforms(
 		ctx context.Context, index []byte, platforms []string,
@@ -56,8 +57,8 @@ type ManifestParser interface {
 // defaultParser is a ManifestParser without a memory limit.
 type defaultParser struct{}
 
-func (defaultParser) ParseManifest(_ context.Context, _, mediaType string, body []byte) (fsm.Parsed, error) {
-	return fsm.ParseManifest(mediaType, body)
+func (defaultParser) ParseManifest(_ context.Context, _, mediaType string, body []byte) (oci.Parsed, error) {
+	return oci.ParseManifest(mediaType, body)
 }
 
 func (defaultParser) SelectPlatforms(
@@ -99,7 +100,7 @@ type Image struct {
 // check returns an error unless the image has a valid tag, a valid digest, or both.
 func (i Image) check() error {
 	if i.Tag != "" {
-		if _, err := fsm.ParseTag(i.Tag); err != nil {
+		if _, err := oci.ParseTag(i.Tag); err != nil {
 			return err
 		}
 		if i.Digest == "" {
@@ -107,7 +108,7 @@ func (i Image) check() error {
 		}
 	}
 
-	_, err := fsm.ParseDigest(string(i.Digest))
+	_, err := oci.ParseDigest(string(i.Digest))
 	return err
 }
 
@@ -124,7 +125,7 @@ func (i Image) IsAttachment() bool { return i.subject() != "" }
 
 // subject returns the image to which a referrer or a tag such as sha256-….sig is attached, or "" for other images.
 func (i Image) subject() digest.Digest {
-	if d, attached := fsm.SubjectOfTag(fsm.Tag(i.Tag)); attached {
+	if d, attached := fsm.SubjectOfTag(oci.Tag(i.Tag)); attached {
 		return d
 	}
 	return i.Subject
@@ -132,7 +133,7 @@ func (i Image) subject() digest.Digest {
 
 // ImagesOfTags converts a registry's tag list to a result for ManifestSource.Images. Such a list doesn't say when the
 // tags were pushed, so they are ordered by version.
-func ImagesOfTags(tags []fsm.Tag) []Image {
+func ImagesOfTags(tags []oci.Tag) []Image {
 	images := make([]Image, len(tags))
 	for i, tag := range tags {
 		images[i].Tag = string(tag)
@@ -151,19 +152,19 @@ func sortByVersion(images []Image) {
 		attachmentRank
 	)
 
-	rank := func(tag fsm.Tag) (fsm.Version, int) {
-		if version, ok := fsm.ParseVersion(tag); ok {
+	rank := func(tag oci.Tag) (oci.Version, int) {
+		if version, ok := oci.ParseVersion(tag); ok {
 			return version, versionRank
 		}
 		if inspect.IsAttachmentTag(tag) {
-			return fsm.Version{}, attachmentRank
+			return oci.Version{}, attachmentRank
 		}
-		return fsm.Version{}, otherRank
+		return oci.Version{}, otherRank
 	}
 
 	slices.SortStableFunc(images, func(a, b Image) int {
-		versionA, rankA := rank(fsm.Tag(a.Tag))
-		versionB, rankB := rank(fsm.Tag(b.Tag))
+		versionA, rankA := rank(oci.Tag(a.Tag))
+		versionB, rankB := rank(oci.Tag(b.Tag))
 		if rankA == versionRank && rankB == versionRank {
 			return versionA.Compare(versionB)
 		}
@@ -173,7 +174,7 @@ func sortByVersion(images []Image) {
 
 // manifest is a manifest from the source that has been verified against its digest.
 type manifest struct {
-	fsm.Parsed
+	oci.Parsed
 	digest digest.Digest
 	body   []byte
 	tag    string // the tag by which the manifest was found, if any

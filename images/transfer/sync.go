@@ -8,8 +8,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/semaphore"
 
-	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // ErrSkipTag is returned by SyncDestination.PlanTag to leave a tag as it is, without copying its image.
@@ -31,7 +31,7 @@ type SyncDestination interface {
 	// An optional blob, such as a foreign layer, also counts as missing if the source refuses to serve it. FetchBlobs is
 	// also called in a dry run, so that it can count the blobs.
 	FetchBlobs(
-		ctx context.Context, repo string, manifest digest.Digest, required, optional []fsm.Descriptor,
+		ctx context.Context, repo string, manifest digest.Digest, required, optional []oci.Descriptor,
 	) (missing []digest.Digest, err error)
 
 	// AcceptsSparseIndexes reports whether the repository accepts an index even if the source lacks some of its
@@ -151,7 +151,7 @@ func (s syncer) copyPlatformsInUse(ctx context.Context, w *walk, change tagChang
 }
 
 func (s syncer) addBlobs(
-	ctx context.Context, r *repository, m manifest, required, optional []fsm.Descriptor,
+	ctx context.Context, r *repository, m manifest, required, optional []oci.Descriptor,
 ) (map[digest.Digest]error, error) {
 	digests, err := s.FetchBlobs(ctx, r.destName, m.digest, required, optional)
 	if err != nil {

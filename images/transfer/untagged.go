@@ -8,7 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // UntaggedLister is implemented by a Source that may have manifests which Images doesn't list. Deployments can refer to
@@ -114,7 +114,7 @@ func (r *repository) noteParts(m manifest) {
 // clients replace such an index for each new signature, and leave the old one untagged. The entries of the index must
 // have been copied.
 func (r *repository) noteFallbackIndex(m manifest) {
-	isImage := func(entry fsm.Descriptor) bool { return !r.attached.has(entry.Digest) }
+	isImage := func(entry oci.Descriptor) bool { return !r.attached.has(entry.Digest) }
 	if len(m.Manifests) > 0 && !slices.ContainsFunc(m.Manifests, isImage) {
 		r.parts.offer(m.digest, struct{}{})
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/remote"
+	"pier/internal/oci"
 )
 
 // maxManifests bounds the number of manifests and referrers that belong to one image.
@@ -112,7 +112,7 @@ func (w *walk) copyReferences(ctx context.Context, m manifest, depth int) (diges
 
 // copyBlobs copies the configuration and layers of a manifest, and any references of an unknown kind.
 func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
-	optional := slices.DeleteFunc(slices.Clone(m.Optional), func(d fsm.Descriptor) bool { return d.Digest == m.Subject })
+	optional := slices.DeleteFunc(slices.Clone(m.Optional), func(d oci.Descriptor) bool { return d.Digest == m.Subject })
 
 	missing, err := w.to.addBlobs(ctx, w.repository, m, slices.Concat(m.Blobs, m.Others), optional)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // zot is a Source that reads the storage directory of the zot registry, in which each repository is an OCI layout.
@@ -71,7 +71,7 @@ func (z *zot) Images(_ context.Context, repo string) ([]Image, error) {
 }
 
 func (z *zot) Manifest(_ context.Context, repo, reference string) (string, []byte, error) {
-	body, _, err := readFile(z, blobPath(repo, digest.Digest(reference)), fsm.MaxManifest)
+	body, _, err := readFile(z, blobPath(repo, digest.Digest(reference)), oci.MaxManifest)
 	return "", body, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // These are the formats in which a webhook can send events.
@@ -59,9 +60,9 @@ func nameOf(e fsm.Event) string {
 func cloudEvent(source, id string, e fsm.Event) any {
 	type data struct {
 		Sequence     uint64        `json:"sequence"`
-		Repository   fsm.Repo      `json:"repository"`
-		To           fsm.Repo      `json:"to,omitempty"`
-		Tag          fsm.Tag       `json:"tag,omitempty"`
+		Repository   oci.Repo      `json:"repository"`
+		To           oci.Repo      `json:"to,omitempty"`
+		Tag          oci.Tag       `json:"tag,omitempty"`
 		Digest       digest.Digest `json:"digest,omitempty"`
 		Previous     digest.Digest `json:"previous,omitempty"`
 		MediaType    string        `json:"media_type,omitempty"`

@@ -14,6 +14,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/egress"
+	"pier/internal/oci"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -21,9 +22,9 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 func TestGoldenFormats(t *testing.T) {
 	one, two := digest.FromString("1"), digest.FromString("2")
 	events := []fsm.Event{
-		{Type: fsm.EventPushed, Tag: "1.2", Digest: two, Previous: one, MediaType: fsm.TypeOCIIndex, Size: 40894464},
+		{Type: fsm.EventPushed, Tag: "1.2", Digest: two, Previous: one, MediaType: oci.TypeOCIIndex, Size: 40894464},
 		{Type: fsm.EventTagDeleted, Tag: "1.2", Previous: two},
-		{Type: fsm.EventAttached, Digest: one, Subject: two, MediaType: fsm.TypeOCIManifest, ArtifactType: "<!channel>\n&"},
+		{Type: fsm.EventAttached, Digest: one, Subject: two, MediaType: oci.TypeOCIManifest, ArtifactType: "<!channel>\n&"},
 		{Type: fsm.EventRepoDeleted},
 		{Type: fsm.EventRepoRenamed, To: "shop/app"},
 		{Type: fsm.EventRepoRestored, To: "team/old"},

@@ -7,6 +7,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -66,7 +67,7 @@ func (w Webhook) checkHost(state *fsm.State) error {
 // selects reports whether an event is sent to the webhook, and returns the event without any repository name that lies
 // outside the webhook's namespace.
 func (w Webhook) selects(event fsm.Event) (fsm.Event, bool) {
-	event, isVisible := event.Restrict(func(repo fsm.Repo) bool { return w.Namespace.Contains(string(repo)) })
+	event, isVisible := event.Restrict(func(repo oci.Repo) bool { return w.Namespace.Contains(string(repo)) })
 	return event, isVisible && w.Matches(event)
 }
 

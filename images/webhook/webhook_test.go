@@ -24,6 +24,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -339,13 +340,13 @@ func TestPauseAndChangeLoseNothing(t *testing.T) {
 // flood makes more events than the state keeps, by moving tags between two images.
 func flood(c *harness.Cluster, repo string) {
 	both := []harness.Image{push(c, repo+":a"), push(c, repo+":b")}
-	var tags []fsm.Tag
+	var tags []oci.Tag
 	for i := range 2000 {
-		tags = append(tags, fsm.Tag(fmt.Sprint(i)))
+		tags = append(tags, oci.Tag(fmt.Sprint(i)))
 	}
 	for i := range fsm.MaxEvents / len(tags) {
 		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), images.Internal("test"), fsm.RestoreManifest{
-			Repo: fsm.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
+			Repo: oci.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
 		})
 		c.Must(err)
 	}

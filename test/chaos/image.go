@@ -19,7 +19,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/blobsync/store"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/image"
 )
 
@@ -144,7 +144,7 @@ func (x *node) mountBlob(repo, from string, b blob) response {
 }
 
 func (x *node) putManifest(repo, tag string, body []byte) response {
-	return x.do(pushTimeout, http.MethodPut, "/v2/"+repo+"/manifests/"+tag, body, "Content-Type", fsm.TypeOCIManifest)
+	return x.do(pushTimeout, http.MethodPut, "/v2/"+repo+"/manifests/"+tag, body, "Content-Type", oci.TypeOCIManifest)
 }
 
 func (x *node) getManifest(timeout time.Duration, repo, reference string) response {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -197,7 +197,7 @@ func outliveUpstream(s *simulation) bool {
 		"url": s.hub.url, "as": name, "fresh": freshness.String(), "allow": library, "ahead": library,
 	}})
 	s.await(retryTimeout, "a sync doesn't copy an image", func() bool {
-		_, err := s.leader().State().ResolveTag(fsm.Repo(img.Repo), fsm.Tag(img.Tag))
+		_, err := s.leader().State().ResolveTag(oci.Repo(img.Repo), oci.Tag(img.Tag))
 		return err == nil && len(holders(img, s.nodes)) >= minWriteQuorum
 	})
 	s.forbid("the allow list excludes it", s.anyNode().registry, http.MethodGet, tagPath(excluded), nil)

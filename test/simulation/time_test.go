@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/harness"
 )
 
@@ -52,7 +53,7 @@ func (s *simulation) checkClock() {
 
 // isStored reports whether the leader has an image's manifest. Unlike a pull, it renews no lease.
 func (s *simulation) isStored(img image) bool {
-	return errorOf(s.leader().State().StatManifest(fsm.Repo(img.Repo), img.Digest)) == nil
+	return errorOf(s.leader().State().StatManifest(oci.Repo(img.Repo), img.Digest)) == nil
 }
 
 // undoAtLastMinute deletes or replaces an image, and brings it back just before its undo period ends.
@@ -154,7 +155,7 @@ func useAtLastMinute(s *simulation) bool {
 
 	s.await(retryTimeout, "an image outlives its undo period", func() bool { return !s.isStored(unused[1]) })
 	s.await(retryTimeout, "an unused tag doesn't expire", func() bool {
-		return errorOf(s.leader().State().ResolveTag(fsm.Repo(tagged), "unused")) != nil
+		return errorOf(s.leader().State().ResolveTag(oci.Repo(tagged), "unused")) != nil
 	})
 	return true
 }

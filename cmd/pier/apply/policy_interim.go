@@ -6,6 +6,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // policySet holds policies, keyed by their patterns.
@@ -35,7 +36,7 @@ func (all policySet) source(pattern string, has ruleTest) client.Policy {
 
 // inherited is like source, but considers only the policies with broader patterns.
 func (all policySet) inherited(pattern string, has ruleTest) client.Policy {
-	for _, broader := range fsm.PatternsOf(fsm.Repo(pattern)) {
+	for _, broader := range fsm.PatternsOf(oci.Repo(pattern)) {
 		if broader != pattern && has(all[broader]) {
 			return all[broader]
 		}

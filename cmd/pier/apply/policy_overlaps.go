@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 // forecastOverlap notes a loss that takes the changes of several policies, because the cluster previews each change on
@@ -48,7 +49,7 @@ func (all policySet) decisiveRules(pattern string, unmanaged []client.Policy) []
 	}
 
 	var retention []client.Policy
-	for _, candidate := range fsm.PatternsOf(fsm.Repo(pattern)) {
+	for _, candidate := range fsm.PatternsOf(oci.Repo(pattern)) {
 		for _, policy := range append(slices.Clip(unmanaged), all[candidate]) {
 			if policy.Pattern == candidate && hasRetention(policy) {
 				rules := append(slices.Clip(policy.Retention), policy.ScopedTo(nil))

@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -194,7 +195,7 @@ func (p *planner) putRepository(ctx context.Context, c *Change, entry repository
 func (p *planner) parseRepository(entry repository) (fsm.DescribeRepository, error) {
 	var none fsm.DescribeRepository
 
-	repo, err := fsm.ParseRepo(entry.Name)
+	repo, err := oci.ParseRepo(entry.Name)
 	if err != nil {
 		return none, err
 	}

@@ -24,6 +24,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -81,7 +82,7 @@ type run struct {
 	// noBatches is set once the node has refused a request for a batch of blobs.
 	noBatches atomic.Bool
 	// damagedRepos holds the repositories with a corrupt manifest that couldn't be repaired.
-	damagedRepos []fsm.Repo
+	damagedRepos []oci.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.
 	notInLayouts []string
 
@@ -343,7 +344,7 @@ func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.St
 // repairManifest replaces a manifest that is corrupt in the downloaded state. It first asks the cluster, where another
 // node may have an intact copy, and then falls back to the file that an earlier backup stored.
 func (r *run) repairManifest(
-	ctx context.Context, from *client.Client, state *fsm.State, repo fsm.Repo, d digest.Digest,
+	ctx context.Context, from *client.Client, state *fsm.State, repo oci.Repo, d digest.Digest,
 ) error {
 	_, body, err := from.PullManifest(ctx, string(repo), d)
 	if err == nil {

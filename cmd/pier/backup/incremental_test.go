@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 func must(t *testing.T, err error) {
@@ -40,10 +41,10 @@ func applyCommands(t *testing.T, state *fsm.State, commands ...fsm.Command) {
 
 func numberedManifest(n int) fsm.PutManifest {
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"n":"%d"}}`, n)
-	tags := []fsm.Tag{fsm.Tag(strconv.Itoa(n))}
+	tags := []oci.Tag{oci.Tag(strconv.Itoa(n))}
 
 	return fsm.PutManifest{
-		Repo: "a", Digest: digest.FromBytes(body), MediaType: fsm.TypeOCIIndex, Body: body, Tags: tags,
+		Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags,
 	}
 }
 
@@ -89,7 +90,7 @@ func TestLayoutReuse(t *testing.T) {
 		backUp("damage to the index", false, 0)
 
 		retagged := numberedManifest(0)
-		retagged.Tags = []fsm.Tag{"latest"}
+		retagged.Tags = []oci.Tag{"latest"}
 		applyCommands(t, state, retagged)
 		backUp("a new tag", false, 0)
 		backUp("no change", true, 0)

@@ -22,6 +22,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/transfer"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // layouts is implemented by the targets that can hold OCI image layouts. All layouts share the blobs of the backup.
@@ -95,7 +96,7 @@ func (r *run) removeLayout(ctx context.Context, folder string) error {
 
 // buildLayout stores the manifests of a repository's tagged images and of their referrers, and returns the content of
 // the layout's index.json and the list of those manifests.
-func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) (layoutContent, error) {
+func (r *run) buildLayout(ctx context.Context, state *fsm.State, name oci.Repo) (layoutContent, error) {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 
@@ -128,7 +129,7 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name fsm.Repo) 
 type layoutBuilder struct {
 	run   *run
 	state *fsm.State
-	repo  fsm.Repo
+	repo  oci.Repo
 	abort context.CancelCauseFunc
 
 	mu        sync.Mutex               // A tag may be set while the next image is being copied.
@@ -170,9 +171,9 @@ func (b *layoutBuilder) Referrers(_ context.Context, _ string, subject digest.Di
 	return referrersIn(b.state, b.repo, subject)
 }
 
-func referrersIn(state *fsm.State, repo fsm.Repo, subject digest.Digest) ([]digest.Digest, error) {
+func referrersIn(state *fsm.State, repo oci.Repo, subject digest.Digest) ([]digest.Digest, error) {
 	var referrers []digest.Digest
-	err := state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true}, func(d fsm.Descriptor) bool {
+	err := state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true}, func(d oci.Descriptor) bool {
 		referrers = append(referrers, d.Digest)
 		return true
 	})
@@ -190,14 +191,14 @@ func unreadableAsMissing(err error) error {
 
 // PlanTag treats every tag as new, because buildLayout writes the layout's index from scratch.
 func (b *layoutBuilder) PlanTag(_ context.Context, _, tag string) (current, next digest.Digest, err error) {
-	next, err = b.state.ResolveTag(b.repo, fsm.Tag(tag))
+	next, err = b.state.ResolveTag(b.repo, oci.Tag(tag))
 	return "", next, err
 }
 
 // FetchBlobs copies nothing, because the backup already has all blobs. If a blob reference actually points to a
 // manifest, FetchBlobs reports it as missing, so that the transfer copies it as a manifest.
 func (b *layoutBuilder) FetchBlobs(
-	_ context.Context, _ string, _ digest.Digest, required, optional []fsm.Descriptor,
+	_ context.Context, _ string, _ digest.Digest, required, optional []oci.Descriptor,
 ) ([]digest.Digest, error) {
 	var manifests []digest.Digest
 	for _, d := range slices.Concat(required, optional) {

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/oci"
 )
 
 const (
@@ -36,7 +37,7 @@ func (c layoutContent) checksum(fingerprint []byte) []byte {
 }
 
 // writeLayout writes the OCI layout of one repository to a folder, and adds its manifests to the backup.
-func (r *run) writeLayout(ctx context.Context, state *fsm.State, name fsm.Repo, to layouts, folder string) error {
+func (r *run) writeLayout(ctx context.Context, state *fsm.State, name oci.Repo, to layouts, folder string) error {
 	fingerprint, err := state.Fingerprint(name)
 	if err != nil {
 		return err

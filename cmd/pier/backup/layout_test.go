@@ -16,6 +16,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 	"pier/test/kit/image"
 )
 
@@ -46,9 +47,9 @@ func TestDeepManifests(t *testing.T) {
 	index := image.Index{}.Build()
 	for i := range uint64(depth) {
 		d = index.Digest
-		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: fsm.TypeOCIIndex, Body: index.Body, Tags: []fsm.Tag{"1"}}
+		put := fsm.PutManifest{Repo: "a", Digest: d, MediaType: oci.TypeOCIIndex, Body: index.Body, Tags: []oci.Tag{"1"}}
 		if i == inspect.MaxDepth {
-			put.Tags = []fsm.Tag{"within-the-limit"}
+			put.Tags = []oci.Tag{"within-the-limit"}
 		}
 		data, err := fsm.Encode(fsm.CommandID{}, put)
 		if err != nil {
@@ -75,13 +76,13 @@ func TestDeepManifests(t *testing.T) {
 // An index may list a signature that was deleted. Another repository with the same index keeps it.
 func TestDeletedSignature(t *testing.T) {
 	dir, state := begin(t)
-	put := func(repo fsm.Repo, mediaType, body string) fsm.PutManifest {
+	put := func(repo oci.Repo, mediaType, body string) fsm.PutManifest {
 		return fsm.PutManifest{
-			Repo: repo, Digest: digest.FromString(body), MediaType: mediaType, Body: []byte(body), Tags: []fsm.Tag{"1"},
+			Repo: repo, Digest: digest.FromString(body), MediaType: mediaType, Body: []byte(body), Tags: []oci.Tag{"1"},
 		}
 	}
 	signature := put("b", "application/x", fmt.Sprintf(`{"subject":{"digest":%q}}`, digest.FromString("an image")))
-	index := put("a", fsm.TypeOCIIndex, fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"digest":%q}]}`, signature.Digest))
+	index := put("a", oci.TypeOCIIndex, fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"digest":%q}]}`, signature.Digest))
 	signature.Tags = nil
 	other, same := signature, index
 	other.Repo, same.Repo = "a", "b"
@@ -107,9 +108,9 @@ func TestLayoutHasReferrers(t *testing.T) {
 	// Each manifest refers to the one before it, and only the first one has a tag.
 	var chain []v1.Descriptor
 	for i := range 3 {
-		index := v1.Index{MediaType: fsm.TypeOCIIndex, Manifests: []v1.Descriptor{}}
+		index := v1.Index{MediaType: oci.TypeOCIIndex, Manifests: []v1.Descriptor{}}
 		index.SchemaVersion = 2
-		put := fsm.PutManifest{Repo: "a", MediaType: fsm.TypeOCIIndex, Tags: []fsm.Tag{"1"}}
+		put := fsm.PutManifest{Repo: "a", MediaType: oci.TypeOCIIndex, Tags: []oci.Tag{"1"}}
 		if i > 0 {
 			index.Subject = &chain[i-1]
 			put.Tags = nil

@@ -16,6 +16,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/transfer"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
@@ -145,13 +146,13 @@ func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, clos
 }
 
 // repositories lists the repositories of a state that match a pattern. It returns an error if there are none.
-func repositories(state *fsm.State, patternText string) ([]fsm.Repo, error) {
+func repositories(state *fsm.State, patternText string) ([]oci.Repo, error) {
 	selected, err := pattern.Parse(patternText)
 	if err != nil {
 		return nil, err
 	}
 
-	var names []fsm.Repo
+	var names []oci.Repo
 	for name, err := range state.AllRepositories(selected.Prefix(), "") {
 		if err != nil {
 			return nil, err
@@ -176,14 +177,14 @@ type pointSource struct {
 }
 
 // checkTags returns an error if restoring the repository to destination would move a tag that exists in the cluster.
-func (s pointSource) checkTags(ctx context.Context, repo fsm.Repo, destination string, to *client.Client) error {
+func (s pointSource) checkTags(ctx context.Context, repo oci.Repo, destination string, to *client.Client) error {
 	currentTags, err := to.Tags(ctx, destination)
 	if err != nil {
 		return err
 	}
 
 	for _, tag := range currentTags {
-		backedUp, err := s.state.ResolveTag(repo, fsm.Tag(tag.Name))
+		backedUp, err := s.state.ResolveTag(repo, oci.Tag(tag.Name))
 		if err == nil && backedUp != tag.Digest {
 			return fmt.Errorf("%s:%s points at another image now, so nothing was changed; "+
 				"restore under another name, such as --as %[1]s-restored", destination, tag.Name)
@@ -194,7 +195,7 @@ func (s pointSource) checkTags(ctx context.Context, repo fsm.Repo, destination s
 }
 
 // restoreTexts restores a repository's description and README, but keeps any that the destination has now.
-func (s pointSource) restoreTexts(ctx context.Context, repo fsm.Repo, destination string, to *client.Client) error {
+func (s pointSource) restoreTexts(ctx context.Context, repo oci.Repo, destination string, to *client.Client) error {
 	info, infoErr := s.state.RepoInfo(repo)
 	readme, readmeErr := s.state.Readme(repo)
 	if err := errors.Join(infoErr, readmeErr); err != nil {
@@ -236,7 +237,7 @@ func (s pointSource) Repositories(context.Context) ([]string, error) {
 
 // Images returns the tags of a repository, oldest first.
 func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
-	for t, err := range s.state.AllTagsByTime(fsm.Repo(repo)) {
+	for t, err := range s.state.AllTagsByTime(oci.Repo(repo)) {
 		if err != nil {
 			return nil, err
 		}
@@ -249,18 +250,18 @@ func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Imag
 
 // Untagged returns all manifests of a repository. Those that were due to expire will expire after the restore too.
 func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Image, err error) {
-	for d, err := range s.state.AllManifests(fsm.Repo(repo)) {
+	for d, err := range s.state.AllManifests(oci.Repo(repo)) {
 		if err != nil {
 			return nil, err
 		}
 
-		kept, err := s.state.IsKept(fsm.Repo(repo), d)
+		kept, err := s.state.IsKept(oci.Repo(repo), d)
 		if err != nil {
 			return nil, err
 		}
 
 		image := transfer.Image{Digest: d, Expires: !kept}
-		if s.isUncached(fsm.Repo(repo), d) {
+		if s.isUncached(oci.Repo(repo), d) {
 			image.Err = transfer.ErrNotCached
 		}
 		all = append(all, image)
@@ -271,7 +272,7 @@ func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Im
 
 // isUncached reports whether a mirrored repository had an intact manifest without its layers. That is normal for a
 // pull-through cache, and doesn't mean that the backup has lost anything.
-func (s pointSource) isUncached(repo fsm.Repo, d digest.Digest) bool {
+func (s pointSource) isUncached(repo oci.Repo, d digest.Digest) bool {
 	info, err := s.state.RepoInfo(repo)
 	if err != nil || info.Upstream == "" {
 		return false
@@ -283,7 +284,7 @@ func (s pointSource) isUncached(repo fsm.Repo, d digest.Digest) bool {
 
 // Manifest returns the media type and body of the manifest with the given digest, or fs.ErrNotExist.
 func (s pointSource) Manifest(_ context.Context, repo, reference string) (string, []byte, error) {
-	m, err := s.state.Manifest(fsm.Repo(repo), digest.Digest(reference))
+	m, err := s.state.Manifest(oci.Repo(repo), digest.Digest(reference))
 	if errors.Is(err, fsm.ErrManifestUnknown) {
 		err = fs.ErrNotExist
 	}
@@ -292,7 +293,7 @@ func (s pointSource) Manifest(_ context.Context, repo, reference string) (string
 
 // CheckBlob returns fs.ErrNotExist if the blob wasn't part of the repository when the backup was made.
 func (s pointSource) CheckBlob(_ context.Context, repo string, d digest.Digest) error {
-	_, err := s.state.Blob(fsm.Repo(repo), d)
+	_, err := s.state.Blob(oci.Repo(repo), d)
 	if errors.Is(err, fsm.ErrBlobUnknown) {
 		return fs.ErrNotExist
 	}
@@ -302,7 +303,7 @@ func (s pointSource) CheckBlob(_ context.Context, repo string, d digest.Digest) 
 // Blob returns the contents of a blob and its size in bytes. It doesn't have to convert unknown blobs to
 // fs.ErrNotExist, because a transfer with the Thorough option calls CheckBlob first.
 func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	b, err := s.state.Blob(fsm.Repo(repo), d)
+	b, err := s.state.Blob(oci.Repo(repo), d)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -320,8 +321,8 @@ func (s pointSource) Blob(ctx context.Context, repo string, d digest.Digest) (io
 // Referrers lists the referrers of a manifest, so that signatures are restored before the tags that need them.
 // It leaves uncached referrers to Untagged.
 func (s pointSource) Referrers(_ context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	referrers, err := referrersIn(s.state, fsm.Repo(repo), subject)
-	return slices.DeleteFunc(referrers, func(d digest.Digest) bool { return s.isUncached(fsm.Repo(repo), d) }), err
+	referrers, err := referrersIn(s.state, oci.Repo(repo), subject)
+	return slices.DeleteFunc(referrers, func(d digest.Digest) bool { return s.isUncached(oci.Repo(repo), d) }), err
 }
 
 // holders returns the repositories that contained a blob when the backup was made. If the cluster still has the blob in

@@ -10,7 +10,7 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/image"
 )
 
@@ -160,7 +160,7 @@ func (s *server) do(method, url string, body blob, status int) (*http.Response, 
 		req.Body = http.NoBody
 	}
 	req.Header.Set("Content-Type", body.MediaType)
-	req.Header.Set("Accept", fsm.TypeOCIManifest)
+	req.Header.Set("Accept", oci.TypeOCIManifest)
 	if s.credentials != nil {
 		req.SetBasicAuth(s.credentials.name, s.credentials.password)
 	}

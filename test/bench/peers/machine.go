@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/fsm"
+	"pier/internal/oci"
 )
 
 var errUnauthorized = errors.New("401 Unauthorized")
@@ -59,8 +59,8 @@ func (m *machine) pull(ctx context.Context) error {
 	}
 
 	var manifest struct {
-		Config fsm.Descriptor
-		Layers []fsm.Descriptor
+		Config oci.Descriptor
+		Layers []oci.Descriptor
 	}
 	if err := m.do(ctx, http.MethodGet, manifestsPath+digest, decodeTo(&manifest)); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (m *machine) do(ctx context.Context, method, path string, read func(*http.R
 		return err
 	}
 
-	req.Header.Set("Accept", fsm.TypeOCIManifest)
+	req.Header.Set("Accept", oci.TypeOCIManifest)
 	if m.token != "" {
 		req.Header.Set("Authorization", "Bearer "+m.token)
 	} else if path == tokenPath && m.credentials != nil {

@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -81,7 +82,7 @@ func (g *securedCluster) allowances(keys []string) []string {
 		note(release < 0 || slices.Contains(file.Signers[release].Keys, key), "sign with key", i)
 	}
 
-	for _, repo := range []fsm.Repo{"a/x", "a/y", "b/x", "c"} {
+	for _, repo := range []oci.Repo{"a/x", "a/y", "b/x", "c"} {
 		_, rules, err := g.Nodes[0].State().PoliciesOf(repo)
 		g.Must(err)
 

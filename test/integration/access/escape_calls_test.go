@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/harness"
 )
 
@@ -129,7 +129,7 @@ const (
 	newWebhook   = byName + `,"namespace":"$namespace","url":"$url","registry":"registry.example"`
 	newTrustRule = `"rule":{"name":"$name","robot":"$robot","issuer":"$issuer","audience":"registry","any_job":true}`
 
-	descriptor       = `{"mediaType":"` + fsm.TypeOCIManifest + `","digest":"$digest","size":$size}`
+	descriptor       = `{"mediaType":"` + oci.TypeOCIManifest + `","digest":"$digest","size":$size}`
 	indexStart       = `{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json",`
 	indexWithSubject = indexStart + `"manifests":[],"subject":` + descriptor + `}`
 	indexWithEntry   = indexStart + `"manifests":[` + descriptor + `]}`
@@ -350,7 +350,7 @@ func (e *escape) chooseImage() {
 	repo := pick(e, []string{"team/app", "team/app", "team/sub/app", "team/prod/app"})
 	tag := pick(e, []string{"1", "v1"})
 
-	current, _ := e.node.State().ResolveTag(fsm.Repo(repo), fsm.Tag(tag))
+	current, _ := e.node.State().ResolveTag(oci.Repo(repo), oci.Tag(tag))
 	img, isKnown := e.images[current]
 	if !isKnown {
 		img = harness.NewImage(repo, tag)

@@ -13,6 +13,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/oidc"
@@ -309,7 +310,7 @@ func (e *escape) checkSafeguards() {
 	state := e.node.State()
 
 	for _, name := range insideRepos {
-		repo := fsm.Repo(name)
+		repo := oci.Repo(name)
 		applied, rules, err := state.PoliciesOf(repo)
 		e.Must(err)
 

@@ -21,7 +21,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/long"
@@ -67,7 +67,7 @@ type escape struct {
 
 	arguments map[string]argument
 	images    map[digest.Digest]harness.Image // all that were pushed to the namespace
-	releases  map[fsm.Repo]digest.Digest      // where the immutable tag v1 pointed at the last check
+	releases  map[oci.Repo]digest.Digest      // where the immutable tag v1 pointed at the last check
 
 	outside       map[string]string // see describeOutside
 	outsideImages []harness.Image   // the first one has never been in the namespace
@@ -91,7 +91,7 @@ func startEscape(t *testing.T, seed uint64) *escape {
 		neighbor:       g.user("canary-admin", "admin:**"),
 		arguments:      maps.Clone(fixedArguments),
 		images:         map[digest.Digest]harness.Image{},
-		releases:       map[fsm.Repo]digest.Digest{},
+		releases:       map[oci.Repo]digest.Digest{},
 		successes:      map[string]int{},
 	}
 	t.Cleanup(e.http.CloseIdleConnections)

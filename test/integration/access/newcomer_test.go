@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
 )
@@ -38,7 +38,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 					default:
 					}
 
-					resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", fsm.TypeOCIIndex)
+					resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", oci.TypeOCIIndex)
 					if err == nil && resp.StatusCode < 400 {
 						t.Errorf("%s %s by a stranger: %s %s", r.method, r.path, resp.Status, body)
 						return

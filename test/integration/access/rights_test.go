@@ -8,7 +8,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -37,7 +37,7 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 
 		index := image.Index{}.Build().Body
 		put := func(x *harness.Node, tag, name string) (int, string) {
-			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", fsm.TypeOCIIndex,
+			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", oci.TypeOCIIndex,
 				"Authorization", basic(name))
 			if err != nil {
 				t.Error(err)

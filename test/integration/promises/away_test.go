@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -92,7 +92,7 @@ func TestKillDuringSnapshotInstall(t *testing.T) {
 		}
 
 		checkStaysDeleted(c, gone)
-		if _, err := away.State().ResolveTag(fsm.Repo("team/app"), fsm.Tag("19")); err != nil {
+		if _, err := away.State().ResolveTag(oci.Repo("team/app"), oci.Tag("19")); err != nil {
 			t.Error(err)
 		}
 	})

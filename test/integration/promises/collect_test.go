@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -106,7 +106,7 @@ func TestCollectionAfterAnAbsence(t *testing.T) {
 		}
 
 		_, _, err := here.Want(http.StatusCreated, "PUT", "/v2/new/copy/manifests/1", old.Manifest, "Content-Type",
-			fsm.TypeOCIManifest)
+			oci.TypeOCIManifest)
 		c.Must(err)
 
 		gone := harness.NewImage("old/app", "2", 5000)

@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
@@ -105,7 +105,7 @@ func manyTags(c *harness.Cluster, x *harness.Node, img harness.Image) {
 		}
 		_, _, err := x.Want(http.StatusCreated, "PUT",
 			"/v2/team/app/manifests/"+img.Digest.String()+"?"+strings.Join(query, "&"), img.Manifest,
-			"Content-Type", fsm.TypeOCIManifest)
+			"Content-Type", oci.TypeOCIManifest)
 		c.Must(err)
 	}
 }
@@ -155,7 +155,7 @@ func pushShared(x *harness.Node, repo string, shared []byte) error {
 	blob := v1.Descriptor{MediaType: "application/x", Digest: d, Size: int64(size)}
 	manifest := image.Manifest{Config: blob}.Build().Body
 	_, _, err = x.Want(http.StatusCreated, "PUT", "/v2/"+repo+"/manifests/1", manifest, "Content-Type",
-		fsm.TypeOCIManifest)
+		oci.TypeOCIManifest)
 	return err
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -28,7 +28,7 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, x.URL()+"/v2/first/app/manifests/1", body)
 		c.Must(err)
 		r.ContentLength = int64(len(index))
-		r.Header.Set("Content-Type", fsm.TypeOCIIndex)
+		r.Header.Set("Content-Type", oci.TypeOCIIndex)
 		r.Header.Set("Expect", "100-continue") // the body begins when the node reads it
 
 		transport := &http.Transport{DialContext: c.DialContext, ExpectContinueTimeout: time.Minute}

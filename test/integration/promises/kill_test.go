@@ -13,7 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -86,7 +86,7 @@ func (d docker) push(img harness.Image) error {
 // the killed node may have had the only copy.
 func (d docker) manifest(img harness.Image) error {
 	_, _, err := d.through.Want(http.StatusCreated, "PUT", "/v2/"+img.Repo+"/manifests/"+img.Tag, img.Manifest,
-		"Content-Type", fsm.TypeOCIManifest)
+		"Content-Type", oci.TypeOCIManifest)
 	if err == nil {
 		return nil
 	}

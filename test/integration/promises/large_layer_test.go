@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -54,7 +54,7 @@ func TestLargeLayerIsCopiedWhileItArrives(t *testing.T) {
 		_, _, err = follower.Want(201, "PUT", location+"?digest="+d.String(), data[first:])
 		c.Must(err)
 		_, _, err = origin.Want(201, "PUT", "/v2/models/large/manifests/1", img.Manifest, "Content-Type",
-			fsm.TypeOCIManifest)
+			oci.TypeOCIManifest)
 		c.Must(err)
 
 		if blob, err := os.Stat(follower.BlobPath(d)); err != nil || !os.SameFile(blob, copied) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -99,7 +99,7 @@ func (tc *tagClients) write(ctx context.Context, id int) {
 		n := rand.IntN(len(tc.manifests))
 		call := tc.rec.now()
 		resp, _, err := tc.pick().Send(context.Background(), http.MethodPut, "/v2/team/app/manifests/latest",
-			bytes.NewReader(tc.manifests[n]), "Content-Type", fsm.TypeOCIManifest)
+			bytes.NewReader(tc.manifests[n]), "Content-Type", oci.TypeOCIManifest)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			rest(ctx)
 			continue // the request was never sent

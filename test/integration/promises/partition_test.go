@@ -12,7 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -86,7 +86,7 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 		{"DELETE", "/v2/team/app/blobs/" + known.AnyBlob().String(), nil},
 	} {
 		writes.Go(func() {
-			resp, body, err := x.Send(ctx, w.method, w.path, bytes.NewReader(w.body), "Content-Type", fsm.TypeOCIManifest)
+			resp, body, err := x.Send(ctx, w.method, w.path, bytes.NewReader(w.body), "Content-Type", oci.TypeOCIManifest)
 			if err != nil {
 				t.Errorf("%s %s without quorum: %v", w.method, w.path, err)
 				return

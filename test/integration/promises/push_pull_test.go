@@ -10,6 +10,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -87,7 +88,7 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 		} {
 			layer := bytes.Repeat([]byte{byte(i)}, 3<<20)
 			d, mediaType := digest.FromBytes(layer),
-				[]string{fsm.TypeDockerManifest, "application/vnd.example.unknown.v1+json"}[i]
+				[]string{oci.TypeDockerManifest, "application/vnd.example.unknown.v1+json"}[i]
 			c.Must(x.PushBlob("team/app", d, layer))
 
 			body := fmt.Appendf(nil, manifest, mediaType, digest.FromBytes(config), d, len(layer))

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -192,7 +192,7 @@ func (s *suite) uploadBlobs(repo, note string) image.Manifest {
 func (s *suite) manifests() {
 	repo := s.repo("images")
 	path := "/v2/" + repo + "/manifests/"
-	kind := []string{"Content-Type", fsm.TypeOCIManifest}
+	kind := []string{"Content-Type", oci.TypeOCIManifest}
 	s.do(404, "GET", path+"latest", nil)
 
 	for _, note := range []string{"", "second"} {
@@ -202,7 +202,7 @@ func (s *suite) manifests() {
 		for _, ref := range []string{"latest", d.String()} { // the tag has moved, and every node knows it
 			h, body := s.do(200, "GET", path+ref, nil)
 			if !bytes.Equal(body, m) || h.Get("Docker-Content-Digest") != d.String() ||
-				h.Get("Content-Type") != fsm.TypeOCIManifest || h.Get("Warning") != "" {
+				h.Get("Content-Type") != oci.TypeOCIManifest || h.Get("Warning") != "" {
 				s.Fatalf("%s: %v %s", ref, h, body)
 			}
 			s.do(200, "HEAD", path+ref, nil)
@@ -226,7 +226,7 @@ func (s *suite) lists() {
 	for i := range 7 {
 		tag := fmt.Sprintf("v%d", i)
 		want = append(want, tag)
-		s.do(201, "PUT", "/v2/"+repo+"/manifests/"+tag, m, "Content-Type", fsm.TypeOCIManifest)
+		s.do(201, "PUT", "/v2/"+repo+"/manifests/"+tag, m, "Content-Type", oci.TypeOCIManifest)
 	}
 
 	s.do(202, "DELETE", "/v2/"+repo+"/manifests/v3", nil)
@@ -269,7 +269,7 @@ func (s *suite) referrers() {
 		artifactType := fmt.Sprint("a/b", i%2)
 		referrer := s.uploadBlobs(repo, artifactType)
 		referrer.ArtifactType = artifactType
-		referrer.Subject = new(image.Describe(fsm.TypeOCIManifest, m))
+		referrer.Subject = new(image.Describe(oci.TypeOCIManifest, m))
 		built := referrer.Build()
 
 		h, _ := s.do(201, "PUT", "/v2/"+repo+"/manifests/"+built.Digest.String(), built.Body, "Content-Type", built.MediaType)
@@ -278,7 +278,7 @@ func (s *suite) referrers() {
 		}
 		want = append(want, built.Digest.String())
 		if i == 0 {
-			s.do(201, "PUT", "/v2/"+repo+"/manifests/subject", m, "Content-Type", fsm.TypeOCIManifest)
+			s.do(201, "PUT", "/v2/"+repo+"/manifests/subject", m, "Content-Type", oci.TypeOCIManifest)
 		}
 		h, body := s.do(200, "GET", path, nil)
 		for _, d := range want {
@@ -286,7 +286,7 @@ func (s *suite) referrers() {
 				s.Errorf("after %d: no %s in %s", i+1, d, body)
 			}
 		}
-		if h.Get("Content-Type") != fsm.TypeOCIIndex {
+		if h.Get("Content-Type") != oci.TypeOCIIndex {
 			s.Errorf("referrers come as %s", h.Get("Content-Type"))
 		}
 	}
@@ -303,8 +303,8 @@ func (s *suite) deletes() {
 
 	for range 2 { // and what was deleted can be pushed again
 		s.image(repo, "")
-		s.do(201, "PUT", at("manifests", "one"), m, "Content-Type", fsm.TypeOCIManifest)
-		s.do(201, "PUT", at("manifests", "two"), m, "Content-Type", fsm.TypeOCIManifest)
+		s.do(201, "PUT", at("manifests", "one"), m, "Content-Type", oci.TypeOCIManifest)
+		s.do(201, "PUT", at("manifests", "two"), m, "Content-Type", oci.TypeOCIManifest)
 
 		s.do(202, "DELETE", at("manifests", "one"), nil)
 		s.do(404, "GET", at("manifests", "one"), nil)

@@ -14,7 +14,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/backup"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -55,7 +55,7 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 		}.Build().Body
 
 		_, _, err := c.Nodes[0].Want(201, "PUT", "/v2/"+kept.Repo+"/manifests/leak", body,
-			"Content-Type", fsm.TypeOCIManifest)
+			"Content-Type", oci.TypeOCIManifest)
 		c.Must(err)
 
 		for _, x := range c.Nodes {

@@ -21,6 +21,7 @@ import (
 	"pier/cmd/pier/node"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -493,7 +494,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 
 		x.Start()
 		c.WaitReady()
-		withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: fsm.Repo(img.Repo), Digest: img.Digest})
+		withoutBody, err := fsm.Encode(fsm.CommandID{}, fsm.RestoreManifest{Repo: oci.Repo(img.Repo), Digest: img.Digest})
 		c.Must(err)
 		_, _, err = x.Cluster().Propose(t.Context(), withoutBody)
 		c.Must(err)

@@ -15,6 +15,7 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -40,19 +41,19 @@ func images(c *harness.Cluster, repo string) map[string]string {
 
 	out := map[string]string{}
 	state := c.Nodes[0].State()
-	tags, _, err := state.TagsByTime(fsm.Repo(repo), "", 100)
+	tags, _, err := state.TagsByTime(oci.Repo(repo), "", 100)
 	c.Must(err)
 	for i, t := range tags {
 		out[fmt.Sprint("tag ", i)] = fmt.Sprint(t.Tag, " ", t.Digest)
 	}
 
-	all, _, err := state.Manifests(fsm.Repo(repo), "", 100)
+	all, _, err := state.Manifests(oci.Repo(repo), "", 100)
 	c.Must(err)
 	for _, d := range all {
-		m, err := state.Manifest(fsm.Repo(repo), d)
+		m, err := state.Manifest(oci.Repo(repo), d)
 		c.Must(err)
 		referrers := []string{m.MediaType}
-		c.Must(state.Referrers(fsm.Repo(repo), d, fsm.ReferrerQuery{}, func(r fsm.Descriptor) bool {
+		c.Must(state.Referrers(oci.Repo(repo), d, fsm.ReferrerQuery{}, func(r oci.Descriptor) bool {
 			referrers = append(referrers, r.Digest.String())
 			return true
 		}))
@@ -70,7 +71,7 @@ func TestRestoreOneRepository(t *testing.T) {
 		first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)
 		c.Must(c.Nodes[0].Push(first))
 		c.Must(c.Nodes[0].Push(second))
-		manifest := image.NewBlob(fsm.TypeOCIManifest, first.Manifest)
+		manifest := image.NewBlob(oci.TypeOCIManifest, first.Manifest)
 		index := putManifest(c, "team/app", "multi", image.Index{Manifests: image.Descriptors(manifest)}.Build())
 		nested := putManifest(c, "team/app", "", image.Index{Manifests: image.Descriptors(index)}.Build())
 		putManifest(c, "team/app", "", image.Manifest{
@@ -265,7 +266,7 @@ func TestRestoreSparseAndUntaggedImages(t *testing.T) {
 		admin := c.Nodes[0].Control()
 		img := harness.NewImage("app", "1", 100)
 		c.Must(c.Nodes[0].Push(img))
-		present, absent := image.NewBlob(fsm.TypeOCIManifest, img.Manifest), image.NewBlob(fsm.TypeOCIManifest, []byte("{}"))
+		present, absent := image.NewBlob(oci.TypeOCIManifest, img.Manifest), image.NewBlob(oci.TypeOCIManifest, []byte("{}"))
 
 		push := func(tag string, entries ...image.Blob) image.Blob {
 			index := image.Index{Manifests: image.Descriptors(entries...)}.Build()

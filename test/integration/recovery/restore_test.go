@@ -15,7 +15,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -118,7 +118,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		c.Must(root.PullPatiently(img))
 	}
 	_, _, err = ci.Want(http.StatusForbidden, "PUT", "/v2/team/app/manifests/x", now.Manifest, "Content-Type",
-		fsm.TypeOCIManifest)
+		oci.TypeOCIManifest)
 	c.Must(err)
 }
 

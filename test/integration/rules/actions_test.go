@@ -15,8 +15,8 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/transfer"
+	"pier/internal/oci"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
 )
@@ -56,7 +56,7 @@ func (tr *trial) checkTagged(changeErr error) error {
 		return changeErr
 	}
 
-	d, err := tr.node.State().ResolveTag(fsm.Repo(tr.repo), tag)
+	d, err := tr.node.State().ResolveTag(oci.Repo(tr.repo), tag)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (tr *trial) checkTagGone(changeErr error) error {
 		return changeErr
 	}
 
-	if _, err := tr.node.State().ResolveTag(fsm.Repo(tr.repo), tag); err == nil {
+	if _, err := tr.node.State().ResolveTag(oci.Repo(tr.repo), tag); err == nil {
 		return errors.New("the tag still exists")
 	}
 	return nil
@@ -119,7 +119,7 @@ func (tr *trial) mountLayer(from, to string) error {
 		return err
 	}
 
-	_, err := tr.node.State().Blob(fsm.Repo(to), layer)
+	_, err := tr.node.State().Blob(oci.Repo(to), layer)
 	return err
 }
 
@@ -217,7 +217,7 @@ func (tr *trial) move(call client.Call[client.RepositoryRequest, client.RuleChan
 		return err
 	}
 
-	_, err := tr.node.State().ResolveTag(fsm.Repo(to), tag)
+	_, err := tr.node.State().ResolveTag(oci.Repo(to), tag)
 	return err
 }
 

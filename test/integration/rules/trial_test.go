@@ -13,6 +13,7 @@ import (
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/cosign"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
@@ -204,7 +205,7 @@ func (tr *trial) snapshot() snapshot {
 	var result snapshot
 	state := tr.node.State()
 
-	for _, repo := range []fsm.Repo{fsm.Repo(tr.repo), fsm.Repo(tr.other)} {
+	for _, repo := range []oci.Repo{oci.Repo(tr.repo), oci.Repo(tr.other)} {
 		info, err := state.RepoInfo(repo)
 		if errors.Is(err, fsm.ErrNameUnknown) {
 			continue

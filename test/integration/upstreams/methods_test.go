@@ -12,8 +12,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/fsm"
 	"pier/images/transfer"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -205,7 +205,7 @@ func (s *site) wantStored(r release) {
 	repo := s.local(r.Image).Repo
 
 	for _, img := range slices.Concat([]harness.Image{r.Image}, r.platforms, r.referrers) {
-		if !s.node.State().IsComplete(fsm.Repo(repo), img.Digest) {
+		if !s.node.State().IsComplete(oci.Repo(repo), img.Digest) {
 			s.fatalf("%s:%s lacks the manifest %s or its blobs", repo, r.Tag, img.Digest)
 		}
 	}

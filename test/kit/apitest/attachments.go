@@ -6,7 +6,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/cosign"
 )
 
@@ -52,7 +52,7 @@ func (f *Fixture) PushFile(repo string, file File) digest.Digest {
 func (f *Fixture) Describe(repo string, manifest digest.Digest) v1.Descriptor {
 	f.Helper()
 
-	info, err := f.Nodes[0].State.StatManifest(fsm.Repo(repo), manifest)
+	info, err := f.Nodes[0].State.StatManifest(oci.Repo(repo), manifest)
 	f.Must(info, err)
 	return v1.Descriptor{MediaType: info.MediaType, Digest: manifest, Size: info.Size}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/apierr"
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/image"
 )
 
@@ -153,7 +153,7 @@ func (f *Fixture) PushImage(n *Node, repo, tag, extra string) (digest.Digest, []
 func EmptyIndex() []byte { return image.Index{}.Build().Body }
 
 // TypeManifest is the Content-Type header line for pushing an OCI image manifest.
-const TypeManifest = "Content-Type: " + fsm.TypeOCIManifest
+const TypeManifest = "Content-Type: " + oci.TypeOCIManifest
 
 // Raw sends text as a hand-written HTTP request on a new connection, and waits up to 20 seconds for the response.
 func (f *Fixture) Raw(n *Node, text string) Answer {

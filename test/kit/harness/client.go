@@ -17,7 +17,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
+	"pier/internal/oci"
 	"pier/test/kit/image"
 )
 
@@ -60,7 +60,7 @@ func NewMultiPlatformImage(repo, tag string, sizes ...int) Image {
 		maps.Copy(img.Blobs, platform.Blobs)
 		img.Platforms[platform.Digest] = platform.Manifest
 
-		entry := image.Describe(fsm.TypeOCIManifest, platform.Manifest)
+		entry := image.Describe(oci.TypeOCIManifest, platform.Manifest)
 		entry.Platform = &v1.Platform{OS: "linux", Architecture: architecture}
 		index.Manifests = append(index.Manifests, entry)
 	}
@@ -167,11 +167,11 @@ func (c *Client) Push(img Image) error {
 // PushManifests completes the push of an image whose blobs have been uploaded.
 func (c *Client) PushManifests(img Image) error {
 	if len(img.Platforms) == 0 {
-		return c.putManifest(img.Repo, img.Tag, fsm.TypeOCIManifest, img.Manifest)
+		return c.putManifest(img.Repo, img.Tag, oci.TypeOCIManifest, img.Manifest)
 	}
 
 	for d, manifest := range img.Platforms {
-		if err := c.putManifest(img.Repo, d.String(), fsm.TypeOCIManifest, manifest); err != nil {
+		if err := c.putManifest(img.Repo, d.String(), oci.TypeOCIManifest, manifest); err != nil {
 			return err
 		}
 	}

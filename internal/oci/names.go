@@ -1,10 +1,9 @@
-package fsm
+package oci
 
 import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode"
 
 	"github.com/opencontainers/go-digest"
 
@@ -19,11 +18,8 @@ type Repo string
 // Tag is a name for a manifest in a repository.
 type Tag string
 
-// These are the maximum lengths of a repository name and of an ID, in bytes.
-const (
-	maxRepo = 255
-	maxID   = 255
-)
+// MaxRepo is the maximum length of a repository name, in bytes.
+const MaxRepo = 255
 
 var (
 	repoGrammar = regexp.MustCompile(`^[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*(/[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*)*$`)
@@ -36,7 +32,7 @@ var (
 // ParseRepo validates a repository name. It returns ErrNameInvalid if the name is longer than 255 bytes or doesn't
 // follow the grammar of the OCI distribution spec.
 func ParseRepo(s string) (Repo, error) {
-	if len(s) > maxRepo || !repoGrammar.MatchString(s) {
+	if len(s) > MaxRepo || !repoGrammar.MatchString(s) {
 		return "", fmt.Errorf("%w: %.80q", ErrNameInvalid, s)
 	}
 	return Repo(strings.Clone(s)), nil
@@ -51,21 +47,18 @@ func ParseTag(s string) (Tag, error) {
 	return Tag(strings.Clone(s)), nil
 }
 
-// checkID returns ErrIDInvalid if an ID or a name can't be used as a key in the state file. Without this check the
-// write would fail, and that log entry would stop every node, and would stop it again after each restart.
-func checkID(s string) error {
-	if len(s) == 0 || len(s) > maxID || strings.ContainsFunc(s, unicode.IsControl) {
-		return fmt.Errorf("%w: %.80q", ErrIDInvalid, s)
-	}
-	return nil
-}
-
 // ParseDigest validates a digest. It returns ErrDigestInvalid unless the text is "sha256:" or "sha512:" followed by the
 // right number of lower-case hex digits.
 func ParseDigest(s string) (digest.Digest, error) {
 	// This check is faster than Digest.Validate, which matches two regular expressions.
-	if hashOf(digest.Digest(s)) == noHash || strings.ToLower(s) != s {
+	algorithm, digits, _ := strings.Cut(s, ":")
+	hasKnownLength := (algorithm == "sha256" && len(digits) == 64) || (algorithm == "sha512" && len(digits) == 128)
+	if !hasKnownLength || strings.Trim(digits, "0123456789abcdef") != "" {
 		return "", fmt.Errorf("%w: %.160q", ErrDigestInvalid, s)
 	}
 	return digest.Digest(strings.Clone(s)), nil
+}
+
+func MatchesDigest(content []byte, d digest.Digest) bool {
+	return d.Algorithm().FromBytes(content) == d
 }

@@ -1,4 +1,4 @@
-package fsm
+package oci
 
 import (
 	"bytes"
@@ -18,17 +18,18 @@ const MaxManifest = 4 << 20
 
 // These limits bound the cost of a manifest, because all other commands wait while one is parsed, stored or removed.
 const (
-	// maxDepth limits the nesting of JSON objects and arrays.
-	maxDepth = 64
-	// maxReferences limits the number of blobs and manifests that one manifest references.
-	maxReferences = 12_000
-	// maxObjects limits the number of JSON objects. A descriptor takes at least 84 bytes, so fewer than this fit in 4 MiB.
-	maxObjects = 50_000
-	maxValues  = 3 * maxObjects
-	// maxKeys limits the number of JSON keys, each of which takes more than a microsecond to process.
-	maxKeys = 10 * maxReferences
-	// maxMediaType limits the length of a media type, in bytes.
-	maxMediaType = 255
+	// MaxDepth limits the nesting of JSON objects and arrays.
+	MaxDepth = 64
+	// MaxReferences limits the number of blobs and manifests that one manifest references.
+	MaxReferences = 12_000
+	// MaxObjects limits the number of JSON objects. A descriptor takes at least 84 bytes, so fewer than this fit in 4 MiB.
+	MaxObjects = 50_000
+	// MaxValues limits the number of JSON values.
+	MaxValues = 3 * MaxObjects
+	// MaxKeys limits the number of JSON keys, each of which takes more than a microsecond to process.
+	MaxKeys = 10 * MaxReferences
+	// MaxMediaType limits the length of a media type, in bytes.
+	MaxMediaType = 255
 	// maxReason limits the length of the reason in a ManifestError, in bytes.
 	maxReason = 300
 )
@@ -136,7 +137,7 @@ func ParseManifest(mediaType string, body []byte) (Parsed, error) {
 		}
 	}
 	if err := checkJSON(body, knownKeys); err != nil {
-		return Parsed{}, invalid("%s", err)
+		return Parsed{}, InvalidManifest("%s", err)
 	}
 
 	parsed := Parsed{
@@ -163,8 +164,8 @@ func decodeFields(mediaType string, body []byte) (manifestFields, error) {
 	if known {
 		// Estimate the cost before decoding. An empty object takes 2 bytes of JSON but 100 bytes of memory, and even an empty
 		// string takes half a microsecond to decode.
-		if bytes.Count(body, []byte{'{'}) > maxObjects || bytes.Count(body, []byte{','}) > maxValues {
-			return fields, invalid("the JSON has more than %d objects or %d values", maxObjects, maxValues)
+		if bytes.Count(body, []byte{'{'}) > MaxObjects || bytes.Count(body, []byte{','}) > MaxValues {
+			return fields, InvalidManifest("the JSON has more than %d objects or %d values", MaxObjects, MaxValues)
 		}
 		target = &fields
 	}
@@ -173,21 +174,21 @@ func decodeFields(mediaType string, body []byte) (manifestFields, error) {
 	err := json.Unmarshal(body, target)
 	typeErr, isTypeErr := errors.AsType[*json.UnmarshalTypeError](err)
 	if err != nil && !isTypeErr {
-		return fields, invalid("the body is not valid JSON: %s", err)
+		return fields, InvalidManifest("the body is not valid JSON: %s", err)
 	}
 
 	if fields.MediaType != "" && fields.MediaType != mediaType {
-		return fields, invalid("the mediaType %.80q in the body doesn't match the Content-Type header %.80q",
+		return fields, InvalidManifest("the mediaType %.80q in the body doesn't match the Content-Type header %.80q",
 			fields.MediaType, mediaType)
 	}
 
 	isForbidden := func(char rune) bool { return char <= ' ' || char > '~' }
-	if len(mediaType) > maxMediaType || strings.ContainsFunc(mediaType, isForbidden) {
-		return fields, invalid("%.80q is not a media type", mediaType)
+	if len(mediaType) > MaxMediaType || strings.ContainsFunc(mediaType, isForbidden) {
+		return fields, InvalidManifest("%.80q is not a media type", mediaType)
 	}
 
 	if known && isTypeErr {
-		return fields, invalid("%s", typeErr)
+		return fields, InvalidManifest("%s", typeErr)
 	}
 
 	return fields, nil
@@ -205,14 +206,14 @@ func (p *Parsed) addSubject(fields manifestFields, body []byte) error {
 	d, err := ParseDigest(string(subject.Digest))
 	if err != nil {
 		if known {
-			return invalid("subject: %s", err)
+			return InvalidManifest("subject: %s", err)
 		}
 		return nil
 	}
 
 	// In a list of referrers, each invalid byte would grow into a replacement character of three bytes.
 	if !utf8.Valid(body) {
-		return invalid("a manifest with a subject must be valid UTF-8")
+		return InvalidManifest("a manifest with a subject must be valid UTF-8")
 	}
 
 	p.Subject = d
@@ -232,9 +233,9 @@ func (m manifestFields) checkSchema(mediaType string) error {
 	case m.SchemaVersion == 1:
 		return errSchema1
 	case m.SchemaVersion != 2:
-		return invalid(`the manifest needs the field "schemaVersion": 2`)
+		return InvalidManifest(`the manifest needs the field "schemaVersion": 2`)
 	case m.MediaType == "" && (mediaType == TypeDockerManifest || mediaType == TypeDockerList):
-		return invalid(`Docker needs the field "mediaType": %q`, mediaType)
+		return InvalidManifest(`Docker needs the field "mediaType": %q`, mediaType)
 	}
 	return nil
 }
@@ -242,10 +243,10 @@ func (m manifestFields) checkSchema(mediaType string) error {
 // check validates a descriptor's digest, its size and any embedded content.
 func (d Descriptor) check() error {
 	if _, err := ParseDigest(string(d.Digest)); err != nil {
-		return invalid("%s", err)
+		return InvalidManifest("%s", err)
 	}
 	if d.Size < 0 {
-		return invalid("%s has a negative size", d.Digest)
+		return InvalidManifest("%s has a negative size", d.Digest)
 	}
 	if d.Data == "" {
 		return nil
@@ -253,8 +254,8 @@ func (d Descriptor) check() error {
 
 	// Some clients use embedded content without verifying it, so the registry has to.
 	data, err := base64.StdEncoding.DecodeString(d.Data)
-	if err != nil || int64(len(data)) != d.Size || !matchesDigest(data, d.Digest) {
-		return invalid(`the field "data" of %s doesn't match the descriptor's digest and size`, d.Digest)
+	if err != nil || int64(len(data)) != d.Size || !MatchesDigest(data, d.Digest) {
+		return InvalidManifest(`the field "data" of %s doesn't match the descriptor's digest and size`, d.Digest)
 	}
 
 	return nil
@@ -267,9 +268,9 @@ func (d Descriptor) isForeign() bool {
 		strings.Contains(d.MediaType, "foreign")
 }
 
-// invalid returns a *ManifestError with a formatted reason. It truncates the reason, because an error from the JSON
+// InvalidManifest returns a *ManifestError with a formatted reason. It truncates the reason, because an error from the JSON
 // decoder can quote a number that is as long as the whole manifest.
-func invalid(format string, args ...any) error {
+func InvalidManifest(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	if len(reason) > maxReason {
 		reason = strings.ToValidUTF8(reason[:maxReason], "") + "…"
@@ -301,8 +302,8 @@ func (p *Parsed) addReferences(fields manifestFields, body []byte) error {
 		p.addMentionedDigests(body)
 	}
 
-	if len(descriptors)+len(p.Needs) > maxReferences {
-		return invalid("the manifest references more than %d layers or manifests", maxReferences)
+	if len(descriptors)+len(p.Needs) > MaxReferences {
+		return InvalidManifest("the manifest references more than %d layers or manifests", MaxReferences)
 	}
 
 	for _, d := range descriptors {
@@ -325,10 +326,10 @@ func (p *Parsed) addReferences(fields manifestFields, body []byte) error {
 // addImageBlobs records the config and the layers of an image manifest.
 func (p *Parsed) addImageBlobs(fields manifestFields) error {
 	if len(fields.Manifests) > 0 {
-		return invalid(`an image manifest must not have the field "manifests"`)
+		return InvalidManifest(`an image manifest must not have the field "manifests"`)
 	}
 	if fields.Config == nil {
-		return invalid("an image manifest needs a config")
+		return InvalidManifest("an image manifest needs a config")
 	}
 
 	p.Blobs = []Descriptor{*fields.Config}
@@ -350,7 +351,7 @@ func (p *Parsed) addImageBlobs(fields manifestFields) error {
 // addIndexEntries records the manifests and other content that an index lists.
 func (p *Parsed) addIndexEntries(fields manifestFields) error {
 	if len(fields.Layers) > 0 {
-		return invalid(`an index must not have the field "layers"`)
+		return InvalidManifest(`an index must not have the field "layers"`)
 	}
 
 	for _, entry := range fields.Manifests {
@@ -367,7 +368,7 @@ func (p *Parsed) addIndexEntries(fields manifestFields) error {
 // addMentionedDigests treats each digest in a manifest of an unknown type as an optional reference, so that garbage
 // collection doesn't remove content that the manifest may depend on.
 func (p *Parsed) addMentionedDigests(body []byte) {
-	for _, text := range digestText.FindAllString(string(body), maxReferences+1) {
+	for _, text := range digestText.FindAllString(string(body), MaxReferences+1) {
 		d := digest.Digest(text)
 		if d != p.Subject {
 			p.Needs = append(p.Needs, d)

@@ -1,4 +1,4 @@
-package fsm
+package oci
 
 import (
 	"bytes"
@@ -32,8 +32,8 @@ func checkJSON(body []byte, knownKeys keyNames) error {
 
 		switch char := body[pos]; char {
 		case '{', '[':
-			if len(stack) > maxDepth {
-				return fmt.Errorf("the JSON is nested more than %d levels deep", maxDepth)
+			if len(stack) > MaxDepth {
+				return fmt.Errorf("the JSON is nested more than %d levels deep", MaxDepth)
 			}
 			if scope.isArray {
 				keysOfNextValue = scope.knownKeys
@@ -54,8 +54,8 @@ func checkJSON(body []byte, knownKeys keyNames) error {
 			}
 
 			keyCount++
-			if keyCount > maxKeys {
-				return fmt.Errorf("the JSON has more than %d keys", maxKeys)
+			if keyCount > MaxKeys {
+				return fmt.Errorf("the JSON has more than %d keys", MaxKeys)
 			}
 
 			name := unquote(quoted)

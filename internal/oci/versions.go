@@ -1,4 +1,4 @@
-package fsm
+package oci
 
 import (
 	"cmp"
@@ -12,10 +12,11 @@ import (
 type Version struct {
 	// numbers holds the dot-separated components without trailing zeros, so that 1.2 equals 1.2.0.
 	numbers []uint64
-	// bare is true for a single number without a leading "v", which may really be a build number, a date or a commit.
-	bare       bool
-	prerelease bool
-	suffix     string
+	// IsBare is true for a single number without a leading "v", which may really be a build number, a date or a commit.
+	IsBare bool
+	// IsPrerelease is true if the suffix is known to mark a pre-release, as in 2.0-rc1.
+	IsPrerelease bool
+	suffix       string
 }
 
 var (
@@ -37,10 +38,10 @@ func ParseVersion(tag Tag) (Version, bool) {
 
 	hasLeadingV := match[1] != ""
 	numbers := match[2]
-	v := Version{bare: !hasLeadingV && !strings.Contains(numbers, "."), suffix: match[3]}
+	v := Version{IsBare: !hasLeadingV && !strings.Contains(numbers, "."), suffix: match[3]}
 
 	// A commit hash such as 3f2a1bc starts with a number too, but isn't a version.
-	if v.bare && v.suffix != "" && v.suffix[0] != '-' {
+	if v.IsBare && v.suffix != "" && v.suffix[0] != '-' {
 		return Version{}, false
 	}
 
@@ -56,23 +57,23 @@ func ParseVersion(tag Tag) (Version, bool) {
 		v.numbers = v.numbers[:len(v.numbers)-1]
 	}
 
-	v.prerelease = prereleaseSuffix.MatchString(v.suffix)
+	v.IsPrerelease = prereleaseSuffix.MatchString(v.suffix)
 	return v, true
 }
 
-// isKnownRelease reports whether the version is certainly a release, such as 3.4 or 3.4-alpine.
-func (v Version) isKnownRelease() bool { return releaseSuffix.MatchString(v.suffix) }
+// IsKnownRelease reports whether the version is certainly a release, such as 3.4 or 3.4-alpine.
+func (v Version) IsKnownRelease() bool { return releaseSuffix.MatchString(v.suffix) }
 
 // Compare returns -1, 0 or 1 if v is lower than, equal to or higher than w. A pre-release is lower than its release,
 // and a variant such as 3.4-alpine equals 3.4. A plain number such as 20261201 is lower than any version with a dot or
 // a leading "v", so that a date or a build number can't outrank a release.
 func (v Version) Compare(w Version) int {
 	order := cmp.Or(
-		compareBools(w.bare, v.bare),
+		compareBools(w.IsBare, v.IsBare),
 		slices.Compare(v.numbers, w.numbers),
-		compareBools(w.prerelease, v.prerelease),
+		compareBools(w.IsPrerelease, v.IsPrerelease),
 	)
-	if order != 0 || !v.prerelease {
+	if order != 0 || !v.IsPrerelease {
 		return order
 	}
 

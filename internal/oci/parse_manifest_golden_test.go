@@ -1,7 +1,7 @@
-package fsm
+package oci
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -21,7 +21,7 @@ func TestParsingStaysTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	invalid := encodeResult(nil, ErrManifestInvalid)
+
 	entries := strings.Split(strings.TrimSpace(string(data)), "\n\n")
 	for _, entry := range entries {
 		lines := append(strings.Split(entry, "\n"), "")[:4]
@@ -35,8 +35,8 @@ func TestParsingStaysTheSame(t *testing.T) {
 			result = fmt.Sprintf("type %q, blobs %q, manifests %q, others %q, needs %q, subject %q, artifact type %q, "+
 				"annotations %q", p.MediaType, listed(p.Blobs), listed(p.Manifests), listed(p.Others), p.Needs, p.Subject,
 				p.ArtifactType, p.Annotations)
-		} else if answer := encodeResult(nil, err); !bytes.Equal(answer, invalid) {
-			t.Errorf("%s: the state would remember more than a code: %q", lines[0], answer)
+		} else if !errors.Is(err, ErrManifestInvalid) {
+			t.Errorf("%s: the state would remember another error than ErrManifestInvalid: %v", lines[0], err)
 		}
 		if result != lines[3] {
 			t.Errorf("%s: now %s\nwas %s", lines[0], result, lines[3])

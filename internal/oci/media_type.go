@@ -1,4 +1,4 @@
-package fsm
+package oci
 
 import (
 	"encoding/json"
@@ -18,15 +18,15 @@ var knownTypes = []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, Typ
 
 func isKnownType(t string) bool { return slices.Contains(knownTypes, t) }
 
-// genericTypes are the content types that HTTP libraries send by default. They say nothing about a manifest's format.
-var genericTypes = []string{
+// GenericTypes are the content types that HTTP libraries send by default. They say nothing about a manifest's format.
+var GenericTypes = []string{
 	"", "*/*", "application/json", "application/octet-stream", "application/x-www-form-urlencoded",
 	"binary/octet-stream", "text/json", "text/plain",
 }
 
-func isGenericType(t string) bool { return slices.Contains(genericTypes, strings.ToLower(t)) }
+func isGenericType(t string) bool { return slices.Contains(GenericTypes, strings.ToLower(t)) }
 
-var errSchema1 = invalid("schema 1 is not supported, since current clients can't pull it; convert the image with " +
+var errSchema1 = InvalidManifest("schema 1 is not supported, since current clients can't pull it; convert the image with " +
 	"`skopeo copy --format v2s2`, or push it with a newer client")
 
 // firstByte decodes only the first byte of a JSON value, which is enough to tell an array from an object. It is 0 if
@@ -87,9 +87,9 @@ func mediaTypeOf(contentType string, body []byte) (string, error) {
 	case generic && guessed != "":
 		return guessed, nil
 	case generic && json.Valid(body):
-		return "", invalid("the manifest's body doesn't show its type; send the media type as the Content-Type")
+		return "", InvalidManifest("the manifest's body doesn't show its type; send the media type as the Content-Type")
 	case guessed != "":
-		return "", invalid("the manifest was sent as %.80q, so no client could pull it; send the Content-Type %s",
+		return "", InvalidManifest("the manifest was sent as %.80q, so no client could pull it; send the Content-Type %s",
 			contentType, guessed)
 	default:
 		return contentType, nil

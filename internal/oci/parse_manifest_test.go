@@ -1,4 +1,4 @@
-package fsm
+package oci
 
 import (
 	"bytes"
@@ -12,8 +12,21 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
+func digestOf(i int) digest.Digest { return digest.FromString(fmt.Sprint("blob ", i)) }
+
+// imageBody returns an image manifest whose first blob is its config, and whose other blobs are its layers.
+func imageBody(blobs []digest.Digest) []byte {
+	var descriptors []string
+	for _, d := range blobs {
+		descriptors = append(descriptors, fmt.Sprintf(`{"mediaType":"b","digest":%q,"size":1}`, d))
+	}
+
+	layers := strings.Join(descriptors[1:], ",")
+	return fmt.Appendf(nil, `{"schemaVersion":2,"config":%s,"layers":[%s]}`, descriptors[0], layers)
+}
+
 func TestBadManifests(t *testing.T) {
-	config := fmt.Sprintf(`"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1}`, blobDigest(0))
+	config := fmt.Sprintf(`"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1}`, digestOf(0))
 	deep, nines := bytes.Repeat([]byte("["), 100), strings.Repeat("9", 1<<20)
 	for name, body := range map[string]string{
 		"not JSON":      "hello",
@@ -22,27 +35,27 @@ func TestBadManifests(t *testing.T) {
 		"deep":          `{"a":` + string(deep) + string(bytes.Repeat([]byte("]"), 100)) + `,` + config + `}`,
 		"other type":    `{"mediaType":"application/x",` + config + `}`,
 		"no config":     `{"schemaVersion":2,"layers":[]}`,
-		"both":          `{` + config + `,"manifests":[{"digest":"` + string(blobDigest(1)) + `"}]}`,
+		"both":          `{` + config + `,"manifests":[{"digest":"` + string(digestOf(1)) + `"}]}`,
 		"bad digest":    `{"schemaVersion":2,"config":{"digest":"sha256:12","size":1}}`,
 		"bad subject":   `{` + config + `,"subject":{"digest":"x"}}`,
 		"more behind":   `{` + config + `} {}`,
-		"negative size": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":-1}}`,
-		"huge number":   `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":` + nines + `}}`,
-		"fraction":      `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":1.5}}`,
+		"negative size": `{"schemaVersion":2,"config":{"digest":"` + string(digestOf(1)) + `","size":-1}}`,
+		"huge number":   `{"schemaVersion":2,"config":{"digest":"` + string(digestOf(1)) + `","size":` + nines + `}}`,
+		"fraction":      `{"schemaVersion":2,"config":{"digest":"` + string(digestOf(1)) + `","size":1.5}}`,
 		"long type":     `{"mediaType":"` + strings.Repeat("x", 1<<20) + `",` + config + `}`,
-		"NUL in digest": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)[:70]) + `\u0000","size":1}}`,
+		"NUL in digest": `{"schemaVersion":2,"config":{"digest":"` + string(digestOf(1)[:70]) + `\u0000","size":1}}`,
 		"no version":    `{` + strings.TrimPrefix(config, `"schemaVersion":2,`) + `}`,
-		"wrong data":    `{` + config + `,"layers":[{"digest":"` + string(blobDigest(1)) + `","size":1,"data":"eA=="}]}`,
+		"wrong data":    `{` + config + `,"layers":[{"digest":"` + string(digestOf(1)) + `","size":1,"data":"eA=="}]}`,
 		"comma":         `{` + config + `,}`,
 		"no colon":      `{"a" 1,` + config + `}`,
-		"not UTF-8": `{` + config + `,"subject":{"digest":"` + string(blobDigest(1)) + `"},"annotations":{"a":"` +
+		"not UTF-8": `{` + config + `,"subject":{"digest":"` + string(digestOf(1)) + `"},"annotations":{"a":"` +
 			"\xff" + `"}}`,
 		// Clients written in Go read these keys, others don't. A digest must mean the same to all.
 		"LAYERS":           `{` + config + `,"LAYERS":[]}`,
-		"layers, Layers":   `{` + config + `,"layers":[],"Layers":[{"digest":"` + string(blobDigest(1)) + `"}]}`,
+		"layers, Layers":   `{` + config + `,"layers":[],"Layers":[{"digest":"` + string(digestOf(1)) + `"}]}`,
 		"layerſ":           `{` + config + `,"layerſ":[]}`,
-		"Digest":           `{` + config + `,"layers":[{"Digest":"` + string(blobDigest(1)) + `","size":1}]}`,
-		"SIZE in a config": `{"schemaVersion":2,"config":{"digest":"` + string(blobDigest(1)) + `","size":1,"SIZE":2}}`,
+		"Digest":           `{` + config + `,"layers":[{"Digest":"` + string(digestOf(1)) + `","size":1}]}`,
+		"SIZE in a config": `{"schemaVersion":2,"config":{"digest":"` + string(digestOf(1)) + `","size":1,"SIZE":2}}`,
 	} {
 		_, err := ParseManifest(TypeOCIManifest, []byte(body))
 		if !errors.Is(err, ErrManifestInvalid) {
@@ -63,10 +76,10 @@ func TestBadManifests(t *testing.T) {
 
 // A manifest of an unknown type may be any JSON object. Its subject counts if it has a valid digest.
 func TestOtherTypesAreTakenAsTheyAre(t *testing.T) {
-	subject := fmt.Sprintf(`"subject":{"digest":%q,"size":3}`, blobDigest(1))
+	subject := fmt.Sprintf(`"subject":{"digest":%q,"size":3}`, digestOf(1))
 	for body, want := range map[string]digest.Digest{
 		`{}`: "",
-		`{"schemaVersion":"1.0","config":"none","layers":{"a":1},"LAYERS":2,` + subject + `}`: blobDigest(1),
+		`{"schemaVersion":"1.0","config":"none","layers":{"a":1},"LAYERS":2,` + subject + `}`: digestOf(1),
 		`{"subject":[{"name":"x"}]}`:         "",
 		`{"subject":{"name":"x"}}`:           "",
 		`{"subject":{"digest":"sha256:12"}}`: "",
@@ -94,7 +107,7 @@ func TestUnknownFieldsOfImages(t *testing.T) {
 		"annotations":{"digest":"1","Digest":"2"},
 		"layers":[{"digest":%q,"size":1e0,"blob":"eA==","annotations":{"Size":"1","size":"2"}},
 			{"mediaType":"l","digest":%q,"size":1,"urls":["x"]}],
-		"x":{"Layers":[],"layers":[]}}`, blobDigest(0), blobDigest(1), blobDigest(2))
+		"x":{"Layers":[],"layers":[]}}`, digestOf(0), digestOf(1), digestOf(2))
 	if _, err := ParseManifest(TypeOCIManifest, []byte(body)); !errors.Is(err, ErrManifestInvalid) {
 		t.Errorf("a size in a form that not all clients accept: %v", err)
 	}
@@ -105,7 +118,7 @@ func TestUnknownFieldsOfImages(t *testing.T) {
 }
 
 func FuzzParseManifest(f *testing.F) {
-	f.Add(TypeOCIManifest, image("a", []digest.Digest{blobDigest(1), blobDigest(2)}, blobDigest(3)).Body)
+	f.Add(TypeOCIManifest, imageBody([]digest.Digest{digestOf(1), digestOf(2)}))
 	f.Add(TypeOCIIndex, []byte(`{"schemaVersion":2,"manifests":[]}`))
 	f.Add("application/x", []byte(`{"a":{"a":[[1]]}}`))
 	f.Fuzz(func(t *testing.T, mediaType string, body []byte) {
@@ -122,14 +135,14 @@ func FuzzParseManifest(f *testing.F) {
 }
 
 func TestManifestWithTooManyLayers(t *testing.T) {
-	layers := make([]digest.Digest, maxReferences) // the first is the config
+	layers := make([]digest.Digest, MaxReferences) // the first is the config
 	for i := range layers {
-		layers[i] = blobDigest(i)
+		layers[i] = digestOf(i)
 	}
-	if _, err := ParseManifest(TypeOCIManifest, image("a", layers, "").Body); err != nil {
+	if _, err := ParseManifest(TypeOCIManifest, imageBody(layers)); err != nil {
 		t.Error(err)
 	}
-	_, err := ParseManifest(TypeOCIManifest, image("a", append(layers, blobDigest(0)), "").Body)
+	_, err := ParseManifest(TypeOCIManifest, imageBody(append(layers, digestOf(0))))
 	if err == nil || !strings.Contains(err.Error(), "more than 12000 layers") {
 		t.Errorf("one more: %v", err)
 	}
@@ -140,21 +153,21 @@ func TestManifestWithTooManyLayers(t *testing.T) {
 func TestManifestsThatNeedMuchMemory(t *testing.T) {
 	many := func(n int) []byte { return []byte(`{"config":{},"layers":[` + strings.Repeat("{},", n) + `{}]}`) }
 	for _, kind := range []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, TypeDockerList, ""} {
-		if _, err := ParseManifest(kind, many(maxObjects)); err == nil || !strings.Contains(err.Error(), "objects") {
+		if _, err := ParseManifest(kind, many(MaxObjects)); err == nil || !strings.Contains(err.Error(), "objects") {
 			t.Errorf("%q: %v", kind, err)
 		}
 	}
-	_, err := ParseManifest(TypeOCIManifest, []byte(`{"config":{"urls":[`+strings.Repeat(`"",`, maxValues+1)+`""]}}`))
+	_, err := ParseManifest(TypeOCIManifest, []byte(`{"config":{"urls":[`+strings.Repeat(`"",`, MaxValues+1)+`""]}}`))
 	if err == nil || !strings.Contains(err.Error(), "values") {
 		t.Errorf("too many URLs: %v", err)
 	}
 	p, err := ParseManifest(TypeOCIManifest,
-		[]byte(`{"schemaVersion":2,"config":{"digest":"`+string(blobDigest(0))+`","annotations":{"a":"b"}}}`))
+		[]byte(`{"schemaVersion":2,"config":{"digest":"`+string(digestOf(0))+`","annotations":{"a":"b"}}}`))
 	if err != nil || p.Blobs[0].Annotations != nil {
 		t.Errorf("a push waits for copies with %+v, %v", p.Blobs, err)
 	}
 	keys := []byte("{")
-	for i := range maxKeys + 1 {
+	for i := range MaxKeys + 1 {
 		keys = fmt.Appendf(keys, `"%x":1,`, i)
 	}
 	keys[len(keys)-1] = '}'
