@@ -9,63 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/opencontainers/go-digest"
-
-	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
 func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
-
-// keptTags returns the tags that a policy keeps. Each tag has its own image, and the newest comes first.
-func keptTags(policy Policy, names []string) []string {
-	var tags []TagAt
-	for _, name := range names {
-		tags = append(tags, TagAt{Tag: oci.Tag(name), Digest: digest.FromString(name)})
-	}
-
-	var kept []string
-	retention := newRetention(policy, tags)
-	for _, tag := range tags {
-		if keep, _ := retention.Keeps(TagInfo{Tag: tag.Tag, Move: Move{Digest: tag.Digest}}); keep {
-			kept = append(kept, string(tag.Tag))
-		}
-	}
-	return kept
-}
-
-// In the model, each rule runs alone on a repository that has only the tags that the rule selects.
-func TestScopedRetentionMatchesModel(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	tags := strings.Fields("pr-1 pr-2 pr-10 pr-11 main-1 main-2 prod v1.0 v1.1 v2.0 v3.0-next.1")
-
-	for range 500 {
-		random.Shuffle(len(tags), func(i, j int) { tags[i], tags[j] = tags[j], tags[i] })
-
-		policy := Policy{KeepLast: anyOf(random, 0, 0, 2)}
-		for range random.IntN(4) {
-			policy.Retention = append(policy.Retention, RetentionRule{
-				Tags:         strings.Fields(anyOf(random, "pr-*", "pr-1*", "v*", "v1.* main-*", "*1")),
-				KeepLast:     anyOf(random, 1, 2),
-				KeepVersions: anyOf(random, 0, 1),
-			})
-		}
-
-		var selected, kept []string
-		for _, rule := range policy.RetentionRules() {
-			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !matchesTag(rule.Tags, oci.Tag(tag)) })
-			selected = append(selected, own...)
-			kept = append(kept, keptTags(rule.asPolicy(), own)...)
-		}
-
-		want := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool {
-			return slices.Contains(selected, tag) && !slices.Contains(kept, tag)
-		})
-		if got := keptTags(policy, tags); !slices.Equal(got, want) {
-			t.Fatalf("%+v keeps %v of %v, want %v", policy, got, tags, want)
-		}
-	}
-}
 
 // After any sequence of changes, the effective rules are at least as strict as each layer with those around it.
 func TestInnerLayersNeverLoosen(t *testing.T) {

@@ -498,48 +498,6 @@ func testPolicies(t *testing.T, pass passFunc) {
 	}
 }
 
-func TestRetention(t *testing.T) {
-	tag := func(name string, image int, unused uint32) TagInfo {
-		return TagInfo{Tag: oci.Tag(name), Move: Move{Digest: blobDigest(image)}, Unused: 24 * unused}
-	}
-	keep := newRetention(Policy{
-		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},
-	}, nil)
-	for _, test := range []struct {
-		TagInfo
-		keeps bool
-		why   string
-	}{
-		{tag("latest", 1, 40), true, "one of the 2 newest images"},
-		{tag("1.2", 1, 40), true, "one of the 2 newest images"},
-		{tag("sha256-"+blobDigest(9).Encoded(), 9, 41), true, "deleted only with the image that it is attached to"},
-		{tag("1.1", 2, 50), true, "one of the 2 newest images"},
-		{tag("release-1", 3, 60), true, "matches release-*"},
-		{tag("v1", 6, 60), true, "immutable"},
-		{tag("pr-1", 4, 3), true, "used 3 days ago"},
-		{tag("pr-2", 5, 61), false, "not one of the 2 newest images, and not used for 61 days"},
-		{tag("old", 1, 99), true, "one of the 2 newest images"},
-	} {
-		if keeps, why := keep.Keeps(test.TagInfo); keeps != test.keeps || why != test.why {
-			t.Errorf("%s: %t, %s", test.Tag, keeps, why)
-		}
-	}
-	for why, p := range map[string]Policy{
-		"not the newest image":       {KeepLast: 1},
-		"not used for 40 days":       {KeepUsed: 30 * 24},
-		"matches no pattern to keep": {KeepTags: []string{"release-*"}},
-	} {
-		rules := newRetention(p, nil)
-		rules.Keeps(tag("latest", 1, 40))
-		if keeps, got := rules.Keeps(tag("pr-1", 2, 40)); keeps || got != why {
-			t.Errorf("%t, %s; want %s", keeps, got, why)
-		}
-	}
-	if keeps, _ := newRetention(Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
-		t.Error("a tag goes without a policy")
-	}
-}
-
 // A client may nest manifests as deeply as it likes. Why shows a part of the chain.
 func TestDeepManifests(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))

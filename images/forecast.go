@@ -6,6 +6,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/retention"
 	"pier/internal/oci"
 )
 
@@ -102,7 +103,7 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 		return nil
 	}
 
-	retention, err := f.usage.Retention(f.state, repo, rules)
+	evaluator, err := f.usage.Retention(f.state, repo, rules)
 	if err != nil {
 		return err
 	}
@@ -123,10 +124,10 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 		}
 
 		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule, stored.signers)
-		f.addDecision(repo, tag, retention, stored.retention)
+		f.addDecision(repo, tag, evaluator, stored.retention)
 	}
 
-	deleted, kept, found := retention.Inversion()
+	deleted, kept, found := evaluator.Inversion()
 	if found && len(f.Inversions) < maxForecastExamples {
 		f.Inversions = append(f.Inversions, Inversion{Repo: repo, Deleted: deleted, Kept: kept})
 	}
@@ -135,7 +136,7 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 
 // baseline holds the rules with which a forecast compares the new policy.
 type baseline struct {
-	retention *fsm.Retention
+	retention *retention.Evaluator
 	signers   fsm.SignerRule
 }
 
@@ -150,12 +151,12 @@ func (f *forecaster) storedRules(repo oci.Repo) (baseline, error) {
 		return baseline{}, err
 	}
 
-	retention, err := f.usage.Retention(f.state, repo, rules)
-	return baseline{retention: retention, signers: fsm.SignerRuleOf(policies)}, err
+	evaluator, err := f.usage.Retention(f.state, repo, rules)
+	return baseline{retention: evaluator, signers: fsm.SignerRuleOf(policies)}, err
 }
 
-func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, retention, stored *fsm.Retention) {
-	keep, reason := retention.Keeps(tag)
+func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, evaluator, stored *retention.Evaluator) {
+	keep, reason := evaluator.Keeps(tag)
 
 	if stored != nil {
 		if isKeptNow, _ := stored.Keeps(tag); !isKeptNow && !keep {

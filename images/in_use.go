@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/retention"
 	"pier/internal/oci"
 )
 
@@ -287,17 +288,17 @@ func untaggedAmong(state *fsm.State, repo oci.Repo, digests []digest.Digest) ([]
 
 // Retention prepares the retention rules for a repository, extended so that they also keep every tag that is in use.
 // It returns the errors of fsm.State.Retention.
-func (u Usage) Retention(state *fsm.State, repo oci.Repo, rules fsm.Policy) (*fsm.Retention, error) {
-	retention, err := state.Retention(repo, rules)
+func (u Usage) Retention(state *fsm.State, repo oci.Repo, rules fsm.Policy) (*retention.Evaluator, error) {
+	evaluator, err := retention.NewEvaluator(state, repo, rules)
 	if err != nil {
 		return nil, err
 	}
 
-	retention.UsedIn = func(tag fsm.TagInfo) string {
+	evaluator.UsedIn = func(tag fsm.TagInfo) string {
 		if lists := u.Of(repo, tag.Tag, tag.Digest); len(lists) > 0 {
 			return lists[0].Name
 		}
 		return ""
 	}
-	return retention, nil
+	return evaluator, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/retention"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -125,7 +126,7 @@ func (c *collector) applyRetentionTo(
 		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
 	}
 
-	retention, err := usage.Retention(c.state, repo, rules)
+	evaluator, err := usage.Retention(c.state, repo, rules)
 	if err != nil {
 		return err
 	}
@@ -138,7 +139,7 @@ func (c *collector) applyRetentionTo(
 			return err
 		}
 
-		expired := expiredTags(tags, retention)
+		expired := expiredTags(tags, evaluator)
 		deletionStart := time.Now()
 
 		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
@@ -162,10 +163,10 @@ func (c *collector) applyRetentionTo(
 }
 
 // expiredTags returns the tags that the retention rules don't keep.
-func expiredTags(tags []fsm.TagInfo, retention *fsm.Retention) []fsm.TagAt {
+func expiredTags(tags []fsm.TagInfo, evaluator *retention.Evaluator) []fsm.TagAt {
 	var expired []fsm.TagAt
 	for _, tag := range tags {
-		if keep, _ := retention.Keeps(tag); !keep {
+		if keep, _ := evaluator.Keeps(tag); !keep {
 			expired = append(expired, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
 		}
 	}

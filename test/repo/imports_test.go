@@ -57,13 +57,16 @@ var arrows = map[string][]string{
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
 		"images/webhook",
 	},
-	"images":           {"blobsync", "cluster", "fsm", "images/inspect", "images/report", "images/signature"},
+	"images": {
+		"blobsync", "cluster", "fsm", "images/inspect", "images/report", "images/retention", "images/signature",
+	},
+	"images/retention": {"fsm"},
 	"images/inspect":   {"fsm"},
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm", "images/inspect"},
 	"images/signature": {},
 	"images/transfer":  {"fsm", "images/inspect", "images/remote"},
-	"images/remote":    {"fsm"},
+	"images/remote":    {},
 	"images/mirror": {
 		"blobsync", "blobsync/placement", "fsm", "images", "images/inspect", "images/remote", "images/signature",
 		"images/transfer",

@@ -1,4 +1,4 @@
-package fsm
+package retention
 
 import (
 	"fmt"
@@ -7,23 +7,21 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
-
-// ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
-// user, because user names don't contain spaces.
-const ByPolicy = "a policy"
 
 const reasonUnselected = "no rule selects it"
 
-// Retention decides which tags of one repository a retention policy keeps. Create one with State.Retention, and then
+// Evaluator decides which tags of one repository a retention policy keeps. Create one with NewEvaluator, and then
 // call Keeps for each tag. It isn't safe for concurrent use.
-type Retention struct {
+type Evaluator struct {
 	// UsedIn, if it is set, returns where a tag's image is running, or "" if the image isn't in use. A tag that is in use
 	// is kept regardless of the policy.
-	UsedIn func(TagInfo) string
+	UsedIn func(fsm.TagInfo) string
 
-	policy Policy
+	policy fsm.Policy
 	rules  []*ruleEvaluator
 
 	// kept maps each image to the highest of its version tags that Keeps has kept.
@@ -34,7 +32,7 @@ type Retention struct {
 
 // versionedTag is a tag whose name is a version number, together with the parsed version.
 type versionedTag struct {
-	TagAt
+	fsm.TagAt
 	version oci.Version
 }
 
@@ -43,14 +41,14 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 	return other.Tag == "" || t.version.Compare(other.version) > 0
 }
 
-// Retention prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
+// NewEvaluator prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
 // state can't be read.
-func (s *State) Retention(name oci.Repo, policy Policy) (*Retention, error) {
-	keepsVersions := func(rule RetentionRule) bool { return rule.KeepVersions > 0 }
+func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluator, error) {
+	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 
-	var tags []TagAt
+	var tags []fsm.TagAt
 	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
-		err := s.EachTag(name, func(tag TagAt) {
+		err := state.EachTag(name, func(tag fsm.TagAt) {
 			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion {
 				tags = append(tags, tag)
 			}
@@ -60,12 +58,12 @@ func (s *State) Retention(name oci.Repo, policy Policy) (*Retention, error) {
 		}
 	}
 
-	return newRetention(policy, tags), nil
+	return newEvaluator(policy, tags), nil
 }
 
-// newRetention prepares each of the policy's rules, given the version tags of a repository.
-func newRetention(policy Policy, tags []TagAt) *Retention {
-	r := &Retention{policy: policy, kept: make(map[digest.Digest]versionedTag)}
+// newEvaluator prepares each of the policy's rules, given the version tags of a repository.
+func newEvaluator(policy fsm.Policy, tags []fsm.TagAt) *Evaluator {
+	r := &Evaluator{policy: policy, kept: make(map[digest.Digest]versionedTag)}
 
 	versions := sortByVersion(tags)
 	for _, rule := range policy.RetentionRules() {
@@ -76,7 +74,7 @@ func newRetention(policy Policy, tags []TagAt) *Retention {
 }
 
 // sortByVersion returns the tags that are version numbers, highest first.
-func sortByVersion(tags []TagAt) []versionedTag {
+func sortByVersion(tags []fsm.TagAt) []versionedTag {
 	var versions []versionedTag
 	for _, tag := range tags {
 		if version, ok := oci.ParseVersion(tag.Tag); ok {
@@ -90,7 +88,7 @@ func sortByVersion(tags []TagAt) []versionedTag {
 
 // Keeps reports whether the policy keeps a tag, and gives a reason that can be shown to users. It counts the images
 // that it sees, so it must be called for every tag of the repository, newest first.
-func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
+func (r *Evaluator) Keeps(info fsm.TagInfo) (keep bool, reason string) {
 	keep, reason = r.decide(info)
 	if !keep && r.UsedIn != nil {
 		if place := r.UsedIn(info); place != "" {
@@ -101,7 +99,7 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 
 	// It is no inversion if a rule for 2.* deletes some of its tags, and leaves 1.0 alone.
 	if version, isVersion := oci.ParseVersion(info.Tag); isVersion && reason != reasonUnselected {
-		tag := versionedTag{TagAt: TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
+		tag := versionedTag{TagAt: fsm.TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
 		switch {
 		case keep && tag.isAbove(r.kept[tag.Digest]):
 			r.kept[tag.Digest] = tag
@@ -116,7 +114,7 @@ func (r *Retention) Keeps(info TagInfo) (keep bool, reason string) {
 // Inversion reports whether the policy deletes a version while it keeps a lower one. That can happen with time-based
 // rules if old versions were pushed last. Inversion returns the highest deleted version and the next lower version that
 // is kept. Call it after all tags have been passed to Keeps.
-func (r *Retention) Inversion() (deleted, kept oci.Tag, found bool) {
+func (r *Evaluator) Inversion() (deleted, kept oci.Tag, found bool) {
 	if r.deleted.Tag == "" {
 		return "", "", false
 	}
@@ -138,7 +136,7 @@ func (r *Retention) Inversion() (deleted, kept oci.Tag, found bool) {
 }
 
 // decide applies the policy's rules to a tag.
-func (r *Retention) decide(info TagInfo) (keep bool, reason string) {
+func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 	policy := r.policy
 	if !policy.HasRetention() {
 		return true, "no policy deletes tags here"
@@ -155,7 +153,7 @@ func (r *Retention) decide(info TagInfo) (keep bool, reason string) {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
 	for _, rule := range r.rules {
-		if !matchesTag(rule.Tags, info.Tag) {
+		if !pattern.MatchTag(string(info.Tag), rule.Tags...) {
 			continue
 		}
 
@@ -176,7 +174,7 @@ func (r *Retention) decide(info TagInfo) (keep bool, reason string) {
 }
 
 // deletionReason explains to users why a retention rule doesn't keep a tag.
-func deletionReason(rule RetentionRule, unusedFor string) string {
+func deletionReason(rule fsm.RetentionRule, unusedFor string) string {
 	var unmet []string
 	if rule.KeepLast > 0 {
 		unmet = append(unmet, "not "+among(rule.KeepLast, "newest image"))

@@ -1,0 +1,150 @@
+package retention
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/oci"
+	"pier/internal/pattern"
+)
+
+// ruleEvaluator applies one retention rule to the tags of one repository.
+type ruleEvaluator struct {
+	fsm.RetentionRule
+
+	// scope is added to each reason, to tell users which rule it comes from.
+	scope string
+	// newest holds the images that KeepLast has kept so far.
+	newest map[digest.Digest]bool
+	// lowest is the lowest version that KeepVersions keeps.
+	lowest oci.Version
+	// highest holds the images that KeepVersions keeps, with all their tags. Each image maps to a version for which it
+	// is kept, which is a release if there is one.
+	highest map[digest.Digest]oci.Version
+}
+
+// newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
+func newRuleEvaluator(rule fsm.RetentionRule, versions []versionedTag) *ruleEvaluator {
+	e := &ruleEvaluator{
+		RetentionRule: rule,
+		newest:        make(map[digest.Digest]bool),
+		lowest:        oci.Version{IsBare: true, IsPrerelease: true}, // This value is lower than any real version.
+		highest:       make(map[digest.Digest]oci.Version),
+	}
+
+	if !slices.Equal(rule.Tags, []string{"*"}) {
+		e.scope = " (rule for " + strings.Join(rule.Tags, " ") + ")"
+	}
+
+	if rule.KeepVersions > 0 {
+		isUnselected := func(tag versionedTag) bool { return !pattern.MatchTag(string(tag.Tag), rule.Tags...) }
+		e.findHighest(slices.DeleteFunc(slices.Clone(versions), isUnselected))
+	}
+	return e
+}
+
+// findHighest works out which versions KeepVersions keeps. A tag with an unknown suffix may be a release, such as
+// 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with and without such
+// tags, and the count that keeps more wins.
+func (e *ruleEvaluator) findHighest(versions []versionedTag) {
+	mayBeRelease := func(v oci.Version) bool { return !v.IsPrerelease }
+	if lowest, count := countReleases(versions, e.KeepVersions, mayBeRelease); count == e.KeepVersions {
+		e.lowest = lowest
+	}
+
+	lowest, count := countReleases(versions, e.KeepVersions, oci.Version.IsKnownRelease)
+	if count > 0 && lowest.Compare(e.lowest) < 0 {
+		e.lowest = lowest
+	}
+
+	for _, tag := range versions {
+		if tag.version.Compare(e.lowest) < 0 {
+			continue
+		}
+
+		if known, found := e.highest[tag.Digest]; !found || known.IsPrerelease {
+			e.highest[tag.Digest] = tag.version
+		}
+	}
+}
+
+// countReleases counts up to limit releases from the highest down, and returns the last one. A release counts once even
+// if it has several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+func countReleases(versions []versionedTag, limit int, isRelease func(oci.Version) bool) (last oci.Version, count int) {
+	counted := make(map[digest.Digest]bool)
+
+	for _, tag := range versions {
+		if count == limit {
+			break
+		}
+		if counted[tag.Digest] || !isRelease(tag.version) {
+			continue
+		}
+		counted[tag.Digest] = true
+
+		if count == 0 || tag.version.Compare(last) < 0 {
+			last = tag.version
+			count++
+		}
+	}
+
+	return last, count
+}
+
+// decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
+func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
+	for _, text := range e.KeepTags {
+		if pattern.MatchTag(string(info.Tag), text) {
+			return true, "matches " + text
+		}
+	}
+
+	if len(e.newest) < e.KeepLast {
+		e.newest[info.Digest] = true
+	}
+	if e.newest[info.Digest] {
+		return true, among(e.KeepLast, "newest image")
+	}
+
+	if version, isKept := e.keptVersion(info); isKept {
+		return true, e.versionReason(version)
+	}
+
+	unusedFor := english.Plural(int(info.Unused/24), "day", "")
+	if info.Unused < e.KeepUsed {
+		return true, "used " + unusedFor + " ago"
+	}
+
+	return false, deletionReason(e.RetentionRule, unusedFor)
+}
+
+// keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
+func (e *ruleEvaluator) keptVersion(info fsm.TagInfo) (oci.Version, bool) {
+	if e.KeepVersions <= 0 {
+		return oci.Version{}, false
+	}
+	if version, found := e.highest[info.Digest]; found {
+		return version, true
+	}
+
+	// The tag may have been pushed after the versions were read.
+	version, isVersion := oci.ParseVersion(info.Tag)
+	return version, isVersion && version.Compare(e.lowest) >= 0
+}
+
+// versionReason explains to users why KeepVersions keeps a version. A pre-release has its own reason, because it
+// doesn't count as one of the highest versions.
+func (e *ruleEvaluator) versionReason(version oci.Version) string {
+	switch {
+	case !version.IsPrerelease:
+		return among(e.KeepVersions, "highest version")
+	case e.KeepVersions == 1:
+		return "a pre-release with no higher release"
+	}
+	return fmt.Sprintf("a pre-release with fewer than %d higher releases", e.KeepVersions)
+}
