@@ -127,7 +127,7 @@ func New(
 		expiryCollector(control),
 		upstreamCollector(m),
 		inUseCollector(state),
-		scanCollector(imgs.Overview),
+		scanCollector(cfg.Overview),
 		auditCollector(state, cfg.Audit),
 		webhookCollector(cfg.Webhooks),
 	)
@@ -137,12 +137,13 @@ func New(
 	}
 
 	uiConfig := ui.Config{
-		Node:    cfg.Node,
-		Version: cfg.Version,
-		CA:      cfg.CA,
-		Images:  imgs,
-		Status:  cluster.Status,
-		Ready:   a.checkIntact,
+		Node:     cfg.Node,
+		Version:  cfg.Version,
+		CA:       cfg.CA,
+		Images:   imgs,
+		Overview: cfg.Overview,
+		Status:   cluster.Status,
+		Ready:    a.checkIntact,
 	}
 
 	var err error

@@ -3,14 +3,14 @@ package api
 import (
 	"context"
 
-	"pier/images"
+	"pier/images/overview"
 )
 
 // scanCollector shows whether `pier scan` keeps up, on registries that use it. It exports no numbers of findings and no
 // names, because the metrics may be public.
-func scanCollector(overview *images.Overview) collectorFunc {
+func scanCollector(findings *overview.Overview) collectorFunc {
 	return func(out metricWriter) {
-		tally, err := overview.Monitor(context.Background())
+		tally, err := findings.Monitor(context.Background())
 		if err != nil || !tally.UsesScanner() {
 			return
 		}

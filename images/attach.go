@@ -144,7 +144,7 @@ func (m *Manifests) checkAttachable(
 
 	manifest := inspect.DecodeManifest(cmd.Body)
 	inert, err := m.signatures.newCheck(caller, cmd.Repo, nil).hasInertContent(ctx, manifest, parsed.MediaType)
-	if err := ignoreUnknown(err); err != nil {
+	if err := IgnoreUnknown(err); err != nil {
 		return inspect.Manifest{}, err
 	}
 	if !inert {

@@ -25,7 +25,7 @@ const maxTextBytes = 64 << 20
 func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error) {
 	manifest, mediaType, err := c.readManifest(ctx, d)
 	if err != nil {
-		return false, ignoreUnknown(err)
+		return false, IgnoreUnknown(err)
 	}
 	if manifest.Subject.Digest == "" && !c.hasAttachmentTag(d) {
 		return false, nil
@@ -72,7 +72,7 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 
 	manifest, mediaType, err := c.readManifest(ctx, d)
 	if err != nil {
-		return false, ignoreUnknown(err)
+		return false, IgnoreUnknown(err)
 	}
 	if mediaType != oci.TypeOCIManifest && mediaType != oci.TypeDockerManifest {
 		return false, nil
@@ -80,7 +80,7 @@ func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 
 	inert, err := c.hasInertContent(ctx, manifest, mediaType)
 	if err != nil {
-		return false, ignoreUnknown(err)
+		return false, IgnoreUnknown(err)
 	}
 
 	c.results.Add(key, inert)

@@ -79,16 +79,16 @@ type Request interface {
 // Internal returns a Caller with all permissions, for work that Pier does on its own. The name should contain a space,
 // so that it can't be mistaken for a user name.
 func Internal(name string) Caller {
-	return Caller{Name: name, Source: name, Permissions: allPermissions{}}
+	return Caller{Name: name, Source: name, Permissions: AllPermissions{}}
 }
 
-type allPermissions struct{}
+type AllPermissions struct{}
 
-func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
-func (allPermissions) Recheck() error           { return nil }
-func (allPermissions) MayPush(oci.Repo) bool    { return true }
-func (allPermissions) MayScan(oci.Repo) bool    { return true }
-func (allPermissions) MayAdmin(oci.Repo) bool   { return true }
+func (AllPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
+func (AllPermissions) Recheck() error           { return nil }
+func (AllPermissions) MayPush(oci.Repo) bool    { return true }
+func (AllPermissions) MayScan(oci.Repo) bool    { return true }
+func (AllPermissions) MayAdmin(oci.Repo) bool   { return true }
 
-func (allPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
-func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }
+func (AllPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
+func (AllPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }

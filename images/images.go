@@ -72,8 +72,6 @@ type Images struct {
 	Inspector *inspect.Reader
 	// Reports reads the scan reports, SBOMs and provenance that are attached to images.
 	Reports *report.Reader
-	// Overview counts the findings of all images. It has its own Run method.
-	Overview *Overview
 	// Scans lists the images that scanners should scan.
 	Scans *Scans
 	// Log lets other packages change the rest of the state, such as users and policies, on behalf of a Caller.
@@ -143,7 +141,6 @@ func New(cfg Config) *Images {
 		Catalog:      &Catalog{state: cfg.State, inspector: inspector},
 		Inspector:    inspector,
 		Reports:      reports,
-		Overview:     newOverview(cfg, inspector, reports, manifests.signatures),
 		Scans:        manifests.scans,
 		Log:          common.log,
 		Parsing:      parsing,

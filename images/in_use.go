@@ -154,7 +154,7 @@ func (l *Leases) addExpiring(expiring map[fsm.Use]bool, ref Reference) error {
 // digest isn't a manifest, because a layer can be part of thousands of images.
 func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
-		return nil, ignoreUnknown(err)
+		return nil, IgnoreUnknown(err)
 	}
 	return state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
 }
@@ -177,11 +177,11 @@ func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
 	}
 	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(except, list.Name) })
 
-	return newUsage(state, lists)
+	return NewUsage(state, lists)
 }
 
-// newUsage looks up the images that the lists report.
-func newUsage(state *fsm.State, lists []InUseList) (Usage, error) {
+// NewUsage looks up the images that the lists report.
+func NewUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),
 		tagged: make(map[Reference][]*InUseList),
@@ -208,7 +208,7 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 	if ref.Tag != "" {
 		d, err := state.ResolveTag(ref.Repo, ref.Tag)
 		if err != nil {
-			return ignoreUnknown(err)
+			return IgnoreUnknown(err)
 		}
 
 		record(u.tagged, Reference{Repo: ref.Repo, Digest: d})

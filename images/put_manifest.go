@@ -217,11 +217,11 @@ func (m *Manifests) checkPrecondition(
 func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 	if ref.Tag != "" {
 		d, err := m.state.ResolveTag(ref.Repo, ref.Tag)
-		return d, ignoreUnknown(err)
+		return d, IgnoreUnknown(err)
 	}
 
 	if _, err := m.state.StatManifest(ref.Repo, ref.Digest); err != nil {
-		return "", ignoreUnknown(err)
+		return "", IgnoreUnknown(err)
 	}
 	return ref.Digest, nil
 }

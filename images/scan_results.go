@@ -188,7 +188,7 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 	var results []ScanResult
 	for _, d := range referrers {
 		info, err := s.state.StatManifest(repo, d)
-		if err := ignoreUnknown(err); err != nil {
+		if err := IgnoreUnknown(err); err != nil {
 			return nil, err
 		}
 		if info.By != author {

@@ -158,7 +158,7 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 
 	info, err := state.StatManifest(repo, d)
 	if err != nil {
-		return false, ignoreUnknown(err)
+		return false, IgnoreUnknown(err)
 	}
 	if info.MediaType != oci.TypeOCIManifest && info.MediaType != oci.TypeDockerManifest {
 		return false, nil

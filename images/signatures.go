@@ -305,7 +305,7 @@ func (c *check) readSignatures(
 
 	manifest, _, err := c.readManifest(ctx, d)
 	if err != nil {
-		return nil, false, ignoreUnknown(err)
+		return nil, false, IgnoreUnknown(err)
 	}
 
 	complete = true
@@ -327,7 +327,7 @@ func (c *check) readSignatures(
 		content, err := c.readBlob(ctx, layer.Digest)
 		if err != nil {
 			complete = false
-			firstErr = cmp.Or(firstErr, ignoreUnknown(err))
+			firstErr = cmp.Or(firstErr, IgnoreUnknown(err))
 			continue
 		}
 		found = append(found, signature.Read(subject, content, layer.Annotations)...)
@@ -342,7 +342,7 @@ func isForeign(layer oci.Descriptor) bool {
 		strings.Contains(layer.MediaType, ".nondistributable.")
 }
 
-func ignoreUnknown(err error) error {
+func IgnoreUnknown(err error) error {
 	if IsUnknown(err) {
 		return nil
 	}

@@ -31,11 +31,11 @@ func (c *Catalog) Tag(repo oci.Repo, tag oci.Tag) (fsm.TagInfo, bool) {
 // CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't
 // be read, or if there are more than 1,000.
 func (c *Catalog) CountAttachmentTags(repo oci.Repo) (count uint64, ok bool) {
-	return countAttachmentTags(c.state, repo, maxScannedTags)
+	return CountAttachmentTags(c.state, repo, maxScannedTags)
 }
 
-// countAttachmentTags reports false if the tags can't be read, or if it would have to read more than limit tags.
-func countAttachmentTags(state *fsm.State, repo oci.Repo, limit int) (count uint64, ok bool) {
+// CountAttachmentTags reports false if the tags can't be read, or if it would have to read more than limit tags.
+func CountAttachmentTags(state *fsm.State, repo oci.Repo, limit int) (count uint64, ok bool) {
 	scanned := 0
 	for _, prefix := range []string{"sha256-", "sha512-"} {
 		for tag, err := range state.AllTags(repo, prefix) {

@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/overview"
 	"pier/images/webhook"
 	"pier/internal/limits"
 )
@@ -51,6 +52,8 @@ type Options struct {
 	Audit *audit.Log
 	// Webhooks manages the cluster's webhooks. It must not be nil.
 	Webhooks *webhook.Webhooks
+	// Overview counts the findings of all images.
+	Overview *overview.Overview
 	// PublicURL is the registry's URL if the operator has configured one, and empty otherwise.
 	PublicURL string
 	// History holds this node's statistics for the last 24 hours.
@@ -106,7 +109,7 @@ func New(
 			signers:   signers,
 			inUse:     inUse,
 			webhooks:  hooks,
-			overview:  all.Overview,
+			overview:  o.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,

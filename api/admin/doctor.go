@@ -13,7 +13,7 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/overview"
 	"pier/internal/model"
 )
 
@@ -47,7 +47,7 @@ type Doctor struct {
 	signers   signers
 	inUse     inUse
 	webhooks  webhooks
-	overview  *images.Overview
+	overview  *overview.Overview
 	checkSelf func(context.Context) []client.Finding
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]

@@ -14,7 +14,7 @@ import (
 	"pier/api/auth"
 	"pier/api/html"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/overview"
 	"pier/images/report"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -189,7 +189,7 @@ func (l *repositoryList) addCounts(ctx context.Context, entries []*listEntry) er
 		names[i] = oci.Repo(entry.name)
 	}
 
-	findings, err := l.cfg.Images.Overview.ViewOf(ctx, l.session, names)
+	findings, err := l.cfg.Overview.ViewOf(ctx, l.session, names)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (l *repositoryList) addCounts(ctx context.Context, entries []*listEntry) er
 	return nil
 }
 
-func imageCountsOf(tally images.Tally) html.ImageCounts {
+func imageCountsOf(tally overview.Tally) html.ImageCounts {
 	counts := html.ImageCounts{
 		Scanned:    tally.Images - tally.Unscanned,
 		Unscanned:  tally.Unscanned,

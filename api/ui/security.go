@@ -10,8 +10,8 @@ import (
 	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/html"
-	"pier/images"
 	"pier/images/inspect"
+	"pier/images/overview"
 	"pier/images/report"
 	"pier/internal/oci"
 )
@@ -47,7 +47,7 @@ func (p securityPages) overview(r *http.Request, s *access.Session) (html.Body, 
 		Unsigned:      total.Unsigned,
 	}
 
-	var listed []images.ListedImage
+	var listed []overview.ListedImage
 	switch page.Tab {
 	case "unscanned":
 		listed, page.Paging = requestedImages(r, view.Incomplete())
@@ -75,12 +75,12 @@ func (p securityPages) overview(r *http.Request, s *access.Session) (html.Body, 
 // nothing is asked to log in.
 func (p securityPages) view(
 	ctx context.Context, s *access.Session, pattern string,
-) (*images.SecurityView, html.SecurityScope, error) {
+) (*overview.SecurityView, html.SecurityScope, error) {
 	if s.Caller().Kind == auth.KindAnonymous && len(s.PullPrefixes()) == 0 {
 		return nil, html.SecurityScope{}, access.ErrLogin
 	}
 
-	view, err := p.cfg.Images.Overview.View(ctx, s, pattern)
+	view, err := p.cfg.Overview.View(ctx, s, pattern)
 	if err != nil {
 		return nil, html.SecurityScope{}, err
 	}
@@ -98,7 +98,7 @@ func (p securityPages) view(
 }
 
 // requestedImages returns the page of a list that starts at the parameter "from".
-func requestedImages(r *http.Request, list images.ImageList) ([]images.ListedImage, html.Paging) {
+func requestedImages(r *http.Request, list overview.ImageList) ([]overview.ListedImage, html.Paging) {
 	query := r.URL.Query()
 	from, _ := strconv.Atoi(query.Get("from"))
 	from = max(min(from, list.Len()-1), 0)
@@ -119,7 +119,7 @@ func requestedImages(r *http.Request, list images.ImageList) ([]images.ListedIma
 	return list.Slice(from, to), paging
 }
 
-func (p securityPages) row(image images.ListedImage) html.SecurityRow {
+func (p securityPages) row(image overview.ListedImage) html.SecurityRow {
 	row := html.SecurityRow{
 		Repository: string(image.Repo),
 		Reference:  "@" + image.Digest.String(),

@@ -12,7 +12,6 @@ import (
 	"pier/api/client"
 	"pier/api/ui"
 	"pier/fsm"
-	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
@@ -229,12 +228,11 @@ func TestSecurityPagesSayThatTheyAreCounting(t *testing.T) {
 		n := f.Nodes[0]
 		f.push("app", "1")
 
-		running := n.Images.Overview
-		n.Images.Overview = images.New(images.Config{State: n.State}).Overview // Nothing runs this one.
+		n.StopBackground()
 		f.see("/-/security?tab=unscanned", "Still counting 1 repository.", "!Every image", "!Nothing found")
 		f.see("/-/vulnerability?id=CVE-2026-1234", "Still counting", "!Nothing found")
 
-		n.Images.Overview = running
+		n.StartBackground()
 		f.see("/-/security?tab=unscanned", "!Still counting", "not scanned")
 	})
 }

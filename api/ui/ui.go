@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/overview"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -47,6 +48,8 @@ type Config struct {
 	CA func() (*certs.CA, error)
 	// Images provides the images that the pages show.
 	Images *images.Images
+	// Overview counts the findings of all images.
+	Overview *overview.Overview
 	// Status returns the status of the cluster. It must enforce its own timeout.
 	Status func(ctx context.Context) (client.Status, error)
 }

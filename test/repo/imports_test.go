@@ -39,12 +39,12 @@ var arrows = map[string][]string{
 	"api/admin": {
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client",
 		"api/history", "api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images",
-		"images/inspect", "images/mirror", "images/remote", "images/report", "images/webhook",
+		"images/inspect", "images/mirror", "images/overview", "images/remote", "images/report", "images/webhook",
 	},
 	"api/html": {"api/client"},
 	"api/ui": {
 		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request",
-		"fsm", "images", "images/inspect", "images/report",
+		"fsm", "images", "images/inspect", "images/overview", "images/report",
 	},
 	"cluster": {
 		"cluster/transport", "cluster/raftlog", "cluster/raftnet", "cluster/gossip",
@@ -55,12 +55,13 @@ var arrows = map[string][]string{
 		"api/history",
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
-		"images/webhook",
+		"images/overview", "images/webhook",
 	},
 	"images": {
 		"blobsync", "cluster", "fsm", "images/inspect", "images/report", "images/retention", "images/signature",
 	},
 	"images/retention": {"fsm"},
+	"images/overview":  {"fsm", "images", "images/inspect", "images/report"},
 	"images/inspect":   {"fsm"},
 	"images/webhook":   {"fsm", "images"},
 	"images/report":    {"fsm", "images/inspect"},
@@ -78,7 +79,7 @@ var arrows = map[string][]string{
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
 		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/repair", "fsm", "images", "images/mirror", "images/remote",
-		"images/webhook",
+		"images/overview", "images/webhook",
 	},
 	"cmd/pier/apply": {
 		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",

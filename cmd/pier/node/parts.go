@@ -28,6 +28,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/overview"
 	"pier/images/webhook"
 	"pier/internal/disk"
 )
@@ -48,6 +49,7 @@ type parts struct {
 	hooks    *webhook.Webhooks
 	certs    *certs.Set
 	keys     atomic.Pointer[auth.Keys]
+	overview *overview.Overview
 	api      *api.API
 
 	// stateStopped receives the error with which the state has stopped applying the log.
@@ -117,6 +119,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			URL:            n.uiURL(),
 			PublicURL:      publicURL(settings, n.URL()),
 			Webhooks:       p.hooks,
+			Overview:       p.overview,
 		},
 		Access:      p.accessConfig(),
 		CORSOrigins: settings.CORSOrigins,
@@ -248,7 +251,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.records.FinalizeWhenDue,
 		p.images.Run,
 		p.images.Reports.Run,
-		p.images.Overview.Run,
+		p.overview.Run,
 		p.mirror.Run,
 		p.hooks.Sender.Run,
 		p.api.Run,

@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/overview"
 	"pier/images/remote"
 	"pier/images/webhook"
 )
@@ -136,6 +137,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		Hour:           p.opts.Hour,
 		Logger:         p.opts.Logger,
 	})
+	p.overview = overview.New(p.state, p.images, p.opts.Logger)
 
 	p.mirror = mirror.New(mirror.Config{
 		State:   p.state,

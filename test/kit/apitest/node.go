@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/overview"
 	"pier/images/webhook"
 	"pier/internal/egress"
 	"pier/internal/model"
@@ -53,13 +54,13 @@ type Node struct {
 	// Access uses the same permissions and keys as the API, but keeps its own count of failed logins.
 	Access *access.Control
 
-	fixture    *Fixture
-	blobs      *blobsync.Sync
-	log        images.Log
-	handlers   atomic.Pointer[handlers]
-	peerServer *http.Server
-	stopBlobs  func()
-	stopMirror func()
+	fixture        *Fixture
+	blobs          *blobsync.Sync
+	log            images.Log
+	handlers       atomic.Pointer[handlers]
+	peerServer     *http.Server
+	stopBlobs      func()
+	stopBackground func()
 	// stop shuts the node down, and waits for all of its goroutines.
 	stop func()
 }
@@ -150,8 +151,8 @@ func (n *Node) Renew() {
 
 // renewMirror replaces the node's pull-through cache, and restarts the background work of the cache and of reports.
 func (n *Node) renewMirror() {
-	if n.stopMirror != nil {
-		n.stopMirror()
+	if n.stopBackground != nil {
+		n.stopBackground()
 	}
 
 	n.Mirror = mirror.New(mirror.Config{
@@ -163,7 +164,16 @@ func (n *Node) renewMirror() {
 		Dial:   egress.DialFunc(n.Config.Access.Dial),
 		Logger: n.Config.Logger,
 	})
-	n.stopMirror = runInBackground(n.Mirror.Run, n.Images.Reports.Run, n.Images.Overview.Run)
+	n.Config.Overview = overview.New(n.State, n.Images, n.Config.Logger)
+	n.StartBackground()
+}
+
+// StopBackground stops the background work of the pull-through cache, the reports and the overview.
+func (n *Node) StopBackground() { n.stopBackground() }
+
+// StartBackground resumes the work that StopBackground has stopped.
+func (n *Node) StartBackground() {
+	n.stopBackground = runInBackground(n.Mirror.Run, n.Images.Reports.Run, n.Config.Overview.Run)
 }
 
 // runInBackground starts each job in a goroutine. The returned function cancels the jobs and waits for them.
@@ -206,7 +216,7 @@ func (n *Node) run() {
 
 	stopReplication := runInBackground(n.blobs.Run)
 	n.stopBlobs = func() {
-		n.stopMirror()
+		n.stopBackground()
 		stopReplication()
 	}
 

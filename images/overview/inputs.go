@@ -1,4 +1,4 @@
-package images
+package overview
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/oci"
 )
 
@@ -22,7 +23,7 @@ type overviewInputs struct {
 	index   uint64 // the log index before they were read
 	signing uint64
 	inUse   map[oci.Repo]uint64
-	lists   []InUseList
+	lists   []images.InUseList
 }
 
 // basisOf returns fsm.ErrNameUnknown if the repository doesn't exist.
@@ -43,7 +44,7 @@ func (o *Overview) currentInputs() (*overviewInputs, error) {
 		return nil, err
 	}
 
-	lists, err := InUseLists(o.state)
+	lists, err := images.InUseLists(o.state)
 	if err != nil {
 		return nil, err
 	}
@@ -84,11 +85,11 @@ func (o *Overview) signingChecksum() (uint64, error) {
 }
 
 // usageIn is like ReadUsage, but looks up only the images of one repository.
-func (in *overviewInputs) usageIn(state *fsm.State, repo oci.Repo) (Usage, error) {
-	narrowed := make([]InUseList, len(in.lists))
+func (in *overviewInputs) usageIn(state *fsm.State, repo oci.Repo) (images.Usage, error) {
+	narrowed := make([]images.InUseList, len(in.lists))
 	for i, list := range in.lists {
 		narrowed[i].Tags = map[oci.Repo][]oci.Tag{repo: list.Tags[repo]}
 		narrowed[i].Digests = map[oci.Repo][]digest.Digest{repo: list.Digests[repo]}
 	}
-	return newUsage(state, narrowed)
+	return images.NewUsage(state, narrowed)
 }

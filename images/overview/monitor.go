@@ -1,9 +1,10 @@
-package images
+package overview
 
 import (
 	"context"
 	"time"
 
+	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -62,7 +63,7 @@ func (o *Overview) countIfScanned(ctx context.Context) (Tally, error) {
 		names = append(names, name)
 	}
 
-	view, err := o.view(ctx, names, allPermissions{}.MayPush)
+	view, err := o.view(ctx, names, images.AllPermissions{}.MayPush)
 	if err != nil {
 		return Tally{}, err
 	}

@@ -1,13 +1,14 @@
-package images
+package overview
 
 import (
 	"testing"
 
+	"pier/images"
 	"pier/images/report"
 )
 
 func TestOverviewKeepsCountsBeyondItsMemoryLimit(t *testing.T) {
-	overview := New(Config{}).Overview
+	overview := New(nil, &images.Images{}, nil)
 	scan := &countedScan{ScanState: ScanState{Counts: report.Counts{report.Critical: 1}}}
 	overview.index(scan, []report.Result{{Finding: report.Finding{ID: "GHSA-1", Aliases: []string{"CVE-1"}}}})
 

@@ -1,4 +1,4 @@
-package images
+package overview
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/internal/wait"
@@ -65,7 +66,7 @@ type repoCounter struct {
 	*overviewCounter
 	name  oci.Repo
 	rule  fsm.SignerRule
-	usage Usage
+	usage images.Usage
 
 	previous, result *countedRepo
 	known            map[uint64]*countedImage // the images of previous, by key
@@ -104,7 +105,7 @@ func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRep
 		return nil, err
 	}
 
-	attachmentTags, isCounted := countAttachmentTags(c.state, name, math.MaxInt)
+	attachmentTags, isCounted := images.CountAttachmentTags(c.state, name, math.MaxInt)
 	counter.result.attachmentTags = attachmentTags
 	if !isCounted {
 		counter.scheduleRetry()

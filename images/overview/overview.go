@@ -1,4 +1,4 @@
-package images
+package overview
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/oci"
@@ -34,7 +35,7 @@ type Overview struct {
 	state      *fsm.State
 	inspector  *inspect.Reader
 	reports    *report.Reader
-	signatures *Signatures
+	signatures *images.Signatures
 	logger     *slog.Logger
 
 	seed      maphash.Seed
@@ -49,13 +50,14 @@ type Overview struct {
 	queued map[oci.Repo]chan struct{}
 }
 
-func newOverview(cfg Config, inspector *inspect.Reader, reports *report.Reader, signatures *Signatures) *Overview {
+// New returns an Overview of the images in the state. It counts nothing until Run is called.
+func New(state *fsm.State, all *images.Images, logger *slog.Logger) *Overview {
 	return &Overview{
-		state:      cfg.State,
-		inspector:  inspector,
-		reports:    reports,
-		signatures: signatures,
-		logger:     cfg.Logger,
+		state:      state,
+		inspector:  all.Inspector,
+		reports:    all.Reports,
+		signatures: all.Signatures,
+		logger:     logger,
 		seed:       maphash.MakeSeed(),
 		wake:       make(chan struct{}, 1),
 		repos:      make(map[oci.Repo]*countedRepo),
@@ -66,7 +68,7 @@ func newOverview(cfg Config, inspector *inspect.Reader, reports *report.Reader, 
 // View returns the findings in the repositories that match a pattern and that the viewer may pull. It waits up to a
 // second for changed repositories to be counted, and marks the remaining ones with Tally.Counting. View fails if the
 // pattern is invalid, ctx ends, or the state can't be read.
-func (o *Overview) View(ctx context.Context, viewer Viewer, pattern string) (*SecurityView, error) {
+func (o *Overview) View(ctx context.Context, viewer images.Viewer, pattern string) (*SecurityView, error) {
 	var names []oci.Repo
 	err := viewer.EachRepository(ctx, pattern, "", func(name oci.Repo) (bool, error) {
 		names = append(names, name)
@@ -80,7 +82,7 @@ func (o *Overview) View(ctx context.Context, viewer Viewer, pattern string) (*Se
 }
 
 // ViewOf is like View for the named repositories. The caller must have checked that the viewer may pull them.
-func (o *Overview) ViewOf(ctx context.Context, viewer Viewer, names []oci.Repo) (*SecurityView, error) {
+func (o *Overview) ViewOf(ctx context.Context, viewer images.Viewer, names []oci.Repo) (*SecurityView, error) {
 	return o.view(ctx, names, viewer.MayPush)
 }
 
@@ -93,7 +95,7 @@ func (o *Overview) view(ctx context.Context, names []oci.Repo, mayPush func(oci.
 	view := &SecurityView{overview: o, repos: make([]viewedRepo, 0, len(names))}
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		basis, err := o.basisOf(name, inputs)
-		if IsUnknown(err) {
+		if images.IsUnknown(err) {
 			continue
 		}
 		if err != nil {
@@ -186,7 +188,7 @@ func (o *Overview) countQueued(ctx context.Context) {
 		}
 
 		counted, err := counter.count(ctx, name)
-		if ignoreUnknown(err) != nil && ctx.Err() == nil {
+		if images.IgnoreUnknown(err) != nil && ctx.Err() == nil {
 			o.logger.Warn("can't count the findings of a repository", "repository", name, "err", err)
 		}
 

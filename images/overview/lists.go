@@ -1,4 +1,4 @@
-package images
+package overview
 
 import (
 	"cmp"
@@ -7,13 +7,14 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/images"
 	"pier/images/report"
 	"pier/internal/oci"
 )
 
 // ListedImage is an image in one of the lists of a SecurityView. Its Tag is empty if the image has none.
 type ListedImage struct {
-	Reference
+	images.Reference
 	ScanState
 	InUse bool
 }
@@ -121,13 +122,13 @@ func (l ImageList) Slice(from, to int) []ListedImage {
 }
 
 // resolve looks up the digest of an image, which the overview doesn't keep in order to save memory.
-func (l ImageList) resolve(entry listEntry) (Reference, bool) {
+func (l ImageList) resolve(entry listEntry) (images.Reference, bool) {
 	if entry.image.untagged {
-		return Reference{Repo: entry.repo.name, Digest: digest.Digest(entry.image.name)}, true
+		return images.Reference{Repo: entry.repo.name, Digest: digest.Digest(entry.image.name)}, true
 	}
 
 	tag := oci.Tag(entry.image.name)
 	d, err := l.overview.state.ResolveTag(entry.repo.name, tag)
 	isSameImage := err == nil && maphash.Comparable(l.overview.seed, d) == entry.image.key
-	return Reference{Repo: entry.repo.name, Tag: tag, Digest: d}, isSameImage
+	return images.Reference{Repo: entry.repo.name, Tag: tag, Digest: d}, isSameImage
 }
