@@ -44,7 +44,7 @@ type writeLock chan struct{}
 func (l writeLock) Lock()   { l <- struct{}{} }
 func (l writeLock) Unlock() { <-l }
 
-// applier is the part of State that Raft calls. It applies and commits log entries, and creates and installs snapshots.
+// applier is the part of a Machine that Raft calls. It applies log entries, and creates and installs snapshots.
 type applier struct {
 	stateFile
 	progress
@@ -176,7 +176,7 @@ func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 			return nil, err
 		}
 
-		a.open = &uncommitted{tx: tx, began: time.Now(), last: a.AppliedIndex()}
+		a.open = &uncommitted{tx: tx, began: time.Now(), last: a.appliedIndex()}
 		a.commitTimer.Reset(commitDelay)
 	}
 
@@ -333,7 +333,7 @@ func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
 // WaitApplied blocks until queries can see the command or configuration at the given log index. It returns the
 // context's error if ctx is done first.
 func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
-	if a.AppliedIndex() >= index {
+	if a.appliedIndex() >= index {
 		return nil
 	}
 

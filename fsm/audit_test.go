@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func auditedIDs(t *testing.T, s *State) map[string]bool {
+func auditedIDs(t *testing.T, s *Machine) map[string]bool {
 	t.Helper()
 
 	ids := map[string]bool{}

@@ -22,7 +22,7 @@ type Checksum interface {
 // state file until the caller closes it. OpenCopy fails if the state is empty, damaged or disputed, or if the copy
 // can't be written.
 func (s *State) OpenCopy(checksum Checksum) (io.ReadCloser, error) {
-	_, file, err := s.openOwn(checksum)
+	_, file, err := s.applier.openOwn(checksum)
 	return file, err
 }
 

@@ -108,7 +108,7 @@ func BenchmarkMillionTags(b *testing.B) {
 }
 
 // retain reads every tag, as a run of the retention policies does.
-func retain(b *testing.B, s *State) {
+func retain(b *testing.B, s *Machine) {
 	for r := range 1000 {
 		for after, more := "", true; more; more = after != "" {
 			_, next, err := s.TagsByTime(oci.Repo(fmt.Sprintf("team/repo-%04d", r)), after, 1000)

@@ -292,7 +292,7 @@ func (s *State) Blobs(after digest.Digest, limit int) (blobs []model.Blob, more 
 		afterKey = string(hashOf(after))
 	}
 
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		var hashes []hash
 		hashes, more = page[hash](tx, bucketBlobs, nil, afterKey, limit)
 

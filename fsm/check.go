@@ -22,11 +22,11 @@ func (s *State) Check() error {
 // CheckContext is like Check, but returns the context's error once ctx is canceled. It regularly tells progress how
 // many of its steps are done. Its memory use depends on the number of repositories, not on their contents.
 func (s *State) CheckContext(ctx context.Context, progress func(done, total int64)) error {
-	return s.view(func(tx *bolt.Tx) error {
+	return s.applier.view(func(tx *bolt.Tx) error {
 		c := &checker{tx: tx, repos: map[repoID]*repoRecord{}, seed: maphash.MakeSeed()}
 
 		steps := []func() error{
-			func() error { return checkChecksum(ctx, s.cfg.Path, tx) },
+			func() error { return checkChecksum(ctx, s.applier.cfg.Path, tx) },
 			c.names,
 			c.largeValues,
 			c.manifests,

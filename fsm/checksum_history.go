@@ -47,9 +47,9 @@ func (s *State) Checksums(since uint64) []model.StateChecksum {
 		return nil
 	}
 
-	s.checksums.mu.Lock()
-	defer s.checksums.mu.Unlock()
+	s.applier.checksums.mu.Lock()
+	defer s.applier.checksums.mu.Unlock()
 
 	isOlder := func(c model.StateChecksum) bool { return c.Index < since }
-	return slices.DeleteFunc(slices.Clone(s.checksums.recent), isOlder)
+	return slices.DeleteFunc(slices.Clone(s.applier.checksums.recent), isOlder)
 }

@@ -27,7 +27,7 @@ func TestChecksumIsPinned(t *testing.T) {
 }
 
 // openFinalized returns a state with a checksum, an image, a large README, and a setting whose value is "intact".
-func openFinalized(t *testing.T) *State {
+func openFinalized(t *testing.T) *Machine {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	configure(s)
 	push(t, s, "app", []int{1}, "", "latest")
@@ -41,22 +41,22 @@ func openFinalized(t *testing.T) *State {
 }
 
 func TestVerifyFindsDamage(t *testing.T) {
-	cases := map[string]func(*testing.T, *State){
-		"in a large value": func(t *testing.T, s *State) {
+	cases := map[string]func(*testing.T, *Machine){
+		"in a large value": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "large", "largelarge", 1)
 		},
-		"in the key of the checksum": func(t *testing.T, s *State) { statefile.Flip(t, s.cfg.Path, "meta", "checksum", 1) },
-		"that lowers the level": func(t *testing.T, s *State) {
+		"in the key of the checksum": func(t *testing.T, s *Machine) { statefile.Flip(t, s.cfg.Path, "meta", "checksum", 1) },
+		"that lowers the level": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), 1)
 		},
-		"that raises the level": func(t *testing.T, s *State) {
+		"that raises the level": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), 0x80)
 		},
-		"that was overwritten": func(t *testing.T, s *State) {
+		"that was overwritten": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "settings", "intact", 1)
 			must(t, s, SetSetting{Key: "key", Value: "new"})
 		},
-		"before a repeated finalization": func(t *testing.T, s *State) {
+		"before a repeated finalization": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "settings", "intact", 1)
 			must(t, s, Finalize{To: Level})
 		},

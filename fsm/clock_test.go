@@ -16,7 +16,7 @@ import (
 
 // clockedState applies commands with the time stamps of a leader's clock.
 type clockedState struct {
-	*State
+	*Machine
 	t *testing.T
 }
 

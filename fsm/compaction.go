@@ -34,9 +34,9 @@ const (
 // It checks the original, whose damaged pages would become well-formed in the copy, and then the copy itself.
 func (s *State) copyTo(ctx context.Context, target *bolt.DB, commit func(*bolt.Tx, int64) error) (uint64, error) {
 	var index uint64
-	err := s.viewVerified(ctx, func(tx *bolt.Tx) error {
+	err := s.applier.viewVerified(ctx, func(tx *bolt.Tx) error {
 		index = readNumber(tx, keyApplied)
-		return boltfile.Copy(target, tx, s.budget.Piece(), commit)
+		return boltfile.Copy(target, tx, s.applier.budget.Piece(), commit)
 	})
 	if err != nil {
 		return 0, err
@@ -60,14 +60,14 @@ func (s *State) CompactOnline(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	if err := s.compaction.begin(ctx, cancel); err != nil {
+	if err := s.applier.compaction.begin(ctx, cancel); err != nil {
 		return err
 	}
-	defer s.compaction.end()
+	defer s.applier.compaction.end()
 
 	err := s.compactAndSwitch(ctx)
 	if !errors.Is(err, context.Canceled) {
-		s.compaction.update(func(stats *CompactionStats) { stats.Err = err })
+		s.applier.compaction.update(func(stats *CompactionStats) { stats.Err = err })
 	}
 
 	return err
@@ -78,27 +78,27 @@ func (s *State) compactAndSwitch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.compaction.update(func(stats *CompactionStats) { stats.Total = usage.content })
+	s.applier.compaction.update(func(stats *CompactionStats) { stats.Total = usage.content })
 
 	// In the worst case, the sizes of the values leave half of each page unused.
 	if err := s.checkCompaction(ctx, min(usage.size, 2*usage.content)); err != nil {
 		return err
 	}
 
-	path := s.cfg.Path + compactingSuffix
+	path := s.applier.cfg.Path + compactingSuffix
 	file, err := disk.Create(path)
 	if err != nil {
 		return err
 	}
 
-	s.compaction.file.Store(file)
+	s.applier.compaction.file.Store(file)
 	defer func() {
 		_ = os.Remove(path)
 		_ = file.Close()
-		s.compaction.file.Store(nil)
+		s.applier.compaction.file.Store(nil)
 	}()
 
-	if err := disk.CopyMode(file, s.cfg.Path); err != nil {
+	if err := disk.CopyMode(file, s.applier.cfg.Path); err != nil {
 		return err
 	}
 
@@ -126,15 +126,15 @@ func (s *State) checkCompaction(ctx context.Context, size int64) error {
 		return err
 	}
 
-	diskFailed := s.cfg.Disk != nil && s.cfg.Disk.Failure() != nil
-	if s.stopped.Load() || diskFailed {
+	diskFailed := s.applier.cfg.Disk != nil && s.applier.cfg.Disk.Failure() != nil
+	if s.applier.stopped.Load() || diskFailed {
 		return ErrHalted
 	}
-	if s.cfg.DiskStats == nil {
+	if s.applier.cfg.DiskStats == nil {
 		return nil
 	}
 
-	stats, err := s.cfg.DiskStats(filepath.Dir(s.cfg.Path))
+	stats, err := s.applier.cfg.DiskStats(filepath.Dir(s.applier.cfg.Path))
 	if err != nil {
 		return err
 	}
@@ -152,15 +152,15 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 			return err
 		}
 
-		s.compaction.update(func(stats *CompactionStats) { stats.Copied += size })
-		return s.budget.Do(size, tx.Commit)
+		s.applier.compaction.update(func(stats *CompactionStats) { stats.Copied += size })
+		return s.applier.budget.Do(size, tx.Commit)
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	replica := &applier{
-		stateFile:   stateFile{cfg: Config{Path: path, Logger: s.cfg.Logger}, db: db, budget: s.budget},
+		stateFile:   stateFile{cfg: Config{Path: path, Logger: s.applier.cfg.Logger}, db: db, budget: s.applier.budget},
 		progress:    progress{applied: index},
 		commitTimer: time.NewTimer(commitDelay), // Nothing listens, because replayBacklog commits by itself.
 	}
@@ -186,7 +186,7 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 // replayBacklog durably applies the entries that the state has committed since the last call to replica, and returns
 // their number.
 func (s *State) replayBacklog(ctx context.Context, replica *applier) (int, error) {
-	logs := s.compaction.takeBacklog()
+	logs := s.applier.compaction.takeBacklog()
 	for i, entry := range logs {
 		if _, err := replica.apply([]*raft.Log{entry}); err != nil {
 			return 0, err
@@ -214,8 +214,8 @@ func (s *State) replayBacklog(ctx context.Context, replica *applier) (int, error
 func (s *State) switchTo(ctx context.Context, replica *applier) (unused *bolt.DB, err error) {
 	// The lock's holder may be waiting for the very disk space that the copy takes.
 	select {
-	case s.writing <- struct{}{}:
-		defer s.writing.Unlock()
+	case s.applier.writing <- struct{}{}:
+		defer s.applier.writing.Unlock()
 	case <-ctx.Done():
 		return replica.db, context.Cause(ctx)
 	}
@@ -231,19 +231,19 @@ func (s *State) switchTo(ctx context.Context, replica *applier) (unused *bolt.DB
 		return replica.db, fmt.Errorf("the copy ends at log entry %d instead of %d", replica.applied, applied)
 	}
 
-	if err := os.Rename(replica.cfg.Path, s.cfg.Path); err != nil {
+	if err := os.Rename(replica.cfg.Path, s.applier.cfg.Path); err != nil {
 		return replica.db, err
 	}
-	old := s.replaceFile(replica.db)
+	old := s.applier.replaceFile(replica.db)
 
 	// If the rename isn't durable, a restart could find the old file, which would lack all later entries.
-	syncErr := disk.SyncDir(filepath.Dir(s.cfg.Path))
-	if err := errors.Join(syncErr, s.moveOpenTransaction()); err != nil {
-		s.stop(err)
+	syncErr := disk.SyncDir(filepath.Dir(s.applier.cfg.Path))
+	if err := errors.Join(syncErr, s.applier.moveOpenTransaction()); err != nil {
+		s.applier.stop(err)
 		return old, err
 	}
 
-	s.compaction.update(func(stats *CompactionStats) {
+	s.applier.compaction.update(func(stats *CompactionStats) {
 		stats.Count++
 		stats.Pause = time.Since(start)
 	})

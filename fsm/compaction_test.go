@@ -17,7 +17,7 @@ import (
 )
 
 // duringCopy calls fn once, in the middle of the next compaction's read transaction.
-func duringCopy(s *State, fn func()) {
+func duringCopy(s *Machine, fn func()) {
 	calls := 0
 	s.cfg.DiskStats = func(string) (disk.Stats, error) {
 		calls++
@@ -38,12 +38,12 @@ func succeed(t *testing.T, err error) {
 func TestCompactionKeepsConcurrentChanges(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	twin := open(t, filepath.Join(t.TempDir(), "state.db"))
-	for _, state := range []*State{s, twin} {
+	for _, state := range []*Machine{s, twin} {
 		configure(state)
 		push(t, state, "app", make([]int, 100), "", "large")
 	}
 
-	write := func(state *State) {
+	write := func(state *Machine) {
 		push(t, state, "app", []int{1, 2}, "", "committed")
 
 		// This entry stays in the open transaction.
@@ -125,7 +125,7 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s := open(t, filepath.Join(t.TempDir(), "state.db"))
-		compactor := NewCompactor(s, slog.New(slog.DiscardHandler))
+		compactor := NewCompactor(s.State, slog.New(slog.DiscardHandler))
 		compactor.minSize = 0
 
 		const keys, valueSize = 4000, 200
@@ -159,7 +159,7 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 			succeed(t, s.Close())
 			s = open(t, s.cfg.Path)
 			succeed(t, s.WaitChecked(t.Context()))
-			compactor = &Compactor{state: s, logger: compactor.logger}
+			compactor = &Compactor{state: s.State, logger: compactor.logger}
 		}
 		expect(1)
 

@@ -40,9 +40,9 @@ type CompactionStats struct {
 
 // CompactionStats returns the current statistics. The sizes are 0 if the state can't be read.
 func (s *State) CompactionStats() CompactionStats {
-	s.compaction.mu.Lock()
-	stats := s.compaction.stats
-	s.compaction.mu.Unlock()
+	s.applier.compaction.mu.Lock()
+	stats := s.applier.compaction.stats
+	s.applier.compaction.mu.Unlock()
 
 	stats.Size = s.Size()
 	stats.Free = s.freeBytes()
@@ -51,7 +51,7 @@ func (s *State) CompactionStats() CompactionStats {
 
 // CompactionSpace returns how many bytes of disk space the running compaction takes, or 0 if none is running.
 func (s *State) CompactionSpace() int64 {
-	file := s.compaction.file.Load()
+	file := s.applier.compaction.file.Load()
 	if file == nil {
 		return 0
 	}

@@ -29,7 +29,7 @@ type fileUsage struct {
 
 func (s *State) estimateUsage() (fileUsage, error) {
 	usage := fileUsage{free: s.freeBytes()}
-	err := s.tryView(func(tx *bolt.Tx) error {
+	err := s.applier.tryView(func(tx *bolt.Tx) error {
 		usage.size = tx.Size()
 		usage.content = boltfile.EstimateContent(tx)
 		return nil
@@ -104,7 +104,7 @@ func (c *Compactor) compactIfDue(ctx context.Context) error {
 	isShrinking := c.usage.content < previous.content*99/100
 	if !isSparse || !hasShrunk || isShrinking {
 		// A failed compaction no longer matters if none is needed.
-		c.state.compaction.update(func(stats *CompactionStats) { stats.Err = nil })
+		c.state.applier.compaction.update(func(stats *CompactionStats) { stats.Err = nil })
 		return nil
 	}
 

@@ -86,7 +86,7 @@ func (s *State) ContentVersion(name oci.Repo) (ContentVersion, error) {
 		}
 
 		// A change is recorded before queries can see it. Until they can, they must not get its version.
-		index := min(s.contents.lastIndex(repo), readNumber(tx, keyApplied))
+		index := min(s.applier.contents.lastIndex(repo), readNumber(tx, keyApplied))
 		return ContentVersion{repo: repo, installs: installs, index: index}, nil
 	})
 }

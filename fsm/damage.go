@@ -41,7 +41,9 @@ func (f *stateFile) MarkDamaged(reason error) {
 
 // Damage returns nil unless the state is known to be damaged. The error matches model.ErrUnavailable, wraps a
 // *boltfile.DamagedError, and has a message that may be shown to any client.
-func (f *stateFile) Damage() error {
+func (s *State) Damage() error { return s.applier.damageError() }
+
+func (f *stateFile) damageError() error {
 	damage := f.damage.Load()
 	if damage == nil {
 		return nil
@@ -55,7 +57,9 @@ func (f *stateFile) Damage() error {
 func (f *stateFile) SetDispute(reason error) { f.dispute.Store(&reason) }
 
 // Dispute returns the reason that was last passed to SetDispute, or nil.
-func (f *stateFile) Dispute() error {
+func (s *State) Dispute() error { return s.applier.disputeError() }
+
+func (f *stateFile) disputeError() error {
 	if reason := f.dispute.Load(); reason != nil {
 		return *reason
 	}
@@ -85,7 +89,7 @@ func (f *stateFile) loadDamaged() (applied, accessVersion uint64, err error) {
 }
 
 // OpenSnapshot returns a copy of the state for another node's StageRepair. It fails in the same cases as OpenCopy.
-func (s *State) OpenSnapshot() (io.ReadCloser, error) { return s.OpenCopy(sha256.New()) }
+func (m *Machine) OpenSnapshot() (io.ReadCloser, error) { return m.OpenCopy(sha256.New()) }
 
 // StageRepair saves another node's snapshot next to the damaged state file at path, for InstallRepair. It fails, and
 // leaves no file behind, if the snapshot is incomplete or damaged, or can't be written.

@@ -35,7 +35,7 @@ func zeroPages(t *testing.T, path string) {
 }
 
 // large fills a state with many pages.
-func large(t *testing.T, s *State) {
+func large(t *testing.T, s *Machine) {
 	t.Helper()
 	configure(s)
 	for i := range 50 {
@@ -58,9 +58,9 @@ func TestDamagedFileIsRefused(t *testing.T) {
 }
 
 func TestLaterDamageIsFatal(t *testing.T) {
-	for name, use := range map[string]func(s *State) error{
-		"read": func(s *State) error { _, err := s.Setting("k7"); return err },
-		"apply": func(s *State) error {
+	for name, use := range map[string]func(s *Machine) error{
+		"read": func(s *Machine) error { _, err := s.Setting("k7"); return err },
+		"apply": func(s *Machine) error {
 			err, _ := s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Type: raft.LogConfiguration}).(error)
 			return err
 		},
@@ -79,7 +79,7 @@ func TestLaterDamageIsFatal(t *testing.T) {
 }
 
 // damageBody changes the first byte of a manifest.
-func damageBody(t *testing.T, s *State, d digest.Digest, trash bool) {
+func damageBody(t *testing.T, s *Machine, d digest.Digest, trash bool) {
 	t.Helper()
 	err := s.db.Update(func(tx *bolt.Tx) error {
 		r := findRepo(tx, "a")
@@ -112,7 +112,7 @@ func TestRestoringADamagedManifestIsFatal(t *testing.T) {
 }
 
 // unreadable pushes a manifest that the disk can't read to its end.
-func unreadable(t *testing.T, s *State, path string) PutManifest {
+func unreadable(t *testing.T, s *Machine, path string) PutManifest {
 	t.Helper()
 	m := attachment(1, 100<<10)
 	must(t, s, m)

@@ -9,7 +9,7 @@ import (
 	"pier/internal/oci"
 )
 
-func wantTexts(t *testing.T, s *State, repo oci.Repo, description, readme string) {
+func wantTexts(t *testing.T, s *Machine, repo oci.Repo, description, readme string) {
 	t.Helper()
 
 	info, infoErr := s.RepoInfo(repo)

@@ -3,7 +3,7 @@
 // node builds the same state in one bbolt file, which also serves as the Raft snapshot. The package stores no blob
 // content and doesn't use the network.
 //
-// A [Command] changes the state, and the methods of [State] query it. Start reading at blobs.go, a typical file with
+// A [Machine] applies each [Command], and [State] answers queries. Start reading at blobs.go, a typical file with
 // the records, commands and queries for one topic. Then see keys.go for the layout of the file, and apply.go and
 // change.go for how log entries become transactions. DESIGN.md explains garbage collection.
 //

@@ -175,7 +175,7 @@ func checkGeneration(current, expected uint64, errUnknown, errExists, errChanged
 // Document looks up a document by its kind and name, and reports whether it exists. It fails only if the state can't be
 // read.
 func (s *State) Document(kind, name string) (doc Document, found bool, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		doc, found, err = read[Document](tx, bucketDocuments, key(kind, name))
 		return err
 	})

@@ -187,7 +187,7 @@ func eventRange(tx *bolt.Tx) EventRange {
 // events. If some of the requested events have already been discarded, the list starts with the oldest remaining one.
 // Events fails if the state can't be read, or if an event has an unknown type.
 func (s *State) Events(after uint64, limit int) (events []Event, stored EventRange, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		stored = eventRange(tx)
 		if after >= stored.Last {
 			return nil
@@ -299,8 +299,8 @@ const PausedByRestore = "restore"
 
 // PauseWebhooks pauses all webhooks as part of restoring a backup. It bypasses the log, so call it only while Raft
 // isn't running. It fails if the state file can't be written.
-func (s *State) PauseWebhooks() error {
-	return s.updateOffline(func(w *writer) {
+func (m *Machine) PauseWebhooks() error {
+	return m.updateOffline(func(w *writer) {
 		for _, name := range keysBelow[string](w.tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
 			if w.has(bucketDocuments, key(KindPaused, name)) {
 				continue

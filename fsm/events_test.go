@@ -10,7 +10,7 @@ import (
 )
 
 // checkEvents replays all events, and compares the result with the tags of the state.
-func checkEvents(t *testing.T, s *State) {
+func checkEvents(t *testing.T, s *Machine) {
 	t.Helper()
 	events, _, err := s.Events(0, MaxEvents)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // open opens a state file for the duration of the test. The test fails if the state stops.
-func open(t testing.TB, path string) *State {
+func open(t testing.TB, path string) *Machine {
 	t.Helper()
 	s, err := Open(Config{Path: path, Fatal: func(err error) { t.Error(err) }})
 	if err != nil {
@@ -27,7 +27,7 @@ func open(t testing.TB, path string) *State {
 }
 
 // stopping is like open, but for a state that is expected to stop. The returned pointer receives the fatal error.
-func stopping(t *testing.T, path string) (*State, *error) {
+func stopping(t *testing.T, path string) (*Machine, *error) {
 	t.Helper()
 	fatal := new(error)
 	s, err := Open(Config{Path: path, Fatal: func(err error) { *fatal = err }})
@@ -39,13 +39,13 @@ func stopping(t *testing.T, path string) (*State, *error) {
 }
 
 // configure stores a Raft configuration as the first log entry. A state can't produce a snapshot without one.
-func configure(s *State) {
+func configure(s *Machine) {
 	s.StoreConfiguration(1, raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "a:1"}}})
 }
 
 // do applies and commits a command as the next log entry. It returns the command's result, or the error that refused
 // it.
-func do(t testing.TB, s *State, cmd Command) (Result, error) {
+func do(t testing.TB, s *Machine, cmd Command) (Result, error) {
 	t.Helper()
 
 	data, err := Encode(CommandID{}, cmd)
@@ -66,7 +66,7 @@ func do(t testing.TB, s *State, cmd Command) (Result, error) {
 }
 
 // must is like do, but fails the test if the command is refused.
-func must(t testing.TB, s *State, c Command) Result {
+func must(t testing.TB, s *Machine, c Command) Result {
 	t.Helper()
 	a, err := do(t, s, c)
 	if err != nil {
@@ -76,7 +76,7 @@ func must(t testing.TB, s *State, c Command) Result {
 }
 
 // checkWhole fails the test if the state is inconsistent.
-func checkWhole(t *testing.T, s *State) {
+func checkWhole(t *testing.T, s *Machine) {
 	t.Helper()
 	if err := s.Check(); err != nil {
 		t.Error(err)
@@ -116,7 +116,7 @@ func image(repo oci.Repo, blobs []digest.Digest, subject digest.Digest, tags ...
 }
 
 // content commits the open transaction, and returns every value in the state file under the name "bucket/key".
-func content(t testing.TB, s *State) map[string]string {
+func content(t testing.TB, s *Machine) map[string]string {
 	t.Helper()
 	if err := s.Commit(); err != nil && !errors.Is(err, ErrHalted) {
 		t.Fatal(err)
@@ -157,7 +157,7 @@ func compare(t *testing.T, how string, want, got map[string]string) {
 }
 
 // push links the test blobs with the given numbers, stores an image that consists of them, and returns its digest.
-func push(t *testing.T, s *State, r oci.Repo, list []int, subject digest.Digest, tags ...oci.Tag) digest.Digest {
+func push(t *testing.T, s *Machine, r oci.Repo, list []int, subject digest.Digest, tags ...oci.Tag) digest.Digest {
 	t.Helper()
 	var parts []digest.Digest
 	for _, i := range list {
@@ -172,7 +172,7 @@ func push(t *testing.T, s *State, r oci.Repo, list []int, subject digest.Digest,
 
 // passFunc advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks
 // that the state is consistent.
-type passFunc func(t *testing.T, s *State, hours int)
+type passFunc func(t *testing.T, s *Machine, hours int)
 
 // withEachSweep runs a test with both commands for garbage collection. The leader uses SweepBatch, unless a node runs
 // version 0.1.0.
@@ -181,8 +181,8 @@ func withEachSweep(t *testing.T, test func(t *testing.T, pass passFunc)) {
 	t.Run("SweepBatch", func(t *testing.T) { test(t, passWith(finishSweepInBatches)) })
 }
 
-func passWith(finish func(*testing.T, *State, Sweep)) passFunc {
-	return func(t *testing.T, s *State, hours int) {
+func passWith(finish func(*testing.T, *Machine, Sweep)) passFunc {
+	return func(t *testing.T, s *Machine, hours int) {
 		t.Helper()
 
 		for range hours {
@@ -195,14 +195,14 @@ func passWith(finish func(*testing.T, *State, Sweep)) passFunc {
 	}
 }
 
-func finishSweep(t *testing.T, s *State, sweep Sweep) {
+func finishSweep(t *testing.T, s *Machine, sweep Sweep) {
 	for more := true; more; {
 		more = must(t, s, sweep).(SweepResult).More
 	}
 }
 
 // finishSweepInBatches uses tiny batches, so that even a small test needs several.
-func finishSweepInBatches(t *testing.T, s *State, sweep Sweep) {
+func finishSweepInBatches(t *testing.T, s *Machine, sweep Sweep) {
 	batch := SweepBatch{Sweep: sweep, Size: 2}
 	for more := true; more; {
 		result := must(t, s, batch).(SweepBatchResult)
@@ -212,7 +212,7 @@ func finishSweepInBatches(t *testing.T, s *State, sweep Sweep) {
 }
 
 // blobs returns the numbers of the test blobs, from 0 to 9, that a repository contains.
-func blobs(t *testing.T, s *State, r oci.Repo) []int {
+func blobs(t *testing.T, s *Machine, r oci.Repo) []int {
 	t.Helper()
 	var out []int
 	for i := range 10 {

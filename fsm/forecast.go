@@ -144,7 +144,7 @@ func (f *repoForecast) memory() int {
 func (s *State) forecastOf(r *removals) (*repoForecast, error) {
 	basis := forecastBasis{file: r.tx.DB(), hour: r.hour, undo: r.undoOf(r.id)}
 	index := readNumber(r.tx, keyApplied)
-	if cached := s.forecasts.get(r.id, basis, index); cached != nil {
+	if cached := s.applier.forecasts.get(r.id, basis, index); cached != nil {
 		return cached, r.err
 	}
 
@@ -178,7 +178,7 @@ func (s *State) forecastOf(r *removals) (*repoForecast, error) {
 		return nil, r.err
 	}
 
-	s.forecasts.put(r.id, f)
+	s.applier.forecasts.put(r.id, f)
 	return f, nil
 }
 

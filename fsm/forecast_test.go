@@ -12,7 +12,7 @@ import (
 	"pier/internal/oci"
 )
 
-func openForSweeps(t *testing.T) *State {
+func openForSweeps(t *testing.T) *Machine {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	configure(s)
@@ -20,7 +20,7 @@ func openForSweeps(t *testing.T) *State {
 }
 
 // sweepInBatches repeats a forced sweep until it removes nothing. Each batch reads at most readsPerRemoval keys.
-func sweepInBatches(t *testing.T, s *State, sweep Sweep) (freed int64, batches int) {
+func sweepInBatches(t *testing.T, s *Machine, sweep Sweep) (freed int64, batches int) {
 	for removed := 1; removed > 0; {
 		removed = 0
 		sweep.Before = s.AppliedIndex() + 1
@@ -41,7 +41,7 @@ func sweepInBatches(t *testing.T, s *State, sweep Sweep) (freed int64, batches i
 }
 
 // forecastBytes returns how many bytes are going to be freed within the given number of hours.
-func forecastBytes(t *testing.T, s *State, repo oci.Repo, hours time.Duration) (sum int64) {
+func forecastBytes(t *testing.T, s *Machine, repo oci.Repo, hours time.Duration) (sum int64) {
 	amounts, _ := s.ReclaimableBySweep(t.Context(), repo, nil)
 	for _, amount := range amounts {
 		if time.Until(amount.When) <= hours*time.Hour {
@@ -55,7 +55,7 @@ func forecastBytes(t *testing.T, s *State, repo oci.Repo, hours time.Duration) (
 const allHours = 100_000
 
 // changeImages makes a random change that matters to garbage collection. The state may refuse it.
-func changeImages(t *testing.T, s *State, h *history) {
+func changeImages(t *testing.T, s *Machine, h *history) {
 	repo := one(h, oci.Repo("a"), "a", "a", "b")
 	other := one(h, h.put...)
 	tags := one(h, nil, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))})

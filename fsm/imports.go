@@ -58,7 +58,7 @@ func (s *State) UntaggedImages(
 		return nil, "", err
 	}
 
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
 		for _, d := range all {

@@ -615,20 +615,20 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 		return oci.ErrDigestInvalid
 	}
 
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.applier.writing.Lock()
+	defer s.applier.writing.Unlock()
 
 	// bbolt allows only one write transaction at a time, so finish the open one first.
-	s.commit()
+	s.applier.commit()
 
 	// A compaction replays only the log, so its copy would keep the damaged body.
-	defer s.compaction.abandon(errCopyOutdated)
+	defer s.applier.compaction.abandon(errCopyOutdated)
 
-	s.swap.RLock()
-	defer s.swap.RUnlock()
+	s.applier.swap.RLock()
+	defer s.applier.swap.RUnlock()
 
-	return boltfile.Guard(s.cfg.Path, func() error {
-		return s.db.Update(func(tx *bolt.Tx) error {
+	return boltfile.Guard(s.applier.cfg.Path, func() error {
+		return s.applier.db.Update(func(tx *bolt.Tx) error {
 			for _, location := range locationsOf(tx, d) {
 				if err := putLarge(tx, bucketBodies, location.key(string(hashOf(d))), body); err != nil {
 					return err
@@ -649,7 +649,7 @@ func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(
 	next := []byte{0}
 	for next != nil {
 		start := time.Now()
-		err := s.tryView(func(tx *bolt.Tx) (err error) {
+		err := s.applier.tryView(func(tx *bolt.Tx) (err error) {
 			next, err = checkManifests(tx, next)
 			return err
 		})
@@ -712,7 +712,7 @@ func (s *State) Manifests(name oci.Repo, after digest.Digest, limit int) (list [
 		afterKey = string(hashOf(after))
 	}
 
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		var hashes []hash
 		hashes, more = page[hash](tx, bucketManifests, findRepo(tx, name).key(), afterKey, limit)
 		list = digests(hashes)

@@ -237,7 +237,7 @@ func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int) bool {
 // to limit tagged images as NAME:TAG, and up to limit untagged ones as NAME@DIGEST. The untagged manifests of an index
 // aren't listed separately. IncompleteImages fails only if the state can't be read.
 func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []string, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
 		for _, h := range keysBelow[hash](tx, bucketManifests, repo.key(), math.MaxInt) {
@@ -390,7 +390,7 @@ func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool
 // cached result with that version, because AccessVersion may be ahead of it. Upstreams fails only if the state can't be
 // read.
 func (s *State) Upstreams() (documents []Document, version uint64, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		version = readNumber(tx, keyAccess)
 		documents, err = recordsOf[Document](tx, bucketDocuments, prefix(KindUpstream))
 		return err

@@ -12,10 +12,10 @@ import (
 // of a secret rotation remain. Detach returns the Raft term of the last applied entry.
 //
 // Detach bypasses the log, so call it only while Raft isn't running. It fails if the state file can't be written.
-func (s *State) Detach(server raft.Server) (term uint64, err error) {
+func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 	cfg := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}})
 
-	err = s.updateOffline(func(w *writer) {
+	err = m.updateOffline(func(w *writer) {
 		term = readNumber(w.tx, keyTerm)
 		applied := readNumber(w.tx, keyApplied)
 
@@ -35,13 +35,13 @@ func (s *State) Detach(server raft.Server) (term uint64, err error) {
 
 // ForgetRotation deletes the stored progress of a cluster secret rotation, as part of restoring a backup. It bypasses
 // the log, so call it only while Raft isn't running. It fails if the state file can't be written.
-func (s *State) ForgetRotation() error {
-	return s.updateOffline(func(w *writer) { w.del(bucketDocuments, key(KindRotation, "secret")) })
+func (m *Machine) ForgetRotation() error {
+	return m.updateOffline(func(w *writer) { w.del(bucketDocuments, key(KindRotation, "secret")) })
 }
 
 // updateOffline changes the state without a log entry.
-func (s *State) updateOffline(update func(*writer)) error {
-	return s.db.Update(func(tx *bolt.Tx) error {
+func (m *Machine) updateOffline(update func(*writer)) error {
+	return m.db.Update(func(tx *bolt.Tx) error {
 		w := &writer{tx: tx}
 		update(w)
 		return w.storeChecksum()

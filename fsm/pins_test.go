@@ -55,7 +55,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 				t.Errorf("the layer is kept by %+v, %v", reasons, err)
 			}
 
-			hasLease, err := query(s, func(tx *bolt.Tx) (bool, error) {
+			hasLease, err := query(s.State, func(tx *bolt.Tx) (bool, error) {
 				first, _ := tx.Bucket(bucketLeases).Cursor().First()
 				return first != nil, nil
 			})

@@ -300,7 +300,7 @@ func (cmd DeleteGrant) apply(c *change) (Result, error) {
 
 // AccessVersion returns the version of the access rules without reading the state file. The version changes before
 // queries can see the new rules, so a cached Access that has this version is guaranteed to be current.
-func (s *State) AccessVersion() uint64 { return s.accessVersion.Load() }
+func (s *State) AccessVersion() uint64 { return s.applier.accessVersion.Load() }
 
 // Access returns all users, robots, grants, identity providers and trust rules. It fails only if the state can't be
 // read.

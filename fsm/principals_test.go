@@ -12,7 +12,7 @@ import (
 // accessState is a state whose permissions a test changes.
 type accessState struct {
 	*testing.T
-	state *State
+	state *Machine
 }
 
 func (s accessState) access() Access {
@@ -139,7 +139,7 @@ func TestAccessVersionNeverLags(t *testing.T) {
 			}
 		}
 	})
-	toggle := func(s *State, i int) {
+	toggle := func(s *Machine, i int) {
 		must(t, s, SetSetting{Key: SettingAccess, Value: []string{AccessOn, AccessOpen}[i%2]})
 	}
 	for i := range 200 {

@@ -66,7 +66,9 @@ func (p *progress) notify() {
 
 // AppliedIndex returns the log index of the last command or configuration that queries can see. Raft's no-op entries
 // don't advance it.
-func (p *progress) AppliedIndex() uint64 {
+func (s *State) AppliedIndex() uint64 { return s.applier.appliedIndex() }
+
+func (p *progress) appliedIndex() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.applied
@@ -74,14 +76,16 @@ func (p *progress) AppliedIndex() uint64 {
 
 // Changed returns a channel that is closed after the next commit or snapshot installation. Call it before you read the
 // state, so that you don't miss a change in between.
-func (p *progress) Changed() <-chan struct{} {
+func (s *State) Changed() <-chan struct{} {
+	p := &s.applier.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.changed
 }
 
 // Installs returns how many times a snapshot has replaced the state file since Open.
-func (p *progress) Installs() uint64 {
+func (s *State) Installs() uint64 {
+	p := &s.applier.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.installs
@@ -112,7 +116,8 @@ const maxUploads = 4096
 // Uploads returns the blobs that were uploaded after the given log index, oldest first, and the last applied index. The
 // caller must not modify the list. Only recent uploads are kept in memory, so complete is false if the given index is
 // too old, or if it precedes the last restart or snapshot installation.
-func (p *progress) Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool) {
+func (s *State) Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool) {
+	p := &s.applier.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 

@@ -12,7 +12,7 @@ import (
 )
 
 // sweepAll repeats a sweep until it removes nothing, as the admin API does.
-func sweepAll(t *testing.T, s *State, sweep Sweep) {
+func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 	t.Helper()
 	for {
 		sweep.Before = s.AppliedIndex() + 1
@@ -29,26 +29,26 @@ func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
 }
 
 func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
-	removals := map[string]func(*testing.T, *State, digest.Digest){
-		"purge": func(t *testing.T, s *State, d digest.Digest) {
+	removals := map[string]func(*testing.T, *Machine, digest.Digest){
+		"purge": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})
 			sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
 		},
-		"purge from the trash": func(t *testing.T, s *State, d digest.Digest) {
+		"purge from the trash": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, DeleteManifest{Repo: "a", Digest: d})
 			must(t, s, Purge{Repo: "a", Digest: d})
 			sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
 		},
-		"a purge that the leader finishes": func(t *testing.T, s *State, d digest.Digest) {
+		"a purge that the leader finishes": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})
 			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(1), Blob: true}}})
 			pass(t, s, 2)
 		},
-		"a deleted tag": func(t *testing.T, s *State, _ digest.Digest) {
+		"a deleted tag": func(t *testing.T, s *Machine, _ digest.Digest) {
 			must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "leak"}}})
 			sweepAll(t, s, Sweep{Repo: "a", Trash: true})
 		},
-		"a deleted manifest": func(t *testing.T, s *State, d digest.Digest) {
+		"a deleted manifest": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, DeleteManifest{Repo: "a", Digest: d})
 			sweepAll(t, s, Sweep{Trash: true})
 		},

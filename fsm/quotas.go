@@ -87,7 +87,7 @@ func (q quotas) check(name oci.Repo, size int64) error {
 // count too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches
 // is true.
 func (s *State) CheckQuota(name oci.Repo, uploading func(matches func(oci.Repo) bool) int64) error {
-	return s.view(func(tx *bolt.Tx) error {
+	return s.applier.view(func(tx *bolt.Tx) error {
 		policies, err := policiesOf(tx, name)
 		if err != nil {
 			return err

@@ -80,7 +80,7 @@ const briefSize = 16 << 10
 // manifest is a referrer if its subject field says so, or if it is listed in the index under the subject's fallback tag
 // (sha256-…). Referrers returns a *DamagedManifestError if that index is damaged.
 func (s *State) Referrers(name oci.Repo, subject digest.Digest, q ReferrerQuery, visit func(oci.Descriptor) bool) error {
-	return s.view(func(tx *bolt.Tx) error {
+	return s.applier.view(func(tx *bolt.Tx) error {
 		fallback, err := listedReferrers(tx, name, subject, q)
 		if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 )
 
 // referrers lists the referrers of a subject in repository a.
-func referrers(t *testing.T, s *State, subject digest.Digest, artifactType string) []oci.Descriptor {
+func referrers(t *testing.T, s *Machine, subject digest.Digest, artifactType string) []oci.Descriptor {
 	t.Helper()
 	var out []oci.Descriptor
 	err := s.Referrers("a", subject, ReferrerQuery{ArtifactType: artifactType}, func(d oci.Descriptor) bool {

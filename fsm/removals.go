@@ -35,7 +35,8 @@ func (p *progress) noteRemovals(index uint64, blobs []hash) {
 // Removals returns the blobs that have left the state after the given log index, and the last applied index. The list
 // may include blobs that left slightly earlier, or that were uploaded again. Only recent removals are kept in memory,
 // so complete is false if the given index is too old, or if it precedes the last restart or snapshot installation.
-func (p *progress) Removals(after uint64) (blobs []digest.Digest, last uint64, complete bool) {
+func (s *State) Removals(after uint64) (blobs []digest.Digest, last uint64, complete bool) {
+	p := &s.applier.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
 

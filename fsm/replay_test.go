@@ -151,7 +151,7 @@ func generateLogs(t *testing.T, level, count int) []recordedLog {
 	return logs
 }
 
-func applyAndRecord(t *testing.T, s *State, entries []*raft.Log) recordedBatch {
+func applyAndRecord(t *testing.T, s *Machine, entries []*raft.Log) recordedBatch {
 	batch := recordedBatch{Entries: entries}
 	for i, result := range s.ApplyBatch(entries) {
 		encoded, _ := result.([]byte)
@@ -169,7 +169,7 @@ func applyAndRecord(t *testing.T, s *State, entries []*raft.Log) recordedBatch {
 
 // rawContent is like content, but doesn't rely on this build's list of buckets or on how it stores large values. It
 // leaves out the state's checksum, which follows from the other values.
-func rawContent(t *testing.T, s *State) map[string]string {
+func rawContent(t *testing.T, s *Machine) map[string]string {
 	succeed(t, s.Commit())
 
 	values := map[string]string{}

@@ -272,7 +272,7 @@ func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool)
 // are more. To get the next page, pass the last returned name, without the prefix, as after. Repositories fails only if
 // the state can't be read.
 func (s *State) Repositories(prefix, after string, limit int) (names []oci.Repo, more bool, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		names, more = page[oci.Repo](tx, bucketNames, []byte(prefix), after, limit)
 		for i, suffix := range names {
 			names[i] = oci.Repo(prefix) + suffix

@@ -129,7 +129,7 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // time.
 func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	// Damage must not spread to other nodes or into a backup.
-	if err := cmp.Or(a.check.finish(), a.Damage(), a.Dispute()); err != nil {
+	if err := cmp.Or(a.check.finish(), a.damageError(), a.disputeError()); err != nil {
 		return nil, nil, err
 	}
 
@@ -310,7 +310,7 @@ func (a *applier) Restore(io.ReadCloser) error {
 // renameSnapshot makes the snapshot at path the new state file, unless that would undo entries that this node has
 // applied. index is the snapshot's last log index.
 func (a *applier) renameSnapshot(path string, index uint64) error {
-	if applied := a.AppliedIndex(); index < applied {
+	if applied := a.appliedIndex(); index < applied {
 		return fmt.Errorf("the snapshot ends at log entry %d, but this node has already applied entry %d: %w",
 			index, applied, ErrOverwritten)
 	}

@@ -26,7 +26,7 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := &sink{state: &follower.applier, file: full, writer: follower.budget.Writer(full, 0)}
+	first := &sink{state: follower.applier, file: full, writer: follower.budget.Writer(full, 0)}
 	if _, err := first.Write(snapshot); err == nil || rooms != 1 {
 		t.Errorf("made room %d times, %v", rooms, err)
 	}

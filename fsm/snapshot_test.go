@@ -75,7 +75,7 @@ func files(t *testing.T, dir string) []string {
 }
 
 // snapshotOf returns a snapshot's description and bytes.
-func snapshotOf(t *testing.T, s *State) (*raft.SnapshotMeta, []byte) {
+func snapshotOf(t *testing.T, s *Machine) (*raft.SnapshotMeta, []byte) {
 	t.Helper()
 	meta, src, err := s.Snapshots().Open(ownSnapshot)
 	if err != nil {
@@ -89,7 +89,7 @@ func snapshotOf(t *testing.T, s *State) (*raft.SnapshotMeta, []byte) {
 }
 
 // receive writes a snapshot as Raft does when it arrives from a leader.
-func receive(s *State, data []byte) (id string, err error) {
+func receive(s *Machine, data []byte) (id string, err error) {
 	sink, err := s.Snapshots().Create(1, 1, 1, raft.Configuration{}, 1, nil)
 	if err != nil {
 		return "", err
@@ -103,7 +103,7 @@ func receive(s *State, data []byte) (id string, err error) {
 }
 
 // install receives a snapshot and restores it.
-func install(s *State, data []byte) error {
+func install(s *Machine, data []byte) error {
 	id, err := receive(s, data)
 	if err != nil {
 		return err

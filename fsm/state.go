@@ -52,13 +52,21 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-// State is one node's copy of the replicated state. Raft applies log entries to it from a single goroutine. Queries are
-// safe for concurrent use, even while entries are being applied.
+// Machine is a State together with the methods that apply log entries to it, replace it and close it. Raft applies the
+// entries from a single goroutine. Only the code that assembles or repairs a node holds a Machine, and passes its State
+// to everything else.
+type Machine struct {
+	*State
+	*applier
+}
+
+// State answers queries about one node's copy of the replicated state. It is safe for concurrent use, even while its
+// Machine is applying entries.
 //
 // Every query fails if the state can't be read. The error is ErrHalted after Close, and a *boltfile.DamagedError if a
 // page of the file is damaged, which also stops the state.
 type State struct {
-	applier
+	applier     *applier
 	nodes       atomic.Pointer[cachedNodes]
 	replication atomic.Pointer[cachedReplication]
 }
@@ -66,34 +74,34 @@ type State struct {
 // Open opens the state file, and creates it if necessary. It returns a *boltfile.DamagedError if the file is damaged,
 // and ErrNewerState if a newer version of Pier wrote it. If another process has locked the file, Open fails after five
 // seconds.
-func Open(cfg Config) (*State, error) {
+func Open(cfg Config) (*Machine, error) {
 	cfg = cfg.withDefaults()
 	if err := removeLeftovers(cfg.Path); err != nil {
 		return nil, err
 	}
 
-	s := &State{applier: applier{
+	a := &applier{
 		stateFile: stateFile{cfg: cfg, budget: new(disk.Budget)},
 		writing:   make(writeLock, 1),
 		progress:  progress{changed: make(chan struct{})},
-	}}
+	}
 	if cfg.Disk != nil {
-		s.budget = &cfg.Disk.Budget
+		a.budget = &cfg.Disk.Budget
 	}
 
-	applied, accessVersion, err := s.load()
+	applied, accessVersion, err := a.load()
 	if err != nil {
 		return nil, err
 	}
 
-	s.applied = applied
-	s.from = applied
-	s.removalsFrom = applied
-	s.accessVersion.Store(accessVersion)
-	s.commitTimer = time.AfterFunc(commitDelay, s.commitDue)
-	s.recordChecksum()
+	a.applied = applied
+	a.from = applied
+	a.removalsFrom = applied
+	a.accessVersion.Store(accessVersion)
+	a.commitTimer = time.AfterFunc(commitDelay, a.commitDue)
+	a.recordChecksum()
 
-	return s, nil
+	return &Machine{State: &State{applier: a}, applier: a}, nil
 }
 
 // Size returns the size of the state in bytes, including the free pages in its file. A snapshot for another node is
@@ -121,7 +129,7 @@ func (s *State) Term() (uint64, error) {
 // query runs fn in a read transaction and returns its result.
 func query[T any](s *State, fn func(*bolt.Tx) (T, error)) (T, error) {
 	var result T
-	err := s.view(func(tx *bolt.Tx) error {
+	err := s.applier.view(func(tx *bolt.Tx) error {
 		var err error
 		result, err = fn(tx)
 		return err

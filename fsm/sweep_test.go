@@ -140,7 +140,7 @@ func TestClocksRemoveNothing(t *testing.T) {
 }
 
 // visibleState returns what clients can read of a repository.
-func visibleState(t *testing.T, s *State, r oci.Repo) map[string]string {
+func visibleState(t *testing.T, s *Machine, r oci.Repo) map[string]string {
 	t.Helper()
 	out := make(map[string]string)
 	tags, _, err := s.Tags(r, "", 1000)
@@ -162,7 +162,7 @@ func visibleState(t *testing.T, s *State, r oci.Repo) map[string]string {
 	return out
 }
 
-func referrersOf(t *testing.T, s *State, r oci.Repo, subject digest.Digest) (out []oci.Descriptor) {
+func referrersOf(t *testing.T, s *Machine, r oci.Repo, subject digest.Digest) (out []oci.Descriptor) {
 	t.Helper()
 	err := s.Referrers(r, subject, ReferrerQuery{}, func(d oci.Descriptor) bool {
 		out = append(out, d)
@@ -175,7 +175,7 @@ func referrersOf(t *testing.T, s *State, r oci.Repo, subject digest.Digest) (out
 }
 
 // pushIndex stores an index with one image, under the tag x of the repository a.
-func pushIndex(t *testing.T, s *State) digest.Digest {
+func pushIndex(t *testing.T, s *Machine) digest.Digest {
 	t.Helper()
 	child := push(t, s, "a", []int{1}, "")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":1}]}`,
@@ -186,24 +186,24 @@ func pushIndex(t *testing.T, s *State) digest.Digest {
 }
 
 type deletion struct {
-	delete, restore func(s *State, d digest.Digest) error
+	delete, restore func(s *Machine, d digest.Digest) error
 }
 
 // deletions returns the ways to delete what pushIndex stores, each with its restoration.
 func deletions(t *testing.T) map[string]deletion {
 	return map[string]deletion{
 		"a tag": {
-			func(s *State, _ digest.Digest) error {
+			func(s *Machine, _ digest.Digest) error {
 				_, err := do(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
 				return err
 			},
-			func(s *State, d digest.Digest) error {
+			func(s *Machine, d digest.Digest) error {
 				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				return err
 			},
 		},
 		"a manifest, then its parts": {
-			func(s *State, d digest.Digest) error {
+			func(s *Machine, d digest.Digest) error {
 				m, err := s.Manifest("a", d)
 				if err != nil {
 					return err
@@ -214,7 +214,7 @@ func deletions(t *testing.T) map[string]deletion {
 				must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(1)})
 				return err
 			},
-			func(s *State, d digest.Digest) error {
+			func(s *Machine, d digest.Digest) error {
 				var missing *MissingError
 				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				if !errors.As(err, &missing) {
@@ -226,8 +226,8 @@ func deletions(t *testing.T) map[string]deletion {
 			},
 		},
 		"a repository": {
-			func(s *State, _ digest.Digest) error { _, err := do(t, s, DeleteRepository{Repo: "a"}); return err },
-			func(s *State, _ digest.Digest) error {
+			func(s *Machine, _ digest.Digest) error { _, err := do(t, s, DeleteRepository{Repo: "a"}); return err },
+			func(s *Machine, _ digest.Digest) error {
 				_, err := do(t, s, RestoreRepository{Repo: "a", As: "a"})
 				return err
 			},

@@ -49,7 +49,7 @@ func scanTags(tx *bolt.Tx, repo repoID, glob, from string, limit int) (tags []st
 // a page may be short or empty: pass next as from until next is empty. MatchingTags returns ErrNameUnknown if the
 // repository doesn't exist.
 func (s *State) MatchingTags(name oci.Repo, glob, from string, limit int) (tags []TagInfo, next string, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nameUnknown(name)
@@ -81,7 +81,7 @@ func (s *State) MatchingTags(name oci.Repo, glob, from string, limit int) (tags 
 // transaction. EachTag fails only if the state can't be read.
 func (s *State) EachTag(name oci.Repo, visit func(TagAt)) error {
 	readPage := func(from string) (tags []storedTag, next string, err error) {
-		err = s.view(func(tx *bolt.Tx) error {
+		err = s.applier.view(func(tx *bolt.Tx) error {
 			tags, next = scanTags(tx, findRepo(tx, name), "*", from, iteratorPage)
 			return nil
 		})
@@ -115,7 +115,7 @@ const imagePage = 250
 // yields an error only if the state can't be read.
 func (s *State) AllTaggedImages(name oci.Repo, after string, include func(oci.Tag) bool) iter.Seq2[TaggedImage, error] {
 	return paginate(after+separator, func(from string) (images []TaggedImage, next string, err error) {
-		err = s.view(func(tx *bolt.Tx) error {
+		err = s.applier.view(func(tx *bolt.Tx) error {
 			repo := findRepo(tx, name)
 
 			var tags []storedTag

@@ -263,7 +263,7 @@ func (s *State) ResolveTag(name oci.Repo, tag oci.Tag) (digest.Digest, error) {
 // Tags lists up to limit tags of a repository in byte order, and reports whether there are more. To get the next page,
 // pass the last returned tag as after. Tags returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) Tags(name oci.Repo, after string, limit int) (tags []oci.Tag, more bool, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nameUnknown(name)
@@ -289,7 +289,7 @@ func (s *State) TagsOf(name oci.Repo, d digest.Digest, limit int) ([]oci.Tag, er
 func (s *State) FindTags(text string, include func(oci.Repo) bool, visit func(oci.Repo, oci.Tag) bool) error {
 	want := []byte(strings.ToLower(text))
 
-	return s.view(func(tx *bolt.Tx) error {
+	return s.applier.view(func(tx *bolt.Tx) error {
 		var lowerTag []byte
 		cursor := tx.Bucket(bucketTags).Cursor()
 
@@ -375,7 +375,7 @@ const pullHours = 25
 // TagsByTime lists up to limit tags of a repository, most recently pushed first. To get the following page, pass next
 // as after; next is empty on the last page. TagsByTime returns ErrNameUnknown if the repository doesn't exist.
 func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagInfo, next string, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nameUnknown(name)

@@ -40,7 +40,7 @@ var trashParts = []struct {
 // manifests. To get the following page, pass next as after. A page may be short, so continue until next is empty. Trash
 // fails only if the state can't be read.
 func (s *State) Trash(name oci.Repo, after string, limit int) (items []Deleted, next string, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nil
@@ -89,7 +89,7 @@ func (s *State) Trash(name oci.Repo, after string, limit int) (items []Deleted, 
 // TrashedTags lists the deleted tags of a repository that match a tag pattern. Its pages work like those of
 // MatchingTags. TrashedTags fails only if the state can't be read.
 func (s *State) TrashedTags(name oci.Repo, glob, from string, limit int) (items []Deleted, next string, err error) {
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
 		var tags []storedTag
@@ -186,7 +186,7 @@ func (s *State) DeletedRepositories(
 	}
 	start := []byte(max(after, string(keyPrefix)))
 
-	err = s.view(func(tx *bolt.Tx) error {
+	err = s.applier.view(func(tx *bolt.Tx) error {
 		lastKey := after
 
 		cursor := tx.Bucket(bucketDeleted).Cursor()

@@ -100,13 +100,13 @@ func (f *stateFile) deferCheck() error {
 }
 
 // StartCheck lets a deferred check of the state file begin, and doesn't wait for it. See Config.DeferCheckSize.
-func (s *State) StartCheck() { s.check.start() }
+func (m *Machine) StartCheck() { m.check.start() }
 
 // Checked reports whether the state file has been checked since Open, and no damage has been found.
 func (s *State) Checked() bool {
 	select {
-	case <-s.check.done:
-		return s.check.err == nil && s.Damage() == nil
+	case <-s.applier.check.done:
+		return s.applier.check.err == nil && s.Damage() == nil
 	default:
 		return false
 	}
@@ -121,8 +121,8 @@ func (s *State) WaitChecked(ctx context.Context) error {
 	}
 
 	select {
-	case <-s.check.done:
-		return cmp.Or(s.Damage(), s.check.err, s.Dispute())
+	case <-s.applier.check.done:
+		return cmp.Or(s.Damage(), s.applier.check.err, s.Dispute())
 	case <-ctx.Done():
 		return fmt.Errorf("this node is still checking its state file; try again shortly: %w", ctx.Err())
 	}
@@ -135,7 +135,7 @@ func (s *State) Verify(ctx context.Context) error {
 		return err
 	}
 
-	return s.viewVerified(ctx, func(*bolt.Tx) error { return nil })
+	return s.applier.viewVerified(ctx, func(*bolt.Tx) error { return nil })
 }
 
 // viewVerified runs fn in a read transaction whose pages and records have just been checked. It is for work that would
@@ -152,7 +152,7 @@ func (f *stateFile) viewVerified(ctx context.Context, fn func(*bolt.Tx) error) e
 			f.MarkDamaged(err)
 		}
 
-		if err := cmp.Or(f.Damage(), f.Dispute(), context.Cause(ctx), err); err != nil {
+		if err := cmp.Or(f.damageError(), f.disputeError(), context.Cause(ctx), err); err != nil {
 			return err
 		}
 		return fn(tx)
@@ -168,7 +168,7 @@ func (c *fileCheck) finish() error {
 
 // closeFile closes the file, and records its condition for the next Open. The check must have ended.
 func (f *stateFile) closeFile() error {
-	writeErr := f.Damage()
+	writeErr := f.damageError()
 	if writeErr == nil {
 		// This empty transaction writes bbolt's list of free pages. Without the list, the next Open reads all pages.
 		f.db.NoFreelistSync = false

@@ -46,7 +46,7 @@ func (f closedFile) must(err error) {
 	}
 }
 
-func (f closedFile) open() *State {
+func (f closedFile) open() *Machine {
 	s, err := Open(Config{Path: f.path, DeferCheckSize: 1})
 	f.must(err)
 	f.Cleanup(func() { _ = s.Close() })

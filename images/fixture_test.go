@@ -36,7 +36,7 @@ func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
 			all:     node.Images,
 			repos:   node.Images.Repositories,
 			caller:  images.Internal("a test"),
-			viewer:  viewer{state: node.State},
+			viewer:  viewer{state: node.State.State},
 		})
 	})
 }

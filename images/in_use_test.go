@@ -24,7 +24,7 @@ func leadFor(t *testing.T, n *apitest.Node, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	log := leaderLog{n.Log, func(fsm.Command) error { return nil }}
-	leader := images.New(images.Config{State: n.State, Log: log, Logger: slog.New(slog.DiscardHandler)})
+	leader := images.New(images.Config{State: n.State.State, Log: log, Logger: slog.New(slog.DiscardHandler)})
 	if err := leader.Run(ctx); err != nil {
 		t.Error(err)
 	}
@@ -113,7 +113,7 @@ func TestCollectReadsTheLatestInUseLists(t *testing.T) {
 		r.push("latest")
 
 		log := laggingLog{Log: node.Log, change: func() { reportInUse(r, node, "app@"+replaced.String()) }}
-		follower := images.New(images.Config{State: node.State, Log: log})
+		follower := images.New(images.Config{State: node.State.State, Log: log})
 
 		_, err := follower.Repositories.Collect(ctx, r.caller, "", false, images.Step{})
 		r.expectRefusal(err, images.Conflict)

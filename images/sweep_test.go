@@ -40,7 +40,7 @@ func lead(t *testing.T, n *apitest.Node, refuses func(fsm.Command) error) string
 	ctx, cancel := context.WithTimeout(t.Context(), 61*time.Minute+time.Second)
 	defer cancel()
 	logger := slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	leader := images.New(images.Config{State: n.State, Log: leaderLog{n.Log, refuses}, Logger: logger})
+	leader := images.New(images.Config{State: n.State.State, Log: leaderLog{n.Log, refuses}, Logger: logger})
 	if err := leader.Run(ctx); err != nil {
 		t.Error(err)
 	}

@@ -48,7 +48,7 @@ func TestReportsOfImagesInUse(t *testing.T) {
 		f.Want(report(prod, "staging", "team/app:3"), 403, "DENIED")
 		anonymous := "Authorization: Bearer " + f.IssuedToken(f.Do("GET", "/token?scope=registry:catalog:*", nil)).Token
 		f.Want(report(anonymous, "prod", "team/app:3"), 401, "UNAUTHORIZED")
-		lists, err := images.InUseLists(f.Nodes[0].State)
+		lists, err := images.InUseLists(f.Nodes[0].State.State)
 		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != "[team/app:1 team/app:2]" {
 			t.Errorf("after the refused reports, the lists are %v: %v", lists, err)
 		}
@@ -81,7 +81,7 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		}
 		wantLists := func(want ...string) {
 			t.Helper()
-			lists, err := images.InUseLists(node.State)
+			lists, err := images.InUseLists(node.State.State)
 			f.Must(lists, err)
 			if !slices.EqualFunc(lists, want, func(l images.InUseList, name string) bool { return l.Name == name }) {
 				t.Errorf("the lists are %+v, want %v", lists, want)
@@ -128,7 +128,7 @@ func TestInUseListsIncludeImagesOfUpstreams(t *testing.T) {
 		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", External: external}), 200, "")
 
 		const want = "[docker.io/library/nginx:1 docker.io/team/app:2]"
-		lists, err := images.InUseLists(f.Nodes[0].State)
+		lists, err := images.InUseLists(f.Nodes[0].State.State)
 		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != want {
 			t.Errorf("the lists are %v: %v", lists, err)
 		}

@@ -35,7 +35,7 @@ func stateWithTags(t *testing.T, tags ...oci.Tag) *fsm.State {
 		t.Fatal(err)
 	}
 
-	return state
+	return state.State
 }
 
 func TestPagesRevealNoHiddenTag(t *testing.T) {

@@ -273,7 +273,7 @@ func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, pro
 		return err
 	}
 
-	if err := r.copyImages(ctx, from, state, progress); err != nil {
+	if err := r.copyImages(ctx, from, state.State, progress); err != nil {
 		return errors.Join(err, state.Close())
 	}
 

@@ -23,7 +23,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func applyCommands(t *testing.T, state *fsm.State, commands ...fsm.Command) {
+func applyCommands(t *testing.T, state *fsm.Machine, commands ...fsm.Command) {
 	t.Helper()
 
 	var entries []*raft.Log
@@ -66,7 +66,7 @@ func TestLayoutReuse(t *testing.T) {
 			must(t, err)
 
 			_, reused := r.reuseLayout(t.Context(), "images/a", fingerprint)
-			must(t, r.writeLayouts(t.Context(), state, dir))
+			must(t, r.writeLayouts(t.Context(), state.State, dir))
 
 			if reused != wantReuse || r.point.NewFiles != wantNewFiles {
 				t.Errorf("after %s: reused is %t, with %d new files", after, reused, r.point.NewFiles)

@@ -21,7 +21,7 @@ import (
 )
 
 // begin returns a locked directory for backups, and an empty state.
-func begin(t *testing.T) (directory, *fsm.State) {
+func begin(t *testing.T) (directory, *fsm.Machine) {
 	t.Helper()
 	dir := directory(t.TempDir())
 	_, unlock, err := dir.lock(t.Context())
@@ -65,7 +65,7 @@ func TestDeepManifests(t *testing.T) {
 	r := &run{to: dir}
 	top, _ := state.ResolveTag("a", "within-the-limit")
 	r.known.set(top, fileStatus{size: 1, listed: true}) // A client has also pushed this index as a blob.
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil || len(r.known.binary) != inspect.MaxDepth+1 {
+	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil || len(r.known.binary) != inspect.MaxDepth+1 {
 		t.Errorf("it has %d manifests: %v", len(r.known.binary), err)
 	}
 	if got := strings.Join(r.notInLayouts, " "); got != "a:1" {
@@ -96,7 +96,7 @@ func TestDeletedSignature(t *testing.T) {
 		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
 	}
 	r := &run{to: dir}
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil || !r.known.get(signature.Digest).listed {
+	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil || !r.known.get(signature.Digest).listed {
 		t.Errorf("the signature is missing among %v: %v", r.known, err)
 	}
 }
@@ -127,7 +127,7 @@ func TestLayoutHasReferrers(t *testing.T) {
 	}
 
 	r := &run{to: dir}
-	if err := r.writeLayouts(t.Context(), state, dir); err != nil {
+	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil {
 		t.Fatal(err)
 	}
 

@@ -35,7 +35,7 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 }
 
 // extractState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
-func (t *Target) extractState(ctx context.Context, from files, p Point, path string) (*fsm.State, error) {
+func (t *Target) extractState(ctx context.Context, from files, p Point, path string) (*fsm.Machine, error) {
 	err := writeFile(path, func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
 			_, err := io.Copy(io.MultiWriter(w, stepWriter{t.OnStep, "extracting the state"}), r)
@@ -51,7 +51,7 @@ func (t *Target) extractState(ctx context.Context, from files, p Point, path str
 		return nil, fmt.Errorf("restore the state: %w", err)
 	}
 
-	if err := checkState(state, p); err != nil {
+	if err := checkState(state.State, p); err != nil {
 		return nil, errors.Join(fmt.Errorf("restore the state: %w", err), state.Close())
 	}
 
@@ -102,7 +102,7 @@ func (t *Target) Restore(
 		return nil, state.Close()
 	}
 
-	lost, err = restoreBlobs(ctx, state, progress, func(ctx context.Context, blob model.Blob) error {
+	lost, err = restoreBlobs(ctx, state.State, progress, func(ctx context.Context, blob model.Blob) error {
 		return restoreBlob(ctx, from, blob, blobPath(blob.Digest))
 	})
 	return lost, errors.Join(err, state.Close())

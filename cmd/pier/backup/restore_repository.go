@@ -48,12 +48,12 @@ func (t *Target) RestoreRepositories(
 	}
 	defer func() { err = errors.Join(err, closeState()) }()
 
-	names, err := repositories(state, patternText)
+	names, err := repositories(state.State, patternText)
 	if err != nil {
 		return Restored{}, err
 	}
 
-	source := pointSource{target: t, state: state}
+	source := pointSource{target: t, state: state.State}
 	var totalBytes int64
 	for _, name := range names {
 		info, err := state.RepoInfo(name)
@@ -125,7 +125,7 @@ func isLost(err error) bool {
 
 // openState extracts the state of a backup to a temporary file and opens it. The caller must call closeState, which
 // also deletes the file.
-func (t *Target) openState(ctx context.Context, p Point) (state *fsm.State, closeState func() error, err error) {
+func (t *Target) openState(ctx context.Context, p Point) (state *fsm.Machine, closeState func() error, err error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return nil, nil, err

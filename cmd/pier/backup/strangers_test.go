@@ -182,7 +182,7 @@ func TestLayoutsKeepOtherFiles(t *testing.T) {
 	if err := dir.layout(t.Context(), "images/deleted", []byte("new")); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&run{to: dir}).writeLayouts(t.Context(), state, dir); err != nil {
+	if err := (&run{to: dir}).writeLayouts(t.Context(), state.State, dir); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"images/deleted", "images/annotated/index.json"} {
@@ -197,7 +197,7 @@ func TestCopyOfALayoutStays(t *testing.T) {
 	dir, state := begin(t)
 	err := errors.Join(dir.layout(t.Context(), "images/app", []byte("old")),
 		os.Rename(dir.at("images/app"), dir.at("images/saved")),
-		dir.layout(t.Context(), "images/saved", []byte("new")), (&run{to: dir}).writeLayouts(t.Context(), state, dir))
+		dir.layout(t.Context(), "images/saved", []byte("new")), (&run{to: dir}).writeLayouts(t.Context(), state.State, dir))
 	if index, failed := read(t.Context(), dir, "images/saved/index.json"); err != nil || string(index) != "old" {
 		t.Errorf("the index is %q: %v, %v", index, err, failed)
 	}

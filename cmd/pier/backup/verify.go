@@ -141,13 +141,13 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 	}
 
 	progress := func(done, total int64) { v.target.OnStep.report(done, total, "verifying the state of "+name) }
-	lost, err := restoreBlobs(ctx, state, progress, checkListed)
+	lost, err := restoreBlobs(ctx, state.State, progress, checkListed)
 	for _, d := range lost {
 		v.note(d.String(), fmt.Errorf("an image in the backup of %s needs this blob, but the backup lacks it", name))
 	}
 
 	if isNewest {
-		v.note("the state of "+name, v.listIncomplete(state))
+		v.note("the state of "+name, v.listIncomplete(state.State))
 	}
 	v.note("the state of "+name, errors.Join(err, closeState()))
 }

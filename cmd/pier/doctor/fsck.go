@@ -56,7 +56,7 @@ func Fsck(ctx context.Context, dir string, progress Progress) (_ []client.Findin
 	}
 	findings = append(findings, client.Fine("state", "all records agree"))
 
-	layerFindings, err := checkLayers(ctx, dir, state, progress)
+	layerFindings, err := checkLayers(ctx, dir, state.State, progress)
 	return append(findings, layerFindings...), err
 }
 

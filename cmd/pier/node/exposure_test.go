@@ -45,7 +45,7 @@ func TestExposure(t *testing.T) {
 		check := func(when string, all ...expected) {
 			t.Helper()
 			for i, x := range all {
-				said, remedy := doctor.Exposure(x.cfg, inner.parts.state)
+				said, remedy := doctor.Exposure(x.cfg, inner.parts.state.State)
 				if (said == "") != (x.exposed == "") || (remedy == "") != (said == "") ||
 					!strings.HasPrefix(said, x.exposed) {
 					t.Errorf("%s, %d: said %q (%s), want %q", when, i, said, remedy, x.exposed)

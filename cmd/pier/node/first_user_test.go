@@ -110,7 +110,7 @@ func newFirstUser(t *testing.T, n *Node) access.FirstUser {
 	return access.FirstUser{
 		Name:         "root",
 		PasswordFile: file,
-		State:        n.State(),
+		State:        n.State().State,
 		Log:          n.parts.proposer,
 		Logger:       n.opts.Logger,
 	}

@@ -78,7 +78,7 @@ func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (clus
 // checkDataLoss returns a conflict error if joining would delete data that the request doesn't allow discarding.
 func (l lifecycle) checkDataLoss(r client.JoinRequest) error {
 	// Don't count the --admin-user account as lost data, because the flag creates it in every new registry.
-	current, err := repair.ContentsOf(l.parts.state, l.cfg.Access.AdminUser)
+	current, err := repair.ContentsOf(l.parts.state.State, l.cfg.Access.AdminUser)
 	if err != nil {
 		return err
 	}

@@ -344,7 +344,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 	n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
 
 	// This check can't run earlier, because a node that isn't ready may not have received the cluster's users yet.
-	if problem, remedy := doctor.Exposure(n.cfg, n.parts.state); problem != "" {
+	if problem, remedy := doctor.Exposure(n.cfg, n.parts.state.State); problem != "" {
 		n.opts.Logger.Warn(problem, "remedy", remedy, "listen", n.cfg.Listen)
 	}
 
@@ -386,7 +386,7 @@ func (n *Node) Name() string { return n.cfg.Name }
 func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 
 // State returns the node's copy of the replicated state. It is meant for tests.
-func (n *Node) State() *fsm.State { return n.parts.state }
+func (n *Node) State() *fsm.Machine { return n.parts.state }
 
 // Log returns the log through which the node proposes commands. It checks no permissions.
 func (n *Node) Log() images.Log { return n.parts.proposer }
@@ -417,7 +417,7 @@ func (n *Node) RequiresAuthentication() bool {
 // Exposure returns a warning if other machines can access the node in an insecure way, and "" otherwise. See
 // doctor.Exposure.
 func (n *Node) Exposure() string {
-	problem, _ := doctor.Exposure(n.cfg, n.parts.state)
+	problem, _ := doctor.Exposure(n.cfg, n.parts.state.State)
 	return problem
 }
 

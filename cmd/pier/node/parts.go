@@ -38,7 +38,7 @@ type parts struct {
 	cfg      config.Config
 	opts     Options
 	disks    disks
-	state    *fsm.State
+	state    *fsm.Machine
 	cluster  *cluster.Cluster
 	records  records.Records
 	blobs    *blobsync.Sync
@@ -219,7 +219,7 @@ func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
 			},
 			CAFile:   settings.ACMECAFile,
 			NodeName: p.cfg.Name,
-			Records:  certs.ACMEStore{State: p.state, Log: p.proposer, Cluster: p.cluster},
+			Records:  certs.ACMEStore{State: p.state.State, Log: p.proposer, Cluster: p.cluster},
 		},
 	}
 }
@@ -229,7 +229,7 @@ func (p *parts) doctor() *doctor.Doctor {
 	return &doctor.Doctor{
 		Config:       p.cfg,
 		Cluster:      p.cluster,
-		State:        p.state,
+		State:        p.state.State,
 		Blobs:        p.blobs,
 		Certs:        p.certs,
 		Audit:        p.audit,
@@ -246,7 +246,7 @@ func (p *parts) run(ctx context.Context) error {
 	workers := append(p.disks.workers(),
 		p.blobs.Run,
 		p.audit.Run,
-		fsm.NewCompactor(p.state, p.opts.Logger).Run,
+		fsm.NewCompactor(p.state.State, p.opts.Logger).Run,
 		p.cluster.Run,
 		p.records.FinalizeWhenDue,
 		p.images.Run,
@@ -288,7 +288,7 @@ func (p *parts) addFirstUser(ctx context.Context) error {
 	firstUser := access.FirstUser{
 		Name:         settings.AdminUser,
 		PasswordFile: settings.AdminPasswordFile,
-		State:        p.state,
+		State:        p.state.State,
 		Log:          p.proposer,
 		Logger:       p.opts.Logger,
 	}

@@ -38,12 +38,12 @@ func (p *parts) open(n *Node) error {
 
 	// The cluster depends on the proposer, blob replication and the peer handlers, which in turn depend on the cluster.
 	// The cluster doesn't use them until it runs, so it gets placeholders here that are filled in below.
-	p.proposer = &images.Proposer{State: p.state}
+	p.proposer = &images.Proposer{State: p.state.State}
 	replicas := new(struct{ *blobsync.Sync })
 	peerMux := http.NewServeMux()
 
 	p.records = records.Records{
-		State:           p.state,
+		State:           p.state.State,
 		Log:             images.AuditedLog{Log: p.proposer},
 		Level:           cmp.Or(p.opts.Level, fsm.Level),
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
@@ -104,7 +104,7 @@ func (p *parts) openBlobs() error {
 		CollectInterval: p.opts.Hour,
 		LargeLayer:      p.opts.LargeLayer,
 	}
-	index := images.BlobIndex{State: p.state, Log: p.proposer}
+	index := images.BlobIndex{State: p.state.State, Log: p.proposer}
 
 	p.blobs, err = blobsync.New(cfg, p.disks.store, index, p.cluster)
 	if err != nil {
@@ -128,7 +128,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 
 	p.images = images.New(images.Config{
 		ID:             p.cluster.ID(),
-		State:          p.state,
+		State:          p.state.State,
 		Blobs:          p.blobs,
 		Log:            p.proposer,
 		FetchManifest:  registry.ManifestFetcher(p.self()),
@@ -137,10 +137,10 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		Hour:           p.opts.Hour,
 		Logger:         p.opts.Logger,
 	})
-	p.overview = overview.New(p.state, p.images, p.opts.Logger)
+	p.overview = overview.New(p.state.State, p.images, p.opts.Logger)
 
 	p.mirror = mirror.New(mirror.Config{
-		State:   p.state,
+		State:   p.state.State,
 		Log:     p.proposer,
 		Images:  p.images,
 		Blobs:   p.blobs,
@@ -152,7 +152,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 	})
 
 	p.hooks = webhook.New(webhook.Config{
-		State:   p.state,
+		State:   p.state.State,
 		Log:     p.proposer,
 		Guarded: p.images.Log,
 		Dial:    p.opts.dialer(),
@@ -175,8 +175,8 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 	}
 	p.keys.Store(keys)
 
-	members := admin.RaftCluster{Cluster: p.cluster, State: p.state, Certs: p.certs, Lifecycle: lifecycle{n}}
-	p.api, err = api.New(p.apiConfig(n), p.state, p.blobs, p.images, p.mirror, members)
+	members := admin.RaftCluster{Cluster: p.cluster, State: p.state.State, Certs: p.certs, Lifecycle: lifecycle{n}}
+	p.api, err = api.New(p.apiConfig(n), p.state.State, p.blobs, p.images, p.mirror, members)
 	if err != nil {
 		return fmt.Errorf("set up the API: %w", err)
 	}
@@ -273,5 +273,5 @@ func (p *parts) dropFormerState(ctx context.Context) error {
 		return err
 	}
 
-	return repair.DropFormer(p.cfg.DataDir, p.state)
+	return repair.DropFormer(p.cfg.DataDir, p.state.State)
 }

@@ -58,7 +58,7 @@ func Former(dir string) Contents {
 	}
 	defer func() { _ = state.Close() }()
 
-	contents, err := ContentsOf(state, "")
+	contents, err := ContentsOf(state.State, "")
 	if err != nil {
 		contents.Images = true
 		contents.readErr = err

@@ -15,7 +15,7 @@ import (
 )
 
 // stateWith makes a state file, and applies commands to it.
-func stateWith(t *testing.T, path string, commands ...fsm.Command) *fsm.State {
+func stateWith(t *testing.T, path string, commands ...fsm.Command) *fsm.Machine {
 	t.Helper()
 	state, err := fsm.Open(fsm.Config{Path: path})
 	if err != nil {
@@ -47,7 +47,7 @@ func TestDropFormer(t *testing.T) {
 		dir := t.TempDir()
 		former := stateWith(t, filepath.Join(dir, datadir.FormerFile), append(named(ids[0]), blob)...)
 		latest := stateWith(t, filepath.Join(dir, datadir.StateFile), named(ids[1])...)
-		err := errors.Join(former.Close(), DropFormer(dir, latest), latest.Close())
+		err := errors.Join(former.Close(), DropFormer(dir, latest.State), latest.Close())
 		if !errors.Is(err, want) || datadir.HasFormer(dir) != (want != nil) {
 			t.Errorf("the IDs %q: %v, want %v; kept: %v", ids, err, want, datadir.HasFormer(dir))
 		}
@@ -65,7 +65,7 @@ func TestUnreadableFormerStateIsKeptInAnEmptyCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = errors.Join(DropFormer(dir, empty), empty.Close())
+	err = errors.Join(DropFormer(dir, empty.State), empty.Close())
 	if !errors.Is(err, cluster.ErrNewCluster) || !datadir.HasFormer(dir) {
 		t.Errorf("got %v, want ErrNewCluster and the file to be kept", err)
 	}

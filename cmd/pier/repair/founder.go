@@ -26,7 +26,7 @@ func Dissolve(dir, adminUser string) error {
 	}
 
 	checkEmpty := func() error {
-		contents, err := ContentsOf(state, adminUser)
+		contents, err := ContentsOf(state.State, adminUser)
 		switch {
 		case fatalErr != nil:
 			return fatalErr

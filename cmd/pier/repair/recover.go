@@ -32,7 +32,7 @@ type Survivor struct {
 // Examine describes the state on a stopped node's disk, so that an administrator can choose the best node to recover
 // from. Unlike Recover, Examine doesn't change the node's cluster membership. It returns the same errors as Recover.
 func Examine(dir string) (Survivor, error) {
-	return withState(dir, func(string, *fsm.State) error { return nil })
+	return withState(dir, func(string, *fsm.Machine) error { return nil })
 }
 
 // Recover makes a stopped node the only member of a new cluster, and keeps all the data on its disk. If Rejoin has
@@ -41,7 +41,7 @@ func Examine(dir string) (Survivor, error) {
 // Recover fails if it can't lock the data directory; see datadir.LockStopped. It returns a *boltfile.DamagedError if
 // the state is damaged and can't be rebuilt from the Raft log.
 func Recover(dir string) (Survivor, error) {
-	return withState(dir, func(dir string, state *fsm.State) error {
+	return withState(dir, func(dir string, state *fsm.Machine) error {
 		if !datadir.HasFormer(dir) {
 			return cluster.Recover(dir, state)
 		}
@@ -60,7 +60,7 @@ func Recover(dir string) (Survivor, error) {
 }
 
 // changeFunc modifies an open state, which belongs to the data directory dir.
-type changeFunc func(dir string, state *fsm.State) error
+type changeFunc func(dir string, state *fsm.Machine) error
 
 // withState locks a data directory and calls change with the node's state. It prefers the state that Rejoin set aside,
 // if there is one. If the state file is missing or damaged, withState tries to rebuild the state from the Raft log.
@@ -100,7 +100,7 @@ func rebuildState(dir string, cause error) error {
 	_ = os.Remove(tempPath) // An interrupted attempt may have left this file behind.
 	defer func() { _ = os.Remove(tempPath) }()
 
-	_, err := changeState(dir, tempPath, func(dir string, state *fsm.State) error {
+	_, err := changeState(dir, tempPath, func(dir string, state *fsm.Machine) error {
 		if err := cluster.Replay(dir, state); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ func Rejoin(dir string) (err error) {
 	if !datadir.HasFormer(dir) {
 		// The last pushes before a crash may be only in the Raft log, so apply them first. If that fails and the state
 		// can't be rebuilt from the log, the state file is moved aside unchanged.
-		replay := func(dir string, state *fsm.State) error { return cluster.Replay(dir, state) }
+		replay := func(dir string, state *fsm.Machine) error { return cluster.Replay(dir, state) }
 		if _, err := changeCurrentState(dir, replay); err != nil {
 			_ = rebuildState(dir, err)
 		}

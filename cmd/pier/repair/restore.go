@@ -53,7 +53,7 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 		return err
 	}
 
-	_, err = changeState(dir, tempPath, func(dir string, state *fsm.State) error {
+	_, err = changeState(dir, tempPath, func(dir string, state *fsm.Machine) error {
 		return errors.Join(
 			// A secret rotation recorded in the backup no longer applies, since this node's secret may be newer.
 			state.ForgetRotation(),
@@ -75,7 +75,7 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 // returns the same errors as Examine.
 func PausedWebhooks(dir string) ([]string, error) {
 	var names []string
-	_, err := withState(dir, func(_ string, state *fsm.State) error {
+	_, err := withState(dir, func(_ string, state *fsm.Machine) error {
 		markers, err := state.Documents(fsm.KindPaused)
 		if err != nil {
 			return err

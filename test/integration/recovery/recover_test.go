@@ -377,12 +377,12 @@ func ended(c *harness.Cluster) (out []*harness.Node) {
 }
 
 // detachThenDie is the state of a node that is killed right after it was detached from its cluster.
-type detachThenDie struct{ *fsm.State }
+type detachThenDie struct{ *fsm.Machine }
 
 var errKilled = errors.New("killed")
 
 func (s detachThenDie) Detach(server raft.Server) (uint64, error) {
-	_, err := s.State.Detach(server)
+	_, err := s.Machine.Detach(server)
 	return 0, errors.Join(errKilled, err)
 }
 

@@ -39,7 +39,7 @@ type Node struct {
 	// Peer is the address at which the node serves other nodes.
 	Peer string
 
-	State *fsm.State
+	State *fsm.Machine
 	Store *store.Store
 	Log   *Log
 	// Transport sends requests to other nodes. The host of each URL is a node ID.
@@ -125,7 +125,7 @@ func (n *Node) Renew() {
 
 	n.Images = images.New(images.Config{
 		ID:            n.ID,
-		State:         n.State,
+		State:         n.State.State,
 		Blobs:         n.blobs,
 		Log:           n.log,
 		RequestPulls:  admin.PullRequester(n.Config.Node),
@@ -135,7 +135,7 @@ func (n *Node) Renew() {
 	n.renewMirror()
 
 	n.Config.Webhooks = webhook.New(webhook.Config{
-		State:   n.State,
+		State:   n.State.State,
 		Log:     n.log,
 		Guarded: n.Images.Log,
 		Dial:    egress.DialFunc(n.Config.Access.Dial),
@@ -143,9 +143,9 @@ func (n *Node) Renew() {
 	})
 
 	var err error
-	n.API, err = api.New(n.Config, n.State, n.blobs, n.Images, n.Mirror, n.Cluster)
+	n.API, err = api.New(n.Config, n.State.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
-	n.Access = access.New(n.Config.Access, n.State, n.Images.Log, n.Config.Logger)
+	n.Access = access.New(n.Config.Access, n.State.State, n.Images.Log, n.Config.Logger)
 	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer(), mirror: n.Mirror.Handler()})
 }
 
@@ -156,7 +156,7 @@ func (n *Node) renewMirror() {
 	}
 
 	n.Mirror = mirror.New(mirror.Config{
-		State:  n.State,
+		State:  n.State.State,
 		Log:    n.log,
 		Images: n.Images,
 		Blobs:  n.blobs,
@@ -164,7 +164,7 @@ func (n *Node) renewMirror() {
 		Dial:   egress.DialFunc(n.Config.Access.Dial),
 		Logger: n.Config.Logger,
 	})
-	n.Config.Overview = overview.New(n.State, n.Images, n.Config.Logger)
+	n.Config.Overview = overview.New(n.State.State, n.Images, n.Config.Logger)
 	n.StartBackground()
 }
 
@@ -205,7 +205,7 @@ func (n *Node) UseStore(s *store.Store) {
 
 func (n *Node) newSync(s *store.Store) *blobsync.Sync {
 	n.fixture.Helper()
-	blobs, err := blobsync.New(blobsync.Config{}, s, stateIndex{images.BlobIndex{State: n.State}}, statePeers{n})
+	blobs, err := blobsync.New(blobsync.Config{}, s, stateIndex{images.BlobIndex{State: n.State.State}}, statePeers{n})
 	n.fixture.Must(blobs, err)
 	return blobs
 }

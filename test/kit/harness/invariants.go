@@ -170,7 +170,7 @@ func checkReplicas(members []*Node) error {
 
 // State returns the node's replicated state. It commits pending changes first, so that queries see every command that
 // the node has applied.
-func (x *Node) State() *fsm.State {
+func (x *Node) State() *fsm.Machine {
 	state := x.Node.State()
 	_ = state.Commit() // Commit fails if the state has halted, and then the caller's queries fail too.
 	return state
