@@ -69,7 +69,7 @@ func (a *API) Run(ctx context.Context) error {
 }
 
 // ReportRobotUses replicates the uses of robots that Run hasn't reported yet. Call it before the node stops. It returns
-// the errors of images.Log.Propose.
+// the errors of propose.Log.Propose.
 func (a *API) ReportRobotUses(ctx context.Context) error { return a.access.RobotUses.Report(ctx) }
 
 // refreshFindings runs the checks of `pier doctor` after each scrape, but at most once per checkInterval. If nobody

@@ -6,6 +6,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -15,7 +16,7 @@ import (
 // CheckUpload returns an error if the repository accepts neither an image nor an attachment from the caller. It lets a
 // handler refuse content before the client has sent it. The errors are those of Mirrors.CheckPush and
 // GuardedLog.Wait, and fsm.ErrNameUnknown.
-func (g *Gate) CheckUpload(ctx context.Context, caller Caller, repo oci.Repo) error {
+func (g *Gate) CheckUpload(ctx context.Context, caller propose.Caller, repo oci.Repo) error {
 	check := func() error {
 		if caller.Scanning {
 			if _, err := g.state.RepoInfo(repo); err != nil {
@@ -29,7 +30,7 @@ func (g *Gate) CheckUpload(ctx context.Context, caller Caller, repo oci.Repo) er
 	}
 
 	// The repository may have just been created through another node.
-	if _, err := g.log.Wait(ctx, caller, LatestOrStale); err != nil {
+	if _, err := g.log.Wait(ctx, caller, propose.LatestOrStale); err != nil {
 		return err
 	}
 	return check()
@@ -53,8 +54,8 @@ func (g *Gate) checkAttachment(ctx context.Context, content Reference) error {
 }
 
 // checkOrdinaryPush returns an error if the caller may push nothing but attachments to the repository.
-func (g *Gate) checkOrdinaryPush(ctx context.Context, caller Caller, repo oci.Repo) error {
-	if caller.isScanner(repo) {
+func (g *Gate) checkOrdinaryPush(ctx context.Context, caller propose.Caller, repo oci.Repo) error {
+	if caller.IsScanner(repo) {
 		return refuse(Forbidden, "%s has no push permission on %s; the scan permission only allows attaching an SBOM "+
 			"or a report to an image, by digest", caller.Name, repo)
 	}
@@ -63,12 +64,12 @@ func (g *Gate) checkOrdinaryPush(ctx context.Context, caller Caller, repo oci.Re
 
 // onlyAttaches reports whether the caller's blobs and attachments are stored with fsm.LinkAttachmentBlob and
 // fsm.Attach.
-func (g *Gate) onlyAttaches(caller Caller, repo oci.Repo) bool {
-	return caller.Scanning || caller.isScanner(repo) || g.isMirrored(repo)
+func (g *Gate) onlyAttaches(caller propose.Caller, repo oci.Repo) bool {
+	return caller.Scanning || caller.IsScanner(repo) || g.isMirrored(repo)
 }
 
 // link adds an uploaded blob to its repository.
-func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.LinkBlob) error {
+func (b *Blobs) link(ctx context.Context, caller propose.Caller, cmd fsm.LinkBlob) error {
 	// Another node may have accepted the upload for a mirrored repository that this node doesn't know yet.
 	if caller.Relayed {
 		if err := b.gate.CheckUpload(ctx, caller, cmd.Repo); err != nil {
@@ -91,10 +92,10 @@ func (b *Blobs) link(ctx context.Context, caller Caller, cmd fsm.LinkBlob) error
 
 // attach is the part of Put for an attachment in a mirrored repository, and for the result of a scan.
 func (m *Manifests) attach(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
 ) (fsm.PutManifestResult, error) {
 	// The subject, the blobs and the attachments to replace may all have been pushed through other nodes.
-	if err := m.log.waitLatest(ctx, caller); err != nil {
+	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return fsm.PutManifestResult{}, err
 	}
 
@@ -122,7 +123,7 @@ func (m *Manifests) attach(
 // checkAttachable checks that a manifest's subject and blobs are stored, and that it can't be run as a container. It
 // returns the decoded manifest.
 func (m *Manifests) checkAttachable(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
 ) (inspect.Manifest, error) {
 	_, err := m.state.StatManifest(cmd.Repo, parsed.Subject)
 	if IsUnknown(err) {
@@ -157,7 +158,7 @@ func (m *Manifests) checkAttachable(
 
 // completeReferences returns the errors of fsm.State.References. In a mirrored repository, it first fetches the blobs
 // that are missing: a client skips the upload of a blob that the upstream has, such as the empty configuration.
-func (m *Manifests) completeReferences(ctx context.Context, caller Caller, repo oci.Repo, parsed oci.Parsed) error {
+func (m *Manifests) completeReferences(ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed) error {
 	_, err := m.state.References(repo, parsed)
 	missing, isMissing := errors.AsType[*fsm.MissingError](err)
 	upstream := m.gate.mirrors().UpstreamOf(repo)

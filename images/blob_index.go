@@ -8,13 +8,14 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
 // BlobIndex implements blobsync.Index: it tells package blobsync which blobs the images need.
 type BlobIndex struct {
 	*fsm.State
-	Log
+	propose.Log
 }
 
 // Blob looks up a blob by its digest. It returns blobsync.ErrUnwanted if no repository contains the blob.

@@ -12,6 +12,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -33,7 +34,7 @@ type Blobs struct {
 
 // Stat returns the metadata of a blob, or fsm.ErrBlobUnknown if the repository doesn't contain it. It needs a quorum
 // only if the blob is missing from the local state.
-func (b *Blobs) Stat(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
+func (b *Blobs) Stat(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
 	return lookUp(ctx, b.log, caller, func() (model.Blob, error) {
 		// A missing blob isn't checked for a purge, because a newer state may have another image that shares it.
 		blob, lookupErr := b.state.Blob(repo, d)
@@ -49,7 +50,7 @@ func (b *Blobs) Stat(ctx context.Context, caller Caller, repo oci.Repo, d digest
 //
 // Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
 // again, which repairs it.
-func (b *Blobs) Confirm(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
+func (b *Blobs) Confirm(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
 	blob, err := b.Stat(ctx, caller, repo, d)
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
 		// There is no majority. Let the client start an upload, which fails with an error that explains the outage.
@@ -106,7 +107,7 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsy
 
 // Put uploads a whole blob in one call, and links it to a repository. It returns oci.ErrDigestInvalid for a malformed
 // digest, and the errors of StartUpload and Upload.Commit.
-func (b *Blobs) Put(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest, content io.Reader) error {
+func (b *Blobs) Put(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, content io.Reader) error {
 	if _, err := oci.ParseDigest(string(d)); err != nil {
 		return err
 	}
@@ -125,7 +126,7 @@ func (b *Blobs) Put(ctx context.Context, caller Caller, repo oci.Repo, d digest.
 //
 // Mount returns fsm.ErrBlobUnknown if the blob can't be found or reached, in which case the client should upload it.
 // Mount can also return ErrNoMajority, fsm.ErrQuota, disk.ErrNoSpace or blobsync.ErrNodesFull.
-func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from oci.Repo, d digest.Digest) error {
+func (b *Blobs) Mount(ctx context.Context, caller propose.Caller, to, from oci.Repo, d digest.Digest) error {
 	if err := b.CheckMajority(caller); err != nil {
 		return err
 	}
@@ -159,7 +160,7 @@ func (b *Blobs) Mount(ctx context.Context, caller Caller, to, from oci.Repo, d d
 
 // Delete removes a blob from a repository. It returns fsm.ErrBlobUnknown if the repository doesn't contain the blob,
 // and an *fsm.ReferencedError if a manifest still references it.
-func (b *Blobs) Delete(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) error {
+func (b *Blobs) Delete(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) error {
 	return b.propose(ctx, caller, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
 }
 

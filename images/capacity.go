@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/pattern"
 )
 
@@ -21,15 +22,15 @@ const (
 // returns the namespace of a stored document of the same kind.
 //
 // AddForTeam returns a *RequestError if MaxPerTeam or MaxForAllTeams has been reached, and otherwise the errors of
-// Propose. It fails while a member runs version 0.1.0, which knows no namespaces.
-func (g *GuardedLog) AddForTeam(
-	ctx context.Context, caller Caller, state *fsm.State,
+// GuardedLog.Propose. It fails while a member runs version 0.1.0, which knows no namespaces.
+func AddForTeam(
+	ctx context.Context, log *propose.GuardedLog, caller propose.Caller, state *fsm.State,
 	team pattern.Namespace, document fsm.Document, namespaceOf func(fsm.Document) pattern.Namespace,
 ) error {
 	const maxAttempts = 10
 
 	for range maxAttempts {
-		if err := g.waitLatest(ctx, caller); err != nil {
+		if err := log.WaitLatest(ctx, caller); err != nil {
 			return err
 		}
 
@@ -49,7 +50,7 @@ func (g *GuardedLog) AddForTeam(
 			return err
 		}
 
-		if _, err := g.Propose(ctx, caller, cmd); !errors.Is(err, fsm.ErrDocumentChanged) {
+		if _, err := log.Propose(ctx, caller, cmd); !errors.Is(err, fsm.ErrDocumentChanged) {
 			return err
 		}
 	}

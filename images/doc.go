@@ -8,8 +8,8 @@
 // and Blobs.Open. Repositories changes tags and repositories that are already stored, Signers manages public keys, and
 // Catalog answers the queries behind lists and web pages.
 //
-// Pushes, pulls and changes take a Caller, which has already been authorized by the code that created it. GuardedLog
-// repeats the authorization when permissions change, so a node can't make a change based on outdated permissions.
+// Pushes, pulls and changes take a propose.Caller, which has already been authorized by the code that created it.
+// Package propose repeats the authorization when permissions change, so no change is based on outdated permissions.
 //
 // Invariants:
 //   - Content enters a repository only through Gate.Enter, and reaches a client only through Gate.Leave.

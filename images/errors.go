@@ -1,6 +1,7 @@
 package images
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -8,6 +9,7 @@ import (
 
 	"pier/cluster"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -78,4 +80,32 @@ func refuse(reason Refusal, format string, args ...any) error {
 func isDamaged(err error) bool {
 	_, damaged := errors.AsType[*fsm.DamagedManifestError](err)
 	return damaged
+}
+
+// lookUp runs a query against the local state. If the query finds nothing, the item may have just been pushed through
+// another node, so lookUp waits for the latest state and runs the query again. Without a quorum, that wait fails with
+// model.ErrUnavailable.
+func lookUp[T any](ctx context.Context, log *propose.GuardedLog, caller propose.Caller, query func() (T, error)) (T, error) {
+	if _, err := log.Wait(ctx, caller, propose.SinceStart); err != nil {
+		var zero T
+		return zero, err
+	}
+
+	found, err := query()
+	if !IsUnknown(err) {
+		return found, err
+	}
+
+	if _, err := log.Wait(ctx, caller, propose.Latest); err != nil {
+		return found, err
+	}
+	return query()
+}
+
+// IgnoreUnknown returns nil if IsUnknown is true for err, and otherwise err itself.
+func IgnoreUnknown(err error) error {
+	if IsUnknown(err) {
+		return nil
+	}
+	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -21,7 +22,7 @@ type registry struct {
 	*apitest.Fixture
 	all    *images.Images
 	repos  *images.Repositories
-	caller images.Caller
+	caller propose.Caller
 	viewer viewer
 }
 
@@ -35,7 +36,7 @@ func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
 			Fixture: f,
 			all:     node.Images,
 			repos:   node.Images.Repositories,
-			caller:  images.Internal("a test"),
+			caller:  propose.Internal("a test"),
 			viewer:  viewer{state: node.State.State},
 		})
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -35,7 +36,7 @@ type Collected struct {
 // backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
 // image, unless it is pinned.
 func (r *Repositories) Collect(
-	ctx context.Context, caller Caller, repo oci.Repo, onlyTrash bool, step Step,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
 	// The admin of one repository must not be able to make the node read its whole state again and again.
 	err := r.state.WaitChecked(ctx)
@@ -47,7 +48,7 @@ func (r *Repositories) Collect(
 	}
 
 	// A follower that lags behind may not know yet that an image is in use, or has lost its tag.
-	if err := r.log.waitLatest(ctx, caller); err != nil {
+	if err := r.log.WaitLatest(ctx, caller); err != nil {
 		return Collected{}, err
 	}
 
@@ -76,7 +77,7 @@ func (r *Repositories) Collect(
 	}
 
 	// Nodes of version 0.1.0 would walk all their files after each step.
-	err = r.log.log.CheckLevel(ctx, fsm.SweepBatch{}.Level())
+	err = r.log.CheckLevel(ctx, fsm.SweepBatch{}.Level())
 	if errors.Is(err, model.ErrNeedsUpgrade) {
 		step.Until = time.Time{}
 	} else if err != nil {
@@ -90,7 +91,7 @@ func (r *Repositories) Collect(
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
 // Purge fails whenever the fsm.Purge command does.
-func (r *Repositories) Purge(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) (Collected, error) {
+func (r *Repositories) Purge(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (Collected, error) {
 	layers, err := r.state.LayersOf(repo, d, maxPurgedLayers)
 	if err != nil {
 		return Collected{}, err

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -27,16 +28,16 @@ type Mirrors interface {
 	CheckPull(name oci.Repo) error
 	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream, or if a new name
 	// would let the caller evade the upstream's delay.
-	CheckRename(caller Caller, name oci.Repo) error
+	CheckRename(caller propose.Caller, name oci.Repo) error
 	// CheckRestoreElsewhere returns an error if restoring the deleted repository under a new name would let the caller
 	// evade the delay or the allow list of its upstream.
-	CheckRestoreElsewhere(caller Caller, name oci.Repo) error
+	CheckRestoreElsewhere(caller propose.Caller, name oci.Repo) error
 	// CheckBlocked returns an error if the repository is mirrored, and the manifest or blob belongs only to an image
 	// that was purged from it.
 	CheckBlocked(ctx context.Context, name oci.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
 	// upstream.
-	Purge(ctx context.Context, caller Caller, name oci.Repo, d digest.Digest, remove func() error) (bool, error)
+	Purge(ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func() error) (bool, error)
 	// Stranded returns a few images of the repository that lack layers, and have no upstream to fetch them from.
 	Stranded(name oci.Repo) ([]string, error)
 }
@@ -45,9 +46,10 @@ type Mirrors interface {
 // through Leave. A Gate is safe for concurrent use.
 type Gate struct {
 	*shared
-	signatures *Signatures
-	upstreams  atomic.Pointer[Mirrors]
-	storing    atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
+	signatures     *Signatures
+	proposeContent propose.ContentFunc
+	upstreams      atomic.Pointer[Mirrors]
+	storing        atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
 }
 
 // UseMirrors completes the Gate, and must be called before its first use. It is separate from New because the
@@ -55,17 +57,6 @@ type Gate struct {
 func (g *Gate) UseMirrors(m Mirrors) { g.upstreams.Store(&m) }
 
 func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
-
-// addsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
-func addsContent(cmd fsm.Command) bool {
-	switch cmd.(type) {
-	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
-		fsm.Attach, fsm.LinkAttachmentBlob,
-		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
-		return true
-	}
-	return false
-}
 
 // Enter proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose refuses such
 // commands, so no caller can skip a rule.
@@ -76,12 +67,12 @@ func addsContent(cmd fsm.Command) bool {
 //
 // Enter returns an *UnsignedError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the errors of
 // Mirrors, GuardedLog and the command.
-func (g *Gate) Enter(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+func (g *Gate) Enter(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
 	size := manifestSize(cmd)
 	inFlight := g.storing.Add(size)
 	defer g.storing.Add(-size)
 
-	return g.log.proposeChecked(ctx, caller, cmd, func() error {
+	return g.proposeContent(ctx, caller, cmd, func() error {
 		if err := g.checkRules(ctx, caller, cmd); err != nil {
 			return err
 		}
@@ -118,7 +109,7 @@ func (g *Gate) checkSpace(ctx context.Context, cmd fsm.Command, bytes int64) err
 	return g.sync.EnsureSpace(ctx, bytes)
 }
 
-func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) error {
+func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Command) error {
 	switch c := cmd.(type) {
 	case fsm.LinkBlob:
 		return g.checkOrdinaryPush(ctx, caller, c.Repo)
@@ -172,7 +163,7 @@ func (g *Gate) checkRules(ctx context.Context, caller Caller, cmd fsm.Command) e
 	return fmt.Errorf("the command %T adds no content", cmd)
 }
 
-func (g *Gate) checkRestoredImage(ctx context.Context, caller Caller, cmd fsm.RestoreManifest) error {
+func (g *Gate) checkRestoredImage(ctx context.Context, caller propose.Caller, cmd fsm.RestoreManifest) error {
 	// A deletion may be undone in a mirrored repository, but only the upstream decides where a tag points.
 	if readOnly := g.mirrors().CheckPush(ctx, cmd.Repo); readOnly != nil {
 		for _, tag := range cmd.Tags {
@@ -189,7 +180,7 @@ func (g *Gate) checkRestoredImage(ctx context.Context, caller Caller, cmd fsm.Re
 	return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
 }
 
-func (g *Gate) checkRestoredRepository(ctx context.Context, caller Caller, cmd fsm.RestoreRepository) error {
+func (g *Gate) checkRestoredRepository(ctx context.Context, caller propose.Caller, cmd fsm.RestoreRepository) error {
 	if err := g.mirrors().CheckPush(ctx, cmd.As); err != nil {
 		return err
 	}
@@ -212,7 +203,7 @@ func (g *Gate) checkRestoredRepository(ctx context.Context, caller Caller, cmd f
 		"restore the repository under another name, then rename it with `pier repo mv`", rule.Pattern, cmd.As)
 }
 
-func (g *Gate) checkRename(ctx context.Context, caller Caller, cmd fsm.RenameRepository) error {
+func (g *Gate) checkRename(ctx context.Context, caller propose.Caller, cmd fsm.RenameRepository) error {
 	if err := g.mirrors().CheckPush(ctx, cmd.To); err != nil {
 		return err
 	}
@@ -269,7 +260,7 @@ type Content struct {
 //
 // Leave returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
 // can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.
-func (g *Gate) Leave(ctx context.Context, caller Caller, content Content) (warning *UnsignedError, err error) {
+func (g *Gate) Leave(ctx context.Context, caller propose.Caller, content Content) (warning *UnsignedError, err error) {
 	if err := g.mirrors().CheckPull(content.Repo); err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -39,7 +40,7 @@ type Config struct {
 	ID    model.NodeID // the ID of this node
 	State *fsm.State
 	Blobs *blobsync.Sync
-	Log   Log
+	Log   propose.Log
 	// FetchManifest downloads a manifest from another node, to repair a damaged one. It need not verify the digest.
 	FetchManifest func(ctx context.Context, from model.NodeID, repo oci.Repo, d digest.Digest) ([]byte, error)
 	// RequestPulls makes another node call Leases.ReportPulls. If it is nil, only this node's pulls are gathered.
@@ -75,7 +76,7 @@ type Images struct {
 	// Scans lists the images that scanners should scan.
 	Scans *Scans
 	// Log lets other packages change the rest of the state, such as users and policies, on behalf of a Caller.
-	Log *GuardedLog
+	Log *propose.GuardedLog
 	// Parsing limits how many bytes are parsed concurrently. Other CPU-intensive work can share this pool.
 	Parsing *limits.Pool
 
@@ -87,7 +88,7 @@ type shared struct {
 	id      model.NodeID
 	state   *fsm.State
 	sync    *blobsync.Sync
-	log     *GuardedLog
+	log     *propose.GuardedLog
 	gate    *Gate
 	leases  *Leases
 	logger  *slog.Logger
@@ -96,11 +97,12 @@ type shared struct {
 
 // New creates the image services of a node. It starts no goroutines; call Run for the background work.
 func New(cfg Config) *Images {
+	log, proposeContent := propose.NewGuardedLog(cfg.Log)
 	common := &shared{
 		id:     cfg.ID,
 		state:  cfg.State,
 		sync:   cfg.Blobs,
-		log:    NewGuardedLog(cfg.Log),
+		log:    log,
 		logger: cfg.Logger,
 		leases: &Leases{
 			id:        cfg.ID,
@@ -120,7 +122,7 @@ func New(cfg Config) *Images {
 
 	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
 	manifests.signatures = &Signatures{shared: common, manifests: manifests, results: results}
-	common.gate = &Gate{shared: common, signatures: manifests.signatures}
+	common.gate = &Gate{shared: common, signatures: manifests.signatures, proposeContent: proposeContent}
 
 	blobs := &Blobs{
 		shared: common,
@@ -181,8 +183,8 @@ func (i *Images) ApplyRetention(ctx context.Context, step Step) (RetentionResult
 
 // CheckMajority returns ErrNoMajority if this node has been without a leader for so long that a push is unlikely to
 // succeed. Every push makes this check, but a handler can call it earlier to fail before it reads the request body.
-func (s *shared) CheckMajority(caller Caller) error {
-	if !caller.Relayed && s.log.log.Leaderless() >= maxLeaderless {
+func (s *shared) CheckMajority(caller propose.Caller) error {
+	if !caller.Relayed && s.log.Leaderless() >= maxLeaderless {
 		return ErrNoMajority
 	}
 	return nil
@@ -194,12 +196,12 @@ const maxLeaderless = 10 * time.Second
 
 // waitTurn waits until the caller may propose a change. Until the permit is released, the change occupies max(cost,
 // changeCost) bytes of the changes pool.
-func (s *shared) waitTurn(ctx context.Context, caller Caller, cost int64) (*limits.Permit, error) {
+func (s *shared) waitTurn(ctx context.Context, caller propose.Caller, cost int64) (*limits.Permit, error) {
 	return s.changes.Acquire(ctx, caller.Source, max(cost, changeCost), nil)
 }
 
 // propose waits for the caller's turn, and then proposes a command.
-func (s *shared) propose(ctx context.Context, caller Caller, cost int64, cmd fsm.Command) error {
+func (s *shared) propose(ctx context.Context, caller propose.Caller, cost int64, cmd fsm.Command) error {
 	turn, err := s.waitTurn(ctx, caller, cost)
 	if err != nil {
 		return err
@@ -211,8 +213,8 @@ func (s *shared) propose(ctx context.Context, caller Caller, cost int64, cmd fsm
 }
 
 // commit proposes any command, through the Gate if the command adds content.
-func (s *shared) commit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
-	if addsContent(cmd) {
+func (s *shared) commit(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
+	if propose.AddsContent(cmd) {
 		return s.gate.Enter(ctx, caller, cmd)
 	}
 	return s.log.Propose(ctx, caller, cmd)

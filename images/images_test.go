@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
@@ -20,7 +21,7 @@ import (
 )
 
 // push stores an image as a client would: first the blobs, then the manifest.
-func push(ctx context.Context, to *images.Images, who images.Caller, img harness.Image) error {
+func push(ctx context.Context, to *images.Images, who propose.Caller, img harness.Image) error {
 	repo := oci.Repo(img.Repo)
 	for d, content := range img.Blobs {
 		if err := to.Blobs.Put(ctx, who, repo, d, bytes.NewReader(content)); err != nil {
@@ -32,7 +33,7 @@ func push(ctx context.Context, to *images.Images, who images.Caller, img harness
 }
 
 // pull returns an error unless the image's tag leads to its manifest and its blobs.
-func pull(ctx context.Context, from *images.Images, who images.Caller, img harness.Image) error {
+func pull(ctx context.Context, from *images.Images, who propose.Caller, img harness.Image) error {
 	ref := reference(img)
 	found, err := from.Manifests.Resolve(ctx, who, ref)
 	if err != nil {
@@ -65,7 +66,7 @@ func reference(img harness.Image) images.Reference {
 // An image is pushed, pulled and deleted on three nodes without a single request to their API.
 func TestPushPullAndDelete(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, ctx, who := harness.Start(t, 3), t.Context(), images.Internal("a test")
+		c, ctx, who := harness.Start(t, 3), t.Context(), propose.Internal("a test")
 		img := harness.NewImage("team/app", "1", 100, 2<<20)
 		origin := c.Follower()
 		c.Must(push(ctx, origin.Images(), who, img))
@@ -94,7 +95,7 @@ func TestPushPullAndDelete(t *testing.T) {
 func TestWithoutMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
-		last, ctx, who := c.Nodes[0].Images(), t.Context(), images.Internal("a test")
+		last, ctx, who := c.Nodes[0].Images(), t.Context(), propose.Internal("a test")
 		c.Must(pull(ctx, last, who, img))
 		for _, x := range c.Nodes[1:] {
 			x.Kill()
@@ -118,7 +119,7 @@ func TestWithoutMajority(t *testing.T) {
 }
 
 // revoked are rights that older permissions have given, and the current ones don't.
-type revoked struct{ images.Permissions }
+type revoked struct{ propose.Permissions }
 
 var errRevoked = errors.New("revoked")
 
@@ -128,7 +129,7 @@ func (revoked) Recheck() error           { return errRevoked }
 func TestRevokedCallerChangesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		x := harness.Start(t, 1).Nodes[0]
-		who := images.Caller{Name: "mallory", Permissions: revoked{images.Internal("a test").Permissions}}
+		who := propose.Caller{Name: "mallory", Permissions: revoked{propose.Internal("a test").Permissions}}
 		if err := push(t.Context(), x.Images(), who, harness.NewImage("a", "1", 10)); !errors.Is(err, errRevoked) {
 			t.Errorf("got %v", err)
 		}
@@ -142,7 +143,7 @@ func TestRevokedCallerChangesNothing(t *testing.T) {
 func TestArguments(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
-		x, ctx, who := c.Nodes[0], t.Context(), images.Internal("a test")
+		x, ctx, who := c.Nodes[0], t.Context(), propose.Internal("a test")
 		for _, d := range []digest.Digest{"", "sha256", "md5:1"} {
 			_, err := x.Images().Manifests.Put(ctx, who, images.Reference{Repo: "a", Digest: d}, images.Push{})
 			for _, err := range []error{err, x.Images().Blobs.Put(ctx, who, "a", d, bytes.NewReader(nil))} {

@@ -180,7 +180,7 @@ func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
 	return NewUsage(state, lists)
 }
 
-// NewUsage looks up the images that the lists report.
+// NewUsage looks up the images that the lists report. It fails only if the state can't be read.
 func NewUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),

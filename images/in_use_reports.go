@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -68,7 +69,7 @@ type InUseReport struct {
 // ReportInUse returns a *RequestError, and keeps the old list, if the new one would be empty or too large, if there are
 // too many lists, or if the list has a different owner. It also returns the errors of GuardedLog.Propose.
 func (r *Repositories) ReportInUse(
-	ctx context.Context, caller Caller, reported InUseReport,
+	ctx context.Context, caller propose.Caller, reported InUseReport,
 ) (InUseList, []string, error) {
 	plan, err := r.PlanInUse(reported)
 	if err != nil {
@@ -160,7 +161,7 @@ func (r *Repositories) checkListCount(all []InUseList, team pattern.Namespace) e
 }
 
 // deleteOrphanedLists frees the space of the lists of removed accounts, which have no effect any more.
-func (r *Repositories) deleteOrphanedLists(ctx context.Context, caller Caller, orphans []fsm.Document) error {
+func (r *Repositories) deleteOrphanedLists(ctx context.Context, caller propose.Caller, orphans []fsm.Document) error {
 	for _, orphan := range orphans {
 		cmd := fsm.DeleteDocument{Kind: fsm.KindInUse, Name: orphan.Name, Expected: orphan.Generation}
 		if _, err := r.log.Propose(ctx, caller, cmd); err != nil && !fsm.IsDocumentConflict(err) {

@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -81,7 +82,7 @@ func TestImagesInUseStay(t *testing.T) {
 func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 	t.Helper()
 
-	_, skipped, err := n.Images.Repositories.ReportInUse(t.Context(), images.Internal("prod"), images.InUseReport{
+	_, skipped, err := n.Images.Repositories.ReportInUse(t.Context(), propose.Internal("prod"), images.InUseReport{
 		Name:      "prod",
 		Time:      time.Now(),
 		Images:    running,
@@ -97,7 +98,7 @@ func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 
 // laggingLog is the log of a node that learns of a change only when it catches up.
 type laggingLog struct {
-	images.Log
+	propose.Log
 	change func()
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -25,7 +26,7 @@ const (
 type Leases struct {
 	id      model.NodeID
 	state   *fsm.State
-	log     Log
+	log     propose.Log
 	pulls   pendingPulls
 	request func(context.Context, model.NodeID) error // see Config.RequestPulls
 	// reporting is a lock that serializes ReportPulls. Without it, a call could return while a concurrent call is still
@@ -91,7 +92,7 @@ func (l *Leases) GatherPulls(ctx context.Context) (silent []string, err error) {
 // renew postpones the garbage collection of an unreferenced blob or manifest. Call it before telling a client that the
 // content exists, because the client will then skip its upload. renew proposes a command at most twice a day for the
 // same content, and only for callers that may push.
-func (l *Leases) renew(ctx context.Context, caller Caller, use fsm.Use) error {
+func (l *Leases) renew(ctx context.Context, caller propose.Caller, use fsm.Use) error {
 	expiresSoon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -68,7 +69,7 @@ type Resolved struct {
 
 // Resolve handles a manifest pull from a repository that isn't mirrored. It looks up the manifest with Find, checks it
 // with Admit, and returns their errors. Use Read to get the manifest's content.
-func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
+func (m *Manifests) Resolve(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
 	found, err := m.Find(ctx, caller, ref)
 	if err != nil {
 		return Resolved{}, err
@@ -81,7 +82,7 @@ func (m *Manifests) Resolve(ctx context.Context, caller Caller, ref Reference) (
 //
 // Find returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and ErrBehind if this node can
 // reach a majority but lags behind it.
-func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
+func (m *Manifests) Find(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
 	if ref.Tag != "" {
 		return m.resolveTag(ctx, caller, ref)
 	}
@@ -99,7 +100,7 @@ func (m *Manifests) Find(ctx context.Context, caller Caller, ref Reference) (Res
 // pull. Pulls are recorded here because a client that already has the image makes no further requests. upstream is nil
 // unless the repository is mirrored.
 func (m *Manifests) Admit(
-	ctx context.Context, caller Caller, ref Reference, found Resolved, upstream Upstream,
+	ctx context.Context, caller propose.Caller, ref Reference, found Resolved, upstream Upstream,
 ) (Resolved, error) {
 	content := Content{Repo: ref.Repo, Manifest: found.Digest, Tag: ref.Tag, Upstream: upstream}
 	warning, err := m.gate.Leave(ctx, caller, content)
@@ -122,8 +123,8 @@ func (m *Manifests) Admit(
 }
 
 // resolveTag brings the local state up to date if possible, and then looks up the manifest that a tag points to.
-func (m *Manifests) resolveTag(ctx context.Context, caller Caller, ref Reference) (Resolved, error) {
-	stale, err := m.log.Wait(ctx, caller, LatestUnlessCutOff)
+func (m *Manifests) resolveTag(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
+	stale, err := m.log.Wait(ctx, caller, propose.LatestUnlessCutOff)
 	if err != nil {
 		return Resolved{}, err
 	}
@@ -160,7 +161,7 @@ func (m *Manifests) statTag(repo oci.Repo, tag oci.Tag) (fsm.ManifestInfo, error
 // Read returns the content of a manifest that Resolve has found, exactly as it was pushed. If the local copy is
 // damaged, Read first repairs it from another node. It returns fsm.ErrManifestUnknown if the manifest no longer exists,
 // and an *fsm.DamagedManifestError if the repair fails.
-func (m *Manifests) Read(ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest) ([]byte, error) {
+func (m *Manifests) Read(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) ([]byte, error) {
 	body, err := m.state.ManifestBody(repo, d)
 	if m.Repair(ctx, caller, err) {
 		return m.state.ManifestBody(repo, d)
@@ -171,10 +172,10 @@ func (m *Manifests) Read(ctx context.Context, caller Caller, repo oci.Repo, d di
 // Delete moves a tag to the trash. If ref is a digest, it moves the manifest and all its tags there instead. Delete
 // returns fsm.ErrManifestUnknown, fsm.ErrTooManyTags, an *fsm.ReferencedError if an index still references the
 // manifest, or fsm.ErrDeletesImmutable if a tag is immutable and the caller lacks the admin permission.
-func (m *Manifests) Delete(ctx context.Context, caller Caller, ref Reference) error {
+func (m *Manifests) Delete(ctx context.Context, caller propose.Caller, ref Reference) error {
 	// Check for a quorum before queueing. During an outage, each deletion would otherwise wait for the previous one to
 	// time out.
-	if err := m.log.waitLatest(ctx, caller); err != nil {
+	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return err
 	}
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -32,7 +33,7 @@ func (i *Images) PlanPolicy(ctx context.Context, edit fsm.EditPolicy) (PolicyPla
 		return PolicyPlan{}, err
 	}
 
-	if err := i.Signers.log.log.CheckLevel(ctx, fsm.LevelOf(edit.Command())); err != nil {
+	if err := i.Signers.log.CheckLevel(ctx, fsm.LevelOf(edit.Command())); err != nil {
 		return PolicyPlan{}, err
 	}
 
@@ -180,7 +181,7 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 }
 
 // checkKeepsSafeguards refuses a new name under which a repository would escape a rule that the caller may not loosen.
-func (g *Gate) checkKeepsSafeguards(caller Caller, oldName, newName oci.Repo) error {
+func (g *Gate) checkKeepsSafeguards(caller propose.Caller, oldName, newName oci.Repo) error {
 	before, err := g.state.MatchingPolicies(string(oldName))
 	if err != nil {
 		return err

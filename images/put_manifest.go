@@ -10,6 +10,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -55,12 +56,12 @@ type Push struct {
 // AllowedOptions returns the push without Sparse and Keep if the caller can't use them. All nodes must
 // support them, and Keep needs the admin permission, because it overrides retention. AllowedOptions fails if it can't
 // find out what the nodes support, as without a quorum.
-func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo oci.Repo, push Push) (Push, error) {
+func (m *Manifests) AllowedOptions(ctx context.Context, caller propose.Caller, repo oci.Repo, push Push) (Push, error) {
 	if !push.Sparse && !push.Keep {
 		return push, nil
 	}
 
-	err := m.log.log.CheckLevel(ctx, fsm.ImportManifest{}.Level())
+	err := m.log.CheckLevel(ctx, fsm.ImportManifest{}.Level())
 	if errors.Is(err, model.ErrNeedsUpgrade) {
 		push.Sparse = false
 		push.Keep = false
@@ -89,7 +90,7 @@ func (m *Manifests) AllowedOptions(ctx context.Context, caller Caller, repo oci.
 //     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
-func (m *Manifests) Put(ctx context.Context, caller Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
+func (m *Manifests) Put(ctx context.Context, caller propose.Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
 	if err := m.CheckMajority(caller); err != nil {
 		return fsm.PutManifestResult{}, err
 	}
@@ -174,7 +175,7 @@ func (p Push) command(ref Reference) (fsm.PutManifest, error) {
 }
 
 // parse parses and validates the pushed manifest, once the parsing pool has capacity for it.
-func (m *Manifests) parse(ctx context.Context, caller Caller, push Push) (oci.Parsed, error) {
+func (m *Manifests) parse(ctx context.Context, caller propose.Caller, push Push) (oci.Parsed, error) {
 	permit, err := m.parsing.Acquire(ctx, caller.Source, int64(len(push.Body)), nil)
 	if err != nil {
 		return oci.Parsed{}, err
@@ -193,9 +194,9 @@ func (m *Manifests) parse(ctx context.Context, caller Caller, push Push) (oci.Pa
 // checkPrecondition evaluates the precondition of a push against the latest state. It returns a condition with which
 // the state machine verifies that the tag hasn't moved by the time the push is applied.
 func (m *Manifests) checkPrecondition(
-	ctx context.Context, caller Caller, ref Reference, holds func(digest.Digest) bool,
+	ctx context.Context, caller propose.Caller, ref Reference, holds func(digest.Digest) bool,
 ) (fsm.Condition, error) {
-	if err := m.log.waitLatest(ctx, caller); err != nil {
+	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return fsm.Condition{}, err
 	}
 
@@ -230,7 +231,7 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
 // and both steps are repeated once. wrap turns cmd into the command to propose.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, parsed oci.Parsed, wrap func(fsm.PutManifest) fsm.Command,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed, wrap func(fsm.PutManifest) fsm.Command,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
@@ -247,7 +248,7 @@ func (m *Manifests) replicateAndStore(
 
 		result, err := m.store(ctx, caller, cmd, wrap(cmd), len(parsed.Needs))
 		if errors.Is(err, fsm.ErrBlobReplaced) {
-			if err := m.log.waitLatest(ctx, caller); err != nil {
+			if err := m.log.WaitLatest(ctx, caller); err != nil {
 				return fsm.PutManifestResult{}, err
 			}
 			if attempt < maxAttempts {
@@ -265,7 +266,7 @@ func (m *Manifests) replicateAndStore(
 // referencedBlobs returns the blobs that a manifest references, and the log index at which they were looked up. It
 // fails early on references that the state machine would reject.
 func (m *Manifests) referencedBlobs(
-	ctx context.Context, caller Caller, repo oci.Repo, parsed oci.Parsed,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed,
 ) ([]model.Blob, uint64, error) {
 	index := m.state.AppliedIndex()
 	found, err := m.state.References(repo, parsed)
@@ -274,7 +275,7 @@ func (m *Manifests) referencedBlobs(
 	}
 
 	// The missing content may have been pushed through another node, so catch up and look again.
-	if err := m.log.waitLatest(ctx, caller); err != nil {
+	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return nil, 0, err
 	}
 
@@ -285,7 +286,7 @@ func (m *Manifests) referencedBlobs(
 
 // waitForReplicas waits until enough nodes hold each blob. It gives up if the quorum is lost or the caller's permission
 // is revoked, because the push would fail anyway.
-func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []model.Blob) error {
+func (m *Manifests) waitForReplicas(ctx context.Context, caller propose.Caller, blobs []model.Blob) error {
 	if len(blobs) == 0 {
 		return nil
 	}
@@ -330,8 +331,8 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller Caller, blobs []
 
 // checkPushCanFinish returns an error if the quorum is lost or the caller is no longer authorized. A node that merely
 // lags behind can still finish the push.
-func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error {
-	quorumErr := m.log.current(ctx)
+func (m *Manifests) checkPushCanFinish(ctx context.Context, caller propose.Caller) error {
+	quorumErr := m.log.Current(ctx)
 	permissionErr := caller.Permissions.Recheck()
 
 	switch {
@@ -346,7 +347,7 @@ func (m *Manifests) checkPushCanFinish(ctx context.Context, caller Caller) error
 
 // store commits proposal, which is or contains cmd. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, proposal fsm.Command, references int,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, proposal fsm.Command, references int,
 ) (fsm.PutManifestResult, error) {
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)

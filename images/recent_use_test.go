@@ -6,6 +6,7 @@ import (
 
 	"pier/api/client"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -106,7 +107,7 @@ func TestKeepUsedKeepsATagThatWasJustPulled(t *testing.T) {
 }
 
 // deploymentPermissions may not push, so a pull doesn't renew a lease at once.
-type deploymentPermissions struct{ images.Permissions }
+type deploymentPermissions struct{ propose.Permissions }
 
 func (deploymentPermissions) MayPush(oci.Repo) bool { return false }
 
@@ -118,7 +119,7 @@ func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
 		c.Must(node.Push(unused))
 		c.Must(node.Push(harness.NewImage("app", "latest", 300)))
 
-		deployment := images.Internal("a deployment")
+		deployment := propose.Internal("a deployment")
 		deployment.Permissions = deploymentPermissions{deployment.Permissions}
 		pull := func(img harness.Image) error {
 			_, err := node.Images().Manifests.Resolve(t.Context(), deployment, images.Reference{Repo: "app", Digest: img.Digest})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -15,7 +16,7 @@ const repairTimeout = time.Minute
 // Repair handles the error of a failed read. If err is an *fsm.DamagedManifestError and the request wasn't relayed, it
 // replaces the damaged manifest with another node's copy. Repair reports whether it replaced the manifest, in which
 // case the read can be retried.
-func (m *Manifests) Repair(ctx context.Context, caller Caller, err error) bool {
+func (m *Manifests) Repair(ctx context.Context, caller propose.Caller, err error) bool {
 	damaged, ok := errors.AsType[*fsm.DamagedManifestError](err)
 	if !ok || caller.Relayed {
 		return false

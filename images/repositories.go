@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/oci"
 )
@@ -31,7 +32,7 @@ func newRepositories(common *shared) *Repositories {
 }
 
 // submit waits for the caller's turn, and then proposes a command.
-func (r *Repositories) submit(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
+func (r *Repositories) submit(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
 	turn, err := r.turns.Acquire(ctx, caller.Source, 1, nil)
 	if err != nil {
 		return nil, err
@@ -55,9 +56,9 @@ func (r *Repositories) stranded(repo oci.Repo) Stranded {
 
 // Rename gives a repository a new name. It can fail with fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota. It
 // returns fsm.ErrDeletesImmutable if the repository has immutable tags and the caller is not its administrator.
-func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to oci.Repo) (Stranded, error) {
+func (r *Repositories) Rename(ctx context.Context, caller propose.Caller, from, to oci.Repo) (Stranded, error) {
 	// The Gate needs the latest state, because another node may have just evicted a layer or set a tag.
-	if err := r.log.waitLatest(ctx, caller); err != nil {
+	if err := r.log.WaitLatest(ctx, caller); err != nil {
 		return nil, err
 	}
 
@@ -70,7 +71,7 @@ func (r *Repositories) Rename(ctx context.Context, caller Caller, from, to oci.R
 
 // Delete moves a repository to the trash. It returns fsm.ErrNameUnknown, or fsm.ErrDeletesImmutable if the repository
 // has immutable tags and the caller is not its administrator.
-func (r *Repositories) Delete(ctx context.Context, caller Caller, repo oci.Repo) error {
+func (r *Repositories) Delete(ctx context.Context, caller propose.Caller, repo oci.Repo) error {
 	_, err := r.submit(ctx, caller, fsm.DeleteRepository{Repo: repo, Force: caller.Permissions.MayAdmin(repo)})
 	return err
 }

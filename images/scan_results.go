@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -91,9 +92,9 @@ func isScanOutput(document *report.Report) bool {
 // admitResult checks an attachment against the limits for scans, and returns the attachments that it replaces. An
 // ordinary push replaces nothing, so an import or a restore keeps the results of all scanners.
 func (s *Scans) admitResult(
-	ctx context.Context, caller Caller, cmd fsm.PutManifest, manifest inspect.Manifest,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, manifest inspect.Manifest,
 ) ([]digest.Digest, error) {
-	isScanner := caller.isScanner(cmd.Repo)
+	isScanner := caller.IsScanner(cmd.Repo)
 	if !isScanner && !caller.Scanning {
 		return nil, nil
 	}

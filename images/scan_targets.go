@@ -62,7 +62,7 @@ type TargetPage struct {
 // NewTargetPage returns an empty page. It returns the errors of ReadUsage and Log.CheckLevel, so that no scanner starts
 // work whose results the cluster would refuse.
 func (s *Scans) NewTargetPage(ctx context.Context, query TargetQuery) (*TargetPage, error) {
-	if err := s.log.log.CheckLevel(ctx, fsm.Attach{}.Level()); err != nil {
+	if err := s.log.CheckLevel(ctx, fsm.Attach{}.Level()); err != nil {
 		return nil, err
 	}
 

@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/signature"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -70,7 +71,7 @@ func (s *scanSite) addRobot(name, right string) scanAccount {
 
 func (s *scanSite) propose(cmd fsm.Command) {
 	s.T.Helper()
-	_, err := s.node.Images().Log.Propose(s.T.Context(), images.Internal("a test"), cmd)
+	_, err := s.node.Images().Log.Propose(s.T.Context(), propose.Internal("a test"), cmd)
 	s.Must(err)
 }
 
@@ -162,7 +163,7 @@ func TestScanReplacesOnlyItsOwnResults(t *testing.T) {
 		// The state machine checks the author and the subject again.
 		put := fsm.PutManifest{Repo: "team/app", Digest: one.Digest, Body: one.Manifest}
 		forged := fsm.Attach{Put: put, Replaces: []digest.Digest{second, s.app.Digest}}
-		_, err := s.node.Images().Gate.Enter(t.Context(), images.Internal("ci"), forged)
+		_, err := s.node.Images().Gate.Enter(t.Context(), propose.Internal("ci"), forged)
 		s.Must(err)
 		s.wantReferrers(ofCI, ofTrivy, sbom, second, one.Digest, another.Digest)
 	})

@@ -10,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -39,7 +40,7 @@ func (s *Signatures) Refused() int64 { return s.refused.Load() }
 // admit enforces the signature policy on a pull of the manifest d, which the caller has requested as ref. A caller that
 // may push, or that is scanning, gets a warning instead of an error.
 func (s *Signatures) admit(
-	ctx context.Context, caller Caller, ref Reference, d digest.Digest, upstream Upstream,
+	ctx context.Context, caller propose.Caller, ref Reference, d digest.Digest, upstream Upstream,
 ) (warning *UnsignedError, err error) {
 	unsigned, err := s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
 	if unsigned == nil {
@@ -53,9 +54,9 @@ func (s *Signatures) admit(
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
-	onlyWarns := caller.mayReadUnsigned(ref.Repo)
+	onlyWarns := caller.MayReadUnsigned(ref.Repo)
 	if !onlyWarns {
-		if _, err := s.log.Wait(ctx, caller, Latest); err != nil {
+		if _, err := s.log.Wait(ctx, caller, propose.Latest); err != nil {
 			return nil, err
 		}
 	}
@@ -84,7 +85,7 @@ func (s *Signatures) admit(
 // the image isn't blocked. image.Tag is empty for a pull by digest. MissingForPull uses only the local state, and fails
 // if content that might allow the pull can't be read now.
 func (s *Signatures) MissingForPull(ctx context.Context, image Reference) ([]string, error) {
-	c := s.newCheck(Internal("a check of signatures"), image.Repo, nil)
+	c := s.newCheck(propose.Internal("a check of signatures"), image.Repo, nil)
 
 	unsigned, err := c.evaluatePull(ctx, image, image.Digest)
 	if err != nil || unsigned == nil {
@@ -145,7 +146,7 @@ func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.Si
 // a required signature. The manifest need not be stored yet. CheckTags returns model.ErrUnavailable if a signature may
 // exist but can't be read now.
 func (s *Signatures) CheckTags(
-	ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
 ) error {
 	if len(tags) == 0 {
 		return nil
@@ -155,7 +156,7 @@ func (s *Signatures) CheckTags(
 	}
 
 	// Catch up before rejecting the tags, because the image may have just been signed through another node.
-	if err := s.log.waitLatest(ctx, caller); err != nil {
+	if err := s.log.WaitLatest(ctx, caller); err != nil {
 		return err
 	}
 	return s.evaluateTags(ctx, caller, repo, d, tags)
@@ -163,7 +164,7 @@ func (s *Signatures) CheckTags(
 
 // evaluateTags is like CheckTags, but uses the local state without catching up.
 func (s *Signatures) evaluateTags(
-	ctx context.Context, caller Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
 ) error {
 	rule, err := s.state.SignerRule(repo)
 	if err != nil {
@@ -195,7 +196,7 @@ func (c *check) requireSigned(ctx context.Context, image Reference, rule fsm.Sig
 
 // checkAllTags checks the tags of a repository against the rule that applies to its new name.
 func (s *Signatures) checkAllTags(
-	ctx context.Context, caller Caller, repo, newName oci.Repo, rule fsm.SignerRule,
+	ctx context.Context, caller propose.Caller, repo, newName oci.Repo, rule fsm.SignerRule,
 ) error {
 	var protected []fsm.TagAt
 	err := s.state.EachTag(repo, func(tag fsm.TagAt) {
@@ -219,7 +220,7 @@ func (s *Signatures) checkAllTags(
 // Fetch gets the signatures that a policy requires for image.Digest from an upstream, so that the image can later be
 // verified without the upstream. It returns an *UnsignedError if the upstream lacks them, and the upstream's error if
 // they may exist but can't be fetched now.
-func (s *Signatures) Fetch(ctx context.Context, caller Caller, image Reference, upstream Upstream) error {
+func (s *Signatures) Fetch(ctx context.Context, caller propose.Caller, image Reference, upstream Upstream) error {
 	rule, err := s.state.SignerRule(image.Repo)
 	if err != nil || len(rule.Signers) == 0 {
 		return err
@@ -233,7 +234,7 @@ func (s *Signatures) Fetch(ctx context.Context, caller Caller, image Reference, 
 	upstreamErr := upstream.FetchSignatures(ctx, image.Digest)
 
 	// Another node may have stored the signatures on behalf of this one.
-	if err := s.log.waitLatest(ctx, caller); err != nil {
+	if err := s.log.WaitLatest(ctx, caller); err != nil {
 		return err
 	}
 

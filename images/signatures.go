@@ -16,6 +16,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/signature"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -93,20 +94,20 @@ func (s *Signatures) Verify(ctx context.Context, repo oci.Repo, d digest.Digest)
 		return !signerNamespace(signer).Contains(string(repo))
 	})
 
-	c := s.newCheck(Internal("a check of signatures"), repo, nil)
+	c := s.newCheck(propose.Internal("a check of signatures"), repo, nil)
 	return c.verify(ctx, d, signers, false)
 }
 
 // check holds the state of a single signature check in one repository.
 type check struct {
 	*Signatures
-	caller   Caller
+	caller   propose.Caller
 	repo     oci.Repo
 	upstream Upstream // nil unless the repository is mirrored
 	reads    int      // the number of reads so far, which maxReads limits
 }
 
-func (s *Signatures) newCheck(caller Caller, repo oci.Repo, upstream Upstream) *check {
+func (s *Signatures) newCheck(caller propose.Caller, repo oci.Repo, upstream Upstream) *check {
 	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream}
 }
 
@@ -340,13 +341,6 @@ func isForeign(layer oci.Descriptor) bool {
 	return len(layer.URLs) > 0 ||
 		strings.Contains(layer.MediaType, ".foreign.") ||
 		strings.Contains(layer.MediaType, ".nondistributable.")
-}
-
-func IgnoreUnknown(err error) error {
-	if IsUnknown(err) {
-		return nil
-	}
-	return err
 }
 
 // readBlob reads a blob and verifies its digest. It returns fsm.ErrBlobUnknown if the blob is missing or larger than

@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
@@ -328,7 +329,7 @@ func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
 
 // behindLog is the log of a node that reaches a majority, but can't catch up with the leader.
 type behindLog struct {
-	images.Log
+	propose.Log
 	leader model.NodeID
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/images/signature"
 	"pier/internal/pattern"
 )
@@ -117,7 +118,7 @@ type SavedSigner struct {
 
 // Add stores a new signer, which must come from ParseSigner. It returns a *RequestError if the name is taken, or if
 // there are too many signers. A namespace's signer counts toward the limit of team; see GuardedLog.AddForTeam.
-func (s *Signers) Add(ctx context.Context, caller Caller, team pattern.Namespace, signer Signer) (SavedSigner, error) {
+func (s *Signers) Add(ctx context.Context, caller propose.Caller, team pattern.Namespace, signer Signer) (SavedSigner, error) {
 	all, err := s.List()
 	if err != nil {
 		return SavedSigner{}, err
@@ -128,7 +129,7 @@ func (s *Signers) Add(ctx context.Context, caller Caller, team pattern.Namespace
 	}
 
 	if signer.Namespace() != "" {
-		if err := s.log.AddForTeam(ctx, caller, s.state, team, signer.document(), signerNamespace); err != nil {
+		if err := AddForTeam(ctx, s.log, caller, s.state, team, signer.document(), signerNamespace); err != nil {
 			return SavedSigner{}, err
 		}
 		return SavedSigner{Signer: signer, SharesKeyWith: signer.sharingKey(all)}, nil
@@ -143,7 +144,7 @@ func (s *Signers) Add(ctx context.Context, caller Caller, team pattern.Namespace
 
 // Replace replaces all keys of an existing signer with those of signer, which must come from ParseSigner. It returns a
 // *RequestError if no signer has that name, and fsm.ErrDocumentChanged after a concurrent change.
-func (s *Signers) Replace(ctx context.Context, caller Caller, signer Signer) (SavedSigner, error) {
+func (s *Signers) Replace(ctx context.Context, caller propose.Caller, signer Signer) (SavedSigner, error) {
 	all, err := s.List()
 	if err != nil {
 		return SavedSigner{}, err
@@ -158,7 +159,7 @@ func (s *Signers) Replace(ctx context.Context, caller Caller, signer Signer) (Sa
 	return s.save(ctx, caller, signer, all)
 }
 
-func (s *Signers) save(ctx context.Context, caller Caller, signer Signer, all []Signer) (SavedSigner, error) {
+func (s *Signers) save(ctx context.Context, caller propose.Caller, signer Signer, all []Signer) (SavedSigner, error) {
 	policies, err := s.state.Policies()
 	if err != nil {
 		return SavedSigner{}, err
@@ -192,7 +193,7 @@ func (s Signer) sharingKey(all []Signer) []string {
 }
 
 // Remove deletes a signer. It returns a *RequestError if the signer doesn't exist, or if a policy requires it.
-func (s *Signers) Remove(ctx context.Context, caller Caller, name string) error {
+func (s *Signers) Remove(ctx context.Context, caller propose.Caller, name string) error {
 	all, err := s.List()
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/wait"
 )
 
@@ -23,7 +24,7 @@ const maxPostponedHours = 3
 // blobsync.
 type collector struct {
 	state  *fsm.State
-	log    Log
+	log    propose.Log
 	leases *Leases
 	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger *slog.Logger
@@ -106,7 +107,7 @@ func (c *collector) gatherPulls(ctx context.Context) (silent []string, err error
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	ctx, cancel := context.WithTimeout(ctx, propose.CatchUpTimeout)
 	defer cancel()
 	return silent, c.log.Current(ctx)
 }
@@ -197,11 +198,11 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 	}()
 
-	propose := func(cmd fsm.Command) (fsm.Result, error) { return c.log.Propose(ctx, cmd) }
+	submit := func(cmd fsm.Command) (fsm.Result, error) { return c.log.Propose(ctx, cmd) }
 	var from []byte
 
 	for {
-		batch, err := sweepBatch(propose, cmd, from)
+		batch, err := sweepBatch(submit, cmd, from)
 		if err != nil {
 			return err
 		}

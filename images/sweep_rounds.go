@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -21,9 +22,9 @@ const (
 // sweepBatch proposes the batch of a sweep that starts at the position from. While a member runs version 0.1.0, it
 // falls back to the command that always starts at the beginning.
 func sweepBatch(
-	propose func(fsm.Command) (fsm.Result, error), sweep fsm.Sweep, from []byte,
+	submit func(fsm.Command) (fsm.Result, error), sweep fsm.Sweep, from []byte,
 ) (fsm.SweepBatchResult, error) {
-	result, err := propose(fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from})
+	result, err := submit(fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from})
 	if err == nil {
 		return result.(fsm.SweepBatchResult), nil
 	}
@@ -31,7 +32,7 @@ func sweepBatch(
 		return fsm.SweepBatchResult{}, err
 	}
 
-	result, err = propose(sweep)
+	result, err = submit(sweep)
 	if err != nil {
 		return fsm.SweepBatchResult{}, err
 	}
@@ -91,7 +92,7 @@ func parseSweepProgress(text string) (sweepProgress, error) {
 // sweepAll repeats a sweep until it removes nothing, because a layer becomes garbage only after the manifests that
 // reference it are gone. It adds the results to total, and stops early if ctx or the step ends.
 func (r *Repositories) sweepAll(
-	ctx context.Context, caller Caller, sweep fsm.Sweep, step Step, total *Collected,
+	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected,
 ) error {
 	progress, err := parseSweepProgress(step.Resume)
 	if err != nil {
@@ -101,7 +102,7 @@ func (r *Repositories) sweepAll(
 	// The value comes from the client, and a round that included future leases might never end.
 	progress.before = min(progress.before, r.state.AppliedIndex()+1)
 
-	propose := func(cmd fsm.Command) (fsm.Result, error) { return r.submit(ctx, caller, cmd) }
+	submit := func(cmd fsm.Command) (fsm.Result, error) { return r.submit(ctx, caller, cmd) }
 	repoExisted := step.Resume != "" || total.Removed > 0
 
 	for ctx.Err() == nil {
@@ -115,7 +116,7 @@ func (r *Repositories) sweepAll(
 			sweep.Revoked = true
 		}
 
-		batch, err := sweepBatch(propose, sweep, progress.from)
+		batch, err := sweepBatch(submit, sweep, progress.from)
 		if errors.Is(err, fsm.ErrNameUnknown) && repoExisted {
 			return nil // The repository became empty, and was removed too.
 		}

@@ -7,6 +7,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -35,8 +36,8 @@ func TestCollectInSteps(t *testing.T) {
 	})
 }
 
-// upgradingLog refuses new commands, as images.Proposer does while a member runs version 0.1.0.
-type upgradingLog struct{ images.Log }
+// upgradingLog refuses new commands, as propose.Proposer does while a member runs version 0.1.0.
+type upgradingLog struct{ propose.Log }
 
 func (upgradingLog) CheckLevel(_ context.Context, level int) error {
 	if level > 1 {

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
@@ -21,7 +22,7 @@ var errRefused = errors.New("the test refuses it")
 
 // leaderLog is the log of a leader, and fails the commands that refuses returns an error for.
 type leaderLog struct {
-	images.Log
+	propose.Log
 	refuses func(fsm.Command) error
 }
 

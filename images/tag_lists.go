@@ -34,7 +34,8 @@ func (c *Catalog) CountAttachmentTags(repo oci.Repo) (count uint64, ok bool) {
 	return CountAttachmentTags(c.state, repo, maxScannedTags)
 }
 
-// CountAttachmentTags reports false if the tags can't be read, or if it would have to read more than limit tags.
+// CountAttachmentTags counts a repository's tags that name attachments. It reports false if the tags can't be read, or
+// if it would have to read more than limit tags.
 func CountAttachmentTags(state *fsm.State, repo oci.Repo, limit int) (count uint64, ok bool) {
 	scanned := 0
 	for _, prefix := range []string{"sha256-", "sha512-"} {

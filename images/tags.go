@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -28,7 +29,7 @@ type TagChange struct {
 //
 // SetTags can fail with ErrTagLimit, an *UnsignedError, disk.ErrNoSpace, blobsync.ErrNodesFull, or any error of
 // fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged.
-func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagChange) (Stranded, error) {
+func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, change TagChange) (Stranded, error) {
 	if len(change.Tags) > MaxTags {
 		return nil, ErrTagLimit
 	}
@@ -58,7 +59,7 @@ func (r *Repositories) SetTags(ctx context.Context, caller Caller, change TagCha
 // DeleteTags moves tags to the trash, and returns how many it moved. If a tag is given with a digest but now points at
 // another image, it is skipped. DeleteTags returns the errors of fsm.DeleteTags; only an administrator of the
 // repository may delete immutable tags.
-func (r *Repositories) DeleteTags(ctx context.Context, caller Caller, repo oci.Repo, tags []fsm.TagAt) (int, error) {
+func (r *Repositories) DeleteTags(ctx context.Context, caller propose.Caller, repo oci.Repo, tags []fsm.TagAt) (int, error) {
 	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Permissions.MayAdmin(repo)}
 	result, err := r.submit(ctx, caller, deletion)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -18,9 +19,9 @@ const maxScannedTrash = 1000
 
 // Restore takes a deleted repository out of the trash, and gives it the name in the "as" parameter. It returns
 // fsm.ErrNameUnknown, fsm.ErrRepoExists or fsm.ErrQuota.
-func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as oci.Repo) (Stranded, error) {
+func (r *Repositories) Restore(ctx context.Context, caller propose.Caller, repo, as oci.Repo) (Stranded, error) {
 	// The Gate needs the latest state, because the repository may have just been deleted through another node.
-	if err := r.log.waitLatest(ctx, caller); err != nil {
+	if err := r.log.WaitLatest(ctx, caller); err != nil {
 		return nil, err
 	}
 
@@ -35,7 +36,7 @@ func (r *Repositories) Restore(ctx context.Context, caller Caller, repo, as oci.
 //
 // A push may nest indexes to any depth, so a restore must too. Manifests refer to each other by digest, and therefore
 // can't form a cycle.
-func (r *Repositories) restoreImage(ctx context.Context, caller Caller, image fsm.RestoreManifest) error {
+func (r *Repositories) restoreImage(ctx context.Context, caller propose.Caller, image fsm.RestoreManifest) error {
 	stack := []fsm.RestoreManifest{image}
 
 	for len(stack) > 0 {
@@ -64,7 +65,7 @@ func (r *Repositories) restoreImage(ctx context.Context, caller Caller, image fs
 }
 
 // restoreManifest proposes the restore of a single manifest.
-func (r *Repositories) restoreManifest(ctx context.Context, caller Caller, restore fsm.RestoreManifest) error {
+func (r *Repositories) restoreManifest(ctx context.Context, caller propose.Caller, restore fsm.RestoreManifest) error {
 	body, err := r.state.DeletedBody(restore.Repo, restore.Digest)
 	if err != nil {
 		return err

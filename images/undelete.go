@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -21,7 +22,7 @@ type RestoredTags struct {
 // a refused tag doesn't hold up the others. The local state must be up to date. If the cluster becomes unavailable or
 // ctx ends, RestoreTags fails, and some tags may have been restored.
 func (r *Repositories) RestoreTags(
-	ctx context.Context, caller Caller, repo oci.Repo, tags []fsm.TagAt,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, tags []fsm.TagAt,
 ) (RestoredTags, error) {
 	result := RestoredTags{Failed: make(map[oci.Tag]error)}
 
@@ -82,7 +83,7 @@ func isOutage(ctx context.Context, err error) bool {
 }
 
 // finishRestore restores a single tag, unless it is already back.
-func (r *Repositories) finishRestore(ctx context.Context, caller Caller, repo oci.Repo, tag fsm.TagAt) error {
+func (r *Repositories) finishRestore(ctx context.Context, caller propose.Caller, repo oci.Repo, tag fsm.TagAt) error {
 	if current, err := r.state.ResolveTag(repo, tag.Tag); err == nil && current == tag.Digest {
 		return nil
 	}
@@ -92,7 +93,7 @@ func (r *Repositories) finishRestore(ctx context.Context, caller Caller, repo oc
 }
 
 // submitRestore proposes a restore. If it undoes a deletion and all nodes are upgraded, its events are marked as such.
-func (r *Repositories) submitRestore(ctx context.Context, caller Caller, restore fsm.RestoreManifest) error {
+func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller, restore fsm.RestoreManifest) error {
 	undoesDeletion, err := r.state.AreTrashed(restore.Repo, restore.Digest, restore.Tags...)
 	if err != nil {
 		return err
@@ -110,7 +111,7 @@ func (r *Repositories) submitRestore(ctx context.Context, caller Caller, restore
 }
 
 // checkRestoredTags applies the rules for a restored image to each tag of a batch.
-func (g *Gate) checkRestoredTags(ctx context.Context, caller Caller, cmd fsm.UndeleteTags) error {
+func (g *Gate) checkRestoredTags(ctx context.Context, caller propose.Caller, cmd fsm.UndeleteTags) error {
 	for _, restore := range cmd.Restores() {
 		if err := g.checkRestoredImage(ctx, caller, restore); err != nil {
 			return err

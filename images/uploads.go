@@ -11,6 +11,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/disk"
 	"pier/internal/oci"
 )
@@ -48,7 +49,7 @@ const AtEnd = -1
 // If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can. If
 // there is no such node, it returns disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if
 // too many uploads are open, and ErrNoMajority during an outage.
-func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) StartUpload(ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
 	upload, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
 		return Upload{}, err
@@ -62,7 +63,7 @@ func (b *Blobs) StartUpload(ctx context.Context, caller Caller, repo oci.Repo, a
 }
 
 // newUpload creates an upload on this node, or returns an *ElsewhereError if another node should receive the blob.
-func (b *Blobs) newUpload(ctx context.Context, caller Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) newUpload(ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
 	if err := b.CheckMajority(caller); err != nil {
 		return Upload{}, err
 	}
@@ -158,7 +159,7 @@ func (u Upload) append(chunk Chunk) error {
 //
 // In addition to the errors of Append, Commit can return blobsync.ErrDigestMismatch, blobsync.ErrLost or
 // blobsync.ErrNodesFull.
-func (u Upload) Commit(ctx context.Context, caller Caller, d digest.Digest, last Chunk) error {
+func (u Upload) Commit(ctx context.Context, caller propose.Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
 	}

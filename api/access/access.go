@@ -12,6 +12,7 @@ import (
 	"pier/api/identity"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/pattern"
 )
 
@@ -41,7 +42,7 @@ type Control struct {
 
 	authenticator
 	state *fsm.State
-	log   *images.GuardedLog
+	log   *propose.GuardedLog
 
 	current atomic.Pointer[Snapshot]
 	// rebuilding ensures that only one goroutine builds a new snapshot after the permissions have changed.
@@ -67,7 +68,7 @@ type Snapshot struct {
 }
 
 // New returns a Control that reads the permissions from state, and proposes changes through log.
-func New(cfg Config, state *fsm.State, log *images.GuardedLog, logger *slog.Logger) *Control {
+func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Logger) *Control {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}

@@ -25,7 +25,7 @@ type Session struct {
 	// Stale holds the error that made Wait fall back on the local state because it couldn't reach a quorum. It is nil
 	// if that hasn't happened.
 	Stale error
-	// Scanning is set if the request says that it is part of a scan. See images.Caller.
+	// Scanning is set if the request says that it is part of a scan. See propose.Caller.
 	Scanning bool
 
 	control *Control

@@ -7,7 +7,7 @@ import (
 
 	"pier/api/request"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 )
 
 // An operator's call doesn't read the permissions. Otherwise an import would build a new snapshot of them for each
@@ -27,7 +27,7 @@ func TestChangesNeedAPermission(t *testing.T) {
 			t.Errorf("%+v: %v", s, err)
 		}
 	}
-	if err := new(Session).Wait(t.Context(), images.Latest); err != errNoSession {
+	if err := new(Session).Wait(t.Context(), propose.Latest); err != errNoSession {
 		t.Errorf("wait: %v", err)
 	}
 }

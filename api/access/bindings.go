@@ -8,7 +8,7 @@ import (
 	"pier/api/auth"
 	"pier/api/identity"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -33,7 +33,7 @@ func (b bindings) record(ctx context.Context, name string, nextCommand func(*Sna
 	session := &Session{control: b.control, caller: auth.Caller{Name: name}, relayed: true}
 
 	for range maxBindAttempts {
-		latest, err := session.Snapshot(ctx, images.Latest)
+		latest, err := session.Snapshot(ctx, propose.Latest)
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 	"pier/api/auth"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -278,10 +278,10 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 		early, other := session(), session()
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
 		// only the first request waits for the log
-		if err := other.Wait(t.Context(), images.SinceStart); err != access.ErrLogin {
+		if err := other.Wait(t.Context(), propose.SinceStart); err != access.ErrLogin {
 			t.Errorf("the first request: %v", err)
 		}
-		if err := early.Wait(t.Context(), images.SinceStart); err != access.ErrLogin {
+		if err := early.Wait(t.Context(), propose.SinceStart); err != access.ErrLogin {
 			t.Errorf("the second request: %v", err)
 		}
 	})

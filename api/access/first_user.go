@@ -11,7 +11,7 @@ import (
 
 	"pier/api/auth"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -23,7 +23,7 @@ type FirstUser struct {
 	Name         string
 	PasswordFile string
 	State        *fsm.State
-	Log          images.Log
+	Log          propose.Log
 	Logger       *slog.Logger
 }
 

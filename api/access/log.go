@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 )
 
 // Wait blocks until this node's state is as fresh as requested, and then authorizes the request again. It returns
-// ErrLogin if the caller has lost the permission, and model.ErrUnavailable if images.Latest was requested but the
+// ErrLogin if the caller has lost the permission, and model.ErrUnavailable if propose.Latest was requested but the
 // cluster has no quorum.
-func (s *Session) Wait(ctx context.Context, freshness images.Freshness) error {
+func (s *Session) Wait(ctx context.Context, freshness propose.Freshness) error {
 	if s.control == nil {
 		return errNoSession
 	}
@@ -25,7 +25,7 @@ func (s *Session) Wait(ctx context.Context, freshness images.Freshness) error {
 
 // Snapshot waits until this node's state is as fresh as requested, and returns the permissions in that state. It
 // returns the same errors as Wait.
-func (s *Session) Snapshot(ctx context.Context, freshness images.Freshness) (*Snapshot, error) {
+func (s *Session) Snapshot(ctx context.Context, freshness propose.Freshness) (*Snapshot, error) {
 	if err := s.Wait(ctx, freshness); err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (s *Session) Snapshot(ctx context.Context, freshness images.Freshness) (*Sn
 }
 
 // Propose submits a command to the replicated log on the caller's behalf, and returns its result. It returns ErrLogin
-// if the caller has lost the permission in the meantime. See [images.GuardedLog.Propose] for the other errors.
+// if the caller has lost the permission in the meantime. See [propose.GuardedLog.Propose] for the other errors.
 func (s *Session) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if s.control == nil {
 		return nil, errNoSession
@@ -69,8 +69,8 @@ func (s *Session) currentSnapshot() (*Snapshot, error) {
 }
 
 // Who returns the session's caller in the form that the functions of package images expect.
-func (s *Session) Who() images.Caller {
-	caller := images.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed, Scanning: s.Scanning}
+func (s *Session) Who() propose.Caller {
+	caller := propose.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed, Scanning: s.Scanning}
 	if s.Request != nil {
 		caller.Source = s.Request.Source
 		caller.Request = s.Request
@@ -79,7 +79,7 @@ func (s *Session) Who() images.Caller {
 	return caller
 }
 
-// rights lets package images query and recheck a session's permissions. It implements images.Permissions.
+// rights lets package images query and recheck a session's permissions. It implements propose.Permissions.
 type rights struct{ *Session }
 
 // Version returns the version of the permissions that authorized the session. It fails if the session is read-only.

@@ -9,7 +9,7 @@ import (
 
 	"pier/api/auth"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/wait"
 )
 
@@ -26,7 +26,7 @@ const (
 // Raft log. It is safe for concurrent use.
 type RobotUses struct {
 	state *fsm.State
-	log   *images.GuardedLog
+	log   *propose.GuardedLog
 	now   func() time.Time
 
 	mu    sync.Mutex
@@ -71,7 +71,7 @@ func (u *RobotUses) Run(ctx context.Context) error {
 	return nil
 }
 
-// Report writes the noted uses to the replicated state. It returns the errors of images.Log.Propose, and then keeps the
+// Report writes the noted uses to the replicated state. It returns the errors of propose.Log.Propose, and then keeps the
 // uses for the next call.
 func (u *RobotUses) Report(ctx context.Context) error {
 	for batch := range slices.Chunk(u.unreported(), useBatch) {

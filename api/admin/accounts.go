@@ -11,7 +11,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 )
 
 const (
@@ -50,7 +50,7 @@ func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 }
 
 func (a accounts) getAccount(ctx context.Context, s *access.Session, _ client.None) (client.Account, error) {
-	snapshot, err := s.Snapshot(ctx, images.SinceStart)
+	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
 	if err != nil {
 		return client.Account{}, err
 	}
@@ -118,7 +118,7 @@ func (a accounts) changePassword(
 func (a accounts) addToken(
 	ctx context.Context, s *access.Session, in client.TokenRequest,
 ) (client.PersonalToken, error) {
-	snapshot, err := s.Snapshot(ctx, images.SinceStart)
+	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
 	if err != nil {
 		return client.PersonalToken{}, err
 	}

@@ -15,7 +15,7 @@ import (
 	"pier/api/audit"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/pattern"
 )
@@ -96,7 +96,7 @@ func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.Audi
 	requests.Wait()
 
 	// Catching up comes last, so that the state has the records and events for all lines that the nodes have returned.
-	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+	if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
 		return client.AuditPage{}, err
 	}
 

@@ -18,7 +18,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/pattern"
 )
 
@@ -32,7 +32,7 @@ const (
 // auditor replicates the audit records of admin calls.
 type auditor struct {
 	own *audit.Log
-	log *images.GuardedLog
+	log *propose.GuardedLog
 }
 
 // audited invokes a handler, and makes sure that a change leaves a replicated audit record. A call never fails for the
@@ -55,7 +55,7 @@ func audited[In, Out any](
 		return response, err
 	}
 
-	response, err := handle(images.WithAuditTrail(ctx, t), s, in)
+	response, err := handle(propose.WithAuditTrail(ctx, t), s, in)
 	t.finish(ctx, err)
 	return response, err
 }
@@ -76,7 +76,7 @@ func affectedNamespace(in any) string {
 	return string(namespace)
 }
 
-// trail is the audit record of one call in progress. It implements images.AuditTrail.
+// trail is the audit record of one call in progress. It implements propose.AuditTrail.
 type trail struct {
 	auditor
 	session  *access.Session

@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/blobbatch"
 	"pier/internal/oci"
 )
@@ -61,7 +62,7 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 		if err != nil {
 			return a.access.Challenge(r, err, required)
 		}
-		if err := s.Wait(r.Context(), images.Latest); err != nil {
+		if err := s.Wait(r.Context(), propose.Latest); err != nil {
 			return a.access.Challenge(r, err, required)
 		}
 

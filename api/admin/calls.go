@@ -15,7 +15,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -145,9 +145,9 @@ func perform[In, Out any](
 	if call.Right != client.Public && !s.IsOperator() {
 		// Changes must be authorized against the latest state. The state machine rechecks permissions when it applies a
 		// command, but changes to the cluster itself get no such second check.
-		freshness := images.Latest
+		freshness := propose.Latest
 		if call.Read {
-			freshness = images.SinceStart
+			freshness = propose.SinceStart
 		}
 		if err := s.Wait(ctx, freshness); err != nil {
 			return zero, err
@@ -240,7 +240,7 @@ func createsCredential(in any) bool {
 // no quorum, the handler runs anyway, and may see stale data.
 func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
-		if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+		if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
 			var zero Out
 			return zero, err
 		}

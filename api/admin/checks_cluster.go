@@ -12,6 +12,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -35,7 +36,7 @@ func compareClocks(localName string, peerTime, sent, received time.Time) client.
 
 // checkQuorum checks that this node can reach a majority of the cluster and catch up with it.
 func checkQuorum(ctx context.Context, s *access.Session) client.Finding {
-	err := s.Wait(ctx, images.Latest)
+	err := s.Wait(ctx, propose.Latest)
 	switch {
 	case errors.Is(err, images.ErrBehind):
 		return client.Warning("quorum", "the cluster has a quorum, but this node lags behind",

@@ -18,6 +18,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/units"
@@ -236,7 +237,7 @@ func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Sessio
 		return err
 	}
 
-	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+	if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
 		return err
 	}
 

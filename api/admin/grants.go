@@ -9,8 +9,8 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 )
 
 // grants lists and changes permissions, and turns access control on and off.
@@ -186,7 +186,7 @@ func disableAccess(ctx context.Context, s *access.Session, _ client.None) (clien
 // enableAccess turns access control back on. It fails if the registry has never had a user: in a new registry, access
 // control is turned on by adding the first user, who becomes an administrator.
 func (gs grants) enableAccess(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.None{}, err
 	}
 

@@ -12,7 +12,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/spelling"
 )
 
@@ -87,7 +87,7 @@ func (g groups) findAccounts(
 		return nil, invalid(errors.New("name at least one member"))
 	}
 
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -111,7 +112,7 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "report:team/**")
 		wantLists("prod")
-		f.Must(node.Images.Repositories.Collect(t.Context(), images.Internal("a test"), "", false, images.Step{}))
+		f.Must(node.Images.Repositories.Collect(t.Context(), propose.Internal("a test"), "", false, images.Step{}))
 
 		f.Want(report("edge"), 200, "")
 		wantLists("edge", "prod")

@@ -13,7 +13,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -51,7 +51,7 @@ func (v invites) create(ctx context.Context, s *access.Session, in client.Invite
 	}
 	requested = cmp.Or(requested, time.Hour)
 
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return client.Invite{}, err
 	}
@@ -142,7 +142,7 @@ func (v invites) revoke(ctx context.Context, s *access.Session, in client.NameRe
 
 // revokeMatching revokes the matching invites by marking them as used. It reports whether any of them was still valid.
 func (v invites) revokeMatching(ctx context.Context, s *access.Session, matches func(fsm.Invite) bool) (bool, error) {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return false, err
 	}
 

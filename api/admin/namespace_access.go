@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/pattern"
 )
 
@@ -38,7 +39,7 @@ func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace)
 		return "", nil
 	}
 
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return "", err
 	}

@@ -5,7 +5,7 @@ import (
 
 	"pier/api/access"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 )
 
 // openNotice is the first part of the errors and warnings about changing permissions while access control is off.
@@ -40,7 +40,7 @@ func (g accessGuard) enableCommand() (string, error) {
 func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *access.Session, in In) (Out, error) {
 		var zero Out
-		if err := s.Wait(ctx, images.Latest); err != nil {
+		if err := s.Wait(ctx, propose.Latest); err != nil {
 			return zero, err
 		}
 

@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/webhook"
 )
 
@@ -75,7 +76,7 @@ func (o ownerLimits) set(
 	}
 
 	// The limits are stored, so a failure to list their consequences doesn't fail the call.
-	if err := s.Wait(ctx, images.LatestOrStale); err == nil {
+	if err := s.Wait(ctx, propose.LatestOrStale); err == nil {
 		o.warn(s)
 	}
 	return describeOwnerLimits(limits), nil

@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -259,7 +260,7 @@ func (ps policies) removePolicy(ctx context.Context, s *access.Session, in clien
 func (ps policies) change(
 	ctx context.Context, s *access.Session, in client.Policy, remove bool,
 ) (client.PolicyEffect, error) {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.PolicyEffect{}, err
 	}
 
@@ -284,7 +285,7 @@ func (ps policies) runPolicies(
 	ctx context.Context, s *access.Session, in client.PolicyRunRequest,
 ) (client.PolicyRun, error) {
 	// This node may be a follower, and must not decide by outdated policies or in-use lists.
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.PolicyRun{}, err
 	}
 
@@ -304,7 +305,7 @@ func (ps policies) testPolicy(
 	}
 
 	ps.pulls.Gather(ctx)
-	if err := s.Wait(ctx, images.LatestOrStale); err != nil {
+	if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
 		return client.PolicyEffect{}, err
 	}
 

@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 	"pier/api/identity"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 )
 
 // providers serves the calls that manage and test identity providers (OpenID Connect and LDAP).
@@ -62,7 +62,7 @@ func (p providers) removeProvider(ctx context.Context, s *access.Session, in cli
 
 // listProviders returns the settings of all identity providers, without their secrets.
 func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]client.Provider, error) {
-	snapshot, err := s.Snapshot(ctx, images.LatestOrStale)
+	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (p providers) withStoredSecret(
 		return client.Provider{}, invalid(errors.New("--keep-secret needs --replace, and no new secret"))
 	}
 
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.Provider{}, err
 	}
 

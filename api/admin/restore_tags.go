@@ -8,7 +8,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -22,7 +22,7 @@ func (rs Repositories) restoreTags(
 	}
 
 	// An outdated state would wrongly report that recently deleted tags aren't in the trash.
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.RestoredTags{}, err
 	}
 

@@ -13,7 +13,7 @@ import (
 	"pier/api/client"
 	"pier/api/identity"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/pattern"
 )
 
@@ -34,7 +34,7 @@ func (t trustRules) routes() []route {
 }
 
 func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]client.TrustRule, error) {
-	snapshot, err := s.Snapshot(ctx, images.LatestOrStale)
+	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 		return client.None{}, invalid(err)
 	}
 
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return client.None{}, err
 	}

@@ -12,7 +12,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -92,7 +92,7 @@ func parseUser(in client.UserRequest) (fsm.Principal, error) {
 // before. adopt refuses to assign groups, since someone other than the intended person may have claimed the name. If
 // the existing user has not logged in through that provider, adopt returns fsm.ErrPrincipalExists.
 func (u users) adopt(ctx context.Context, s *access.Session, in client.UserRequest) error {
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (u users) adopt(ctx context.Context, s *access.Session, in client.UserReque
 // checkImport refuses to import users into a registry that has never had a user. The first user becomes the
 // administrator, and an import must not make that choice by accident.
 func (u users) checkImport(ctx context.Context, s *access.Session) error {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return err
 	}
 
@@ -143,7 +143,7 @@ func checkProviderUser(in client.UserRequest) error {
 
 // checkProvider returns an error unless the named identity provider exists.
 func (u users) checkProvider(ctx context.Context, s *access.Session, name string) error {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return err
 	}
 
@@ -171,7 +171,7 @@ func checkNames(names []string) error {
 func editPrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return err
 	}
 
@@ -187,7 +187,7 @@ func editPrincipal(
 func managePrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return err
 	}
 
@@ -347,7 +347,7 @@ func (u users) extend(p *fsm.Principal, ttl string) error {
 }
 
 func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRequest) (client.None, error) {
-	snapshot, err := s.Snapshot(ctx, images.Latest)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return client.None{}, err
 	}

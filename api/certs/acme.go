@@ -12,7 +12,7 @@ import (
 	"pier/api/certs/acme"
 	"pier/cluster"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/cafile"
 	"pier/internal/model"
 )
@@ -71,7 +71,7 @@ func systemRootsWith(caFile string) (*x509.CertPool, error) {
 // state.
 type ACMEStore struct {
 	State   *fsm.State
-	Log     images.Log
+	Log     propose.Log
 	Cluster *cluster.Cluster
 }
 

@@ -6,7 +6,7 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -15,7 +15,7 @@ import (
 
 // failingLevelCheck is a log whose CheckLevel returns err.
 type failingLevelCheck struct {
-	images.Log
+	propose.Log
 	err error
 }
 

@@ -8,7 +8,7 @@ import (
 	"pier/api/access"
 	"pier/api/request"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -36,7 +36,7 @@ func (h *uploads) mount(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	case errors.Is(err, access.ErrLogin):
 		// A permission has just been revoked. If the caller has only lost access to the source repository, Wait returns
 		// nil, and the client falls back to an upload.
-		return false, s.Wait(r.Context(), images.Latest)
+		return false, s.Wait(r.Context(), propose.Latest)
 	case errors.Is(err, fsm.ErrBlobUnknown):
 		return false, nil
 	case err != nil:

@@ -12,11 +12,12 @@ import (
 	"pier/api/access"
 	"pier/api/request"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/limits"
 )
 
 // currentLog reports that the local state is the latest.
-type currentLog struct{ images.Log }
+type currentLog struct{ propose.Log }
 
 func (currentLog) Current(context.Context) error { return nil }
 

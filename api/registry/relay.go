@@ -19,7 +19,7 @@ import (
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -131,7 +131,7 @@ func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access
 		commitRefused := errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut
 		if commitRefused && time.Since(start) < relayAccessTimeout {
 			// Check the caller against the new permissions, and repeat only the commit. The owner already has the body.
-			if err := s.Wait(ctx, images.Latest); err != nil {
+			if err := s.Wait(ctx, propose.Latest); err != nil {
 				return err
 			}
 			r = withoutBody(r)
@@ -185,7 +185,7 @@ func (h *base) isMember(ctx context.Context, s *access.Session, id model.NodeID)
 	}
 
 	// The node may have joined so recently that the local state doesn't show it yet.
-	if err := s.Wait(ctx, images.Latest); err != nil {
+	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return false
 	}
 

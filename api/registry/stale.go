@@ -6,15 +6,16 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/images"
+	"pier/images/propose"
 )
 
 // waitOrWarn waits until the local state is up to date. If the node can't reach a quorum, the request continues with
 // the state that the node has, and the response gets a Warning header.
 func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	freshness := images.LatestUnlessCutOff
+	freshness := propose.LatestUnlessCutOff
 	if rt.kind == kindCatalog {
 		// The catalog contains no tags and is never relayed to the leader, so even a lagging node serves it itself.
-		freshness = images.LatestOrStale
+		freshness = propose.LatestOrStale
 	}
 
 	if err := s.Wait(r.Context(), freshness); err != nil {

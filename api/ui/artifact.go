@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/oci"
 )
@@ -125,7 +126,7 @@ func (p fileDownloads) serve(w http.ResponseWriter, r *http.Request) error {
 
 // download sends the layer that the URL names. The caller must have checked that the visitor may pull from repo.
 func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *access.Session, repo oci.Repo) error {
-	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
+	if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 		return err
 	}
 

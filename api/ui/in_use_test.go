@@ -6,6 +6,7 @@ import (
 
 	"pier/api/client"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -34,7 +35,7 @@ func TestRemovingAnAccountWarnsAboutItsList(t *testing.T) {
 		f.User("alice")
 		f.User("bob")
 
-		_, _, err := n.Images.Repositories.ReportInUse(t.Context(), images.Internal("a test"), images.InUseReport{
+		_, _, err := n.Images.Repositories.ReportInUse(t.Context(), propose.Internal("a test"), images.InUseReport{
 			Name:      "alice",
 			Owner:     "alice",
 			Time:      time.Now(),

@@ -16,6 +16,7 @@ import (
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -83,7 +84,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo oci
 	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
 	if s.Stale == nil {
 		p.admin.Repositories.Pulls.Gather(r.Context())
-		if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
+		if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 			return nil, err
 		}
 	}

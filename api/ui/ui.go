@@ -18,6 +18,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/overview"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -213,7 +214,7 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, s
 	}
 	defer slot.Release()
 
-	if err := s.Wait(r.Context(), images.LatestOrStale); err != nil {
+	if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 		return html.Page{}, err
 	}
 

@@ -13,7 +13,7 @@ import (
 	"pier/internal/model"
 )
 
-// Log commits commands to the replicated log. It is implemented by images.Proposer.
+// Log commits commands to the replicated log. It is implemented by propose.Proposer.
 type Log interface {
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
 	// Current waits until the local state includes every change that was acknowledged before the call.

@@ -11,6 +11,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -32,7 +33,7 @@ const (
 // Stat looks up a blob in the mirrored repository, and then at the upstream. If only the upstream has the blob, CopyIn
 // is set in the result. Stat returns fsm.ErrBlobUnknown if neither has it, and a *remote.Error if the upstream fails.
 // A blob that a rule here or at the upstream withholds results in an *images.RequestError.
-func (r *Repository) Stat(ctx context.Context, caller images.Caller, d digest.Digest) (model.Blob, error) {
+func (r *Repository) Stat(ctx context.Context, caller propose.Caller, d digest.Digest) (model.Blob, error) {
 	b, err := r.m.cfg.Images.Blobs.Stat(ctx, caller, r.name, d)
 	if !images.IsUnknown(err) {
 		return b, err

@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -164,11 +164,11 @@ func (p *PendingUpdates) List(upstream string) ([]PendingUpdate, error) {
 // expected, which may be empty. That protects a caller who has reviewed an image from accepting a newer one.
 //
 // Accept fails with ErrNotWaiting if the tag has no pending update, with a *model.SettingError if the digest differs,
-// with a *remote.Error if the image can't be fetched, or with an error of images.GuardedLog.
+// with a *remote.Error if the image can't be fetched, or with an error of propose.GuardedLog.
 func (p *PendingUpdates) Accept(
-	ctx context.Context, caller images.Caller, repo oci.Repo, tag oci.Tag, expected digest.Digest,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, tag oci.Tag, expected digest.Digest,
 ) (PendingUpdate, error) {
-	if _, err := p.m.cfg.Images.Log.Wait(ctx, caller, images.Latest); err != nil {
+	if _, err := p.m.cfg.Images.Log.Wait(ctx, caller, propose.Latest); err != nil {
 		return PendingUpdate{}, err
 	}
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -35,7 +35,7 @@ func (all Upstreams) With(u Upstream) Upstreams {
 // CheckRename returns a *model.SettingError if renaming a repository would detach it from an upstream that its tags
 // still need. It returns an *images.RequestError if the caller may not end the delay of those tags. CheckRename reads
 // the local state.
-func (m *Mirror) CheckRename(caller images.Caller, name oci.Repo) error {
+func (m *Mirror) CheckRename(caller propose.Caller, name oci.Repo) error {
 	r := m.Repository(name)
 	if r == nil || !r.exists {
 		return nil
@@ -50,7 +50,7 @@ func (m *Mirror) CheckRename(caller images.Caller, name oci.Repo) error {
 // CheckRestoreElsewhere returns an *images.RequestError if a deleted repository must not get a new name, because the
 // allow list of its upstream excludes it, or because the caller may not end the delay of its tags. It reads the local
 // state.
-func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name oci.Repo) error {
+func (m *Mirror) CheckRestoreElsewhere(caller propose.Caller, name oci.Repo) error {
 	upstream, err := m.cfg.State.DeletedUpstream(name)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (m *Mirror) CheckRestoreElsewhere(caller images.Caller, name oci.Repo) erro
 
 // checkEndOfDelay lets only its administrators give a new name to a repository whose tags are delayed. The tags leave
 // together with the repository, so the next pull of the old name would take a moved tag for a new one.
-func (u Upstream) checkEndOfDelay(caller images.Caller, name oci.Repo) error {
+func (u Upstream) checkEndOfDelay(caller propose.Caller, name oci.Repo) error {
 	if u.Delay == 0 || caller.Permissions.MayAdmin(name) {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
-	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/internal/egress"
 	"pier/internal/oci"
 	"pier/test/kit/harness"
@@ -34,7 +34,7 @@ type site struct {
 
 const hubName = "hub.example"
 
-func admin() images.Caller { return images.Internal("test") }
+func admin() propose.Caller { return propose.Internal("test") }
 
 // start starts n nodes and an upstream. If change isn't nil, it adjusts the upstream's settings.
 func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {

@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/oci"
 )
@@ -31,7 +32,7 @@ type Found struct {
 // *remote.Error. An image that a rule here or at the upstream withholds results in an *images.RequestError. The other
 // errors are those of images.Manifests.Resolve, such as fsm.ErrManifestUnknown.
 func (r *Repository) Resolve(
-	ctx context.Context, caller images.Caller, ref images.Reference, fetch bool,
+	ctx context.Context, caller propose.Caller, ref images.Reference, fetch bool,
 ) (Found, error) {
 	rule, err := r.m.cfg.State.SignerRule(r.name)
 	if err != nil {
@@ -50,7 +51,7 @@ func (r *Repository) Resolve(
 }
 
 // find is Resolve without the signature check.
-func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.Reference, fetch bool) (Found, error) {
+func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images.Reference, fetch bool) (Found, error) {
 	local, err := r.m.cfg.Images.Manifests.Find(ctx, caller, ref)
 	if err != nil && !images.IsUnknown(err) {
 		return Found{}, err
@@ -99,7 +100,7 @@ func (r *Repository) find(ctx context.Context, caller images.Caller, ref images.
 
 // describeNew returns the result of a cache miss.
 func (r *Repository) describeNew(
-	ctx context.Context, caller images.Caller, tag oci.Tag, result resolution, fetch bool,
+	ctx context.Context, caller propose.Caller, tag oci.Tag, result resolution, fetch bool,
 ) (Found, error) {
 	if !result.Stored {
 		// The owner remembers the tag too, but it doesn't see the pull of a platform that is already cached.
@@ -129,7 +130,7 @@ func (r *Repository) countHit(found Found, fetch bool) Found {
 // fallBack returns the newest complete image in a tag's history, with cause as the warning. If no image is complete, it
 // returns the current one, since the client may already have the missing layers.
 func (r *Repository) fallBack(
-	ctx context.Context, caller images.Caller, tag oci.Tag, current images.Resolved, cause error, fetch bool,
+	ctx context.Context, caller propose.Caller, tag oci.Tag, current images.Resolved, cause error, fetch bool,
 ) (Found, error) {
 	r.upstream.stats.fallbacks.Add(1)
 

@@ -16,6 +16,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/egress"
 	"pier/internal/model"
@@ -28,7 +29,7 @@ const maxPrefetches = 4
 // Config holds the parts of a node that a Mirror uses. All fields except Dial and Helpers are required.
 type Config struct {
 	State  *fsm.State
-	Log    images.Log
+	Log    propose.Log
 	Images *images.Images
 	Blobs  *blobsync.Sync
 	Peers  blobsync.Peers
@@ -191,7 +192,7 @@ func (m *Mirror) Repository(name oci.Repo) *Repository {
 }
 
 // RepositoryFor is like Repository, for a client's read. It returns nil for a scan, which sees only what is stored.
-func (m *Mirror) RepositoryFor(caller images.Caller, name oci.Repo) *Repository {
+func (m *Mirror) RepositoryFor(caller propose.Caller, name oci.Repo) *Repository {
 	r := m.Repository(name)
 	if r == nil || caller.Scans(name) {
 		return nil
@@ -275,8 +276,8 @@ func (r *Repository) failure(reason string) *remote.Error {
 }
 
 // caller returns the identity under which the upstream's content is stored.
-func (c *client) caller() images.Caller {
-	return images.Internal("upstream " + c.Name)
+func (c *client) caller() propose.Caller {
+	return propose.Internal("upstream " + c.Name)
 }
 
 // enter commits a command that adds the upstream's content to the repository.

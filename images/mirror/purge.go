@@ -11,8 +11,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -134,12 +134,12 @@ func (r *Repository) checkPurgedPart(d digest.Digest) error {
 
 // Purge calls remove to purge an image, and reports whether the repository has an upstream. If it has, Purge first
 // blocks the image, so that a concurrent pull can't bring it back. Purge returns the errors of remove and of
-// images.GuardedLog.
+// propose.GuardedLog.
 func (m *Mirror) Purge(
-	ctx context.Context, caller images.Caller, name oci.Repo, d digest.Digest, remove func() error,
+	ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func() error,
 ) (blocked bool, err error) {
 	log := m.cfg.Images.Log
-	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
+	if _, err := log.Wait(ctx, caller, propose.Latest); err != nil {
 		return false, err
 	}
 
@@ -206,9 +206,9 @@ func (m *Mirror) partsOf(name oci.Repo, image digest.Digest) []digest.Digest {
 }
 
 // Unblock lets Pier fetch a purged image from its upstream again, and returns the image. The digest may be shortened.
-// Unblock returns ErrNotPurged unless exactly one purged image matches, and the errors of images.GuardedLog.
+// Unblock returns ErrNotPurged unless exactly one purged image matches, and the errors of propose.GuardedLog.
 func (m *Mirror) Unblock(
-	ctx context.Context, caller images.Caller, name oci.Repo, shortDigest string,
+	ctx context.Context, caller propose.Caller, name oci.Repo, shortDigest string,
 ) (PurgedImage, error) {
 	purged, err := m.purgedImages(purgeDocument(name, ""))
 	if err != nil {

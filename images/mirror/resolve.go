@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/oci"
 )
@@ -108,7 +109,7 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 
 // resolveAsOwner resolves a request on this node, by querying the upstream.
 func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest) resolution {
-	if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), images.LatestOrStale); err != nil {
+	if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), propose.LatestOrStale); err != nil {
 		return r.newResolution(remote.Manifest{}, err)
 	}
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -19,8 +19,8 @@ import (
 const maxUpstreams = 100
 
 // latest waits until this node's state is up to date, and returns the upstream with the given name, or ErrUnknown.
-func (m *Mirror) latest(ctx context.Context, caller images.Caller, name string) (Upstream, error) {
-	if _, err := m.cfg.Images.Log.Wait(ctx, caller, images.Latest); err != nil {
+func (m *Mirror) latest(ctx context.Context, caller propose.Caller, name string) (Upstream, error) {
+	if _, err := m.cfg.Images.Log.Wait(ctx, caller, propose.Latest); err != nil {
 		return Upstream{}, err
 	}
 	if u, ok := m.Upstreams().Named(name); ok {
@@ -83,7 +83,7 @@ func (m *Mirror) locate(ctx context.Context, u Upstream) {
 		return
 	}
 
-	if err := m.Put(ctx, images.Internal("upstream "+u.Name), located); err != nil {
+	if err := m.Put(ctx, propose.Internal("upstream "+u.Name), located); err != nil {
 		m.cfg.Logger.Warn("can't store the network of an upstream", "upstream", u.Name, "err", err)
 	}
 }
@@ -138,10 +138,10 @@ func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 // Put stores an upstream that Complete has returned. If its Generation is 0, Put adds the upstream, and fails with
 // fsm.ErrDocumentExists if the name is taken. Otherwise Put replaces the stored version of the settings that Generation
 // identifies, and fails with fsm.ErrDocumentChanged after a concurrent change. Put also returns the errors of Check and
-// of images.GuardedLog.
-func (m *Mirror) Put(ctx context.Context, caller images.Caller, u Upstream) error {
+// of propose.GuardedLog.
+func (m *Mirror) Put(ctx context.Context, caller propose.Caller, u Upstream) error {
 	log := m.cfg.Images.Log
-	if _, err := log.Wait(ctx, caller, images.Latest); err != nil {
+	if _, err := log.Wait(ctx, caller, propose.Latest); err != nil {
 		return err
 	}
 
@@ -259,8 +259,8 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]oci.R
 
 // Remove removes an upstream, which turns its mirrored repositories into ordinary ones. Unless force is set, it fails
 // with a *model.SettingError if a tag lacks layers or the scheduled sync is incomplete. It also returns ErrUnknown and
-// the errors of images.GuardedLog.
-func (m *Mirror) Remove(ctx context.Context, caller images.Caller, name string, force bool) error {
+// the errors of propose.GuardedLog.
+func (m *Mirror) Remove(ctx context.Context, caller propose.Caller, name string, force bool) error {
 	u, err := m.latest(ctx, caller, name)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -120,8 +120,8 @@ func (r syncRecord) put(upstream string) fsm.PutDocument {
 
 // Request asks the leader to sync an upstream now, and returns without waiting. Status.Sync.Due stays true until that
 // run has finished. Request fails with ErrUnknown, with a *model.SettingError if the upstream has no scheduled sync, or
-// with an error of images.GuardedLog.
-func (s *Syncer) Request(ctx context.Context, caller images.Caller, name string) error {
+// with an error of propose.GuardedLog.
+func (s *Syncer) Request(ctx context.Context, caller propose.Caller, name string) error {
 	for {
 		u, err := s.m.latest(ctx, caller, name)
 		if err != nil {

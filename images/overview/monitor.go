@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -63,7 +62,7 @@ func (o *Overview) countIfScanned(ctx context.Context) (Tally, error) {
 		names = append(names, name)
 	}
 
-	view, err := o.view(ctx, names, images.AllPermissions{}.MayPush)
+	view, err := o.view(ctx, names, func(oci.Repo) bool { return true })
 	if err != nil {
 		return Tally{}, err
 	}

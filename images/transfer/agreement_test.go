@@ -10,9 +10,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/images"
 	"pier/images/inspect"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/images/transfer"
 	"pier/internal/egress"
 	"pier/test/kit/cosign"
@@ -81,7 +81,7 @@ func (m *migration) run(tags string, failures ...string) {
 
 // sync adds the registry as an upstream for one sync run. Removing it again keeps later pulls from filling any gaps.
 func (m *migration) sync(tags string) (transfer.Result, error) {
-	ctx, node, caller := m.T.Context(), m.Nodes[0].Mirror(), images.Internal("test")
+	ctx, node, caller := m.T.Context(), m.Nodes[0].Mirror(), propose.Internal("test")
 
 	u := mirror.NewUpstream(m.url)
 	u.As = ""

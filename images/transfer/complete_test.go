@@ -10,8 +10,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/images/transfer"
 	"pier/internal/egress"
 	"pier/internal/model"
@@ -188,7 +188,7 @@ func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 		u := mirror.NewUpstream(m.url)
 		u.As = "factory"
 		u.Network = egress.Loopback
-		s.Must(s.Nodes[0].Mirror().Put(t.Context(), images.Internal("test"), u))
+		s.Must(s.Nodes[0].Mirror().Put(t.Context(), propose.Internal("test"), u))
 		s.Eventually("the index is cached", func() bool {
 			_, _, err := s.Nodes[0].Want(200, "GET", "/v2/factory/app/manifests/1", nil)
 			return err == nil

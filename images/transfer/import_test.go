@@ -17,7 +17,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/images/transfer"
 	"pier/internal/oci"
 )
@@ -186,7 +186,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
 			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
 		}))
-		_, err := x.Images().Gate.Enter(t.Context(), images.Internal("test"), fsm.CopyManifest{
+		_, err := x.Images().Gate.Enter(t.Context(), propose.Internal("test"), fsm.CopyManifest{
 			Upstream: "hub", Put: fsm.PutManifest{
 				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []oci.Tag{"1"},
 			},

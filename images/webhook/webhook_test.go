@@ -23,7 +23,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -345,7 +345,7 @@ func flood(c *harness.Cluster, repo string) {
 		tags = append(tags, oci.Tag(fmt.Sprint(i)))
 	}
 	for i := range fsm.MaxEvents / len(tags) {
-		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), images.Internal("test"), fsm.RestoreManifest{
+		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), propose.Internal("test"), fsm.RestoreManifest{
 			Repo: oci.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
 		})
 		c.Must(err)

@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/egress"
 	"pier/internal/model"
 	"pier/internal/pattern"
@@ -29,15 +30,15 @@ var ErrUnknown = errors.New("no such webhook; `pier webhook ls` lists them")
 // Config holds the dependencies of Webhooks. All fields except Dial are required.
 type Config struct {
 	State   *fsm.State
-	Log     images.Log
-	Guarded *images.GuardedLog
+	Log     propose.Log
+	Guarded *propose.GuardedLog
 	Dial    egress.DialFunc // connects to receivers; nil uses the machine's network
 	Version string          // Pier's version, which is sent in the User-Agent header
 	Logger  *slog.Logger
 }
 
 // Webhooks lists and changes the webhooks of a cluster. It is safe for concurrent use. Changes wait for the latest
-// state, and can return the errors of images.GuardedLog.
+// state, and can return the errors of propose.GuardedLog.
 type Webhooks struct {
 	// Sender delivers the events.
 	Sender *Sender
@@ -75,15 +76,15 @@ func list(state *fsm.State) ([]Webhook, error) {
 }
 
 // latest brings the local state up to date, and then lists the webhooks.
-func (ws *Webhooks) latest(ctx context.Context, caller images.Caller) ([]Webhook, error) {
-	if _, err := ws.cfg.Guarded.Wait(ctx, caller, images.Latest); err != nil {
+func (ws *Webhooks) latest(ctx context.Context, caller propose.Caller) ([]Webhook, error) {
+	if _, err := ws.cfg.Guarded.Wait(ctx, caller, propose.Latest); err != nil {
 		return nil, err
 	}
 	return list(ws.cfg.State)
 }
 
 // Get returns the named webhook from the latest state. It returns ErrUnknown if the webhook doesn't exist.
-func (ws *Webhooks) Get(ctx context.Context, caller images.Caller, name string) (Webhook, error) {
+func (ws *Webhooks) Get(ctx context.Context, caller propose.Caller, name string) (Webhook, error) {
 	hooks, err := ws.latest(ctx, caller)
 	if err != nil {
 		return Webhook{}, err
@@ -117,9 +118,9 @@ func (ws *Webhooks) check(ctx context.Context, hook Webhook) error {
 }
 
 // Add stores a new webhook, which receives only future events. A namespace's webhook counts toward the limit of team;
-// see images.GuardedLog.AddForTeam. Add returns a *model.SettingError for invalid settings, and fsm.ErrDocumentExists
+// see propose.GuardedLog.AddForTeam. Add returns a *model.SettingError for invalid settings, and fsm.ErrDocumentExists
 // if the name is taken.
-func (ws *Webhooks) Add(ctx context.Context, caller images.Caller, team pattern.Namespace, hook Webhook) error {
+func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern.Namespace, hook Webhook) error {
 	existing, err := ws.latest(ctx, caller)
 	if err != nil {
 		return err
@@ -136,7 +137,7 @@ func (ws *Webhooks) Add(ctx context.Context, caller images.Caller, team pattern.
 	}
 
 	if hook.Namespace != "" {
-		return ws.cfg.Guarded.AddForTeam(ctx, caller, ws.cfg.State, team, hook.document(), namespaceOf)
+		return images.AddForTeam(ctx, ws.cfg.Guarded, caller, ws.cfg.State, team, hook.document(), namespaceOf)
 	}
 
 	belongsToTeam := func(other Webhook) bool { return other.Namespace != "" }
@@ -150,7 +151,7 @@ func (ws *Webhooks) Add(ctx context.Context, caller images.Caller, team pattern.
 
 // Update stores the changed settings of a webhook that Get has returned. The webhook keeps its position. Update returns
 // a *model.SettingError for invalid settings, and fsm.ErrDocumentChanged if the webhook was changed since it was read.
-func (ws *Webhooks) Update(ctx context.Context, caller images.Caller, hook Webhook) error {
+func (ws *Webhooks) Update(ctx context.Context, caller propose.Caller, hook Webhook) error {
 	if err := ws.check(ctx, hook); err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func (ws *Webhooks) Update(ctx context.Context, caller images.Caller, hook Webho
 
 // Replay rewinds a webhook, so that the events after the given sequence number are sent again. It never moves the
 // webhook forward past undelivered events. The errors are those of Update.
-func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, hook Webhook, after uint64) error {
+func (ws *Webhooks) Replay(ctx context.Context, caller propose.Caller, hook Webhook, after uint64) error {
 	saved, _, err := readPositions(ws.cfg.State)
 	if err != nil {
 		return err
@@ -173,7 +174,7 @@ func (ws *Webhooks) Replay(ctx context.Context, caller images.Caller, hook Webho
 
 // Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
 // Pause returns fsm.ErrDocumentChanged if a namespace's webhook was changed since it was read.
-func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, hook Webhook, pause bool) error {
+func (ws *Webhooks) Pause(ctx context.Context, caller propose.Caller, hook Webhook, pause bool) error {
 	if hook.Paused == pause && !hook.PausedByRestore {
 		return nil
 	}
@@ -195,7 +196,7 @@ func (ws *Webhooks) Pause(ctx context.Context, caller images.Caller, hook Webhoo
 
 // Remove deletes a webhook. It returns ErrUnknown or fsm.ErrDocumentChanged if the webhook was removed or changed since
 // it was read.
-func (ws *Webhooks) Remove(ctx context.Context, caller images.Caller, hook Webhook) error {
+func (ws *Webhooks) Remove(ctx context.Context, caller propose.Caller, hook Webhook) error {
 	cmd := fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: hook.Name, Expected: hook.Generation}
 
 	_, err := ws.cfg.Guarded.Propose(ctx, caller, cmd)

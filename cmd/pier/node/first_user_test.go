@@ -10,14 +10,14 @@ import (
 	"pier/api/access"
 	"pier/cmd/pier/config"
 	"pier/fsm"
-	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 )
 
 // failingLog is a log that refuses some commands before it accepts one.
 type failingLog struct {
-	images.Log
+	propose.Log
 	refusals []error
 }
 
@@ -118,7 +118,7 @@ func newFirstUser(t *testing.T, n *Node) access.FirstUser {
 
 // stoppingLog is the log of a node that stops before a command is answered.
 type stoppingLog struct {
-	images.Log
+	propose.Log
 	end func()
 }
 

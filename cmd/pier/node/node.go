@@ -24,6 +24,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/internal/boltfile"
 	"pier/internal/disk"
 	"pier/internal/limits"
@@ -389,7 +390,7 @@ func (n *Node) Cluster() *cluster.Cluster { return n.parts.cluster }
 func (n *Node) State() *fsm.Machine { return n.parts.state }
 
 // Log returns the log through which the node proposes commands. It checks no permissions.
-func (n *Node) Log() images.Log { return n.parts.proposer }
+func (n *Node) Log() propose.Log { return n.parts.proposer }
 
 // Disk returns the disk that holds the data directory. It is meant for tests.
 func (n *Node) Disk() *disk.Disk { return n.parts.disks.data.disk }

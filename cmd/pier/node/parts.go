@@ -29,6 +29,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/overview"
+	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/disk"
 )
@@ -43,7 +44,7 @@ type parts struct {
 	records  records.Records
 	blobs    *blobsync.Sync
 	audit    *audit.Log
-	proposer *images.Proposer
+	proposer *propose.Proposer
 	images   *images.Images
 	mirror   *mirror.Mirror
 	hooks    *webhook.Webhooks

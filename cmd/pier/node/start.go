@@ -25,6 +25,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/overview"
+	"pier/images/propose"
 	"pier/images/remote"
 	"pier/images/webhook"
 )
@@ -38,13 +39,13 @@ func (p *parts) open(n *Node) error {
 
 	// The cluster depends on the proposer, blob replication and the peer handlers, which in turn depend on the cluster.
 	// The cluster doesn't use them until it runs, so it gets placeholders here that are filled in below.
-	p.proposer = &images.Proposer{State: p.state.State}
+	p.proposer = &propose.Proposer{State: p.state.State}
 	replicas := new(struct{ *blobsync.Sync })
 	peerMux := http.NewServeMux()
 
 	p.records = records.Records{
 		State:           p.state.State,
-		Log:             images.AuditedLog{Log: p.proposer},
+		Log:             propose.AuditedLog{Log: p.proposer},
 		Level:           cmp.Or(p.opts.Level, fsm.Level),
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"pier/images"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/internal/egress"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -30,7 +30,7 @@ func TestFullDiskEvictsCopies(t *testing.T) {
 		defer func() { _ = server.Close() }()
 		u := mirror.NewUpstream("http://" + listener.Addr().String())
 		u.As, u.Network = "hub", egress.Loopback
-		c.Must(x.Mirror().Put(t.Context(), images.Internal("test"), u))
+		c.Must(x.Mirror().Put(t.Context(), propose.Internal("test"), u))
 		pushed := harness.NewImage("team/app", "1", 8<<20)
 		c.Must(x.Push(pushed))
 

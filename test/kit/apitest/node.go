@@ -25,6 +25,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/overview"
+	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/egress"
 	"pier/internal/model"
@@ -56,7 +57,7 @@ type Node struct {
 
 	fixture        *Fixture
 	blobs          *blobsync.Sync
-	log            images.Log
+	log            propose.Log
 	handlers       atomic.Pointer[handlers]
 	peerServer     *http.Server
 	stopBlobs      func()
@@ -192,7 +193,7 @@ func runInBackground(jobs ...func(context.Context) error) (stop func()) {
 }
 
 // UseLog rebuilds the node's API so that it proposes commands to the given log, which is usually a wrapper of n.Log.
-func (n *Node) UseLog(log images.Log) {
+func (n *Node) UseLog(log propose.Log) {
 	n.log = log
 	n.Renew()
 }

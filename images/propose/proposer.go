@@ -1,4 +1,4 @@
-package images
+package propose
 
 import (
 	"cmp"
@@ -200,7 +200,7 @@ func readError(err error) error {
 		const reason = "this node can't write to its disk; use another node, and run `pier doctor` to see the cause"
 		return &model.UnavailableError{Reason: reason, Err: err}
 	case errors.Is(err, cluster.ErrBehind):
-		return &model.UnavailableError{Reason: ErrBehind.Error() + "; try again, or use another node", Err: err}
+		return &model.UnavailableError{Reason: cluster.ErrBehind.Error() + "; try again, or use another node", Err: err}
 	case errors.Is(err, cluster.ErrNoQuorum):
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}

@@ -1,4 +1,4 @@
-package images
+package propose
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/cluster"
 	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -18,9 +19,9 @@ const (
 	// quorumTimeout limits each attempt to confirm with a quorum that the local state is up to date.
 	quorumTimeout = 5 * time.Second
 
-	// catchUpTimeout limits how long a node that can reach a majority waits for its own slow disk to catch up.
+	// CatchUpTimeout limits how long a node that can reach a majority waits for its own slow disk to catch up.
 	// catchUpInterval is the delay between attempts.
-	catchUpTimeout  = 30 * time.Second
+	CatchUpTimeout  = 30 * time.Second
 	catchUpInterval = 100 * time.Millisecond
 
 	// retryTimeout limits how long a proposal is retried while permissions keep changing.
@@ -35,7 +36,8 @@ type Log interface {
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
 
 	// Current waits until the local state includes every change that was acknowledged before the call, or else returns
-	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches ErrBehind.
+	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches
+	// cluster.ErrBehind.
 	Current(ctx context.Context) error
 
 	// CheckLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use commands of the given
@@ -76,8 +78,23 @@ type GuardedLog struct {
 	caughtUp atomic.Bool // whether the local state has been up to date at least once since the node started
 }
 
-// NewGuardedLog returns a GuardedLog for log.
-func NewGuardedLog(log Log) *GuardedLog { return &GuardedLog{log: log} }
+// ContentFunc is like GuardedLog.ProposeIf, but also accepts the commands that add content to a repository.
+type ContentFunc func(ctx context.Context, caller Caller, cmd fsm.Command, check func() error) (fsm.Result, error)
+
+// NewGuardedLog returns a GuardedLog for log, and the only function that can add content through it. Only images.Gate
+// may get that function, so that no caller can skip the Gate's rules.
+func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
+	guarded := &GuardedLog{log: log}
+	return guarded, guarded.proposeChecked
+}
+
+// CheckLevel calls Log.CheckLevel.
+func (g *GuardedLog) CheckLevel(ctx context.Context, level int) error {
+	return g.log.CheckLevel(ctx, level)
+}
+
+// Leaderless calls Log.Leaderless.
+func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
 
 // Wait blocks until the local state is as up to date as freshness requires, and then authorizes the caller again. If it
 // falls back to a state that may be outdated, it returns the reason in stale, and err is nil.
@@ -91,7 +108,7 @@ func (g *GuardedLog) Wait(ctx context.Context, caller Caller, freshness Freshnes
 
 	// Waiting for a slow disk is worthwhile only if the read must be current and can't be forwarded to the leader.
 	acceptsLag := freshness == LatestOrStale || freshness == SinceStart
-	shouldRetry := func(behind *BehindError) bool { return !acceptsLag && behind.Leader == "" }
+	shouldRetry := func(behind *cluster.BehindError) bool { return !acceptsLag && behind.Leader == "" }
 
 	if err := g.catchUp(ctx, shouldRetry); err != nil {
 		if g.allowsStaleRead(freshness, err) {
@@ -110,17 +127,17 @@ func (g *GuardedLog) allowsStaleRead(freshness Freshness, err error) bool {
 		return false
 	}
 
-	if freshness == LatestUnlessCutOff && errors.Is(err, ErrBehind) {
+	if freshness == LatestUnlessCutOff && errors.Is(err, cluster.ErrBehind) {
 		// A leader whose disk rejects writes can neither catch up nor forward the read.
 		return disk.IsRefused(err) && g.log.Leading()
 	}
 	return true
 }
 
-// waitLatest is like Wait with Latest, for use before a change. It waits for a slow disk even if there is a leader,
+// WaitLatest is like Wait with Latest, for use before a change. It waits for a slow disk even if there is a leader,
 // because a change, unlike a pull, isn't handed over to the leader when this node lags.
-func (g *GuardedLog) waitLatest(ctx context.Context, caller Caller) error {
-	shouldRetry := func(behind *BehindError) bool {
+func (g *GuardedLog) WaitLatest(ctx context.Context, caller Caller) error {
+	shouldRetry := func(behind *cluster.BehindError) bool {
 		return behind.Leader == "" || !errors.Is(behind, disk.ErrHangs)
 	}
 	if err := g.catchUp(ctx, shouldRetry); err != nil {
@@ -132,20 +149,20 @@ func (g *GuardedLog) waitLatest(ctx context.Context, caller Caller) error {
 }
 
 // catchUp brings the local state up to date. If this node can reach a majority but lags behind, catchUp keeps trying
-// for up to catchUpTimeout, as long as shouldRetry returns true.
-func (g *GuardedLog) catchUp(ctx context.Context, shouldRetry func(*BehindError) bool) error {
+// for up to CatchUpTimeout, as long as shouldRetry returns true.
+func (g *GuardedLog) catchUp(ctx context.Context, shouldRetry func(*cluster.BehindError) bool) error {
 	start := time.Now()
 
 	for {
-		err := g.current(ctx)
-		behind, isBehind := errors.AsType[*BehindError](err)
+		err := g.Current(ctx)
+		behind, isBehind := errors.AsType[*cluster.BehindError](err)
 		if !isBehind {
 			return err
 		}
 
 		// A disk that rejects writes won't catch up, so the only thing worth waiting for is the election of a leader.
 		isFutile := disk.IsRefused(err) && (behind.Leader != "" || g.log.Leading())
-		if isFutile || !shouldRetry(behind) || time.Since(start) >= catchUpTimeout {
+		if isFutile || !shouldRetry(behind) || time.Since(start) >= CatchUpTimeout {
 			return err
 		}
 
@@ -155,8 +172,8 @@ func (g *GuardedLog) catchUp(ctx context.Context, shouldRetry func(*BehindError)
 	}
 }
 
-// current calls Log.Current, and gives up with model.ErrUnavailable after quorumTimeout.
-func (g *GuardedLog) current(ctx context.Context) error {
+// Current calls Log.Current, and gives up with model.ErrUnavailable after quorumTimeout.
+func (g *GuardedLog) Current(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 
@@ -189,10 +206,21 @@ func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command
 func (g *GuardedLog) ProposeIf(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
-	if addsContent(cmd) {
+	if AddsContent(cmd) {
 		return nil, fmt.Errorf("the command %T must be proposed with Gate.Enter", cmd)
 	}
 	return g.proposeChecked(ctx, caller, cmd, check)
+}
+
+// AddsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
+func AddsContent(cmd fsm.Command) bool {
+	switch cmd.(type) {
+	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
+		fsm.Attach, fsm.LinkAttachmentBlob,
+		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
+		return true
+	}
+	return false
 }
 
 // proposeChecked implements Propose, and calls check before each attempt.
@@ -217,30 +245,10 @@ func (g *GuardedLog) proposeChecked(
 			return result, err
 		}
 
-		if err := g.waitLatest(ctx, caller); err != nil {
+		if err := g.WaitLatest(ctx, caller); err != nil {
 			return nil, err
 		}
 	}
-}
-
-// lookUp runs a query against the local state. If the query finds nothing, the item may have just been pushed through
-// another node, so lookUp waits for the latest state and runs the query again. Without a quorum, that wait fails with
-// model.ErrUnavailable.
-func lookUp[T any](ctx context.Context, log *GuardedLog, caller Caller, query func() (T, error)) (T, error) {
-	if _, err := log.Wait(ctx, caller, SinceStart); err != nil {
-		var zero T
-		return zero, err
-	}
-
-	found, err := query()
-	if !IsUnknown(err) {
-		return found, err
-	}
-
-	if _, err := log.Wait(ctx, caller, Latest); err != nil {
-		return found, err
-	}
-	return query()
 }
 
 // CheckPatterns returns the error of model.NeedsUpgrade if a member still runs version 0.1.0 and would misread one of

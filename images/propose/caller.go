@@ -1,4 +1,4 @@
-package images
+package propose
 
 import (
 	"context"
@@ -37,14 +37,14 @@ func (c Caller) Scans(repo oci.Repo) bool {
 	return c.Scanning || c.Permissions.ReadsOnlyToScan(repo)
 }
 
-// isScanner reports whether the caller may attach the results of scans to a repository, but push nothing else.
-func (c Caller) isScanner(repo oci.Repo) bool {
+// IsScanner reports whether the caller may attach the results of scans to a repository, but push nothing else.
+func (c Caller) IsScanner(repo oci.Repo) bool {
 	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
 }
 
-// mayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
+// MayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
 // images are often scanned before they are signed.
-func (c Caller) mayReadUnsigned(repo oci.Repo) bool {
+func (c Caller) MayReadUnsigned(repo oci.Repo) bool {
 	return c.Permissions.MayPush(repo) || (c.Scans(repo) && c.Permissions.MayScan(repo))
 }
 
@@ -79,16 +79,16 @@ type Request interface {
 // Internal returns a Caller with all permissions, for work that Pier does on its own. The name should contain a space,
 // so that it can't be mistaken for a user name.
 func Internal(name string) Caller {
-	return Caller{Name: name, Source: name, Permissions: AllPermissions{}}
+	return Caller{Name: name, Source: name, Permissions: allPermissions{}}
 }
 
-type AllPermissions struct{}
+type allPermissions struct{}
 
-func (AllPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
-func (AllPermissions) Recheck() error           { return nil }
-func (AllPermissions) MayPush(oci.Repo) bool    { return true }
-func (AllPermissions) MayScan(oci.Repo) bool    { return true }
-func (AllPermissions) MayAdmin(oci.Repo) bool   { return true }
+func (allPermissions) Version() (uint64, error) { return fsm.AnyAccess, nil }
+func (allPermissions) Recheck() error           { return nil }
+func (allPermissions) MayPush(oci.Repo) bool    { return true }
+func (allPermissions) MayScan(oci.Repo) bool    { return true }
+func (allPermissions) MayAdmin(oci.Repo) bool   { return true }
 
-func (AllPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
-func (AllPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }
+func (allPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
+func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }

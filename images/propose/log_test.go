@@ -1,4 +1,4 @@
-package images_test
+package propose_test
 
 import (
 	"context"
@@ -6,7 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"pier/images"
+	"pier/cluster"
+	"pier/images/propose"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
@@ -14,7 +15,7 @@ import (
 
 // lateLog fails to become current until a time.
 type lateLog struct {
-	images.Log
+	propose.Log
 	leading bool
 	err     error
 	until   time.Time
@@ -31,7 +32,7 @@ func (l lateLog) Current(context.Context) error {
 
 // A tag is answered from old state only if no node can be asked for a newer one.
 func TestFreshnessOfTags(t *testing.T) {
-	behind := func(leader model.NodeID, err error) error { return &images.BehindError{Leader: leader, Err: err} }
+	behind := func(leader model.NodeID, err error) error { return &cluster.BehindError{Leader: leader, Err: err} }
 	slow := context.DeadlineExceeded
 	for name, c := range map[string]struct {
 		leading       bool
@@ -47,9 +48,9 @@ func TestFreshnessOfTags(t *testing.T) {
 		"a full leader":             {true, behind("", disk.ErrNoSpace), time.Hour, true, false},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
-			log := images.NewGuardedLog(lateLog{leading: c.leading, err: c.err, until: time.Now().Add(c.lasts)})
-			stale, err := log.Wait(t.Context(), images.Internal("test"), images.LatestUnlessCutOff)
-			if (stale != nil) != c.stale || errors.Is(err, images.ErrBehind) != c.behind {
+			log, _ := propose.NewGuardedLog(lateLog{leading: c.leading, err: c.err, until: time.Now().Add(c.lasts)})
+			stale, err := log.Wait(t.Context(), propose.Internal("test"), propose.LatestUnlessCutOff)
+			if (stale != nil) != c.stale || errors.Is(err, cluster.ErrBehind) != c.behind {
 				t.Errorf("stale: %v, error: %v", stale, err)
 			}
 		})
