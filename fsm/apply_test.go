@@ -77,6 +77,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	s.commitQueued.Store(true)
+
 	manifest := image("a", []digest.Digest{blobDigest(0)}, "", "1")
 	commands := []Command{
 		LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1}, manifest, manifest, SetSetting{Key: "k", Value: "v"},
@@ -85,6 +86,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 		commands = append(commands, manifest)
 	}
 	log := entries(t, commands...)
+
 	for _, step := range []struct {
 		what  string
 		upTo  int // in log
@@ -101,6 +103,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 		} else {
 			s.ApplyBatch(log[:step.upTo]) // it skips what it has
 		}
+
 		if at := s.AppliedIndex(); at != step.wants {
 			t.Errorf("after %s, entry %d is the last that can be read, not %d", step.what, at, step.wants)
 		}
@@ -111,6 +114,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 // memory.
 func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 	t.Parallel()
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	var deletions []Command
 	for i := range 20 {
@@ -126,6 +130,7 @@ func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 		must(t, s, put)
 		deletions = append(deletions, DeleteManifest{Repo: "a", Digest: put.Digest})
 	}
+
 	transactions := func() (id int) {
 		_ = s.db.View(func(tx *bolt.Tx) error {
 			id = tx.ID()
@@ -133,11 +138,13 @@ func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 		})
 		return id
 	}
+
 	before := transactions()
 	log := entries(t, deletions...)
 	for i := range log {
 		log[i].Index += s.AppliedIndex()
 	}
+
 	s.ApplyBatch(log)
 	if n := transactions() - before; n < 3 { // the large ones alone need one, and so do those with many references
 		t.Errorf("20 deletions took %d transactions", n)
@@ -156,15 +163,18 @@ func TestNothingIsAppliedAfterAFailedCommit(t *testing.T) {
 	}
 	configure(s)
 	s.commitQueued.Store(true)
+
 	var puts []Command
 	for i := range maxEntries + 1 {
 		body := fmt.Appendf(nil, `{"n":%d}`, i)
 		puts = append(puts, PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body})
 	}
+
 	s.db.MaxSize = 1 // the file can't grow
 	s.ApplyBatch(entries(t, puts...))
 	s.db.MaxSize = 0
 	_ = s.Close()
+
 	s = open(t, path)
 	if c, err := s.Counts(); err != nil || s.AppliedIndex() != 1 {
 		t.Errorf("the state is at entry %d with %d manifests, %v", s.AppliedIndex(), c.Manifests, err)

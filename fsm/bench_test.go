@@ -24,6 +24,7 @@ func million(b *testing.B) string {
 	s := open(b, path)
 	configure(s)
 	s.db.NoSync = true
+
 	index := uint64(1)
 	for r := range 1000 {
 		repo := oci.Repo(fmt.Sprintf("team/repo-%04d", r))
@@ -36,6 +37,7 @@ func million(b *testing.B) string {
 			subject := digest.FromString(fmt.Sprint(r, m))
 			commands = append(commands, image(repo, []digest.Digest{blobDigest(r)}, subject, tags...))
 		}
+
 		var logs []*raft.Log
 		for _, c := range commands {
 			index++
@@ -47,12 +49,14 @@ func million(b *testing.B) string {
 		}
 		s.ApplyBatch(logs)
 	}
+
 	if err := s.WaitApplied(b.Context(), index); err != nil { // the last batches may not be committed yet
 		b.Fatal(err)
 	}
 	if c, err := s.Counts(); err != nil || c.Tags != 1e6 {
 		b.Fatal(c, err)
 	}
+
 	if err := errors.Join(s.db.Sync(), s.Close()); err != nil {
 		b.Fatal(err)
 	}
@@ -63,6 +67,7 @@ func million(b *testing.B) string {
 // start in 5 s, 100 MB of heap.
 func BenchmarkMillionTags(b *testing.B) {
 	path := million(b)
+
 	b.Run("open", func(b *testing.B) {
 		for b.Loop() {
 			s, err := Open(Config{Path: path})
@@ -74,6 +79,7 @@ func BenchmarkMillionTags(b *testing.B) {
 			}
 		}
 	})
+
 	before := heap()
 	s := open(b, path)
 	b.Run("tags", func(b *testing.B) {
@@ -83,12 +89,14 @@ func BenchmarkMillionTags(b *testing.B) {
 		})
 		b.ReportMetric(max(heap()-before, 0)/1e6, "MB-heap")
 	})
+
 	b.Run("catalog", func(b *testing.B) {
 		pages(b, func(repo, _ string) (int, error) {
 			got, _, err := s.Repositories("", repo, 100)
 			return len(got), err
 		})
 	})
+
 	b.Run("retention", func(b *testing.B) { // what a policy for all repositories costs each hour
 		for b.Loop() {
 			retain(b, s)
@@ -99,6 +107,7 @@ func BenchmarkMillionTags(b *testing.B) {
 			b.Fatal(err)
 		}
 	})
+
 	b.Run("delete-and-restore", func(b *testing.B) { // a repository with a thousand tags
 		for b.Loop() {
 			must(b, s, DeleteRepository{Repo: "team/repo-0500"})
@@ -157,6 +166,7 @@ func BenchmarkApply(b *testing.B) {
 func benchmarkApply(b *testing.B, size int, as func(Command) Command) {
 	s := open(b, filepath.Join(b.TempDir(), "s"))
 	configure(s)
+
 	index, n := uint64(1), 0
 	for b.Loop() {
 		logs := make([]*raft.Log, size)
@@ -172,5 +182,6 @@ func benchmarkApply(b *testing.B, size int, as func(Command) Command) {
 		}
 		s.ApplyBatch(logs)
 	}
+
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "commands/s")
 }

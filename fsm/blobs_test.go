@@ -21,6 +21,7 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 		must(t, s, blob)
 		put := image("a", []digest.Digest{blob.Digest}, "", "x")
 		put.Counted = s.AppliedIndex()
+
 		if deleted {
 			must(t, s, DeleteBlob{Repo: "a", Digest: blob.Digest})
 		}
@@ -28,9 +29,11 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 		if _, err := do(t, s, put); errors.Is(err, ErrBlobReplaced) != deleted {
 			t.Errorf("uploaded again, deleted before: %t: %v", deleted, err)
 		}
+
 		put.Counted = s.AppliedIndex()
 		must(t, s, put)
 	}
+
 	// Others may upload a manifest's bytes as a blob, and that holds up no index.
 	listed := image("a", []digest.Digest{blobDigest(0)}, "", "x")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
@@ -38,6 +41,7 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 	index := PutManifest{
 		Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Counted: s.AppliedIndex(),
 	}
+
 	must(t, s, LinkBlob{Repo: "b", Digest: listed.Digest, Size: int64(len(listed.Body))})
 	must(t, s, index)
 }
@@ -68,9 +72,11 @@ func TestNeeded(t *testing.T) {
 
 func testNeeded(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
+
 	tagged := image("a", []digest.Digest{blobDigest(0)}, "", "t")
 	deleted := image("a", []digest.Digest{blobDigest(1)}, "", "gone")
 	removed := image("b", []digest.Digest{blobDigest(2)}, "", "t")
+
 	for i, r := range []oci.Repo{"a", "a", "b", "a"} {
 		must(t, s, LinkBlob{Repo: r, Digest: blobDigest(i), Size: 1})
 	}
@@ -79,6 +85,7 @@ func testNeeded(t *testing.T, pass passFunc) {
 	}
 	must(t, s, DeleteManifest{Repo: "a", Digest: deleted.Digest})
 	must(t, s, DeleteRepository{Repo: "b"})
+
 	check := func(when string, blobs ...int) {
 		t.Helper()
 		for i := range 5 {
@@ -88,12 +95,15 @@ func testNeeded(t *testing.T, pass passFunc) {
 			}
 		}
 	}
+
 	check("after the pushes", 0, 1, 2)
+
 	pass(t, s, uploadLease)
 	for i := range 3 { // a client pushes them again, and no manifest
 		must(t, s, LinkBlob{Repo: "c", Digest: blobDigest(i), Size: 1})
 	}
 	check("after a day", 0, 1, 2)
+
 	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
 	check("when the trash is empty", 0)
 }

@@ -66,9 +66,11 @@ func TestWrongClock(t *testing.T) {
 		s.push(now, "before")
 		s.push(now.Add(off), "during")
 		s.push(now.Add(off), "moved")
+
 		now = now.Add(time.Hour)
 		s.push(now, "moved")
 		s.push(now, "after")
+
 		tags, _, err := s.TagsByTime("a", "", 10)
 		var order []oci.Tag
 		for _, info := range tags {
@@ -77,6 +79,7 @@ func TestWrongClock(t *testing.T) {
 		if err != nil || !slices.Equal(order, []oci.Tag{"after", "moved", "during", "before"}) {
 			t.Fatalf("off by %s: the order is %v: %v", off, order, err)
 		}
+
 		for _, info := range tags[:2] {
 			if !info.Pushed.Equal(now) || !info.Time.Equal(now) {
 				t.Errorf("off by %s: %s was pushed at %s, and moved at %s", off, info.Tag, info.Pushed, info.Time)
@@ -88,6 +91,7 @@ func TestWrongClock(t *testing.T) {
 // An invite is valid for its lifetime, whatever the clock has said before.
 func TestInviteAndClocks(t *testing.T) {
 	s, now, year := openClocked(t), time.UnixMilli(1e12), 365*24*time.Hour
+
 	for _, c := range []struct {
 		created, redeemed time.Duration
 		want              error
@@ -99,6 +103,7 @@ func TestInviteAndClocks(t *testing.T) {
 		if err := s.at(now.Add(c.redeemed), RedeemInvite{Hash: hash}); !errors.Is(err, c.want) {
 			t.Errorf("created at %s, redeemed at %s: %v", c.created, c.redeemed, err)
 		}
+
 		// Creating an invite removes the expired ones.
 		err := s.at(now.Add(c.redeemed), CreateInvite{Hash: []byte("next")})
 		if expires, failed := s.InviteExpiry(hash); !expires.IsZero() || errors.Join(err, failed) != nil {

@@ -69,6 +69,7 @@ func TestLaterDamageIsFatal(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
 			s, fatal := stopping(t, path)
 			large(t, s)
+
 			zeroPages(t, path)
 			var damaged *boltfile.DamagedError
 			if err := use(s); err == nil || !errors.As(*fatal, &damaged) {

@@ -12,10 +12,12 @@ import (
 // checkEvents replays all events, and compares the result with the tags of the state.
 func checkEvents(t *testing.T, s *Machine) {
 	t.Helper()
+
 	events, _, err := s.Events(0, MaxEvents)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	type tags = map[oci.Tag]digest.Digest
 	live, deleted := map[oci.Repo]tags{}, map[oci.Repo][]tags{}
 	for _, e := range events {
@@ -40,6 +42,7 @@ func checkEvents(t *testing.T, s *Machine) {
 			now[e.Tag] = e.Digest
 		}
 	}
+
 	names, _, err := s.Repositories("", "", 1000)
 	if err != nil {
 		t.Fatal(err)
@@ -55,6 +58,7 @@ func checkEvents(t *testing.T, s *Machine) {
 		}
 		delete(live, name)
 	}
+
 	for name, left := range live {
 		if len(left) > 0 {
 			t.Errorf("the events give %s the tags %v, but it doesn't exist", name, left)

@@ -17,36 +17,43 @@ import (
 func TestManifestNeedsItsBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	put := image("team/app", []digest.Digest{blobDigest(1), blobDigest(2)}, "", "latest")
+
 	_, err := do(t, s, put)
 	var missing *MissingError
 	if !errors.As(err, &missing) || len(missing.Digests) != 2 {
 		t.Fatalf("want two missing digests, got %v", err)
 	}
+
 	must(t, s, LinkBlob{Repo: "team/app", Digest: blobDigest(1), Size: 1, Origin: "n1"})
 	must(t, s, LinkBlob{Repo: "other", Digest: blobDigest(2), Size: 1, Origin: "n1"})
 	if _, err := do(t, s, put); !errors.As(err, &missing) || len(missing.Digests) != 1 {
 		t.Fatalf("a blob of another repository was accepted: %v", err)
 	}
+
 	must(t, s, MountBlob{Repo: "team/app", From: "other", Digest: blobDigest(2)})
 	must(t, s, put)
 	if d, err := s.ResolveTag("team/app", "latest"); err != nil || d != put.Digest {
 		t.Errorf("latest is %s, %v", d, err)
 	}
+
 	var needed *ReferencedError
 	if _, err := do(t, s, DeleteBlob{Repo: "team/app", Digest: blobDigest(1)}); !errors.As(err, &needed) ||
 		needed.Manifests[0] != put.Digest {
 		t.Errorf("a referenced blob was deleted: %v", err)
 	}
+
 	must(t, s, DeleteManifest{Repo: "team/app", Digest: put.Digest})
 	lost, err := s.BlobByDigest(blobDigest(1))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	drop := DeleteBlob{Repo: "team/app", Digest: blobDigest(1), Since: lost.Since}
 	must(t, s, LinkBlob{Repo: "team/app", Digest: blobDigest(1), Size: 1, Origin: "n2"})
 	if _, err := do(t, s, drop); !errors.Is(err, ErrConditionFailed) {
 		t.Errorf("a blob that was uploaded again was deleted: %v", err)
 	}
+
 	must(t, s, DeleteBlob{Repo: "team/app", Digest: blobDigest(1)})
 	if _, err := s.ResolveTag("team/app", "latest"); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("the tag exists without its manifest: %v", err)
@@ -85,22 +92,26 @@ func testHistoryKeepsWhatCanBeUndone(t *testing.T, pass passFunc) {
 		}
 		return len(h)
 	}
+
 	for i := range 130 {
 		push(t, s, "a", []int{i}, "", "t")
 	}
 	if n := length(); n != 130 {
 		t.Errorf("%d entries for 130 images", n)
 	}
+
 	for i := range 300 {
 		push(t, s, "a", []int{200 + i%2}, "", "t")
 	}
 	if n := length(); n != 130+recentMoves {
 		t.Errorf("%d entries after 300 moves between two more images", n)
 	}
+
 	pass(t, s, defaultUndo-1)
 	if push(t, s, "a", []int{300}, "", "t"); length() < 130+recentMoves {
 		t.Errorf("only %d entries within the time to undo", length())
 	}
+
 	pass(t, s, 2)
 	if push(t, s, "a", []int{301}, "", "t"); length() != recentMoves {
 		t.Errorf("%d entries after the time to undo", length())
@@ -115,19 +126,23 @@ func TestFindTags(t *testing.T) {
 	}
 	must(t, s, DeleteTags{Repo: "b", Tags: []TagAt{{Tag: "old-rc2"}}})
 	must(t, s, DeleteRepository{Repo: "gone"})
+
 	shown := func(r oci.Repo) bool { return r != "hidden" && r != "secret" }
 	var found []string
 	visit := func(r oci.Repo, tag oci.Tag) bool {
 		found = append(found, string(r)+":"+string(tag))
 		return len(found) < 3
 	}
+
 	if err := s.FindTags("Rc", shown, visit); err != nil ||
 		!slices.Equal(found, []string{"a:1.0-RC1", "a:old-rc2", "b:1.0-RC1"}) {
 		t.Errorf("found %v, %v", found, err)
 	}
+
 	if err := s.FindTags("", shown, visit); err != nil || len(found) != 4 {
 		t.Errorf("the search went on: %v, %v", found, err)
 	}
+
 	tags, err := s.TagsOf("a", image("a", []digest.Digest{blobDigest(0)}, "").Digest, 2)
 	if err != nil || !slices.Equal(tags, []oci.Tag{"1.0", "1.0-RC1"}) {
 		t.Errorf("the image has %v, %v", tags, err)
@@ -139,6 +154,7 @@ func TestPages(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "A", "b", "a", "a-1", "a.1"))
 	must(t, s, LinkBlob{Repo: "a/b", Digest: blobDigest(0), Size: 1})
+
 	var all []oci.Tag
 	after, more := "", true
 	for more {
@@ -152,12 +168,14 @@ func TestPages(t *testing.T) {
 	if want := []oci.Tag{"A", "a", "a-1", "a.1", "b"}; !slices.Equal(all, want) {
 		t.Errorf("%v, not %v", all, want)
 	}
+
 	if got, more, err := s.Tags("a", "aa", 10); err != nil || more || !slices.Equal(got, []oci.Tag{"b"}) {
 		t.Errorf("after a tag that isn't there: %v %v %v", got, more, err)
 	}
 	if _, _, err := s.Tags("nobody", "", 10); !errors.Is(err, ErrNameUnknown) {
 		t.Error(err)
 	}
+
 	if got, _, err := s.Repositories("", "", 10); err != nil || !slices.Equal(got, []oci.Repo{"a", "a/b"}) {
 		t.Error(got, err)
 	}
@@ -168,10 +186,12 @@ func TestReferrersHoweverPushed(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	base := image("a", []digest.Digest{blobDigest(0)}, "", "v1")
 	must(t, s, base)
+
 	own := image("a", []digest.Digest{blobDigest(0)}, base.Digest)
 	if got := must(t, s, own).(PutManifestResult); got.Subject != base.Digest {
 		t.Errorf("subject %s", got.Subject)
 	}
+
 	plain := image("a", []digest.Digest{blobDigest(0), blobDigest(0)}, "")
 	must(t, s, plain)
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"manifests":[
@@ -180,6 +200,7 @@ func TestReferrersHoweverPushed(t *testing.T) {
 	fallback := oci.Tag("sha256-" + base.Digest.Encoded())
 	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
 		Tags: []oci.Tag{fallback}})
+
 	list := func(kind string) []oci.Descriptor { return referrers(t, s, base.Digest, kind) }
 	if got := list(""); len(got) != 2 {
 		t.Errorf("%d referrers: %v", len(got), got)
@@ -187,10 +208,12 @@ func TestReferrersHoweverPushed(t *testing.T) {
 	if got := list("x/y"); len(got) != 1 || got[0].Digest != plain.Digest {
 		t.Errorf("filtered: %v", got)
 	}
+
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: fallback}}})
 	if got := list(""); len(got) != 1 || got[0].Digest != own.Digest || got[0].Annotations["a"] != "1" {
 		t.Errorf("after the deletion of the fallback tag: %v", got)
 	}
+
 	must(t, s, DeleteManifest{Repo: "a", Digest: own.Digest})
 	if got := list(""); len(got) != 0 {
 		t.Errorf("after the deletion of the manifest: %v", got)
@@ -205,12 +228,14 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 		image("a", []digest.Digest{blobDigest(0), blobDigest(0)}, "")
 	must(t, s, own)
 	must(t, s, plain)
+
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[
 		{"mediaType":"m","digest":%q,"size":3,"artifactType":"x/y"},{"mediaType":"m","digest":%q,"size":4}]}`,
 		plain.Digest, own.Digest)
 	fallback := oci.Tag("sha256-" + blobDigest(9).Encoded())
 	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
 		Tags: []oci.Tag{fallback}})
+
 	for _, step := range []struct {
 		c    Command
 		want int
@@ -222,6 +247,7 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 			t.Errorf("after %T: %v", step.c, got)
 		}
 	}
+
 	if got := referrers(t, s, blobDigest(9), "x/y"); len(got) != 1 || got[0].Digest != plain.Digest {
 		t.Errorf("by type: %v", got)
 	}
@@ -236,15 +262,18 @@ func TestMediaTypeStays(t *testing.T) {
 	body := fmt.Appendf(nil, `{"artifactType":"c","base":%q,"subject":{"digest":%q}}`, blobDigest(0), blobDigest(9))
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body, Tags: []oci.Tag{"t"}}
 	must(t, s, put)
+
 	put.MediaType = "x/z"
 	if _, err := do(t, s, put); !errors.Is(err, ErrMediaType) {
 		t.Errorf("another type: %v", err)
 	}
+
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	must(t, s, put)
 	if m, err := s.StatManifest("a", put.Digest); err != nil || m.MediaType != "x/z" {
 		t.Errorf("%+v, %v", m, err)
 	}
+
 	var needed *ReferencedError
 	if _, err := do(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)}); !errors.As(err, &needed) {
 		t.Errorf("a referenced blob was deleted: %v", err)
@@ -255,6 +284,7 @@ func TestMediaTypeStays(t *testing.T) {
 	if c, err := s.Counts(); err != nil || c.Manifests != 1 || c.Tags != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
+
 	checkWhole(t, s)
 }
 
@@ -272,6 +302,7 @@ func TestReferrersByTypeInPages(t *testing.T) {
 		}
 	}
 	slices.Sort(want)
+
 	var got []string
 	for after, more := "", true; more; {
 		more = false
@@ -284,6 +315,7 @@ func TestReferrersByTypeInPages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("%v, not %v", got, want)
 	}
@@ -302,24 +334,29 @@ func TestRepeatedCommandGetsTheFirstAnswer(t *testing.T) {
 		_, err = DecodeResult(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: data}).([]byte))
 		return err
 	}
+
 	invite, created := RedeemInvite{Hash: []byte("h")}, CreateInvite{Hash: []byte("h"), Lifetime: 5}
 	if err := apply(1, CommandID{Node: "n", Epoch: 1, Seq: 1}, created); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range uint64(3) {
 		if err := apply(2+i, CommandID{Node: "n", Epoch: 1, Seq: 2}, invite); err != nil {
 			t.Errorf("time %d: %v", i, err)
 		}
 	}
+
 	if err := apply(5, CommandID{Node: "n", Epoch: 1, Seq: 3, Done: 2}, invite); !errors.Is(err, ErrInviteUnknown) {
 		t.Errorf("a second use: %v", err)
 	}
 	if err := apply(6, CommandID{Node: "n", Epoch: 1, Seq: 2}, invite); !errors.Is(err, ErrStale) {
 		t.Errorf("a command that was given up: %v", err)
 	}
+
 	if err := apply(7, CommandID{Node: "n", Epoch: 2, Seq: 1}, SetSetting{Key: "k", Value: "v"}); err != nil {
 		t.Errorf("a new boot: %v", err)
 	}
+
 	late := SetSetting{Key: "k", Value: "old"}
 	if err := apply(8, CommandID{Node: "n", Epoch: 1, Seq: 9}, late); !errors.Is(err, ErrStale) {
 		t.Errorf("a command of the boot before: %v", err)
@@ -379,9 +416,11 @@ func TestFailedWriteLosesNothing(t *testing.T) {
 	s, fatal := stopping(t, path)
 	must(t, s, SetSetting{Key: "k", Value: "v"})
 	want := content(t, s)
+
 	if err := s.db.Close(); err != nil { // the disk is gone
 		t.Fatal(err)
 	}
+
 	data, err := Encode(CommandID{}, SetSetting{Key: "k", Value: "w"})
 	if err != nil {
 		t.Fatal(err)
@@ -390,6 +429,7 @@ func TestFailedWriteLosesNothing(t *testing.T) {
 	if _, ok := s.Apply(l).(error); !ok || *fatal == nil {
 		t.Errorf("an answer without a write, fatal: %v", *fatal)
 	}
+
 	again := open(t, path)
 	compare(t, "reopened", want, content(t, again))
 	again.Apply(l)
@@ -404,6 +444,7 @@ func TestNewerStateIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	configure(newer)
 	err = newer.db.Update(func(tx *bolt.Tx) error {
 		(&writer{tx: tx}).putNumber(keyFormat, Level+1)
@@ -412,13 +453,16 @@ func TestNewerStateIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, data := snapshotOf(t, newer)
 	if err := newer.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := Open(Config{Path: path}); !errors.Is(err, ErrNewerState) {
 		t.Errorf("opened: %v", err)
 	}
+
 	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
 	if err := install(s, data); !errors.Is(err, ErrNewerState) ||
 		!errors.Is(*fatal, ErrNewerState) {

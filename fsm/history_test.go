@@ -30,20 +30,24 @@ func newHistory(seed uint64, n int) *history {
 	h := &history{
 		rnd: rand.New(rand.NewPCG(seed, 1)), seq: map[model.NodeID]*CommandID{"n1": {Node: "n1"}, "n2": {Node: "n2"}},
 	}
+
 	for range n {
 		node := one(h, model.NodeID("n1"), "n2")
 		c := h.command(node)
 		if h.rnd.IntN(3) == 0 {
 			c = Guarded{Access: one(h, h.who, h.who, 0), Command: c}
 		}
+
 		id := h.seq[node]
 		h.add(id, c)
+
 		if h.rnd.IntN(30) == 0 { // a day without clients
 			for range uploadLease + 2 {
 				h.hour++
 				h.add(id, Sweep{Hour: h.hour})
 			}
 		}
+
 		if h.rnd.IntN(20) == 0 { // a new boot counts anew
 			*id = CommandID{Node: node, Epoch: id.Epoch + 1}
 		}
@@ -51,6 +55,7 @@ func newHistory(seed uint64, n int) *history {
 			h.configuration()
 		}
 	}
+
 	return h
 }
 
@@ -87,6 +92,7 @@ func (h *history) command(node model.NodeID) Command {
 	repo := one(h, oci.Repo("a"), "b", "a/b")
 	tag := one(h, oci.Tag("t"), "u", oci.Tag("sha256-"+blobDigest(0).Encoded()))
 	blob := blobDigest(h.rnd.IntN(4))
+
 	switch h.rnd.IntN(22) {
 	case 0, 1, 2:
 		return LinkBlob{Repo: repo, Digest: blob, Size: 1, Origin: node}
@@ -118,6 +124,7 @@ func (h *history) command(node model.NodeID) Command {
 		h.who = h.next()
 		return h.access()
 	}
+
 	if h.rnd.IntN(2) == 0 {
 		return h.maintenanceCommand(repo, tag)
 	}
@@ -199,12 +206,14 @@ func (h *history) manifest(repo oci.Repo, blob digest.Digest, tag oci.Tag) Comma
 	default:
 		p = image(repo, []digest.Digest{blob, blobDigest(h.rnd.IntN(4))}, "")
 	}
+
 	if p.Tags = []oci.Tag{tag}; h.rnd.IntN(4) == 0 {
 		p.Tags = one(h, nil, []oci.Tag{"v", tag}, []oci.Tag{tag, tag})
 	}
 	if h.rnd.IntN(8) == 0 {
 		p.If = Condition{Absent: true}
 	}
+
 	h.put = append(h.put, p.Digest)
 	return p
 }

@@ -22,8 +22,10 @@ func testHolds(t *testing.T, pass passFunc) {
 	if _, err := do(t, s, Sweep{Before: s.AppliedIndex() + 1}); !errors.Is(err, ErrHeld) {
 		t.Errorf("a sweep during the second backup: %v", err)
 	}
+
 	pass(t, s, 2)
 	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+
 	for range maxBackup { // a backup that hangs goes on renewing its hold
 		must(t, s, Hold{Backup: "endless", Hours: 2})
 		pass(t, s, 1)
@@ -31,6 +33,7 @@ func testHolds(t *testing.T, pass passFunc) {
 	must(t, s, Hold{Backup: "other"})
 	must(t, s, Hold{Backup: "endless", Hours: 1})
 	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+
 	must(t, s, Hold{Backup: "three", Hours: 2})
 	if _, err := s.Detach(raft.Server{ID: "a"}); err != nil {
 		t.Fatal(err)
@@ -45,6 +48,7 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sweepAt := func(at time.Time) error {
 		index := s.AppliedIndex() + 1
 		sweep, err := Encode(CommandID{}, Sweep{Before: index})
@@ -54,6 +58,7 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 		_, err = DecodeResult(s.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: sweep, AppendedAt: at}).([]byte))
 		return err
 	}
+
 	now := time.UnixMilli(1e12)
 	for range 3 {
 		s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Type: raft.LogCommand, Data: renew, AppendedAt: now})
@@ -62,6 +67,7 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 			t.Errorf("a sweep during the backup: %v", err)
 		}
 	}
+
 	if err := sweepAt(now.Add(time.Minute)); err != nil {
 		t.Errorf("ten minutes after the last renewal: %v", err)
 	}

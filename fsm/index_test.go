@@ -30,16 +30,19 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	part := image("a", []digest.Digest{blobDigest(1)}, "", "part")
 	must(t, s, part)
+
 	last := part.Digest
 	for depth := range 7 { // each one claims to be 1,000 times as large
 		large := index("a", oci.TypeOCIManifest, slices.Repeat([]digest.Digest{last}, 1000), oci.Tag(fmt.Sprint(depth)))
 		must(t, s, large)
 		last = large.Digest
 	}
+
 	info, err := s.StatManifest("a", last)
 	if err != nil || info.ImageSize != maxImageSize {
 		t.Errorf("its size is %d, %v", info.ImageSize, err)
 	}
+
 	err = s.view(func(tx *bolt.Tx) error {
 		c, r := newChange(tx), findRepo(tx, "a")
 		if n := testing.AllocsPerRun(10, func() { c.imageSize(r, hashOf(last)) }); n > 20 {
@@ -50,6 +53,7 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+
 	checkWhole(t, s)
 }
 

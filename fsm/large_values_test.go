@@ -22,6 +22,7 @@ func attachment(i, size int) PutManifest {
 // A tiny manifest costs little, also next to large ones: many of them would take gigabytes of memory at once.
 func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 	t.Parallel()
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	written := func() int64 {
 		stats := s.db.Stats()
@@ -35,18 +36,21 @@ func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 			}
 		}
 	}
+
 	push(0, 40, 1<<20)
 	before := written()
 	push(40, 40, 1)
 	if each := (written() - before) / 40; each > 256<<10 {
 		t.Errorf("a tiny manifest writes %d KiB", each>>10)
 	}
+
 	checkWhole(t, s)
 }
 
 // Large manifests come and go as a whole.
 func TestLargeManifests(t *testing.T) {
 	t.Parallel()
+
 	path := filepath.Join(t.TempDir(), "s")
 	s := open(t, path)
 	large := attachment(1, 100<<10)
@@ -60,9 +64,11 @@ func TestLargeManifests(t *testing.T) {
 		}
 		checkWhole(t, s)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s = open(t, path)
 	if _, err := s.ManifestBody("other", large.Digest); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("the body in another repository: %v", err)
@@ -70,9 +76,11 @@ func TestLargeManifests(t *testing.T) {
 	if m, err := s.Manifest(large.Repo, large.Digest); err != nil || string(m.Body) != string(large.Body) {
 		t.Errorf("the manifest has %d bytes, %v; want %d", len(m.Body), err, len(large.Body))
 	}
+
 	if err := s.RepairManifest(large.Digest, large.Body); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := do(t, s, DeleteManifest{Repo: large.Repo, Digest: large.Digest}); err != nil {
 		t.Fatal(err)
 	}
@@ -81,6 +89,7 @@ func TestLargeManifests(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	checkWhole(t, s)
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(bucketBodies)) || strings.HasPrefix(k, string(bucketLarge)) {

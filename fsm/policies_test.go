@@ -19,6 +19,7 @@ import (
 func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	deep := oci.Repo(strings.Repeat("a/", 127) + "a")
+
 	for pattern, want := range map[string]map[oci.Repo]bool{
 		"**":     {"a": true, "a/b": true, deep: true},
 		"a/**":   {"a": false, "ab": false, "a/b": true, deep: true, "b/a/b": false},
@@ -41,6 +42,7 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		must(t, s, DeletePolicy{Pattern: pattern})
 	}
 }
@@ -72,6 +74,7 @@ func TestTagsCountInQuotas(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	first, second := push(t, s, "a", []int{0}, "", "one"), push(t, s, "a", []int{1}, "", "two")
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 20 * EntrySize}})
+
 	var err error
 	for i := 0; err == nil; i++ {
 		if i == 20 {
@@ -82,9 +85,11 @@ func TestTagsCountInQuotas(t *testing.T) {
 	if !errors.Is(err, ErrQuota) {
 		t.Fatal(err)
 	}
+
 	if _, err := do(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "new")); !errors.Is(err, ErrQuota) {
 		t.Errorf("a push with a new tag: %v", err)
 	}
+
 	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"one"}, Replace: true})
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "two"}}})
 	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"two"}})
@@ -131,17 +136,21 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 			t.Errorf("after %+v the policy is %+v", cmd, all[0].Policy)
 		}
 	}
+
 	full := fullPolicy("a")
 	put(PutPolicy{Policy: full}, full)
 	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: []string{}, KeepTags: []string{}}}, full)
+
 	var names []string
 	for field := range reflect.TypeFor[Policy]().Fields() {
 		needsEditPolicy := field.Tag.Get("msgpack") == "-"
 		if field.Name == "Pattern" || field.Name == "Generation" || needsEditPolicy {
 			continue
 		}
+
 		name := strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(field.Name, "-$0"))
 		names = append(names, name)
+
 		only, without := Policy{Pattern: "a"}, full
 		rule := reflect.ValueOf(&without).Elem().FieldByIndex(field.Index)
 		if rule.IsZero() {
@@ -149,12 +158,15 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		}
 		reflect.ValueOf(&only).Elem().FieldByIndex(field.Index).Set(rule)
 		rule.SetZero()
+
 		put(PutPolicy{Policy: Policy{Pattern: "a"}, Unset: []string{name}}, without)
 		put(PutPolicy{Policy: only}, full)
 	}
+
 	if _, err := do(t, s, PutPolicy{Policy: full, Unset: []string{"typo"}}); !errors.Is(err, ErrPolicyInvalid) {
 		t.Errorf("an unknown rule was dropped: %v", err)
 	}
+
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names})
 	if all, err := s.Policies(); err != nil || len(all) > 0 {
 		t.Errorf("a policy without rules stays: %+v, %v", all, err)
@@ -166,12 +178,14 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	must(t, s, PutPolicy{Policy: fullPolicy("**")})
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}})
 	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}})
+
 	applied, rules, err := s.PoliciesOf("team/a")
 	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}
 	want.Signers, want.SignedTags = []string{"a"}, []string{"s*"}
 	if err != nil || !reflect.DeepEqual(rules, want) {
 		t.Errorf("the rules are %+v, %v", rules, err)
 	}
+
 	for i, want := range []Policy{
 		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
 		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true, SignedTags: []string{"s*"}},

@@ -54,43 +54,52 @@ func TestPrincipals(t *testing.T) {
 	if s.access().Mode != "" {
 		t.Error("an empty state is open")
 	}
+
 	s.changes(BootNode{ID: "n1", Epoch: 1})
 	s.changes(PutPrincipal{Principal: Principal{Name: "ci", Robot: true}})
 	must(t, s.state, BootNode{ID: "n2", Epoch: 1})
 	if s.access().Mode != AccessNew {
 		t.Error("a robot turned access control on")
 	}
+
 	first := s.changes(PutPrincipal{Principal: Principal{Name: "root"}}).(PrincipalResult)
 	a := s.access()
 	if !first.First || a.Mode != AccessOn || len(a.Principals) != 2 || len(a.Grants) != 1 ||
 		a.Grants[0] != firstGrant("root") {
 		t.Errorf("after the first user: %+v, %+v", first, a)
 	}
+
 	second := s.changes(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalResult)
 	if second.First || len(s.access().Grants) != 1 {
 		t.Error("the second user is called the first")
 	}
+
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}}, ErrPrincipalExists)
 	s.refused(PutPrincipal{Principal: Principal{Name: "bob"}, Expected: 1}, ErrPrincipalUnknown)
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}, Expected: second.Generation - 1}, ErrPrincipalChanged)
+
 	changed := s.changes(PutPrincipal{Principal: Principal{Name: "alice", Disabled: true},
 		Expected: second.Generation}).(PrincipalResult)
 	if changed.Generation <= second.Generation {
 		t.Error("the generation did not change")
 	}
+
 	grant := Grant{Subject: "alice", Right: "push", Pattern: "team/**"}
 	s.changes(PutGrant{Grant: grant})
 	s.changes(PutGrant{Grant: grant})
 	s.changes(PutGrant{Grant: Grant{Subject: "group:alice", Right: "pull", Pattern: "*"}})
+
 	everybody := Grant{Subject: SubjectAnonymous, Right: "pull", Pattern: "public/*"}
 	s.changes(PutGrant{Grant: everybody})
 	s.changes(DeleteGrant{Grant: everybody})
 	s.refused(DeleteGrant{Grant: everybody}, ErrGrantUnknown)
+
 	// A principal with one of these names would have the grants of others.
 	for _, name := range []string{"", SubjectAnonymous, SubjectGroup + "alice"} {
 		s.refused(PutPrincipal{Principal: Principal{Name: name}}, ErrIDInvalid)
 		s.refused(PutPrincipal{Principal: Principal{Name: name, Robot: true}}, ErrIDInvalid)
 	}
+
 	s.refused(PutGrant{Grant: Grant{Subject: "alice", Right: "", Pattern: "*"}}, ErrIDInvalid)
 	s.refused(PutPrincipal{Principal: Principal{Name: "dave"}, Grants: []Grant{{Subject: "dave"}}}, ErrIDInvalid)
 	s.refused(PutPrincipal{Principal: Principal{Name: "dave"}, Grants: []Grant{grant}}, ErrPrincipalUnknown)
@@ -98,19 +107,23 @@ func TestPrincipals(t *testing.T) {
 		s.refused(PutGrant{Grant: Grant{Subject: nobody, Right: "pull", Pattern: "*"}}, ErrPrincipalUnknown)
 	}
 	s.refused(DeleteGrant{Grant: Grant{Subject: "alice", Right: "pull", Pattern: "team/**"}}, ErrGrantUnknown)
+
 	s.changes(DeletePrincipal{Name: "alice"})
 	s.refused(DeletePrincipal{Name: "alice"}, ErrPrincipalUnknown)
 	s.refused(PutGrant{Grant: grant}, ErrPrincipalUnknown) // the next alice must not have it
 	if a := s.access(); len(a.Grants) != 2 || len(a.Principals) != 2 {
 		t.Errorf("want alice's grants deleted and no others: %+v", a)
 	}
+
 	s.changes(DeletePrincipal{Name: "root"})
 	if s.access().Mode != AccessOn {
 		t.Error("access control is off after the deletion of the last user")
 	}
+
 	for _, bad := range []string{"", AccessNew, "off"} {
 		s.refused(SetSetting{Key: SettingAccess, Value: bad}, ErrIDInvalid)
 	}
+
 	s.changes(SetSetting{Key: SettingAccess, Value: AccessOpen})
 	s.changes(PutPrincipal{Principal: Principal{Name: "root"}})
 	if s.access().Mode != AccessOpen {
@@ -121,8 +134,10 @@ func TestPrincipals(t *testing.T) {
 // A reader that has seen a change also sees the new version, immediately and after a snapshot or restart.
 func TestAccessVersionNeverLags(t *testing.T) {
 	t.Parallel()
+
 	path := filepath.Join(t.TempDir(), "f")
 	leader, s := open(t, filepath.Join(t.TempDir(), "l")), open(t, path)
+
 	stop := make(chan struct{})
 	var reader sync.WaitGroup
 	reader.Go(func() {
@@ -139,12 +154,14 @@ func TestAccessVersionNeverLags(t *testing.T) {
 			}
 		}
 	})
+
 	toggle := func(s *Machine, i int) {
 		must(t, s, SetSetting{Key: SettingAccess, Value: []string{AccessOn, AccessOpen}[i%2]})
 	}
 	for i := range 200 {
 		toggle(s, i)
 	}
+
 	ahead := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "a:1"}}}
 	leader.StoreConfiguration(1000, ahead)
 	for i := range 10 {
@@ -154,8 +171,10 @@ func TestAccessVersionNeverLags(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	close(stop)
 	reader.Wait()
+
 	last := s.AccessVersion()
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -53,6 +53,7 @@ func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
 			sweepAll(t, s, Sweep{Trash: true})
 		},
 	}
+
 	for name, remove := range removals {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -62,6 +63,7 @@ func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
 			push(t, s, "a", []int{3}, "", attachedTag(hashOf(leak), ".att"))
 			push(t, s, "a", []int{4}, "")                                   // deployed by digest
 			must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(5), Size: 1}) // a push under way
+
 			remove(t, s, leak)
 			if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 4, 5}) {
 				t.Errorf("the blobs %v are left", got)
@@ -80,10 +82,12 @@ func TestPurgedTagCanGoBack(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	good := push(t, s, "a", []int{0}, "", "latest")
 	leak := push(t, s, "a", []int{1}, "", "latest")
+
 	must(t, s, Hold{Hours: 1, Backup: "b"})
 	if _, err := do(t, s, Purge{Repo: "a", Digest: leak}); !errors.Is(err, ErrHeld) {
 		t.Errorf("during a backup: %v", err)
 	}
+
 	must(t, s, Hold{Backup: "b"})
 	must(t, s, Purge{Repo: "a", Digest: leak})
 	sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
@@ -93,6 +97,7 @@ func TestPurgedTagCanGoBack(t *testing.T) {
 	if _, err := do(t, s, RestoreManifest{Repo: "a", Digest: leak}); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("restore the purged image: %v", err)
 	}
+
 	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []oci.Tag{"latest"}})
 	checkWhole(t, s)
 }

@@ -38,12 +38,14 @@ func TestFallbackTagWritesNoReferrers(t *testing.T) {
 		must(t, s, m)
 		entries = append(entries, fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":3}`, oci.TypeOCIManifest, m.Digest))
 	}
+
 	index := []byte(`{"schemaVersion":2,"manifests":[` + strings.Join(entries, ",") + `]}`)
 	for i := range 10 {
 		tag := oci.Tag("sha256-" + blobDigest(i).Encoded())
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
 			Tags: []oci.Tag{tag}})
 	}
+
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(bucketReferrers)) {
 			t.Errorf("a tag wrote %q", k)

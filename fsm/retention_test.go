@@ -16,6 +16,7 @@ func testPulledTagsAreInUse(t *testing.T, pass passFunc) {
 	d := push(t, s, "a", []int{1}, "", "latest")
 	pass(t, s, 5)
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: d, Pull: true}}})
+
 	for _, test := range []struct {
 		hours int
 		keeps bool
@@ -25,6 +26,7 @@ func testPulledTagsAreInUse(t *testing.T, pass passFunc) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		tags, _, err := s.TagsByTime("a", "", 1)
 		if err != nil || len(tags) != 1 {
 			t.Fatal(tags, err)
@@ -48,6 +50,7 @@ func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pass(t, s, 5)
 	push(t, s, "a", []int{1}, "", "again")
 	tags, _, err := s.TagsByTime("a", "", 10)
@@ -57,6 +60,7 @@ func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 	if moves, err := s.History("a", "again", 10); err != nil || len(moves) != 1 || moves[0] != before[0] {
 		t.Errorf("its history: %+v, %v", moves, err)
 	}
+
 	if err := s.Check(); err != nil {
 		t.Error(err)
 	}

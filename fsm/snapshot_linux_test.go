@@ -13,12 +13,14 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	leader := open(t, filepath.Join(dir, "l"))
 	configure(leader)
 	_, snapshot := snapshotOf(t, leader)
+
 	path, rooms := filepath.Join(dir, "f"), 0
 	follower, err := Open(Config{Path: path, MakeRoom: func(bool) bool { rooms++; return true }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = follower.Close() }()
+
 	if err := os.Symlink("/dev/full", path+nextSuffix); err != nil {
 		t.Fatal(err)
 	}
@@ -33,6 +35,7 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	if err := first.Cancel(); err != nil {
 		t.Error(err)
 	}
+
 	if err := install(follower, snapshot); err != nil {
 		t.Errorf("the next try: %v", err)
 	}

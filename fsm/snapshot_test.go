@@ -27,6 +27,7 @@ func TestInstall(t *testing.T) {
 	if int64(len(data)) != meta.Size {
 		t.Errorf("%d bytes of %d", len(data), meta.Size)
 	}
+
 	before := follower.Installs()
 	if err := install(follower, data); err != nil {
 		t.Fatal(err)
@@ -46,6 +47,7 @@ func TestReopenKeepsEverything(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	configure(s)
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 5, Origin: "n1"})
 	want := content(t, s)
@@ -53,6 +55,7 @@ func TestReopenKeepsEverything(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	again := open(t, path)
 	compare(t, "reopened", want, content(t, again))
 	if again.AppliedIndex() != index {
@@ -125,6 +128,7 @@ func TestInstallCopiesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, src, err := s.Snapshots().Open(id)
 	if err != nil {
 		t.Fatal(err)
@@ -133,6 +137,7 @@ func TestInstallCopiesNothing(t *testing.T) {
 	if err := errors.Join(err, s.Restore(src), src.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	if now, err := os.Stat(path); err != nil || !os.SameFile(received, now) {
 		t.Errorf("the state isn't the received file, %v", err)
 	}
@@ -146,6 +151,7 @@ func TestFailedInstallsLeaveNothing(t *testing.T) {
 	must(t, leader, SetSetting{Key: "k", Value: "v"})
 	must(t, follower, SetSetting{Key: "k", Value: "old"})
 	_, data := snapshotOf(t, leader)
+
 	damaged := bytes.Clone(data)
 	damaged[len(damaged)/2] ^= 1
 	for range 3 {
@@ -159,6 +165,7 @@ func TestFailedInstallsLeaveNothing(t *testing.T) {
 	if v, err := follower.Setting("k"); err != nil || v != "old" {
 		t.Errorf("%q, %v", v, err)
 	}
+
 	if err := install(follower, data); err != nil {
 		t.Fatal(err)
 	}
@@ -191,6 +198,7 @@ func TestReadsEndOnTheOldFile(t *testing.T) {
 	must(t, leader, SetSetting{Key: "k", Value: "new"})
 	must(t, follower, SetSetting{Key: "k", Value: "old"})
 	_, data := snapshotOf(t, leader)
+
 	installed := make(chan error, 1)
 	err := follower.view(func(tx *bolt.Tx) error {
 		next := follower.Changed()
@@ -232,12 +240,14 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	configure(s)
 	must(t, s, SetSetting{Key: "k", Value: "v"})
 	_, data := snapshotOf(t, s)
 	if _, err := receive(s, data); err != nil {
 		t.Fatal(err)
 	}
+
 	// Files as a crash leaves them while the next file is written.
 	left, err := os.ReadFile(path)
 	if err := errors.Join(err, s.Close(), os.WriteFile(path, left, 0o600),
@@ -245,6 +255,7 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 		os.WriteFile(path+sentSuffix+uuid.NewString(), data, 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	again := open(t, path)
 	if v, err := again.Setting("k"); err != nil || v != "v" {
 		t.Errorf("%q, %v", v, err)

@@ -28,10 +28,12 @@ func testSweep(t *testing.T, pass passFunc) {
 	signature := push(t, s, "a", []int{2}, old)
 	cosign := push(t, s, "a", []int{3}, "", oci.Tag("sha256-"+old.Encoded()+".sig"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(4), Size: 1})
+
 	pass(t, s, uploadLease+1)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("a day after the push the repository has %v", got)
 	}
+
 	now := push(t, s, "a", []int{1, 5}, "", "latest")
 	pass(t, s, defaultUndo-1)
 	for _, d := range []digest.Digest{old, signature, cosign, now} {
@@ -39,6 +41,7 @@ func testSweep(t *testing.T, pass passFunc) {
 			t.Errorf("before the time to undo is over: %v", err)
 		}
 	}
+
 	pass(t, s, 2*defaultUndo+2*uploadLease)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{1, 5}) {
 		t.Errorf("in the end the repository has %v", got)
@@ -71,9 +74,11 @@ func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 		if _, err := do(t, s, put); err == nil && i < 2 {
 			t.Errorf("%s was stored without its layer", m.mediaType)
 		}
+
 		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(i), Size: 1})
 		must(t, s, put)
 	}
+
 	pass(t, s, 2*defaultUndo)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2}) {
 		t.Errorf("it has %v", got)
@@ -89,6 +94,7 @@ func testRenewedLease(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	pass(t, s, uploadLease/2)
+
 	soon := func() bool {
 		soon, err := s.EndsSoon("a", blobDigest(0), true)
 		if err != nil {
@@ -99,15 +105,18 @@ func testRenewedLease(t *testing.T, pass passFunc) {
 	if soon() {
 		t.Error("renewed too early")
 	}
+
 	pass(t, s, 1)
 	if !soon() {
 		t.Error("not renewed")
 	}
+
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(0), Blob: true}}})
 	pass(t, s, uploadLease-1)
 	if got := blobs(t, s, "a"); soon() != true || len(got) != 1 {
 		t.Errorf("it has %v", got)
 	}
+
 	if pass(t, s, 1); len(blobs(t, s, "a")) != 0 {
 		t.Error("it stays without a use")
 	}
@@ -121,6 +130,7 @@ func TestClocksRemoveNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{0}, "", "t")
 	push(t, s, "a", []int{1}, "", "t")
+
 	for range 3 {
 		data, err := Encode(CommandID{}, Sweep{Hour: 1})
 		if err != nil {
@@ -128,6 +138,7 @@ func TestClocksRemoveNothing(t *testing.T) {
 		}
 		s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Data: data, AppendedAt: time.UnixMilli(9e12)})
 	}
+
 	if _, err := do(t, s, Sweep{Hour: 9999}); !errors.Is(err, ErrConditionFailed) {
 		t.Errorf("a leap of hours: %v", err)
 	}
@@ -142,6 +153,7 @@ func TestClocksRemoveNothing(t *testing.T) {
 // visibleState returns what clients can read of a repository.
 func visibleState(t *testing.T, s *Machine, r oci.Repo) map[string]string {
 	t.Helper()
+
 	out := make(map[string]string)
 	tags, _, err := s.Tags(r, "", 1000)
 	for _, tag := range tags {
@@ -150,6 +162,7 @@ func visibleState(t *testing.T, s *Machine, r oci.Repo) map[string]string {
 		err = errors.Join(err, failed, unread)
 		out["tag "+string(tag)] = string(m.Body)
 	}
+
 	for i := range 10 {
 		for _, d := range referrersOf(t, s, r, blobDigest(i)) {
 			out["referrer "+d.Digest.String()] = fmt.Sprint(d)
@@ -158,6 +171,7 @@ func visibleState(t *testing.T, s *Machine, r oci.Repo) map[string]string {
 	if err != nil && !errors.Is(err, ErrNameUnknown) {
 		t.Fatal(err)
 	}
+
 	out["blobs"] = fmt.Sprint(blobs(t, s, r))
 	return out
 }
@@ -247,12 +261,14 @@ func testUndo(t *testing.T, pass passFunc) {
 			d := pushIndex(t, s)
 			push(t, s, "a", []int{2}, blobDigest(3), "other")
 			before := visibleState(t, s, "a")
+
 			if err := test.delete(s, d); err != nil {
 				t.Fatal(err)
 			}
 			if now := visibleState(t, s, "a"); now["tag x"] != "" {
 				t.Error("the image can still be pulled")
 			}
+
 			pass(t, s, defaultUndo)
 			if err := test.restore(s, d); err != nil {
 				t.Fatal(err)
@@ -261,6 +277,7 @@ func testUndo(t *testing.T, pass passFunc) {
 				t.Errorf("restored %v\nnot %v", now, before)
 			}
 			checkWhole(t, s)
+
 			if err := test.delete(s, d); err != nil {
 				t.Fatal(err)
 			}
@@ -275,6 +292,7 @@ func testUndo(t *testing.T, pass passFunc) {
 // A deleted repository goes in steps that leave time for other commands.
 func TestLargeRepositoryGoesInSteps(t *testing.T) {
 	t.Parallel()
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	const tags = 20_000
@@ -284,18 +302,22 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 		put.Tags = append(put.Tags, oci.Tag(fmt.Sprint("t", i)))
 	}
 	must(t, s, put)
+
 	all := RestoreManifest{Repo: "a", Digest: put.Digest, Tags: put.Tags}
 	if _, err := do(t, s, all); !errors.Is(err, ErrTooManyTags) {
 		t.Errorf("one command set %d tags: %v", tags, err)
 	}
+
 	must(t, s, DeleteRepository{Repo: "a"})
 	if c, err := s.Counts(); err != nil || c.Tags+c.Manifests+c.Repositories != 0 {
 		t.Errorf("%+v, %v", c, err)
 	}
+
 	must(t, s, RestoreRepository{Repo: "a", As: "b"})
 	if c, err := s.Counts(); err != nil || c.Tags != tags {
 		t.Errorf("%+v, %v", c, err)
 	}
+
 	must(t, s, DeleteRepository{Repo: "b"})
 	steps := 0
 	for more := true; more; steps++ {
@@ -308,6 +330,7 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 			t.Fatalf("it is in the trash: %v, %v", list, err)
 		}
 	}
+
 	if c, err := s.Counts(); err != nil || c != (Counts{}) || steps < tags/sweepSize {
 		t.Errorf("%+v after %d steps, %v", c, steps, err)
 	}
@@ -400,15 +423,18 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	}
 	must(t, s, put)
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
+
 	must(t, s, Hold{Hours: 2})
 	for i := range 3 {
 		must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(i)})
 	}
+
 	put.MediaType = oci.TypeOCIIndex // by which it doesn't name the blob
 	must(t, s, put)
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	other := fmt.Appendf(nil, `{"base":%q}`, blobDigest(2))
 	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(other), Body: other, MediaType: "x/y"})
+
 	pass(t, s, 1)
 	for i := range 3 {
 		if _, err := s.BlobByDigest(blobDigest(i)); err != nil {
@@ -418,6 +444,7 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	if got := blobs(t, s, "a"); len(got) > 0 {
 		t.Errorf("clients still see %v", got)
 	}
+
 	must(t, s, Hold{})
 	pass(t, s, 1)
 	for i := range 3 {

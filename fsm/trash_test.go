@@ -48,11 +48,13 @@ func TestRestoredRepositoryHasNotAged(t *testing.T) {
 
 func testRestoredRepositoryHasNotAged(t *testing.T, pass passFunc) {
 	t.Parallel()
+
 	for _, days := range []int{7, 10} { // the lease ends after the restoration, or before
 		s := open(t, filepath.Join(t.TempDir(), "s"))
 		untagged := push(t, s, "a", []int{0}, "")
 		push(t, s, "a", []int{1}, "", "latest")
 		pass(t, s, 6*24)
+
 		must(t, s, DeleteRepository{Repo: "a"})
 		pass(t, s, days*24)
 		must(t, s, RestoreRepository{Repo: "a", As: "a"})
@@ -65,10 +67,12 @@ func testRestoredRepositoryHasNotAged(t *testing.T, pass passFunc) {
 		if tags, _, err := s.TagsByTime("a", "", 10); err != nil || len(tags) != 1 || tags[0].Unused != 0 {
 			t.Errorf("%+v, %v", tags, err)
 		}
+
 		pass(t, s, 5*24) // clients pull it once a week
 		if _, err := s.StatManifest("a", untagged); err != nil {
 			t.Errorf("an image without a tag, later: %v", err)
 		}
+
 		pass(t, s, 3*defaultUndo)
 		if _, err := s.StatManifest("a", untagged); !errors.Is(err, ErrManifestUnknown) {
 			t.Errorf("an image that nobody has used since stays: %v", err)

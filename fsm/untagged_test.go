@@ -18,6 +18,7 @@ func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 	put := image("a", []digest.Digest{blobDigest(1)}, "", "x")
 	must(t, s, put)
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
+
 	for hour := uint32(1); hour <= 200; hour++ {
 		must(t, s, Sweep{Hour: hour})
 		if hour%24 == 10 && hour < 100 {
@@ -39,11 +40,13 @@ func TestPulledPlatformStays(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	child := image("a", []digest.Digest{blobDigest(1)}, "")
 	must(t, s, child)
+
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
 		oci.TypeOCIManifest, child.Digest, len(child.Body))
 	must(t, s,
 		PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"x"}})
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
+
 	for hour := uint32(1); hour <= 500; hour++ {
 		must(t, s, Sweep{Hour: hour})
 		if hour%168 == 0 {

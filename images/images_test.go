@@ -39,14 +39,17 @@ func pull(ctx context.Context, from *images.Images, who propose.Caller, img harn
 	if err != nil {
 		return err
 	}
+
 	if body, err := from.Manifests.Read(ctx, who, ref.Repo, found.Digest); err != nil || !bytes.Equal(body, img.Manifest) {
 		return fmt.Errorf("the manifest is %q: %w", body, err)
 	}
+
 	for d, want := range img.Blobs {
 		blob, err := from.Blobs.Stat(ctx, who, ref.Repo, d)
 		if err != nil {
 			return err
 		}
+
 		r, err := from.Blobs.Open(ctx, blob, false)
 		if err != nil {
 			return err
@@ -56,6 +59,7 @@ func pull(ctx context.Context, from *images.Images, who propose.Caller, img harn
 			return fmt.Errorf("read %d of the %d bytes of %s: %w", len(got), len(want), d, err)
 		}
 	}
+
 	return nil
 }
 
@@ -97,13 +101,16 @@ func TestWithoutMajority(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		last, ctx, who := c.Nodes[0].Images(), t.Context(), propose.Internal("a test")
 		c.Must(pull(ctx, last, who, img))
+
 		for _, x := range c.Nodes[1:] {
 			x.Kill()
 		}
 		time.Sleep(time.Minute)
+
 		if found, err := last.Manifests.Resolve(ctx, who, reference(img)); err != nil || found.Stale == nil {
 			t.Errorf("a known tag: %+v, %v", found, err)
 		}
+
 		other := harness.NewImage(img.Repo, "other", 10)
 		if err := pull(ctx, last, who, other); !errors.Is(err, model.ErrUnavailable) {
 			t.Errorf("an unknown tag: %v", err)
@@ -111,6 +118,7 @@ func TestWithoutMajority(t *testing.T) {
 		if err := push(ctx, last, who, other); !errors.Is(err, images.ErrNoMajority) {
 			t.Errorf("a push: %v", err)
 		}
+
 		for _, x := range c.Nodes[1:] {
 			x.Start()
 		}

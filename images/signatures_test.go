@@ -357,6 +357,7 @@ func TestSignedTags(t *testing.T) {
 		image := apitest.Runnable("candidate")
 		d := f.push(image)
 		f.Nodes[1].Log.Lag()
+
 		tag := func(status int, code string) {
 			f.Helper()
 			put := func(ref string) {
@@ -364,6 +365,7 @@ func TestSignedTags(t *testing.T) {
 			}
 			put("v1")
 			put(d.String() + "?tag=other&tag=v2")
+
 			in := client.SetTagsRequest{Repository: "prod/app", Digest: d.String(), Tags: []string{"v3"}}
 			body, _ := json.Marshal(in)
 			got := f.Do("POST", client.Prefix+client.SetTags.Path+"?repository=prod/app", body, f.As("ci"))
@@ -371,7 +373,9 @@ func TestSignedTags(t *testing.T) {
 				f.Fatalf("/tag/set: %d %s", got.StatusCode, got.Content)
 			}
 		}
+
 		tag(403, "DENIED")
+
 		f.push(f.release.SignWithTag(d)) // its tag matches s*
 		tag(201, "")
 		f.pull("v3", 200)

@@ -60,6 +60,7 @@ func TestFailedSweepIsAWarning(t *testing.T) {
 // Retention goes on after a failure in one repository, but not when the cluster is unavailable.
 func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 	t.Parallel()
+
 	all, kept := []oci.Tag{"new", "old"}, []oci.Tag{"new"}
 	for failure, last := range map[error][]oci.Tag{errRefused: kept, model.ErrUnavailable: all} {
 		bubble.Run(t, failure.Error(), func(t *testing.T) {
@@ -70,6 +71,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 				f.PushImage(n, repo, "new", "")
 			}
 			f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
+
 			said := lead(t, n, func(cmd fsm.Command) error {
 				guarded, _ := cmd.(fsm.Guarded)
 				if deletion, _ := guarded.Command.(fsm.DeleteTags); deletion.Repo == "b" {
@@ -77,6 +79,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 				}
 				return nil
 			})
+
 			for repo, want := range map[oci.Repo][]oci.Tag{"a": kept, "b": all, "c": last} {
 				if tags, _, err := n.State.Tags(repo, "", 10); err != nil || !slices.Equal(tags, want) {
 					t.Errorf("%s has the tags %v, want %v: %v", repo, tags, want, err)

@@ -24,6 +24,7 @@ import (
 // withProvider runs a node with an administrator and the OpenID provider corp.
 func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	t.Helper()
+
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	provider = oidc.New(t, nil)
 	cfg := config.Default()
@@ -32,6 +33,7 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
@@ -41,20 +43,24 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 			t.Error(err)
 		}
 	})
+
 	select {
 	case <-n.Ready():
 	case err := <-ended:
 		t.Fatal(err)
 	}
+
 	socket := client.New(client.Options{Socket: filepath.Join(cfg.DataDir, datadir.SocketFile)})
 	if _, err := client.AddUser.Do(t.Context(), socket,
 		client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 		t.Fatal(err)
 	}
+
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte(provider.ClientSecret+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	var out bytes.Buffer
 	if run(t.Context(), []string{
 		"provider", "add", "oidc", "corp", "--data-dir", cfg.DataDir, "--issuer", provider.Issuer(),
@@ -63,12 +69,14 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	}, &out, &out) != 0 {
 		t.Fatal(out.String())
 	}
+
 	return n.URL(), provider
 }
 
 // startLogin starts `pier login --oidc`. It returns the printed URL, and a function that waits for the end.
 func startLogin(t *testing.T, ctx context.Context, args ...string) (address string, end func() (int, string)) {
 	t.Helper()
+
 	said, says := io.Pipe()
 	var out bytes.Buffer
 	code := make(chan int, 1)
@@ -76,6 +84,7 @@ func startLogin(t *testing.T, ctx context.Context, args ...string) (address stri
 		code <- run(ctx, append([]string{"login", "--oidc"}, args...), &out, says)
 		_ = says.Close()
 	}()
+
 	var text strings.Builder
 	found := regexp.MustCompile(`http\S+`)
 	buf := make([]byte, 4096)
@@ -87,11 +96,13 @@ func startLogin(t *testing.T, ctx context.Context, args ...string) (address stri
 			t.Fatalf("no address to open: %s", text.String())
 		}
 	}
+
 	rest := make(chan string, 1)
 	go func() {
 		data, _ := io.ReadAll(said)
 		rest <- string(data)
 	}()
+
 	return address, func() (int, string) {
 		more := <-rest
 		return <-code, out.String() + more
@@ -130,6 +141,7 @@ func TestBrowserLogin(t *testing.T) {
 		query(t, address, "nonce") == "" {
 		t.Errorf("the browser is sent to %s", address)
 	}
+
 	back := query(t, address, "redirect_uri")
 	for name, stranger := range map[string]string{
 		"another state": back + "?code=x&state=y", "no state": back + "?code=x",
@@ -141,12 +153,14 @@ func TestBrowserLogin(t *testing.T) {
 			t.Errorf("%s: %d %s", name, status, page)
 		}
 	}
+
 	if status, page := visit(t, address); status != 200 {
 		t.Errorf("%d %s", status, page)
 	}
 	if code, said := end(); code != 0 || !strings.Contains(said, "logged in to "+server+" as jane.doe") {
 		t.Fatalf("%d: %s", code, said)
 	}
+
 	var out bytes.Buffer
 	if code := run(t.Context(), []string{"token", "--server", server, "-o", "json"}, &out, &out); code != 0 {
 		t.Fatal(out.String())
@@ -155,11 +169,13 @@ func TestBrowserLogin(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &token); err != nil || token.User != "jane.doe" {
 		t.Fatalf("%s (%v)", out.String(), err)
 	}
+
 	r, err := http.NewRequestWithContext(t.Context(), "GET", server+"/token?service=pier", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.SetBasicAuth(token.User, token.Token)
+
 	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -190,6 +206,7 @@ func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 // The login fails if the provider refuses it, if the user interrupts it, and for an unknown provider.
 func TestBrowserLoginFails(t *testing.T) {
 	server, _ := withProvider(t)
+
 	address, end := startLogin(t, t.Context(), "--server", server, "corp")
 	denied := "?error=access_denied&error_description=not+today&state=" + query(t, address, "state")
 	if status, _ := visit(t, query(t, address, "redirect_uri")+denied); status != 400 {
@@ -198,17 +215,20 @@ func TestBrowserLoginFails(t *testing.T) {
 	if code, said := end(); code != 1 || !strings.Contains(said, "not today") {
 		t.Errorf("%d: %s", code, said)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	_, end = startLogin(t, ctx, "--server", server, "corp")
 	cancel()
 	if code, said := end(); code != exitInterrupted {
 		t.Errorf("%d: %s", code, said)
 	}
+
 	address, end = startLogin(t, t.Context(), "--server", server, "corp")
 	_, _ = visit(t, query(t, address, "redirect_uri")+"?code=stolen&state="+query(t, address, "state"))
 	if code, said := end(); code != 1 || !strings.Contains(said, "log in again") {
 		t.Errorf("%d: %s", code, said)
 	}
+
 	var out bytes.Buffer
 	for want, args := range map[string][]string{
 		"no OpenID provider": {"login", "--server", server, "--oidc", "none"},

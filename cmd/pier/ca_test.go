@@ -23,6 +23,7 @@ func TestFindCA(t *testing.T) {
 	alone := sign(nil, "registry.lan", false).Certificate
 	system := x509.NewCertPool()
 	system.AddCert(root.Certificate)
+
 	for name, c := range map[string]struct {
 		chain  []*x509.Certificate
 		system *x509.CertPool
@@ -43,6 +44,7 @@ func TestFindCA(t *testing.T) {
 			t.Errorf("%s: %v (%v)", name, got, err)
 		}
 	}
+
 	if _, err := findCA([]*x509.Certificate{short, root.Certificate}, "other.lan:443", "other.lan", system); err == nil {
 		t.Error("a certificate for another name will do")
 	}

@@ -37,6 +37,7 @@ func TestStatusText(t *testing.T) {
 	zoned.Nodes = append(nodes, client.NodeStatus{
 		Name: "n3", Zone: "far", Role: "nonvoter", NeverVotes: true, Displaced: 5,
 	})
+
 	for _, c := range []struct {
 		status client.Status
 		want   []string // ! means absent
@@ -54,6 +55,7 @@ func TestStatusText(t *testing.T) {
 	} {
 		var out strings.Builder
 		printStatus(&out, c.status)
+
 		for _, want := range c.want {
 			if text, absent := strings.CutPrefix(want, "!"); strings.Contains(out.String(), text) == absent {
 				t.Errorf("want %q in:\n%s", want, &out)

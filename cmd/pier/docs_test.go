@@ -40,6 +40,7 @@ func TestSynonymsNameCommands(t *testing.T) {
 func TestDocumentedCommandsExist(t *testing.T) {
 	root := newRoot()
 	all, found := known(root, map[string]bool{"--help": true}), 0
+
 	// The documents name these flags of other programs without their commands.
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
@@ -47,17 +48,20 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--image":    true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true,
 	}
+
 	paths, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(paths) == 0 {
 		t.Fatal("no pages in docs:", err)
 	}
 	paths = append(paths, "../../docs/README.md", "../../docs/upgrade.md")
 	paths = append(paths, "../../README.md", "../../CHANGELOG.md", "../../SECURITY.md")
+
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range spans.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
 			span := m[1] + m[2]
 			found++
@@ -67,6 +71,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 				}
 				continue
 			}
+
 			cmd, rest, err := root.Find(strings.Fields(span)[1:])
 			group := err == nil && cmd.HasSubCommands()
 			unknown := group && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) &&
@@ -75,6 +80,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 				t.Errorf("%s: there is no %q", path, span)
 				continue
 			}
+
 			cmd.InitDefaultHelpFlag()
 			for _, f := range flags.FindAllString(span, -1) {
 				if !group && cmd.Flags().Lookup(f[2:]) == nil && cmd.InheritedFlags().Lookup(f[2:]) == nil || !all[f] {
@@ -83,6 +89,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			}
 		}
 	}
+
 	if found < 50 {
 		t.Errorf("only %d commands and flags were found", found)
 	}

@@ -17,6 +17,7 @@ func TestControlCharactersAreRemoved(t *testing.T) {
 		"/api/v1/cluster/status": `{"cluster_id":"` + evil + `","quorum":true,"nodes":[{"name":"` + evil + `"}]}`,
 		"/api/v1/audit":          `{"lines":[{"node":"` + evil + `","action":"` + evil + `"}]}`,
 	}
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		said, ok := answers[r.URL.Path]
 		if !ok {
@@ -26,6 +27,7 @@ func TestControlCharactersAreRemoved(t *testing.T) {
 		_, _ = io.WriteString(w, said)
 	}))
 	defer server.Close()
+
 	for _, args := range [][]string{{"cluster", "status"}, {"cluster", "status", "-o", "json"}, {"audit"},
 		{"access", "ls"}, {"doctor"}} {
 		var out bytes.Buffer

@@ -74,6 +74,7 @@ func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
 	if cmd.Hidden {
 		return
 	}
+
 	own, common := pflag.NewFlagSet("own", pflag.ContinueOnError), []string{}
 	cmd.InheritedFlags() // adds them to Flags
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
@@ -83,6 +84,7 @@ func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
 			own.AddFlag(f)
 		}
 	})
+
 	fmt.Fprintf(r, "\n%s %s\n\n%s.\n\n```\n%s\n", heading, cmd.CommandPath(), cmd.Short, cmd.UseLine())
 	if cmd.HasSubCommands() {
 		fmt.Fprintf(r, "%s [command]\n", cmd.CommandPath())
@@ -93,17 +95,21 @@ func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
 	if cmd.HasExample() {
 		fmt.Fprintf(r, "\nExamples:\n%s\n", cmd.Example)
 	}
+
 	if cmd.CommandPath() == "pier serve" {
 		r.WriteString("```\n\n[Settings](configuration.md) lists its flags.\n")
 		return
 	}
+
 	if own.HasAvailableFlags() {
 		fmt.Fprintf(r, "\nFlags:\n%s", own.FlagUsages())
 	}
 	r.WriteString("```\n")
+
 	if len(common) > 0 {
 		fmt.Fprintf(r, "\n[Common flags](#common-flags): %s\n", strings.Join(common, ", "))
 	}
+
 	for _, sub := range cmd.Commands() {
 		r.writeCommand(sub, "###")
 	}

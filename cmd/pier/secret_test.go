@@ -15,6 +15,7 @@ import (
 // The command prints which nodes a rotation waits for, and later when the old secret expires.
 func TestSecretRotateOutput(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+
 	until := time.Date(2026, 12, 26, 12, 0, 0, 0, time.UTC)
 	begun := until.AddDate(0, -1, 0)
 	nodes := []client.SecretNode{
@@ -30,6 +31,7 @@ func TestSecretRotateOutput(t *testing.T) {
 		Secrets: []client.ClusterSecret{{Fingerprint: "newsecretprint"},
 			{Fingerprint: "oldsecretprint", Until: until}},
 	}
+
 	var asked atomic.Int64 // the command asks every 300 ms, and names the nodes after 2 s
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s := waiting
@@ -39,11 +41,13 @@ func TestSecretRotateOutput(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(s)
 	}))
 	defer server.Close()
+
 	pier := func(args ...string) (int, string) {
 		var out strings.Builder
 		code := run(t.Context(), append(args, "--server", server.URL), &out, &out)
 		return code, out.String()
 	}
+
 	says := func(out string, lines ...string) {
 		t.Helper()
 		for _, line := range lines {
@@ -52,12 +56,14 @@ func TestSecretRotateOutput(t *testing.T) {
 			}
 		}
 	}
+
 	code, out := pier("cluster", "secret", "status")
 	if code != exitDegraded {
 		t.Errorf("exit code %d while it waits", code)
 	}
 	says(out, "every node has the new secret; switching to it", "waiting for b: it doesn't answer: connection refused",
 		"`pier cluster remove NODE` and erase its disk", "oldsecre  newsecre  done")
+
 	code, out = pier("cluster", "secret", "rotate")
 	if code != 0 {
 		t.Errorf("exit code %d: %s", code, out)
@@ -68,6 +74,7 @@ func TestSecretRotateOutput(t *testing.T) {
 	if strings.Contains(out, "waiting for a") || strings.Count(out, "waiting for b") != 1 {
 		t.Errorf("it says too much:\n%s", out)
 	}
+
 	if code, out = pier("cluster", "secret", "status"); code != 0 {
 		t.Errorf("exit code %d: %s", code, out)
 	}

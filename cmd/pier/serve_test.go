@@ -39,6 +39,7 @@ func TestServeAfterLeaving(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"id":"gone","phase":"left"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	said, ended := make(chan struct{}), make(chan int, 1)
@@ -48,6 +49,7 @@ func TestServeAfterLeaving(t *testing.T) {
 		ended <- run(ctx, []string{"serve", "--data-dir", dir, "--listen", "127.0.0.1:0", "--cluster-listen",
 			"127.0.0.1:0"}, io.Discard, log)
 	}()
+
 	select {
 	case <-said:
 	case code := <-ended:
@@ -55,6 +57,7 @@ func TestServeAfterLeaving(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatalf("it doesn't print how to use the node again")
 	}
+
 	select {
 	case code := <-ended:
 		t.Errorf("it ended by itself with code %d", code)

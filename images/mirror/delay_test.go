@@ -22,11 +22,13 @@ func TestDelay(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old)) // a new tag doesn't wait
+
 		next := s.put(edit(harness.NewImage("app", "latest", 1000), func(m *v1.Manifest) {
 			m.Annotations = map[string]string{v1.AnnotationCreated: "1999-01-01T00:00:00Z"} // the image's date doesn't count
 		}))
 		expire()
 		seen := time.Now()
+
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))
 			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(old), nil)
@@ -35,17 +37,21 @@ func TestDelay(t *testing.T) {
 			}
 			s.Must(x.PullDigests(next)) // a digest doesn't wait, and doesn't move the tag
 		}
+
 		moves, err := s.Leader().Mirror().Updates.List(hubName)
 		if s.Must(err); len(moves) != 1 || moves[0].To != next.Digest || moves[0].Tag != "latest" {
 			t.Fatalf("waiting: %+v", moves)
 		}
+
 		for _, x := range s.Nodes { // the wait survives restarts
 			x.Stop()
 			x.Start()
 			s.WaitReady()
 		}
+
 		time.Sleep(time.Until(seen.Add(delay - 5*time.Second)))
 		s.Must(s.Nodes[1].Pull(old))
+
 		time.Sleep(10 * time.Second)
 		s.Must(s.Nodes[1].Pull(next))
 		if n := s.status().Waiting; n != 0 {
@@ -74,21 +80,25 @@ func TestAcceptEndsTheWait(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old))
+
 		moves := s.Nodes[1].Mirror().Updates
 		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", ""); !errors.Is(err, mirror.ErrNotWaiting) {
 			t.Errorf("before the move: %v", err)
 		}
+
 		next := s.publish("app", "latest", 1000)
 		expire()
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))
 		}
+
 		s.publish("app", "latest", 1000) // the administrator hasn't seen this one
 		_, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", "")
 		s.Must(err)
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(next))
 		}
+
 		fix := s.publish("other", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(fix))
 		fix = s.publish("other", "latest", 1000) // no client asks for it

@@ -83,15 +83,18 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 		}))
 		first = s.put(first)
 		s.pullInOrder(first, second)
+
 		s.set(func(u *mirror.Upstream) { u.Limit = 160_000 })
 		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
 		if !s.has(second) {
 			t.Error("the second image has lost a layer")
 		}
+
 		err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
 		if err == nil || !strings.Contains(err.Error(), "hub/app:1 have no layers") {
 			t.Fatalf("removal with an evicted image: %v", err)
 		}
+
 		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
 		s.publish("app", "1", 10)
 		s.Must(s.Nodes[0].Pull(first))
@@ -120,15 +123,18 @@ func TestCollectionKeepsMirroredImagesUntilAPolicyDeletesThem(t *testing.T) {
 		x := s.Nodes[0]
 		s.pullInOrder(tagged, index, expired, kept)
 		s.Must(errors.Join(x.PullDigests(byDigest), x.PullDigests(parts[0])))
+
 		s.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "hub/policed", KeepLast: 1, Undo: "1d"}))
 		s.hub.Fail(upstream.Status(http.StatusNotFound))
 		s.passDays(30)
+
 		for _, img := range []harness.Image{tagged, byDigest, index, parts[0], kept} {
 			s.Must(x.PullDigests(img))
 		}
 		if _, err := x.State().BlobByDigest(largest(expired)); err == nil {
 			t.Error("the layer of an expired image is still here")
 		}
+
 		findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
 		s.Must(err)
 		for _, f := range findings {
@@ -166,6 +172,7 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 		x := s.Nodes[0]
 		s.Must(errors.Join(x.Pull(index), x.PullDigests(parts[0])))
 		s.get(tagPath(unpulled), http.StatusOK, "")
+
 		target, err := backup.Open(filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		s.Must(err)
 		quiet := func(int64, int64) {}
@@ -174,6 +181,7 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 		if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
 			t.Errorf("verify: %v, %v", found.Faults, err)
 		}
+
 		x.Kill()
 		x.Wipe()
 		s.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
@@ -183,11 +191,13 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 			}
 			return err
 		}))
+
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		x.Start()
 		s.WaitReady()
 		s.wantStale(index, "502")
 		s.Must(x.PullDigests(parts[0]))
+
 		s.hub.Fail(nil)
 		expire()
 		s.Must(errors.Join(x.PullDigests(parts[1]), x.Pull(unpulled)))

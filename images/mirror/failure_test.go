@@ -64,6 +64,7 @@ func TestUpstreamFails(t *testing.T) {
 			s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = time.Second })
 			known, unknown := s.publish("app", "1", 1000), s.publish("app", "2", 1000)
 			s.Must(s.Nodes[0].Pull(known))
+
 			time.Sleep(2 * time.Second)
 			s.hub.Fail(tc.fault)
 			began := time.Now()
@@ -71,6 +72,7 @@ func TestUpstreamFails(t *testing.T) {
 			if took := time.Since(began); took > 4*time.Second { // on the fake clock
 				t.Errorf("three pulls took %s", took)
 			}
+
 			asked := s.hub.Count()
 			if s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason).Header.Get("Retry-After") == "" {
 				t.Error("the 503 has no Retry-After")
@@ -78,12 +80,14 @@ func TestUpstreamFails(t *testing.T) {
 			if failure := s.status().Contact.Failure; !strings.Contains(failure, tc.reason) {
 				t.Errorf("the status says %q", failure)
 			}
+
 			s.hub.Fail(nil)
 			time.Sleep(tc.backoff - 2*time.Second)
 			s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason)
 			if n := s.hub.Count() - asked; n > 0 {
 				t.Errorf("%d requests during the backoff", n)
 			}
+
 			time.Sleep(3 * time.Second)
 			s.Must(s.Nodes[0].Pull(unknown))
 			if failure := s.status().Contact.Failure; failure != "" {
@@ -166,6 +170,7 @@ func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
 		s := start(t, 3, nil)
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old))
+
 		next := s.publish("app", "latest", 1000)
 		expire()
 		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
@@ -173,14 +178,17 @@ func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
 			w.WriteHeader(http.StatusBadGateway)
 		}, "/blobs/"))
 		s.get(tagPath(next), http.StatusOK, string(next.Manifest))
+
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		for _, x := range s.Nodes {
 			_, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(next, largest(next)), nil)
 			s.Must(err)
 		}
+
 		s.wantStale(old, "502") // although the answer about the tag is still fresh
 		expire()
 		s.wantStale(old, "502")
+
 		s.hub.Fail(nil)
 		expire()
 		s.Must(s.Nodes[1].Pull(next))
@@ -193,16 +201,19 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 		img, other := s.publish("app", "1", 1000), s.publish("app", "2", 1000)
 		s.Must(s.Nodes[0].Pull(img))
 		s.Whole(img)
+
 		s.publish("app", "1", 1000)
 		expire()
 		s.hub.Fail(upstream.Only(upstream.Silence, "/blobs/"))
 		s.get(tagPath(img), http.StatusOK, "") // The cluster stores the new manifest, but gets none of its layers.
+
 		s.Nodes[1].Kill()
 		s.Nodes[2].Kill()
 		expire()
 		s.get(tagPath(img), http.StatusOK, string(img.Manifest))
 		s.Must(s.Nodes[0].PullDigests(img))
 		s.get(tagPath(other), http.StatusServiceUnavailable, "")
+
 		s.Nodes[1].Start()
 		s.Nodes[2].Start()
 	})
@@ -237,6 +248,7 @@ func TestHostileManifestsAndLists(t *testing.T) {
 		http.Redirect(w, r, r.URL.Path, http.StatusTemporaryRedirect)
 	}
 	kilobytes := strings.Repeat(`"a",`, 16<<10)
+
 	for name, tc := range map[string]struct {
 		fault        upstream.Fault
 		path, reason string
@@ -253,11 +265,13 @@ func TestHostileManifestsAndLists(t *testing.T) {
 			s := start(t, 1, nil)
 			img := s.publish("app", "1", 1000)
 			s.hub.Put("app", "junk", []byte(`{"mediaType":"`+oci.TypeOCIManifest+`","layers":7}`), nil)
+
 			s.hub.Fail(tc.fault)
 			s.get("/v2/hub/app/"+tc.path, http.StatusServiceUnavailable, tc.reason)
 			if _, err := s.Nodes[0].State().RepoInfo("hub/app"); !errors.Is(err, fsm.ErrNameUnknown) {
 				t.Errorf("the repository exists: %v", err)
 			}
+
 			s.hub.Fail(nil)
 			expire()
 			s.Must(s.Nodes[0].Pull(img))
@@ -276,6 +290,7 @@ func TestHostileLayers(t *testing.T) {
 				s := start(t, 3, nil)
 				img := s.publish("app", "1", size)
 				layer := largest(img)
+
 				s.hub.Fail(fault(size))
 				for _, x := range s.Nodes {
 					resp, got, err := x.Do(http.MethodGet, blobPath(img, layer), nil)
@@ -288,11 +303,13 @@ func TestHostileLayers(t *testing.T) {
 						t.Errorf("%s: %.200s, %v", x.Name, got, err)
 					}
 				}
+
 				for _, x := range s.Nodes {
 					if _, err := x.State().BlobByDigest(layer); err == nil || x.Holds(layer) {
 						t.Errorf("%s has stored the layer", x.Name)
 					}
 				}
+
 				s.hub.Fail(nil)
 				expire()
 				s.Must(s.Nodes[0].Pull(img))

@@ -31,10 +31,12 @@ func slow(sent *atomic.Int64) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		right := httptest.NewRecorder()
 		next.ServeHTTP(right, r)
+
 		for name, values := range right.Header() {
 			w.Header()[name] = values
 		}
 		w.WriteHeader(right.Code)
+
 		for right.Body.Len() > 0 {
 			n, err := w.Write(right.Body.Next(64 << 10))
 			if sent.Add(int64(n)); err != nil {
@@ -69,6 +71,7 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 			}), nil)
 			img := s.publish("app", "1", 2<<20, 1<<20, 500_000, 100)
 			s.hub.Fail(slow(new(atomic.Int64)))
+
 			var pulls sync.WaitGroup
 			for i := range 9 {
 				pulls.Go(func() {
@@ -79,15 +82,18 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 			}
 			pulls.Wait()
 			expire()
+
 			for d := range img.Blobs {
 				if n := s.hub.Count("GET", d.String()); n != 1 {
 					t.Errorf("a layer of %d bytes was downloaded %d times", len(img.Blobs[d]), n)
 				}
 			}
+
 			missingAttachments := s.hub.Count("GET", "/manifests/sha256-")
 			if n := s.hub.Count("GET", "/manifests/") - missingAttachments; n != 1 {
 				t.Errorf("the manifest was fetched %d times", n)
 			}
+
 			s.hub.Fail(upstream.Status(http.StatusBadGateway))
 			s.wantStale(img, "502")
 			for d := range img.Blobs {
@@ -112,12 +118,14 @@ func TestFirstPullStreams(t *testing.T) {
 			img := s.publish("app", fmt.Sprint(i), 4<<20)
 			var sent atomic.Int64
 			s.hub.Fail(slow(&sent))
+
 			body := s.open(t.Context(), x, blobPath(img, largest(img)))
 			first := make([]byte, 1)
 			_, err := io.ReadFull(body, first)
 			if s.Must(err); sent.Load() > 4<<20/10 {
 				t.Errorf("%s sent the first byte after %d of the upstream", x.Name, sent.Load())
 			}
+
 			rest, err := io.ReadAll(body)
 			if s.Must(err); !bytes.Equal(append(first, rest...), img.Blobs[largest(img)]) {
 				t.Errorf("%s sent other bytes", x.Name)
@@ -134,9 +142,11 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 			s := withHub(harness.Start(t, 3), nil)
 			img, layer := s.put(img), largest(img)
 			s.get(tagPath(img), http.StatusOK, "")
+
 			var sent atomic.Int64
 			s.hub.Fail(slow(&sent))
 			s.open(t.Context(), s.Nodes[victim], blobPath(img, layer))
+
 			var pulls sync.WaitGroup
 			for _, x := range s.Others(s.Nodes[victim]) {
 				pulls.Go(func() {
@@ -146,12 +156,14 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 					}
 				})
 			}
+
 			s.Eventually("half of the layer is here", func() bool { return sent.Load() >= 2<<20 })
 			s.Nodes[victim].Kill()
 			pulls.Wait()
 			if sent.Load() > 5<<20 {
 				t.Errorf("the upstream sent %d bytes for a layer of 4 MiB", sent.Load())
 			}
+
 			s.Nodes[victim].Start()
 			s.Whole(img)
 		})
@@ -163,15 +175,18 @@ func TestDownloadOutlivesClientAndCuts(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 2<<20)
 		s.get(tagPath(img), http.StatusOK, "")
+
 		var sent atomic.Int64
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			ctx, cut := context.WithTimeout(r.Context(), 420*time.Millisecond)
 			defer cut()
 			slow(&sent)(w, r.WithContext(ctx), next)
 		})
+
 		ctx, leave := context.WithCancel(t.Context())
 		s.open(ctx, s.Nodes[0], blobPath(img, largest(img)))
 		leave()
+
 		s.Eventually("the image is whole", func() bool { return s.has(img) })
 		if s.hub.Count("bytes=") < 2 || sent.Load() > 2<<20+1000 {
 			t.Errorf("%d requests had a range, and the upstream sent %d bytes", s.hub.Count("bytes="), sent.Load())
@@ -201,6 +216,7 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))
 		}
+
 		next := s.publish("app", "latest", 1000)
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))
@@ -208,6 +224,7 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 		if n := s.hub.Count("/manifests/latest"); n != 1 {
 			t.Errorf("the tag was asked for %d times", n)
 		}
+
 		expire()
 		for _, x := range s.Nodes {
 			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(next), nil)
@@ -218,8 +235,10 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 		if n := s.hub.Count("GET", "/manifests/"+next.Digest.String()); n != 1 {
 			t.Errorf("the new manifest was downloaded %d times", n)
 		}
+
 		// containerd asks for the tag by HEAD, and then for the digest.
 		s.Must(s.Nodes[1].PullDigests(next))
+
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		expire()
 		s.wantStale(next, "502")
@@ -232,9 +251,11 @@ func TestOneLayerBringsItsImageAndSignatures(t *testing.T) {
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64")
 		sbom := s.attach(parts[0])
 		signature := s.publish("app", "sha256-"+index.Digest.Encoded()+".sig", 100)
+
 		s.Must(s.Nodes[0].Pull(index))
 		s.get("/v2/hub/app/manifests/"+parts[0].Digest.String(), http.StatusOK, "")
 		s.get(blobPath(parts[0], largest(parts[0])), http.StatusOK, "")
+
 		expire()
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		s.wantStale(index, "502")
@@ -242,6 +263,7 @@ func TestOneLayerBringsItsImageAndSignatures(t *testing.T) {
 		s.Must(s.Nodes[2].PullDigests(parts[0]))
 		s.Must(s.Nodes[2].PullDigests(sbom))
 		s.get("/v2/hub/app/referrers/"+parts[0].Digest.String(), http.StatusOK, sbom.Digest.String())
+
 		if n := s.hub.Count(parts[1].Digest.String()); n > 0 {
 			t.Errorf("%d requests for a platform that no client has pulled", n)
 		}
@@ -280,19 +302,23 @@ func TestMirroredRepositoriesTakeNoPushes(t *testing.T) {
 		c := harness.Start(t, 1)
 		ours := harness.NewImage("hub/ours", "1", 10)
 		c.Must(c.Nodes[0].Push(ours))
+
 		s := withHub(c, func(u *mirror.Upstream) { u.Allow = []string{"ours", "team/**"} })
 		s.publish("ours", "1", 10)
 		s.publish("other", "1", 10)
+
 		s.Must(s.Nodes[0].Pull(ours))
 		s.Must(s.Nodes[0].Push(harness.NewImage("hub/ours", "2", 10)))
 		s.get("/v2/hub/other/manifests/1", http.StatusNotFound, "")
 		if n := s.hub.Count(); n > 0 {
 			t.Errorf("%d requests for names that don't belong to the upstream", n)
 		}
+
 		err := s.Nodes[0].Push(harness.NewImage("hub/team/app", "1", 10))
 		if err == nil || !strings.Contains(err.Error(), "405") || !strings.Contains(err.Error(), "hub.example/team/app") {
 			t.Errorf("a push to a copy: %v", err)
 		}
+
 		names, err := s.Nodes[0].Mirror().Collisions(t.Context(), s.status().Upstream, 10)
 		if s.Must(err); len(names) != 1 || names[0] != oci.Repo(ours.Repo) {
 			t.Errorf("collisions: %v", names)
@@ -309,14 +335,17 @@ func TestCounters(t *testing.T) {
 			w.Header().Set("RateLimit-Remaining", "143;w=21600")
 			next.ServeHTTP(w, r)
 		})
+
 		s.get(tagPath(img), http.StatusOK, "")
 		s.get(blobPath(img, largest(img)), http.StatusOK, "")
 		time.Sleep(time.Second)
 		s.Must(s.Nodes[1].Pull(img))
+
 		size := int64(len(img.Manifest))
 		for _, data := range img.Blobs {
 			size += int64(len(data))
 		}
+
 		got := s.status()
 		if got.Misses != 2 || got.Hits != 4 || got.FetchedBytes != size || got.Images != 1 || got.Bytes != size {
 			t.Errorf("%+v, %d images, %d bytes; the image has %d", got.Counters, got.Images, got.Bytes, size)

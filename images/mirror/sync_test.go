@@ -133,6 +133,7 @@ func TestTagsAndPlatformsNarrow(t *testing.T) {
 		signature := s.publish("app", "sha256-"+index.Digest.Encoded()+".sig", 10)
 		devSignature := s.publish("app", "sha256-"+dev.Digest.Encoded()+".sig", 10)
 		other := s.publish("other", "v1", 10)
+
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "_catalog")) // as Docker Hub
 		s.set(func(u *mirror.Upstream) {
 			u.Ahead, u.Tags, u.Platforms = []string{"app"}, []string{"v*"}, []string{"linux/arm64"}
@@ -140,12 +141,14 @@ func TestTagsAndPlatformsNarrow(t *testing.T) {
 		if last := s.sync(); last.Failed > 0 || last.Error != "" {
 			t.Errorf("%+v", last)
 		}
+
 		if !s.has(index) || !s.has(parts[1]) || !s.has(signature) {
 			t.Error("something that was selected is missing")
 		}
 		if s.has(parts[0]) || s.has(dev) || s.has(devSignature) || s.has(other) {
 			t.Error("something that wasn't selected was copied")
 		}
+
 		s.set(copyAll)
 		if last := s.sync(); !strings.Contains(last.Error, "name each of them") {
 			t.Errorf("without a catalog: %+v", last)
@@ -162,16 +165,19 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 		if last := s.sync(); !strings.Contains(last.Error, "502") {
 			t.Errorf("during the outage: %+v", last)
 		}
+
 		var sent atomic.Int64
 		s.hub.Fail(slow(&sent))
 		s.Within(time.Minute, "half of the layer is here", func() bool { return sent.Load() >= 2<<20 })
 		if s.status().Copying == nil {
 			t.Error("the status shows no copy")
 		}
+
 		leader := s.Leader()
 		leader.Kill()
 		s.Eventually("the image is here", func() bool { return s.has(large) })
 		leader.Start()
+
 		later := s.publish("new", "1", 10)
 		s.Within(3*time.Minute, "the next sync run has copied a new image", func() bool { return s.has(later) })
 	})
@@ -182,6 +188,7 @@ func TestSyncResumesByByte(t *testing.T) {
 		s := start(t, 1, nil)
 		large := s.publish("app", "1", 12<<20)
 		time.Sleep(55 * time.Minute) // once an hour a node removes the parts that it doesn't need
+
 		var sent atomic.Int64
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			ctx, cut := context.WithTimeout(r.Context(), 8*time.Second)
@@ -190,10 +197,12 @@ func TestSyncResumesByByte(t *testing.T) {
 				s.hub.Fail(upstream.Status(http.StatusBadGateway))
 			}
 		})
+
 		s.set(copyAll)
 		if last := s.sync(); last.Failed == 0 && last.Error == "" {
 			t.Fatalf("the outage had no effect: %+v", last)
 		}
+
 		time.Sleep(10 * time.Minute)
 		s.hub.Fail(slow(&sent))
 		if s.sync(); !s.has(large) || sent.Load() > 13<<20 {
@@ -229,6 +238,7 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 			pushed[name] = harness.NewImage(name+"/app", "1", 1000)
 			a.Must(x.PushPatiently(pushed[name]))
 		}
+
 		for here, there := range map[string]string{"a": "b", "b": "a"} {
 			u := mirror.NewUpstream(there + ".example/" + there)
 			u.URL, u.As, u.Network, u.Ahead = sites[there].URL(), there, egress.Loopback, []string{"**"}
@@ -238,6 +248,7 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 				return err == nil
 			})
 		}
+
 		sites["b"].Kill()
 		a.Must(sites["a"].Mirror().Remove(t.Context(), admin(), "b.example/b", true))
 		a.Must(sites["a"].Pull(pushed["b"]))
@@ -264,6 +275,7 @@ func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
 		c := harness.Start(t, 1)
 		c.Must(c.Nodes[0].Push(harness.NewImage("hub/ours", "1", 10)))
 		s := withHub(c, func(u *mirror.Upstream) { u.Ahead, u.Delay = []string{"**"}, time.Hour })
+
 		refused := func(why string) {
 			t.Helper()
 			s.sync()
@@ -272,11 +284,14 @@ func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
 				t.Fatalf("want %q: %v", why, err)
 			}
 		}
+
 		refused("lists no repositories")
+
 		s.publish("app", "1", 10)
 		s.sync()
 		s.publish("app", "1", 10)
 		refused("still delayed")
+
 		s.publish("ours", "1", 10)
 		refused("hub/ours")
 	})

@@ -34,6 +34,7 @@ func (l lateLog) Current(context.Context) error {
 func TestFreshnessOfTags(t *testing.T) {
 	behind := func(leader model.NodeID, err error) error { return &cluster.BehindError{Leader: leader, Err: err} }
 	slow := context.DeadlineExceeded
+
 	for name, c := range map[string]struct {
 		leading       bool
 		err           error

@@ -183,11 +183,13 @@ func TestParseChart(t *testing.T) {
 	if r, err := ParseChart([]byte(file(t, "chart.tgz"))); err != nil || *r.Chart != want {
 		t.Errorf("got %+v, %v", r, err)
 	}
+
 	r, err := ParseChart(archive(t, "a/charts/b/values.yaml", "of another chart",
 		"a/Chart.yaml", strings.Repeat("a: 1\n", 2000), "a/README.md", strings.Repeat("x", 2*maxChartFile)))
 	if err != nil || r.Chart.Values != "" || r.Chart.Readme != strings.Repeat("x", maxChartFile)+"…" {
 		t.Errorf("a dependency, duplicate keys and a long README: %v", err)
 	}
+
 	for name, data := range map[string][]byte{
 		"no archive": []byte("x"), "no Chart.yaml": archive(t, "a/values.yaml", "x"),
 		"bomb": archive(t, "a/Chart.yaml", "name: a", "a/zeros", string(make([]byte, MaxSize))),

@@ -37,6 +37,7 @@ func key(t testing.TB, text string) Key {
 func TestOutputOfCosign(t *testing.T) {
 	image, own, other := digest.Digest(file(t, "image")), key(t, string(file(t, "cosign.pub"))),
 		key(t, cosign.NewKey().Public())
+
 	for name, annotations := range map[string]map[string]string{
 		"simple.json": {valueAnnotation: string(file(t, "simple.sig"))}, "bundle.json": nil,
 	} {
@@ -45,6 +46,7 @@ func TestOutputOfCosign(t *testing.T) {
 		if len(found) != 1 || !own.Verifies(found[0]) || other.Verifies(found[0]) {
 			t.Errorf("%s: want one signature, of the right key only: %v", name, found)
 		}
+
 		if found := Read(digest.FromString("another image"), layer, annotations); len(found) > 0 {
 			t.Errorf("%s signs another image", name)
 		}
@@ -52,6 +54,7 @@ func TestOutputOfCosign(t *testing.T) {
 			t.Errorf("%s is read although it is too large", name)
 		}
 	}
+
 	if found := Read(image, file(t, "attestation.json"), nil); len(found) > 0 {
 		t.Error("an attestation counts as a signature")
 	}
@@ -80,16 +83,19 @@ func FuzzRead(f *testing.F) {
 	value := string(file(f, "simple.sig"))
 	signed := slices.Concat(Read(image, file(f, "bundle.json"), nil),
 		Read(image, file(f, "simple.json"), map[string]string{valueAnnotation: value}))
+
 	f.Add(file(f, "simple.json"), value)
 	f.Add(file(f, "bundle.json"), "")
 	f.Add(file(f, "attestation.json"), "")
 	f.Add(file(f, "cosign.pub"), "")
+
 	f.Fuzz(func(t *testing.T, layer []byte, value string) {
 		_, _ = ParseKeys(string(layer)) // must not panic
 		annotations := map[string]string{}
 		if value != "" {
 			annotations[valueAnnotation] = value
 		}
+
 		for _, s := range Read(image, layer, annotations) {
 			if own.Verifies(s) && !slices.ContainsFunc(signed, func(real Signature) bool { return real.hash == s.hash }) {
 				t.Fatalf("%q has a valid signature", layer)

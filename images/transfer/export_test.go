@@ -100,9 +100,11 @@ func TestBundleAfterAPartialOne(t *testing.T) {
 		monday, _ := s.exports(dir, "monday.tar", "")
 		s.push("factory/app", map[string]object{"3": image(2020, layer())})
 		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+
 		s.imports(monday, selecting("away"))
 		s.Must(client.DeleteImages.Run(t.Context(), s.Nodes[0].Control(),
 			client.DeleteRequest{Repository: "away/factory/app", Tags: []client.TagAt{{Tag: "1"}}}))
+
 		_, err := s.tryImport(tuesday, transfer.ImportOptions{Options: selecting("away"), Warn: func(text string) {
 			wantError(t, errors.New(text), "only 1 of the 2 changes of monday.tar")
 			monday = ""
@@ -110,6 +112,7 @@ func TestBundleAfterAPartialOne(t *testing.T) {
 		if err != nil || monday != "" {
 			t.Errorf("no warning; %v", err)
 		}
+
 		s.hasTags("away/factory/app", "3=2030 2=2030")
 	})
 }
@@ -167,15 +170,18 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 	thief := image(2020, secret)
 	thief.parts = thief.parts[1:]
 	public := map[string]object{"1": thief}
+
 	files := tree{}.distribution("factory/private", private)
 	for i := range 10 { // more than are copied at a time, so that some come after the private one
 		files.distribution(fmt.Sprint("factory/public", i), public)
 	}
 	dir := files.write(t)
+
 	inBubble(t, func(t *testing.T, s site) {
 		s.imports(dir, transfer.Options{})
 		monday, _ := s.exports(t.TempDir(), "monday.tar", "")
 		s.imports(monday, selecting("away"))
+
 		for _, repo := range []string{"factory/public9", "away/factory/public9"} {
 			s.has(repo, public)
 			_, _, err := s.Nodes[0].Want(404, "HEAD", "/v2/"+repo+"/blobs/"+secret.Digest.String(), nil)

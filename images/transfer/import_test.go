@@ -46,6 +46,7 @@ func TestImportEachFormat(t *testing.T) {
 	const byImage = "amd64=2021 1.10=2021 1.9=2019"
 	dir, oci := tree{}.distribution("app", images).write(t), tree{}.layout("", images)
 	must(t, os.Chtimes(filepath.Join(dir, tagFile("app", "1.9")), date(2012), date(2012)))
+
 	inBubble(t, func(t *testing.T, s site) {
 		for _, test := range []struct {
 			source, as, repo, tags string
@@ -62,6 +63,7 @@ func TestImportEachFormat(t *testing.T) {
 			o.ByCreation, o.DryRun = test.byCreation, true
 			planned := s.imports(test.source, o)
 			s.hasTags(test.repo, "")
+
 			o.DryRun = false
 			r := s.imports(test.source, o)
 			if r.Added != 4 || r.Referrers != 3 || r.Blobs != 12 || fmt.Sprint(r) != fmt.Sprint(planned) {
@@ -69,6 +71,7 @@ func TestImportEachFormat(t *testing.T) {
 			}
 			s.has(test.repo, images)
 			s.hasTags(test.repo, test.tags)
+
 			if r := s.imports(test.source, o); r.Unchanged != 4 || r.Added+r.Referrers > 0 || r.Bytes > 0 {
 				t.Errorf("%s again: %+v", test.as, r)
 			}
@@ -89,12 +92,15 @@ func TestImportDockerSave(t *testing.T) {
 			"RepoTags": []string{"alpine:3", "old.lan:5000/team/app:1"},
 		}}),
 	}.tar(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "b/layer.tar", Linkname: "../a/layer.tar"}))
+
 	inBubble(t, func(t *testing.T, s site) {
 		s.imports(file, transfer.Options{})
+
 		source, err := transfer.Open(t.Context(), file, transfer.OpenOptions{FullNames: true})
 		s.Must(err)
 		_, err = transfer.Copy(t.Context(), source, s.Nodes[0].Control(), transfer.Options{})
 		s.Must(errors.Join(err, source.Close()))
+
 		for repo, tag := range map[string]string{
 			"alpine": "3", "team/app": "1", "docker.io/library/alpine": "3", "old.lan-5000/team/app": "1",
 		} {
@@ -134,9 +140,11 @@ func TestImportCanBeInterrupted(t *testing.T) {
 		files.distribution(repo, all[repo])
 	}
 	dir := files.write(t)
+
 	inBubble(t, func(t *testing.T, s site) {
 		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})
 		s.Must(err)
+
 		ctx, interrupt := context.WithCancel(t.Context())
 		first, err := transfer.Copy(ctx, source, s.Nodes[0].Control(), transfer.Options{Progress: func(r transfer.Result) {
 			if r.Added == 5 {
@@ -146,9 +154,11 @@ func TestImportCanBeInterrupted(t *testing.T) {
 		if s.Must(source.Close()); !errors.Is(err, context.Canceled) || first.Failed > 0 || first.Added == 40 {
 			t.Fatalf("%+v, %v", first, err)
 		}
+
 		if r := s.imports(dir, transfer.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
 			t.Errorf("%+v\nafter %+v", r, first)
 		}
+
 		for repo, images := range all {
 			s.has(repo, images)
 		}
@@ -208,8 +218,10 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 	for range 10 {
 		deep = index(deep)
 	}
+
 	files := tree{}.distribution("app", images).distribution("deep", map[string]object{"1": deep}).
 		distribution("UPPER", images).distribution("private", map[string]object{"1": images["other"]})
+
 	layerOf := func(tag string) string { return dataFile(images[tag].parts[0]) }
 	for _, name := range []string{
 		layerOf("missing"), layerOf("link"), layerOf("pipe"), dataFile(images["sparse"].parts[1]),
@@ -218,14 +230,17 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 	} {
 		delete(files, name)
 	}
+
 	files[layerOf("short")], files[layerOf("wrong")] = []byte("short"), bytes.ToLower(files[layerOf("wrong")])
 	files[dataFile(images["wrong-manifest"])] = images["good"].data
 	files[tagFile("app", "path")] = []byte("sha256:../../../../../../etc/passwd")
 	files[layerOf("link")+"x"], files[layerOf("pipe")+"x"] = nil, nil // for their directories
+
 	dir, outside := files.write(t), writeFile(t, images["link"].parts[0].data)
 	must(t, os.Symlink(outside, filepath.Join(dir, layerOf("link"))))
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(dir, top, "repositories/elsewhere")))
 	must(t, syscall.Mkfifo(filepath.Join(dir, layerOf("pipe")), 0o600))
+
 	inBubble(t, func(t *testing.T, s site) {
 		s.imports(dir, transfer.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
 			"app:other lacks the layer", "app:path has no digest", "app:pipe not a regular file", "app:short wrong bytes",
@@ -233,6 +248,7 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 			"app@"+images["@"].Digest.String()+" lacks the layer", "deep:1 levels", "elsewhere escapes")
 		s.hasTags("app", "good=2010")
 		s.has("app", map[string]object{"good": images["good"]})
+
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "app", SparseIndexes: true}))
 		s.imports(dir, selecting("", "app:sparse"))
 		s.hasTags("app", "sparse=2010 good=2010")
@@ -245,6 +261,7 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 	link := func(kind byte, to string) []byte {
 		return files.tar(t, tar.Header{Typeflag: kind, Name: "blobs/link", Linkname: to})
 	}
+
 	for _, test := range []struct {
 		data []byte
 		want string
@@ -265,6 +282,7 @@ func TestOpenRefusesBrokenArchives(t *testing.T) {
 		_, err := transfer.Open(t.Context(), writeFile(t, test.data), transfer.OpenOptions{})
 		wantError(t, err, test.want)
 	}
+
 	_, err := transfer.Open(t.Context(), tree{"a/notes.txt": nil}.write(t), transfer.OpenOptions{})
 	wantError(t, err, "nor the storage of distribution or zot")
 }

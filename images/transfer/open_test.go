@@ -17,6 +17,7 @@ func FuzzImport(f *testing.F) {
 	empty := digest.FromString("{}")
 	config := `{"rootfs":{"diff_ids":["` + string(empty) + `"]}}`
 	manifest := `{"schemaVersion":2,"config":{"digest":"` + string(empty) + `","size":2},"layers":[]}`
+
 	f.Fuzz(func(t *testing.T, name string, data []byte) {
 		a, err := readArchive(bytes.NewReader(data), int64(len(data)))
 		if name != "" {
@@ -32,6 +33,7 @@ func FuzzImport(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if source, err := detect(t.Context(), a, OpenOptions{FullNames: len(data)%2 == 0}); err == nil {
 			o := ImportOptions{Options: Options{DryRun: true}, AnyOrder: len(data)%3 > 0}
 			_, _ = Import(t.Context(), source, emptyRegistry{}, o)

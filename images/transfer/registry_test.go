@@ -20,6 +20,7 @@ func hostileRegistry(img object) http.HandlerFunc {
 			_, err = w.Write(chunk)
 		}
 	}
+
 	return func(w http.ResponseWriter, r *http.Request) {
 		repo, kind, _ := strings.Cut(strings.TrimPrefix(path.Dir(r.URL.Path), "/v2/"), "/")
 		switch repo + " " + kind {

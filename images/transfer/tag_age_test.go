@@ -23,6 +23,7 @@ func TestTagsKeepTheirAge(t *testing.T) {
 			_, _, err := c.Nodes[0].Want(status, "PUT", "/v2/a/manifests/"+tag, body, model.HeaderPushed, pushed)
 			c.Must(err)
 		}
+
 		put(http.StatusBadRequest, "bad", "", "yesterday")
 		for _, push := range [][3]string{
 			{"future", "1", "2999-01-01T00:00:00Z"},
@@ -31,8 +32,10 @@ func TestTagsKeepTheirAge(t *testing.T) {
 		} {
 			put(http.StatusCreated, push[0], push[1], push[2])
 		}
+
 		_, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/v2/a/tags/list", nil) // brings the state up to date
 		c.Must(err)
+
 		tags, _, err := c.Nodes[0].State().TagsByTime("a", "", 10)
 		var got []string
 		for _, tag := range tags {

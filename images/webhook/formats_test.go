@@ -29,6 +29,7 @@ func TestGoldenFormats(t *testing.T) {
 		{Type: fsm.EventRepoRenamed, To: "shop/app"},
 		{Type: fsm.EventRepoRestored, To: "team/old"},
 	}
+
 	for format, n := range map[string]int{FormatCloudEvents: len(events), FormatHarbor: 1, FormatSlack: len(events)} {
 		w := Webhook{Format: format, Registry: "https://registry.lan:5000", Secret: "whsec_c2VjcmV0"}
 		var got strings.Builder
@@ -41,6 +42,7 @@ func TestGoldenFormats(t *testing.T) {
 			}
 			fmt.Fprintf(&got, "%s\n", body)
 		}
+
 		text, path := strings.ReplaceAll(got.String(), "\r", ""), "testdata/"+format+".golden"
 		if *update {
 			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -87,6 +89,7 @@ func TestCheck(t *testing.T) {
 		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {
 			t.Fatal(w.Check())
 		}
+
 		change(&w)
 		if got := fmt.Sprint(w.Check()); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 			t.Errorf("want %q: %s", want, got)

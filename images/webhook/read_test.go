@@ -49,6 +49,7 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 		push(c, "team/app:2", "team/app:sha256-"+leaked.Digest.Encoded()+".sig")
 		_, _, err := x.Want(http.StatusAccepted, http.MethodDelete, "/v2/team/app/manifests/2", nil)
 		c.Must(err)
+
 		sbom := "team/app:sha256-" + current.Digest.Encoded() + ".sbom"
 		replaced := push(c, sbom)
 		push(c, sbom)
@@ -56,6 +57,7 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 			Repository: "secret/app", To: "team/new",
 		}))
 		closeRegistry(c)
+
 		attached := "attachment.pushed " + strings.Replace(sbom, ":", " ", 1)
 		for right, want := range map[string]string{
 			"pull": "image.pushed team/app 1, tag.deleted team/app 2, " + attached + ", repository.renamed team/new",
@@ -85,19 +87,23 @@ func TestStreamEndsWithTheGrant(t *testing.T) {
 		closeRegistry(c)
 		reader, pusher := addRobot(c, "reader", "pull", "team/**"), addRobot(c, "pusher", "push", "**")
 		x, control := c.Follower(), c.Leader().Control()
+
 		var body []byte
 		var reading sync.WaitGroup
 		reading.Go(func() {
 			_, body, _ = x.As(reader).Do(http.MethodGet, "/api/v1/events/stream?after=0", nil)
 		})
 		time.Sleep(time.Second)
+
 		c.Must(c.Leader().As(pusher).Push(harness.NewImage("team/app", "seen", 10)))
 		c.Must(c.Leader().As(pusher).Push(harness.NewImage("other", "hidden", 10)))
 		time.Sleep(20 * time.Second)
+
 		grant := client.Grant{Subject: "reader", Right: "pull", Pattern: "team/**"}
 		c.Must(client.RevokeGrant.Run(t.Context(), control, grant))
 		c.Must(c.Leader().As(pusher).Push(harness.NewImage("team/app", "hidden", 10)))
 		reading.Wait()
+
 		if text := string(body); !strings.Contains(text, `"seen"`) || strings.Contains(text, "hidden") ||
 			!strings.Contains(text, "\n: still here\n") {
 			t.Errorf("the stream:\n%s", text)
@@ -111,6 +117,7 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 		push(c, "app:before")
 		var got []client.Event
 		request := client.EventsRequest{Repositories: "app", After: "1"}
+
 		for i, x := range c.Nodes {
 			var reading sync.WaitGroup
 			var err error
@@ -122,17 +129,21 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 					return nil
 				})
 			})
+
 			time.Sleep(time.Second)
 			push(c, fmt.Sprint("app:live", i), "other:1")
 			time.Sleep(10 * time.Second)
+
 			x.Stop()
 			if reading.Wait(); err != nil {
 				t.Errorf("a node that stops doesn't end its stream: %v", err)
 			}
+
 			push(c, fmt.Sprint("app:missed", i))
 			x.Start()
 			c.WaitReady()
 		}
+
 		if got := strings.ReplaceAll(describe(got), "image.pushed app ", ""); got != "live0, missed0, live1, missed1, live2" {
 			t.Errorf("events: %s", got)
 		}

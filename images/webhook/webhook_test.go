@@ -155,6 +155,7 @@ func TestLibrariesAcceptDeliveries(t *testing.T) {
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Repositories: &[]string{"team/**"}, Tags: &[]string{"v*"}})
 		verifier, err := standardwebhooks.NewWebhook(r.secret)
 		c.Must(err)
+
 		r.answers(func(_ http.ResponseWriter, req *http.Request) {
 			body, _ := io.ReadAll(req.Body)
 			req.Body = io.NopCloser(bytes.NewReader(body))
@@ -166,6 +167,7 @@ func TestLibrariesAcceptDeliveries(t *testing.T) {
 			if err := verifier.Verify(body, req.Header); err != nil || verifier.Verify(append(body, ' '), req.Header) == nil {
 				t.Errorf("the signature: %v", err)
 			}
+
 			var data struct{ Tag, Digest string }
 			_ = e.DataAs(&data)
 			for _, x := range c.Nodes { // the receiver can pull at once, at any node
@@ -175,6 +177,7 @@ func TestLibrariesAcceptDeliveries(t *testing.T) {
 				}
 			}
 		})
+
 		img := push(c, "other:v1", "team/app:dev", "team/app:v1")
 		c.Must(c.Nodes[1].Push(img)) // a repeated push is no event
 		push(c, "team/app:v2")
@@ -248,11 +251,13 @@ func TestRejectedEventIsSkippedAndCanBeReplayed(t *testing.T) {
 					w.WriteHeader(code)
 				}
 			})
+
 			push(c, "app:bad", "app:good")
 			r.await("app:good")
 			if len(r.all()) != 4 || r.state().Skipped != 1 || !strings.Contains(r.warning(), "skipped 1") {
 				t.Errorf("%d requests, %+v", len(r.all()), r.state())
 			}
+
 			r.answers(status(http.StatusOK))
 			c.Must(client.ReplayWebhook.Run(t.Context(), c.Leader().Control(), client.ReplayRequest{Name: "ci", Since: "1m"}))
 			r.await("app:good app:bad app:good")
@@ -285,6 +290,7 @@ func TestEventsSurviveLeaders(t *testing.T) {
 		c := harness.Start(t, 3)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
 		r.answers(func(http.ResponseWriter, *http.Request) { time.Sleep(300 * time.Millisecond) })
+
 		const rounds, each = 3, 10
 		for round := range rounds {
 			for i := range each {
@@ -297,6 +303,7 @@ func TestEventsSurviveLeaders(t *testing.T) {
 			leader.Start()
 			c.WaitReady()
 		}
+
 		c.Eventually("no event waits", func() bool { return r.state().Waiting == 0 })
 		ids, all := map[uint64]string{}, r.all()
 		for _, a := range all {
@@ -361,10 +368,12 @@ func TestEventsThatLeaveTheListAreCounted(t *testing.T) {
 		push(c, "app:lost")
 		flood(c, "busy")
 		push(c, "app:kept")
+
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
 		if r.await("app:kept"); r.state().Lost != 4 || !strings.Contains(r.warning(), "lost 4") {
 			t.Errorf("%+v", r.state())
 		}
+
 		_, err := client.ListEvents.Do(t.Context(), control, client.EventsRequest{After: "3"})
 		refusal, _ := err.(*client.Error)
 		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-4") {
@@ -381,11 +390,13 @@ func TestRestorePausesWebhooks(t *testing.T) {
 		push(c, "app:1")
 		before, err := client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{})
 		c.Must(err)
+
 		target, err := backup.Open(filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		c.Must(err)
 		quiet := func(int64, int64) {}
 		point, err := target.Run(t.Context(), x.Control(), quiet)
 		c.Must(err)
+
 		x.Kill()
 		x.Wipe()
 		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
@@ -395,12 +406,14 @@ func TestRestorePausesWebhooks(t *testing.T) {
 		if paused, err := repair.PausedWebhooks(x.Dir); err != nil || strings.Join(paused, " ") != "ci" {
 			t.Errorf("the restore has paused %q, %v", paused, err)
 		}
+
 		r.answers(status(http.StatusOK))
 		x.Start()
 		c.WaitReady()
 		if time.Sleep(time.Minute); r.subjects() != "" || !r.state().Paused {
 			t.Errorf("after the restore: %q, %+v", r.subjects(), r.state())
 		}
+
 		for _, wantWarning := range []bool{true, false} {
 			findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
 			c.Must(err)
@@ -409,10 +422,12 @@ func TestRestorePausesWebhooks(t *testing.T) {
 			}
 			c.Must(client.PauseWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
 		}
+
 		_, err = client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{After: before.Next})
 		if !strings.Contains(fmt.Sprint(err), "before a restore") {
 			t.Errorf("a cursor of the old cluster: %v", err)
 		}
+
 		c.Must(client.ResumeWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
 		r.await("app:1")
 	})

@@ -25,11 +25,13 @@ func options() *bolt.Options {
 // free pages.
 func written(t *testing.T) []byte {
 	t.Helper()
+
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := Open(path, options())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = db.Update(func(tx *bolt.Tx) error {
 		for _, name := range []string{"a", "b", "empty"} {
 			b, err := tx.CreateBucket([]byte(name))
@@ -39,6 +41,7 @@ func written(t *testing.T) []byte {
 			if name == "empty" {
 				continue
 			}
+
 			inner, err := b.CreateBucket([]byte("inner"))
 			for i := range 200 {
 				value := bytes.Repeat([]byte{byte(i)}, 20+i%40/39*9000)
@@ -49,12 +52,14 @@ func written(t *testing.T) []byte {
 				return err
 			}
 		}
+
 		small, err := tx.CreateBucket([]byte("small"))
 		if err != nil {
 			return err
 		}
 		return errors.Join(small.Put([]byte("a"), []byte("1")), small.Put([]byte("b"), []byte("2")))
 	})
+
 	if err == nil {
 		db.NoFreelistSync = false
 		err = db.Update(func(tx *bolt.Tx) error { return tx.DeleteBucket([]byte("b")) })
@@ -62,6 +67,7 @@ func written(t *testing.T) []byte {
 	if err = errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	data, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -144,6 +150,7 @@ func TestDamageIsAnError(t *testing.T) {
 func TestUsedPageIsNotFree(t *testing.T) {
 	data, path := written(t), filepath.Join(t.TempDir(), "db")
 	page, found := os.Getpagesize(), 0
+
 	for at := 2 * page; at < len(data); at += page {
 		if binary.NativeEndian.Uint16(data[at+8:]) != freeFlag || binary.NativeEndian.Uint16(data[at+10:]) == 0 {
 			continue
@@ -158,6 +165,7 @@ func TestUsedPageIsNotFree(t *testing.T) {
 			}
 		}
 	}
+
 	if found < 10 {
 		t.Errorf("%d wrong lists were found", found)
 	}
@@ -168,13 +176,16 @@ func TestRecoverCatchesFaults(t *testing.T) {
 	if err := os.WriteFile(path, written(t), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	db, err := Open(path, options())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Truncate(path, int64(2*os.Getpagesize())); err != nil {
 		t.Fatal(err)
 	}
+
 	err = Guard(path, func() error {
 		return db.View(func(tx *bolt.Tx) error {
 			tx.Bucket([]byte("a")).Get([]byte("0001"))

@@ -52,12 +52,14 @@ func TestBudgetFollowsTheDisk(t *testing.T) {
 					}
 				})
 			}
+
 			time.Sleep(45 * time.Second)
 			var slowest time.Duration
 			for time.Now().Before(end) {
 				slowest = max(slowest, q.write(&b, 0))
 			}
 			uploads.Wait()
+
 			var sum int64
 			for _, n := range written {
 				sum += n
@@ -95,8 +97,10 @@ func TestWriterWaitsForTheBudget(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = f.Close() }()
+
 		go func() { _ = b.Do(firstBudget, func() error { time.Sleep(queueTime); return nil }) }()
 		time.Sleep(time.Millisecond)
+
 		content, done := bytes.Repeat([]byte("layer"), 3<<20), make(chan error)
 		go func() {
 			w := b.Writer(f, 0)
@@ -105,10 +109,12 @@ func TestWriterWaitsForTheBudget(t *testing.T) {
 			}
 			done <- w.Wait()
 		}()
+
 		time.Sleep(time.Millisecond)
 		if info, err := f.Stat(); err != nil || info.Size() > 2*b.Piece()+100_000 {
 			t.Errorf("%d bytes wait for a busy disk: %v", info.Size(), err)
 		}
+
 		err = <-done
 		if got, _ := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, content) {
 			t.Errorf("the file has other bytes: %v", err)

@@ -39,6 +39,7 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var fault atomic.Pointer[error]
 		d := runDisk(t, &fault, nil)
+
 		for cause, want := range map[error]string{
 			syscall.EROFS: "mount it for writing", syscall.EXDEV: "--blob-dir", syscall.EACCES: "as the user",
 			syscall.EDQUOT: "quota", syscall.EIO: "disk errors",
@@ -51,11 +52,13 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 				t.Errorf("%v: got %v; %s", cause, err, Remedy(err))
 			}
 		}
+
 		fault.Store(nil)
 		time.Sleep(probeInterval + time.Second)
 		if err := d.Fault(); err != nil {
 			t.Errorf("the disk works again, and no regular probe has noticed: %v", err)
 		}
+
 		fault.Store(new(error(syscall.EMFILE)))
 		time.Sleep(probeAge)
 		if err := d.Check(t.Context()); err != nil {
@@ -70,14 +73,17 @@ func TestRecoveryAfterFail(t *testing.T) {
 		var recovered atomic.Bool
 		d := runDisk(t, &fault, func() { recovered.Store(true) })
 		time.Sleep(time.Hour)
+
 		fault.Store(new(error(syscall.EROFS)))
 		d.Fail(syscall.EROFS)
 		time.Sleep(time.Hour)
+
 		fault.Store(nil)
 		time.Sleep(recoveryTime / 2)
 		if recovered.Load() {
 			t.Error("Recovered was called too early")
 		}
+
 		time.Sleep(2 * recoveryTime)
 		if err := d.Fault(); !recovered.Load() || !errors.Is(err, syscall.EROFS) {
 			t.Errorf("recovered: %t; the fault, which must stay until a restart: %v", recovered.Load(), err)

@@ -24,9 +24,11 @@ func TestFilesAreReplacedAsAWhole(t *testing.T) {
 		if err := errors.Join(write(path, text("older", nil)), write(path, text("old", nil))); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := write(path, text("new", broken)); !errors.Is(err, broken) {
 			t.Errorf("%v, want the error of fill", err)
 		}
+
 		if got, err := os.ReadFile(path); err != nil || string(got) != "old" {
 			t.Errorf("the file has %q, %v", got, err)
 		}
@@ -54,6 +56,7 @@ func TestLinkedFilesStay(t *testing.T) {
 				path := filepath.Join(t.TempDir(), "file")
 				link(t, path)
 				link(t, path+TempSuffix)
+
 				if err := do(path); err != nil {
 					t.Error(err)
 				}

@@ -34,6 +34,7 @@ func TestClaim(t *testing.T) {
 			if err := os.MkdirAll(filepath.Join(dir, "empty", "folder"), 0o700); err != nil {
 				t.Fatal(err)
 			}
+
 			err := Claim(dir, DataMark, "*.key", "x[1")
 			if c.refused == "" {
 				if err != nil || !DataMark.IsIn(dir) {
@@ -41,6 +42,7 @@ func TestClaim(t *testing.T) {
 				}
 				return
 			}
+
 			if foreign, ok := errors.AsType[*ForeignError](err); !ok || foreign.File != c.refused || DataMark.IsIn(dir) {
 				t.Fatalf("%v, want an error about %s and no mark", err, c.refused)
 			}

@@ -11,6 +11,7 @@ func TestReserve(t *testing.T) {
 	if err != nil || all.Reserve != 0 || all.Free <= 0 || all.Free > all.Size {
 		t.Fatalf("without a reserve: %+v, %v", all, err)
 	}
+
 	for _, c := range []struct {
 		reserve   Reserve
 		min, want int64

@@ -20,6 +20,7 @@ func TestBoundedConn(t *testing.T) {
 			defer there.Close()
 			_, _ = there.Write(make([]byte, 30))
 		}()
+
 		c := NewBoundedConn(here, 10)
 		for range 3 {
 			if got, err := io.ReadAll(c); len(got) != 10 || !errors.Is(err, ErrHandshake) {
@@ -27,6 +28,7 @@ func TestBoundedConn(t *testing.T) {
 			}
 			c.Allow(10)
 		}
+
 		if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}

@@ -61,9 +61,11 @@ func TestReleaseLeavesNothing(t *testing.T) {
 			permits = append(permits, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
 		}
 		p.check(t, 55, 3)
+
 		permits[9].Shrink(20)
 		permits[9].Shrink(4)
 		p.check(t, 49, 3)
+
 		for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
 			permits[i].Release()
 		}
@@ -97,6 +99,7 @@ func TestSmallestCallerIsServedFirst(t *testing.T) {
 		greedy := []*Permit{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
 		second := acquire(t, p, "second", 1, busy())
 		acquire(t, p, "third", 1, busy())
+
 		served := make(chan string, 3)
 		for i, name := range []string{"greedy", "second", "newcomer"} {
 			go func() {
@@ -107,12 +110,14 @@ func TestSmallestCallerIsServedFirst(t *testing.T) {
 			}()
 			p.waitFor(i + 1)
 		}
+
 		for i, want := range []string{"newcomer", "greedy"} { // greedy holds nothing by then
 			greedy[i].Release()
 			if got := <-served; got != want {
 				t.Errorf("%s is served before %s", got, want)
 			}
 		}
+
 		second.Release()
 		if got := <-served; got != "second" {
 			t.Errorf("%s is served last", got)
@@ -125,6 +130,7 @@ func TestNewcomersAreServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Queue: 10, Wait: time.Minute}
 		first := acquire(t, p, "greedy", 1, busy())
+
 		served := make(chan string, 2)
 		for i, name := range []string{"greedy", "newcomer"} {
 			go func() {
@@ -137,6 +143,7 @@ func TestNewcomersAreServedFirst(t *testing.T) {
 			}()
 			p.waitFor(i + 1)
 		}
+
 		first.Release()
 		if got := <-served; got != "newcomer" {
 			t.Errorf("%s is served first", got)
@@ -159,6 +166,7 @@ func TestIdlestMakesRoom(t *testing.T) {
 				acquire(t, p, name, 1, h)
 			}
 		}
+
 		for i, h := range order {
 			if h.ended {
 				t.Errorf("holder %d was ended too early", i)
@@ -167,12 +175,14 @@ func TestIdlestMakesRoom(t *testing.T) {
 				t.Errorf("holder %d made no room", i)
 			}
 		}
+
 		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
 			t.Errorf("while no holder is idle: %v", err)
 		}
 		if slices.ContainsFunc(kept, func(h *holder) bool { return h.ended }) {
 			t.Error("a holder was ended within the patience")
 		}
+
 		if got, want := p.Usage(), (Usage{Size: 8, Used: 8, Ended: 4, Refused: 1}); got != want {
 			t.Errorf("usage: %+v, want %+v", got, want)
 		}
@@ -214,6 +224,7 @@ func TestQueueIsShared(t *testing.T) {
 				ended <- err
 			}()
 		}
+
 		for i := range 3 {
 			wait("crowd")
 			p.waitFor(i + 1)
@@ -221,16 +232,19 @@ func TestQueueIsShared(t *testing.T) {
 		if _, err := p.Acquire(ctx, "crowd", 1, busy()); !errors.Is(err, ErrFlood) {
 			t.Errorf("one more of the crowd: %v", err)
 		}
+
 		wait("other")
 		if err := <-ended; !errors.Is(err, ErrFlood) {
 			t.Errorf("the crowd keeps its places in the queue: %v", err)
 		}
+
 		cancel()
 		for range 3 {
 			if err := <-ended; !errors.Is(err, context.Canceled) {
 				t.Error(err)
 			}
 		}
+
 		served.Release()
 		p.check(t, 0, 0)
 	})
@@ -260,6 +274,7 @@ func TestSmallRequestIsServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 8, Queue: 10, Wait: time.Minute}
 		full := []*Permit{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
+
 		served := make(chan int64, 3)
 		for i, n := range []int64{4, 4, 1} {
 			go func() {
@@ -272,10 +287,12 @@ func TestSmallRequestIsServedFirst(t *testing.T) {
 			}()
 			p.waitFor(i + 1)
 		}
+
 		full[0].Shrink(3)
 		if got := <-served; got != 1 {
 			t.Errorf("a request for %d is served first", got)
 		}
+
 		full[1].Release()
 		<-served
 		<-served
@@ -334,12 +351,14 @@ func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
 				l.Release()
 			})
 		}
+
 		time.Sleep(2*time.Minute + time.Second)
 		began := time.Now()
 		acquire(t, p, "newcomer", 1, nil).Release()
 		if waited := time.Since(began); waited > time.Second {
 			t.Errorf("a newcomer waited for %s", waited)
 		}
+
 		uploads.Wait()
 		if n := p.Usage().Ended; n > 0 {
 			t.Errorf("%d uploads were replaced", n)

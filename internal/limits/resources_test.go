@@ -27,6 +27,7 @@ func TestMemoryOf(t *testing.T) {
 		for path, text := range x.files {
 			root[path] = &fstest.MapFile{Data: []byte(text)}
 		}
+
 		if got := memoryOf(root); got != x.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, x.want)
 		}

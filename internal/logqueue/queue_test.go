@@ -34,16 +34,19 @@ func TestLostLinesAreCounted(t *testing.T) {
 			q := New(r)
 			ctx, stop := context.WithCancel(t.Context())
 			go q.Run(ctx, func(lost int64) { fmt.Fprintf(q, "lost %d\n", lost) })
+
 			const lines = 3 * maxBytes / 1000
 			for range lines {
 				fmt.Fprintf(q, "%995s\n", "line")
 			}
 			close(r.awake)
 			synctest.Wait()
+
 			r.err = nil
 			fmt.Fprintln(q, "last")
 			stop()
 			synctest.Wait()
+
 			log := r.String()
 			if written := int64(strings.Count(log, "line\n")); q.Lost() == 0 || written+q.Lost() != lines {
 				t.Errorf("%v: %d lines were written and %d lost, of %d", failure, written, q.Lost(), lines)

@@ -30,6 +30,7 @@ func TestParsingStaysTheSame(t *testing.T) {
 		if typeErr != nil || bodyErr != nil {
 			t.Fatalf("%s: %v, %v", lines[0], typeErr, bodyErr)
 		}
+
 		result := "invalid"
 		if p, err := ParseManifest(mediaType, []byte(body)); err == nil {
 			result = fmt.Sprintf("type %q, blobs %q, manifests %q, others %q, needs %q, subject %q, artifact type %q, "+

@@ -28,6 +28,7 @@ func imageBody(blobs []digest.Digest) []byte {
 func TestBadManifests(t *testing.T) {
 	config := fmt.Sprintf(`"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1}`, digestOf(0))
 	deep, nines := bytes.Repeat([]byte("["), 100), strings.Repeat("9", 1<<20)
+
 	for name, body := range map[string]string{
 		"not JSON":      "hello",
 		"no object":     "[]",
@@ -64,11 +65,13 @@ func TestBadManifests(t *testing.T) {
 			t.Errorf("%s: a reason of %d bytes", name, len(err.Error()))
 		}
 	}
+
 	for _, kind := range []string{"", "x/y\n", "x/é", "x/" + strings.Repeat("y", 300)} {
 		if p, err := ParseManifest(kind, []byte(`{}`)); !errors.Is(err, ErrManifestInvalid) {
 			t.Errorf("media type %.80q: %.80q, %v", kind, p.MediaType, err)
 		}
 	}
+
 	if _, err := ParseManifest(TypeOCIManifest, make([]byte, MaxManifest+1)); !errors.Is(err, ErrManifestTooBig) {
 		t.Error(err)
 	}
@@ -157,15 +160,18 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 			t.Errorf("%q: %v", kind, err)
 		}
 	}
+
 	_, err := ParseManifest(TypeOCIManifest, []byte(`{"config":{"urls":[`+strings.Repeat(`"",`, MaxValues+1)+`""]}}`))
 	if err == nil || !strings.Contains(err.Error(), "values") {
 		t.Errorf("too many URLs: %v", err)
 	}
+
 	p, err := ParseManifest(TypeOCIManifest,
 		[]byte(`{"schemaVersion":2,"config":{"digest":"`+string(digestOf(0))+`","annotations":{"a":"b"}}}`))
 	if err != nil || p.Blobs[0].Annotations != nil {
 		t.Errorf("a push waits for copies with %+v, %v", p.Blobs, err)
 	}
+
 	keys := []byte("{")
 	for i := range MaxKeys + 1 {
 		keys = fmt.Appendf(keys, `"%x":1,`, i)
@@ -174,6 +180,7 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 	if _, err := ParseManifest("application/x", keys); err == nil || !strings.Contains(err.Error(), "keys") {
 		t.Errorf("too many keys: %v", err)
 	}
+
 	body := bytes.Replace(many(MaxManifest/3-100), []byte(`"config":{},`), nil, 1)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -47,19 +47,23 @@ func FuzzParse(f *testing.F) {
 	f.Add("policies: [{pattern: '**', quota: 1GiB, keep_last: 3, keep_tags: ['1', 'null']}]\nrobots: [{disabled: true}]")
 	f.Add("upstreams: [{name: a, settings: {offline: true, ca: \" a\\nb\"}}]")
 	f.Add("providers: [{ldap: {groups: {map: {a: b}}}}]")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		file, err := Parse(strings.NewReader(text))
 		if err != nil {
 			return
 		}
+
 		var written strings.Builder
 		if err := file.Write(&written); err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := Parse(strings.NewReader(written.String()))
 		if err != nil {
 			t.Fatalf("%v in\n%s", err, &written)
 		}
+
 		wantSame(t, file.Trust, again.Trust)
 		wantSame(t, file.Providers, again.Providers)
 		wantSame(t, file.Policies, again.Policies)

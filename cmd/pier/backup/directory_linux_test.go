@@ -18,11 +18,13 @@ func TestUnwritableDirectory(t *testing.T) {
 	if err := directory(used).claim(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, dir := range []string{empty, used} {
 		if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o555)); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = os.Chmod(dir, 0o700) })
+
 		result := make(chan error)
 		go func() {
 			runtime.LockOSThread()      // the thread ends with the goroutine
@@ -30,6 +32,7 @@ func TestUnwritableDirectory(t *testing.T) {
 			_, _, err := directory(dir).lock(t.Context())
 			result <- err
 		}()
+
 		want := fmt.Sprintf("the user with the ID %d needs to write to %s: .*`chown -R %[1]d ",
 			os.Geteuid(), regexp.QuoteMeta(dir))
 		if err := <-result; !errors.Is(err, fs.ErrPermission) || !regexp.MustCompile(want).MatchString(err.Error()) {

@@ -56,6 +56,7 @@ func TestFiles(t *testing.T) {
 	k := keys{names: []string{key.Recipient().String()}, recipients: []age.Recipient{
 		key.Recipient(),
 	}, identities: []age.Identity{key}}
+
 	encrypt := func(to files) files {
 		if err := claim(t, to); err != nil {
 			t.Fatal(err)
@@ -66,6 +67,7 @@ func TestFiles(t *testing.T) {
 		}
 		return e
 	}
+
 	for name, to := range map[string]files{
 		"directory": directory(t.TempDir()), "bucket": inBucket, "encrypted bucket": encrypt(inBucket),
 	} {
@@ -79,13 +81,16 @@ func testFiles(t *testing.T, at files) {
 	if err != nil || locked.Err() != nil {
 		t.Fatal(err, locked.Err())
 	}
+
 	if _, _, err := at.lock(ctx); err == nil || !strings.Contains(err.Error(), "another backup is writing to") {
 		t.Errorf("a second writer: %v", err)
 	}
+
 	broken := errors.New("broken")
 	for _, size := range []int{0, 1, 65535, 65536, 65537, 17 << 20} {
 		data := bytes.Repeat([]byte("x"), size)
 		fill := func(w io.Writer) error { _, err := io.Copy(w, bytes.NewReader(data)); return err }
+
 		if size > 0 {
 			err := at.write(ctx, "blobs/sha256/broken", int64(size), func(w io.Writer) error {
 				return errors.Join(fill(w), broken)
@@ -97,6 +102,7 @@ func testFiles(t *testing.T, at files) {
 				t.Errorf("read %d bytes that weren't stored: %v", size, err)
 			}
 		}
+
 		if err := at.write(ctx, "blobs/sha256/whole", int64(size), fill); err != nil {
 			t.Fatal(err)
 		}
@@ -107,21 +113,25 @@ func testFiles(t *testing.T, at files) {
 			t.Errorf("a file of %d bytes is listed as %v: %v", size, got, err)
 		}
 	}
+
 	if got, err := listFolder(ctx, at, "blobs"); err != nil || len(got) == 0 {
 		t.Errorf("the folders are %v, %v", got, err)
 	}
+
 	if err := at.remove(ctx, "blobs/sha256/"); err != nil {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); err != nil {
 		t.Errorf("a file was removed with its folder: %v", err)
 	}
+
 	if err := removeFolder(ctx, at, "blobs/sha256", "whole", "whole"+ageSuffix); err != nil {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a removed file: %v", err)
 	}
+
 	if err := unlock(); err != nil {
 		t.Error(err)
 	}
@@ -141,20 +151,24 @@ func TestBucketAfterAKill(t *testing.T) {
 	if _, _, err := b.lock(killed); err != nil {
 		t.Fatal(err)
 	}
+
 	left, err := listFolder(t.Context(), b, locksFolder)
 	if err != nil || len(left) != 1 {
 		t.Fatalf("the writers are %v, %v", left, err)
 	}
+
 	key := b.key(blobFile(digest.FromString("x")))
 	if _, err := b.NewMultipartUpload(t.Context(), b.name, key, minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	clock.Advance(lockTTL)
 	_, unlock, err := b.lock(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unlock() }()
+
 	for own := range left {
 		if b.renew(t.Context(), locksFolder+"/"+own) == nil {
 			t.Error("a paused writer goes on")
@@ -174,6 +188,7 @@ func TestLinksOutOfADirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for what, err := range map[string]error{
 		"write to a linked folder":        write(ctx, at, "points/file", nil),
 		"write a layout there":            at.layout(ctx, "points/a", nil),
@@ -183,15 +198,18 @@ func TestLinksOutOfADirectory(t *testing.T) {
 			t.Errorf("%s: it succeeded", what)
 		}
 	}
+
 	if err := write(ctx, at, "blobs/sha256/a", nil); err != nil { // it replaces the link
 		t.Error(err)
 	}
+
 	if err := at.remove(ctx, "blobs/sha512"); err != nil {
 		t.Error(err)
 	}
 	if _, err := listFolder(ctx, at, "blobs/sha512"); err != nil {
 		t.Errorf("a folder was removed as if it were a file: %v", err)
 	}
+
 	files, err := listFolder(ctx, outside, ".")
 	if err != nil || len(files) != 1 || files["file"] != 4 {
 		t.Errorf("the other folder has %v, %v", files, err)
@@ -226,6 +244,7 @@ func TestFullTargets(t *testing.T) {
 		_, _ = io.WriteString(w, "<Error><Code>QuotaExceeded</Code></Error>")
 	}))
 	defer server.Close()
+
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
 	t.Setenv("AWS_REGION", "us-east-1")
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
@@ -234,6 +253,7 @@ func TestFullTargets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, err := range []error{&fs.PathError{Err: syscall.EDQUOT}, write(t.Context(), b, "file", []byte("content"))} {
 		if !isFull(fmt.Errorf("copy a layer: %w", err)) {
 			t.Errorf("%v doesn't count as full", err)

@@ -40,6 +40,7 @@ func begin(t *testing.T) (directory, *fsm.Machine) {
 // A client may nest indexes as deeply as it likes. That must not stop a backup, or keep other images out of the layout.
 func TestDeepManifests(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10)) // a recursion ends the test
+
 	dir, state := begin(t)
 	const depth = 2000
 	var d digest.Digest
@@ -51,6 +52,7 @@ func TestDeepManifests(t *testing.T) {
 		if i == inspect.MaxDepth {
 			put.Tags = []oci.Tag{"within-the-limit"}
 		}
+
 		data, err := fsm.Encode(fsm.CommandID{}, put)
 		if err != nil {
 			t.Fatal(err)
@@ -58,10 +60,12 @@ func TestDeepManifests(t *testing.T) {
 		entries = append(entries, &raft.Log{Index: i + 1, Term: 1, Type: raft.LogCommand, Data: data, AppendedAt: time.Now()})
 		index = image.Index{Manifests: image.Descriptors(index)}.Build()
 	}
+
 	state.ApplyBatch(entries)
 	if err := state.Commit(); err != nil {
 		t.Fatal(err)
 	}
+
 	r := &run{to: dir}
 	top, _ := state.ResolveTag("a", "within-the-limit")
 	r.known.set(top, fileStatus{size: 1, listed: true}) // A client has also pushed this index as a blob.
@@ -81,11 +85,13 @@ func TestDeletedSignature(t *testing.T) {
 			Repo: repo, Digest: digest.FromString(body), MediaType: mediaType, Body: []byte(body), Tags: []oci.Tag{"1"},
 		}
 	}
+
 	signature := put("b", "application/x", fmt.Sprintf(`{"subject":{"digest":%q}}`, digest.FromString("an image")))
 	index := put("a", oci.TypeOCIIndex, fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"digest":%q}]}`, signature.Digest))
 	signature.Tags = nil
 	other, same := signature, index
 	other.Repo, same.Repo = "a", "b"
+
 	for i, c := range []fsm.Command{
 		signature, other, index, same, fsm.DeleteManifest{Repo: "a", Digest: signature.Digest},
 	} {
@@ -95,6 +101,7 @@ func TestDeletedSignature(t *testing.T) {
 		}
 		state.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Type: raft.LogCommand, Data: data})
 	}
+
 	r := &run{to: dir}
 	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil || !r.known.get(signature.Digest).listed {
 		t.Errorf("the signature is missing among %v: %v", r.known, err)

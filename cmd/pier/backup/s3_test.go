@@ -20,12 +20,14 @@ func TestS3Address(t *testing.T) {
 	} {
 		t.Setenv("AWS_ENDPOINT_URL", x.general)
 		t.Setenv("AWS_ENDPOINT_URL_S3", x.forS3)
+
 		got := ""
 		if b, err := (Options{}).openBucket(x.target); err != nil {
 			got = err.Error()
 		} else {
 			got = b.EndpointURL().String()
 		}
+
 		if !strings.HasPrefix(got, x.want) || strings.Contains(got, "secret@") {
 			t.Errorf("%+v: %s", x, got)
 		}

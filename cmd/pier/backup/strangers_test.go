@@ -103,6 +103,7 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 		if err := claim(t, at); err != nil {
 			t.Fatal(err)
 		}
+
 		const (
 			old        = "points/2020-01-01T000000Z/"
 			unfinished = "points/2020-01-02T000000Z/"
@@ -112,6 +113,7 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		blob := blobFile(digest.FromString("unneeded"))
 		own := []string{
 			old + summaryFile, old + listFile, old + stateFile, unfinished + stateFile + ageSuffix + disk.TempSuffix,
@@ -124,14 +126,17 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 		}
 		saved := digest.FromString("of a point that was renamed")
 		others = append(others, blobFile(saved))
+
 		writeAll(t, at, string(z.EncodeAll([]byte(saved+" 1\n"), nil)), "points/survey/"+listFile)
 		writeAll(t, at, `{"time":"2020-01-01T00:00:00Z"}`, own...)
 		writeAll(t, at, stranger.Content, others...)
 		writeAll(t, at, `{"time":"2021-01-01T00:00:00Z"}`, newest+summaryFile)
 		writeAll(t, at, string(z.EncodeAll(nil, nil)), newest+listFile)
+
 		if err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, ""); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range own {
 			if _, err := read(t.Context(), at, name); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("%s stays: %v", name, err)
@@ -153,14 +158,17 @@ func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 	if err := claim(t, b); err != nil {
 		t.Fatal(err)
 	}
+
 	writeAll(t, b, stranger.Content, "writers/list.txt")
 	if _, err := b.NewMultipartUpload(t.Context(), b.name, b.key("blobs/video"), minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	clock.Advance(time.Hour)
 	if err := claim(t, b); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := read(t.Context(), b, "writers/list.txt"); err != nil {
 		t.Error(err)
 	}
@@ -177,14 +185,17 @@ func TestLayoutsKeepOtherFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	stranger.Files(t, dir.at("images"), "annotated/notes.txt")
 	stranger.HardLink(t, dir.at("images/deleted/index.json"))
 	if err := dir.layout(t.Context(), "images/deleted", []byte("new")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := (&run{to: dir}).writeLayouts(t.Context(), state.State, dir); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"images/deleted", "images/annotated/index.json"} {
 		if _, err := os.Lstat(dir.at(name)); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s stays: %v", name, err)

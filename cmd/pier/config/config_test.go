@@ -82,6 +82,7 @@ func TestNothingIsIgnored(t *testing.T) {
 			t.Errorf("%s: %v", variable, err)
 		}
 	}
+
 	for file, valid := range map[string]bool{
 		"name: a\n---\nreplicas: 3\n": false, "name: a\nname: b\n": false, "---\nname: a\n---\n": true, "# empty\n": true,
 		"hostnames: [a.lan, '2001:db8::1']\n": true,
@@ -103,6 +104,7 @@ func TestInvalidSettings(t *testing.T) {
 			t.Errorf("nothing about %s in:\n%v", want, err)
 		}
 	}
+
 	_, err = load(t, "", nil, "--listen", "5000", "--bootstrap-expect", "3", "--write-quorum", "3", "--replicas", "2",
 		"--log-level", "loud", "--max-voters", "0")
 	if err == nil {
@@ -124,6 +126,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 	if err == nil {
 		t.Fatal("it was taken")
 	}
+
 	wants := []string{
 		`pier.yaml:1: listen: "5000" is not HOST:PORT`, "pier.yaml:2: colour: unknown setting",
 		"pier.yaml:3: name: want a single value",
@@ -140,6 +143,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 			t.Errorf("nothing of %q in:\n%v", want, err)
 		}
 	}
+
 	// bootstrap-expect has two problems
 	if got := strings.Count(err.Error(), "\n") + 1; got != len(wants)+1 {
 		t.Errorf("%d problems, not %d:\n%v", got, len(wants)+1, err)
@@ -156,6 +160,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		"commas. [pier.yaml](../../deploy/pier.yaml) is an example. Keys may have underscores too (`data_dir`).\n\n" +
 		"Other commands talk to the node of `--data-dir`, `PIER_DATA_DIR` or `PIER_CONFIG`. Without these, they use the\n" +
 		"node in `./data`, else the server of the last `pier login`, else the node of `/etc/pier/pier.yaml`.\n")
+
 	defaults := Default()
 	defaults.Name = "the machine's host name"
 	for _, section := range defaults.Sections() {
@@ -170,6 +175,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 				s.Help)
 		}
 	}
+
 	path := filepath.Join("..", "..", "..", "docs", "reference", "configuration.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(out.String()), 0o644); err != nil {
@@ -213,6 +219,7 @@ func TestFlagSyntax(t *testing.T) {
 		len(cfg.Access.Hostnames) != 3 {
 		t.Errorf("%+v", cfg)
 	}
+
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	AddFlags(flags)
 	help := flags.FlagUsages()

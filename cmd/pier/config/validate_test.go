@@ -17,6 +17,7 @@ func TestAccessSettings(t *testing.T) {
 		change(&a)
 		return a
 	}
+
 	for name, x := range map[string]struct {
 		access Access
 		bad    string // the refused setting, or none
@@ -64,6 +65,7 @@ func TestAccessSettings(t *testing.T) {
 		for _, p := range x.access.problems() {
 			got = append(got, p.setting)
 		}
+
 		want := []string{x.bad}
 		if x.bad == "" {
 			want = nil
@@ -72,10 +74,12 @@ func TestAccessSettings(t *testing.T) {
 			t.Errorf("%s: problems of %q, want %q", name, got, want)
 		}
 	}
+
 	if got := (Access{TrustedProxies: []string{"10.0.0.0/8", "bad", "192.0.2.0/24"}}).Proxies(); len(got) != 2 ||
 		got[1].String() != "192.0.2.0/24" {
 		t.Errorf("proxies %v", got)
 	}
+
 	if (Access{}).Secure() || !(Access{TLS: "auto"}).Secure() || !(Access{TLSCert: "cert"}).Secure() {
 		t.Error("secure returns the wrong result")
 	}
@@ -108,6 +112,7 @@ func TestHostnames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for advertise, more := range map[string]string{"node.lan:7000": "node.lan", ":7000": "", "": ""} {
 		cfg.ClusterAdvertise = advertise
 		hosts := cfg.CertificateNames()

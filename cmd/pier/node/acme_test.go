@@ -16,10 +16,12 @@ func TestACMEStore(t *testing.T) {
 		if _, generation, err := store.Get("x"); generation != 0 || err != nil {
 			t.Errorf("a document before Put: generation %d, %v", generation, err)
 		}
+
 		first, err := store.Put(t.Context(), "x", []byte("1"), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for name, generation := range map[string]uint64{"x": 0, "y": first} {
 			if _, err := store.Put(t.Context(), name, []byte("2"), generation); !errors.Is(err, acme.ErrChanged) {
 				t.Errorf("put generation %d of %s: %v", generation, name, err)
@@ -28,10 +30,12 @@ func TestACMEStore(t *testing.T) {
 		if _, err := store.Put(t.Context(), "x", []byte("2"), first+1); !errors.Is(err, acme.ErrChanged) {
 			t.Errorf("put an unknown generation: %v", err)
 		}
+
 		store.WaitLatest(t.Context())
 		if body, generation, err := store.Get("x"); err != nil || string(body) != "1" || generation != first {
 			t.Errorf("got %s, generation %d, %v", body, generation, err)
 		}
+
 		if second, err := store.Put(t.Context(), "x", []byte("2"), first); err != nil || second == first {
 			t.Errorf("replace a document: generation %d, %v", second, err)
 		}

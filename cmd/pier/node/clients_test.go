@@ -50,16 +50,19 @@ type certNode struct {
 
 func startCertified(t *testing.T) *certNode {
 	t.Helper()
+
 	c := &certNode{T: t, ca: newTestCA(t), bundle: filepath.Join(t.TempDir(), "clients.crt")}
 	c.write(c.bundle, c.ca.PEM())
 	c.node = run(t, func(cfg *config.Config) {
 		cfg.Access = config.Access{TLS: "auto", TLSClientCA: c.bundle}
 	})
 	c.control = controlOf(c.node)
+
 	ca, err := client.GetCA.Do(t.Context(), c.control, client.None{})
 	c.must(err)
 	c.roots = x509.NewCertPool()
 	c.roots.AppendCertsFromPEM([]byte(ca.PEM))
+
 	for _, name := range []string{"root", "alice", "eve"} {
 		_, err = client.AddUser.Do(t.Context(), c.control, client.UserRequest{Name: name, Password: name + "'s-password"})
 		c.must(err)
@@ -68,6 +71,7 @@ func startCertified(t *testing.T) *certNode {
 		client.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}))
 	c.must(client.AddGrant.Run(t.Context(), c.control,
 		client.Grant{Subject: "anonymous", Right: "pull", Pattern: "public/**"}))
+
 	return c
 }
 
@@ -193,6 +197,7 @@ func TestInvalidClientCertificates(t *testing.T) {
 		usage := func(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 			return func(x *x509.Certificate) { x.ExtKeyUsage = u }
 		}
+
 		c.must(client.ChangePrincipal.Run(t.Context(), c.control, client.PrincipalChange{Name: "eve", Disabled: new(true)}))
 		for text, cert := range map[string]*tls.Certificate{
 			"does not trust the certificate": issue(newTestCA(t), "alice", nil),
@@ -218,6 +223,7 @@ func TestInvalidClientCertificates(t *testing.T) {
 			}
 			c.want(c.ask(withCert, "GET", "/v2/", "", password("alice")), 200) // a password still works
 		}
+
 		c.want(c.ask(c.as(issue(c.ca, "alice", usage())), "GET", "/v2/", ""), 200) // without a list of uses, all are allowed
 	})
 }
@@ -231,11 +237,13 @@ func TestLargeClientCertificates(t *testing.T) {
 		})
 		extended := issue(c.ca, "alice", nil)
 		extended.SignedCertificateTimestamps = [][]byte{make([]byte, 32<<10)}
+
 		// In memory, each of these lists takes hundreds of kilobytes.
 		uris := issue(c.ca, "alice", func(x *x509.Certificate) { x.URIs = slices.Repeat([]*url.URL{{}}, 5000) })
 		usages := issue(c.ca, "alice", func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage = slices.Repeat([]asn1.ObjectIdentifier{{1, 2}}, 5000)
 		})
+
 		for name, cert := range map[string]*tls.Certificate{
 			"certificate": large, "extension": extended, "list of URIs": uris, "list of usages": usages,
 		} {
@@ -312,17 +320,21 @@ func TestClientCAsAreReloaded(t *testing.T) {
 			t.Helper()
 			c.eventually(func() bool { return c.ask(withCert, "GET", "/v2/", "").StatusCode == status })
 		}
+
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 		c.want(c.ask(root, "GET", "/v2/", ""), 401)
+
 		c.write(c.bundle, c.ca.PEM()+other.PEM())
 		until(root, 200)
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+
 		for _, broken := range []string{"", "broken", c.ca.PEM() + other.PEM()[:200]} {
 			c.write(c.bundle, broken)
 			c.eventually(func() bool { return c.node.parts.certs.Clients.Fault() != nil })
 			c.want(c.ask(root, "GET", "/v2/", ""), 200)
 			c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 		}
+
 		c.write(c.bundle, other.PEM())
 		until(alice, 401)
 		c.want(c.ask(root, "GET", "/v2/", ""), 200)

@@ -28,6 +28,7 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 		bubble.Serial(t, func(t *testing.T) {
 			n := run(t, func(c *config.Config) { c.Listen, c.Access = x.listen, x.access })
 			_, port, _ := net.SplitHostPort(n.Address())
+
 			get := func(host, path string) (*http.Response, string) {
 				r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+port+path, nil)
 				r.Host = host
@@ -40,6 +41,7 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 				body, _ := io.ReadAll(resp.Body)
 				return resp, string(body)
 			}
+
 			for _, host := range []string{"localhost", "192.0.2.1"} {
 				for _, path := range []string{"/v2/", "/v2/_catalog", "/"} {
 					resp, body := get(host, path)
@@ -54,6 +56,7 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 					t.Errorf("%s: /readyz: %s", name, resp.Status)
 				}
 			}
+
 			root := client.UserRequest{Name: "root", Password: "correct horse"}
 			if _, err := client.AddUser.Do(t.Context(), controlOf(n), root); err != nil {
 				t.Fatal(err)

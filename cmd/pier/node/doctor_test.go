@@ -34,6 +34,7 @@ func (c *certNode) writeCert(dir, name string, life time.Duration) {
 // The doctor finds each problem, names a remedy, and reports ok after the repair.
 func TestDoctorFindsProblems(t *testing.T) {
 	t.Parallel()
+
 	const month = 30 * 24 * time.Hour
 	type change func(c *certNode, dir string)
 	cert := func(host string, life time.Duration) change {
@@ -50,6 +51,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 		c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()+testca.NewCA("ending", time.Hour).PEM())
 	}
 	goodCert, secret := cert("registry.lan", month), "data/"+datadir.SecretFile
+
 	for _, step := range []struct {
 		check, level, says string
 		harm, mend         change
@@ -69,20 +71,24 @@ func TestDoctorFindsProblems(t *testing.T) {
 			in := func(file string) string { return filepath.Join(dir, file) }
 			goodCert(c, dir)
 			goodCA(c, dir)
+
 			n := run(t, func(cfg *config.Config) {
 				cfg.DataDir = in("data")
 				cfg.Access = config.Access{TLSCert: in("tls.crt"), TLSKey: in("tls.key"), TLSClientCA: in("clients.crt"),
 					Hostnames: []string{"registry.lan"}}
 			})
 			control := controlOf(n)
+
 			// With tls-client-ca, a registry without a user is closed, which is a finding too.
 			_, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
 			c.must(err)
+
 			faults := func() []client.Finding {
 				all, err := client.Diagnose.Do(t.Context(), control, client.None{})
 				c.must(err)
 				return slices.DeleteFunc(all, func(f client.Finding) bool { return f.Level == client.LevelOK })
 			}
+
 			step.harm(c, dir)
 			wait.Until(t, time.Minute, "the doctor reports the fault, and no other", func() error {
 				all := faults()
@@ -92,6 +98,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 				}
 				return nil
 			})
+
 			step.mend(c, dir)
 			c.eventually(func() bool { return len(faults()) == 0 })
 		})
@@ -105,12 +112,14 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 			cfg.Listen, cfg.Access.TLS, cfg.Access.Open = "0.0.0.0:0", "auto", true
 		})
 		control := controlOf(n)
+
 		exposure := func() client.Finding {
 			t.Helper()
 			all, err := client.Diagnose.Do(t.Context(), control, client.None{})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, f := range all {
 				if f.Check == "exposure" {
 					return f
@@ -118,10 +127,12 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 			}
 			return client.Finding{}
 		}
+
 		if f := exposure(); f.Level != client.LevelWarning || !strings.Contains(f.Message, "REGISTRY IS OPEN") ||
 			f.Remedy == "" {
 			t.Errorf("an open registry: %+v", f)
 		}
+
 		if _, err := client.AddUser.Do(t.Context(), control,
 			client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 			t.Fatal(err)

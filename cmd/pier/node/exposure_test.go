@@ -23,6 +23,7 @@ import (
 func TestExposure(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		inner := run(t, func(*config.Config) {})
+
 		node := func(listen, tls string, edit func(*config.Config)) config.Config {
 			cfg := inner.cfg
 			cfg.Listen, cfg.Access.TLS = listen, tls
@@ -31,6 +32,7 @@ func TestExposure(t *testing.T) {
 			}
 			return cfg
 		}
+
 		promised := func(c *config.Config) { c.Access.AdminUser = "root" }
 		opened := func(c *config.Config) { c.Access.Open = true }
 		insecure := func(c *config.Config) { c.Access.InsecureHTTP = true }
@@ -38,6 +40,7 @@ func TestExposure(t *testing.T) {
 		const here, anywhere = "127.0.0.1:0", "0.0.0.0:0"
 		const open, readable = "THE REGISTRY IS OPEN", "PASSWORDS ARE SENT UNENCRYPTED"
 		const local = "only clients on this machine can log in"
+
 		type expected struct {
 			cfg     config.Config
 			exposed string
@@ -52,22 +55,26 @@ func TestExposure(t *testing.T) {
 				}
 			}
 		}
+
 		check("new", expected{node(here, "", nil), ""}, expected{node(anywhere, "", opened), open},
 			expected{node(anywhere, "auto", opened), open}, expected{node(anywhere, "auto", nil), "the registry is new"},
 			expected{node(here, "", proxied), "the registry is new"},
 			expected{node(here, "", func(c *config.Config) { proxied(c); opened(c) }), open},
 			expected{node(anywhere, "", promised), local}, expected{node(anywhere, "auto", promised), ""},
 			expected{node(here, "", promised), ""})
+
 		put := func(cmd fsm.Command) {
 			t.Helper()
 			if _, err := inner.parts.proposer.Propose(t.Context(), cmd); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		put(fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}})
 		check("with users", expected{node(here, "", nil), ""}, expected{node(anywhere, "", nil), local},
 			expected{node(anywhere, "", insecure), readable}, expected{node(anywhere, "", proxied), ""},
 			expected{node(anywhere, "auto", nil), ""})
+
 		put(fsm.SetSetting{Key: fsm.SettingAccess, Value: fsm.AccessOpen})
 		check("opened by an administrator", expected{node(anywhere, "", promised), open},
 			expected{node(anywhere, "auto", promised), open})
@@ -82,9 +89,11 @@ func TestUnusableFiles(t *testing.T) {
 		if err := os.WriteFile(text, []byte("no PEM"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		acme := config.Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: config.LetsEncrypt}
 		missing, bad := acme, acme
 		missing.ACMECAFile, bad.ACMECAFile = none, text
+
 		for want, access := range map[string]config.Access{
 			"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
 			"acme-ca-file: open": missing, "no PEM certificate": bad,
@@ -92,6 +101,7 @@ func TestUnusableFiles(t *testing.T) {
 			cfg := config.Default()
 			cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access
 			cfg.Listen, cfg.ClusterListen = "127.0.0.1:0", "127.0.0.1:0"
+
 			n, err := New(cfg, Options{Network: faultnet.New().Of("node")})
 			if err == nil {
 				n.Close()
@@ -111,30 +121,36 @@ func TestLoadSecrets(t *testing.T) {
 	if err != nil || len(made) != 1 {
 		t.Fatalf("%d, %v", len(made), err)
 	}
+
 	if again, err := loadSecrets(cfg, false); err != nil || !bytes.Equal(again[0], made[0]) {
 		t.Errorf("another one: %v", err)
 	}
+
 	path := filepath.Join(cfg.DataDir, datadir.SecretFile)
 	if left, err := os.ReadDir(cfg.DataDir); err != nil || len(left) != 1 {
 		t.Errorf("%v, %v", left, err)
 	}
+
 	var said bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&said, nil))
 	if warnReadable(cfg, logger); said.Len() != 0 {
 		t.Errorf("a warning about a protected file: %s", said.String())
 	}
+
 	if err := os.Chmod(path, 0o604); err != nil {
 		t.Fatal(err)
 	}
 	if warnReadable(cfg, logger); !strings.Contains(said.String(), "SECRET IS NOT PROTECTED") {
 		t.Errorf("the warning about a file that everyone can read: %s", said.String())
 	}
+
 	if err := os.WriteFile(path, []byte("cut o"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := loadSecrets(cfg, false); err == nil {
 		t.Error("a file that is broken is replaced")
 	}
+
 	cfg.ClusterSecretFile = filepath.Join(cfg.DataDir, "none", "secret")
 	if _, err := loadSecrets(cfg, false); err == nil || !strings.Contains(err.Error(), "is missing") {
 		t.Errorf("with a missing folder: %v", err)
@@ -147,6 +163,7 @@ func TestFirstUser(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
 		control := controlOf(n)
+
 		hash, err := auth.HashPassword("imported password")
 		if err != nil {
 			t.Fatal(err)
@@ -156,10 +173,12 @@ func TestFirstUser(t *testing.T) {
 			!strings.Contains(err.Error(), "administrator first") {
 			t.Errorf("an import into a new registry: %v", err)
 		}
+
 		added, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
 		if err != nil || !strings.Contains(added.Warning, "only clients on this machine can log in") {
 			t.Errorf("%+v, %v", added, err)
 		}
+
 		err = client.DisableAccess.Run(t.Context(), control, client.None{})
 		if _, importErr := client.AddUser.Do(t.Context(), control, imported); err != nil || importErr != nil {
 			t.Error("an import while access control is off:", err, importErr)

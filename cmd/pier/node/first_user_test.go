@@ -50,6 +50,7 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(*config.Config) {})
 		u := newFirstUser(t, n)
+
 		for _, err := range []error{fsm.ErrPrincipalExists, nil} {
 			log := &failingLog{Log: n.parts.proposer}
 			if err != nil {
@@ -60,10 +61,12 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		for _, set := range []string{fsm.AccessOn, fsm.AccessOpen} {
 			if _, err := u.Log.Propose(t.Context(), fsm.SetSetting{Key: fsm.SettingAccess, Value: set}); err != nil {
 				t.Fatal(err)
 			}
+
 			u.Name = "late"
 			if err := u.Run(t.Context()); err != nil {
 				t.Error(err)
@@ -79,6 +82,7 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 func TestInvalidFirstUser(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(*config.Config) {})
+
 		for want, edit := range map[string]func(u *access.FirstUser){
 			"admin-password-file": func(u *access.FirstUser) { u.PasswordFile += ".none" },
 			"admin-user: name":    func(u *access.FirstUser) { u.Name = "a b" },
@@ -94,6 +98,7 @@ func TestInvalidFirstUser(t *testing.T) {
 				t.Errorf("%s: %v", want, err)
 			}
 		}
+
 		if a, err := n.State().Access(); err != nil || len(a.Principals) != 0 || a.Mode != fsm.AccessNew {
 			t.Errorf("a user was added: %+v, %v", a, err)
 		}

@@ -38,21 +38,26 @@ func TestHTTPRedirect(t *testing.T) {
 		get := func(path string) string {
 			return rawRequest(t, n, n.HTTPAddress(), "GET "+path+" HTTP/1.1\r\nHost: registry.lan\r\nConnection: close\r\n\r\n")
 		}
+
 		if got := get("/some/page"); !strings.HasPrefix(got, "HTTP/1.1 308 ") ||
 			!strings.Contains(got, "\r\nLocation: https://registry.lan:"+port+"/some/page\r\n") {
 			t.Errorf("a page: %s", got)
 		}
+
 		if got := get("/v2/"); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
 			!strings.Contains(got, "use https://registry.lan:"+port) {
 			t.Errorf("the registry: %s", got)
 		}
+
 		if got := get("/healthz"); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
 			t.Errorf("health: %s", got)
 		}
+
 		long := strings.Repeat("x", 30<<10)
 		if got := get("/?" + long + long + long); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
 			t.Errorf("a header of 90 KiB: %.100s", got)
 		}
+
 		// The body of a push isn't read.
 		push := "PATCH /v2/a/blobs/uploads/x HTTP/1.1\r\nHost: registry.lan\r\nContent-Length: 100000000\r\n" +
 			"Authorization: Basic YWxpY2U6cGFzc3dvcmQ=\r\n\r\n" + long
@@ -60,6 +65,7 @@ func TestHTTPRedirect(t *testing.T) {
 			strings.Contains(strings.ToLower(got), "www-authenticate") {
 			t.Errorf("a push: %s", got)
 		}
+
 		if got := rawRequest(t, n, n.Address(), "GET /v2/ HTTP/1.1\r\nHost: registry.lan\r\n\r\n"); !strings.Contains(got,
 			"HTTP request to an HTTPS server") {
 			t.Errorf("HTTP at the port for HTTPS: %s", got)

@@ -38,6 +38,7 @@ func TestWithoutControlSocket(t *testing.T) {
 		if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		var path string
 		n := run(t, func(c *config.Config) {
 			path = filepath.Join(c.DataDir, datadir.SocketFile)
@@ -51,6 +52,7 @@ func TestWithoutControlSocket(t *testing.T) {
 		if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the socket: %v", err)
 		}
+
 		as := func(login client.Login) *client.Client {
 			return client.New(client.Options{Server: n.URL(), Login: login, Dial: n.opts.dialer()})
 		}
@@ -59,9 +61,11 @@ func TestWithoutControlSocket(t *testing.T) {
 			login, err = as(client.Login{}).LogIn(t.Context(), "root", "correct horse")
 			return err
 		})
+
 		if _, err := client.ListAccess.Do(t.Context(), as(login), client.None{}); err != nil {
 			t.Errorf("the administrator over the network: %v", err)
 		}
+
 		var refused *client.Error
 		if _, err := client.ListAccess.Do(t.Context(), as(client.Login{}),
 			client.None{}); !errors.As(err, &refused) || refused.Status != 401 {
@@ -78,6 +82,7 @@ func TestUnreadBytesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lis.Close() }()
+
 	small := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error { // else the client's side takes megabytes
 		return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, 4<<10) })
 	}}
@@ -86,14 +91,17 @@ func TestUnreadBytesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
+
 	conn, err := lis.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+
 	if err := conn.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	taken := 0
 	for piece := make([]byte, 64<<10); err == nil; {
 		var n int

@@ -24,6 +24,7 @@ func TestMetrics(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- n.Run(ctx) }()
@@ -32,23 +33,27 @@ func TestMetrics(t *testing.T) {
 		case err := <-ended:
 			t.Fatal(err)
 		}
+
 		do := func(method, path, body string) string {
 			t.Helper()
 			r, err := http.NewRequestWithContext(ctx, method, n.URL()+path, strings.NewReader(body))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			resp, err := clientOf(t, n, nil).Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer func() { _ = resp.Body.Close() }()
+
 			data, err := io.ReadAll(resp.Body)
 			if err != nil || resp.StatusCode >= 300 {
 				t.Fatalf("%s %s: %s %s (%v)", method, path, resp.Status, data, err)
 			}
 			return string(data)
 		}
+
 		check := func(want ...string) {
 			t.Helper()
 			got := do("GET", "/metrics", "")
@@ -63,7 +68,9 @@ func TestMetrics(t *testing.T) {
 				}
 			}
 		}
+
 		check(`pier_raft_role{role="leader"} 1`, "pier_uploads_in_progress 0", "pier_blobs_wanted 0", "pier_blobs 0")
+
 		do("POST", "/v2/a/blobs/uploads/", "")
 		for _, content := range []string{"one", "three"} {
 			do("POST", "/v2/a/blobs/uploads/?digest="+digest.FromString(content).String(), content)
@@ -71,8 +78,10 @@ func TestMetrics(t *testing.T) {
 		do("GET", "/v2/a/tags/list", "") // waits for the latest state, which /metrics doesn't
 		check("pier_uploads_in_progress 1", "pier_blobs_wanted 2", "pier_blobs_missing 0", "pier_blobs 2",
 			"pier_blobs_bytes 8", "pier_replication_lag_seconds 0")
+
 		do("DELETE", "/v2/a/blobs/"+digest.FromString("one").String(), "")
 		check("pier_blobs_wanted 1", "pier_blobs_missing 0")
+
 		stop()
 		if err := <-ended; err != nil {
 			t.Error(err)

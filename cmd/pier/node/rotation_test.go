@@ -22,6 +22,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 		dir := t.TempDir()
 		n := run(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
 		<-n.Ready()
+
 		checkRotation := func() client.Finding {
 			for _, f := range n.parts.doctor().Examine(t.Context()) {
 				if f.Check == "secret-rotation" {
@@ -33,10 +34,12 @@ func TestDoctorChecksRotation(t *testing.T) {
 		if f := checkRotation(); f.Check != "" {
 			t.Errorf("without a rotation: %+v", f)
 		}
+
 		stored, err := transport.LoadSecrets(filepath.Join(dir, datadir.SecretFile))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		day := 24 * time.Hour
 		put := func(r rotation.State) {
 			t.Helper()
@@ -50,6 +53,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		own := rotation.WantedSecret{Fingerprint: transport.Fingerprint(stored[0])}
 		lost := rotation.WantedSecret{Fingerprint: "lost"}
 		ends := rotation.WantedSecret{Fingerprint: own.Fingerprint, Until: time.Now().Add(2 * day).UnixMilli()}
@@ -66,6 +70,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 				rotation.State{Step: rotation.StepDone, Secrets: []rotation.WantedSecret{own}}},
 		} {
 			put(c.r)
+
 			deadline := time.After(20 * time.Second)
 			for {
 				f := checkRotation()
@@ -79,6 +84,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 				}
 			}
 		}
+
 		s, err := client.RotateSecret.Do(t.Context(), controlOf(n),
 			client.RotateSecretRequest{})
 		if err != nil || len(s.Secrets) != 2 {

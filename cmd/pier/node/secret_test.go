@@ -18,6 +18,7 @@ func TestInitialSecretFile(t *testing.T) {
 	if _, err := loadSecrets(cfg, false); err == nil || !strings.Contains(err.Error(), "initial-secret-file") {
 		t.Errorf("without the file: %v", err)
 	}
+
 	for _, path := range []string{cfg.InitialSecretFile, cfg.SecretFile()} { // the first start, and after a rotation
 		want := transport.Secrets{transport.NewSecret(), transport.NewSecret()}
 		if err := transport.SaveSecrets(path, want); err != nil {
@@ -26,6 +27,7 @@ func TestInitialSecretFile(t *testing.T) {
 		if err := os.Chmod(cfg.InitialSecretFile, 0o444); err != nil {
 			t.Fatal(err)
 		}
+
 		if got, err := loadSecrets(cfg, true); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("the node doesn't use the secrets of %s: %v", path, err)
 		}
@@ -33,6 +35,7 @@ func TestInitialSecretFile(t *testing.T) {
 			t.Errorf("the copy is %v: %v", info, err)
 		}
 	}
+
 	cfg.ClusterSecretFile = "other"
 	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "use either initial-secret-file") {
 		t.Errorf("with cluster-secret-file: %v", err)

@@ -28,10 +28,12 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 		if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		n := run(t, func(c *config.Config) {
 			c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, AdminUser: "root",
 				AdminPasswordFile: password}
 		})
+
 		control := controlOf(n)
 		ca, err := client.GetCA.Do(t.Context(), control, client.None{})
 		if err != nil {
@@ -40,6 +42,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM([]byte(ca.PEM))
 		h := clientOf(t, n, &tls.Config{RootCAs: roots, ServerName: "registry.lan"})
+
 		ask := func(url, user string) *http.Response {
 			t.Helper()
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v2/", nil)
@@ -49,6 +52,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 			if user != "" {
 				r.SetBasicAuth(user, "correct horse")
 			}
+
 			resp, err := h.Do(r)
 			if err != nil {
 				t.Fatal(err)
@@ -56,6 +60,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 			_ = resp.Body.Close()
 			return resp
 		}
+
 		wait.Until(t, time.Minute, "the administrator is added", func() error {
 			a, err := client.ListAccess.Do(t.Context(), control, client.None{})
 			if err != nil {
@@ -66,6 +71,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 			}
 			return nil
 		})
+
 		if resp := ask(n.URL(), ""); resp.StatusCode != 401 ||
 			!strings.Contains(resp.Header.Get("WWW-Authenticate"), `realm="https://`) || resp.ProtoMajor != 1 {
 			t.Errorf("without a login: %s %s %v", resp.Proto, resp.Status, resp.Header)
@@ -73,6 +79,7 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 		if resp := ask(n.URL(), "root"); resp.StatusCode != 200 {
 			t.Errorf("the administrator: %s", resp.Status)
 		}
+
 		if resp := ask(strings.Replace(n.URL(), "https", "http", 1), "root"); resp.StatusCode != 400 {
 			t.Errorf("plain HTTP: %s", resp.Status)
 		}
@@ -89,6 +96,7 @@ func TestLoginsThroughAProxy(t *testing.T) {
 			client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 			t.Fatal(err)
 		}
+
 		target, err := url.Parse(n.URL())
 		if err != nil {
 			t.Fatal(err)
@@ -99,6 +107,7 @@ func TestLoginsThroughAProxy(t *testing.T) {
 			r.Out.Host = "registry.lan"
 		}}
 		proxy.Transport = clientOf(t, n, nil).Transport
+
 		newProxy := func() *httptest.Server {
 			lis, err := n.opts.Network.Listen("127.0.0.1:0")
 			if err != nil {
@@ -106,12 +115,14 @@ func TestLoginsThroughAProxy(t *testing.T) {
 			}
 			return &httptest.Server{Listener: lis, Config: &http.Server{Handler: proxy}}
 		}
+
 		plain, secure := newProxy(), newProxy()
 		plain.Start()
 		secure.StartTLS()
 		h := clientOf(t, n, secure.Client().Transport.(*http.Transport).TLSClientConfig)
 		defer plain.Close()
 		defer secure.Close()
+
 		for _, x := range []struct {
 			url, challenge string
 			login          int
@@ -123,16 +134,19 @@ func TestLoginsThroughAProxy(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			asked, err := h.Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r.SetBasicAuth("root", "correct horse")
 			login, err := h.Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
 			_, _ = asked.Body.Close(), login.Body.Close()
+
 			if got := asked.Header.Get("WWW-Authenticate"); got != x.challenge || login.StatusCode != x.login {
 				t.Errorf("%s: the challenge is %q, and the login gets %s", x.url, got, login.Status)
 			}
@@ -154,20 +168,24 @@ func TestUsersWithoutTLS(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			_, port, err := net.SplitHostPort(n.Address())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+port+"/v2/", nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			r.SetBasicAuth("root", "correct horse")
+
 			resp, err := clientOf(t, n, nil).Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
 			_ = resp.Body.Close()
+
 			if resp.StatusCode != http.StatusOK {
 				t.Errorf("a login on the node's machine after the %s start: %s", start, resp.Status)
 			}

@@ -40,6 +40,7 @@ func TestDropFormer(t *testing.T) {
 		}
 		return []fsm.Command{fsm.SetSetting{Key: fsm.SettingClusterID, Value: id}}
 	}
+
 	for ids, want := range map[[2]string]error{
 		{"one", "one"}: nil, {"one", "other"}: cluster.ErrNewCluster, {"one", ""}: cluster.ErrNewCluster,
 		{"", ""}: cluster.ErrNewCluster,
@@ -47,6 +48,7 @@ func TestDropFormer(t *testing.T) {
 		dir := t.TempDir()
 		former := stateWith(t, filepath.Join(dir, datadir.FormerFile), append(named(ids[0]), blob)...)
 		latest := stateWith(t, filepath.Join(dir, datadir.StateFile), named(ids[1])...)
+
 		err := errors.Join(former.Close(), DropFormer(dir, latest.State), latest.Close())
 		if !errors.Is(err, want) || datadir.HasFormer(dir) != (want != nil) {
 			t.Errorf("the IDs %q: %v, want %v; kept: %v", ids, err, want, datadir.HasFormer(dir))

@@ -49,6 +49,7 @@ func TestWrongListsAreRefused(t *testing.T) {
 	for i := range maxImages + 1 {
 		fmt.Fprintf(&many, "r.lan/app:%d\n", i)
 	}
+
 	for input, want := range map[string]string{
 		strings.Replace(pods, `"continue":""`, `"continue":"abc"`, 1): "first page",
 		pods + "error: forbidden":                                     "invalid character",
@@ -62,6 +63,7 @@ func TestWrongListsAreRefused(t *testing.T) {
 			t.Errorf("%.40q: %v, want %q", input, err, want)
 		}
 	}
+
 	for end := 1; end < len(pods); end++ {
 		if _, err := Read(strings.NewReader(pods[:end])); err == nil {
 			t.Fatalf("the first %d bytes pass as a whole list", end)
@@ -95,6 +97,7 @@ func TestCluster(t *testing.T) {
 		}
 	}))
 	defer server.Close()
+
 	c := Cluster{AccountDir: t.TempDir()}
 	c.Host, c.Port, _ = net.SplitHostPort(server.Listener.Addr().String())
 	write := func(name string, content []byte) {
@@ -103,11 +106,13 @@ func TestCluster(t *testing.T) {
 		}
 	}
 	write("ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+
 	write("token", []byte("all\n"))
 	want := "r.lan controllerrevisions:1, r.lan cronjobs:1, r.lan first:1, r.lan pods:1a+b, r.lan replicasets:1"
 	if all, err := c.Read(t.Context()); err != nil || names(all) != want {
 		t.Errorf("the cluster has %s: %v", names(all), err)
 	}
+
 	write("token", []byte("pods"))
 	if all, err := c.Read(t.Context()); all != nil || err == nil || !strings.Contains(err.Error(), "ClusterRole") {
 		t.Errorf("with the right to list only pods: %s, %v", names(all), err)
