@@ -63,7 +63,7 @@ func (s *Sync) setUpTailing() {
 
 	s.fetches.tailed = &tailedUploads{
 		fetches:      s.fetches,
-		dropUnwanted: s.dropUnwantedFetches,
+		dropUnwanted: s.fetches.dropUnwanted,
 		all:          make(map[string]*tailedUpload),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
@@ -39,7 +40,11 @@ type comparison struct {
 // comparer compares the blobs in the replicated state with those on this disk, to find missing and surplus replicas. It
 // usually looks only at new uploads. It looks at all blobs after the placement has changed, and once an hour.
 type comparer struct {
-	*Sync
+	*cluster
+	fetches   *fetcher
+	missing   *missingBlobs
+	surplus   *surplusBlobs
+	confirmed *lru.Cache[confirmation, time.Time] // see Sync.confirmed
 
 	// Only the goroutine that executes run uses these fields.
 	nodes    []model.Node
@@ -70,7 +75,7 @@ func (c *comparer) run(ctx context.Context) {
 			// A node that has restarted may have lost or gained replicas, or free space.
 			c.missing.recheckDisplaced()
 			c.surplus.retryAll()
-			c.dropUnwantedFetches()
+			c.fetches.dropUnwanted()
 		}
 
 		if c.skipped || ticks >= compareAllIntervals {
@@ -136,7 +141,7 @@ func (c *comparer) compareUploads() {
 // compareAll checks this disk for every blob in the replicated state.
 func (c *comparer) compareAll(ctx context.Context) {
 	c.skipped = false
-	c.dropUnwantedFetches()
+	c.fetches.dropUnwanted()
 	c.update(func(done *comparison) { done.deferred = nil })
 
 	var after digest.Digest
@@ -187,23 +192,23 @@ func (c *comparer) update(change func(*comparison)) {
 
 // compareOne records a blob as missing since the given time if this node should hold the blob but has no replica. It
 // records the blob as surplus if this node has a replica but shouldn't hold it.
-func (s *Sync) compareOne(layout *placement.Layout, b model.Blob, since time.Time) {
-	self := s.peers.ID()
+func (c *comparer) compareOne(layout *placement.Layout, b model.Blob, since time.Time) {
+	self := c.peers.ID()
 	wanted := layout.Holds(self, b.Digest)
-	has := s.keepsFile(b)
+	has := c.keepsFile(b)
 
 	if wanted && !has {
-		s.missing.add(b, since)
+		c.missing.add(b, since)
 	}
 
-	if has && !wanted && s.mayRelease(layout) {
-		s.surplus.add(b)
+	if has && !wanted && c.mayRelease(layout) {
+		c.surplus.add(b)
 	}
 }
 
 // mayRelease reports whether this node gives up the replicas that it shouldn't hold.
-func (s *Sync) mayRelease(layout *placement.Layout) bool {
-	return layout.Settings().Replicas > 0 || layout.IsCache(s.peers.ID())
+func (c *comparer) mayRelease(layout *placement.Layout) bool {
+	return layout.Settings().Replicas > 0 || layout.IsCache(c.peers.ID())
 }
 
 // overdue returns the "missing since" time for a blob that isn't a new upload. The time is backdated beyond the grace

@@ -22,7 +22,7 @@ func (s *Sync) SetLeaving(leaving bool) { s.leaving.Store(leaving) }
 // to have every blob that an image references. The blobs of a push that the node's failure interrupted belong to no
 // image, so they aren't counted.
 func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (placement.Stranded, error) {
-	check := departureCheck{Sync: s, Departure: departure}
+	check := departureCheck{cluster: s.cluster, Departure: departure}
 
 	var stranded placement.Stranded
 	err := s.eachPage(ctx, func(page []model.Blob) error {
@@ -43,7 +43,7 @@ func (s *Sync) Stranded(ctx context.Context, departure placement.Departure) (pla
 
 // departureCheck holds the state of one call of Stranded.
 type departureCheck struct {
-	*Sync
+	*cluster
 	placement.Departure
 
 	// silent lists the nodes that didn't respond. They aren't asked again, because a request to a dead machine takes

@@ -411,7 +411,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		b := before.push(payload(1000, "replicas"))
 		after.arrives(b)
 
-		before.compareOne(before.layout(), b, overdue())
+		before.comparer.compareOne(before.layout(), b, overdue())
 		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
 			t.Error("a node released its copy though the other one wants two")
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -609,4 +610,32 @@ func (f *fetcher) throttle(ctx context.Context, n int) error {
 	}
 
 	return f.limit.WaitN(ctx, n)
+}
+
+// dropUnwanted removes the files of unfinished downloads that this node has no reason to complete.
+func (f *fetcher) dropUnwanted() {
+	// A node that is away or draining will soon hold its blobs again, so it should keep their partial files.
+	nodes := f.peers.Nodes()
+	for i := range nodes {
+		nodes[i].Away = false
+		nodes[i].Draining = false
+	}
+
+	layout := f.layoutOf(nodes)
+	stateUnreadable := len(nodes) == 0
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	maps.DeleteFunc(f.interrupted, func(_ digest.Digest, failure interruption) bool {
+		return time.Since(failure.time) > resumeTime
+	})
+
+	err := f.store.Partials.Remove(func(d digest.Digest) bool {
+		mayHold := stateUnreadable || layout.Holds(f.peers.ID(), d)
+		return f.needsPartial(d, mayHold)
+	})
+	if err != nil {
+		f.cfg.Logger.Warn("can't remove unfinished downloads", "err", err)
+	}
 }

@@ -257,7 +257,7 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		n2.dropUnwantedFetches()
+		n2.fetches.dropUnwanted()
 		if _, err := os.Stat(current); err != nil {
 			t.Errorf("a download under way: %v", err)
 		}
@@ -276,7 +276,7 @@ func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
 		if err := os.WriteFile(path, make([]byte, 1000), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		n.dropUnwantedFetches()
+		n.fetches.dropUnwanted()
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the beginning of the blob is still there: %v", err)
 		}

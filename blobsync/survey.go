@@ -134,7 +134,10 @@ func (s groupSet) list() []placement.Group { return slices.Collect(maps.Values(s
 // as during the repair of a large registry. A census can safely use the last result: while the placement stays the
 // same, blobs only gain replicas or move to higher-ranking nodes.
 type surveyor struct {
-	*Sync
+	*cluster
+	comparer *comparer
+	missing  *missingBlobs
+
 	wanted    chan struct{} // signals to run that a survey is wanted
 	wantsFull atomic.Bool   // whether the next survey must cover all blobs, as Sync.legacyGroups needs
 	displaced atomic.Int64  // how many times this node has left a blob to another node for lack of space

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -276,8 +275,8 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 
 	s.collector = &collector{cluster: c, lock: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, requested: make(chan struct{}, 1)}
-	s.comparer = &comparer{Sync: s}
-	s.surveyor = &surveyor{Sync: s, wanted: make(chan struct{}, 1)}
+	s.comparer = &comparer{cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: confirmed}
+	s.surveyor = &surveyor{cluster: c, comparer: s.comparer, missing: s.missing, wanted: make(chan struct{}, 1)}
 
 	st.Quarantined = s.refetchDamaged
 	s.setUpTailing()
@@ -318,7 +317,7 @@ func (s *Sync) Run(ctx context.Context) error {
 // afterDownload records a new replica as surplus if this node isn't one of the blob's holders.
 func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
 	if !layout.Holds(s.peers.ID(), b.Digest) {
-		s.compareOne(layout, b, overdue())
+		s.comparer.compareOne(layout, b, overdue())
 	}
 }
 
@@ -331,34 +330,6 @@ func withoutLiveness(nodes []model.Node) []model.Node {
 	}
 
 	return nodes
-}
-
-// dropUnwantedFetches removes the files of unfinished downloads that this node has no reason to complete.
-func (s *Sync) dropUnwantedFetches() {
-	// A node that is away or draining will soon hold its blobs again, so it should keep their partial files.
-	nodes := s.peers.Nodes()
-	for i := range nodes {
-		nodes[i].Away = false
-		nodes[i].Draining = false
-	}
-
-	layout := s.layoutOf(nodes)
-	stateUnreadable := len(nodes) == 0
-
-	s.fetches.mu.Lock()
-	defer s.fetches.mu.Unlock()
-
-	maps.DeleteFunc(s.fetches.interrupted, func(_ digest.Digest, failure interruption) bool {
-		return time.Since(failure.time) > resumeTime
-	})
-
-	err := s.store.Partials.Remove(func(d digest.Digest) bool {
-		mayHold := stateUnreadable || layout.Holds(s.peers.ID(), d)
-		return s.fetches.needsPartial(d, mayHold)
-	})
-	if err != nil {
-		s.cfg.Logger.Warn("can't remove unfinished downloads", "err", err)
-	}
 }
 
 // needsPartial reports whether the file of an unfinished download is worth keeping. mayHold says whether this node may

@@ -27,7 +27,7 @@ func BenchmarkReadIndex(b *testing.B) {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
 			nodes := startOnLoopback(b)
 			follower := others(nodes, leader(b, nodes))[0]
-			runInFlight(b, inFlight, func(int64) error { return follower.cluster.ReadIndex(b.Context()) })
+			runInFlight(b, inFlight, func(int64) error { return follower.cluster.reader.readIndex(b.Context()) })
 		})
 	}
 }

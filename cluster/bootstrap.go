@@ -41,7 +41,7 @@ type hello struct {
 
 // bootstrap makes this node a member, either by forming a new cluster or by joining an existing one.
 type bootstrap struct {
-	*node
+	node   *node
 	votes  *voteKeeper
 	unique chan struct{} // closed after checking that no other node is running with this node's identity
 
@@ -56,21 +56,21 @@ func (b *bootstrap) register(mux *http.ServeMux) {
 }
 
 func (b *bootstrap) hello() hello {
-	own := b.identity.get()
-	formed := b.inCluster()
-	_, hasLeader := b.raft.Leader()
+	own := b.node.identity.get()
+	formed := b.node.inCluster()
+	_, hasLeader := b.node.raft.Leader()
 
 	return hello{
-		ID:            b.id,
-		Address:       b.advertise,
+		ID:            b.node.id,
+		Address:       b.node.advertise,
 		Formed:        formed,
-		Serves:        hasLeader && b.IsReady(),
+		Serves:        hasLeader && b.node.IsReady(),
 		Phase:         own.Phase,
 		WasMember:     own.wasMember(),
 		MayForm:       own.mayForm(),
 		BootstrapVote: own.BootstrapVote,
 		Nonce:         own.Boot.Nonce,
-		Traits:        b.cfg.traits(),
+		Traits:        b.node.cfg.traits(),
 	}
 }
 
@@ -81,19 +81,19 @@ func (n *node) inCluster() bool { return len(n.raft.Servers()) > 0 }
 // and records this start of the node in the replicated state. run returns ErrCopied if the data directory was copied
 // from a node that is still running.
 func (b *bootstrap) run(ctx context.Context) error {
-	if !b.inCluster() {
+	if !b.node.inCluster() {
 		if err := b.formOrJoin(ctx); err != nil {
 			return err
 		}
 	}
 
-	if b.identity.get().Phase == phaseRecovered {
+	if b.node.identity.get().Phase == phaseRecovered {
 		if err := b.checkOnlyCluster(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := b.checkCopied(ctx, b.id, b.identity.boots(b.advertise), proposeTimeout); err != nil {
+	if err := b.node.checkCopied(ctx, b.node.id, b.node.identity.boots(b.node.advertise), proposeTimeout); err != nil {
 		return err
 	}
 	close(b.unique)
@@ -112,14 +112,14 @@ func (b *bootstrap) becomeReady(ctx context.Context) error {
 	}
 
 	// Store the members right away, because later removals are detected by comparing with the stored list.
-	if err := b.trackRemovals(); err != nil {
-		b.log.info("can't store the list of members", "", err)
+	if err := b.node.trackRemovals(); err != nil {
+		b.node.log.info("can't store the list of members", "", err)
 	}
 
 	for {
 		changed := b.votes.changed.Wait()
-		if b.Voting() || b.identity.get().outdated() {
-			close(b.ready)
+		if b.node.Voting() || b.node.identity.get().outdated() {
+			close(b.node.ready)
 			return nil
 		}
 
@@ -133,7 +133,7 @@ func (b *bootstrap) becomeReady(ctx context.Context) error {
 
 // formOrJoin keeps trying to form or join a cluster until this node has a Raft configuration or ctx is canceled.
 func (b *bootstrap) formOrJoin(ctx context.Context) error {
-	own := b.identity.get()
+	own := b.node.identity.get()
 	if b.formsAlone() {
 		return b.form([]raft.Server{b.server(raft.Voter)})
 	}
@@ -145,14 +145,14 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 
 	return wait.Retry(ctx, retryInterval, func() bool {
 		err := b.tryFormOrJoin(ctx)
-		if b.inCluster() {
-			b.joinFault.Store(nil)
+		if b.node.inCluster() {
+			b.node.joinFault.Store(nil)
 			return true
 		}
 
-		b.joinFault.Store(&err)
+		b.node.joinFault.Store(&err)
 		if err != nil {
-			b.log.info("waiting for the other nodes", "", err)
+			b.node.log.info("waiting for the other nodes", "", err)
 		}
 		return false
 	})
@@ -160,7 +160,7 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 
 // formsAlone reports whether this node should form a single-node cluster, assuming that it isn't in a cluster yet.
 func (b *bootstrap) formsAlone() bool {
-	return len(b.seeds()) == 0 && b.cfg.BootstrapExpect <= 1 && b.identity.get().mayForm()
+	return len(b.seeds()) == 0 && b.node.cfg.BootstrapExpect <= 1 && b.node.identity.get().mayForm()
 }
 
 // tryFormOrJoin makes one attempt to form or join a cluster. Its error says why that isn't possible yet.
@@ -174,12 +174,12 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 		return b.requestJoin(ctx, others)
 	}
 
-	if silent := silentIn(greetings, b.cfg.BootstrapExpect); len(silent) > 0 {
+	if silent := silentIn(greetings, b.node.cfg.BootstrapExpect); len(silent) > 0 {
 		return fmt.Errorf("no answer from %s; forming a new cluster requires all nodes listed in --join, "+
 			"so check that each is running and listens on that address (--cluster-listen)", strings.Join(silent, ", "))
 	}
 
-	all := append(slices.Clone(others), greeting{hello: b.hello(), at: b.advertise})
+	all := append(slices.Clone(others), greeting{hello: b.hello(), at: b.node.advertise})
 	if err := b.checkCanForm(all); err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (b *bootstrap) tryFormOrJoin(ctx context.Context) error {
 		}
 	}
 
-	if candidate := initiator(all); candidate != b.id {
+	if candidate := initiator(all); candidate != b.node.id {
 		return b.checkVote(candidate)
 	}
 
@@ -208,10 +208,10 @@ func (b *bootstrap) checkCanForm(all []greeting) error {
 		}
 	}
 
-	if len(all) != b.cfg.BootstrapExpect {
+	if len(all) != b.node.cfg.BootstrapExpect {
 		return fmt.Errorf("bootstrap-expect is %d, but there are %d nodes (this one and those in --join); "+
 			"to form a new cluster, list all its nodes in --join, and set --bootstrap-expect to their number",
-			b.cfg.BootstrapExpect, len(all))
+			b.node.cfg.BootstrapExpect, len(all))
 	}
 
 	hasVoter := slices.ContainsFunc(all, func(g greeting) bool { return !g.Traits.NonVoter })
@@ -219,7 +219,7 @@ func (b *bootstrap) checkCanForm(all []greeting) error {
 		return errors.New("all nodes run with --voter=false; restart at least one without it")
 	}
 
-	if len(all) == 1 && b.cfg.Capacity == 0 {
+	if len(all) == 1 && b.node.cfg.Capacity == 0 {
 		return errAloneAsCache
 	}
 
@@ -228,7 +228,7 @@ func (b *bootstrap) checkCanForm(all []greeting) error {
 
 // checkAdvertised returns an error unless the peer with the given ID is reachable at the address that it advertises.
 func (b *bootstrap) checkAdvertised(ctx context.Context, id model.NodeID, address string) error {
-	if address == b.advertise || !b.answersAt(ctx, id, address) {
+	if address == b.node.advertise || !b.node.answersAt(ctx, id, address) {
 		return unreachable(address)
 	}
 
@@ -237,7 +237,7 @@ func (b *bootstrap) checkAdvertised(ctx context.Context, id model.NodeID, addres
 
 // server returns this node's entry for a Raft configuration.
 func (b *bootstrap) server(suffrage raft.ServerSuffrage) raft.Server {
-	return raft.Server{Suffrage: suffrage, ID: raft.ServerID(b.id), Address: raft.ServerAddress(b.advertise)}
+	return raft.Server{Suffrage: suffrage, ID: raft.ServerID(b.node.id), Address: raft.ServerAddress(b.node.advertise)}
 }
 
 // initiator chooses the node that forms the cluster. It picks the most suitable leader, and breaks ties by the lowest
@@ -263,7 +263,7 @@ func initiator(all []greeting) model.NodeID {
 // tryForm forms a cluster if all other nodes give this node their bootstrap vote. Each node votes only once, even
 // across restarts, so two groups that have a node in common can't both form a cluster.
 func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
-	if err := b.vote(b.id); err != nil {
+	if err := b.vote(b.node.id); err != nil {
 		return err
 	}
 
@@ -277,7 +277,7 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	}
 
 	var servers []raft.Server
-	voters := firstVoters(founders, b.cfg.MaxVoters)
+	voters := firstVoters(founders, b.node.cfg.MaxVoters)
 	for _, founder := range founders {
 		server := raft.Server{
 			Suffrage: raft.Nonvoter,
@@ -296,7 +296,7 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 // requestVote asks another node for its bootstrap vote, and returns that node's current description of itself.
 func (b *bootstrap) requestVote(ctx context.Context, other greeting) (hello, error) {
 	var response hello
-	if err := b.peers.callAddress(ctx, other.at, "bootstrap-vote", b.advertise, &response); err != nil {
+	if err := b.node.peers.callAddress(ctx, other.at, "bootstrap-vote", b.node.advertise, &response); err != nil {
 		return hello{}, err
 	}
 
@@ -309,7 +309,7 @@ func (b *bootstrap) requestVote(ctx context.Context, other greeting) (hello, err
 
 // form stores the initial Raft configuration. It does nothing if this node already has one.
 func (b *bootstrap) form(servers []raft.Server) error {
-	err := b.raft.Bootstrap(servers)
+	err := b.node.raft.Bootstrap(servers)
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
@@ -320,11 +320,11 @@ func (b *bootstrap) form(servers []raft.Server) error {
 // vote durably records that this node has chosen candidate to form the cluster. It returns an error if this node has
 // already voted for a different candidate.
 func (b *bootstrap) vote(candidate model.NodeID) error {
-	if b.identity.get().BootstrapVote != "" {
+	if b.node.identity.get().BootstrapVote != "" {
 		return b.checkVote(candidate)
 	}
 
-	err := b.identity.update(func(id *identity) {
+	err := b.node.identity.update(func(id *identity) {
 		if id.BootstrapVote == "" { // A concurrent call may have cast the vote since the check above.
 			id.BootstrapVote = candidate
 		}
@@ -337,19 +337,19 @@ func (b *bootstrap) vote(candidate model.NodeID) error {
 // The node that received the vote has probably lost its disk, or can't collect all votes. But it may also have moved to
 // a new address and formed a cluster that needs this node, so the vote is never undone automatically.
 func (b *bootstrap) checkVote(candidate model.NodeID) error {
-	votedFor := b.identity.get().BootstrapVote
+	votedFor := b.node.identity.get().BootstrapVote
 	if votedFor == "" || votedFor == candidate {
 		return nil
 	}
 
 	return fmt.Errorf("%s has voted for node %s, which can't form the cluster any more; stop %s, delete %s and %s, "+
-		"and start it again", b.cfg.Name, votedFor, b.cfg.Name,
-		filepath.Join(b.cfg.DataDir, identityFile), filepath.Join(b.cfg.DataDir, logFile))
+		"and start it again", b.node.cfg.Name, votedFor, b.node.cfg.Name,
+		filepath.Join(b.node.cfg.DataDir, identityFile), filepath.Join(b.node.cfg.DataDir, logFile))
 }
 
 // serveVote gives this node's bootstrap vote to the calling node, which advertises the given address.
 func (b *bootstrap) serveVote(ctx context.Context, from model.NodeID, address string) (hello, error) {
-	if b.inCluster() {
+	if b.node.inCluster() {
 		return hello{}, errors.New("this node is already in a cluster")
 	}
 	if err := b.checkAdvertised(ctx, from, address); err != nil {
@@ -393,7 +393,7 @@ func (b *bootstrap) joinThrough(ctx context.Context, member greeting) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 
-	if err := b.peers.callAddress(ctx, member.at, "join", b.memberInfo(), nil); err != nil {
+	if err := b.node.peers.callAddress(ctx, member.at, "join", b.node.memberInfo(), nil); err != nil {
 		return fmt.Errorf("the cluster at %s doesn't accept this node yet: %w", member.at, err)
 	}
 
@@ -409,13 +409,13 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 		if !isClosed(b.unique) {
 			return // This node may be a clone, which must not announce its own address under the original's ID.
 		}
-		if b.identity.isRemoved() || len(b.raft.Servers()) < 2 {
+		if b.node.identity.isRemoved() || len(b.node.raft.Servers()) < 2 {
 			return
 		}
 
 		switch {
-		case b.gossip.Alone():
-			b.gossip.Join(b.seeds())
+		case b.node.gossip.Alone():
+			b.node.gossip.Join(b.seeds())
 		case time.Since(lastRetry) > deadMemberInterval:
 			lastRetry = time.Now()
 			b.contactDeadMembers()
@@ -427,11 +427,11 @@ func (b *bootstrap) joinGossip(ctx context.Context) error {
 
 // contactDeadMembers tries to exchange gossip with each member that isn't known to be alive.
 func (b *bootstrap) contactDeadMembers() {
-	for _, server := range b.raft.Servers() {
+	for _, server := range b.node.raft.Servers() {
 		id := model.NodeID(server.ID)
-		hint, _ := b.gossip.Hint(id)
-		if id != b.id && hint.State != gossip.Alive {
-			b.gossip.Join([]string{string(server.Address)})
+		hint, _ := b.node.gossip.Hint(id)
+		if id != b.node.id && hint.State != gossip.Alive {
+			b.node.gossip.Join([]string{string(server.Address)})
 		}
 	}
 }
@@ -439,7 +439,7 @@ func (b *bootstrap) contactDeadMembers() {
 // assignClusterID gives the cluster a random ID if it doesn't have one yet.
 func (r *reconciler) assignClusterID(ctx context.Context) {
 	lacksID := func() bool {
-		id, err := r.records.ClusterID()
+		id, err := r.node.records.ClusterID()
 		return err == nil && id == ""
 	}
 	if !lacksID() {
@@ -447,11 +447,11 @@ func (r *reconciler) assignClusterID(ctx context.Context) {
 	}
 
 	// Check again with the latest state. A new leader may not have applied the ID that its predecessor chose.
-	if err := r.reads.ReadIndex(ctx); err != nil || !lacksID() {
+	if err := r.reads.readIndex(ctx); err != nil || !lacksID() {
 		return
 	}
 
-	if err := r.records.SetClusterID(ctx, uuid.NewString()); err != nil {
-		r.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
+	if err := r.node.records.SetClusterID(ctx, uuid.NewString()); err != nil {
+		r.node.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
 	}
 }

@@ -21,22 +21,22 @@ import (
 	"pier/internal/model"
 )
 
-// Cluster is this node's view of the cluster. Most of its methods come from the embedded types. It is safe for
-// concurrent use.
+// Cluster is this node's view of the cluster. It has the methods that describe the node, and the administrative
+// commands of membership. It is safe for concurrent use.
 type Cluster struct {
 	*node
-	*forwarder
-	*reader
-	*voteKeeper
 	*membership
-	*stateComparer
 
-	bootstrap  *bootstrap
-	reconciler *reconciler
-	watch      *leaderWatch
-	disk       *diskWatch
-	killed     context.Context // canceled by Kill
-	kill       context.CancelFunc
+	forwarder     *forwarder
+	reader        *reader
+	voteKeeper    *voteKeeper
+	stateComparer *stateComparer
+	bootstrap     *bootstrap
+	reconciler    *reconciler
+	watch         *leaderWatch
+	disk          *diskWatch
+	killed        context.Context // canceled by Kill
+	kill          context.CancelFunc
 }
 
 // New loads the node's identity, opens the Raft log and binds the cluster port, so that Addr is known. The node takes
@@ -74,7 +74,7 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 	}
 
 	c.stateComparer = &stateComparer{node: n, reads: c.reader, comparing: make(chan struct{}, 1)}
-	c.setDispute(n.identity.get().Disputes)
+	c.stateComparer.setDispute(n.identity.get().Disputes)
 
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
 	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
@@ -306,7 +306,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.bootstrap.run(running) })
 	group.Go(func() error { return c.bootstrap.joinGossip(running) })
 	group.Go(func() error { return c.bootstrap.rememberAddresses(running) })
-	group.Go(func() error { return c.announce(running) })
+	group.Go(func() error { return c.voteKeeper.announce(running) })
 	group.Go(func() error { return c.publishFlags(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.watch.run(running) })

@@ -65,7 +65,7 @@ func (a assessment) pulls() error {
 // assess returns ErrNodeUnknown if a node isn't a member, and also fails if ReadIndex does.
 func (m *membership) assess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
 	// Catch up first, because another node may have been drained a moment ago.
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return assessment{}, err
 	}
 

@@ -21,7 +21,7 @@ const deadDiskSeconds = 60
 // change, but Raft would keep it, because heartbeats don't touch the disk (hashicorp/raft v1.7.3, issue 503).
 // A damaged state counts as a disk that rejects writes.
 type diskWatch struct {
-	*node
+	node    *node
 	members *membership
 
 	// stalled is how long the disk had gone without completing a write at the last check.
@@ -36,8 +36,8 @@ type diskWatch struct {
 
 func (w *diskWatch) register(mux *http.ServeMux) {
 	handle(mux, "take-over", func(_ context.Context, from model.NodeID, _ struct{}) (struct{}, error) {
-		if leader, _ := w.raft.Leader(); leader == from && w.Voting() {
-			w.raft.Transport.ElectNow()
+		if leader, _ := w.node.raft.Leader(); leader == from && w.node.Voting() {
+			w.node.raft.Transport.ElectNow()
 		}
 		return struct{}{}, nil
 	})
@@ -46,7 +46,7 @@ func (w *diskWatch) register(mux *http.ServeMux) {
 // run checks the disk once a second until ctx is canceled.
 func (w *diskWatch) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
-		load := w.cfg.Disk.Load()
+		load := w.node.cfg.Disk.Load()
 		if load.Stalled > w.stalled {
 			w.stalledChecks++
 		} else {
@@ -55,14 +55,14 @@ func (w *diskWatch) run(ctx context.Context) error {
 		w.stalled = load.Stalled
 
 		switch {
-		case w.raft.Log.Failed():
-			if w.raft.Leading() {
+		case w.node.raft.Log.Failed():
+			if w.node.raft.Leading() {
 				// Writing the barrier to the log fails, which makes Raft step down.
-				_ = w.raft.Await(ctx, w.raft.Barrier(time.Second))
+				_ = w.node.raft.Await(ctx, w.node.raft.Barrier(time.Second))
 			}
 		case load.Waiting >= disk.HangTime:
 			w.handleHang(ctx)
-		case w.state.WaitsForSpace() && w.raft.Leading():
+		case w.node.state.WaitsForSpace() && w.node.raft.Leading():
 			w.yieldWithoutSpace(ctx)
 		}
 	})
@@ -74,8 +74,8 @@ func (w *diskWatch) run(ctx context.Context) error {
 // no longer completes any writes. The other voters' disks may be just as slow, so handleHang takes these steps only if
 // those voters can carry on without this node.
 func (w *diskWatch) handleHang(ctx context.Context) {
-	hang := w.cfg.Disk.Hang()
-	writers, voters := w.otherWriters(ctx)
+	hang := w.node.cfg.Disk.Hang()
+	writers, voters := w.node.otherWriters(ctx)
 	if hang == nil {
 		return
 	}
@@ -86,11 +86,11 @@ func (w *diskWatch) handleHang(ctx context.Context) {
 	switch {
 	case !othersHaveMajority:
 		w.warn("the disk hangs; pushes are blocked until it responds", hang)
-	case w.raft.Leading():
+	case w.node.raft.Leading():
 		w.warn("the disk hangs, so another node has to lead", hang)
 		w.requestTakeOver(ctx, writers[0])
 	case diskIsDead:
-		w.cfg.Fatal(fmt.Errorf("%w, and the disk has not completed any other write either; %s", hang, disk.Remedy(hang)))
+		w.node.cfg.Fatal(fmt.Errorf("%w, and the disk has not completed any other write either; %s", hang, disk.Remedy(hang)))
 	default:
 		w.warn("the disk hangs; the other nodes go on without this one", hang)
 	}
@@ -101,31 +101,31 @@ func (w *diskWatch) requestTakeOver(ctx context.Context, voter model.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	_ = w.peers.call(ctx, voter, "take-over", struct{}{}, nil)
+	_ = w.node.peers.call(ctx, voter, "take-over", struct{}{}, nil)
 }
 
 // warn logs a warning about a hanging disk, unless it would repeat the last warning about the same hang.
 func (w *diskWatch) warn(message string, hang error) {
-	hangBegan := time.Now().Add(-w.cfg.Disk.Load().Waiting)
+	hangBegan := time.Now().Add(-w.node.cfg.Disk.Load().Waiting)
 	if message == w.warned && !hangBegan.After(w.warnedAt) {
 		return
 	}
 
 	w.warned = message
 	w.warnedAt = time.Now()
-	w.cfg.Logger.Warn(message, "err", hang)
+	w.node.cfg.Logger.Warn(message, "err", hang)
 }
 
 // yieldWithoutSpace transfers leadership to a node with free disk space, because a leader that can't apply entries
 // blocks every change in the cluster.
 func (w *diskWatch) yieldWithoutSpace(ctx context.Context) {
-	writers, _ := w.otherWriters(ctx)
+	writers, _ := w.node.otherWriters(ctx)
 	if len(writers) == 0 {
 		return
 	}
 
 	err := w.members.transferHere(ctx, writers[0])
-	w.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", writers[0], "err", err)
+	w.node.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", writers[0], "err", err)
 }
 
 // otherWriters returns the other voters that are up to date and can write to their disks, along with the total number

@@ -2,8 +2,8 @@
 // replicated log, provides linearizable reads, and adds and removes members. A command is any byte slice that State can
 // apply; the package knows nothing about registries.
 //
-// Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types embed the
-// same node struct:
+// Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types share
+// one node struct:
 //
 //   - forwarder (propose.go) sends commands to the leader.
 //   - reader (readindex.go) brings the local state up to date before a read.

@@ -33,8 +33,8 @@ func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) err
 	d := departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
 
 	return m.withReservation(ctx, d, func() error {
-		if leader, ok := m.raft.Leader(); ok && leader == id {
-			m.waits.set(id, "another node to take over the leadership")
+		if leader, ok := m.node.raft.Leader(); ok && leader == id {
+			m.node.waits.set(id, "another node to take over the leadership")
 			if err := m.Transfer(ctx, ""); err != nil && !force {
 				return err
 			}
@@ -47,11 +47,11 @@ func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) err
 // Undrain lets the cluster place new blobs on a drained node again. It returns ErrNodeUnknown if the node isn't a
 // member.
 func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
-	if _, ok := m.raft.Server(id); !ok {
+	if _, ok := m.node.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 	}
 
-	return m.records.Mark(ctx, id, m.recordOf(id).Away, false)
+	return m.node.records.Mark(ctx, id, m.node.recordOf(id).Away, false)
 }
 
 // withReservation reserves the departing node by marking it as drained, provided that the cluster can do without it,
@@ -63,21 +63,21 @@ func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 // again, at which point it sees every earlier reservation.
 func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
 	id := d.Nodes[0]
-	d.Coordinator = m.id
+	d.Coordinator = m.node.id
 
-	isFirst := m.waits.begin(id, "the leader to check that the cluster can do without it")
+	isFirst := m.node.waits.begin(id, "the leader to check that the cluster can do without it")
 	if !isFirst && !d.Force {
 		return ErrDeparting
 	}
-	defer m.waits.clear(id)
+	defer m.node.waits.clear(id)
 
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return err
 	}
-	wasDrained := m.recordOf(id).Draining
+	wasDrained := m.node.recordOf(id).Draining
 
-	err := m.retry(ctx, func() error {
-		if leader, _ := m.raft.Leader(); m.recordOf(leader).IsLegacy() {
+	err := m.node.retry(ctx, func() error {
+		if leader, _ := m.node.raft.Leader(); m.node.recordOf(leader).IsLegacy() {
 			return m.reserveHere(ctx, d) // A leader that runs version 0.1.0 doesn't have the "reserve" RPC.
 		}
 		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
@@ -105,7 +105,7 @@ func (m *membership) cancelReservation(ctx context.Context, id model.NodeID, was
 		return cause
 	}
 
-	if err := m.records.Mark(context.WithoutCancel(ctx), id, m.recordOf(id).Away, false); err != nil {
+	if err := m.node.records.Mark(context.WithoutCancel(ctx), id, m.node.recordOf(id).Away, false); err != nil {
 		return fmt.Errorf("%w; the node may still be drained; run `pier cluster undrain` to undo that", cause)
 	}
 
@@ -131,7 +131,7 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 			return ErrDeparting
 		}
 
-		return m.records.Mark(ctx, id, m.recordOf(id).Away, true)
+		return m.node.records.Mark(ctx, id, m.node.recordOf(id).Away, true)
 	})
 }
 
@@ -150,7 +150,7 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 			return nil
 		}
 
-		m.waits.set(d.Nodes[0], waitForReplicaCheck)
+		m.node.waits.set(d.Nodes[0], waitForReplicaCheck)
 		result, err := m.reassess(ctx, d, verifying)
 		if err != nil || result.stranded.Blobs == 0 {
 			return err
@@ -171,7 +171,7 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 // waits only as long as other nodes are fetching blobs.
 func (m *membership) awaitReplicas(ctx context.Context, d departure, check replicaCheck) error {
 	id := d.Nodes[0]
-	m.waits.set(id, "other nodes to list their replicas of its blobs")
+	m.node.waits.set(id, "other nodes to list their replicas of its blobs")
 
 	lastFetch := time.Now()
 	for {
@@ -192,7 +192,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		}
 
 		if stalled && d.Force {
-			m.cfg.Logger.Warn("continuing as forced, although some blobs have too few replicas on other nodes",
+			m.node.cfg.Logger.Warn("continuing as forced, although some blobs have too few replicas on other nodes",
 				"peer", id, "blobs", result.stranded.Blobs, "examples", result.stranded.Examples)
 			return nil
 		}
@@ -200,9 +200,9 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 		copying := fmt.Sprintf("other nodes to copy %s (%s)",
 			english.Plural(result.stranded.Blobs, "blob", ""), units.FormatSize(result.stranded.Bytes))
 		waitingFor := strings.Join(append([]string{copying}, result.status.obstacles(d)...), "; ")
-		changed := m.waits.set(id, waitingFor)
+		changed := m.node.waits.set(id, waitingFor)
 		if changed {
-			m.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
+			m.node.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
 		}
 
 		if err := wait.Sleep(ctx, max(retryInterval, time.Since(began))); err != nil {
@@ -227,7 +227,7 @@ func (n NodeStatus) isFetching() bool {
 func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
 	// Retry, so that a leader election doesn't abort a long-running departure.
 	var result assessment
-	err := m.retry(ctx, func() (err error) {
+	err := m.node.retry(ctx, func() (err error) {
 		result, err = m.assess(ctx, d, check)
 		return err
 	}, ErrNodeUnknown, ErrNotMember)
@@ -235,7 +235,7 @@ func (m *membership) reassess(ctx context.Context, d departure, check replicaChe
 		return result, err
 	}
 
-	if record := m.recordOf(d.Nodes[0]); record.ID != "" && !record.Draining {
+	if record := m.node.recordOf(d.Nodes[0]); record.ID != "" && !record.Draining {
 		return result, ErrUndrained
 	}
 

@@ -83,7 +83,7 @@ func (m *membership) serveInvite(ctx context.Context, request joinRequest) (join
 		return m.redeemInvite(ctx, request.Key)
 	}
 
-	secrets, err := m.rotator.SecretsForInvite()
+	secrets, err := m.node.rotator.SecretsForInvite()
 	if err != nil {
 		return joinReply{}, err
 	}
@@ -96,12 +96,12 @@ func (m *membership) serveInvite(ctx context.Context, request joinRequest) (join
 		return joinReply{}, ErrTokenExpired
 	}
 
-	if m.cfg.InviteSettings == nil {
+	if m.node.cfg.InviteSettings == nil {
 		return joinReply{}, nil
 	}
 
-	_, decided := m.records.Replication()
-	return joinReply{Settings: m.cfg.InviteSettings(!decided)}, nil
+	_, decided := m.node.records.Replication()
+	return joinReply{Settings: m.node.cfg.InviteSettings(!decided)}, nil
 }
 
 // Found prepares the data directory dir for a node that forms a new cluster at its first start. The directory must not

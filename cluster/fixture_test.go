@@ -333,7 +333,7 @@ func (m *testNode) mustPut(key, value string) {
 func (m *testNode) get(key string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	if err := m.cluster.ReadIndex(ctx); err != nil {
+	if err := m.cluster.reader.readIndex(ctx); err != nil {
 		return "", err
 	}
 	return m.state.value(key), nil

@@ -120,17 +120,17 @@ func CheckToken(text string, now time.Time) error {
 //
 // Invite returns rotation.ErrRotating while a rotation is in progress, and also fails if ReadIndex does.
 func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inviter) (string, time.Time, error) {
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return "", time.Time{}, err
 	}
 
-	secrets, err := m.rotator.SecretsForInvite()
+	secrets, err := m.node.rotator.SecretsForInvite()
 	if err != nil {
 		return "", time.Time{}, err
 	}
 
-	addresses := []string{m.advertise}
-	for _, member := range m.Members() {
+	addresses := []string{m.node.advertise}
+	for _, member := range m.node.Members() {
 		if !member.Self && member.State == gossip.Alive {
 			addresses = append(addresses, member.Cluster)
 		}
@@ -138,7 +138,7 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inv
 
 	expires := time.Now().Add(cmp.Or(ttl, inviteLifetime))
 	invite := newToken(addresses, transport.Fingerprint(secrets[0]), expires)
-	if err := m.records.CreateInvite(ctx, keyHash(invite.Key, secrets), expires, by); err != nil {
+	if err := m.node.records.CreateInvite(ctx, keyHash(invite.Key, secrets), expires, by); err != nil {
 		return "", time.Time{}, err
 	}
 
@@ -148,7 +148,7 @@ func (m *membership) Invite(ctx context.Context, ttl time.Duration, by model.Inv
 // findInvite returns the expiry time of the invite with the given hash, or ErrTokenUsed if there is no such invite. It
 // doesn't write to the Raft log, because anyone who can reach the cluster port can trigger it.
 func (m *membership) findInvite(ctx context.Context, hash []byte) (time.Time, error) {
-	expires, err := m.records.InviteExpiry(hash)
+	expires, err := m.node.records.InviteExpiry(hash)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -157,11 +157,11 @@ func (m *membership) findInvite(ctx context.Context, hash []byte) (time.Time, er
 	}
 
 	// Another node may have created the invite a moment ago, so catch up and look again.
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return time.Time{}, err
 	}
 
-	expires, err = m.records.InviteExpiry(hash)
+	expires, err = m.node.records.InviteExpiry(hash)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -174,7 +174,7 @@ func (m *membership) findInvite(ctx context.Context, hash []byte) (time.Time, er
 
 // redeemInvite consumes an invite, and returns the secrets and addresses that the new node needs to join the cluster.
 func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, error) {
-	secretsBefore, err := m.rotator.SecretsForInvite()
+	secretsBefore, err := m.node.rotator.SecretsForInvite()
 	if err != nil {
 		return joinReply{}, err
 	}
@@ -183,12 +183,12 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 	if _, err := m.findInvite(ctx, hash); err != nil {
 		return joinReply{}, err
 	}
-	if err := m.records.RedeemInvite(ctx, hash); err != nil {
+	if err := m.node.records.RedeemInvite(ctx, hash); err != nil {
 		return joinReply{}, err
 	}
 
 	// Redeeming went through the Raft log, so this node now knows of any earlier rotation that invalidated the invite.
-	secrets, err := m.rotator.SecretsForInvite()
+	secrets, err := m.node.rotator.SecretsForInvite()
 	if err != nil {
 		return joinReply{}, err
 	}
@@ -196,14 +196,14 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 		return joinReply{}, ErrTokenUsed
 	}
 
-	clusterID, err := m.records.ClusterID()
+	clusterID, err := m.node.records.ClusterID()
 	if err != nil {
 		return joinReply{}, err
 	}
 
-	peers := []string{m.advertise}
-	for _, server := range m.raft.Servers() {
-		if string(server.Address) != m.advertise {
+	peers := []string{m.node.advertise}
+	for _, server := range m.node.raft.Servers() {
+		if string(server.Address) != m.node.advertise {
 			peers = append(peers, string(server.Address))
 		}
 	}

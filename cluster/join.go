@@ -143,14 +143,14 @@ func FinishJoin(dir string, drop func() error) error {
 // serveJoin handles a request to add a node that has the cluster's secret, or to change a member's address. A follower
 // forwards the request to the leader.
 func (m *membership) serveJoin(ctx context.Context, from model.NodeID, joiner memberInfo) (struct{}, error) {
-	if _, isMember := m.raft.Server(from); from != joiner.ID && !isMember {
+	if _, isMember := m.node.raft.Server(from); from != joiner.ID && !isMember {
 		return struct{}{}, errors.New("a node that is not a member can ask to add only itself")
 	}
 
 	err := atLeader(ctx, m.node, "join", joiner, m.addOrMoveMember)
 
 	// ErrNotMember means that the joiner was removed, unless this node has been removed itself.
-	if errors.Is(err, ErrNotMember) && from == joiner.ID && !m.identity.isRemoved() {
+	if errors.Is(err, ErrNotMember) && from == joiner.ID && !m.node.identity.isRemoved() {
 		return struct{}{}, errRemoved
 	}
 
@@ -160,27 +160,27 @@ func (m *membership) serveJoin(ctx context.Context, from model.NodeID, joiner me
 // addOrMoveMember adds a new node as a non-voter, or changes the address of an existing member. It runs on the leader.
 func (m *membership) addOrMoveMember(ctx context.Context, joiner memberInfo) error {
 	// Catch up first. An earlier leader may already have added the joiner, or started a rotation of the secret.
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return err
 	}
 
-	server, isMember := m.raft.Server(joiner.ID)
+	server, isMember := m.node.raft.Server(joiner.ID)
 	if isMember && string(server.Address) == joiner.Address {
 		return nil
 	}
 
 	if !isMember && joiner.Member {
-		committed, _ := m.raft.Committed()
+		committed, _ := m.node.raft.Committed()
 		if containsServer(committed, joiner.ID) {
 			return errors.New("the node can't join while its removal from the cluster is pending")
 		}
 		return fmt.Errorf("%s: %w", joiner.ID, ErrNotMember)
 	}
 
-	if err := m.rotator.CheckJoin(joiner.ID == m.id, joiner.Secrets); err != nil {
+	if err := m.node.rotator.CheckJoin(joiner.ID == m.node.id, joiner.Secrets); err != nil {
 		return err
 	}
-	if !m.answersAt(ctx, joiner.ID, joiner.Address) {
+	if !m.node.answersAt(ctx, joiner.ID, joiner.Address) {
 		return unreachable(joiner.Address)
 	}
 
@@ -188,7 +188,7 @@ func (m *membership) addOrMoveMember(ctx context.Context, joiner memberInfo) err
 		return err
 	}
 
-	m.cfg.Logger.Info("adding a node",
+	m.node.cfg.Logger.Info("adding a node",
 		"peer", joiner.ID, "name", joiner.Name, "address", joiner.Address, "moved", isMember)
 	if !isMember {
 		server = raft.Server{ID: raft.ServerID(joiner.ID), Suffrage: raft.Nonvoter}
@@ -207,7 +207,7 @@ func containsServer(servers []raft.Server, id model.NodeID) bool {
 // If the joiner is a new node, the old server has lost its disk, and the placeholder names the joiner as its
 // replacement. If the joiner is a member that has moved, nobody is replaced, and the placeholder names the old server.
 func (m *membership) vacateAddress(ctx context.Context, joiner memberInfo, isMember bool) error {
-	for _, server := range m.raft.Servers() {
+	for _, server := range m.node.raft.Servers() {
 		if string(server.Address) != joiner.Address {
 			continue
 		}
@@ -231,15 +231,15 @@ func (m *membership) vacateAddress(ctx context.Context, joiner memberInfo, isMem
 func (m *membership) setAddress(
 	ctx context.Context, server raft.Server, address raft.ServerAddress, joiner memberInfo,
 ) error {
-	return m.raft.Change(ctx, func() raft.Future {
-		if err := m.rotator.CheckJoin(joiner.ID == m.id, joiner.Secrets); err != nil {
+	return m.node.raft.Change(ctx, func() raft.Future {
+		if err := m.node.rotator.CheckJoin(joiner.ID == m.node.id, joiner.Secrets); err != nil {
 			return failedFuture{err}
 		}
 
 		if server.Suffrage == raft.Voter {
-			return m.raft.AddVoter(server.ID, address, 0, raftnet.ChangeTimeout)
+			return m.node.raft.AddVoter(server.ID, address, 0, raftnet.ChangeTimeout)
 		}
-		return m.raft.AddNonvoter(server.ID, address, 0, raftnet.ChangeTimeout)
+		return m.node.raft.AddNonvoter(server.ID, address, 0, raftnet.ChangeTimeout)
 	})
 }
 

@@ -16,33 +16,33 @@ import (
 // Leave returns the same errors as Remove. If force is true, it waits for replicas only while other nodes are still
 // fetching blobs.
 func (m *membership) Leave(ctx context.Context, force bool, finishRequests func()) error {
-	if err := m.checkOtherVoter(m.id); err != nil {
+	if err := m.checkOtherVoter(m.node.id); err != nil {
 		return err
 	}
 
-	d := departure{Nodes: []model.NodeID{m.id}, Permanent: true, Force: force}
+	d := departure{Nodes: []model.NodeID{m.node.id}, Permanent: true, Force: force}
 	err := m.withReservation(ctx, d, func() error {
 		if err := m.awaitVerifiedReplicas(ctx, d, replicaCheck{durable: true}); err != nil {
 			return err
 		}
 
-		m.waits.set(m.id, "the requests of its clients to finish")
+		m.node.waits.set(m.node.id, "the requests of its clients to finish")
 		finishRequests()
 
 		if err := m.handOver(ctx, d); err != nil {
 			return err
 		}
 
-		m.leaving.Store(true)
-		return m.requestRemoval(ctx, m.id, force)
+		m.node.leaving.Store(true)
+		return m.requestRemoval(ctx, m.node.id, force)
 	})
 	if err != nil {
-		m.leaving.Store(false)
+		m.node.leaving.Store(false)
 		m.replicas.SetLeaving(false)
 		return err
 	}
 
-	if err := m.identity.update(func(id *identity) { id.advance(eventLeft) }); err != nil {
+	if err := m.node.identity.update(func(id *identity) { id.advance(eventLeft) }); err != nil {
 		return err
 	}
 

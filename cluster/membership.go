@@ -12,7 +12,7 @@ import (
 // membership implements the operations that change the cluster: adding, draining and removing nodes, and transferring
 // leadership. Its methods whose names end in "Here" are the parts of these operations that run on the leader.
 type membership struct {
-	*node
+	node       *node
 	reads      *reader
 	replicas   ReplicaChecker
 	left       chan struct{} // closed when this node has left the cluster

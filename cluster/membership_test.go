@@ -424,7 +424,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := stranger.cluster.ReadIndex(ctx); err == nil {
+		if err := stranger.cluster.reader.readIndex(ctx); err == nil {
 			t.Fatal("a stranger reads")
 		}
 		if s := status(t, nodes[0]); len(s.Nodes) != 3 {

@@ -51,7 +51,7 @@ type bootReply struct {
 
 // voteKeeper keeps this node out of elections until it is sure that lost votes or log entries can do no harm.
 type voteKeeper struct {
-	*node
+	node    *node
 	booted  chan struct{}  // closed once the current boot is recorded in the replicated state
 	changed raftnet.Signal // notified when voting is enabled or disabled, and when the boot is recorded
 }
@@ -89,11 +89,11 @@ func (v *voteKeeper) run(ctx context.Context) error {
 // advance takes the next step toward unrestricted voting, and reports whether there is nothing left to do. The only
 // error that it returns is ErrCopied. After any other failure it returns false, so that the caller retries.
 func (v *voteKeeper) advance(ctx context.Context) (done bool, err error) {
-	own := v.identity.get()
-	votesFrom := v.raft.Transport.VotesFrom()
+	own := v.node.identity.get()
+	votesFrom := v.node.raft.Transport.VotesFrom()
 
 	switch {
-	case v.identity.isRemoved():
+	case v.node.identity.isRemoved():
 		return true, nil
 	case votesFrom == nil:
 		return v.startVoting(ctx, own)
@@ -126,11 +126,11 @@ func (v *voteKeeper) startVoting(ctx context.Context, own identity) (done bool, 
 // file), and reports whether it did so. term is the highest term that the other voters have reported.
 func (v *voteKeeper) finishCatchingUp(term uint64) bool {
 	// A boot that was recorded in an earlier term doesn't count, because it may still be rolled back.
-	if !isClosed(v.booted) || v.Term() < term {
+	if !isClosed(v.booted) || v.node.Term() < term {
 		return false
 	}
 
-	err := v.identity.update(func(id *identity) {
+	err := v.node.identity.update(func(id *identity) {
 		id.advance(eventCaughtUp)
 		id.VotesAfter = term
 	})
@@ -155,8 +155,8 @@ func isClosed(c <-chan struct{}) bool {
 // voters must respond.
 func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Position, error) {
 	from := raftnet.Position{Term: own.VotesAfter}
-	voters := votersOf(v.raft.Servers())
-	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == v.id })
+	voters := votersOf(v.node.raft.Servers())
+	others := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool { return id == v.node.id })
 
 	if own.outdated() {
 		err := v.askAllVoters(ctx, others, &from)
@@ -164,7 +164,7 @@ func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Pos
 	}
 
 	required := len(voters) / 2
-	if !slices.Contains(voters, v.id) {
+	if !slices.Contains(voters, v.node.id) {
 		required = min(1, len(others)) // One confirmation is enough for a node that isn't a voter yet.
 	}
 
@@ -187,11 +187,11 @@ func votersOf(servers []raft.Server) []model.NodeID {
 // askAllVoters asks the pending voters for their positions, and advances newest to the highest term and the most recent
 // log entry among them. This node's configuration may be stale, so it also asks every voter that a reply mentions.
 func (v *voteKeeper) askAllVoters(ctx context.Context, pending []model.NodeID, newest *raftnet.Position) error {
-	asked := []model.NodeID{v.id}
+	asked := []model.NodeID{v.node.id}
 	for len(pending) > 0 {
 		replies, err := v.announceBoot(ctx, pending, len(pending))
 		if err != nil {
-			v.log.info("this node votes again when all other voters have answered", "", err)
+			v.node.log.info("this node votes again when all other voters have answered", "", err)
 			return err
 		}
 
@@ -226,7 +226,7 @@ func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, re
 	replies := make([]bootReply, len(others))
 	errs := make([]error, len(others))
 	parallel(others, func(i int, id model.NodeID) {
-		errs[i] = v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), &replies[i])
+		errs[i] = v.node.peers.call(ctx, id, "boot", v.node.identity.boots(v.node.advertise), &replies[i])
 	})
 
 	confirmations := 0
@@ -249,12 +249,12 @@ func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, re
 // serveBoot durably stores the boot that a peer announces, and responds with this node's position. It returns
 // ErrOutdatedDisk if the peer's disk is outdated and the peer doesn't know that yet.
 func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots bootHistory) (bootReply, error) {
-	records, err := v.records.Nodes()
+	records, err := v.node.records.Nodes()
 	if err != nil {
 		return bootReply{}, err
 	}
 
-	lastKnown := v.identity.get().Seen[from]
+	lastKnown := v.node.identity.get().Seen[from]
 	for _, record := range records {
 		if record.ID == from && record.Epoch > lastKnown.Epoch {
 			lastKnown = boot{Epoch: record.Epoch, Nonce: record.Nonce}
@@ -265,37 +265,37 @@ func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots boo
 	}
 
 	// The caller gives up after bootTimeout, so this check has to finish well before that.
-	if err := v.checkCopied(ctx, from, boots, bootTimeout/2); err != nil {
+	if err := v.node.checkCopied(ctx, from, boots, bootTimeout/2); err != nil {
 		return bootReply{}, err
 	}
 
 	if boots.boot != lastKnown {
-		err := v.identity.update(func(own *identity) { own.Seen[from] = boots.boot })
+		err := v.node.identity.update(func(own *identity) { own.Seen[from] = boots.boot })
 		if err != nil {
 			return bootReply{}, err
 		}
 	}
 
-	position, err := v.raft.LastPosition()
-	return bootReply{Position: position, Voters: votersOf(v.raft.Servers())}, err
+	position, err := v.node.raft.LastPosition()
+	return bootReply{Position: position, Voters: votersOf(v.node.raft.Servers())}, err
 }
 
 // recordBoot records this start of the node in the replicated state, and retries until it succeeds. Success also proves
 // that this node can commit commands, and therefore accept pushes.
 func (v *voteKeeper) recordBoot(ctx context.Context) error {
 	for {
-		current := v.identity.get().Boot
-		err := v.records.Boot(ctx, model.Node{
-			ID:       v.id,
-			Name:     v.cfg.Name,
-			API:      v.cfg.API,
-			Cluster:  v.advertise,
-			Version:  v.cfg.Version,
+		current := v.node.identity.get().Boot
+		err := v.node.records.Boot(ctx, model.Node{
+			ID:       v.node.id,
+			Name:     v.node.cfg.Name,
+			API:      v.node.cfg.API,
+			Cluster:  v.node.advertise,
+			Version:  v.node.cfg.Version,
 			Epoch:    current.Epoch,
 			Nonce:    current.Nonce,
-			Zone:     v.cfg.Zone,
-			Capacity: v.cfg.Capacity,
-			NonVoter: v.cfg.NonVoter,
+			Zone:     v.node.cfg.Zone,
+			Capacity: v.node.cfg.Capacity,
+			NonVoter: v.node.cfg.NonVoter,
 		})
 
 		switch {
@@ -310,7 +310,7 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 		}
 
 		if ctx.Err() == nil {
-			v.cfg.Logger.Debug("the cluster has not recorded this node's start yet", "err", err)
+			v.node.cfg.Logger.Debug("the cluster has not recorded this node's start yet", "err", err)
 		}
 		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return err
@@ -320,13 +320,13 @@ func (v *voteKeeper) recordBoot(ctx context.Context) error {
 
 // skipUsedEpochs raises the epoch of this boot above the one in this node's record, and marks the disk as outdated.
 func (v *voteKeeper) skipUsedEpochs() {
-	recorded := v.recordOf(v.id).Epoch
-	err := v.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, recorded+1) })
+	recorded := v.node.recordOf(v.node.id).Epoch
+	err := v.node.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, recorded+1) })
 	if err != nil {
 		return
 	}
 
-	if !v.recoveredAlone(v.identity.get()) {
+	if !v.node.recoveredAlone(v.node.identity.get()) {
 		v.setOutdated()
 	}
 }
@@ -336,16 +336,20 @@ func (v *voteKeeper) skipUsedEpochs() {
 // Epoch waits until the start is recorded in the replicated state. Before that, a node with an outdated disk could
 // reuse an epoch, and a new command would be mistaken for a duplicate of an old one. After ten seconds, Epoch gives up
 // with ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
-func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
+func (c *Cluster) Epoch(ctx context.Context) (uint64, error) {
+	return c.voteKeeper.epoch(ctx)
+}
+
+func (v *voteKeeper) epoch(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 
 	for !isClosed(v.booted) {
-		leaderChanged := v.raft.LeaderChange.Wait()
-		if err := v.state.Damage(); err != nil {
+		leaderChanged := v.node.raft.LeaderChange.Wait()
+		if err := v.node.state.Damage(); err != nil {
 			return 0, err
 		}
-		if v.identity.isRemoved() {
+		if v.node.identity.isRemoved() {
 			return 0, ErrNotMember
 		}
 
@@ -353,37 +357,37 @@ func (v *voteKeeper) Epoch(ctx context.Context) (uint64, error) {
 		case <-v.booted:
 		case <-leaderChanged:
 		case <-ctx.Done():
-			if v.Alone() {
-				return 0, v.aloneError()
+			if v.node.Alone() {
+				return 0, v.node.aloneError()
 			}
 			return 0, &model.UnavailableError{
 				Reason:     "the cluster has not recorded this node's start yet",
-				RetryAfter: 2 * v.cfg.RaftTimeout,
+				RetryAfter: 2 * v.node.cfg.RaftTimeout,
 			}
 		}
 	}
 
-	return v.identity.get().Boot.Epoch, nil
+	return v.node.identity.get().Boot.Epoch, nil
 }
 
 // enableVoting lets this node vote in elections after the given position. outdated is what the caller assumed about the
 // disk when it chose that position. If the assumption no longer holds, or the node was removed, enableVoting does
 // nothing and returns false.
 func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
-	v.identity.mu.Lock()
-	defer v.identity.mu.Unlock()
+	v.node.identity.mu.Lock()
+	defer v.node.identity.mu.Unlock()
 
-	if v.identity.removed || v.identity.current.outdated() != outdated {
+	if v.node.identity.removed || v.node.identity.current.outdated() != outdated {
 		return false
 	}
 
-	v.raft.Transport.AllowVotes(from)
+	v.node.raft.Transport.AllowVotes(from)
 	v.changed.Notify()
 
 	// The only voter of a cluster has no reason to wait for an election timeout.
-	voters := votersOf(v.raft.Servers())
-	if len(voters) == 1 && voters[0] == v.id {
-		v.raft.Tasks.Go(v.raft.Transport.ElectNow)
+	voters := votersOf(v.node.raft.Servers())
+	if len(voters) == 1 && voters[0] == v.node.id {
+		v.node.raft.Tasks.Go(v.node.raft.Transport.ElectNow)
 	}
 
 	return true
@@ -392,15 +396,15 @@ func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 // setOutdated marks this node's disk as outdated, and disables voting until all other voters have responded.
 func (v *voteKeeper) setOutdated() {
 	// The identity is changed in memory first, so that voting stops even if the file can't be written.
-	v.identity.writing.Lock()
-	v.identity.mu.Lock()
-	v.identity.current.setOutdated(faultForgotBoot)
-	v.raft.Transport.DenyVotes()
-	v.identity.mu.Unlock()
-	v.identity.writing.Unlock()
+	v.node.identity.writing.Lock()
+	v.node.identity.mu.Lock()
+	v.node.identity.current.setOutdated(faultForgotBoot)
+	v.node.raft.Transport.DenyVotes()
+	v.node.identity.mu.Unlock()
+	v.node.identity.writing.Unlock()
 
-	saveErr := v.identity.save()
-	v.cfg.Logger.Warn("this node does not vote until all other voters have answered",
+	saveErr := v.node.identity.save()
+	v.node.cfg.Logger.Warn("this node does not vote until all other voters have answered",
 		"err", errors.Join(ErrOutdatedDisk, saveErr))
 	v.changed.Notify()
 }
@@ -421,27 +425,27 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 	var savedIndex uint64
 
 	wait.Every(ctx, contactInterval, func() {
-		if v.identity.isRemoved() {
+		if v.node.identity.isRemoved() {
 			return
 		}
 
 		// Replace the identity file regularly while the log grows, so that a restored copy of it can be detected. See
 		// identity.File.
-		lastIndex := v.raft.LastIndex()
-		if lastIndex != savedIndex && time.Since(savedAt) > 20*v.cfg.RaftTimeout {
+		lastIndex := v.node.raft.LastIndex()
+		if lastIndex != savedIndex && time.Since(savedAt) > 20*v.node.cfg.RaftTimeout {
 			savedAt = time.Now()
 			savedIndex = lastIndex
-			_ = v.identity.save()
+			_ = v.node.identity.save()
 		}
 
-		_, hasLeader := v.Leader()
-		self, isMember := v.raft.Server(v.id)
-		moved := isMember && string(self.Address) != v.advertise
+		_, hasLeader := v.node.Leader()
+		self, isMember := v.node.raft.Server(v.node.id)
+		moved := isMember && string(self.Address) != v.node.advertise
 
-		for _, server := range v.raft.Servers() {
+		for _, server := range v.node.raft.Servers() {
 			id := model.NodeID(server.ID)
 			needsContact := !informed[id] || !hasLeader || moved
-			if id != v.id && needsContact {
+			if id != v.node.id && needsContact {
 				informed[id] = v.contact(ctx, id, moved)
 			}
 		}
@@ -456,7 +460,7 @@ func (v *voteKeeper) contact(ctx context.Context, id model.NodeID, moved bool) b
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	err := v.peers.call(ctx, id, "boot", v.identity.boots(v.advertise), nil)
+	err := v.node.peers.call(ctx, id, "boot", v.node.identity.boots(v.node.advertise), nil)
 	if errors.Is(err, ErrOutdatedDisk) {
 		// The member knows of a boot that this disk has forgotten, but was unreachable when this node started voting.
 		v.setOutdated()
@@ -466,8 +470,8 @@ func (v *voteKeeper) contact(ctx context.Context, id model.NodeID, moved bool) b
 	}
 
 	if moved {
-		if err := v.peers.call(ctx, id, "join", v.memberInfo(), nil); err != nil {
-			v.cfg.Logger.Debug("the cluster doesn't know this node's new address yet", "peer", id, "err", err)
+		if err := v.node.peers.call(ctx, id, "join", v.node.memberInfo(), nil); err != nil {
+			v.node.cfg.Logger.Debug("the cluster doesn't know this node's new address yet", "peer", id, "err", err)
 		}
 	}
 

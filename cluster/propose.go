@@ -29,12 +29,12 @@ const (
 )
 
 // forwarder appends commands to the replicated log. On a follower, it forwards them to the leader.
-type forwarder struct{ *node }
+type forwarder struct{ node *node }
 
 func (f *forwarder) register(mux *http.ServeMux) {
 	mux.HandleFunc("POST /cluster/propose", f.servePropose)
 	handle(mux, "applied", func(ctx context.Context, _ model.NodeID, index uint64) (struct{}, error) {
-		return struct{}{}, f.state.WaitApplied(ctx, index)
+		return struct{}{}, f.node.state.WaitApplied(ctx, index)
 	})
 }
 
@@ -43,8 +43,12 @@ type noForwardKey struct{}
 
 // Propose commits a command like Append, and then waits up to five seconds for this node to apply it, so that the
 // caller can read its own write. Propose returns the same results and errors as Append.
-func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
-	result, index, err = f.Append(ctx, cmd)
+func (c *Cluster) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
+	return c.forwarder.propose(ctx, cmd)
+}
+
+func (f *forwarder) propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
+	result, index, err = f.appendEntry(ctx, cmd)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -53,7 +57,7 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, ind
 	defer cancel()
 
 	// The command is committed, so the proposal has succeeded even if this node is slow to apply it.
-	_ = f.state.WaitApplied(ctx, index)
+	_ = f.node.state.WaitApplied(ctx, index)
 	return result, index, nil
 }
 
@@ -62,9 +66,13 @@ func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, ind
 //
 // If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. Append returns
 // ErrNotMember if this node was removed from the cluster.
-func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+func (c *Cluster) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	return c.forwarder.appendEntry(ctx, cmd)
+}
+
+func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	// A command that was derived from a damaged state would carry the damage to all nodes.
-	if err := f.state.Damage(); err != nil {
+	if err := f.node.state.Damage(); err != nil {
 		return nil, 0, err
 	}
 
@@ -77,8 +85,8 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 
 	backoff := minBackoff
 	for {
-		leaderChanged := f.raft.LeaderChange.Wait()
-		if f.identity.isRemoved() {
+		leaderChanged := f.node.raft.LeaderChange.Wait()
+		if f.node.identity.isRemoved() {
 			return nil, 0, ErrNotMember
 		}
 
@@ -89,12 +97,12 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 
 		select {
 		case <-ctx.Done():
-			if f.Alone() {
+			if f.node.Alone() {
 				return nil, 0, ErrNoQuorum
 			}
 			reason := fmt.Sprintf("no leader committed the change within %s (%v)", proposeTimeout, err)
-			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.cfg.RaftTimeout}
-		case <-f.raft.Ended():
+			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.node.cfg.RaftTimeout}
+		case <-f.node.raft.Ended():
 			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
 		case <-leaderChanged:
 		case <-time.After(backoff):
@@ -105,18 +113,18 @@ func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, err
 
 // proposeOnce makes a single attempt to commit a command through the current leader.
 func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	leader, ok := f.raft.Leader()
+	leader, ok := f.node.raft.Leader()
 	if !ok {
 		return nil, 0, errNotLeader
 	}
-	if leader == f.id {
+	if leader == f.node.id {
 		return f.applyHere(ctx, cmd)
 	}
 
-	ctx, cancel := f.raft.WhileLeads(ctx, leader)
+	ctx, cancel := f.node.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
-	response, err := f.peers.send(ctx, leader, "propose", cmd)
+	response, err := f.node.peers.send(ctx, leader, "propose", cmd)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -131,7 +139,7 @@ func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64
 
 // applyHere commits a command through this node's own Raft instance, which rejects it unless this node is the leader.
 func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	future, err := f.raft.Append(ctx, cmd, proposeTimeout)
+	future, err := f.node.raft.Append(ctx, cmd, proposeTimeout)
 	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", errNotLeader, err)
 	}
@@ -153,7 +161,7 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	if err := f.checkLeading(peerOf(r.Context())); err != nil {
+	if err := f.node.checkLeading(peerOf(r.Context())); err != nil {
 		writeError(w, http.StatusConflict, err)
 		return
 	}
@@ -182,16 +190,20 @@ const (
 //
 // Dead members get a shorter timeout. Members that gossip hasn't heard of count as alive, because a node that has just
 // started doesn't know any peers yet.
-func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
+func (c *Cluster) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
+	return c.forwarder.waitAppliedEverywhere(ctx, index)
+}
+
+func (f *forwarder) waitAppliedEverywhere(ctx context.Context, index uint64) error {
 	var group errgroup.Group
-	for _, server := range f.raft.Servers() {
+	for _, server := range f.node.raft.Servers() {
 		id := model.NodeID(server.ID)
-		if id == f.id {
+		if id == f.node.id {
 			continue
 		}
 
 		timeout := liveMemberTimeout
-		hint, _ := f.gossip.Hint(id)
+		hint, _ := f.node.gossip.Hint(id)
 		if hint.State == gossip.Dead || hint.State == gossip.Left {
 			timeout = deadMemberTimeout
 		}
@@ -199,7 +211,7 @@ func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) err
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			return f.peers.call(ctx, id, "applied", index, nil)
+			return f.node.peers.call(ctx, id, "applied", index, nil)
 		})
 	}
 

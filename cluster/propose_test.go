@@ -156,7 +156,7 @@ func TestRepeatedCommandAppliesOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, _, err := m.cluster.Propose(t.Context(), data); err != nil {
+			if _, _, err := m.cluster.forwarder.propose(t.Context(), data); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -251,17 +251,18 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 
 		eventually(t, func() error {
 			ldr := leader(t, nodes)
-			if err := ldr.cluster.ReadIndex(t.Context()); err != nil {
+			if err := ldr.cluster.reader.readIndex(t.Context()); err != nil {
 				return err
 			}
 
 			asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
-			if index, err := ldr.cluster.serveIndex(alone, asks.ID(), asks.votingTerm()); err != nil || index == 0 {
+			index, err := ldr.cluster.reader.serveIndex(alone, asks.ID(), asks.reader.votingTerm())
+			if err != nil || index == 0 {
 				return fmt.Errorf("a voter in term %d reads %d: %w", term, index, err)
 			}
 
 			for _, other := range []uint64{0, term - 1, term + 1} {
-				if _, err := ldr.cluster.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
+				if _, err := ldr.cluster.reader.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
 					t.Errorf("the leader of term %d answered a voter in term %d without asking others: %v", term, other, err)
 				}
 			}
@@ -285,7 +286,7 @@ func TestMinorityRefuses(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
-		if err := alone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
+		if err := alone.cluster.reader.readIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
 			t.Fatalf("the minority's read: %v", err)
 		}
 

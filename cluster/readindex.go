@@ -21,7 +21,7 @@ const readTimeout = 5 * time.Second
 
 // reader provides linearizable reads on every node, using Raft's read index protocol.
 type reader struct {
-	*node
+	node     *node
 	reads    roundBatcher // batches requests to the leader for the read index
 	confirms roundBatcher // batches the leader's checks that it is still the leader
 	disks    roundBatcher // batches the checks of whether slow disks caused a read to fail
@@ -52,8 +52,12 @@ func (r *reader) register(mux *http.ServeMux) {
 //     waiting if this node's disk is full or rejects writes, or if the disk hangs while another node is the leader.
 //   - ErrNotMember if this node was removed from the cluster.
 //   - *model.UnavailableError if this node is still trying to form or join a cluster, or its state is damaged.
-func (r *reader) ReadIndex(ctx context.Context) error {
-	if err := r.state.Damage(); err != nil {
+func (c *Cluster) ReadIndex(ctx context.Context) error {
+	return c.reader.readIndex(ctx)
+}
+
+func (r *reader) readIndex(ctx context.Context) error {
+	if err := r.node.state.Damage(); err != nil {
 		return err
 	}
 
@@ -61,7 +65,7 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 	defer cancel()
 
 	// If the disk hangs, Raft may be blocked too, and may not have noticed that another node has become the leader.
-	if r.cfg.Disk.Hang() != nil {
+	if r.node.cfg.Disk.Hang() != nil {
 		behind, ok := errors.AsType[*BehindError](r.noQuorum(ctx, nil))
 		if ok && behind.Leader != "" {
 			return behind
@@ -69,11 +73,11 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 	}
 
 	for {
-		if r.identity.isRemoved() {
+		if r.node.identity.isRemoved() {
 			return ErrNotMember
 		}
-		if r.Alone() {
-			return r.noQuorum(ctx, r.aloneError())
+		if r.node.Alone() {
+			return r.noQuorum(ctx, r.node.aloneError())
 		}
 
 		index, readErr := r.reads.wait(ctx)
@@ -89,19 +93,19 @@ func (r *reader) ReadIndex(ctx context.Context) error {
 
 // catchUp waits until the local state has applied the entry at index. All its errors match ErrBehind.
 func (r *reader) catchUp(ctx context.Context, index uint64) error {
-	if r.state.AppliedIndex() >= index {
+	if r.node.state.AppliedIndex() >= index {
 		return nil
 	}
 
 	behind := func(cause error) error {
-		leader, _ := r.raft.Leader()
+		leader, _ := r.node.raft.Leader()
 		return r.behind(leader, cause)
 	}
 
 	if err := r.diskError(); err != nil {
 		return behind(err)
 	}
-	if err := r.state.WaitApplied(ctx, index); err != nil {
+	if err := r.node.state.WaitApplied(ctx, index); err != nil {
 		return behind(err)
 	}
 
@@ -110,26 +114,26 @@ func (r *reader) catchUp(ctx context.Context, index uint64) error {
 
 // behind builds a *BehindError. If this node's disk has a problem, that problem is given as the cause instead of err.
 func (r *reader) behind(leader model.NodeID, err error) error {
-	if leader == r.id {
+	if leader == r.node.id {
 		leader = ""
 	}
 
-	return &BehindError{Leader: leader, Err: cmp.Or(r.diskError(), r.cfg.Disk.Hang(), err)}
+	return &BehindError{Leader: leader, Err: cmp.Or(r.diskError(), r.node.cfg.Disk.Hang(), err)}
 }
 
 // diskError returns an error if this node can't apply entries because its disk is full or has failed.
 func (r *reader) diskError() error {
-	if r.state.WaitsForSpace() {
+	if r.node.state.WaitsForSpace() {
 		return disk.ErrNoSpace
 	}
 
-	return r.cfg.Disk.Failure()
+	return r.node.cfg.Disk.Failure()
 }
 
 // noQuorum chooses the error for a read that no majority has confirmed. It returns a *BehindError if a majority is
 // reachable and merely delayed by slow disks, and err otherwise.
 func (r *reader) noQuorum(ctx context.Context, err error) error {
-	if _, hasLeader := r.raft.Leader(); !hasLeader && !r.hasDiskTrouble() {
+	if _, hasLeader := r.node.raft.Leader(); !hasLeader && !r.node.hasDiskTrouble() {
 		return err
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -149,27 +153,27 @@ func (r *reader) readRound() (uint64, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout/2)
 	defer cancel()
 
-	leader, ok := r.raft.Leader()
+	leader, ok := r.node.raft.Leader()
 	if !ok {
 		return 0, errNotLeader
 	}
-	if leader == r.id {
+	if leader == r.node.id {
 		return r.confirms.wait(ctx)
 	}
 
-	ctx, cancel = r.raft.WhileLeads(ctx, leader)
+	ctx, cancel = r.node.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
 	var index uint64
-	err := r.peers.call(ctx, leader, "index", r.votingTerm(), &index)
+	err := r.node.peers.call(ctx, leader, "index", r.votingTerm(), &index)
 	return index, err
 }
 
 // votingTerm returns this node's current term, or 0 while the node isn't allowed to vote. A node that may not vote
 // can't vouch for a leader, because its disk may have lost a later term in which it helped to elect a different one.
 func (r *reader) votingTerm() uint64 {
-	term := r.raft.CurrentTerm()
-	votesFrom := r.raft.Transport.VotesFrom()
+	term := r.node.raft.CurrentTerm()
+	votesFrom := r.node.raft.Transport.VotesFrom()
 	if votesFrom == nil || term < votesFrom.Term {
 		return 0
 	}
@@ -183,39 +187,39 @@ func (r *reader) confirmRound() (uint64, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout/2)
 	defer cancel()
 
-	return r.confirmedIndex(ctx, r.raft.CurrentTerm(), "")
+	return r.confirmedIndex(ctx, r.node.raft.CurrentTerm(), "")
 }
 
 // confirmedIndex determines the read index on the leader, following section 6.4 of Ongaro's Raft thesis. If confirmed
 // isn't empty, it names a voter that is already known, from its own request, to be in the given term.
 func (r *reader) confirmedIndex(ctx context.Context, term uint64, confirmed model.NodeID) (uint64, error) {
-	if !r.raft.Leading() {
+	if !r.node.raft.Leading() {
 		return 0, errNotLeader
 	}
 
 	// A new leader doesn't know what its predecessor acknowledged until it has committed an entry of its own term.
-	if err := r.raft.SettleTerm(ctx, term); err != nil {
+	if err := r.node.raft.SettleTerm(ctx, term); err != nil {
 		return 0, fmt.Errorf("%w: %w", errNotLeader, err)
 	}
-	index := r.raft.CommitIndex()
+	index := r.node.raft.CommitIndex()
 
 	// If a majority is still in this term, no other leader can have been elected before the read began.
 	if err := r.confirmTerm(ctx, term, confirmed); err != nil {
 		return 0, err
 	}
-	if !r.raft.Leading() || r.raft.CurrentTerm() != term {
+	if !r.node.raft.Leading() || r.node.raft.CurrentTerm() != term {
 		return 0, errNotLeader
 	}
 
-	return r.raft.LastVisible(index), nil
+	return r.node.raft.LastVisible(index), nil
 }
 
 // confirmTerm returns ErrNoQuorum unless a majority of the voters are still in the given term. This node and the voter
 // named by confirmed count toward the majority without being asked. All other voters are asked in parallel.
 func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed model.NodeID) error {
-	voters := votersOf(r.raft.Servers())
+	voters := votersOf(r.node.raft.Servers())
 	toAsk := slices.DeleteFunc(slices.Clone(voters), func(id model.NodeID) bool {
-		return id == r.id || id == confirmed
+		return id == r.node.id || id == confirmed
 	})
 
 	majority := len(voters)/2 + 1
@@ -229,7 +233,7 @@ func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed model.N
 
 	results := make(chan error, len(toAsk))
 	for _, id := range toAsk {
-		started := r.raft.Tasks.Go(func() { results <- r.peers.call(ctx, id, "term", term, nil) })
+		started := r.node.raft.Tasks.Go(func() { results <- r.node.peers.call(ctx, id, "term", term, nil) })
 		if !started {
 			results <- raft.ErrRaftShutdown
 		}
@@ -253,14 +257,14 @@ func (r *reader) confirmTerm(ctx context.Context, term uint64, confirmed model.N
 
 // serveIndex returns the read index to a follower, which sends its own term with the request.
 func (r *reader) serveIndex(ctx context.Context, from model.NodeID, term uint64) (uint64, error) {
-	if err := r.checkLeading(from); err != nil {
+	if err := r.node.checkLeading(from); err != nil {
 		return 0, err
 	}
 
 	// With up to three voters, the leader and a calling voter already form a majority, so nobody else has to be asked.
-	voters := votersOf(r.raft.Servers())
+	voters := votersOf(r.node.raft.Servers())
 	formsMajority := len(voters) <= 3 && slices.Contains(voters, from)
-	if formsMajority && term == r.raft.CurrentTerm() {
+	if formsMajority && term == r.node.raft.CurrentTerm() {
 		return r.confirmedIndex(ctx, term, from)
 	}
 

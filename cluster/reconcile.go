@@ -16,7 +16,7 @@ import (
 // reconciler is the leader's control loop for membership. It promotes new nodes and replaces dead voters. It also marks
 // nodes that have been down for a long time as away, so that other nodes replace their replicas.
 type reconciler struct {
-	*node
+	node    *node
 	reads   *reader
 	members *membership
 	since   map[model.NodeID]aliveSince // cleared when this node loses leadership
@@ -30,17 +30,17 @@ type aliveSince struct {
 
 // run reconciles the membership until ctx is canceled. On a follower, it only keeps track of removed members.
 func (r *reconciler) run(ctx context.Context) error {
-	interval := max(r.cfg.RaftTimeout/2, 50*time.Millisecond)
+	interval := max(r.node.cfg.RaftTimeout/2, 50*time.Millisecond)
 	wait.Every(ctx, interval, func() {
-		if err := r.trackRemovals(); err != nil {
-			r.log.info("can't store the list of members", "", err)
+		if err := r.node.trackRemovals(); err != nil {
+			r.node.log.info("can't store the list of members", "", err)
 		}
 
-		if !r.raft.Leading() {
+		if !r.node.raft.Leading() {
 			r.since = nil
 			return
 		}
-		if r.state.WaitsForSpace() || !r.state.Checked() {
+		if r.node.state.WaitsForSpace() || !r.node.state.Checked() {
 			return
 		}
 
@@ -54,13 +54,13 @@ func (r *reconciler) run(ctx context.Context) error {
 // step checks the health of the members and makes at most one change.
 func (r *reconciler) step(ctx context.Context) {
 	if former := r.members.formerMembers(); len(former) > 0 {
-		err := r.records.Forget(ctx, former[0])
+		err := r.node.records.Forget(ctx, former[0])
 		r.logAction("forget", former[0], err)
 		return
 	}
 
 	members, configIndex := r.observeMembers(ctx)
-	next, ok := decide(members, r.cfg.MaxVoters, voterDelay, r.cfg.RepairDelay)
+	next, ok := decide(members, r.node.cfg.MaxVoters, voterDelay, r.node.cfg.RepairDelay)
 	if !ok {
 		return
 	}
@@ -78,7 +78,7 @@ func (r *reconciler) step(ctx context.Context) {
 	case "away", "back":
 		// Mark also writes the Draining flag, so it must not race with a drain that is setting that flag.
 		err = r.members.serialize(ctx, func() error {
-			return r.records.Mark(ctx, next.id, next.kind == "away", r.recordOf(next.id).Draining)
+			return r.node.records.Mark(ctx, next.id, next.kind == "away", r.node.recordOf(next.id).Draining)
 		})
 	}
 
@@ -87,30 +87,30 @@ func (r *reconciler) step(ctx context.Context) {
 
 func (r *reconciler) logAction(action string, id model.NodeID, err error) {
 	if err != nil {
-		r.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
+		r.node.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
 		return
 	}
 
-	r.cfg.Logger.Info("changed a member", "action", action, "peer", id)
+	r.node.cfg.Logger.Info("changed a member", "action", action, "peer", id)
 }
 
 // promote makes a member a voter. It fails if the Raft configuration has changed since configIndex.
 func (r *reconciler) promote(ctx context.Context, id model.NodeID, configIndex uint64) error {
-	server, ok := r.raft.Server(id)
+	server, ok := r.node.raft.Server(id)
 	if !ok {
 		return ErrNodeUnknown
 	}
 
-	return r.raft.Change(ctx, func() raft.Future {
-		return r.raft.AddVoter(server.ID, server.Address, configIndex, raftnet.ChangeTimeout)
+	return r.node.raft.Change(ctx, func() raft.Future {
+		return r.node.raft.AddVoter(server.ID, server.Address, configIndex, raftnet.ChangeTimeout)
 	})
 }
 
 // demote makes a voter a non-voter, provided that a majority of the remaining voters can commit the change. It asks
 // those voters directly, because gossip takes seconds to notice that a node is dead.
 func (r *reconciler) demote(ctx context.Context, id model.NodeID, configIndex uint64) error {
-	commitIndex := r.raft.CommitIndex()
-	reports, voters := r.voterReports(ctx)
+	commitIndex := r.node.raft.CommitIndex()
+	reports, voters := r.node.voterReports(ctx)
 
 	remaining := voters - 1
 	available := 0
@@ -123,8 +123,8 @@ func (r *reconciler) demote(ctx context.Context, id model.NodeID, configIndex ui
 		return ErrWouldLoseQuorum
 	}
 
-	return r.raft.Change(ctx, func() raft.Future {
-		return r.raft.DemoteVoter(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
+	return r.node.raft.Change(ctx, func() raft.Future {
+		return r.node.raft.DemoteVoter(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
 	})
 }
 
@@ -146,9 +146,9 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	servers, configIndex := r.raft.Committed()
-	records, _ := r.records.Nodes()
-	commitIndex := r.raft.CommitIndex()
+	servers, configIndex := r.node.raft.Committed()
+	records, _ := r.node.records.Nodes()
+	commitIndex := r.node.raft.CommitIndex()
 
 	members := make([]memberHealth, len(servers))
 	parallel(servers, func(i int, server raft.Server) { members[i] = r.observe(ctx, server, commitIndex) })
@@ -161,7 +161,7 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 			m.addRecord(records[j])
 		}
 		if m.self {
-			m.traits = r.cfg.traits()
+			m.traits = r.node.cfg.traits()
 		}
 	}
 
@@ -184,9 +184,9 @@ func (m *memberHealth) addRecord(record model.Node) {
 // observe determines the health of one member from gossip and, where that isn't enough, by asking the member.
 func (r *reconciler) observe(ctx context.Context, server raft.Server, commitIndex uint64) memberHealth {
 	id := model.NodeID(server.ID)
-	m := memberHealth{id: id, self: id == r.id, voter: server.Suffrage == raft.Voter, address: string(server.Address)}
+	m := memberHealth{id: id, self: id == r.node.id, voter: server.Suffrage == raft.Voter, address: string(server.Address)}
 
-	hint, _ := r.gossip.Hint(id)
+	hint, _ := r.node.gossip.Hint(id)
 	m.alive = m.self || hint.State == gossip.Alive || hint.State == gossip.Suspect
 
 	isLiveVoter := m.alive && m.voter
@@ -196,7 +196,7 @@ func (r *reconciler) observe(ctx context.Context, server raft.Server, commitInde
 	}
 
 	// Ask the member even if gossip considers it dead, because gossip itself may be broken.
-	report, err := r.report(ctx, id)
+	report, err := r.node.report(ctx, id)
 	m.traits = report.Traits
 	if err != nil {
 		return m

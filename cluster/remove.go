@@ -28,7 +28,7 @@ type removeRequest struct {
 // (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a *model.UnavailableError if
 // the cluster can't commit the change right now.
 func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
-	if _, ok := m.raft.Server(id); !ok {
+	if _, ok := m.node.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 	}
 
@@ -44,8 +44,8 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 
 		// The leader always checks that other replicas exist. Verifying their contents first is useful only if the
 		// departing node is still up, so that a damaged replica can be repaired from it.
-		m.waits.set(id, waitForReplicaCheck)
-		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.answers(id)})
+		m.node.waits.set(id, waitForReplicaCheck)
+		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.node.answers(id)})
 		if err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 
 // checkOtherVoter returns ErrLastVoter if the cluster has no voter besides the given node.
 func (m *membership) checkOtherVoter(id model.NodeID) error {
-	for _, voter := range votersOf(m.raft.Servers()) {
+	for _, voter := range votersOf(m.node.raft.Servers()) {
 		if voter != id {
 			return nil
 		}
@@ -71,18 +71,18 @@ func (m *membership) checkOtherVoter(id model.NodeID) error {
 
 // requestRemoval asks the leader to remove a node, and retries if the leader changes.
 func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force bool) error {
-	m.waits.set(id, "the leader to check the replicas of all blobs and remove it")
+	m.node.waits.set(id, "the leader to check the replicas of all blobs and remove it")
 
 	send := func() error {
-		if err := m.reads.ReadIndex(ctx); err != nil {
+		if err := m.reads.readIndex(ctx); err != nil {
 			return err
 		}
 		return atLeader(ctx, m.node, "remove", removeRequest{ID: id, Force: force}, m.removeHere)
 	}
 
-	return m.retry(ctx, func() error {
+	return m.node.retry(ctx, func() error {
 		err := send()
-		if id == m.id && errors.Is(err, ErrNotMember) {
+		if id == m.node.id && errors.Is(err, ErrNotMember) {
 			return nil // An earlier attempt removed this node, but its response was lost.
 		}
 		return err
@@ -93,16 +93,16 @@ func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force 
 func (m *membership) removeHere(ctx context.Context, request removeRequest) error {
 	// Two concurrent removals may each be safe alone, but not together. Each passes Raft the index of the configuration
 	// that it checked, so Raft rejects the second one.
-	_, configIndex := m.raft.Committed()
+	_, configIndex := m.node.raft.Committed()
 
 	// Delete the leftover records of removed nodes, or those nodes would still count as holding replicas.
 	for _, former := range m.formerMembers() {
-		if err := m.records.Forget(ctx, former); err != nil {
+		if err := m.node.records.Forget(ctx, former); err != nil {
 			return err
 		}
 	}
 
-	if _, isMember := m.raft.Server(request.ID); !isMember {
+	if _, isMember := m.node.raft.Server(request.ID); !isMember {
 		return nil
 	}
 
@@ -114,7 +114,7 @@ func (m *membership) removeHere(ctx context.Context, request removeRequest) erro
 
 	// If the leader removed itself, the cluster would have to wait for an election. Instead it transfers leadership, and
 	// the caller retries with the new leader.
-	if request.ID == m.id {
+	if request.ID == m.node.id {
 		if err := m.transferHere(ctx, ""); err != nil {
 			return err
 		}
@@ -127,15 +127,15 @@ func (m *membership) removeHere(ctx context.Context, request removeRequest) erro
 // removeServer removes a node from the Raft configuration and deletes its record. configIndex is the index of the
 // configuration that the caller has checked. Raft rejects the removal if the configuration has changed since.
 func (m *membership) removeServer(ctx context.Context, id model.NodeID, configIndex uint64) error {
-	err := m.raft.Change(ctx, func() raft.Future {
-		return m.raft.RemoveServer(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
+	err := m.node.raft.Change(ctx, func() raft.Future {
+		return m.node.raft.RemoveServer(raft.ServerID(id), configIndex, raftnet.ChangeTimeout)
 	})
 	if err != nil {
 		return err
 	}
 
-	m.cfg.Logger.Info("removed a node", "peer", id)
-	return m.records.Forget(ctx, id)
+	m.node.cfg.Logger.Info("removed a node", "peer", id)
+	return m.node.records.Forget(ctx, id)
 }
 
 // formerMembers returns the nodes that are no longer in the Raft configuration but still have a record, which happens
@@ -143,14 +143,14 @@ func (m *membership) removeServer(ctx context.Context, id model.NodeID, configIn
 func (m *membership) formerMembers() []model.NodeID {
 	// A new node enters the configuration before it gets a record. Reading the records first ensures that it isn't
 	// mistaken for a former member.
-	records, _ := m.records.Nodes()
-	servers, _ := m.raft.Committed()
+	records, _ := m.node.records.Nodes()
+	servers, _ := m.node.raft.Committed()
 	if len(servers) == 0 {
 		return nil
 	}
 
 	// Raft's own copy of the configuration guards against a damaged copy in the state.
-	servers = append(servers, m.raft.Servers()...)
+	servers = append(servers, m.node.raft.Servers()...)
 
 	var former []model.NodeID
 	for _, record := range records {

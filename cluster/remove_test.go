@@ -46,7 +46,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 
 		// The removed node is refused, and reports it.
 		eventually(t, func() error {
-			if err := ldr.cluster.ReadIndex(ctx); err == nil {
+			if err := ldr.cluster.reader.readIndex(ctx); err == nil {
 				return errors.New("a removed node reads as if it were a member")
 			}
 
@@ -154,7 +154,7 @@ func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
 		if err := others(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
 			t.Fatal(err)
 		}
-		if err := gone.cluster.ReadIndex(ctx); !errors.Is(err, ErrNotMember) {
+		if err := gone.cluster.reader.readIndex(ctx); !errors.Is(err, ErrNotMember) {
 			t.Fatalf("a removed node reads: %v", err)
 		}
 	})

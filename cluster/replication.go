@@ -45,11 +45,11 @@ type replicationRequest struct {
 func (m *membership) SetReplication(
 	ctx context.Context, options model.ReplicationOptions, force bool,
 ) (model.Replication, error) {
-	if err := m.reads.ReadIndex(ctx); err != nil {
+	if err := m.reads.readIndex(ctx); err != nil {
 		return model.Replication{}, err
 	}
 
-	for _, member := range m.Members() {
+	for _, member := range m.node.Members() {
 		// A member that runs version 0.1.0 might be the leader, and wouldn't understand the request.
 		if member.IsLegacy() {
 			return model.Replication{}, model.NeedsUpgrade(member.label())
@@ -57,24 +57,24 @@ func (m *membership) SetReplication(
 	}
 
 	request := replicationRequest{Options: options, Force: force}
-	err := m.retry(ctx, func() error {
+	err := m.node.retry(ctx, func() error {
 		if err := atLeader(ctx, m.node, "replication", request, m.setReplicationHere); err != nil {
 			return err
 		}
-		return m.reads.ReadIndex(ctx)
+		return m.reads.readIndex(ctx)
 	}, ErrBadSetting, ErrWouldStopPushes)
 
-	return m.Replication(), err
+	return m.node.Replication(), err
 }
 
 // setReplicationHere validates and commits new replication settings. It runs on the leader.
 func (m *membership) setReplicationHere(ctx context.Context, request replicationRequest) error {
 	return m.serialize(ctx, func() error {
-		if err := m.reads.ReadIndex(ctx); err != nil {
+		if err := m.reads.readIndex(ctx); err != nil {
 			return err
 		}
 
-		settings := m.Replication().With(request.Options)
+		settings := m.node.Replication().With(request.Options)
 		if err := settings.Check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrBadSetting, err)
 		}
@@ -85,7 +85,7 @@ func (m *membership) setReplicationHere(ctx context.Context, request replication
 			}
 		}
 
-		return m.records.SetReplication(ctx, settings)
+		return m.node.records.SetReplication(ctx, settings)
 	})
 }
 

@@ -28,14 +28,14 @@ func NewResolver(network transport.Network, dir string) *transport.Resolver {
 
 // seeds returns the addresses at which other nodes may be found, sorted and without duplicates.
 func (b *bootstrap) seeds() []string {
-	addresses := slices.Concat(b.cfg.Join, b.identity.get().Peers)
-	for _, server := range b.raft.Servers() {
+	addresses := slices.Concat(b.node.cfg.Join, b.node.identity.get().Peers)
+	for _, server := range b.node.raft.Servers() {
 		addresses = append(addresses, string(server.Address))
 	}
 
 	slices.Sort(addresses)
 	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool {
-		return address == b.advertise || IsPlaceholder(address)
+		return address == b.node.advertise || IsPlaceholder(address)
 	})
 }
 
@@ -43,8 +43,8 @@ func (b *bootstrap) seeds() []string {
 // runs until ctx is canceled.
 func (b *bootstrap) rememberAddresses(ctx context.Context) error {
 	save := func() {
-		if err := b.cfg.Resolver.Save(); err != nil {
-			b.log.info("can't store the addresses of the nodes", "", err)
+		if err := b.node.cfg.Resolver.Save(); err != nil {
+			b.node.log.info("can't store the addresses of the nodes", "", err)
 		}
 	}
 
@@ -54,7 +54,7 @@ func (b *bootstrap) rememberAddresses(ctx context.Context) error {
 			lastRefresh = time.Now()
 			names := b.unresolved(ctx)
 			if len(names) > 0 && ctx.Err() == nil {
-				b.cfg.Logger.Warn("DNS can't resolve some host names; using their last known addresses", "names", names)
+				b.node.cfg.Logger.Warn("DNS can't resolve some host names; using their last known addresses", "names", names)
 			}
 		}
 
@@ -70,7 +70,7 @@ func (b *bootstrap) unresolved(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
 
-	names := b.cfg.Resolver.Unresolved(ctx, append(b.seeds(), b.cfg.Listen))
+	names := b.node.cfg.Resolver.Unresolved(ctx, append(b.seeds(), b.node.cfg.Listen))
 	b.unresolvedCount.Store(int32(len(names)))
 	return names
 }
@@ -114,7 +114,7 @@ func (b *bootstrap) greet(ctx context.Context, seeds []string) []greeting {
 }
 
 func (b *bootstrap) greetSeed(ctx context.Context, seed string) []greeting {
-	addresses, err := b.cfg.Resolver.Resolve(ctx, seed)
+	addresses, err := b.node.cfg.Resolver.Resolve(ctx, seed)
 	if err != nil {
 		return []greeting{{seed: seed, at: seed, err: err}}
 	}
@@ -122,7 +122,7 @@ func (b *bootstrap) greetSeed(ctx context.Context, seed string) []greeting {
 	greetings := make([]greeting, len(addresses))
 	parallel(addresses, func(i int, address netip.AddrPort) {
 		g := greeting{seed: seed, at: address.String(), ipv4: address.Addr().Is4()}
-		g.err = b.peers.callAddress(ctx, g.at, "hello", struct{}{}, &g.hello)
+		g.err = b.node.peers.callAddress(ctx, g.at, "hello", struct{}{}, &g.hello)
 		greetings[i] = g
 	})
 
@@ -131,7 +131,9 @@ func (b *bootstrap) greetSeed(ctx context.Context, seed string) []greeting {
 
 // othersIn returns one greeting for each other node that responded, sorted by node ID.
 func (b *bootstrap) othersIn(greetings []greeting) []greeting {
-	others := slices.DeleteFunc(slices.Clone(greetings), func(g greeting) bool { return g.err != nil || g.ID == b.id })
+	others := slices.DeleteFunc(slices.Clone(greetings), func(g greeting) bool {
+		return g.err != nil || g.ID == b.node.id
+	})
 	slices.SortStableFunc(others, func(x, y greeting) int { return cmp.Compare(x.ID, y.ID) })
 
 	return slices.CompactFunc(others, func(x, y greeting) bool { return x.ID == y.ID })

@@ -19,12 +19,12 @@ var (
 // checkSettings returns an error if starting with this node's settings would leave the cluster without any voter, or
 // with too few storage nodes for the replicas of a blob. The check relies on what this node knew when it last stopped.
 func (b *bootstrap) checkSettings() error {
-	servers := b.raft.Servers()
+	servers := b.node.raft.Servers()
 	if len(servers) == 0 && !b.formsAlone() {
 		return nil // The peers aren't known yet. checkCanForm checks the settings when a cluster is formed.
 	}
 
-	nodes, err := b.records.Nodes()
+	nodes, err := b.node.records.Nodes()
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (b *bootstrap) checkSettings() error {
 	var peers, votingPeers, storagePeers int
 	for _, server := range servers {
 		id := model.NodeID(server.ID)
-		if id == b.id {
+		if id == b.node.id {
 			continue
 		}
 
@@ -52,15 +52,15 @@ func (b *bootstrap) checkSettings() error {
 
 	// A node that was already a cache node may start even if there are too few storage nodes. It serves pulls, and
 	// keeping it down wouldn't fix anything.
-	becomesCache := b.cfg.Capacity == 0 && records[b.id].Capacity > 0
-	replicas := max(1, b.Replication().Replicas)
+	becomesCache := b.node.cfg.Capacity == 0 && records[b.node.id].Capacity > 0
+	replicas := max(1, b.node.Replication().Replicas)
 
 	switch {
-	case b.cfg.NonVoter && peers == 0:
+	case b.node.cfg.NonVoter && peers == 0:
 		return errAloneAsNonVoter
-	case b.cfg.Capacity == 0 && peers == 0:
+	case b.node.cfg.Capacity == 0 && peers == 0:
 		return errAloneAsCache
-	case b.cfg.NonVoter && votingPeers == 0:
+	case b.node.cfg.NonVoter && votingPeers == 0:
 		return errors.New("all other nodes run with --voter=false, so this node must vote; " +
 			"start it without that setting, and let another node vote first")
 	case becomesCache && storagePeers < replicas:

@@ -77,7 +77,7 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 		next := leader(t, without(nodes, m))
 		next.mustPut("a", "1")
 
-		err := m.cluster.ReadIndex(t.Context())
+		err := m.cluster.reader.readIndex(t.Context())
 		if behind, ok := errors.AsType[*BehindError](err); !ok || behind.Leader != next.cluster.ID() {
 			t.Errorf("the node doesn't name the leader that can answer in its place: %v", err)
 		}
@@ -105,7 +105,7 @@ func TestSlowDiskIsNoLostMajority(t *testing.T) {
 		}
 		time.Sleep(8 * time.Second)
 		for _, x := range without(nodes, m) {
-			if err := x.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) || errors.Is(err, ErrNoQuorum) {
+			if err := x.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) || errors.Is(err, ErrNoQuorum) {
 				t.Errorf("ReadIndex: %v", err)
 			}
 		}
@@ -123,7 +123,7 @@ func TestReadOnlyDisk(t *testing.T) {
 		next := leader(t, without(nodes, m))
 		next.mustPut("a", "2")
 
-		if err := m.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
+		if err := m.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
 			t.Errorf("ReadIndex: %v", err)
 		}
 		if status(t, next).Healthy {

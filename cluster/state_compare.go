@@ -35,7 +35,7 @@ var (
 // stateComparer finds out whether this node has the same state as a majority of the voters. Each node judges only
 // itself, and the leader's state counts no more than any other.
 type stateComparer struct {
-	*node
+	node  *node
 	reads *reader
 
 	agreedAt atomic.Pointer[time.Time]
@@ -47,16 +47,20 @@ type stateComparer struct {
 func (c *stateComparer) register(mux *http.ServeMux) {
 	mux.HandleFunc("GET /cluster/state", c.serveState)
 	handle(mux, "checksums", func(_ context.Context, _ model.NodeID, since uint64) ([]model.StateChecksum, error) {
-		if c.state.Damage() != nil {
+		if c.node.state.Damage() != nil {
 			return nil, errStateDamaged
 		}
-		return c.state.Checksums(since), nil
+		return c.node.state.Checksums(since), nil
 	})
 }
 
 // StateAgreed returns when a majority of the voters was last found to have the same state as this node. The time is
 // zero if that hasn't happened since the node started.
-func (c *stateComparer) StateAgreed() time.Time {
+func (c *Cluster) StateAgreed() time.Time {
+	return c.stateComparer.stateAgreed()
+}
+
+func (c *stateComparer) stateAgreed() time.Time {
 	if at := c.agreedAt.Load(); at != nil {
 		return *at
 	}
@@ -67,14 +71,14 @@ func (c *stateComparer) StateAgreed() time.Time {
 // run compares the states until ctx is canceled. After a start, it tries every second until they agree.
 func (c *stateComparer) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
-		if time.Since(c.StateAgreed()) < compareInterval {
+		if time.Since(c.stateAgreed()) < compareInterval {
 			return
 		}
 
-		wasDisputed := c.state.Dispute() != nil
+		wasDisputed := c.node.state.Dispute() != nil
 		if err := c.compare(ctx); errors.Is(err, errStatesDiffer) && !wasDisputed {
-			c.cfg.Logger.Error(err.Error(), "peers", c.identity.get().Disputes)
-			_ = c.state.Verify(ctx) // If this node's own file is damaged, that settles the dispute.
+			c.node.cfg.Logger.Error(err.Error(), "peers", c.node.identity.get().Disputes)
+			_ = c.node.state.Verify(ctx) // If this node's own file is damaged, that settles the dispute.
 		}
 	})
 
@@ -87,7 +91,7 @@ func (c *stateComparer) compare(ctx context.Context) error {
 	c.comparing <- struct{}{}
 	defer func() { <-c.comparing }()
 
-	own := c.state.Checksums(c.decidedIndex)
+	own := c.node.state.Checksums(c.decidedIndex)
 	if len(own) == 0 {
 		return nil
 	}
@@ -95,15 +99,15 @@ func (c *stateComparer) compare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
-	voters := votersOf(c.raft.Servers())
+	voters := votersOf(c.node.raft.Servers())
 	reports := make([][]model.StateChecksum, len(voters))
 	errs := make([]error, len(voters))
 	parallel(voters, func(i int, id model.NodeID) {
-		if id == c.id {
+		if id == c.node.id {
 			reports[i] = own
 			return
 		}
-		errs[i] = c.peers.call(ctx, id, "checksums", own[0].Index, &reports[i]) // An unreachable voter abstains.
+		errs[i] = c.node.peers.call(ctx, id, "checksums", own[0].Index, &reports[i]) // An unreachable voter abstains.
 	})
 
 	decisive, err := tally(own, reports)
@@ -112,7 +116,7 @@ func (c *stateComparer) compare(ctx context.Context) error {
 	var disputes []model.NodeID
 	for i, id := range voters {
 		_, differing := countVotes(decisive, reports[i:i+1])
-		hasDiffered := differing > 0 || slices.Contains(c.identity.get().Disputes, id)
+		hasDiffered := differing > 0 || slices.Contains(c.node.identity.get().Disputes, id)
 		if err != nil && hasDiffered && !errors.Is(errs[i], errStateDamaged) {
 			disputes = append(disputes, id)
 		}
@@ -130,21 +134,21 @@ func (c *stateComparer) conclude(index uint64, result error, disputes []model.No
 		c.agreedAt.Store(new(time.Now()))
 	}
 	if errors.Is(result, errOutvoted) {
-		c.state.MarkDamaged(fmt.Errorf("%w at log entry %d", result, index))
+		c.node.state.MarkDamaged(fmt.Errorf("%w at log entry %d", result, index))
 	}
 
 	c.setDispute(disputes)
-	if !slices.Equal(disputes, c.identity.get().Disputes) {
-		_ = c.identity.update(func(id *identity) { id.Disputes = disputes }) // The next comparison tries again.
+	if !slices.Equal(disputes, c.node.identity.get().Disputes) {
+		_ = c.node.identity.update(func(id *identity) { id.Disputes = disputes }) // The next comparison tries again.
 	}
 }
 
 // setDispute tells the state whether it is disputed.
 func (c *stateComparer) setDispute(disputes []model.NodeID) {
 	if len(disputes) > 0 {
-		c.state.SetDispute(errStatesDiffer)
+		c.node.state.SetDispute(errStatesDiffer)
 	} else {
-		c.state.SetDispute(nil)
+		c.node.state.SetDispute(nil)
 	}
 }
 

@@ -32,21 +32,21 @@ func (c *stateComparer) serveState(w http.ResponseWriter, r *http.Request) {
 // openAgreedState returns a snapshot that a majority agrees with, and that includes every entry that the caller can
 // have applied.
 func (c *stateComparer) openAgreedState(ctx context.Context, caller model.NodeID) (io.ReadCloser, error) {
-	if err := c.reads.ReadIndex(ctx); err != nil {
+	if err := c.reads.readIndex(ctx); err != nil {
 		return nil, err
 	}
-	if _, isMember := c.raft.Server(caller); !isMember {
+	if _, isMember := c.node.raft.Server(caller); !isMember {
 		return nil, ErrNodeUnknown
 	}
 
-	if !c.state.Checked() {
+	if !c.node.state.Checked() {
 		return nil, errors.New("this node is still checking its own state")
 	}
 	if err := c.compare(ctx); err != nil {
 		return nil, err
 	}
 
-	return c.state.OpenSnapshot()
+	return c.node.state.OpenSnapshot()
 }
 
 // FetchState asks the other nodes in turn for a snapshot that a majority agrees with, until save has accepted one. If

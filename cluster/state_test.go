@@ -341,7 +341,7 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 		return "", err
 	}
 
-	raw, _, err := to.Propose(ctx, data)
+	raw, _, err := to.forwarder.propose(ctx, data)
 	if err != nil {
 		return "", err
 	}
@@ -419,7 +419,8 @@ func (r *mapRecords) Nodes() ([]model.Node, error) {
 	return slices.Collect(maps.Values(r.state.data.Nodes)), nil
 }
 
-// The tests of this package use the replication settings of their flags. Those in test/integration/promises change them.
+// The tests of this package use the replication settings of their flags. Those in test/integration/promises change
+// them.
 func (r *mapRecords) Replication() (model.Replication, bool) {
 	return model.Replication{}, false
 }
@@ -473,7 +474,8 @@ func (g *fakeReplicas) SetLeaving(leaving bool) {
 	}
 }
 
-// A mapState has no checksum, so it is never damaged or disputed. test/integration/recovery tests that with real states.
+// A mapState has no checksum, so it is never damaged or disputed. test/integration/recovery tests that with real
+// states.
 
 func (s *mapState) Checksums(uint64) []model.StateChecksum { return nil }
 func (s *mapState) Checked() bool                          { return true }

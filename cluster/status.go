@@ -181,13 +181,13 @@ func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 // Status asks every member about itself and its replicas, which takes a few seconds at most. Unreachable members and a
 // lost quorum are reported in the result. Status returns an error only if the local state can't be read.
 func (m *membership) Status(ctx context.Context) (Status, error) {
-	id, err := m.records.ClusterID()
+	id, err := m.node.records.ClusterID()
 	if err != nil {
 		return Status{}, err
 	}
 
 	status := m.askMembers(ctx)
-	if !slices.EqualFunc(status.Nodes, m.Members(), NodeStatus.hasDutiesOf) {
+	if !slices.EqualFunc(status.Nodes, m.node.Members(), NodeStatus.hasDutiesOf) {
 		// This node caught up while it was asking, so the member list that it used is stale.
 		status = m.askMembers(ctx)
 	}
@@ -216,11 +216,11 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	defer cancel()
 
 	read := make(chan error, 1)
-	go func() { read <- m.reads.ReadIndex(ctx) }()
+	go func() { read <- m.reads.readIndex(ctx) }()
 
-	members := m.Members()
+	members := m.node.Members()
 	nodes := make([]NodeStatus, len(members))
-	parallel(members, func(i int, member Member) { nodes[i] = m.statusOf(ctx, member) })
+	parallel(members, func(i int, member Member) { nodes[i] = m.node.statusOf(ctx, member) })
 
 	for i := range nodes {
 		for _, other := range nodes {
@@ -229,14 +229,14 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	}
 
 	readErr := <-read
-	isAhead := func(n NodeStatus) bool { return n.AppliedIndex > m.state.AppliedIndex() }
+	isAhead := func(n NodeStatus) bool { return n.AppliedIndex > m.node.state.AppliedIndex() }
 
-	status := Status{Name: m.cfg.Name, Term: m.Term(), Nodes: nodes}
+	status := Status{Name: m.node.cfg.Name, Term: m.node.Term(), Nodes: nodes}
 	status.Quorum = readErr == nil || errors.Is(readErr, ErrBehind)
 	status.lagging = readErr != nil && (status.Quorum || slices.ContainsFunc(nodes, isAhead))
-	status.Leader, _ = m.Leader()
-	status.Settings = m.Replication()
-	status.SettingsDecided = m.ReplicationDecided()
+	status.Leader, _ = m.node.Leader()
+	status.Settings = m.node.Replication()
+	status.SettingsDecided = m.node.ReplicationDecided()
 	status.now = newScenario(nodes, status.Settings)
 
 	return status

@@ -15,7 +15,7 @@ import (
 // ResignLeadership hands leadership to another node, which a leader should do before it shuts down. It does nothing on
 // a follower. It returns ErrCantLead if there is no other voter to take over.
 func (m *membership) ResignLeadership(ctx context.Context) error {
-	if !m.raft.Leading() {
+	if !m.node.raft.Leading() {
 		return nil
 	}
 
@@ -35,16 +35,16 @@ func (m *membership) Transfer(ctx context.Context, to model.NodeID) error {
 
 	return &model.UnavailableError{
 		Reason:     "leadership was not transferred: " + err.Error(),
-		RetryAfter: m.cfg.RaftTimeout,
+		RetryAfter: m.node.cfg.RaftTimeout,
 	}
 }
 
 // transferHere is the part of Transfer that runs on the current leader.
 func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
-	if to == m.id {
+	if to == m.node.id {
 		return nil
 	}
-	if err := m.checkOtherVoter(m.id); err != nil {
+	if err := m.checkOtherVoter(m.node.id); err != nil {
 		return fmt.Errorf("%w: no other node votes yet", ErrCantLead)
 	}
 
@@ -52,18 +52,18 @@ func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 		return m.transferToBest(ctx)
 	}
 
-	target, ok := m.raft.Server(to)
+	target, ok := m.node.raft.Server(to)
 	if !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, to)
 	}
-	if m.recordOf(to).NonVoter {
+	if m.node.recordOf(to).NonVoter {
 		return nonVoterCantLead(to)
 	}
 	if target.Suffrage != raft.Voter {
 		return fmt.Errorf("%w: %s does not vote yet", ErrCantLead, to)
 	}
 
-	return m.raft.Transfer(ctx, &target, func() error { return m.checkCanLead(ctx, to) })
+	return m.node.raft.Transfer(ctx, &target, func() error { return m.checkCanLead(ctx, to) })
 }
 
 // checkCanLead asks a voter for its status, and returns ErrCantLead unless it could take over as the leader right away.
@@ -71,13 +71,13 @@ func (m *membership) checkCanLead(ctx context.Context, id model.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	r, err := m.report(ctx, id)
+	r, err := m.node.report(ctx, id)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: %s doesn't answer: %w", ErrCantLead, id, err)
 	case r.Traits.NonVoter:
 		return nonVoterCantLead(id)
-	case !r.caughtUp(m.raft.CommitIndex()):
+	case !r.caughtUp(m.node.raft.CommitIndex()):
 		return fmt.Errorf("%w: %s doesn't have the newest changes yet", ErrCantLead, id)
 	}
 
@@ -93,8 +93,8 @@ func nonVoterCantLead(id model.NodeID) error {
 func (m *membership) transferToBest(ctx context.Context) error {
 	var candidates []model.NodeID
 	allSuitable := true
-	for _, n := range m.Nodes() {
-		if !n.Votes || n.ID == m.id {
+	for _, n := range m.node.Nodes() {
+		if !n.Votes || n.ID == m.node.id {
 			continue
 		}
 
@@ -105,7 +105,7 @@ func (m *membership) transferToBest(ctx context.Context) error {
 	}
 
 	if allSuitable {
-		return m.raft.Transfer(ctx, nil, nil)
+		return m.node.raft.Transfer(ctx, nil, nil)
 	}
 
 	return m.transferAmong(ctx, candidates)
@@ -113,7 +113,7 @@ func (m *membership) transferToBest(ctx context.Context) error {
 
 // transferAmong transfers leadership to the most suitable candidate that is up to date and has a working disk.
 func (m *membership) transferAmong(ctx context.Context, candidates []model.NodeID) error {
-	writers, _ := m.otherWriters(ctx)
+	writers, _ := m.node.otherWriters(ctx)
 	for _, id := range writers {
 		if slices.Contains(candidates, id) {
 			return m.transferHere(ctx, id)

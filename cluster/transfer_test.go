@@ -87,7 +87,7 @@ func TestLeaderWithoutRoom(t *testing.T) {
 		}
 		eventually(t, func() error { return others(nodes, first)[0].put("a", "1") })
 		// a majority runs, but this node has old tags
-		if err := first.cluster.ReadIndex(t.Context()); !errors.Is(err, ErrBehind) {
+		if err := first.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) {
 			t.Errorf("a read on the node without room: %v", err)
 		}
 	})

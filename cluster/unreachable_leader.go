@@ -16,7 +16,7 @@ const leaderProbes = 4
 // leaderWatch replaces a leader that doesn't accept incoming connections, and so can't receive forwarded commands. Raft
 // doesn't notice this failure, because the leader opens all of Raft's connections itself.
 type leaderWatch struct {
-	*node
+	node   *node
 	failed chan model.NodeID // receives the leader's ID when this node fails to connect to it
 }
 
@@ -32,7 +32,7 @@ func (w *leaderWatch) register(mux *http.ServeMux) {
 // dialFailed is called when this node can't connect to a member. If that member is the leader, dialFailed triggers a
 // check in the background. It never blocks.
 func (w *leaderWatch) dialFailed(id model.NodeID) {
-	if leader, _ := w.raft.Leader(); leader != id {
+	if leader, _ := w.node.raft.Leader(); leader != id {
 		return
 	}
 
@@ -49,9 +49,9 @@ func (w *leaderWatch) run(ctx context.Context) error {
 			return nil
 		case leader := <-w.failed:
 			if w.hasMajority(ctx, leader) {
-				w.cfg.Logger.Warn("most nodes can't connect to the leader, so another node has to lead; "+
+				w.node.cfg.Logger.Warn("most nodes can't connect to the leader, so another node has to lead; "+
 					"check that its cluster port is open", "peer", leader)
-				w.raft.Replace(leader)
+				w.node.raft.Replace(leader)
 			}
 		}
 	}
@@ -61,30 +61,30 @@ func (w *leaderWatch) run(ctx context.Context) error {
 // leader.
 func (w *leaderWatch) hasMajority(ctx context.Context, leader model.NodeID) bool {
 	// With fewer than three voters, an election can't be won without the leader.
-	voters := votersOf(w.raft.Servers())
-	if len(voters) < 3 || !slices.Contains(voters, w.id) {
+	voters := votersOf(w.node.raft.Servers())
+	if len(voters) < 3 || !slices.Contains(voters, w.node.id) {
 		return false
 	}
 
 	// The poll is canceled as soon as it can no longer succeed, or when the leader changes.
-	ctx, cancel := w.raft.WhileLeads(ctx, leader)
+	ctx, cancel := w.node.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
 	var against atomic.Int64
 	parallel(voters, func(_ int, id model.NodeID) {
 		var supports bool
-		if id == w.id {
-			supports = w.supports(ctx, w.id, leader)
+		if id == w.node.id {
+			supports = w.supports(ctx, w.node.id, leader)
 		} else if id != leader {
 			// A voter that doesn't respond counts as being against the replacement.
-			_ = w.peers.call(ctx, id, "supports", leader, &supports)
+			_ = w.node.peers.call(ctx, id, "supports", leader, &supports)
 		}
 		if supports {
 			return
 		}
 
 		opponents := int(against.Add(1))
-		if id == w.id || 2*opponents >= len(voters) {
+		if id == w.node.id || 2*opponents >= len(voters) {
 			cancel()
 		}
 	})
@@ -99,22 +99,22 @@ func (w *leaderWatch) supports(ctx context.Context, candidate, leader model.Node
 		if w.reaches(ctx, leader) {
 			return false
 		}
-		if err := wait.Sleep(ctx, w.cfg.RaftTimeout); err != nil {
+		if err := wait.Sleep(ctx, w.node.cfg.RaftTimeout); err != nil {
 			return false
 		}
 	}
 
-	return w.Voting() && w.reaches(ctx, candidate)
+	return w.node.Voting() && w.reaches(ctx, candidate)
 }
 
 // reaches reports whether a member responds to a ping. A ping doesn't touch the disk, so a slow disk can't delay it.
 func (w *leaderWatch) reaches(ctx context.Context, id model.NodeID) bool {
-	if id == w.id {
+	if id == w.node.id {
 		return true
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, w.raft.RPCTimeout())
+	ctx, cancel := context.WithTimeout(ctx, w.node.raft.RPCTimeout())
 	defer cancel()
 
-	return w.peers.call(ctx, id, "ping", struct{}{}, nil) == nil
+	return w.node.peers.call(ctx, id, "ping", struct{}{}, nil) == nil
 }
