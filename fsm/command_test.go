@@ -18,8 +18,9 @@ import (
 func goldens() []Command {
 	d := digest.FromString("x")
 	return []Command{
-		PutManifest{Repo: "team/app", Digest: d, MediaType: oci.TypeOCIManifest, Body: []byte(`{}`), Tags: []oci.Tag{"a", "b"},
-			If: Condition{Digest: d}},
+		PutManifest{Repo: "team/app", Digest: d, MediaType: oci.TypeOCIManifest, Body: []byte(`{}`),
+			Tags: []oci.Tag{"a", "b"},
+			If:   Condition{Digest: d}},
 		DeleteManifest{Repo: "team/app", Digest: d}, DeleteTags{Repo: "team/app", Tags: []TagAt{{Tag: "a", Digest: d}}},
 		RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"a"}, Replace: true, Pushed: 1e12, Body: []byte("{}")},
 		UndeleteManifest{Restore: RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"a"}}},

@@ -79,7 +79,9 @@ func (s *State) Reclaimable(name oci.Repo) ([]Reclaimable, error) {
 // ReclaimableBySweep forecasts what sweeps with the given Sweep.Repo will remove, earliest first. That includes deleted
 // repositories. If include isn't nil, only the repositories for which it returns true count; it must not query the
 // state. ReclaimableBySweep returns ErrNameUnknown if no repository has the name, and fails if ctx ends.
-func (s *State) ReclaimableBySweep(ctx context.Context, name oci.Repo, include func(oci.Repo) bool) ([]Reclaimable, error) {
+func (s *State) ReclaimableBySweep(
+	ctx context.Context, name oci.Repo, include func(oci.Repo) bool,
+) ([]Reclaimable, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
 		named, err := Sweep{Repo: name}.selectRepos(tx)
 		if err != nil {

@@ -58,7 +58,9 @@ const allHours = 100_000
 func changeImages(t *testing.T, s *Machine, h *history) {
 	repo := one(h, oci.Repo("a"), "a", "a", "b")
 	other := one(h, h.put...)
-	tags := one(h, nil, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))})
+	tags := one(
+		h, nil, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{attachedTag(hashOf(other), one(h, ".sig", ".sig", ".x"))},
+	)
 
 	n := h.rnd.IntN(20)
 	must(t, s, LinkBlob{Repo: repo, Digest: blobDigest(n), Size: 1 << n})

@@ -139,7 +139,9 @@ func (h *history) maintenanceCommand(repo oci.Repo, tag oci.Tag) Command {
 		m = one(h, h.put...)
 	}
 	return one(h, []Command{
-		RestoreManifest{Repo: repo, Digest: m, Tags: one(h, nil, []oci.Tag{tag}, []oci.Tag{"v", tag}), Replace: h.rnd.IntN(2) == 0},
+		RestoreManifest{
+			Repo: repo, Digest: m, Tags: one(h, nil, []oci.Tag{tag}, []oci.Tag{"v", tag}), Replace: h.rnd.IntN(2) == 0,
+		},
 		RestoreManifest{Repo: repo, Digest: m},
 		DeleteRepository{Repo: repo}, RestoreRepository{Repo: repo, As: other}, RenameRepository{Repo: repo, To: other},
 		Renew{Uses: []Use{{Repo: repo, Digest: m, Pull: true}, {Repo: repo, Digest: blobDigest(1), Blob: true}}},

@@ -130,7 +130,9 @@ func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error)
 // describe looks up the actual size and media type of the content that a descriptor points at. It looks for a manifest
 // first, unless mustBeBlob is true. Blobs have no stored media type, so for a blob describe returns the media type of
 // d.
-func describe(tx *bolt.Tx, repo repoID, d oci.Descriptor, mustBeBlob bool) (actual oci.Descriptor, found bool, err error) {
+func describe(
+	tx *bolt.Tx, repo repoID, d oci.Descriptor, mustBeBlob bool,
+) (actual oci.Descriptor, found bool, err error) {
 	h := hashOf(d.Digest)
 
 	if !mustBeBlob && exists(tx, manifestItem(repo, h)) {

@@ -79,7 +79,9 @@ const briefSize = 16 << 10
 // Referrers calls visit for each referrer of a subject in a repository, sorted by digest, until visit returns false. A
 // manifest is a referrer if its subject field says so, or if it is listed in the index under the subject's fallback tag
 // (sha256-…). Referrers returns a *DamagedManifestError if that index is damaged.
-func (s *State) Referrers(name oci.Repo, subject digest.Digest, q ReferrerQuery, visit func(oci.Descriptor) bool) error {
+func (s *State) Referrers(
+	name oci.Repo, subject digest.Digest, q ReferrerQuery, visit func(oci.Descriptor) bool,
+) error {
 	return s.applier.view(func(tx *bolt.Tx) error {
 		fallback, err := listedReferrers(tx, name, subject, q)
 		if err != nil {

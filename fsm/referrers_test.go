@@ -107,7 +107,8 @@ func TestListedReferrerCantBeDeleted(t *testing.T) {
 	index := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"digest":%q,"size":1},{"digest":%q,"size":1}]}`,
 		img, attestation)
 	must(t, s,
-		PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index, Tags: []oci.Tag{"1"}})
+		PutManifest{Repo: "a", Digest: digest.FromBytes(index), MediaType: oci.TypeOCIIndex, Body: index,
+			Tags: []oci.Tag{"1"}})
 	for _, d := range []digest.Digest{img, attestation} {
 		if _, err := do(t, s, DeleteManifest{Repo: "a", Digest: d}); !errors.As(err, new(*ReferencedError)) {
 			t.Errorf("deleted %s: %v", d, err)

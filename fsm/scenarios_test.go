@@ -189,7 +189,9 @@ func (h *fullHistory) newIndex(tags []oci.Tag, children ...PutManifest) PutManif
 
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[%s]}`, strings.Join(descriptors, ","))
 	algorithm := one(h.history, digest.SHA256, digest.SHA512)
-	return PutManifest{Repo: h.repo, Digest: algorithm.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags}
+	return PutManifest{
+		Repo: h.repo, Digest: algorithm.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags,
+	}
 }
 
 func (h *fullHistory) pushIndex() {

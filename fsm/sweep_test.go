@@ -194,7 +194,9 @@ func pushIndex(t *testing.T, s *Machine) digest.Digest {
 	child := push(t, s, "a", []int{1}, "")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":1}]}`,
 		oci.TypeOCIManifest, child)
-	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"x"}}
+	put := PutManifest{
+		Repo: "a", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"x"},
+	}
 	must(t, s, put)
 	return put.Digest
 }

@@ -158,7 +158,9 @@ func (m *Manifests) checkAttachable(
 
 // completeReferences returns the errors of fsm.State.References. In a mirrored repository, it first fetches the blobs
 // that are missing: a client skips the upload of a blob that the upstream has, such as the empty configuration.
-func (m *Manifests) completeReferences(ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed) error {
+func (m *Manifests) completeReferences(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed,
+) error {
 	_, err := m.state.References(repo, parsed)
 	missing, isMissing := errors.AsType[*fsm.MissingError](err)
 	upstream := m.gate.mirrors().UpstreamOf(repo)

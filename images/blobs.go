@@ -50,7 +50,9 @@ func (b *Blobs) Stat(ctx context.Context, caller propose.Caller, repo oci.Repo, 
 //
 // Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
 // again, which repairs it.
-func (b *Blobs) Confirm(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
+func (b *Blobs) Confirm(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
+) (model.Blob, error) {
 	blob, err := b.Stat(ctx, caller, repo, d)
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
 		// There is no majority. Let the client start an upload, which fails with an error that explains the outage.
@@ -107,7 +109,9 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsy
 
 // Put uploads a whole blob in one call, and links it to a repository. It returns oci.ErrDigestInvalid for a malformed
 // digest, and the errors of StartUpload and Upload.Commit.
-func (b *Blobs) Put(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, content io.Reader) error {
+func (b *Blobs) Put(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, content io.Reader,
+) error {
 	if _, err := oci.ParseDigest(string(d)); err != nil {
 		return err
 	}

@@ -51,7 +51,9 @@ func isPlainText(text, allowed string) bool {
 // Describe changes the description and the README of an existing repository, which may be a mirrored one. It returns
 // the errors of ParseTexts, fsm.ErrNameUnknown, disk.ErrNoSpace or blobsync.ErrNodesFull. Removing a text needs no free
 // space.
-func (r *Repositories) Describe(ctx context.Context, caller propose.Caller, repo oci.Repo, description, readme *string) error {
+func (r *Repositories) Describe(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, description, readme *string,
+) error {
 	cmd, err := ParseTexts(repo, description, readme)
 	if err != nil {
 		return err

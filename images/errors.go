@@ -85,7 +85,9 @@ func isDamaged(err error) bool {
 // lookUp runs a query against the local state. If the query finds nothing, the item may have just been pushed through
 // another node, so lookUp waits for the latest state and runs the query again. Without a quorum, that wait fails with
 // model.ErrUnavailable.
-func lookUp[T any](ctx context.Context, log *propose.GuardedLog, caller propose.Caller, query func() (T, error)) (T, error) {
+func lookUp[T any](
+	ctx context.Context, log *propose.GuardedLog, caller propose.Caller, query func() (T, error),
+) (T, error) {
 	if _, err := log.Wait(ctx, caller, propose.SinceStart); err != nil {
 		var zero T
 		return zero, err

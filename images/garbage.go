@@ -91,7 +91,9 @@ func (r *Repositories) Collect(
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
 // Purge fails whenever the fsm.Purge command does.
-func (r *Repositories) Purge(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (Collected, error) {
+func (r *Repositories) Purge(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
+) (Collected, error) {
 	layers, err := r.state.LayersOf(repo, d, maxPurgedLayers)
 	if err != nil {
 		return Collected{}, err

@@ -90,7 +90,9 @@ func (m *Manifests) AllowedOptions(ctx context.Context, caller propose.Caller, r
 //     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
-func (m *Manifests) Put(ctx context.Context, caller propose.Caller, ref Reference, push Push) (fsm.PutManifestResult, error) {
+func (m *Manifests) Put(
+	ctx context.Context, caller propose.Caller, ref Reference, push Push,
+) (fsm.PutManifestResult, error) {
 	if err := m.CheckMajority(caller); err != nil {
 		return fsm.PutManifestResult{}, err
 	}
@@ -231,7 +233,8 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
 // and both steps are repeated once. wrap turns cmd into the command to propose.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed, wrap func(fsm.PutManifest) fsm.Command,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+	wrap func(fsm.PutManifest) fsm.Command,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 

@@ -49,7 +49,9 @@ const AtEnd = -1
 // If this node's disk can't accept the upload, StartUpload returns an *ElsewhereError that names a node that can. If
 // there is no such node, it returns disk.ErrNoSpace or disk.ErrFaulty. It returns limits.ErrBusy or limits.ErrFlood if
 // too many uploads are open, and ErrNoMajority during an outage.
-func (b *Blobs) StartUpload(ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) StartUpload(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm,
+) (Upload, error) {
 	upload, err := b.newUpload(ctx, caller, repo, alg)
 	if err != nil {
 		return Upload{}, err
@@ -63,7 +65,9 @@ func (b *Blobs) StartUpload(ctx context.Context, caller propose.Caller, repo oci
 }
 
 // newUpload creates an upload on this node, or returns an *ElsewhereError if another node should receive the blob.
-func (b *Blobs) newUpload(ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm) (Upload, error) {
+func (b *Blobs) newUpload(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, alg digest.Algorithm,
+) (Upload, error) {
 	if err := b.CheckMajority(caller); err != nil {
 		return Upload{}, err
 	}

@@ -71,8 +71,8 @@ func (u *RobotUses) Run(ctx context.Context) error {
 	return nil
 }
 
-// Report writes the noted uses to the replicated state. It returns the errors of propose.Log.Propose, and then keeps the
-// uses for the next call.
+// Report writes the noted uses to the replicated state. It returns the errors of propose.Log.Propose, and then keeps
+// the uses for the next call.
 func (u *RobotUses) Report(ctx context.Context) error {
 	for batch := range slices.Chunk(u.unreported(), useBatch) {
 		if err := u.log.RecordRobotUses(ctx, batch); err != nil {

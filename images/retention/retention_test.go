@@ -16,7 +16,9 @@ import (
 
 func TestRetention(t *testing.T) {
 	tag := func(name string, image int, unused uint32) fsm.TagInfo {
-		return fsm.TagInfo{Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused}
+		return fsm.TagInfo{
+			Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused,
+		}
 	}
 	keep := newEvaluator(fsm.Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},

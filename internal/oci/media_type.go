@@ -26,8 +26,8 @@ var GenericTypes = []string{
 
 func isGenericType(t string) bool { return slices.Contains(GenericTypes, strings.ToLower(t)) }
 
-var errSchema1 = InvalidManifest("schema 1 is not supported, since current clients can't pull it; convert the image with " +
-	"`skopeo copy --format v2s2`, or push it with a newer client")
+var errSchema1 = InvalidManifest("schema 1 is not supported, since current clients can't pull it; " +
+	"convert the image with `skopeo copy --format v2s2`, or push it with a newer client")
 
 // firstByte decodes only the first byte of a JSON value, which is enough to tell an array from an object. It is 0 if
 // the value is missing.

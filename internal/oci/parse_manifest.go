@@ -268,8 +268,8 @@ func (d Descriptor) isForeign() bool {
 		strings.Contains(d.MediaType, "foreign")
 }
 
-// InvalidManifest returns a *ManifestError with a formatted reason. It truncates the reason, because an error from the JSON
-// decoder can quote a number that is as long as the whole manifest.
+// InvalidManifest returns a *ManifestError with a formatted reason. It truncates the reason, because an error from the
+// JSON decoder can quote a number that is as long as the whole manifest.
 func InvalidManifest(format string, args ...any) error {
 	reason := fmt.Sprintf(format, args...)
 	if len(reason) > maxReason {

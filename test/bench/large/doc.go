@@ -3,7 +3,7 @@
 //
 //	make bench-large                                  # all parts, with 15,000 and 150,000 images
 //	go run ./test/bench/large -sizes 300                    # a smoke test of this program
-//	go run ./test/bench/large -old BINARY -keep DIR         # before and after; the next run reuses the filled directories
+//	go run ./test/bench/large -old BINARY -keep DIR         # before and after; later runs reuse the filled directories
 //	go run ./test/bench/large -sizes 150000 -parts load     # three nodes take pushes during maintenance
 //	go run ./test/bench/large -sizes 1000000 -in-place -parts start,serve,collect
 //

@@ -106,7 +106,7 @@ var table = []row{
 		exempt: map[path]string{
 			mount:      "A mount adds a blob, and changes no tag.",
 			attach:     "An attachment is pushed by digest, and changes no tag.",
-			fromBackup: "A restore refuses to move any tag, immutable or not; see TestRestoreMovesNoTag in test/integration/recovery.",
+			fromBackup: "A restore refuses to move any tag, immutable or not; see TestRestoreMovesNoTag in package recovery.",
 		},
 	},
 	{

@@ -14,8 +14,8 @@ import (
 const path = "/dev/shm"
 
 // Use points TMPDIR at an in-memory file system, if the machine has a suitable one. Call it in TestMain. Use does
-// nothing if TMPDIR is already set, or if long tests or benchmarks are enabled. The nightly run enables long tests, so it
-// runs every test on a real disk.
+// nothing if TMPDIR is already set, or if long tests or benchmarks are enabled. The nightly run enables long tests, so
+// it runs every test on a real disk.
 func Use() {
 	// The flags can't be parsed here, because some test binaries also run as the pier command.
 	benchmarking := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.bench") })

@@ -14,6 +14,6 @@
 // the configuration files from `pier setup` to pull from a real distribution registry through the cluster.
 //
 // The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd and iproute2, and the
-// programs that `make clients` installs. To find out whether a client or Pier is at fault, run TestClients against another
-// registry by setting PIER_TEST_REGISTRIES to its addresses (host:port, separated by commas).
+// programs that `make clients` installs. To find out whether a client or Pier is at fault, run TestClients against
+// another registry by setting PIER_TEST_REGISTRIES to its addresses (host:port, separated by commas).
 package clients

@@ -100,7 +100,7 @@ func disabled(t *testing.T) {
 	follow := follower(t)
 
 	must(on("node1", "pier", "user", "disable", "alice"))
-	wait.Until(t, 30*time.Second, "node2 refuses alice's token", func() error { // test/integration/promises checks how soon
+	wait.Until(t, 30*time.Second, "node2 refuses alice's token", func() error {
 		if out, err := attempt("/", nil, "", "docker", "pull", names()[1]+"/team/app:1"); err == nil {
 			return &missing{out}
 		}
