@@ -87,6 +87,8 @@ type Call[In, Out any] struct {
 	// Read marks a call that changes nothing. Such a call is sent as a GET with the request in the query string, so
 	// every field of the request must encode as a JSON string. All other calls are sent as a POST with a JSON body.
 	Read bool
+	// Slow exempts a Read from the client's ReadTimeout, because its duration grows with the size of the registry.
+	Slow bool
 	// Repo returns the repository on which the caller needs the permission. The client also sends that name as the
 	// "repository" query parameter. Repo is nil for calls that aren't authorized per repository.
 	Repo func(In) string
@@ -114,6 +116,12 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 		if err != nil {
 			return out, err
 		}
+	}
+
+	if call.Read && !call.Slow && c.readTimeout > 0 {
+		limited, cancel := context.WithTimeout(ctx, c.readTimeout)
+		defer cancel()
+		ctx = limited
 	}
 
 	scope := controlScope

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 )
 
 const (
@@ -36,10 +37,13 @@ type Options struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Warn is called with the text of each Warning header in a response. It may be nil.
 	Warn func(text string)
+	// ReadTimeout limits each call that is declared as a Read. Zero means no limit.
+	ReadTimeout time.Duration
 }
 
-// Client calls the API of one node. It is safe for concurrent use. Requests have no overall timeout, so use their
-// context to set one. When the node responds with an error status, methods return an error that is or wraps an *Error.
+// Client calls the API of one node. It is safe for concurrent use. Apart from Options.ReadTimeout, requests have
+// no overall timeout, so use their context to set one. When the node responds with an error status, methods return an
+// error that is or wraps an *Error.
 type Client struct {
 	baseURL string
 	// address is the node's URL or socket path, as shown in error messages.
@@ -47,8 +51,9 @@ type Client struct {
 	http       *http.Client
 	usesSocket bool
 	// auth is nil if the client has no token or secret to authenticate with.
-	auth *tokenCache
-	warn func(text string)
+	auth        *tokenCache
+	warn        func(text string)
+	readTimeout time.Duration
 }
 
 // New returns a client for the node that the options describe. It doesn't connect until the first request.
@@ -74,10 +79,11 @@ func newServerClient(opts Options) *Client {
 	}
 
 	c := &Client{
-		baseURL: baseURL,
-		address: baseURL,
-		http:    &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
-		warn:    opts.Warn,
+		baseURL:     baseURL,
+		address:     baseURL,
+		http:        &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
+		warn:        opts.Warn,
+		readTimeout: opts.ReadTimeout,
 	}
 	if opts.Login.Token != "" {
 		c.auth = &tokenCache{
@@ -98,11 +104,12 @@ func newSocketClient(opts Options) *Client {
 	}
 
 	return &Client{
-		baseURL:    "http://pier",
-		address:    opts.Socket,
-		http:       &http.Client{Transport: transport},
-		usesSocket: true,
-		warn:       opts.Warn,
+		baseURL:     "http://pier",
+		address:     opts.Socket,
+		http:        &http.Client{Transport: transport},
+		usesSocket:  true,
+		warn:        opts.Warn,
+		readTimeout: opts.ReadTimeout,
 	}
 }
 

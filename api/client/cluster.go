@@ -400,7 +400,7 @@ var (
 
 	// CheckStop reports whether a set of nodes can be stopped safely now. Unlike a drain, the check reserves nothing,
 	// so the result can become outdated at any time.
-	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true}
+	CheckStop = Call[StopRequest, StopVerdict]{Path: "/cluster/ok-to-stop", Right: MayReadStatus, Read: true, Slow: true}
 
 	// SetReplication changes the number of replicas or the write quorum, and returns both settings. The nodes add or
 	// remove replicas in the background, and the cluster status shows their progress.

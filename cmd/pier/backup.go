@@ -112,7 +112,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 	isComplete := len(point.Missing) == 0
 	if isComplete {
-		if err := client.FinishBackup.Run(cmd.Context(), o.client(), client.None{}); err != nil {
+		if _, err := callAPI(cmd, &o.controlOptions, client.FinishBackup, client.None{}); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
 		}
 	}
@@ -125,7 +125,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 // previewBackup lists the backups that a run would delete.
 func (o *backupOptions) previewBackup(cmd *cobra.Command, target *backup.Target, name string, keep backup.Keep) error {
-	status, err := client.GetStatus.Do(cmd.Context(), o.client(), client.None{})
+	status, err := callAPI(cmd, &o.controlOptions, client.GetStatus, client.None{})
 	if err != nil {
 		return err
 	}

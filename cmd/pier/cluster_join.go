@@ -39,7 +39,7 @@ func (o *controlOptions) joinCluster(cmd *cobra.Command, arg string, discard boo
 		return err
 	}
 
-	joined, err := client.JoinCluster.Do(cmd.Context(), o.client(), client.JoinRequest{Token: token, Discard: discard})
+	joined, err := callAPI(cmd, o, client.JoinCluster, client.JoinRequest{Token: token, Discard: discard})
 	if err != nil {
 		return err
 	}

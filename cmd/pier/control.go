@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -158,10 +157,11 @@ func (o *controlOptions) client() *client.Client {
 	login.CA += "\n" + installedCA(o.server)
 
 	return client.New(client.Options{
-		Socket: datadir.Socket(o.dataDir),
-		Server: o.server,
-		Login:  login,
-		Warn:   o.warn,
+		Socket:      datadir.Socket(o.dataDir),
+		Server:      o.server,
+		Login:       login,
+		Warn:        o.warn,
+		ReadTimeout: readTimeout,
 	})
 }
 
@@ -181,14 +181,7 @@ const readTimeout = 30 * time.Second
 
 // callAPI makes an admin API call on the selected node, and returns the response without printing it.
 func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In) (Out, error) {
-	ctx := cmd.Context()
-	if call.Read {
-		limited, cancel := context.WithTimeout(ctx, readTimeout)
-		defer cancel()
-		ctx = limited
-	}
-
-	response, err := call.Do(ctx, o.client(), request)
+	response, err := call.Do(cmd.Context(), o.client(), request)
 	nameFlag(cmd, err)
 	return response, err
 }

@@ -118,7 +118,7 @@ func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[
 // %[1]s stands for the provider's name.
 func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider client.Provider, hint string) error {
 	r := client.ProviderRequest{Provider: provider, Replace: p.replace, KeepSecret: p.keepSecret}
-	if err := client.AddProvider.Run(cmd.Context(), o.client(), r); err != nil {
+	if _, err := callAPI(cmd, o, client.AddProvider, r); err != nil {
 		return err
 	}
 

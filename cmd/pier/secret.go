@@ -96,7 +96,7 @@ func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateS
 		return usageError("%w", err)
 	}
 
-	status, err := client.RotateSecret.Do(cmd.Context(), o.client(), request)
+	status, err := callAPI(cmd, o, client.RotateSecret, request)
 	if err != nil {
 		return err
 	}

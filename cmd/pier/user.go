@@ -61,7 +61,7 @@ func (o *controlOptions) addUser(cmd *cobra.Command, request client.UserRequest,
 		request.Password = typed
 	}
 
-	added, err := client.AddUser.Do(cmd.Context(), o.client(), request)
+	added, err := callAPI(cmd, o, client.AddUser, request)
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ var errUsersHidden error = &client.Error{
 }
 
 func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
-	access, err := client.ListAccess.Do(cmd.Context(), o.client(), client.None{})
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
 	if err != nil {
 		return err
 	}
@@ -359,7 +359,7 @@ func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []st
 	}
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
-	if err := client.AddUser.Run(cmd.Context(), o.client(), request); err != nil {
+	if _, err := callAPI(cmd, o, client.AddUser, request); err != nil {
 		return fmt.Errorf("%.40q: %w", name, err)
 	}
 

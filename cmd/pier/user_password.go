@@ -31,7 +31,7 @@ func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, password password
 		return err
 	}
 
-	if err := client.ChangePassword.Run(cmd.Context(), o.client(), change); err != nil {
+	if _, err := callAPI(cmd, o, client.ChangePassword, change); err != nil {
 		return err
 	}
 

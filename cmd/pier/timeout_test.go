@@ -1,0 +1,48 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/cmd/pier/datadir"
+)
+
+func TestListsGiveUpOnAFrozenNode(t *testing.T) {
+	t.Parallel()
+
+	// The kernel accepts connections to the socket of a frozen process, but nothing reads them.
+	dir := t.TempDir()
+	frozen, err := net.Listen("unix", datadir.Socket(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+
+	lines := []string{"apply --export"}
+	for _, cmd := range commandsBelow(newRoot()) {
+		if cmd.Name() == "ls" && cmd.ValidateArgs(nil) == nil {
+			lines = append(lines, strings.TrimPrefix(cmd.CommandPath(), "pier "))
+		}
+	}
+
+	var running sync.WaitGroup
+	for _, line := range lines {
+		running.Go(func() {
+			var stderr strings.Builder
+			code := run(ctx, append(strings.Fields(line), "--data-dir", dir), io.Discard, &stderr)
+
+			if code != exitFailure || ctx.Err() != nil {
+				t.Errorf("pier %s didn't give up by itself; exit code %d: %s", line, code, &stderr)
+			}
+		})
+	}
+	running.Wait()
+}
