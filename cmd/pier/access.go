@@ -139,3 +139,10 @@ func newDisableAccess(o *controlOptions) *cobra.Command {
 
 	return o.asksAbout(accessDisabling, cmd)
 }
+
+func accessDisabling(*cobra.Command, []string) (effect, error) {
+	return effect{
+		summary:  "without access control, every client that reaches a node could pull, push and delete",
+		question: "Turn it off?",
+	}, nil
+}

@@ -157,3 +157,15 @@ func optionalArg(args []string) string {
 
 	return args[0]
 }
+
+// ifChanged returns a pointer to value if the flag was given on the command line. Otherwise it returns nil, which tells
+// the admin API to leave the setting unchanged.
+func ifChanged[T any](cmd *cobra.Command, flag string, value T) *T {
+	if cmd.Flags().Changed(flag) {
+		return &value
+	}
+	return nil
+}
+
+// isOn reports whether a boolean flag of the command is set.
+func isOn(cmd *cobra.Command, flag string) bool { return cmd.Flag(flag).Value.String() == "true" }

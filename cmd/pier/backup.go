@@ -193,11 +193,6 @@ func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.T
 	return backup.Archive(os.Stdout, keys)
 }
 
-// describeContents returns a phrase such as "3 repositories with 12 tags".
-func describeContents(repositories, tags uint64) string {
-	return counted(int(repositories), "repository") + " with " + counted(int(tags), "tag")
-}
-
 func newBackupList(o *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls TARGET",

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/url"
-	"os"
 	"strings"
 	"time"
 
@@ -85,28 +83,6 @@ func checkedCA(cmd *cobra.Command, address, want string) (content []byte, finger
 
 	fmt.Fprintf(cmd.OutOrStdout(), "CA of %s, SHA-256 fingerprint %s\n", address, fingerprint)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}), fingerprint, nil
-}
-
-// installedPath returns the file from which the pier command itself reads the CA certificate of a registry.
-func installedPath(address string) string {
-	return "/etc/pier/certs.d/" + address + "/ca.crt"
-}
-
-// installedCA returns the CA certificate that `pier setup` has installed for a server, or "" if there is none.
-func installedCA(server string) string {
-	u, err := url.Parse(server)
-	if err != nil || u.Scheme != "https" {
-		return ""
-	}
-
-	address := u.Host
-	if u.Port() == "" {
-		address = net.JoinHostPort(u.Hostname(), "443")
-	}
-
-	// The file is optional. Without it, the client relies on the system's CAs.
-	data, _ := os.ReadFile(installedPath(address))
-	return string(data)
 }
 
 // fetchCA returns the CA that a registry sends with its certificate, or nil if the system already trusts the registry.

@@ -65,3 +65,18 @@ func (o *controlOptions) completeNodes(_ *cobra.Command, args []string, _ string
 
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
+
+// finalization describes `pier cluster finalize`. Scripts need no --yes, because the command only brings forward a step
+// that the cluster would take by itself.
+func (o *controlOptions) finalization(cmd *cobra.Command, _ []string) (effect, error) {
+	status, err := callAPI(cmd, o, client.GetStatus, client.None{})
+	if err != nil || status.Upgrade == nil {
+		return effect{summary: "no upgrade is waiting to be finalized"}, err
+	}
+
+	return effect{
+		summary:        "the previous version would no longer open the nodes' data, or restore new backups",
+		question:       askToContinue,
+		onlyAtTerminal: true,
+	}, nil
+}

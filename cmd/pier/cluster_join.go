@@ -51,19 +51,6 @@ func (o *controlOptions) joinCluster(cmd *cobra.Command, arg string, discard boo
 	return o.show(cmd, joined, "joined cluster %s as %s", joined.ClusterID, joined.ID)
 }
 
-// readInvite returns the invite token in a command-line argument, or reads it from standard input if the argument is -.
-func readInvite(cmd *cobra.Command, arg string) (string, error) {
-	if arg != "-" {
-		return arg, nil
-	}
-
-	if _, ok := terminal(cmd); ok {
-		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invite: ")
-	}
-
-	return firstLine(cmd.InOrStdin(), "the token")
-}
-
 // waitMember waits up to a minute until the node accepts pushes as a member of its new cluster.
 func (o *controlOptions) waitMember(ctx context.Context, joined client.Joined) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -89,4 +76,27 @@ func (o *controlOptions) waitMember(ctx context.Context, joined client.Joined) e
 	}
 
 	return nil
+}
+
+// joining describes `pier cluster join`. Without --discard, a node that has anything to lose refuses to join.
+func (o *controlOptions) joining(cmd *cobra.Command, _ []string) (effect, error) {
+	if !isOn(cmd, "discard") {
+		return effect{summary: "this node would join the other cluster, unless it has images or users"}, nil
+	}
+
+	repos, err := o.repositories(cmd, "", false)
+	if err != nil {
+		return effect{}, err
+	}
+
+	var details []string
+	for _, repo := range repos {
+		details = append(details, repo.Name+" with "+counted(int(repo.Tags), "tag"))
+	}
+
+	return effect{
+		details:  details,
+		summary:  "this node would discard its users, its settings and " + counted(len(repos), "repository"),
+		question: askToContinue,
+	}, nil
 }

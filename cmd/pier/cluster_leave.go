@@ -25,3 +25,13 @@ func newLeave(o *controlOptions) *cobra.Command {
 
 	return o.asksAbout(leaving, cmd)
 }
+
+// leaving describes `pier cluster leave`. Without --force it loses nothing, and `pier cluster rejoin` undoes it.
+func leaving(cmd *cobra.Command, _ []string) (effect, error) {
+	const summary = "this node would hand over its replicas, leave the cluster and stop"
+	if !isOn(cmd, "force") {
+		return effect{summary: summary}, nil
+	}
+
+	return effect{summary: summary + forcedDeparture, question: askToContinue}, nil
+}

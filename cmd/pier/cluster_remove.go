@@ -1,6 +1,9 @@
 package main
 
 import (
+	"fmt"
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -24,4 +27,40 @@ func newRemove(o *controlOptions) *cobra.Command {
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if pushes then fail or layers are lost")
 
 	return o.asksAbout(o.nodeRemoval, cmd)
+}
+
+// forcedDeparture completes the summary of a node's departure with --force.
+const forcedDeparture = ", even if pushes then fail or layers are lost"
+
+// nodeRemoval describes `pier cluster remove`. Scripts need no --yes for a dead node, because the cluster refuses a
+// removal that would lose anything. They also need none with --force, which has confirmed a removal since 0.1.0.
+func (o *controlOptions) nodeRemoval(cmd *cobra.Command, args []string) (effect, error) {
+	status, err := callAPI(cmd, o, client.GetStatus, client.None{})
+	if err != nil {
+		return effect{}, err
+	}
+
+	name := args[0]
+	i := slices.IndexFunc(status.Nodes, func(n client.NodeStatus) bool { return n.Name == name || n.ID == name })
+	if i < 0 {
+		// The node's refusal explains an unknown name.
+		return effect{summary: "`pier cluster status` lists no node " + name}, nil
+	}
+
+	removal := effect{
+		summary:        fmt.Sprintf("%s would be removed from a cluster of %s", name, counted(len(status.Nodes), "node")),
+		question:       askToRemove,
+		onlyAtTerminal: true,
+	}
+	if status.Nodes[i].State == "alive" {
+		removal.question = name + " is alive; `pier cluster leave` on that node copies its data to the others first. " +
+			"Remove it now?"
+		removal.onlyAtTerminal = false
+	}
+	if isOn(cmd, "force") {
+		removal.summary += forcedDeparture
+		removal.onlyAtTerminal = true
+	}
+
+	return removal, nil
 }

@@ -115,15 +115,6 @@ func (o *controlOptions) groupCandidates(cmd *cobra.Command, kind, typed string)
 	return nil, false
 }
 
-func (o *controlOptions) trashNames(cmd *cobra.Command) (names []string) {
-	trash, _ := o.trash(cmd, image{}, maxCompletedTags)
-	for _, entry := range trash {
-		names = append(names, deletedImage(entry).String())
-	}
-
-	return names
-}
-
 func (o *controlOptions) tagNames(cmd *cobra.Command, repo string) (names []string) {
 	tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
 	for _, t := range tags {
@@ -131,15 +122,6 @@ func (o *controlOptions) tagNames(cmd *cobra.Command, repo string) (names []stri
 	}
 
 	return names
-}
-
-func (o *controlOptions) policyPatterns(cmd *cobra.Command) (patterns []string) {
-	policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
-	for _, policy := range policies {
-		patterns = append(patterns, policy.Pattern)
-	}
-
-	return patterns
 }
 
 // repositoryNames returns the repository names that begin with typed, and appends the suffix to each.

@@ -165,13 +165,6 @@ func (o *controlOptions) client() *client.Client {
 	})
 }
 
-// group returns a parent command whose subcommands all share the flags in o.
-func (o *controlOptions) group(use, short, example string, commands ...*cobra.Command) *cobra.Command {
-	cmd := group(&cobra.Command{Use: use, Short: short, Example: example}, commands...)
-	o.addFlags(cmd)
-	return cmd
-}
-
 // runFunc is the type of a command's RunE function.
 type runFunc = func(cmd *cobra.Command, args []string) error
 
@@ -219,15 +212,6 @@ func printLine(line string) func(io.Writer, client.None) {
 	return func(w io.Writer, _ client.None) { fmt.Fprintln(w, line) }
 }
 
-// exitUnless returns err if it isn't nil. Otherwise, if ok is false, it returns an error that makes the process exit
-// with the given code without printing a message.
-func exitUnless(ok bool, code int, err error) error {
-	if err != nil || ok {
-		return err
-	}
-	return &exitError{code: code}
-}
-
 // runAction returns the RunE function of a command that makes a single change. prepare turns the command's arguments
 // into the request, and into the line to print on success.
 func runAction[In any](
@@ -246,4 +230,11 @@ func runQuery[Out any](o *controlOptions, call client.Call[client.None, Out], pr
 		_, err := callAndPrint(cmd, o, call, client.None{}, printText)
 		return err
 	}
+}
+
+// group returns a parent command whose subcommands all share the flags in o.
+func (o *controlOptions) group(use, short, example string, commands ...*cobra.Command) *cobra.Command {
+	cmd := group(&cobra.Command{Use: use, Short: short, Example: example}, commands...)
+	o.addFlags(cmd)
+	return cmd
 }

@@ -173,3 +173,38 @@ func isInvalidValue(err error) bool {
 
 	return slices.Contains(invalidValueCodes, refusal.Code) && !isUnknownField(err)
 }
+
+const seeHelp = " (see --help)"
+
+// withUsageErrors wraps an argument validator, and replaces cobra's errors with ones that show the correct usage.
+func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		err := check(cmd, args)
+		if err == nil {
+			return checkFlagRules(cmd)
+		}
+		if _, ok := errors.AsType[*exitError](err); ok {
+			return err
+		}
+
+		if len(args) == 0 {
+			return usageError("missing arguments: %s%s", cmd.UseLine(), seeHelp)
+		}
+
+		// In "--flag false", the parser takes "false" for an argument rather than for the flag's value.
+		if last := args[len(args)-1]; last == "true" || last == "false" {
+			return usageError("wrong argument %q: join it to its flag, as in --flag=%s", last, last)
+		}
+
+		return usageError("wrong arguments %q: %s%s", strings.Join(args, " "), cmd.UseLine(), seeHelp)
+	}
+}
+
+// group makes cmd the parent of the given commands, and returns cmd. When run without a subcommand, cmd prints its
+// help.
+func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
+	cmd.AddCommand(commands...)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+
+	return cmd
+}

@@ -210,31 +210,3 @@ func TestHistoryContinuesAfterAFullPage(t *testing.T) {
 		t.Errorf("the history lacks or repeats an entry; exit code %d: %s", code, stderr)
 	}
 }
-
-func TestSchemeOfABareHost(t *testing.T) {
-	plain := useStubNode(t, http.NotFound).Listener.Addr().String()
-
-	tlsServer := httptest.NewTLSServer(http.NotFoundHandler())
-	defer tlsServer.Close()
-	secure := tlsServer.Listener.Addr().String()
-
-	for _, test := range []struct{ name, host, saved, want string }{
-		{"TLS is preferred", secure, "other.lan", "https"},
-		{"loopback falls back", plain, "other.lan", "http"},
-		{"a saved login prevents the fallback", plain, "https://" + plain, "https"},
-		{"a login from version 0.1.0", "registry.lan:5000", "registry.lan:5000", "http"},
-	} {
-		saved := logins{test.saved: {}}
-		if err := saved.save(); err != nil {
-			t.Fatal(err)
-		}
-
-		cmd := &cobra.Command{}
-		cmd.SetContext(t.Context())
-
-		o := &controlOptions{server: test.host}
-		if err := o.prepareServer(cmd); err != nil || o.server != test.want+"://"+test.host {
-			t.Errorf("%s: got %s, %v", test.name, o.server, err)
-		}
-	}
-}

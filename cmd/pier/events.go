@@ -185,12 +185,6 @@ func (o *eventsOptions) stream(cmd *cobra.Command) error {
 	}
 }
 
-// isPermanent reports whether the node has rejected a request for a reason that retrying won't fix.
-func isPermanent(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests
-}
-
 // handle prints an event, runs the --exec script, and advances the cursor. An event without a type only carries a new
 // cursor position.
 func (o *eventsOptions) handle(cmd *cobra.Command, event client.Event) error {

@@ -158,18 +158,6 @@ func printDismissals(w io.Writer, matches []client.Match) {
 	}
 }
 
-// describeDismissal says in one line who has dismissed a vulnerability, and why.
-func describeDismissal(id, pkg string, dismissal client.Dismissal) string {
-	author := userName(dismissal.By)
-	if dismissal.Author != "" {
-		author = fmt.Sprintf("%s (attached by %s)", dismissal.Author, author)
-	}
-
-	status := strings.ReplaceAll(dismissal.Status, "_", " ")
-	reason := cmp.Or(dismissal.Reason, "no reason given")
-	return fmt.Sprintf("%s in %s is dismissed as %s by %s: %s", id, cmp.Or(pkg, "the image"), status, author, reason)
-}
-
 // printSearched prints how many images matched, and how many couldn't be searched completely and why.
 func printSearched(w io.Writer, found client.Found) {
 	images := map[string]bool{}

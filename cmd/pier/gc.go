@@ -125,3 +125,31 @@ func printGCResult(w io.Writer, c client.Collected) {
 		fmt.Fprintf(w, "%s did not answer, and will remove the files later\n", strings.Join(c.Waiting, ", "))
 	}
 }
+
+// collection describes `pier gc --now`.
+func (o *controlOptions) collection(cmd *cobra.Command, args []string) (effect, error) {
+	removal, err := o.trashEmptying(cmd, args)
+	if err != nil {
+		return effect{}, err
+	}
+
+	repos, err := o.repositories(cmd, optionalArg(args), true)
+	if err != nil {
+		return effect{}, err
+	}
+
+	var losses []string
+	for _, repo := range repos {
+		if repo.Reclaimable > 0 {
+			losses = append(losses, repo.Name+" would lose "+size(repo.Reclaimable))
+		}
+	}
+
+	return effect{
+		details: append(losses, removal.details...),
+		summary: removal.summary + "\n" +
+			"untagged images would be removed unless an import has pinned them, even if clients pull them by digest\n" +
+			"pushes in progress may have to upload layers again",
+		question: askToContinue,
+	}, nil
+}

@@ -38,8 +38,6 @@ func printGroups(w io.Writer, groups []client.Group) {
 	}
 }
 
-func namesOrNone(names []string) string { return cmp.Or(strings.Join(names, ", "), "none") }
-
 // groupName accepts the name of a group with or without the prefix that it has in grants.
 func groupName(arg string) string { return strings.TrimPrefix(arg, "group:") }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -73,20 +72,6 @@ func hasDigest(digest, short string) bool {
 	_, hex, _ := strings.Cut(digest, ":")
 	return strings.HasPrefix(digest, short) || strings.HasPrefix(hex, short)
 }
-
-// ago formats a time relative to now, as in "3 hours ago". It shows the zero time as "never".
-func ago(t time.Time) string {
-	if t.IsZero() {
-		return "never"
-	}
-	return humanize.Time(t)
-}
-
-// userName returns the name to display for the author of a change. Anonymous callers are recorded with an empty name.
-func userName(by string) string { return cmp.Or(by, "anonymous") }
-
-// day formats the date of t in the local time zone.
-func day(t time.Time) string { return t.Local().Format(time.DateOnly) }
 
 // listMatching returns the items whose repository matches the pattern in text. The list function sends a pattern to the
 // node, which does the filtering.

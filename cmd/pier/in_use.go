@@ -272,3 +272,22 @@ func inUseIn(lists []client.InUse) string {
 	}
 	return "in use " + strings.Join(parts, ", and ")
 }
+
+// inUseRemoval describes `pier in-use rm`, after which retention can delete the images that the list has protected.
+func (o *controlOptions) inUseRemoval(cmd *cobra.Command, args []string) (effect, error) {
+	list, err := findListed(cmd, o, client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
+	if err != nil {
+		return effect{}, err
+	}
+
+	removal := effect{
+		details: list.Images,
+		summary: fmt.Sprintf("the list %s would no longer protect %s from retention and garbage collection",
+			list.Name, counted(len(list.Images), "image")),
+	}
+	if len(list.Images) > 0 {
+		removal.question = "Remove it?"
+	}
+
+	return removal, nil
+}

@@ -142,20 +142,6 @@ func printImageFindings(w io.Writer, findings client.ImageFindings) {
 	printProperty(w, "Dismissed", dismissed...)
 }
 
-// printProperty prints a label and its values, one value per line. It prints nothing if all values are empty.
-func printProperty(w io.Writer, label string, values ...string) {
-	label += ":"
-	for _, value := range values {
-		if value != "" {
-			fmt.Fprintf(w, "%s\t%s\n", label, singleLine(value))
-			label = ""
-		}
-	}
-}
-
-// singleLine collapses white space, so that text from an image can't pose as another row or column of the output.
-func singleLine(text string) string { return strings.Join(strings.Fields(text), " ") }
-
 // sortedPairs returns the entries of a map in the form NAME=VALUE, sorted by name.
 func sortedPairs(values map[string]string) []string {
 	var pairs []string

@@ -1,11 +1,7 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"net/url"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,74 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
-	"pier/internal/cafile"
-	"pier/internal/disk"
 )
-
-// logins maps server URLs to the credentials that `pier login` has saved. They are stored in a file that only the user
-// can read.
-type logins map[string]client.Login
-
-func loginsPath() (string, error) {
-	dir, err := os.UserConfigDir()
-	return filepath.Join(dir, "pier", "logins.json"), err
-}
-
-// readLogins returns the saved credentials, or an empty map if the user has never logged in.
-func readLogins() (logins, error) {
-	path, err := loginsPath()
-	if err != nil {
-		return nil, err
-	}
-
-	unreadable := func(err error) error {
-		return fmt.Errorf("read the saved credentials in %s: %w; delete the file and run `pier login` again", path, err)
-	}
-
-	data, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return logins{}, nil
-	}
-	if err != nil {
-		return nil, unreadable(err)
-	}
-
-	saved := logins{}
-	if err := json.Unmarshal(data, &saved); err != nil {
-		return nil, unreadable(err)
-	}
-
-	byURL := logins{}
-	for server, login := range saved {
-		address := savedURL(server)
-		if _, hasOwnEntry := saved[address]; address == server || !hasOwnEntry {
-			byURL[address] = login
-		}
-	}
-
-	return byURL, nil
-}
-
-func (l logins) save() error {
-	path, err := loginsPath()
-	if err != nil {
-		return err
-	}
-
-	data, err := json.MarshalIndent(l, "", "  ")
-	if err != nil {
-		return err
-	}
-
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-
-	return disk.WriteSharedFile(path, func(f *os.File) error {
-		_, err := f.Write(data)
-		return err
-	})
-}
 
 // loginFlags holds the flags of `pier login`.
 type loginFlags struct {
@@ -278,48 +207,6 @@ func (l *loginFlags) readUser(cmd *cobra.Command) (string, error) {
 	return ask(cmd, in, "User: ")
 }
 
-// isPrivate reports whether the connection to the server is encrypted or local.
-func isPrivate(server string) bool {
-	u, err := url.Parse(server)
-	if err != nil {
-		return false
-	}
-
-	isLocal := u.Scheme == "http" && isLoopback(u.Host)
-	return u.Scheme == "https" || isLocal
-}
-
-// readCA returns the contents of a file with PEM certificates, or "" if path is empty.
-func readCA(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	if err := cafile.Check(string(data)); err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-
-	return string(data), nil
-}
-
-// login returns the saved credentials for the selected server, or an error if the user isn't logged in there.
-func (o *controlOptions) login() (client.Login, error) {
-	if err := o.requireServer(); err != nil {
-		return client.Login{}, err
-	}
-
-	login, ok := o.logins[o.server]
-	if !ok {
-		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", o.server)
-	}
-
-	return login, nil
-}
-
 func newLogout() *cobra.Command {
 	o := &controlOptions{}
 
@@ -340,7 +227,7 @@ func newLogout() *cobra.Command {
 }
 
 func (o *controlOptions) logOut(cmd *cobra.Command, _ []string) error {
-	if _, err := o.login(); err != nil {
+	if _, err := o.savedLogin(); err != nil {
 		return err
 	}
 

@@ -10,7 +10,6 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -18,15 +17,6 @@ import (
 	"pier/api/client"
 	"pier/internal/disk"
 	"pier/internal/limits"
-)
-
-// These are the exit codes of unsuccessful commands.
-const (
-	exitFailure     = 1
-	exitUsage       = 2
-	exitDegraded    = 3
-	exitNoQuorum    = 4
-	exitInterrupted = 130 // Shells report the same code for a process that Ctrl-C has killed.
 )
 
 func main() {
@@ -91,21 +81,6 @@ func addThreads() {
 	}
 }
 
-// exitError makes the process exit with a specific code. If err is nil, the command has already printed its result, and
-// no error message follows.
-type exitError struct {
-	code int
-	err  error
-}
-
-// Error returns the message of the underlying error, which must not be nil.
-func (e *exitError) Error() string { return e.err.Error() }
-
-// usageError returns an error for an invalid command line, which makes the process exit with exitUsage.
-func usageError(format string, args ...any) error {
-	return &exitError{exitUsage, fmt.Errorf(format, args...)}
-}
-
 // run executes a command line, prints any error on stderr, and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	stdout = escapeStripper{stdout}
@@ -127,24 +102,6 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 
 	return code
-}
-
-// exitStatus turns the result of a command into the exit code and the error to print, which may be nil.
-func exitStatus(ctx context.Context, err error) (int, error) {
-	if err == nil {
-		return 0, nil
-	}
-
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		return exit.code, exit.err
-	}
-
-	// After an interrupt, the original error could wrongly suggest that the node didn't respond.
-	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		return exitInterrupted, errors.New("interrupted")
-	}
-
-	return exitFailure, err
 }
 
 // newRoot returns the pier command with all its subcommands.
@@ -188,48 +145,4 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 		c.GroupID = title
 		root.AddCommand(c)
 	}
-}
-
-const seeHelp = " (see --help)"
-
-// group makes cmd the parent of the given commands, and returns cmd. When run without a subcommand, cmd prints its
-// help.
-func group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
-	cmd.AddCommand(commands...)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-
-	return cmd
-}
-
-// withUsageErrors wraps an argument validator, and replaces cobra's errors with ones that show the correct usage.
-func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		err := check(cmd, args)
-		if err == nil {
-			return checkFlagRules(cmd)
-		}
-		if _, ok := errors.AsType[*exitError](err); ok {
-			return err
-		}
-
-		if len(args) == 0 {
-			return usageError("missing arguments: %s%s", cmd.UseLine(), seeHelp)
-		}
-
-		// In "--flag false", the parser takes "false" for an argument rather than for the flag's value.
-		if last := args[len(args)-1]; last == "true" || last == "false" {
-			return usageError("wrong argument %q: join it to its flag, as in --flag=%s", last, last)
-		}
-
-		return usageError("wrong arguments %q: %s%s", strings.Join(args, " "), cmd.UseLine(), seeHelp)
-	}
-}
-
-// orInterrupted returns err, unless the user has interrupted the command. After an interrupt, the returned error reads
-// "interrupted; " followed by the advice, and makes the process exit with exitInterrupted.
-func orInterrupted(cmd *cobra.Command, err error, advice string) error {
-	if cmd.Context().Err() != nil {
-		return &exitError{exitInterrupted, errors.New("interrupted; " + advice)}
-	}
-	return err
 }

@@ -7,12 +7,8 @@ import (
 	"reflect"
 	"sync"
 	"text/tabwriter"
-	"time"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
-
-	"pier/internal/units"
 )
 
 // output holds the --output flag, and prints a command's result as text or JSON accordingly.
@@ -59,15 +55,6 @@ func (o *output) print(cmd *cobra.Command, v any, printText func(w io.Writer)) e
 	printText(table)
 	return table.Flush()
 }
-
-const timeLayout = "2006-01-02 15:04 MST"
-
-func localTime(t time.Time) string { return t.Local().Format(timeLayout) }
-
-func size(n int64) string { return units.FormatSize(n) }
-
-// counted returns a number with its noun, such as "1 tag" or "2 tags".
-func counted(n int, noun string) string { return english.Plural(n, noun, "") }
 
 // printWarnings returns a function that prints each distinct warning only once, and is safe for concurrent use.
 func printWarnings(w io.Writer) func(text string) {

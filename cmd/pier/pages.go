@@ -3,8 +3,6 @@ package main
 import (
 	"errors"
 	"iter"
-	"net/http"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -75,12 +73,6 @@ func narrowedPages[Page any](
 func isInvalidDigest(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
 	return ok && refusal.Code == "DIGEST_INVALID"
-}
-
-// isUnknownField reports whether a node refused a request because of a field that its version doesn't have.
-func isUnknownField(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status == http.StatusBadRequest && strings.Contains(refusal.Message, "unknown field")
 }
 
 func nextRepositories(request *client.ListRequest, page client.Repositories) bool {

@@ -404,3 +404,12 @@ func printUnsigned(w io.Writer, e client.PolicyEffect) {
 		fmt.Fprintln(w)
 	}
 }
+
+func (o *controlOptions) policyPatterns(cmd *cobra.Command) (patterns []string) {
+	policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
+	for _, policy := range policies {
+		patterns = append(patterns, policy.Pattern)
+	}
+
+	return patterns
+}

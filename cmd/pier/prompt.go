@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"pier/cmd/pier/apply"
+	"pier/internal/cafile"
 )
 
 const (
@@ -149,4 +150,34 @@ func readSecretWith(cmd *cobra.Command, file string, read func(io.Reader) (strin
 	}
 
 	return secret, nil
+}
+
+// readCA returns the contents of a file with PEM certificates, or "" if path is empty.
+func readCA(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	if err := cafile.Check(string(data)); err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+
+	return string(data), nil
+}
+
+// readInvite returns the invite token in a command-line argument, or reads it from standard input if the argument is -.
+func readInvite(cmd *cobra.Command, arg string) (string, error) {
+	if arg != "-" {
+		return arg, nil
+	}
+
+	if _, ok := terminal(cmd); ok {
+		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invite: ")
+	}
+
+	return firstLine(cmd.InOrStdin(), "the token")
 }

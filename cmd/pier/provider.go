@@ -288,3 +288,30 @@ func printProviderReport(w io.Writer, report client.ProviderReport) {
 		fmt.Fprintf(w, "yes: %s, groups: %s\n", report.Name, strings.Join(report.Groups, " "))
 	}
 }
+
+func (o *controlOptions) providerRemoval(cmd *cobra.Command, args []string) (effect, error) {
+	provider, err := findListed(cmd, o, client.ListProviders, "provider", args[0],
+		func(p client.Provider) string { return p.Name })
+	if err != nil {
+		return effect{}, err
+	}
+
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	if err != nil {
+		return effect{}, err
+	}
+
+	var users []string
+	for _, account := range access.Principals {
+		if account.Provider == provider.Name {
+			users = append(users, "user "+account.Name)
+		}
+	}
+
+	return effect{
+		details: users,
+		summary: fmt.Sprintf("the provider %s would be removed, and %s would lose access",
+			provider.Name, counted(len(users), "user")),
+		question: askToRemove,
+	}, nil
+}

@@ -140,7 +140,7 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 		wanted.tag = ""
 	}
 
-	trash, err := o.trash(cmd, wanted, noLimit)
+	trash, err := o.fetchTrash(cmd, wanted, noLimit)
 	if err != nil {
 		return nil, err
 	}

@@ -98,3 +98,10 @@ func (o *controlOptions) rejoinCluster(cmd *cobra.Command) error {
 
 	return o.show(cmd, struct{}{}, "start the node with its usual settings; it joins the cluster as a new node")
 }
+
+func rejoining(*cobra.Command, []string) (effect, error) {
+	return effect{
+		summary:  "This node would discard its tags, users and permissions, and get those of the cluster that it joins.",
+		question: "Continue?",
+	}, nil
+}

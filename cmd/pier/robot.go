@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/units"
 )
 
 func newRobot() *cobra.Command {
@@ -109,4 +110,32 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 	cmd.Flags().StringVar(&ttl, "expires", "90d", "new lifetime, counted from now, such as 12h, 365d or never")
 
 	return cmd
+}
+
+// robotRotation describes `pier robot rotate`. With a grace period, a rotation locks nobody out.
+func (o *controlOptions) robotRotation(cmd *cobra.Command, args []string) (effect, error) {
+	robot, _, err := o.findAccount(cmd, "robot", args[0])
+	if err != nil {
+		return effect{}, err
+	}
+
+	summary := robot.Name + " would get a new secret"
+	if len(robot.Secrets) == 0 {
+		return effect{summary: summary}, nil
+	}
+
+	if grace := cmd.Flag("grace").Value.String(); grace != "" {
+		period, err := units.ParseDuration(grace)
+		if err != nil {
+			return effect{}, usageError("--grace: %v", err)
+		}
+		if period > 0 {
+			return effect{summary: summary + ", and the current one would expire in " + grace}, nil
+		}
+	}
+
+	return effect{
+		summary:  summary + ", and clients with the current one would be locked out; --grace gives them time to switch",
+		question: "Replace the secret? This can't be undone.",
+	}, nil
 }

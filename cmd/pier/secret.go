@@ -248,3 +248,27 @@ func describeSecrets(fingerprints []string) (uses, accepts string) {
 
 	return shortFingerprint(fingerprints[0]), cmp.Or(strings.Join(others, ","), "-")
 }
+
+const endOfOldSecret = "the old secret would expire within minutes: users would have to log in again, " +
+	"and clients that trust only the old CA could no longer connect"
+
+// secretRotation describes `pier cluster secret rotate`. A script that responds to a break-in with --grace 0 has asked
+// for exactly this effect, and must not be held up.
+func secretRotation(cmd *cobra.Command, _ []string) (effect, error) {
+	request := client.RotateSecretRequest{Grace: cmd.Flag("grace").Value.String()}
+	grace, err := request.GracePeriod()
+	if err != nil {
+		return effect{}, usageError("%w", err)
+	}
+
+	const summary = "all nodes would use a new secret, and existing invites would be revoked\n"
+	if grace > 0 {
+		return effect{summary: summary + "the old secret would stay valid for " + request.Grace}, nil
+	}
+
+	return effect{summary: summary + endOfOldSecret, question: askToContinue, onlyAtTerminal: true}, nil
+}
+
+func secretDropping(*cobra.Command, []string) (effect, error) {
+	return effect{summary: endOfOldSecret, question: askToContinue}, nil
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -93,4 +94,15 @@ func (o *controlOptions) prepareForHost(cmd *cobra.Command, host string) error {
 
 	o.server = host
 	return o.prepare(cmd, nil)
+}
+
+// isPrivate reports whether the connection to the server is encrypted or local.
+func isPrivate(server string) bool {
+	u, err := url.Parse(server)
+	if err != nil {
+		return false
+	}
+
+	isLocal := u.Scheme == "http" && isLoopback(u.Host)
+	return u.Scheme == "https" || isLocal
 }

@@ -2,14 +2,17 @@ package main
 
 import (
 	"cmp"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 const signerNamespaceHelp = "namespace whose owners manage the signer (default for an owner: their own)"
@@ -143,4 +146,89 @@ func printSigners(w io.Writer, signers []client.Signer) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, strings.Join(keys, " "), cmp.Or(strings.Join(s.Policies, " "), "none"))
 	}
+}
+
+// findSigner returns the signer that an argument names. The owner of a single namespace may leave out its prefix.
+func (o *controlOptions) findSigner(cmd *cobra.Command, arg string) (client.Signer, error) {
+	name, err := o.fullSignerName(cmd, arg)
+	if err != nil {
+		return client.Signer{}, err
+	}
+
+	return findListed(cmd, o, client.ListSigners, "signer", name, func(s client.Signer) string { return s.Name })
+}
+
+// fullSignerName returns the name of the signer that the node will change. Owners also see the administrators' signers,
+// but a short name always means their own.
+func (o *controlOptions) fullSignerName(cmd *cobra.Command, arg string) (string, error) {
+	name := signerIn(cmd.Flag("namespace").Value.String(), arg)
+	if strings.Contains(name, "/") {
+		return name, nil
+	}
+
+	// Unlike WhoAmI, this call also exists in version 0.1.0. It lists no namespaces for an administrator.
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	if err != nil || len(access.Namespaces) == 0 {
+		return name, err
+	}
+
+	outermost := pattern.Namespace(access.Namespaces[0])
+	for _, other := range access.Namespaces {
+		if !outermost.Includes(pattern.Namespace(other)) {
+			return "", usageError("you own both %s and %s; choose one with --namespace", outermost, other)
+		}
+	}
+
+	return signerIn(string(outermost), name), nil
+}
+
+func (o *controlOptions) signerRemoval(cmd *cobra.Command, args []string) (effect, error) {
+	signer, err := o.findSigner(cmd, args[0])
+	if err != nil {
+		return effect{}, err
+	}
+	if len(signer.Policies) > 0 {
+		return effect{}, fmt.Errorf("the policy of %s requires the signer %s; change the policy first",
+			signer.Policies[0], signer.Name)
+	}
+
+	return effect{
+		summary:  fmt.Sprintf("the signer %s would be removed with %s", signer.Name, counted(len(signer.Keys), "key")),
+		question: askToRemove,
+	}, nil
+}
+
+// keyReplacement describes `pier signer set`, which can block images if it drops a key that a policy relies on.
+func (o *controlOptions) keyReplacement(cmd *cobra.Command, name string, keys []string) (effect, error) {
+	signer, err := o.findSigner(cmd, name)
+	if err != nil {
+		return effect{}, err
+	}
+
+	kept := pemContents(keys)
+	dropped := slices.DeleteFunc(pemContents(signer.Keys), func(key string) bool { return slices.Contains(kept, key) })
+
+	change := effect{
+		summary: fmt.Sprintf("the signer %s would lose %d of %s", name, len(dropped), counted(len(signer.Keys), "key")),
+	}
+	if len(dropped) > 0 && len(signer.Policies) > 0 {
+		change.summary += "\nimages in " + strings.Join(signer.Policies, ", ") +
+			" would be blocked unless they are signed with one of the keys that you have named"
+		change.question = "Replace the keys?"
+	}
+
+	return change, nil
+}
+
+// pemContents returns the content of each PEM block in the texts, so that keys compare equal however they are laid out.
+func pemContents(texts []string) []string {
+	var contents []string
+
+	block, rest := pem.Decode([]byte(strings.Join(texts, "\n")))
+	for block != nil {
+		contents = append(contents, string(block.Bytes))
+		block, rest = pem.Decode(rest)
+	}
+
+	return contents
 }

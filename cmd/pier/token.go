@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +35,7 @@ func newToken() *cobra.Command {
 
 // printLoginToken prints the token that `pier login` has saved. It doesn't contact the server.
 func (o *controlOptions) printLoginToken(cmd *cobra.Command, _ []string) error {
-	login, err := o.login()
+	login, err := o.savedLogin()
 	if err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func newListTokens(o *controlOptions) *cobra.Command {
 		Example: "  pier token ls\n  pier token ls --all",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			tokens, err := o.tokens(cmd, all)
+			tokens, err := o.fetchTokens(cmd, all)
 			if err != nil {
 				return err
 			}
@@ -118,9 +119,9 @@ func printTokens(w io.Writer, tokens []client.PersonalToken) {
 	}
 }
 
-// tokens returns the personal tokens of the logged-in user, or those of all users. A caller on the node's local socket
+// fetchTokens returns the personal tokens of the logged-in user, or those of all users. A caller on the node's local socket
 // has no account, and therefore always gets the tokens of all users.
-func (o *controlOptions) tokens(cmd *cobra.Command, all bool) ([]client.PersonalToken, error) {
+func (o *controlOptions) fetchTokens(cmd *cobra.Command, all bool) ([]client.PersonalToken, error) {
 	if !all && o.server != "" {
 		account, err := callAPI(cmd, o, client.GetAccount, client.None{})
 		return account.Tokens, err
@@ -165,4 +166,44 @@ func (o *controlOptions) revokeToken(cmd *cobra.Command, args []string) error {
 
 	_, err := callAndPrint(cmd, o, client.RevokeToken, client.NameRequest{Name: args[0]}, printOutcome)
 	return err
+}
+
+func describeTokens(tokens []client.PersonalToken) []string {
+	var lines []string
+	for _, token := range tokens {
+		lines = append(lines, "personal token "+token.Name)
+	}
+
+	return lines
+}
+
+func (o *controlOptions) tokenRevocation(cmd *cobra.Command, args []string) (effect, error) {
+	user, name, hasUser := strings.Cut(args[0], "/")
+	if !hasUser {
+		user, name = "", args[0]
+	}
+
+	tokens, err := o.tokensOf(cmd, user)
+	if err != nil {
+		return effect{}, err
+	}
+	if !slices.ContainsFunc(tokens, func(t client.PersonalToken) bool { return t.Name == name }) {
+		return effect{}, notListed(cmd, "token", args[0])
+	}
+
+	return effect{
+		summary:  "the token " + args[0] + " would be revoked, and clients that use it would be locked out",
+		question: "Revoke it? This can't be undone.",
+	}, nil
+}
+
+// tokensOf returns the personal tokens of a user, or those of the caller if user is empty.
+func (o *controlOptions) tokensOf(cmd *cobra.Command, user string) ([]client.PersonalToken, error) {
+	if user == "" {
+		own, err := callAPI(cmd, o, client.GetAccount, client.None{})
+		return own.Tokens, err
+	}
+
+	account, _, err := o.findAccount(cmd, "user", user)
+	return account.Tokens, err
 }

@@ -18,10 +18,10 @@ func newTrash() *cobra.Command {
 		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
 }
 
-// trash returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty. It
+// fetchTrash returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty. It
 // stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag or
 // digest, but the result may contain other entries too.
-func (o *controlOptions) trash(cmd *cobra.Command, wanted image, limit int) ([]client.Deleted, error) {
+func (o *controlOptions) fetchTrash(cmd *cobra.Command, wanted image, limit int) ([]client.Deleted, error) {
 	selected := pattern.Pattern(cmp.Or(wanted.repo, pattern.All))
 	isUnwanted := func(d client.Deleted) bool { return !selected.Match(d.Repository) }
 
@@ -67,7 +67,7 @@ func newTrashList(o *controlOptions) *cobra.Command {
 }
 
 func (o *controlOptions) listTrash(cmd *cobra.Command, repos string, limit int) error {
-	list := func(text string) ([]client.Deleted, error) { return o.trash(cmd, image{repo: text}, limit) }
+	list := func(text string) ([]client.Deleted, error) { return o.fetchTrash(cmd, image{repo: text}, limit) }
 
 	trash, err := browse(repos, list, hasNoEntries)
 	if err != nil {
@@ -109,4 +109,45 @@ func newTrashEmpty(o *controlOptions) *cobra.Command {
 	}
 
 	return o.asksAbout(o.trashEmptying, cmd)
+}
+
+// trashEmptying describes `pier trash empty`.
+func (o *controlOptions) trashEmptying(cmd *cobra.Command, args []string) (effect, error) {
+	repo := optionalArg(args)
+	if repo != "" && !pattern.Pattern(repo).IsLiteral() {
+		return effect{}, usageError("%q is a pattern; name one repository, or none for the whole registry", repo)
+	}
+
+	trash, err := o.fetchTrash(cmd, image{repo: repo}, noLimit)
+	if err != nil {
+		return effect{}, err
+	}
+	if len(trash) == 0 {
+		return effect{summary: "the trash is empty"}, nil
+	}
+
+	return effect{
+		details:  deletedNames(trash),
+		summary:  counted(len(trash), "item") + " in the trash could no longer be restored or pulled by digest",
+		question: askToContinue,
+	}, nil
+}
+
+// deletedNames returns the names under which entries of the trash are listed.
+func deletedNames(trash []client.Deleted) []string {
+	names := make([]string, len(trash))
+	for i, entry := range trash {
+		names[i] = deletedImage(entry).String()
+	}
+
+	return names
+}
+
+func (o *controlOptions) trashNames(cmd *cobra.Command) (names []string) {
+	trash, _ := o.fetchTrash(cmd, image{}, maxCompletedTags)
+	for _, entry := range trash {
+		names = append(names, deletedImage(entry).String())
+	}
+
+	return names
 }

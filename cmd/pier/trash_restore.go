@@ -207,7 +207,7 @@ func (r *restoration) selectedBy(img image) ([]client.Deleted, error) {
 	case img.digest != "":
 		return r.deletedWithImage(img)
 	case !r.since.IsZero():
-		return r.o.trash(r.cmd, img, noLimit)
+		return r.o.fetchTrash(r.cmd, img, noLimit)
 	}
 
 	limit := noLimit
@@ -215,14 +215,14 @@ func (r *restoration) selectedBy(img image) ([]client.Deleted, error) {
 		limit = 1 // Deleted repositories are listed first.
 	}
 
-	trash, err := r.o.trash(r.cmd, img, limit)
+	trash, err := r.o.fetchTrash(r.cmd, img, limit)
 	return slices.DeleteFunc(trash, func(d client.Deleted) bool { return !isWholeRepository(d) }), err
 }
 
 func (r *restoration) deletedTags(img image) ([]client.Deleted, error) {
 	isUnwanted := func(d client.Deleted) bool { return d.Tag == "" || !img.selects(d.Tag, d.Digest) }
 
-	trash, err := r.o.trash(r.cmd, image{repo: img.repo, tag: img.tag}, noLimit)
+	trash, err := r.o.fetchTrash(r.cmd, image{repo: img.repo, tag: img.tag}, noLimit)
 	return slices.DeleteFunc(trash, isUnwanted), err
 }
 
@@ -232,7 +232,7 @@ const sameDeletion = 100 * time.Millisecond
 // deletedWithImage returns the entries that undo a deletion by digest: the tags that the image lost last, or the image
 // itself if it had none.
 func (r *restoration) deletedWithImage(img image) ([]client.Deleted, error) {
-	trash, err := r.o.trash(r.cmd, img, noLimit)
+	trash, err := r.o.fetchTrash(r.cmd, img, noLimit)
 	if err != nil {
 		return nil, err
 	}

@@ -381,3 +381,18 @@ func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (nam
 
 	return names
 }
+
+// upstreamChange describes `pier upstream set`, which blocks the mirrored repositories that a new allow list excludes.
+func (o *controlOptions) upstreamChange(cmd *cobra.Command, request client.UpstreamRequest) (effect, error) {
+	blocked, err := request.NewlyExcluded(func(plan client.PlanRequest) (client.UpstreamChange, error) {
+		return callAPI(cmd, o, client.PlanUpstream, plan)
+	})
+	if err != nil || len(blocked) == 0 {
+		return effect{}, err
+	}
+
+	return effect{
+		summary:  "the allow list would block pulls from mirrored repositories such as " + strings.Join(blocked, ", "),
+		question: "Block them?",
+	}, nil
+}

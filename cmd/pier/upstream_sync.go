@@ -194,3 +194,12 @@ func printUpstreamRemoved(w io.Writer, u client.Upstream) {
 		printSyncProblems(w, *u.LastPass)
 	}
 }
+
+func upstreamRemoval(u client.Upstream) effect {
+	return effect{
+		summary: fmt.Sprintf("would remove %s, and keep %s in %s; images that aren't stored here could no longer be pulled",
+			u.Name, counted(u.Tags, "tag"), counted(u.Repositories, "repository")),
+		question: askToRemove,
+		preview:  u,
+	}
+}

@@ -365,3 +365,50 @@ func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []st
 
 	return nil
 }
+
+// findAccount returns a user or a robot, and the grants that name it.
+func (o *controlOptions) findAccount(cmd *cobra.Command, kind, name string) (client.Principal, []client.Grant, error) {
+	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	if err != nil {
+		return client.Principal{}, nil, err
+	}
+
+	i := slices.IndexFunc(access.Principals, func(p client.Principal) bool { return p.Name == name && p.Kind == kind })
+	if i < 0 {
+		return client.Principal{}, nil, fmt.Errorf("no such %s: %s; `pier %[1]s ls` lists them", kind, name)
+	}
+
+	grants := slices.DeleteFunc(access.Grants, func(g client.Grant) bool { return g.Subject != name })
+	return access.Principals[i], grants, nil
+}
+
+// accountRemoval describes `pier user rm` and `pier robot rm`.
+func (o *controlOptions) accountRemoval(cmd *cobra.Command, args []string) (effect, error) {
+	account, grants, err := o.findAccount(cmd, cmd.Parent().Name(), args[0])
+	if err != nil {
+		return effect{}, err
+	}
+
+	details := describeTokens(account.Tokens)
+	for _, grant := range grants {
+		details = append(details, "grant "+grant.Right+" "+grant.Pattern)
+	}
+
+	// An unreadable list must not keep anyone from revoking access.
+	lists, err := callAPI(cmd, o, client.ListInUse, client.None{})
+	if err != nil {
+		details = append(details, "its in-use list, if it has one")
+	}
+	for _, list := range lists {
+		if list.Owner == account.Name {
+			details = append(details, "in-use list that protects "+counted(len(list.Images), "image")+" from retention")
+		}
+	}
+
+	return effect{
+		details: details,
+		summary: fmt.Sprintf("the %s %s would be logged out, and removed with its credentials and %s",
+			account.Kind, account.Name, counted(len(grants), "grant")),
+		question: askToRemove,
+	}, nil
+}

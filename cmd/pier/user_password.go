@@ -16,7 +16,7 @@ import (
 // changeOwnPassword changes the password of the logged-in user. The change revokes the user's saved token, so the
 // function then logs in again with the new password.
 func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, password passwordFlags) error {
-	login, err := o.login()
+	login, err := o.savedLogin()
 	if err != nil {
 		return err
 	}
@@ -92,4 +92,25 @@ func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
 		return grant.Right == "admin" && grant.Pattern == pattern.All
 	})
 	return !isAdmin
+}
+
+// credentialReset describes `pier user password` and `pier user unbind`, which revoke the user's personal tokens.
+func (o *controlOptions) credentialReset(cmd *cobra.Command, args []string) (effect, error) {
+	// Users confirm a change of their own password by typing the current one.
+	if len(args) == 0 || o.isOrdinaryUser(cmd, args[0]) {
+		return effect{summary: "your sessions and personal tokens would be revoked"}, nil
+	}
+
+	user, _, err := o.findAccount(cmd, "user", args[0])
+	if err != nil {
+		return effect{}, err
+	}
+
+	reset := effect{details: describeTokens(user.Tokens), summary: user.Name + " would be logged out"}
+	if len(user.Tokens) > 0 {
+		reset.summary += ", and lose " + counted(len(user.Tokens), "personal token")
+		reset.question = askToContinue
+	}
+
+	return reset, nil
 }

@@ -45,14 +45,3 @@ func (o *controlOptions) verifyImage(cmd *cobra.Command, args []string) error {
 	isVerified := len(result.Signers) > 0 && len(result.Missing) == 0
 	return exitUnless(isVerified, exitFailure, err)
 }
-
-// signedBy returns the end of a sentence about an image, such as "is signed by release".
-func signedBy(v client.Verification) string {
-	switch {
-	case len(v.Signers) > 0:
-		return "is signed by " + strings.Join(v.Signers, " and ")
-	case v.UnknownKey:
-		return "is signed with an unknown key"
-	}
-	return "has no signature"
-}

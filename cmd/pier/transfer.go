@@ -1,0 +1,45 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/images/transfer"
+)
+
+// endEarly prints what is known about a transfer that has failed, and returns the cause. omissions points into result.
+func (o *controlOptions) endEarly(cmd *cobra.Command, result any, omissions *transfer.Omissions, cause error) error {
+	omissions.Error = cause.Error()
+	if err := o.print(cmd, result, func(io.Writer) { printOmissions(cmd.ErrOrStderr(), *omissions) }); err != nil {
+		return errors.Join(cause, err)
+	}
+	return cause
+}
+
+// printOmissions lists what a transfer has left out, with the reason for each item.
+func printOmissions(w io.Writer, r transfer.Omissions) {
+	if r.Failed > 0 {
+		fmt.Fprintf(w, "%d could not be copied:\n", r.Failed)
+	}
+
+	singleLine := strings.NewReplacer("\n", " ", "\t", " ")
+	for _, failure := range r.Failures {
+		fmt.Fprintln(w, singleLine.Replace("  "+failure.Image+": "+failure.Reason))
+	}
+
+	if more := r.Failed - len(r.Failures); more > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
+
+	for _, note := range r.Notes {
+		text := strings.TrimPrefix(note.Image+": "+note.Text, ": ")
+		fmt.Fprintln(w, "note:", singleLine.Replace(text))
+	}
+	if r.MoreNotes > 0 {
+		fmt.Fprintf(w, "and %s\n", counted(r.MoreNotes, "more note"))
+	}
+}
