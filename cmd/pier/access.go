@@ -10,34 +10,34 @@ import (
 )
 
 func newAccess() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("access", "Manage permissions",
+	return s.group("access", "Manage permissions",
 		"  pier access grant alice push 'team/**'\n  pier access ls",
-		newGrant(o), newExplain(o), newDisableAccess(o), newRevoke(o), newListGrants(o), newEnableAccess(o),
-		newInventory(o), newOwnerLimits(o))
+		newGrant(s), newExplain(s), newDisableAccess(s), newRevoke(s), newListGrants(s), newEnableAccess(s),
+		newInventory(s), newOwnerLimits(s))
 }
 
-func newRevoke(o *controlOptions) *cobra.Command {
+func newRevoke(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke SUBJECT PERMISSION PATTERN",
 		Short:   "Revoke a permission, with immediate effect on all nodes",
 		Example: "  pier access revoke alice push 'team/**'",
 		Args:    cobra.ExactArgs(3),
-		RunE: runAction(o, client.RevokeGrant, func(args []string) (client.Grant, string) {
+		RunE: runAction(s, client.RevokeGrant, func(args []string) (client.Grant, string) {
 			grant := toGrant(args)
 			return grant, fmt.Sprintf("revoked %s on %s from %s", grant.Right, grant.Pattern, grant.Subject)
 		}),
 	}
 }
 
-func newListGrants(o *controlOptions) *cobra.Command {
+func newListGrants(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the permissions that have been granted",
 		Example: "  pier access ls",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListAccess, printGrants),
+		RunE:    runQuery(s, client.ListAccess, printGrants),
 	}
 }
 
@@ -52,17 +52,17 @@ func printGrants(w io.Writer, access client.Access) {
 	}
 }
 
-func newEnableAccess(o *controlOptions) *cobra.Command {
+func newEnableAccess(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "enable",
 		Short:   "Turn access control on again, with the existing users and grants",
 		Example: "  pier access enable",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.EnableAccess, printLine("access control is on")),
+		RunE:    runQuery(s, client.EnableAccess, printLine("access control is on")),
 	}
 }
 
-func newGrant(o *controlOptions) *cobra.Command {
+func newGrant(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant SUBJECT PERMISSION PATTERN",
 		Short: "Grant a permission on repositories",
@@ -81,7 +81,7 @@ func newGrant(o *controlOptions) *cobra.Command {
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +
 			"  pier access grant authenticated pull '**'\n  pier access grant prometheus monitor '**'",
 		Args: cobra.ExactArgs(3),
-		RunE: runAction(o, client.AddGrant, func(args []string) (client.Grant, string) {
+		RunE: runAction(s, client.AddGrant, func(args []string) (client.Grant, string) {
 			grant := toGrant(args)
 			return grant, fmt.Sprintf("granted %s on %s to %s", grant.Right, grant.Pattern, grant.Subject)
 		}),
@@ -92,7 +92,7 @@ func toGrant(args []string) client.Grant {
 	return client.Grant{Subject: args[0], Right: args[1], Pattern: args[2]}
 }
 
-func newExplain(o *controlOptions) *cobra.Command {
+func newExplain(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "explain SUBJECT PERMISSION REPOSITORY",
 		Short: "Show whether someone has a permission, and which grant gives it",
@@ -101,9 +101,9 @@ func newExplain(o *controlOptions) *cobra.Command {
 			"The exit code is 0 if the subject has the permission, and 1 if not.",
 		Example: "  pier access explain alice push team/app",
 		Args:    cobra.ExactArgs(3),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.ExplainRequest{Subject: args[0], Right: args[1], Repository: args[2]}
-			explanation, err := callAndPrint(cmd, o, client.ExplainAccess, request, printExplanation)
+			explanation, err := callAndPrint(s, client.ExplainAccess, request, printExplanation)
 			return exitUnless(explanation.Allowed, exitFailure, err)
 		},
 	}
@@ -125,22 +125,22 @@ func printExplanation(w io.Writer, explanation client.Explanation) {
 	}
 }
 
-func newDisableAccess(o *controlOptions) *cobra.Command {
+func newDisableAccess(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "disable",
 		Short:   "Turn access control off: every client can pull, push and delete",
 		Example: "  pier access disable --yes",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := callAndPrint(cmd, o, client.DisableAccess, client.None{}, printLine("access control is off"))
+		RunE: func(*cobra.Command, []string) error {
+			_, err := callAndPrint(s, client.DisableAccess, client.None{}, printLine("access control is off"))
 			return err
 		},
 	}
 
-	return o.asksAbout(accessDisabling, cmd)
+	return s.asksAbout(accessDisabling, cmd)
 }
 
-func accessDisabling(*cobra.Command, []string) (effect, error) {
+func accessDisabling(*controlOptions, []string) (effect, error) {
 	return effect{
 		summary:  "without access control, every client that reaches a node could pull, push and delete",
 		question: "Turn it off?",

@@ -13,7 +13,7 @@ import (
 	"pier/api/client"
 )
 
-func newInventory(o *controlOptions) *cobra.Command {
+func newInventory(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "inventory",
 		Short: "List everything that confers trust, and the secrets to renew after a break-in",
@@ -23,8 +23,8 @@ func newInventory(o *controlOptions) *cobra.Command {
 			"The exit code is 1 if the inventory is incomplete, for example because a node doesn't respond.",
 		Example: "  pier access inventory\n  pier access inventory -o json",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			inventory, err := callAndPrint(cmd, o, client.GetInventory, client.None{}, printInventory)
+		RunE: func(*cobra.Command, []string) error {
+			inventory, err := callAndPrint(s, client.GetInventory, client.None{}, printInventory)
 			return exitUnless(len(inventory.Missing) == 0, exitFailure, err)
 		},
 	}

@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 )
 
-func newOwnerLimits(o *controlOptions) *cobra.Command {
+func newOwnerLimits(s *controlOptions) *cobra.Command {
 	var change client.OwnerLimitsChange
 	var public bool
 
@@ -32,11 +32,11 @@ func newOwnerLimits(o *controlOptions) *cobra.Command {
 
 			onlyShows := change.Public == nil && len(change.AllowHosts)+len(change.RemoveHosts) == 0
 			if onlyShows {
-				_, err := callAndPrint(cmd, o, client.GetOwnerLimits, client.None{}, printOwnerLimits)
+				_, err := callAndPrint(s, client.GetOwnerLimits, client.None{}, printOwnerLimits)
 				return err
 			}
 
-			_, err := callAndPrint(cmd, o, client.SetOwnerLimits, change, printOwnerLimits)
+			_, err := callAndPrint(s, client.SetOwnerLimits, change, printOwnerLimits)
 			return err
 		},
 	}

@@ -12,13 +12,13 @@ import (
 )
 
 func newACME() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier acme renew",
-		newACMERenew(o))
+	return s.group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier acme renew",
+		newACMERenew(s))
 }
 
-func newACMERenew(o *controlOptions) *cobra.Command {
+func newACMERenew(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew [NAME…]",
 		Short: "Renew certificates and replace their private keys on all nodes now",
@@ -30,8 +30,8 @@ func newACMERenew(o *controlOptions) *cobra.Command {
 			"The nodes finish the renewal even if you interrupt this command; `pier doctor` shows errors.",
 		Example: "  pier acme renew\n  pier acme renew registry.example.org",
 		Args:    cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, names []string) error {
-			_, err := callAndPrint(cmd, o, client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)
+		RunE: func(_ *cobra.Command, names []string) error {
+			_, err := callAndPrint(s, client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)
 			return err
 		},
 	}

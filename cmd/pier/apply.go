@@ -78,7 +78,7 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	if hasFile {
-		return o.apply(cmd)
+		return o.apply()
 	}
 
 	if o.dryRun || o.plan.Prune || o.plan.SendSecrets || o.format != "" {
@@ -97,9 +97,9 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 	return file.Write(cmd.OutOrStdout())
 }
 
-func (o *applyOptions) readFile(cmd *cobra.Command) (apply.File, error) {
+func (o *applyOptions) readFile() (apply.File, error) {
 	if o.file == "-" {
-		return apply.Parse(cmd.InOrStdin())
+		return apply.Parse(o.cmd.InOrStdin())
 	}
 
 	f, err := os.Open(o.file)
@@ -117,8 +117,8 @@ func (o *applyOptions) readFile(cmd *cobra.Command) (apply.File, error) {
 }
 
 // apply compares the file with the cluster's configuration, and makes the changes that bring the cluster in line.
-func (o *applyOptions) apply(cmd *cobra.Command) error {
-	file, err := o.readFile(cmd)
+func (o *applyOptions) apply() error {
+	file, err := o.readFile()
 	if err != nil {
 		return err
 	}
@@ -128,21 +128,21 @@ func (o *applyOptions) apply(cmd *cobra.Command) error {
 	o.plan.Remote = o.server != ""
 	o.plan.Robot = o.logins[o.server].Robot
 
-	changes, err := apply.Plan(cmd.Context(), o.client(), file, o.plan)
+	changes, err := apply.Plan(o.Context(), o.client(), file, o.plan)
 	if err != nil {
 		return fmt.Errorf("%w\nnothing was changed", err)
 	}
 
 	// A dry run lists all changes, and not only the destructive ones.
 	if !o.dryRun {
-		if proceed, err := o.confirm(cmd, destructiveChanges(changes)); !proceed {
+		if proceed, err := o.confirm(destructiveChanges(changes)); !proceed {
 			return err
 		}
 	}
 
 	// The JSON output lists the completed changes even if a later change has failed.
-	done, err := o.makeChanges(cmd, changes)
-	printErr := o.print(cmd, done, func(w io.Writer) {
+	done, err := o.makeChanges(changes)
+	printErr := o.print(done, func(w io.Writer) {
 		if len(changes) == 0 {
 			fmt.Fprintln(w, "no changes")
 		}
@@ -176,13 +176,13 @@ func destructiveChanges(changes []apply.Change) effect {
 
 // makeChanges makes the changes in order, stops at the first failure, and returns the changes that succeeded. Unless
 // the output is JSON, each successful change is also printed. A dry run reports all changes without making them.
-func (o *applyOptions) makeChanges(cmd *cobra.Command, changes []apply.Change) ([]apply.Change, error) {
+func (o *applyOptions) makeChanges(changes []apply.Change) ([]apply.Change, error) {
 	done := []apply.Change{}
 	total := len(slices.DeleteFunc(slices.Clone(changes), func(c apply.Change) bool { return c.Interim }))
 
 	for i, change := range changes {
 		if !o.dryRun {
-			if err := change.Run(cmd.Context()); err != nil {
+			if err := change.Run(o.Context()); err != nil {
 				o.warnUnfinished(changes[:i], changes[i:])
 				return done, fmt.Errorf("%w\nmade %d of %s; run the command again for the rest",
 					err, len(done), counted(total, "change"))
@@ -195,7 +195,7 @@ func (o *applyOptions) makeChanges(cmd *cobra.Command, changes []apply.Change) (
 
 		done = append(done, change)
 		if o.format == "" {
-			fmt.Fprintln(cmd.OutOrStdout(), change)
+			fmt.Fprintln(o.cmd.OutOrStdout(), change)
 		}
 	}
 

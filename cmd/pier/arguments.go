@@ -30,11 +30,11 @@ func placeholder(cmd *cobra.Command, i int) string {
 
 // removeHosts strips the registry's host from the arguments and flags that name repositories, so that users can paste
 // full image names. It modifies args in place, and cobra then passes the same slice to the command.
-func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) error {
+func (s *controlOptions) removeHosts(args []string) error {
 	for i := range args {
-		switch kind := placeholder(cmd, i); kind {
+		switch kind := placeholder(s.cmd, i); kind {
 		case "REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME":
-			name, err := o.withoutHost(cmd, args[i])
+			name, err := s.withoutHost(args[i])
 			if err != nil {
 				return err
 			}
@@ -48,12 +48,12 @@ func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) error {
 	}
 
 	for _, name := range []string{"repository", "as"} {
-		flag := cmd.Flags().Lookup(name)
+		flag := s.cmd.Flags().Lookup(name)
 		if flag == nil || !flag.Changed {
 			continue
 		}
 
-		if err := o.removeHostsFromFlag(cmd, flag); err != nil {
+		if err := s.removeHostsFromFlag(flag); err != nil {
 			return err
 		}
 	}
@@ -62,10 +62,10 @@ func (o *controlOptions) removeHosts(cmd *cobra.Command, args []string) error {
 }
 
 // removeHostsFromFlag strips the registry's host from a flag whose value is a name or a list of names.
-func (o *controlOptions) removeHostsFromFlag(cmd *cobra.Command, flag *pflag.Flag) error {
+func (s *controlOptions) removeHostsFromFlag(flag *pflag.Flag) error {
 	list, isList := flag.Value.(pflag.SliceValue)
 	if !isList {
-		name, err := o.withoutHost(cmd, flag.Value.String())
+		name, err := s.withoutHost(flag.Value.String())
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (o *controlOptions) removeHostsFromFlag(cmd *cobra.Command, flag *pflag.Fla
 
 	names := list.GetSlice()
 	for i := range names {
-		name, err := o.withoutHost(cmd, names[i])
+		name, err := s.withoutHost(names[i])
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (o *controlOptions) removeHostsFromFlag(cmd *cobra.Command, flag *pflag.Fla
 
 // withoutHost strips this registry's host from an image or repository name. It returns an error if the name clearly
 // belongs to another registry, because the command would otherwise act on the wrong registry.
-func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, error) {
+func (s *controlOptions) withoutHost(name string) (string, error) {
 	_, address, isURL := strings.Cut(name, "://")
 	if !isURL {
 		address = name
@@ -99,7 +99,7 @@ func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, e
 		return name, nil
 	}
 
-	isOwn, err := o.isOwnHost(cmd, host)
+	isOwn, err := s.isOwnHost(host)
 	if err != nil {
 		return "", err
 	}
@@ -116,10 +116,10 @@ func (o *controlOptions) withoutHost(cmd *cobra.Command, name string) (string, e
 }
 
 // isOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
-func (o *controlOptions) isOwnHost(cmd *cobra.Command, host string) (bool, error) {
-	_, server, isURL := strings.Cut(o.server, "://")
+func (s *controlOptions) isOwnHost(host string) (bool, error) {
+	_, server, isURL := strings.Cut(s.server, "://")
 	if !isURL {
-		server = o.server
+		server = s.server
 	}
 
 	if strings.EqualFold(hostName(host), hostName(server)) {
@@ -131,7 +131,7 @@ func (o *controlOptions) isOwnHost(cmd *cobra.Command, host string) (bool, error
 		return server == "" || isLoopback(server), nil
 	}
 
-	return callAPI(cmd, o, client.IsOwnHost, client.HostRequest{Host: host})
+	return callAPI(s, client.IsOwnHost, client.HostRequest{Host: host})
 }
 
 // looksLikeHost tells a host from other names by the same rule as Docker.

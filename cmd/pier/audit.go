@@ -64,7 +64,7 @@ func newAuditList() *cobra.Command {
 	return cmd
 }
 
-func (o *auditOptions) run(cmd *cobra.Command, _ []string) error {
+func (o *auditOptions) run(*cobra.Command, []string) error {
 	if o.since != "" {
 		age, err := units.ParsePositiveDuration(o.since)
 		if err != nil {
@@ -84,7 +84,7 @@ func (o *auditOptions) run(cmd *cobra.Command, _ []string) error {
 		o.request.Limit = followLimit
 	}
 
-	return o.printAudit(cmd, o.request, o.follow)
+	return printAudit(&o.controlOptions, o.request, o.follow)
 }
 
 const (
@@ -95,12 +95,12 @@ const (
 )
 
 // printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
-func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequest, follow bool) error {
-	api := o.client()
+func printAudit(s *controlOptions, request client.AuditRequest, follow bool) error {
+	api := s.client()
 	var lastWarnings []string
 
 	for {
-		page, err := client.ReadAudit.Do(cmd.Context(), api, request)
+		page, err := client.ReadAudit.Do(s.Context(), api, request)
 		if err != nil {
 			return err
 		}
@@ -108,13 +108,13 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 		warnings := auditWarnings(page)
 		for _, warning := range warnings {
 			if !slices.Contains(lastWarnings, warning) {
-				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+				fmt.Fprintln(s.cmd.ErrOrStderr(), "warning:", warning)
 			}
 		}
 		lastWarnings = warnings
 
 		for _, line := range page.Lines {
-			if err := o.printAuditLine(cmd, line); err != nil {
+			if err := printAuditLine(s, line); err != nil {
 				return err
 			}
 		}
@@ -122,7 +122,7 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 		hasBacklog := request.After != "" && page.More
 		if !follow && !hasBacklog {
 			if page.More {
-				o.warnOfLimit("older lines", request.Limit)
+				s.warnOfLimit("older lines", request.Limit)
 			}
 			return nil
 		}
@@ -133,7 +133,7 @@ func (o *controlOptions) printAudit(cmd *cobra.Command, request client.AuditRequ
 			continue
 		}
 
-		if wait.Sleep(cmd.Context(), followPause) != nil {
+		if wait.Sleep(s.Context(), followPause) != nil {
 			return nil // An interrupt is the normal way to end --follow.
 		}
 	}
@@ -156,9 +156,9 @@ func auditWarnings(page client.AuditPage) []string {
 	return warnings
 }
 
-func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLine) error {
-	if o.format == "json" {
-		return json.NewEncoder(cmd.OutOrStdout()).Encode(line)
+func printAuditLine(s *controlOptions, line client.AuditLine) error {
+	if s.format == "json" {
+		return json.NewEncoder(s.cmd.OutOrStdout()).Encode(line)
 	}
 
 	user := line.Principal
@@ -192,7 +192,7 @@ func (o *controlOptions) printAuditLine(cmd *cobra.Command, line client.AuditLin
 		object += " (failed partway)"
 	}
 
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
+	_, err := fmt.Fprintf(s.cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
 		line.Time.Local().Format(time.DateTime), cmp.Or(line.Node, "-"), user, address,
 		line.Status, line.Action, object)
 	return err

@@ -90,7 +90,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	if o.dryRun {
-		return o.previewBackup(cmd, target, args[0], retention)
+		return o.previewBackup(target, args[0], retention)
 	}
 
 	bar := newProgress(cmd)
@@ -112,25 +112,25 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 	isComplete := len(point.Missing) == 0
 	if isComplete {
-		if _, err := callAPI(cmd, &o.controlOptions, client.FinishBackup, client.None{}); err != nil {
+		if _, err := callAPI(&o.controlOptions, client.FinishBackup, client.None{}); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
 		}
 	}
 
-	err = o.show(cmd, point, "backed up %s; %s, %s written to %s",
+	err = o.show(point, "backed up %s; %s, %s written to %s",
 		describeContents(point.Repositories, point.Tags), counted(point.NewFiles, "new file"), size(point.NewBytes),
 		describeTarget(args[0]))
 	return exitUnless(isComplete, exitFailure, err)
 }
 
 // previewBackup lists the backups that a run would delete.
-func (o *backupOptions) previewBackup(cmd *cobra.Command, target *backup.Target, name string, keep backup.Keep) error {
-	status, err := callAPI(cmd, &o.controlOptions, client.GetStatus, client.None{})
+func (o *backupOptions) previewBackup(target *backup.Target, name string, keep backup.Keep) error {
+	status, err := callAPI(&o.controlOptions, client.GetStatus, client.None{})
 	if err != nil {
 		return err
 	}
 
-	expired, err := target.WouldExpire(cmd.Context(), keep, status.ClusterID)
+	expired, err := target.WouldExpire(o.Context(), keep, status.ClusterID)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (o *backupOptions) previewBackup(cmd *cobra.Command, target *backup.Target,
 	summary := fmt.Sprintf("a backup would be written to %s, and %s would be deleted",
 		describeTarget(name), counted(len(expired), "old backup"))
 
-	return o.showEffect(cmd, effect{details: details, summary: summary})
+	return o.showEffect(effect{details: details, summary: summary})
 }
 
 // isDirectoryTarget reports whether a TARGET argument names a directory, as opposed to a URL or a stream.
@@ -193,28 +193,28 @@ func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.T
 	return backup.Archive(os.Stdout, keys)
 }
 
-func newBackupList(o *controlOptions) *cobra.Command {
+func newBackupList(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls TARGET",
 		Short:   "List the backups in a directory or an S3 bucket",
 		Example: "  pier backup ls /backup",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.listBackups,
+		RunE:    s.runs(listBackups),
 	}
 }
 
-func (o *controlOptions) listBackups(cmd *cobra.Command, args []string) error {
+func listBackups(s *controlOptions, args []string) error {
 	target, err := openBackups(args[0], backup.Options{})
 	if err != nil {
 		return err
 	}
 
-	points, err := target.Points(cmd.Context())
+	points, err := target.Points(s.Context())
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, points, func(w io.Writer) { printBackups(w, points) })
+	return s.print(points, func(w io.Writer) { printBackups(w, points) })
 }
 
 func printBackups(w io.Writer, points []backup.Point) {
@@ -236,7 +236,7 @@ func printBackups(w io.Writer, points []backup.Point) {
 	}
 }
 
-func newBackupVerify(o *controlOptions) *cobra.Command {
+func newBackupVerify(s *controlOptions) *cobra.Command {
 	var keys backup.Options
 
 	cmd := &cobra.Command{
@@ -248,8 +248,8 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 			"cluster still has them.",
 		Example: "  pier backup verify /backup",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.verifyBackups(cmd, args[0], keys)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return verifyBackups(s, args[0], keys)
 		},
 	}
 	addIdentity(cmd, &keys)
@@ -257,21 +257,21 @@ func newBackupVerify(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) verifyBackups(cmd *cobra.Command, name string, keys backup.Options) error {
+func verifyBackups(s *controlOptions, name string, keys backup.Options) error {
 	target, err := openBackups(name, keys)
 	if err != nil {
 		return err
 	}
 
-	bar := newProgress(cmd)
+	bar := newProgress(s.cmd)
 	target.OnStep = bar.update
-	result, err := target.Verify(cmd.Context())
+	result, err := target.Verify(s.Context())
 	bar.clear()
 	if err != nil {
 		return err
 	}
 
-	err = o.print(cmd, result, func(w io.Writer) {
+	err = s.print(result, func(w io.Writer) {
 		for _, fault := range result.Faults {
 			fmt.Fprintln(w, fault)
 		}

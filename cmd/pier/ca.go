@@ -17,18 +17,18 @@ import (
 )
 
 func newCA() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:     "ca",
 		Short:   "Print the registry's CA certificate (--tls auto)",
 		Example: "  pier ca > registry-ca.crt\n  pier ca install registry.lan:5000",
 		Args:    cobra.NoArgs,
-		RunE: runQuery(o, client.GetCA, func(w io.Writer, ca client.CA) {
+		RunE: runQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
 			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
 		}),
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.AddCommand(newCAInstall())
 
 	return cmd

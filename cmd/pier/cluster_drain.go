@@ -6,7 +6,7 @@ import (
 	"pier/api/client"
 )
 
-func newDrain(o *controlOptions) *cobra.Command {
+func newDrain(s *controlOptions) *cobra.Command {
 	var force bool
 
 	cmd := &cobra.Command{
@@ -17,11 +17,10 @@ func newDrain(o *controlOptions) *cobra.Command {
 			"receives no new replicas until you run `pier cluster undrain`.\n\n" +
 			"The command is refused if pushes would fail without NODE. Nodes that are already drained count as\n" +
 			"stopped.",
-		Example:           "  pier cluster drain node3",
-		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.drainNode(cmd, args[0], force)
+		Example: "  pier cluster drain node3",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return drainNode(s, args[0], force)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if pushes or pulls would fail without it")
@@ -29,24 +28,23 @@ func newDrain(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) drainNode(cmd *cobra.Command, node string, force bool) error {
+func drainNode(s *controlOptions, node string, force bool) error {
 	outcome := node + " can be stopped"
 	if force {
 		outcome = node + " was drained by force, so pushes or pulls may fail without it"
 	}
 	outcome += "; when it is back, run `pier cluster undrain " + node + "`"
 
-	return depart(cmd, o, client.DrainNode, client.DrainRequest{Node: node, Force: force}, outcome)
+	return depart(s, client.DrainNode, client.DrainRequest{Node: node, Force: force}, outcome)
 }
 
-func newUndrain(o *controlOptions) *cobra.Command {
+func newUndrain(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
-		Use:               "undrain NODE",
-		Short:             "Let a drained node store new layers again",
-		Example:           "  pier cluster undrain node3",
-		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
-		RunE: runAction(o, client.DrainNode, func(args []string) (client.DrainRequest, string) {
+		Use:     "undrain NODE",
+		Short:   "Let a drained node store new layers again",
+		Example: "  pier cluster undrain node3",
+		Args:    cobra.ExactArgs(1),
+		RunE: runAction(s, client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0], End: true}, args[0] + " gets layers again"
 		}),
 	}

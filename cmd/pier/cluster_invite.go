@@ -9,17 +9,17 @@ import (
 	"pier/api/client"
 )
 
-func newInvite(o *controlOptions) *cobra.Command {
-	add := newCreateInvite(o, "add")
+func newInvite(s *controlOptions) *cobra.Command {
+	add := newCreateInvite(s, "add")
 	add.Example = "  pier cluster invite add --ttl 10m"
 
-	cmd := newCreateInvite(o, "invite")
-	cmd.AddCommand(add, newListInvites(o), newRevokeInvite(o))
+	cmd := newCreateInvite(s, "invite")
+	cmd.AddCommand(add, newListInvites(s), newRevokeInvite(s))
 
 	return cmd
 }
 
-func newCreateInvite(o *controlOptions, name string) *cobra.Command {
+func newCreateInvite(s *controlOptions, name string) *cobra.Command {
 	var request client.InviteRequest
 
 	cmd := &cobra.Command{
@@ -31,8 +31,8 @@ func newCreateInvite(o *controlOptions, name string) *cobra.Command {
 			"permission.",
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := callAndPrint(cmd, o, client.CreateInvite, request, func(w io.Writer, invite client.Invite) {
+		RunE: func(*cobra.Command, []string) error {
+			_, err := callAndPrint(s, client.CreateInvite, request, func(w io.Writer, invite client.Invite) {
 				fmt.Fprintln(w, invite.Token)
 			})
 			return err
@@ -43,13 +43,13 @@ func newCreateInvite(o *controlOptions, name string) *cobra.Command {
 	return cmd
 }
 
-func newListInvites(o *controlOptions) *cobra.Command {
+func newListInvites(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the invites that can still be used",
 		Example: "  pier cluster invite ls",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListInvites, printInvites),
+		RunE:    runQuery(s, client.ListInvites, printInvites),
 	}
 }
 
@@ -60,14 +60,14 @@ func printInvites(w io.Writer, invites []client.OpenInvite) {
 	}
 }
 
-func newRevokeInvite(o *controlOptions) *cobra.Command {
+func newRevokeInvite(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm ID",
 		Aliases: []string{"revoke"},
 		Short:   "Revoke an invite",
 		Example: "  pier cluster invite rm 3f227cd1404b",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
+		RunE: runAction(s, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "revoked the invite " + args[0]
 		}),
 	}

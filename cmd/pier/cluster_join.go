@@ -12,7 +12,7 @@ import (
 	"pier/internal/wait"
 )
 
-func newJoin(o *controlOptions) *cobra.Command {
+func newJoin(s *controlOptions) *cobra.Command {
 	var discard bool
 
 	cmd := &cobra.Command{
@@ -24,44 +24,44 @@ func newJoin(o *controlOptions) *cobra.Command {
 			"machine can see arguments in the process list.",
 		Example: "  ssh node1 pier cluster invite | pier cluster join -\n  pier cluster join pier1-…",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.joinCluster(cmd, args[0], discard)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return joinCluster(s, args[0], discard)
 		},
 	}
 	cmd.Flags().BoolVar(&discard, "discard", false, "delete this node's existing images and users in order to join")
 
-	return o.asksAbout(o.joining, cmd)
+	return s.asksAbout(joining, cmd)
 }
 
-func (o *controlOptions) joinCluster(cmd *cobra.Command, arg string, discard bool) error {
-	token, err := readInvite(cmd, arg)
+func joinCluster(s *controlOptions, arg string, discard bool) error {
+	token, err := readInvite(s.cmd, arg)
 	if err != nil {
 		return err
 	}
 
-	joined, err := callAPI(cmd, o, client.JoinCluster, client.JoinRequest{Token: token, Discard: discard})
+	joined, err := callAPI(s, client.JoinCluster, client.JoinRequest{Token: token, Discard: discard})
 	if err != nil {
 		return err
 	}
 
-	if err := o.waitMember(cmd.Context(), joined); err != nil {
+	if err := waitMember(s, s.Context(), joined); err != nil {
 		return err
 	}
 
-	return o.show(cmd, joined, "joined cluster %s as %s", joined.ClusterID, joined.ID)
+	return s.show(joined, "joined cluster %s as %s", joined.ClusterID, joined.ID)
 }
 
 // waitMember waits up to a minute until the node accepts pushes as a member of its new cluster.
-func (o *controlOptions) waitMember(ctx context.Context, joined client.Joined) error {
+func waitMember(s *controlOptions, ctx context.Context, joined client.Joined) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
 	isMember := func() bool {
-		if o.client().Health(ctx, true) != nil {
+		if s.client().Health(ctx, true) != nil {
 			return false
 		}
 
-		status, err := client.GetStatus.Do(ctx, o.client(), client.None{})
+		status, err := client.GetStatus.Do(ctx, s.client(), client.None{})
 		if err != nil || !status.Quorum {
 			return false
 		}
@@ -79,12 +79,12 @@ func (o *controlOptions) waitMember(ctx context.Context, joined client.Joined) e
 }
 
 // joining describes `pier cluster join`. Without --discard, a node that has anything to lose refuses to join.
-func (o *controlOptions) joining(cmd *cobra.Command, _ []string) (effect, error) {
-	if !isOn(cmd, "discard") {
+func joining(s *controlOptions, _ []string) (effect, error) {
+	if !isOn(s.cmd, "discard") {
 		return effect{summary: "this node would join the other cluster, unless it has images or users"}, nil
 	}
 
-	repos, err := o.repositories(cmd, "", false)
+	repos, err := s.repositories("", false)
 	if err != nil {
 		return effect{}, err
 	}

@@ -6,7 +6,7 @@ import (
 	"pier/api/client"
 )
 
-func newLeave(o *controlOptions) *cobra.Command {
+func newLeave(s *controlOptions) *cobra.Command {
 	var request client.LeaveRequest
 	cmd := &cobra.Command{
 		Use:   "leave",
@@ -16,20 +16,20 @@ func newLeave(o *controlOptions) *cobra.Command {
 			"To use the node again, stop it, run `pier cluster rejoin` and start it. It joins as a new node.",
 		Example: "  pier cluster leave\n  pier cluster leave --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return depart(cmd, o, client.LeaveCluster, request, "this node has left the cluster and stops")
+		RunE: func(*cobra.Command, []string) error {
+			return depart(s, client.LeaveCluster, request, "this node has left the cluster and stops")
 		},
 	}
 	cmd.Flags().BoolVar(&request.Force, "force", false,
 		"leave even if pushes will fail, or layers that no other node can store will be lost")
 
-	return o.asksAbout(leaving, cmd)
+	return s.asksAbout(leaving, cmd)
 }
 
 // leaving describes `pier cluster leave`. Without --force it loses nothing, and `pier cluster rejoin` undoes it.
-func leaving(cmd *cobra.Command, _ []string) (effect, error) {
+func leaving(s *controlOptions, _ []string) (effect, error) {
 	const summary = "this node would hand over its replicas, leave the cluster and stop"
-	if !isOn(cmd, "force") {
+	if !isOn(s.cmd, "force") {
 		return effect{summary: summary}, nil
 	}
 

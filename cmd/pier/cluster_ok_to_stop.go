@@ -16,7 +16,7 @@ import (
 	"pier/internal/wait"
 )
 
-func newOKToStop(o *controlOptions) *cobra.Command {
+func newOKToStop(s *controlOptions) *cobra.Command {
 	var waitForOK bool
 	var timeout time.Duration
 
@@ -29,10 +29,9 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 			"The exit code is 0 if the nodes can be stopped, 3 if they can't, and 1 if the check fails.",
 		Example: "  pier cluster ok-to-stop node2 node3\n" +
 			"  pier cluster ok-to-stop node2 --wait --timeout 10m && ssh node2 systemctl restart pier",
-		Args:              cobra.MinimumNArgs(1),
-		ValidArgsFunction: o.completeNodes,
-		RunE: func(cmd *cobra.Command, nodes []string) error {
-			return o.checkStop(cmd, nodes, waitForOK, timeout)
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(_ *cobra.Command, nodes []string) error {
+			return checkStop(s, nodes, waitForOK, timeout)
 		},
 	}
 	cmd.Flags().BoolVar(&waitForOK, "wait", false, "wait until the nodes can be stopped")
@@ -43,8 +42,8 @@ func newOKToStop(o *controlOptions) *cobra.Command {
 
 // checkStop prints whether the nodes can be stopped safely. With waitForOK, checkStop waits until they can. If the
 // timeout expires first, the last negative verdict is printed.
-func (o *controlOptions) checkStop(cmd *cobra.Command, nodes []string, waitForOK bool, timeout time.Duration) error {
-	ctx := cmd.Context()
+func checkStop(s *controlOptions, nodes []string, waitForOK bool, timeout time.Duration) error {
+	ctx := s.Context()
 	if timeout != 0 {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -53,22 +52,22 @@ func (o *controlOptions) checkStop(cmd *cobra.Command, nodes []string, waitForOK
 
 	request := client.StopRequest{Nodes: strings.Join(nodes, ",")}
 	slow := time.AfterFunc(noticeInterval, func() {
-		fmt.Fprintln(cmd.ErrOrStderr(), "waiting for the nodes to list their replicas")
+		fmt.Fprintln(s.cmd.ErrOrStderr(), "waiting for the nodes to list their replicas")
 	})
-	verdict, err := client.CheckStop.Do(ctx, o.client(), request)
+	verdict, err := client.CheckStop.Do(ctx, s.client(), request)
 	slow.Stop()
 	if err != nil {
 		return err
 	}
 
 	if waitForOK {
-		verdict, err = awaitStop(ctx, o.client(), request, verdict, cmd.ErrOrStderr())
+		verdict, err = awaitStop(ctx, s.client(), request, verdict, s.cmd.ErrOrStderr())
 		if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return err
 		}
 	}
 
-	err = o.print(cmd, verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
+	err = s.print(verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
 	return exitUnless(verdict.OK, exitDegraded, err)
 }
 

@@ -9,7 +9,7 @@ import (
 	"pier/api/client"
 )
 
-func newRemove(o *controlOptions) *cobra.Command {
+func newRemove(s *controlOptions) *cobra.Command {
 	var force bool
 
 	cmd := &cobra.Command{
@@ -17,16 +17,15 @@ func newRemove(o *controlOptions) *cobra.Command {
 		Short: "Remove a dead node from the cluster",
 		Long: "NODE is a node's name or ID. To remove a running node, use `pier cluster leave` on it instead.\n\n" +
 			"The command is refused if it would stop pushes, or lose the last replica of a layer that an image needs.",
-		Example:           "  pier cluster remove node3",
-		Args:              cobra.ExactArgs(1),
-		ValidArgsFunction: o.completeNodes,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return depart(cmd, o, client.RemoveNode, client.RemoveRequest{Node: args[0], Force: force}, "removed "+args[0])
+		Example: "  pier cluster remove node3",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return depart(s, client.RemoveNode, client.RemoveRequest{Node: args[0], Force: force}, "removed "+args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if pushes then fail or layers are lost")
 
-	return o.asksAbout(o.nodeRemoval, cmd)
+	return s.asksAbout(nodeRemoval, cmd)
 }
 
 // forcedDeparture completes the summary of a node's departure with --force.
@@ -34,8 +33,8 @@ const forcedDeparture = ", even if pushes then fail or layers are lost"
 
 // nodeRemoval describes `pier cluster remove`. Scripts need no --yes for a dead node, because the cluster refuses a
 // removal that would lose anything. They also need none with --force, which has confirmed a removal since 0.1.0.
-func (o *controlOptions) nodeRemoval(cmd *cobra.Command, args []string) (effect, error) {
-	status, err := callAPI(cmd, o, client.GetStatus, client.None{})
+func nodeRemoval(s *controlOptions, args []string) (effect, error) {
+	status, err := callAPI(s, client.GetStatus, client.None{})
 	if err != nil {
 		return effect{}, err
 	}
@@ -57,7 +56,7 @@ func (o *controlOptions) nodeRemoval(cmd *cobra.Command, args []string) (effect,
 			"Remove it now?"
 		removal.onlyAtTerminal = false
 	}
-	if isOn(cmd, "force") {
+	if isOn(s.cmd, "force") {
 		removal.summary += forcedDeparture
 		removal.onlyAtTerminal = true
 	}

@@ -12,7 +12,7 @@ import (
 	"pier/internal/wait"
 )
 
-func newClusterSet(o *controlOptions) *cobra.Command {
+func newClusterSet(s *controlOptions) *cobra.Command {
 	var values client.Replication
 	var force, noWait bool
 
@@ -32,7 +32,7 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 				WriteQuorum: ifChanged(cmd, "write-quorum", values.WriteQuorum),
 				Force:       force,
 			}
-			return o.setReplication(cmd, request, noWait)
+			return setReplication(s, request, noWait)
 		},
 	}
 
@@ -45,26 +45,26 @@ func newClusterSet(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) setReplication(cmd *cobra.Command, request client.ReplicationRequest, noWait bool) error {
+func setReplication(s *controlOptions, request client.ReplicationRequest, noWait bool) error {
 	if request.Replicas == nil && request.WriteQuorum == nil {
 		return usageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
 	}
 
-	settings, err := callAndPrint(cmd, o, client.SetReplication, request, printReplication)
+	settings, err := callAndPrint(s, client.SetReplication, request, printReplication)
 	if err != nil {
 		return err
 	}
 
 	if settings.Replicas == 1 || settings.WriteQuorum == 1 {
-		o.warn("a push now waits for only one replica, so the loss of one disk can lose images")
+		s.warn("a push now waits for only one replica, so the loss of one disk can lose images")
 	}
 
 	if noWait {
 		return nil
 	}
 
-	err = followCopying(cmd, o)
-	return orInterrupted(cmd, err, "the settings were changed, and the nodes go on copying")
+	err = followCopying(s)
+	return orInterrupted(s.cmd, err, "the settings were changed, and the nodes go on copying")
 }
 
 func printReplication(w io.Writer, settings client.Replication) {
@@ -72,15 +72,15 @@ func printReplication(w io.Writer, settings client.Replication) {
 }
 
 // followCopying shows the progress on standard error until the nodes have copied all the layers that they can.
-func followCopying(cmd *cobra.Command, o *controlOptions) error {
-	notice := waitNotice{to: cmd.ErrOrStderr()}
+func followCopying(s *controlOptions) error {
+	notice := waitNotice{to: s.cmd.ErrOrStderr()}
 
 	for {
-		if err := wait.Sleep(cmd.Context(), pollInterval); err != nil {
+		if err := wait.Sleep(s.Context(), pollInterval); err != nil {
 			return err
 		}
 
-		status, err := callAPI(cmd, o, client.GetStatus, client.None{})
+		status, err := callAPI(s, client.GetStatus, client.None{})
 		if err != nil {
 			return fmt.Errorf("the settings were changed, but the progress is unknown: %w", err)
 		}

@@ -15,7 +15,7 @@ import (
 	"pier/internal/model"
 )
 
-func newStatus(o *controlOptions) *cobra.Command {
+func newStatus(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes and whether the cluster is healthy",
@@ -23,12 +23,12 @@ func newStatus(o *controlOptions) *cobra.Command {
 			"the node doesn't respond.",
 		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
 		Args:    cobra.NoArgs,
-		RunE:    o.showStatus,
+		RunE:    s.runs(showStatus),
 	}
 }
 
-func (o *controlOptions) showStatus(cmd *cobra.Command, _ []string) error {
-	status, err := callAndPrint(cmd, o, client.GetStatus, client.None{}, printStatus)
+func showStatus(s *controlOptions, _ []string) error {
+	status, err := callAndPrint(s, client.GetStatus, client.None{}, printStatus)
 
 	switch {
 	case err != nil:

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 	"pier/internal/wait"
 )
@@ -41,11 +39,11 @@ func (n *waitNotice) show(text string) {
 // depart makes an API call that drains or removes a node, and prints the outcome. While the call is running, depart
 // shows on standard error what the cluster is waiting for.
 func depart[In any](
-	cmd *cobra.Command, o *controlOptions, c client.Call[In, client.None], request In, outcome string,
+	s *controlOptions, c client.Call[In, client.None], request In, outcome string,
 ) error {
-	ctx, stopWatching := context.WithCancel(cmd.Context())
-	notice := waitNotice{to: cmd.ErrOrStderr()}
-	api := o.client()
+	ctx, stopWatching := context.WithCancel(s.Context())
+	notice := waitNotice{to: s.cmd.ErrOrStderr()}
+	api := s.client()
 
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -56,15 +54,15 @@ func depart[In any](
 		})
 	})
 
-	result, err := callAPI(cmd, o, c, request)
+	result, err := callAPI(s, c, request)
 	stopWatching()
 	watching.Wait()
 	if err != nil {
-		return orInterrupted(cmd, err, "the change is undone unless it was already complete; "+
+		return orInterrupted(s.cmd, err, "the change is undone unless it was already complete; "+
 			"check with `pier cluster status`")
 	}
 
-	return o.print(cmd, result, func(w io.Writer) { fmt.Fprintln(w, outcome) })
+	return s.print(result, func(w io.Writer) { fmt.Fprintln(w, outcome) })
 }
 
 // describeWaits says what each node is waiting for, with one sentence per node that is draining, leaving or being

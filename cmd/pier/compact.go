@@ -12,7 +12,7 @@ import (
 	"pier/api/client"
 )
 
-func newCompact(o *controlOptions) *cobra.Command {
+func newCompact(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "compact",
 		Short: "Shrink the state file of one node",
@@ -21,25 +21,25 @@ func newCompact(o *controlOptions) *cobra.Command {
 			"their state files automatically after large deletions.",
 		Example: "  pier cluster compact",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return runCompact(cmd, o) },
+		RunE:    func(*cobra.Command, []string) error { return runCompact(s) },
 	}
 }
 
-func runCompact(cmd *cobra.Command, o *controlOptions) error {
-	ctx, stopWatching := context.WithCancel(cmd.Context())
-	node := o.client()
+func runCompact(s *controlOptions) error {
+	ctx, stopWatching := context.WithCancel(s.Context())
+	node := s.client()
 
 	var watching sync.WaitGroup
-	watching.Go(func() { watchCompaction(ctx, node, newProgress(cmd)) })
+	watching.Go(func() { watchCompaction(ctx, node, newProgress(s.cmd)) })
 
-	result, err := callAPI(cmd, o, client.CompactState, client.None{})
+	result, err := callAPI(s, client.CompactState, client.None{})
 	stopWatching()
 	watching.Wait()
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, result, func(w io.Writer) {
+	return s.print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "compacted the state file of %s from %s to %s\n",
 			result.Node, size(result.Before), size(result.After))
 	})

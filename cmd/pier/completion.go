@@ -19,21 +19,25 @@ const (
 	maxCompletedTags = 5000
 )
 
+// Completions maps a placeholder in the usage lines of a noun's commands, such as NAME, to a function that returns its
+// possible values. The values need not begin with what the user has typed.
+type Completions map[string]func(s *controlOptions, typed string) []string
+
 // addCompletion lets shells complete the arguments of a command and its subcommands with names from the registry.
-func (o *controlOptions) addCompletion(cmd *cobra.Command) {
+func (s *controlOptions) addCompletion(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
-		o.addCompletion(sub)
+		s.addCompletion(sub)
 	}
 
 	if cmd.ValidArgsFunction == nil {
 		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
-			return o.complete(cmd, placeholder(cmd, len(args)), typed)
+			return s.complete(cmd, placeholder(cmd, len(args)), typed)
 		}
 	}
 
 	for flag, kind := range map[string]string{"repository": "REPOSITORY", "user": "ACCOUNT"} {
 		complete := func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-			return o.complete(cmd, kind, typed)
+			return s.complete(cmd, kind, typed)
 		}
 
 		// Registration fails harmlessly if the command doesn't have the flag, or already has a completion for it.
@@ -43,12 +47,13 @@ func (o *controlOptions) addCompletion(cmd *cobra.Command) {
 
 // complete returns the sorted completions for what the user has typed. kind is the argument's placeholder in the usage
 // line, such as REPOSITORY. Errors only result in fewer completions, because a shell has no place to show them.
-func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
+func (s *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
 	if kind == "TARGET" {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 
-	if err := o.chooseNode(cmd); err != nil {
+	s.cmd = cmd
+	if err := s.chooseNode(); err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 
@@ -56,7 +61,7 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 	defer cancel()
 	cmd.SetContext(ctx)
 
-	names, directive := o.candidates(cmd, kind, typed)
+	names, directive := s.candidates(kind, typed)
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, typed) })
 	slices.Sort(names)
 
@@ -65,25 +70,25 @@ func (o *controlOptions) complete(cmd *cobra.Command, kind, typed string) ([]str
 
 // candidates returns the possible values for an argument of the given kind. The result may include values that don't
 // begin with what the user has typed.
-func (o *controlOptions) candidates(cmd *cobra.Command, kind, typed string) ([]string, cobra.ShellCompDirective) {
+func (s *controlOptions) candidates(kind, typed string) ([]string, cobra.ShellCompDirective) {
 	const noFiles = cobra.ShellCompDirectiveNoFileComp
 
-	if names, ok := o.groupCandidates(cmd, kind, typed); ok {
-		return names, noFiles
+	if own, ok := s.completions[kind]; ok {
+		return own(s, typed), noFiles
 	}
 
 	switch kind {
 	case "IMAGE", "REPOSITORY:TAG":
 		if strings.Contains(typed, ":") {
-			return o.tagNames(cmd, parseImage(typed).repo), noFiles
+			return s.tagNames(parseImage(typed).repo), noFiles
 		}
 
 		// The tag follows directly after the colon, so the shell must not add a space.
-		return o.repositoryNames(cmd, typed, ":"), noFiles | cobra.ShellCompDirectiveNoSpace
+		return s.repositoryNames(typed, ":"), noFiles | cobra.ShellCompDirectiveNoSpace
 	case "REPOSITORY", "PATTERN":
-		return o.repositoryNames(cmd, typed, ""), noFiles
+		return s.repositoryNames(typed, ""), noFiles
 	case "SUBJECT", "ACCOUNT", "GROUP":
-		return o.accountNames(cmd, kind), noFiles
+		return s.accountNames(kind), noFiles
 	case "PERMISSION":
 		return slices.Clone(client.RightNames), noFiles
 	case "RULE":
@@ -93,30 +98,8 @@ func (o *controlOptions) candidates(cmd *cobra.Command, kind, typed string) ([]s
 	return nil, noFiles
 }
 
-// groupCandidates handles the placeholders whose meaning depends on the parent command, such as NAME. It reports false
-// for all other placeholders.
-func (o *controlOptions) groupCandidates(cmd *cobra.Command, kind, typed string) ([]string, bool) {
-	parent := cmd.Parent().Name()
-	managesAccounts := parent == "user" || parent == "robot"
-
-	switch {
-	case parent == "webhook" && kind == "NAME":
-		return o.webhookNames(cmd), true
-	case parent == "upstream" && kind != "":
-		return o.upstreamArguments(cmd, kind), true
-	case parent == "trash" && kind == "IMAGE":
-		return o.trashNames(cmd), true
-	case parent == "policy" && kind == "PATTERN":
-		return append(o.policyPatterns(cmd), o.repositoryNames(cmd, typed, "")...), true
-	case managesAccounts && kind == "NAME" && cmd.Name() != "add":
-		return o.accountNames(cmd, parent), true
-	}
-
-	return nil, false
-}
-
-func (o *controlOptions) tagNames(cmd *cobra.Command, repo string) (names []string) {
-	tags, _, _ := o.tags(cmd, client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
+func (s *controlOptions) tagNames(repo string) (names []string) {
+	tags, _, _ := s.tags(client.ListRequest{Repository: repo, Fold: true}, maxCompletedTags)
 	for _, t := range tags {
 		names = append(names, repo+":"+t.Name)
 	}
@@ -125,8 +108,8 @@ func (o *controlOptions) tagNames(cmd *cobra.Command, repo string) (names []stri
 }
 
 // repositoryNames returns the repository names that begin with typed, and appends the suffix to each.
-func (o *controlOptions) repositoryNames(cmd *cobra.Command, typed, suffix string) (names []string) {
-	repos, _ := o.repositories(cmd, typed+pattern.All, false)
+func (s *controlOptions) repositoryNames(typed, suffix string) (names []string) {
+	repos, _ := s.repositories(typed+pattern.All, false)
 	for _, r := range repos {
 		names = append(names, r.Name+suffix)
 	}
@@ -136,8 +119,8 @@ func (o *controlOptions) repositoryNames(cmd *cobra.Command, typed, suffix strin
 
 // accountNames returns the names of accounts or groups. kind is "user", "robot", "ACCOUNT" for both of these, "GROUP",
 // or "SUBJECT" for everything that can receive a grant.
-func (o *controlOptions) accountNames(cmd *cobra.Command, kind string) (names []string) {
-	access, _ := callAPI(cmd, o, client.ListAccess, client.None{})
+func (s *controlOptions) accountNames(kind string) (names []string) {
+	access, _ := callAPI(s, client.ListAccess, client.None{})
 
 	for _, p := range access.Principals {
 		if kind == p.Kind || kind == "ACCOUNT" || kind == "SUBJECT" {

@@ -41,34 +41,34 @@ type effect struct {
 }
 
 // asksFirst adds --yes and --dry-run to cmd, and returns cmd. The command must call confirm before it changes anything.
-func (o *controlOptions) asksFirst(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().BoolVarP(&o.yes, "yes", "y", false, "don't ask for confirmation")
-	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the effect without changing anything")
+func (s *controlOptions) asksFirst(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().BoolVarP(&s.yes, "yes", "y", false, "don't ask for confirmation")
+	cmd.Flags().BoolVar(&s.dryRun, "dry-run", false, "show the effect without changing anything")
 
 	return cmd
 }
 
 // describeFunc looks up the effect that a command would have with the given arguments.
-type describeFunc func(cmd *cobra.Command, args []string) (effect, error)
+type describeFunc func(s *controlOptions, args []string) (effect, error)
 
 // asksAbout is like asksFirst, but also has the effect confirmed before cmd runs.
-func (o *controlOptions) asksAbout(describe describeFunc, cmd *cobra.Command) *cobra.Command {
+func (s *controlOptions) asksAbout(describe describeFunc, cmd *cobra.Command) *cobra.Command {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		lookUp := func() (effect, error) { return describe(cmd, args) }
-		if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+		lookUp := func() (effect, error) { return describe(s, args) }
+		if proceed, err := s.lookUpAndConfirm(lookUp); !proceed {
 			return err
 		}
 
 		return run(cmd, args)
 	}
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
 // lookUpAndConfirm is like confirm, for an effect that takes requests to find out. With --yes, it makes none.
-func (o *controlOptions) lookUpAndConfirm(cmd *cobra.Command, lookUp func() (effect, error)) (proceed bool, err error) {
-	if o.confirmed() {
+func (s *controlOptions) lookUpAndConfirm(lookUp func() (effect, error)) (proceed bool, err error) {
+	if s.confirmed() {
 		return true, nil
 	}
 
@@ -77,17 +77,17 @@ func (o *controlOptions) lookUpAndConfirm(cmd *cobra.Command, lookUp func() (eff
 		return false, err
 	}
 
-	return o.confirm(cmd, e)
+	return s.confirm(e)
 }
 
 // findListed returns the named entry of a list in the admin API. noun says what the list contains.
 func findListed[In, T any](
-	cmd *cobra.Command, o *controlOptions, list client.Call[In, []T], noun, name string, nameOf func(T) string,
+	s *controlOptions, list client.Call[In, []T], noun, name string, nameOf func(T) string,
 ) (T, error) {
 	var everything In
 	var none T
 
-	entries, err := callAPI(cmd, o, list, everything)
+	entries, err := callAPI(s, list, everything)
 	if err != nil {
 		return none, err
 	}
@@ -98,7 +98,7 @@ func findListed[In, T any](
 		}
 	}
 
-	return none, notListed(cmd, noun, name)
+	return none, notListed(s.cmd, noun, name)
 }
 
 // notListed returns the error for an unknown name, which refers to the ls command next to cmd.
@@ -107,29 +107,29 @@ func notListed(cmd *cobra.Command, noun, name string) error {
 }
 
 // confirmed reports whether confirm will proceed without showing the effect, so that a command needn't look it up.
-func (o *controlOptions) confirmed() bool { return o.yes && !o.dryRun }
+func (s *controlOptions) confirmed() bool { return s.yes && !s.dryRun }
 
 // confirm shows an effect, and reports whether the command may proceed. If it may not, the command returns the error,
 // which is nil after a dry run. Without a terminal to ask at, --yes is required.
-func (o *controlOptions) confirm(cmd *cobra.Command, e effect) (proceed bool, err error) {
-	if o.dryRun {
-		return false, o.showEffect(cmd, e)
+func (s *controlOptions) confirm(e effect) (proceed bool, err error) {
+	if s.dryRun {
+		return false, s.showEffect(e)
 	}
-	if o.yes || e.question == "" {
+	if s.yes || e.question == "" {
 		return true, nil
 	}
 
-	in, ok := terminal(cmd)
+	in, ok := terminal(s.cmd)
 	if !ok && e.onlyAtTerminal {
 		return true, nil
 	}
 
-	fmt.Fprintln(cmd.ErrOrStderr(), e.text(maxPromptDetails))
+	fmt.Fprintln(s.cmd.ErrOrStderr(), e.text(maxPromptDetails))
 	if !ok {
 		return false, usageError("%s Add --yes to confirm", e.question)
 	}
 
-	answer, err := ask(cmd, in, e.question+" [y/N] ")
+	answer, err := ask(s.cmd, in, e.question+" [y/N] ")
 	if err != nil {
 		return false, err
 	}
@@ -141,8 +141,8 @@ func (o *controlOptions) confirm(cmd *cobra.Command, e effect) (proceed bool, er
 }
 
 // showEffect prints the result of a dry run.
-func (o *controlOptions) showEffect(cmd *cobra.Command, e effect) error {
-	return o.show(cmd, e.asJSON(), "%s", e.text(len(e.details)))
+func (s *controlOptions) showEffect(e effect) error {
+	return s.show(e.asJSON(), "%s", e.text(len(e.details)))
 }
 
 // text returns up to limit details, followed by the summary.

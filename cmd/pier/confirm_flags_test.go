@@ -32,8 +32,8 @@ func TestConfirmationWithoutATerminal(t *testing.T) {
 		cmd.SetOut(&out)
 		cmd.SetErr(&out)
 
-		o := &controlOptions{confirmation: test.flags}
-		proceeds, err := o.confirm(cmd, test.effect)
+		s := &controlOptions{output: output{cmd: cmd}, confirmation: test.flags}
+		proceeds, err := s.confirm(test.effect)
 		code, _ := exitStatus(t.Context(), err)
 
 		if proceeds != test.proceeds || code != test.code || !strings.HasSuffix(out.String(), test.printed) {

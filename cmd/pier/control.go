@@ -21,6 +21,8 @@ import (
 type controlOptions struct {
 	output
 	confirmation
+	// completions has the placeholders that mean something special in this group of commands. It may be nil.
+	completions Completions
 	// dataDir is the data directory of a local node. The command connects to the Unix socket in that directory.
 	dataDir string
 	// server is the URL of a node to reach over the network. If it is empty, the command uses dataDir.
@@ -34,85 +36,86 @@ type controlOptions struct {
 }
 
 // addFlags gives a command and its subcommands the shared flags and shell completion.
-func (o *controlOptions) addFlags(cmd *cobra.Command) {
-	o.output.addFlags(cmd)
-	addDataDir(cmd, &o.dataDir, "data directory of the node to talk to")
-	cmd.PersistentFlags().StringVar(&o.server, "server", os.Getenv("PIER_SERVER"),
+func (s *controlOptions) addFlags(cmd *cobra.Command) {
+	s.output.addFlags(cmd)
+	addDataDir(cmd, &s.dataDir, "data directory of the node to talk to")
+	cmd.PersistentFlags().StringVar(&s.server, "server", os.Getenv("PIER_SERVER"),
 		"host or URL of a node to talk to, instead of --data-dir (PIER_SERVER; default: the last login)")
 
-	cmd.PersistentPreRunE = o.prepare
-	o.addCompletion(cmd)
+	cmd.PersistentPreRunE = s.prepare
+	s.addCompletion(cmd)
 }
 
 // prepare validates the shared flags and normalizes the arguments before a command runs.
-func (o *controlOptions) prepare(cmd *cobra.Command, args []string) error {
-	o.warn = printWarnings(cmd.ErrOrStderr())
+func (s *controlOptions) prepare(cmd *cobra.Command, args []string) error {
+	s.cmd = cmd
+	s.warn = printWarnings(cmd.ErrOrStderr())
 
-	if err := o.checkFormat(); err != nil {
+	if err := s.checkFormat(); err != nil {
 		return err
 	}
-	if err := o.chooseNode(cmd); err != nil {
+	if err := s.chooseNode(); err != nil {
 		return err
 	}
 
-	return o.removeHosts(cmd, args)
+	return s.removeHosts(args)
 }
 
 // chooseNode decides which node a command talks to. If that node is reached over the network, chooseNode also loads the
 // saved credentials.
-func (o *controlOptions) chooseNode(cmd *cobra.Command) error {
-	o.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
+func (s *controlOptions) chooseNode() error {
+	s.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
 
 	switch {
-	case cmd.Flags().Changed("data-dir"):
-		if cmd.Flags().Changed("server") && o.server != "" {
+	case s.cmd.Flags().Changed("data-dir"):
+		if s.cmd.Flags().Changed("server") && s.server != "" {
 			return usageError("use either --server or --data-dir")
 		}
-		o.server = "" // The --data-dir flag overrides PIER_SERVER.
+		s.server = "" // The --data-dir flag overrides PIER_SERVER.
 
-	case o.server == "" && o.usesLastLogin(cmd):
-		o.server = lastServer()
+	case s.server == "" && s.usesLastLogin():
+		s.server = lastServer()
 
 		// PIER_TOKEN may be meant for another registry, so it is sent only to a server that the user has named.
-		if o.server != "" && o.token != "" {
+		if s.server != "" && s.token != "" {
 			return usageError("PIER_TOKEN is set; add --server or set PIER_SERVER to choose which server gets the token")
 		}
 	}
 
-	o.server = strings.TrimRight(o.server, "/")
-	if o.server == "" {
-		o.dataDir = resolveDataDir(cmd, o.dataDir)
+	s.server = strings.TrimRight(s.server, "/")
+	if s.server == "" {
+		s.dataDir = resolveDataDir(s.cmd, s.dataDir)
 		return nil
 	}
 
-	return o.prepareServer(cmd)
+	return s.prepareServer()
 }
 
 // prepareServer loads the saved credentials and completes the server's URL. It rejects a malformed URL, and one that
 // would expose PIER_TOKEN on the network.
-func (o *controlOptions) prepareServer(cmd *cobra.Command) error {
-	if !config.IsOrigin(o.server) && !config.IsOrigin("http://"+o.server) {
+func (s *controlOptions) prepareServer() error {
+	if !config.IsOrigin(s.server) && !config.IsOrigin("http://"+s.server) {
 		return usageError("HOST, --server or PIER_SERVER: want a URL without a path or credentials, such as " +
 			"https://registry.lan:5000")
 	}
 
-	if err := o.loadLogins(); err != nil {
+	if err := s.loadLogins(); err != nil {
 		return err
 	}
 
-	o.server = o.serverURL(cmd)
-	if o.token != "" && !isPrivate(o.server) {
+	s.server = s.serverURL()
+	if s.token != "" && !isPrivate(s.server) {
 		return usageError("PIER_TOKEN would be sent unencrypted to %s: use an https:// URL, "+
-			"or unset it and run `pier login --insecure-http`", o.server)
+			"or unset it and run `pier login --insecure-http`", s.server)
 	}
 
 	return nil
 }
 
-func (o *controlOptions) loadLogins() error {
+func (s *controlOptions) loadLogins() error {
 	// A CI job may have no home directory. That is fine as long as it authenticates with PIER_TOKEN.
-	if _, err := loginsPath(); err != nil && o.token != "" {
-		o.logins = logins{}
+	if _, err := loginsPath(); err != nil && s.token != "" {
+		s.logins = logins{}
 		return nil
 	}
 
@@ -121,7 +124,7 @@ func (o *controlOptions) loadLogins() error {
 		return err
 	}
 
-	o.logins = saved
+	s.logins = saved
 	return nil
 }
 
@@ -141,41 +144,46 @@ func resolveDataDir(cmd *cobra.Command, dir string) string {
 }
 
 // requireServer returns a usage error if no server is selected. Commands that manage saved credentials need a server.
-func (o *controlOptions) requireServer() error {
-	if o.server == "" {
+func (s *controlOptions) requireServer() error {
+	if s.server == "" {
 		return usageError("no registry is selected; log in to one, as in `pier login registry.lan:5000`")
 	}
 	return nil
 }
 
 // client returns an admin API client for the node that chooseNode has selected.
-func (o *controlOptions) client() *client.Client {
-	login := o.logins[o.server]
-	if o.token != "" {
-		login = client.Login{Robot: client.AnyAccount, Token: o.token, CA: login.CA}
+func (s *controlOptions) client() *client.Client {
+	login := s.logins[s.server]
+	if s.token != "" {
+		login = client.Login{Robot: client.AnyAccount, Token: s.token, CA: login.CA}
 	}
-	login.CA += "\n" + installedCA(o.server)
+	login.CA += "\n" + installedCA(s.server)
 
 	return client.New(client.Options{
-		Socket:      datadir.Socket(o.dataDir),
-		Server:      o.server,
+		Socket:      datadir.Socket(s.dataDir),
+		Server:      s.server,
 		Login:       login,
-		Warn:        o.warn,
+		Warn:        s.warn,
 		ReadTimeout: readTimeout,
 	})
 }
 
 // runFunc is the type of a command's RunE function.
-type runFunc = func(cmd *cobra.Command, args []string) error
+type runFunc = func(_ *cobra.Command, args []string) error
+
+// runs returns the RunE function of a command that is implemented by a function of the session.
+func (s *controlOptions) runs(run func(s *controlOptions, args []string) error) runFunc {
+	return func(_ *cobra.Command, args []string) error { return run(s, args) }
+}
 
 // readTimeout limits read-only API calls. Other calls have no timeout, because they can take very long: for example, a
 // node that leaves the cluster first copies its blobs to the other nodes.
 const readTimeout = 30 * time.Second
 
 // callAPI makes an admin API call on the selected node, and returns the response without printing it.
-func callAPI[In, Out any](cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In) (Out, error) {
-	response, err := call.Do(cmd.Context(), o.client(), request)
-	nameFlag(cmd, err)
+func callAPI[In, Out any](s *controlOptions, call client.Call[In, Out], request In) (Out, error) {
+	response, err := call.Do(s.Context(), s.client(), request)
+	nameFlag(s.cmd, err)
 	return response, err
 }
 
@@ -197,14 +205,14 @@ func nameFlag(cmd *cobra.Command, err error) {
 // callAndPrint makes an admin API call, prints the response, and returns it. The response is printed as JSON with -o
 // json, and by printText otherwise.
 func callAndPrint[In, Out any](
-	cmd *cobra.Command, o *controlOptions, call client.Call[In, Out], request In, printText func(io.Writer, Out),
+	s *controlOptions, call client.Call[In, Out], request In, printText func(io.Writer, Out),
 ) (Out, error) {
-	response, err := callAPI(cmd, o, call, request)
+	response, err := callAPI(s, call, request)
 	if err != nil {
 		return response, err
 	}
 
-	return response, o.print(cmd, response, func(w io.Writer) { printText(w, response) })
+	return response, s.print(response, func(w io.Writer) { printText(w, response) })
 }
 
 // printLine returns a printer for callAndPrint that prints a fixed line. It suits calls that have an empty response.
@@ -215,26 +223,26 @@ func printLine(line string) func(io.Writer, client.None) {
 // runAction returns the RunE function of a command that makes a single change. prepare turns the command's arguments
 // into the request, and into the line to print on success.
 func runAction[In any](
-	o *controlOptions, call client.Call[In, client.None], prepare func(args []string) (request In, outcome string),
+	s *controlOptions, call client.Call[In, client.None], prepare func(args []string) (request In, outcome string),
 ) runFunc {
-	return func(cmd *cobra.Command, args []string) error {
+	return func(_ *cobra.Command, args []string) error {
 		request, outcome := prepare(args)
-		_, err := callAndPrint(cmd, o, call, request, printLine(outcome))
+		_, err := callAndPrint(s, call, request, printLine(outcome))
 		return err
 	}
 }
 
 // runQuery returns the RunE function of a command that makes a single call without parameters, and prints the response.
-func runQuery[Out any](o *controlOptions, call client.Call[client.None, Out], printText func(io.Writer, Out)) runFunc {
-	return func(cmd *cobra.Command, _ []string) error {
-		_, err := callAndPrint(cmd, o, call, client.None{}, printText)
+func runQuery[Out any](s *controlOptions, call client.Call[client.None, Out], printText func(io.Writer, Out)) runFunc {
+	return func(*cobra.Command, []string) error {
+		_, err := callAndPrint(s, call, client.None{}, printText)
 		return err
 	}
 }
 
-// group returns a parent command whose subcommands all share the flags in o.
-func (o *controlOptions) group(use, short, example string, commands ...*cobra.Command) *cobra.Command {
+// group returns a parent command whose subcommands all share the session.
+func (s *controlOptions) group(use, short, example string, commands ...*cobra.Command) *cobra.Command {
 	cmd := group(&cobra.Command{Use: use, Short: short, Example: example}, commands...)
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	return cmd
 }

@@ -32,6 +32,8 @@ const (
 
 // devOptions holds the flags of `pier dev`.
 type devOptions struct {
+	// version is the version that the nodes report.
+	version string
 	nodes   int
 	port    int
 	dataDir string
@@ -86,6 +88,8 @@ func (o *devOptions) validate() error {
 }
 
 func (o *devOptions) run(cmd *cobra.Command, _ []string) error {
+	o.version = cmd.Root().Version
+
 	if err := o.validate(); err != nil {
 		return err
 	}
@@ -239,7 +243,7 @@ func (o *devOptions) buildNode(dir string, index int, logger *slog.Logger) (*nod
 	cfg.Join = members
 	cfg.ClusterSecretFile = filepath.Join(dir, "cluster.secret") // The first node creates this file.
 	cfg.BootstrapExpect = o.nodes
-	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: versionText()}
+	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: o.version}
 
 	n, err := node.New(cfg, opts)
 	if errors.Is(err, node.ErrFoundedAlone) {

@@ -12,7 +12,7 @@ import (
 )
 
 func newDoctor() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var all bool
 
 	cmd := &cobra.Command{
@@ -24,26 +24,26 @@ func newDoctor() *cobra.Command {
 			"node doesn't respond.",
 		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.diagnose(cmd, all)
+		RunE: func(*cobra.Command, []string) error {
+			return diagnose(s, all)
 		},
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "also show the checks that passed")
 
 	return cmd
 }
 
-func (o *controlOptions) diagnose(cmd *cobra.Command, all bool) error {
+func diagnose(s *controlOptions, all bool) error {
 	// A node that has left its cluster serves no API, so the findings must come from its data directory.
-	if findings := doctor.Left(o.dataDir); o.server == "" && findings != nil {
-		if err := o.print(cmd, findings, func(w io.Writer) { printFindings(w, findings, all) }); err != nil {
+	if findings := doctor.Left(s.dataDir); s.server == "" && findings != nil {
+		if err := s.print(findings, func(w io.Writer) { printFindings(w, findings, all) }); err != nil {
 			return err
 		}
 		return &exitError{code: exitDegraded}
 	}
 
-	findings, err := callAndPrint(cmd, o, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
+	findings, err := callAndPrint(s, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
 		printFindings(w, findings, all)
 	})
 	return exitUnless(!hasProblem(findings), exitDegraded, err)

@@ -9,7 +9,7 @@ import (
 )
 
 func newDu() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:   "du [PATTERN]",
@@ -21,21 +21,21 @@ func newDu() *cobra.Command {
 			"  PULLED       The time of the last pull, accurate to ten minutes.",
 		Example: "  pier du\n  pier du 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
-		RunE:    o.showDiskUsage,
+		RunE:    s.runs(showDiskUsage),
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 
 	return cmd
 }
 
-func (o *controlOptions) showDiskUsage(cmd *cobra.Command, args []string) error {
-	repos, err := o.browseRepositories(cmd, optionalArg(args), true)
+func showDiskUsage(s *controlOptions, args []string) error {
+	repos, err := s.browseRepositories(optionalArg(args), true)
 	if err != nil {
 		return err
 	}
 
 	slices.SortStableFunc(repos, repoOrders["size"])
-	return o.print(cmd, repos, func(w io.Writer) {
+	return s.print(repos, func(w io.Writer) {
 		fmt.Fprintln(w, "REPOSITORY\tTAGS\tSIZE\tRECLAIMABLE\tPUSHED\tPULLED")
 		for _, r := range repos {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\n", r.Name, r.Tags, size(r.Bytes), size(r.Reclaimable),

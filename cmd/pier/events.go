@@ -113,7 +113,7 @@ func (o *eventsOptions) prepareRequest() error {
 }
 
 func (o *eventsOptions) run(cmd *cobra.Command, _ []string) error {
-	err := o.handleAll(cmd)
+	err := o.handleAll()
 
 	// An interrupt is the normal way to end --follow.
 	if o.follow && cmd.Context().Err() != nil {
@@ -128,18 +128,18 @@ func (o *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 // handleAll handles the past events that the flags select. With --follow, it then waits for new events.
-func (o *eventsOptions) handleAll(cmd *cobra.Command) error {
+func (o *eventsOptions) handleAll() error {
 	if err := o.prepareRequest(); err != nil {
 		return err
 	}
 
-	for page, err := range pages(cmd, &o.controlOptions, client.ListEvents, o.request, nextEvents) {
+	for page, err := range pages(&o.controlOptions, client.ListEvents, o.request, nextEvents) {
 		if err != nil {
 			return err
 		}
 
 		for _, event := range page.Events {
-			if err := o.handle(cmd, event); err != nil {
+			if err := o.handle(event); err != nil {
 				return err
 			}
 		}
@@ -153,20 +153,20 @@ func (o *eventsOptions) handleAll(cmd *cobra.Command) error {
 		return nil
 	}
 
-	return o.stream(cmd)
+	return o.stream()
 }
 
 // stream handles new events as they happen. It reconnects whenever the stream ends, unless an event couldn't be handled
 // or the node has rejected the request.
-func (o *eventsOptions) stream(cmd *cobra.Command) error {
+func (o *eventsOptions) stream() error {
 	api := o.client()
 	lastWarning := ""
 
 	for {
 		var handleErr error
-		err := api.StreamEvents(cmd.Context(), o.request, func(event client.Event) error {
+		err := api.StreamEvents(o.Context(), o.request, func(event client.Event) error {
 			lastWarning = ""
-			handleErr = o.handle(cmd, event)
+			handleErr = o.handle(event)
 			return handleErr
 		})
 		if handleErr != nil || isPermanent(err) {
@@ -174,12 +174,12 @@ func (o *eventsOptions) stream(cmd *cobra.Command) error {
 		}
 
 		isNewFailure := err != nil && err.Error() != lastWarning
-		if isNewFailure && cmd.Context().Err() == nil {
+		if isNewFailure && o.Context().Err() == nil {
 			lastWarning = err.Error()
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v; trying again\n", err)
+			fmt.Fprintf(o.cmd.ErrOrStderr(), "warning: %v; trying again\n", err)
 		}
 
-		if err := wait.Sleep(cmd.Context(), time.Second); err != nil {
+		if err := wait.Sleep(o.Context(), time.Second); err != nil {
 			return err
 		}
 	}
@@ -187,7 +187,7 @@ func (o *eventsOptions) stream(cmd *cobra.Command) error {
 
 // handle prints an event, runs the --exec script, and advances the cursor. An event without a type only carries a new
 // cursor position.
-func (o *eventsOptions) handle(cmd *cobra.Command, event client.Event) error {
+func (o *eventsOptions) handle(event client.Event) error {
 	if event.Type == "" {
 		return o.advanceCursor(event.ID)
 	}
@@ -199,11 +199,11 @@ func (o *eventsOptions) handle(cmd *cobra.Command, event client.Event) error {
 	if o.format == "json" {
 		line = string(data)
 	}
-	if _, err := fmt.Fprintln(cmd.OutOrStdout(), line); err != nil {
+	if _, err := fmt.Fprintln(o.cmd.OutOrStdout(), line); err != nil {
 		return err
 	}
 
-	if err := o.execute(cmd, event, append(data, '\n')); err != nil {
+	if err := o.execute(event, append(data, '\n')); err != nil {
 		return err
 	}
 
@@ -229,7 +229,7 @@ func (o *eventsOptions) advanceCursor(id string) error {
 }
 
 // execute runs the --exec script for an event, and retries with backoff until the script succeeds.
-func (o *eventsOptions) execute(cmd *cobra.Command, event client.Event, input []byte) error {
+func (o *eventsOptions) execute(event client.Event, input []byte) error {
 	if o.script == "" {
 		return nil
 	}
@@ -247,12 +247,12 @@ func (o *eventsOptions) execute(cmd *cobra.Command, event client.Event, input []
 		"PIER_EVENT_RESTORED="+strconv.FormatBool(event.Restored),
 	)
 
-	return wait.Backoff(cmd.Context(), time.Second, 5*time.Minute, func() bool {
-		script := exec.CommandContext(cmd.Context(), "sh", "-c", o.script)
+	return wait.Backoff(o.Context(), time.Second, 5*time.Minute, func() bool {
+		script := exec.CommandContext(o.Context(), "sh", "-c", o.script)
 		script.Env = env
 		script.Stdin = bytes.NewReader(input)
-		script.Stdout = cmd.OutOrStdout()
-		script.Stderr = cmd.ErrOrStderr()
+		script.Stdout = o.cmd.OutOrStdout()
+		script.Stderr = o.cmd.ErrOrStderr()
 		script.WaitDelay = time.Second
 
 		// ErrWaitDelay means that the script succeeded, but left a background process that keeps its output open.
@@ -261,8 +261,8 @@ func (o *eventsOptions) execute(cmd *cobra.Command, event client.Event, input []
 			return true
 		}
 
-		if cmd.Context().Err() == nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the command for event %d failed: %v; trying again\n",
+		if o.Context().Err() == nil {
+			fmt.Fprintf(o.cmd.ErrOrStderr(), "warning: the command for event %d failed: %v; trying again\n",
 				event.Sequence, err)
 		}
 		return false

@@ -12,7 +12,7 @@ import (
 )
 
 func newExport() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var export transfer.ExportOptions
 	var digestsFile string
 
@@ -27,7 +27,7 @@ func newExport() *cobra.Command {
 			"If an image can't be read, it is left out and the exit code is 1.",
 		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			digests, err := readDigests(digestsFile, "")
 			if err != nil {
 				return err
@@ -35,11 +35,11 @@ func newExport() *cobra.Command {
 
 			export.Digests = digests
 			export.Patterns = args[1:]
-			return o.exportBundle(cmd, args[0], export)
+			return exportBundle(s, args[0], export)
 		},
 	}
 
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	addDigests(cmd, &digestsFile)
 	cmd.Flags().StringVar(&export.Since, "since", "",
 		"earlier bundle file; export only what has changed since that bundle")
@@ -48,20 +48,20 @@ func newExport() *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) exportBundle(cmd *cobra.Command, file string, export transfer.ExportOptions) error {
+func exportBundle(s *controlOptions, file string, export transfer.ExportOptions) error {
 	if err := checkExportArgs(file, export.Patterns); err != nil {
 		return err
 	}
 
-	bar := newProgress(cmd)
+	bar := newProgress(s.cmd)
 	export.Progress = copyProgress(bar)
-	bundle, err := transfer.Export(cmd.Context(), o.client(), file, export)
+	bundle, err := transfer.Export(s.Context(), s.client(), file, export)
 	bar.clear()
 	if err != nil {
-		return o.endEarly(cmd, &bundle, &bundle.Omissions, orInterrupted(cmd, err, "no bundle was written"))
+		return s.endEarly(&bundle, &bundle.Omissions, orInterrupted(s.cmd, err, "no bundle was written"))
 	}
 
-	err = o.print(cmd, bundle, func(w io.Writer) {
+	err = s.print(bundle, func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", file, describeBundle(bundle))
 		printOmissions(w, bundle.Omissions)
 		if export.DryRun {

@@ -14,7 +14,7 @@ import (
 )
 
 func newFind() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var request client.FindRequest
 
 	cmd := &cobra.Command{
@@ -27,16 +27,16 @@ func newFind() *cobra.Command {
 		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'\n" +
 			"  pier find --severity critical --fixable --in-use",
 		Args: cobra.MaximumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request.Text, request.Pattern = findArguments(args, filtersFindings(request))
 			if request.Text == "" && !filtersFindings(request) {
 				return usageError("name a package or a vulnerability, or pass --severity or --fixable")
 			}
 
-			return o.findImages(cmd, request)
+			return findImages(s, request)
 		},
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images that are in use, including untagged ones")
 	cmd.Flags().StringVar(&request.Severity, "severity", "",
 		"list the vulnerabilities of at least this severity: critical, high, medium, low or unknown")
@@ -62,7 +62,7 @@ func filtersFindings(request client.FindRequest) bool {
 	return request.Severity != "" || request.Fixable
 }
 
-func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindRequest) error {
+func findImages(s *controlOptions, request client.FindRequest) error {
 	// A leading @ doesn't introduce a version. It belongs to the name of a scoped package, such as @babel/core.
 	if name, _, hasVersion := strings.Cut(request.Text, "@"); hasVersion && name != "" {
 		return usageError("search for %s without a version; the result shows the versions", name)
@@ -71,15 +71,15 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 	search := func(text string) (client.Found, error) {
 		narrowed := request
 		narrowed.Pattern = text
-		narrowed.Complete = o.format == "json"
+		narrowed.Complete = s.format == "json"
 
-		found, err := o.findInAllPages(cmd, narrowed)
+		found, err := findInAllPages(s, narrowed)
 		if filtersFindings(request) && isUnknownField(err) {
 			return found, errors.New("the node's version doesn't support --severity and --fixable; upgrade the node")
 		}
 		if narrowed.Complete && isUnknownField(err) {
 			narrowed.Complete = false // The node runs version 0.1.0.
-			return o.findInAllPages(cmd, narrowed)
+			return findInAllPages(s, narrowed)
 		}
 
 		return found, err
@@ -97,15 +97,15 @@ func (o *controlOptions) findImages(cmd *cobra.Command, request client.FindReque
 	// A repository's name in the place of TEXT finds nothing, which must not pass for an all-clear.
 	mayBeRepository := filtersFindings(request) && request.Text != "" && request.Pattern == ""
 	if mayBeRepository && len(found.Matches) == 0 {
-		o.warn(fmt.Sprintf("searched for the package or vulnerability %q; if it is a repository, put '' before it",
+		s.warn(fmt.Sprintf("searched for the package or vulnerability %q; if it is a repository, put '' before it",
 			request.Text))
 	}
 
-	if o.format == "json" && found.Searched.Cut > 0 {
-		o.warn("some matches in " + counted(found.Searched.Cut, "image") + " are not listed; search for a longer text")
+	if s.format == "json" && found.Searched.Cut > 0 {
+		s.warn("some matches in " + counted(found.Searched.Cut, "image") + " are not listed; search for a longer text")
 	}
 
-	return o.print(cmd, found, func(w io.Writer) {
+	return s.print(found, func(w io.Writer) {
 		printMatches(w, found.Matches)
 		printDismissals(w, found.Matches)
 		printSearched(w, found)
@@ -190,12 +190,12 @@ func printSearched(w io.Writer, found client.Found) {
 }
 
 // findInAllPages runs a search to its end, and shows that it is working if that takes long.
-func (o *controlOptions) findInAllPages(cmd *cobra.Command, request client.FindRequest) (client.Found, error) {
-	stopProgress := newProgress(cmd).showElapsed("searching the images")
+func findInAllPages(s *controlOptions, request client.FindRequest) (client.Found, error) {
+	stopProgress := newProgress(s.cmd).showElapsed("searching the images")
 	defer stopProgress()
 
 	found := client.Found{Matches: []client.Match{}}
-	for page, err := range pages(cmd, o, client.Find, request, nextMatches) {
+	for page, err := range pages(s, client.Find, request, nextMatches) {
 		if err != nil {
 			return client.Found{}, err
 		}

@@ -21,7 +21,7 @@ func newFsck() *cobra.Command {
 		Example: "  pier fsck --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runFsck(cmd, o, resolveDataDir(cmd, dir))
+			return runFsck(o, resolveDataDir(cmd, dir))
 		},
 	}
 	o.addFlags(cmd)
@@ -30,14 +30,14 @@ func newFsck() *cobra.Command {
 	return cmd
 }
 
-func runFsck(cmd *cobra.Command, o *output, dir string) error {
-	bar := newProgress(cmd)
-	findings, err := doctor.Fsck(cmd.Context(), dir, bar.update)
+func runFsck(o *output, dir string) error {
+	bar := newProgress(o.cmd)
+	findings, err := doctor.Fsck(o.Context(), dir, bar.update)
 	bar.clear()
 	if err != nil {
 		return err
 	}
 
-	err = o.print(cmd, findings, func(w io.Writer) { printFindings(w, findings, true) })
+	err = o.print(findings, func(w io.Writer) { printFindings(w, findings, true) })
 	return exitUnless(!hasProblem(findings), exitDegraded, err)
 }

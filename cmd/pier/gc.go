@@ -13,7 +13,7 @@ import (
 )
 
 func newGC() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var now bool
 
 	cmd := &cobra.Command{
@@ -25,13 +25,13 @@ func newGC() *cobra.Command {
 			"repositories. That requires the admin permission.",
 		Example: "  pier gc\n  pier gc --now team/app",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			if now {
-				return o.collectGarbage(cmd, args)
+				return collectGarbage(s, args)
 			}
 
 			request := client.CollectionRequest{Repository: optionalArg(args)}
-			_, err := callAndPrint(cmd, o, client.GetCollection, request, printGCStatus)
+			_, err := callAndPrint(s, client.GetCollection, request, printGCStatus)
 			if isUnknownField(err) {
 				return errors.New("this node can't forecast a single repository; upgrade it, or use `pier du`")
 			}
@@ -39,42 +39,42 @@ func newGC() *cobra.Command {
 		},
 	}
 
-	o.addFlags(cmd)
-	o.asksFirst(cmd)
+	s.addFlags(cmd)
+	s.asksFirst(cmd)
 	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove untagged, unpinned images immediately")
 
 	return cmd
 }
 
 // collectGarbage runs garbage collection immediately in one repository, or in all repositories if args is empty.
-func (o *controlOptions) collectGarbage(cmd *cobra.Command, args []string) error {
-	lookUp := func() (effect, error) { return o.collection(cmd, args) }
-	if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+func collectGarbage(s *controlOptions, args []string) error {
+	lookUp := func() (effect, error) { return collection(s, args) }
+	if proceed, err := s.lookUpAndConfirm(lookUp); !proceed {
 		return err
 	}
 
-	return o.collectInSteps(cmd, client.CollectRequest{Repository: optionalArg(args)})
+	return collectInSteps(s, client.CollectRequest{Repository: optionalArg(args)})
 }
 
 // collectInSteps runs a garbage collection as a series of short requests, so that no proxy times out. It shows the
 // progress and prints the total.
-func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.CollectRequest) error {
-	bar := newProgress(cmd)
+func collectInSteps(s *controlOptions, request client.CollectRequest) error {
+	bar := newProgress(s.cmd)
 	defer bar.clear()
 
 	var total client.Collected
 	request.Stepwise = true
 
 	for {
-		step, err := callAPI(cmd, o, client.Collect, request)
+		step, err := callAPI(s, client.Collect, request)
 		if isUnknownField(err) {
 			// Version 0.1.0 does all the work in one request.
 			whole := client.CollectRequest{Repository: request.Repository, Trash: request.Trash}
-			step, err = callAPI(cmd, o, client.Collect, whole)
+			step, err = callAPI(s, client.Collect, whole)
 		}
 		if err != nil && request.Resume != "" {
 			bar.clear()
-			o.warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue", size(total.Freed)))
+			s.warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue", size(total.Freed)))
 		}
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func (o *controlOptions) collectInSteps(cmd *cobra.Command, request client.Colle
 	total.Waiting = slices.Compact(total.Waiting)
 
 	bar.clear()
-	return o.print(cmd, total, func(w io.Writer) { printGCResult(w, total) })
+	return s.print(total, func(w io.Writer) { printGCResult(w, total) })
 }
 
 func printGCStatus(w io.Writer, c client.Collection) {
@@ -127,13 +127,13 @@ func printGCResult(w io.Writer, c client.Collected) {
 }
 
 // collection describes `pier gc --now`.
-func (o *controlOptions) collection(cmd *cobra.Command, args []string) (effect, error) {
-	removal, err := o.trashEmptying(cmd, args)
+func collection(s *controlOptions, args []string) (effect, error) {
+	removal, err := trashEmptying(s, args)
 	if err != nil {
 		return effect{}, err
 	}
 
-	repos, err := o.repositories(cmd, optionalArg(args), true)
+	repos, err := s.repositories(optionalArg(args), true)
 	if err != nil {
 		return effect{}, err
 	}

@@ -14,12 +14,12 @@ import (
 )
 
 func newGroup() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("group", "Manage the members of groups", "  pier group add dev alice bob\n  pier group show dev",
-		newListGroups(o), newShowGroup(o), newAddMembers(o), newRemoveMembers(o))
+	s := &controlOptions{}
+	return s.group("group", "Manage the members of groups", "  pier group add dev alice bob\n  pier group show dev",
+		newListGroups(s), newShowGroup(s), newAddMembers(s), newRemoveMembers(s))
 }
 
-func newListGroups(o *controlOptions) *cobra.Command {
+func newListGroups(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "List the groups and their members",
@@ -27,7 +27,7 @@ func newListGroups(o *controlOptions) *cobra.Command {
 			"in. Pier can't list those users.",
 		Example: "  pier group ls",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListGroups, printGroups),
+		RunE:    runQuery(s, client.ListGroups, printGroups),
 	}
 }
 
@@ -41,18 +41,18 @@ func printGroups(w io.Writer, groups []client.Group) {
 // groupName accepts the name of a group with or without the prefix that it has in grants.
 func groupName(arg string) string { return strings.TrimPrefix(arg, "group:") }
 
-func newShowGroup(o *controlOptions) *cobra.Command {
+func newShowGroup(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show GROUP",
 		Short:   "Show the members and the permissions of a group",
 		Example: "  pier group show dev",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.showGroup,
+		RunE:    s.runs(showGroup),
 	}
 }
 
-func (o *controlOptions) showGroup(cmd *cobra.Command, args []string) error {
-	groups, err := callAPI(cmd, o, client.ListGroups, client.None{})
+func showGroup(s *controlOptions, args []string) error {
+	groups, err := callAPI(s, client.ListGroups, client.None{})
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (o *controlOptions) showGroup(cmd *cobra.Command, args []string) error {
 	var known []string
 	for _, g := range groups {
 		if g.Name == name {
-			return o.print(cmd, g, func(w io.Writer) { printGroup(w, g) })
+			return s.print(g, func(w io.Writer) { printGroup(w, g) })
 		}
 		known = append(known, g.Name)
 	}
@@ -85,7 +85,7 @@ func printGroup(w io.Writer, g client.Group) {
 	printProperty(w, "Permissions", namesOrNone(permissions))
 }
 
-func newAddMembers(o *controlOptions) *cobra.Command {
+func newAddMembers(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add GROUP ACCOUNT…",
 		Short: "Add members to a group, and create the group if necessary",
@@ -93,14 +93,14 @@ func newAddMembers(o *controlOptions) *cobra.Command {
 			"logged out of the web UI and the command line.",
 		Example: "  pier group add dev alice bob",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: runAction(o, client.AddMembers, func(args []string) (client.MembersRequest, string) {
+		RunE: runAction(s, client.AddMembers, func(args []string) (client.MembersRequest, string) {
 			request := client.MembersRequest{Group: groupName(args[0]), Members: args[1:]}
 			return request, fmt.Sprintf("added %s to %s", namesOrNone(request.Members), request.Group)
 		}),
 	}
 }
 
-func newRemoveMembers(o *controlOptions) *cobra.Command {
+func newRemoveMembers(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm GROUP ACCOUNT…",
 		Short: "Remove members from a group",
@@ -108,7 +108,7 @@ func newRemoveMembers(o *controlOptions) *cobra.Command {
 			"account can't be removed, none is. A group disappears with its last member and its last grant.",
 		Example: "  pier group rm dev bob",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: runAction(o, client.RemoveMembers, func(args []string) (client.MembersRequest, string) {
+		RunE: runAction(s, client.RemoveMembers, func(args []string) (client.MembersRequest, string) {
 			request := client.MembersRequest{Group: groupName(args[0]), Members: args[1:]}
 			return request, fmt.Sprintf("removed %s from %s", namesOrNone(request.Members), request.Group)
 		}),
@@ -116,12 +116,12 @@ func newRemoveMembers(o *controlOptions) *cobra.Command {
 }
 
 // replaceGroups runs `pier user groups`, and says which groups the user has lost.
-func (o *controlOptions) replaceGroups(cmd *cobra.Command, args []string) error {
+func replaceGroups(s *controlOptions, args []string) error {
 	name := args[0]
 	// The slice must not be nil, because JSON null would leave the groups unchanged.
 	groups := append([]string{}, args[1:]...)
 
-	before, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	before, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil {
 		return err
 	}
@@ -140,6 +140,6 @@ func (o *controlOptions) replaceGroups(cmd *cobra.Command, args []string) error 
 	}
 
 	change := client.PrincipalChange{Name: name, Groups: &groups}
-	_, err = callAndPrint(cmd, o, client.ChangePrincipal, change, printLine(outcome))
+	_, err = callAndPrint(s, client.ChangePrincipal, change, printLine(outcome))
 	return err
 }

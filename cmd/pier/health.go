@@ -8,7 +8,7 @@ import (
 )
 
 func newHealth() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var push bool
 
 	cmd := &cobra.Command{
@@ -18,23 +18,23 @@ func newHealth() *cobra.Command {
 			"The exit code is 0 if the node is ready, and 1 if not.",
 		Example: "  pier health\n  pier health --push --data-dir /data",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.checkHealth(cmd, push)
+		RunE: func(*cobra.Command, []string) error {
+			return checkHealth(s, push)
 		},
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.Flags().BoolVar(&push, "push", false, "also check that the node accepts pushes")
 
 	return cmd
 }
 
-func (o *controlOptions) checkHealth(cmd *cobra.Command, push bool) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
+func checkHealth(s *controlOptions, push bool) error {
+	ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
 	defer cancel()
 
-	if err := o.client().Health(ctx, push); err != nil {
+	if err := s.client().Health(ctx, push); err != nil {
 		return err
 	}
 
-	return o.show(cmd, map[string]bool{"ready": true}, "ready")
+	return s.show(map[string]bool{"ready": true}, "ready")
 }

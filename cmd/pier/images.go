@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -123,20 +121,20 @@ func browse[T any](text string, list func(string) (T, error), isEmpty func(T) bo
 func hasNoEntries[T any](list []T) bool { return len(list) == 0 }
 
 // browseRepositories is like repositories, but also accepts a prefix; see browse.
-func (o *controlOptions) browseRepositories(
-	cmd *cobra.Command, text string, reclaimable bool,
+func (s *controlOptions) browseRepositories(
+	text string, reclaimable bool,
 ) ([]client.Repository, error) {
-	list := func(text string) ([]client.Repository, error) { return o.repositories(cmd, text, reclaimable) }
+	list := func(text string) ([]client.Repository, error) { return s.repositories(text, reclaimable) }
 	return browse(text, list, hasNoEntries)
 }
 
 // repositories returns the repositories that match a pattern, or all repositories if the pattern is empty.
-func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimable bool) ([]client.Repository, error) {
+func (s *controlOptions) repositories(text string, reclaimable bool) ([]client.Repository, error) {
 	list := func(text string) ([]client.Repository, error) {
 		var all []client.Repository
 		request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
 
-		for page, err := range pages(cmd, o, client.ListRepositories, request, nextRepositories) {
+		for page, err := range pages(s, client.ListRepositories, request, nextRepositories) {
 			if err != nil {
 				return nil, err
 			}
@@ -150,10 +148,10 @@ func (o *controlOptions) repositories(cmd *cobra.Command, text string, reclaimab
 }
 
 // tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.
-func (o *controlOptions) tags(
-	cmd *cobra.Command, request client.ListRequest, limit int,
+func (s *controlOptions) tags(
+	request client.ListRequest, limit int,
 ) (tags []client.Tag, more bool, err error) {
-	for page, err := range pages(cmd, o, client.ListTags, request, nextTags) {
+	for page, err := range pages(s, client.ListTags, request, nextTags) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -169,12 +167,12 @@ func (o *controlOptions) tags(
 
 // undoPeriod returns how long deleted images remain restorable, such as "14d". If the repositories have different
 // policies, it returns the shortest of their periods.
-func (o *controlOptions) undoPeriod(cmd *cobra.Command, repos ...string) (string, error) {
+func (s *controlOptions) undoPeriod(repos ...string) (string, error) {
 	var shortest time.Duration
 	var shortestText string
 
 	for _, repo := range slices.Compact(repos) {
-		policies, err := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
+		policies, err := callAPI(s, client.ExplainPolicy, client.ListRequest{Repository: repo})
 		if err != nil {
 			return "", err
 		}

@@ -52,12 +52,12 @@ func newImport() *cobra.Command {
 			"  pier import https://old.lan 'team/**' --as legacy --user alice --password-file old.txt\n" +
 			"  docker save alpine:3 | pier import - --full-names",
 		Args: cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			o.copy.Patterns = args[1:]
-			if err := o.check(cmd, args[0]); err != nil {
+			if err := o.check(args[0]); err != nil {
 				return err
 			}
-			return o.run(cmd, args[0])
+			return o.run(args[0])
 		},
 	}
 	o.addFlags(cmd)
@@ -86,7 +86,7 @@ func newImport() *cobra.Command {
 }
 
 // check validates the patterns and flags, and loads the CA certificate and the password from their files.
-func (o *importOptions) check(cmd *cobra.Command, source string) error {
+func (o *importOptions) check(source string) error {
 	if slices.ContainsFunc(o.copy.Patterns, isArchive) {
 		return usageError("import one file at a time")
 	}
@@ -117,7 +117,7 @@ func (o *importOptions) check(cmd *cobra.Command, source string) error {
 	}
 
 	if hasPassword {
-		password, err := readRegistryPassword(cmd, o.passwordFile)
+		password, err := readRegistryPassword(o.cmd, o.passwordFile)
 		if err != nil {
 			return err
 		}
@@ -133,7 +133,7 @@ func isArchive(arg string) bool {
 	return err == nil && info.Mode().IsRegular() && strings.Contains(arg, ".tar")
 }
 
-func (o *importOptions) run(cmd *cobra.Command, name string) error {
+func (o *importOptions) run(name string) error {
 	digests, err := readDigests(o.digestsFile, name)
 	if err != nil {
 		return err
@@ -144,28 +144,28 @@ func (o *importOptions) run(cmd *cobra.Command, name string) error {
 		name = "/dev/stdin"
 	}
 
-	o.open.Version = versionText()
-	source, err := transfer.Open(cmd.Context(), name, o.open)
+	o.open.Version = o.cmd.Root().Version
+	source, err := transfer.Open(o.Context(), name, o.open)
 	if err != nil {
-		return orInterrupted(cmd, err, "nothing was changed")
+		return orInterrupted(o.cmd, err, "nothing was changed")
 	}
 	defer func() { _ = source.Close() }()
 
-	bar := newProgress(cmd)
+	bar := newProgress(o.cmd)
 	o.copy.Progress = copyProgress(bar)
 	o.copy.Warn = o.warn
-	result, err := transfer.Import(cmd.Context(), source, o.client(), o.copy)
+	result, err := transfer.Import(o.Context(), source, o.client(), o.copy)
 	bar.clear()
 
 	if _, isOutOfOrder := errors.AsType[*transfer.OrderError](err); isOutOfOrder {
 		return fmt.Errorf("%w, or add --any-order", err)
 	}
 	if err != nil {
-		err = orInterrupted(cmd, err, "run the command again to copy the rest")
-		return o.endEarly(cmd, &result, &result.Omissions, err)
+		err = orInterrupted(o.cmd, err, "run the command again to copy the rest")
+		return o.endEarly(&result, &result.Omissions, err)
 	}
 
-	err = o.print(cmd, result, func(w io.Writer) { o.summarize(w, result) })
+	err = o.print(result, func(w io.Writer) { o.summarize(w, result) })
 	return exitUnless(result.Failed == 0, exitFailure, err)
 }
 

@@ -20,26 +20,26 @@ import (
 const shownNames = 10
 
 func newInUse() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("in-use", "Report running images, so that retention policies keep them",
+	return s.group("in-use", "Report running images, so that retention policies keep them",
 		"  kubectl get pods -A -o json | pier in-use set\n  pier in-use ls",
-		newInUseSet(o), newInUseList(o), newInUseRemove(o))
+		newInUseSet(s), newInUseList(s), newInUseRemove(s))
 }
 
-func newInUseRemove(o *controlOptions) *cobra.Command {
-	return o.asksAbout(o.inUseRemoval, &cobra.Command{
+func newInUseRemove(s *controlOptions) *cobra.Command {
+	return s.asksAbout(inUseRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an in-use list, so that retention policies can delete its images",
 		Example: "  pier in-use rm staging",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
+		RunE: runAction(s, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
 		}),
 	})
 }
 
-func newInUseSet(o *controlOptions) *cobra.Command {
+func newInUseSet(s *controlOptions) *cobra.Command {
 	var name string
 	var hosts []string
 	var inCluster bool
@@ -55,57 +55,57 @@ func newInUseSet(o *controlOptions) *cobra.Command {
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
 			"  docker ps --format '{{.Image}}' | pier in-use set\n  pier in-use set --in-cluster",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.setInUse(cmd, name, hosts, inCluster)
+		RunE: func(*cobra.Command, []string) error {
+			return setInUse(s, name, hosts, inCluster)
 		},
 	}
 
 	flags := cmd.Flags()
 	flags.StringVar(&name, "name", "", "name of the list; only administrators can choose it (default: your user name)")
 	flags.StringSliceVar(&hosts, "host", nil, "additional host names under which machines reach this registry")
-	flags.BoolVar(&o.dryRun, "dry-run", false, "show which images would leave the list, without replacing it")
+	flags.BoolVar(&s.dryRun, "dry-run", false, "show which images would leave the list, without replacing it")
 	flags.BoolVar(&inCluster, "in-cluster", false,
 		"get the images from the API server of the Kubernetes cluster that this pod runs in")
 
 	return cmd
 }
 
-func (o *controlOptions) setInUse(cmd *cobra.Command, name string, hosts []string, inCluster bool) error {
-	running, err := readWorkloads(cmd, inCluster)
+func setInUse(s *controlOptions, name string, hosts []string, inCluster bool) error {
+	running, err := readWorkloads(s.cmd, inCluster)
 	if err != nil {
 		return err
 	}
 
-	request, err := o.splitByHost(cmd, running, hosts)
+	request, err := splitByHost(s, running, hosts)
 	if err != nil {
 		return err
 	}
 	request.Name = name
 
 	if len(request.Images) == 0 {
-		o.warnOfUnknownHosts(running)
+		warnOfUnknownHosts(s, running)
 	}
 
 	call := client.SetInUse
-	if o.dryRun {
+	if s.dryRun {
 		call = client.TestInUse
 	}
 
-	list, err := callAPI(cmd, o, call, request)
+	list, err := callAPI(s, call, request)
 	if len(request.Images) > 0 && len(request.External) > 0 && mayBeDueToExternal(err) {
 		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
-		o.warn("images that are named by an upstream's host are left out, " +
+		s.warn("images that are named by an upstream's host are left out, " +
 			"because the list is too large or the node has version 0.1.0")
 		request.External = nil
-		list, err = callAPI(cmd, o, call, request)
+		list, err = callAPI(s, call, request)
 	}
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, list, func(w io.Writer) {
+	return s.print(list, func(w io.Writer) {
 		printInUseSummary(w, list)
-		if o.dryRun {
+		if s.dryRun {
 			printReleased(w, list.Released)
 		}
 	})
@@ -129,7 +129,7 @@ func mayBeDueToExternal(err error) bool {
 }
 
 // warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.
-func (o *controlOptions) warnOfUnknownHosts(running workloads.Images) {
+func warnOfUnknownHosts(s *controlOptions, running workloads.Images) {
 	var hosts []string
 	for img := range running {
 		if img.Host != workloads.DefaultHost {
@@ -141,7 +141,7 @@ func (o *controlOptions) warnOfUnknownHosts(running workloads.Images) {
 	}
 
 	slices.Sort(hosts)
-	o.warn("no image has this registry's host, so only mirrored images count; " +
+	s.warn("no image has this registry's host, so only mirrored images count; " +
 		"if one of these hosts is this registry, name it with --host: " + firstNames(slices.Compact(hosts)))
 }
 
@@ -174,8 +174,8 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 
 // splitByHost builds a report that separates the images with this registry's host from the others. aliases lists
 // additional host names of this registry.
-func (o *controlOptions) splitByHost(
-	cmd *cobra.Command, all workloads.Images, aliases []string,
+func splitByHost(
+	s *controlOptions, all workloads.Images, aliases []string,
 ) (client.InUseRequest, error) {
 	if len(all) == 0 {
 		return client.InUseRequest{}, errors.New("the input has no image name, so the old list stays in effect")
@@ -186,7 +186,7 @@ func (o *controlOptions) splitByHost(
 
 	for img := range all {
 		if _, checked := isOwn[img.Host]; !checked {
-			own, err := o.isOwnHostOrAlias(cmd, img.Host, aliases)
+			own, err := isOwnHostOrAlias(s, img.Host, aliases)
 			if err != nil {
 				return client.InUseRequest{}, err
 			}
@@ -205,12 +205,12 @@ func (o *controlOptions) splitByHost(
 	return client.InUseRequest{Images: slices.Compact(names), External: external}, nil
 }
 
-func (o *controlOptions) isOwnHostOrAlias(cmd *cobra.Command, host string, aliases []string) (bool, error) {
+func isOwnHostOrAlias(s *controlOptions, host string, aliases []string) (bool, error) {
 	if slices.Contains(aliases, host) || slices.Contains(aliases, hostName(host)) {
 		return true, nil
 	}
 
-	return o.isOwnHost(cmd, host)
+	return s.isOwnHost(host)
 }
 
 // firstNames joins names with commas. It cuts a long list short, as in "a, b and 3 more".
@@ -221,24 +221,24 @@ func firstNames(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:shownNames], ", "), len(names)-shownNames)
 }
 
-func newInUseList(o *controlOptions) *cobra.Command {
+func newInUseList(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls [NAME]",
 		Short:   "Show all in-use lists, or the images in one of them",
 		Example: "  pier in-use ls\n  pier in-use ls prod",
 		Args:    cobra.MaximumNArgs(1),
-		RunE:    o.listInUse,
+		RunE:    s.runs(listInUse),
 	}
 }
 
-func (o *controlOptions) listInUse(cmd *cobra.Command, args []string) error {
-	all, err := callAPI(cmd, o, client.ListInUse, client.None{})
+func listInUse(s *controlOptions, args []string) error {
+	all, err := callAPI(s, client.ListInUse, client.None{})
 	if err != nil {
 		return err
 	}
 
 	if len(args) == 0 {
-		return o.print(cmd, all, func(w io.Writer) { printInUseLists(w, all) })
+		return s.print(all, func(w io.Writer) { printInUseLists(w, all) })
 	}
 
 	i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
@@ -246,7 +246,7 @@ func (o *controlOptions) listInUse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("there is no in-use list named %s; `pier in-use ls` shows the lists", args[0])
 	}
 
-	return o.print(cmd, all[i], func(w io.Writer) {
+	return s.print(all[i], func(w io.Writer) {
 		for _, name := range all[i].Images {
 			fmt.Fprintln(w, name)
 		}
@@ -274,8 +274,8 @@ func inUseIn(lists []client.InUse) string {
 }
 
 // inUseRemoval describes `pier in-use rm`, after which retention can delete the images that the list has protected.
-func (o *controlOptions) inUseRemoval(cmd *cobra.Command, args []string) (effect, error) {
-	list, err := findListed(cmd, o, client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
+func inUseRemoval(s *controlOptions, args []string) (effect, error) {
+	list, err := findListed(s, client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
 	if err != nil {
 		return effect{}, err
 	}

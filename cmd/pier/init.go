@@ -86,7 +86,7 @@ func newInit() *cobra.Command {
 }
 
 func (o *initOptions) run(cmd *cobra.Command, _ []string) error {
-	opts, err := o.parse(cmd)
+	opts, err := o.parse()
 	if err != nil {
 		return err
 	}
@@ -113,11 +113,11 @@ func (o *initOptions) run(cmd *cobra.Command, _ []string) error {
 		return orInterrupted(cmd, err, "run the same command again to continue")
 	}
 
-	return o.print(cmd, result, func(w io.Writer) { o.printResult(w, result) })
+	return o.print(result, func(w io.Writer) { o.printResult(w, result) })
 }
 
 // parse converts the flags and the environment to options, except for the invite and the service.
-func (o *initOptions) parse(cmd *cobra.Command) (provision.Options, error) {
+func (o *initOptions) parse() (provision.Options, error) {
 	if o.nodes < 1 || o.nodes > maxInitNodes {
 		return provision.Options{}, usageError("--nodes: want 1 to %d", maxInitNodes)
 	}
@@ -125,7 +125,7 @@ func (o *initOptions) parse(cmd *cobra.Command) (provision.Options, error) {
 		return provision.Options{}, usageError("--cache needs --invite, because a cache node joins an existing cluster")
 	}
 
-	settings, err := config.GivenValues(cmd.Flags(), os.Environ())
+	settings, err := config.GivenValues(o.cmd.Flags(), os.Environ())
 	if err != nil {
 		return provision.Options{}, usageError("invalid settings:\n%w", err)
 	}
@@ -140,7 +140,7 @@ func (o *initOptions) parse(cmd *cobra.Command) (provision.Options, error) {
 	delete(settings, "admin-user")
 	delete(settings, "admin-password-file")
 
-	chosenFile := cmd.Flag(config.FileFlag).Value.String()
+	chosenFile := o.cmd.Flag(config.FileFlag).Value.String()
 	file, err := filepath.Abs(cmp.Or(chosenFile, os.Getenv("PIER_CONFIG"), config.ServiceFile))
 	if err != nil {
 		return provision.Options{}, err
@@ -151,22 +151,22 @@ func (o *initOptions) parse(cmd *cobra.Command) (provision.Options, error) {
 		Settings: settings,
 		Nodes:    o.nodes,
 		Admin:    admin,
-		Password: func() (string, error) { return o.readPassword(cmd, admin, passwordFile) },
+		Password: func() (string, error) { return o.readPassword(admin, passwordFile) },
 		NoStart:  o.noStart,
-		Progress: cmd.ErrOrStderr(),
+		Progress: o.cmd.ErrOrStderr(),
 	}, nil
 }
 
-func (o *initOptions) readPassword(cmd *cobra.Command, admin, file string) (string, error) {
+func (o *initOptions) readPassword(admin, file string) (string, error) {
 	if file != "" {
-		return readSecret(cmd, file)
+		return readSecret(o.cmd, file)
 	}
 
-	if _, isTerminal := terminal(cmd); isTerminal && !o.password.fromStdin {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Choose a password for the registry's administrator, %s.\n", admin)
+	if _, isTerminal := terminal(o.cmd); isTerminal && !o.password.fromStdin {
+		fmt.Fprintf(o.cmd.ErrOrStderr(), "Choose a password for the registry's administrator, %s.\n", admin)
 	}
 
-	return o.password.readNew(cmd)
+	return o.password.readNew(o.cmd)
 }
 
 func (o *initOptions) printResult(w io.Writer, result provision.Result) {

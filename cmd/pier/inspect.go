@@ -13,7 +13,7 @@ import (
 )
 
 func newInspect() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var platform string
 
 	cmd := &cobra.Command{
@@ -23,31 +23,31 @@ func newInspect() *cobra.Command {
 			"nothing from an upstream. Use `pier verify` to check the image's signatures.",
 		Example: "  pier inspect team/app:1.2\n  pier inspect team/app:1.2 --platform linux/arm64 -o json",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			described, err := o.describeImage(cmd, parseImage(args[0]), platform)
+		RunE: func(_ *cobra.Command, args []string) error {
+			described, err := describeImage(s, parseImage(args[0]), platform)
 			if err != nil {
 				return err
 			}
 
 			for _, omission := range described.Omitted {
-				o.warn(omission)
+				s.warn(omission)
 			}
-			return o.print(cmd, described, func(w io.Writer) { printImage(w, described) })
+			return s.print(described, func(w io.Writer) { printImage(w, described) })
 		},
 	}
 	cmd.Flags().StringVar(&platform, "platform", "", "platform to show, such as linux/arm64 (default: the first one)")
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 
 	return cmd
 }
 
-func (o *controlOptions) describeImage(cmd *cobra.Command, img image, platform string) (client.Image, error) {
+func describeImage(s *controlOptions, img image, platform string) (client.Image, error) {
 	if img.tag == "" && img.digest == "" {
 		return client.Image{}, usageError("%s: name a tag or a digest, such as %s:1.2", img, img)
 	}
 
 	request := client.InspectRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest, Platform: platform}
-	return callAPI(cmd, o, client.InspectImage, request)
+	return callAPI(s, client.InspectImage, request)
 }
 
 func printImage(w io.Writer, img client.Image) {

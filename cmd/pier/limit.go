@@ -53,6 +53,6 @@ func (o *output) limit(flag limitFlag) int {
 
 // warnOfLimit says which entries a limit has left out. Call it after printing the list, so that the warning doesn't
 // scroll out of sight.
-func (o *controlOptions) warnOfLimit(omitted string, limit int) {
-	o.warn(fmt.Sprintf("%s are not listed; raise --limit above %d, or use --limit 0 for all", omitted, limit))
+func (s *controlOptions) warnOfLimit(omitted string, limit int) {
+	s.warn(fmt.Sprintf("%s are not listed; raise --limit above %d, or use --limit 0 for all", omitted, limit))
 }

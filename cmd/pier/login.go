@@ -26,7 +26,7 @@ type loginFlags struct {
 }
 
 func newLogin() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	l := &loginFlags{}
 
 	cmd := &cobra.Command{
@@ -46,11 +46,11 @@ func newLogin() *cobra.Command {
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, provider := l.splitArguments(cmd, args)
-			return l.run(cmd, o, provider)
+			return l.run(s, provider)
 		},
 	}
 
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		// An unset shell variable must not send the password to the server of the last login.
 		if len(args) > 0 && args[0] == "" && !l.browser {
@@ -58,7 +58,7 @@ func newLogin() *cobra.Command {
 		}
 
 		host, _ := l.splitArguments(cmd, args)
-		return o.prepareForHost(cmd, host)
+		return s.prepareForHost(cmd, host)
 	}
 
 	flags := cmd.Flags()
@@ -97,7 +97,7 @@ func (l *loginFlags) splitArguments(cmd *cobra.Command, args []string) (host, pr
 }
 
 // check returns a usage error if the flags conflict, or if credentials would cross the network unencrypted.
-func (l *loginFlags) check(o *controlOptions, provider string) error {
+func (l *loginFlags) check(s *controlOptions, provider string) error {
 	hasCert := l.cert.Cert != ""
 	hasKey := l.cert.Key != ""
 
@@ -108,19 +108,19 @@ func (l *loginFlags) check(o *controlOptions, provider string) error {
 		return usageError("use --client-cert and --client-key together")
 	case hasCert && (l.user != "" || l.browser):
 		return usageError("use only one of --client-cert, --user and --oidc")
-	case !l.insecure && !isPrivate(o.server):
+	case !l.insecure && !isPrivate(s.server):
 		return usageError("the password would be sent unencrypted to %s: use an https:// URL, or add --insecure-http",
-			o.server)
+			s.server)
 	}
 
 	return nil
 }
 
-func (l *loginFlags) run(cmd *cobra.Command, o *controlOptions, provider string) error {
-	if err := o.requireServer(); err != nil {
+func (l *loginFlags) run(s *controlOptions, provider string) error {
+	if err := s.requireServer(); err != nil {
 		return err
 	}
-	if err := l.check(o, provider); err != nil {
+	if err := l.check(s, provider); err != nil {
 		return err
 	}
 
@@ -129,20 +129,20 @@ func (l *loginFlags) run(cmd *cobra.Command, o *controlOptions, provider string)
 		return err
 	}
 
-	l.cert.CA = pem + "\n" + installedCA(o.server)
-	api := client.New(client.Options{Server: o.server, Login: l.cert, Warn: o.warn})
-	user, login, err := l.authenticate(cmd, api, provider)
+	l.cert.CA = pem + "\n" + installedCA(s.server)
+	api := client.New(client.Options{Server: s.server, Login: l.cert, Warn: s.warn})
+	user, login, err := l.authenticate(s.cmd, api, provider)
 	if err != nil {
 		return err
 	}
 
 	login.CA = pem
-	o.logins[o.server] = login
-	if err := errors.Join(o.logins.save(), saveLastServer(o.server)); err != nil {
+	s.logins[s.server] = login
+	if err := errors.Join(s.logins.save(), saveLastServer(s.server)); err != nil {
 		return err
 	}
 
-	return o.show(cmd, map[string]string{"server": o.server, "user": user}, "logged in to %s as %s", o.server, user)
+	return s.show(map[string]string{"server": s.server, "user": user}, "logged in to %s as %s", s.server, user)
 }
 
 // authenticate logs in with the method that the flags select. It returns the user's name and the credentials to save.
@@ -208,33 +208,33 @@ func (l *loginFlags) readUser(cmd *cobra.Command) (string, error) {
 }
 
 func newLogout() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:     "logout [HOST]",
 		Short:   "Delete the saved credentials for a server",
 		Example: "  pier logout registry.lan:5000",
 		Args:    cobra.MaximumNArgs(1),
-		RunE:    o.logOut,
+		RunE:    s.runs(logOut),
 	}
 
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		return o.prepareForHost(cmd, optionalArg(args))
+		return s.prepareForHost(cmd, optionalArg(args))
 	}
 
 	return cmd
 }
 
-func (o *controlOptions) logOut(cmd *cobra.Command, _ []string) error {
-	if _, err := o.savedLogin(); err != nil {
+func logOut(s *controlOptions, _ []string) error {
+	if _, err := s.savedLogin(); err != nil {
 		return err
 	}
 
-	delete(o.logins, o.server)
-	if err := o.logins.save(); err != nil {
+	delete(s.logins, s.server)
+	if err := s.logins.save(); err != nil {
 		return err
 	}
 
-	return o.show(cmd, struct{}{}, "logged out of %s", o.server)
+	return s.show(struct{}{}, "logged out of %s", s.server)
 }

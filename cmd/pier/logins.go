@@ -9,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
@@ -82,14 +80,14 @@ func readLogins() (logins, error) {
 }
 
 // savedLogin returns the saved credentials for the selected server, or an error if the user isn't logged in there.
-func (o *controlOptions) savedLogin() (client.Login, error) {
-	if err := o.requireServer(); err != nil {
+func (s *controlOptions) savedLogin() (client.Login, error) {
+	if err := s.requireServer(); err != nil {
 		return client.Login{}, err
 	}
 
-	login, ok := o.logins[o.server]
+	login, ok := s.logins[s.server]
 	if !ok {
-		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", o.server)
+		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", s.server)
 	}
 
 	return login, nil
@@ -138,17 +136,17 @@ func lastServer() string {
 // usesLastLogin reports whether a command that has neither --server nor --data-dir should talk to the server of the
 // most recent login. A node on this machine takes precedence, even if it is stopped. Commands that act on "this node",
 // such as `pier cluster leave`, never contact another machine unless the user names it.
-func (o *controlOptions) usesLastLogin(cmd *cobra.Command) bool {
-	switch cmd.CommandPath() {
+func (s *controlOptions) usesLastLogin() bool {
+	switch s.cmd.CommandPath() {
 	case "pier login", "pier logout", "pier token":
 		return true
 	case "pier health", "pier cluster join", "pier cluster leave":
 		return false
 	}
 
-	_, err := os.Lstat(datadir.Socket(o.dataDir))
-	hasLocalNode := !os.IsNotExist(err) || disk.DataMark.IsIn(o.dataDir)
-	userChoseNode := os.Getenv("PIER_DATA_DIR") != "" || cmd.Flags().Changed("server")
+	_, err := os.Lstat(datadir.Socket(s.dataDir))
+	hasLocalNode := !os.IsNotExist(err) || disk.DataMark.IsIn(s.dataDir)
+	userChoseNode := os.Getenv("PIER_DATA_DIR") != "" || s.cmd.Flags().Changed("server")
 
 	return !hasLocalNode && !userChoseNode
 }

@@ -27,7 +27,9 @@ func TestTagLookupFallsBackForOldNodes(t *testing.T) {
 
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())
-	lookup := newDeletion(cmd, &controlOptions{server: oldNode.URL})
+	s := &controlOptions{server: oldNode.URL}
+	s.cmd = cmd
+	lookup := newDeletion(s)
 
 	tags, err := lookup.matchingTags("app", image{tag: "v1"}, func(int) {})
 	if err != nil || len(tags) != 1 || tags[0].Name != "v1" || requests.Load() != 2 {

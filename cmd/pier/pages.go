@@ -4,8 +4,6 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 )
 
@@ -14,14 +12,14 @@ import (
 //
 // advance updates the request so that it asks for the page after the given one, and reports whether that page exists.
 func pages[Request, Page any](
-	cmd *cobra.Command, o *controlOptions, list client.Call[Request, Page], first Request,
+	s *controlOptions, list client.Call[Request, Page], first Request,
 	advance func(*Request, Page) bool,
 ) iter.Seq2[Page, error] {
 	return func(yield func(Page, error) bool) {
 		request := first
 
 		for {
-			page, err := callAPI(cmd, o, list, request)
+			page, err := callAPI(s, list, request)
 			if err != nil {
 				yield(page, err)
 				return
@@ -43,7 +41,7 @@ func pages[Request, Page any](
 // The two lists have different cursors. If a load balancer switches to an old node after the first page, the iterator
 // therefore yields an error.
 func narrowedPages[Page any](
-	cmd *cobra.Command, o *controlOptions, list client.Call[client.ListRequest, Page], request client.ListRequest,
+	s *controlOptions, list client.Call[client.ListRequest, Page], request client.ListRequest,
 	advance func(*client.ListRequest, Page) bool,
 ) iter.Seq2[Page, error] {
 	whole := request
@@ -52,9 +50,9 @@ func narrowedPages[Page any](
 
 	return func(yield func(Page, error) bool) {
 		isFirst := true
-		for page, err := range pages(cmd, o, list, request, advance) {
+		for page, err := range pages(s, list, request, advance) {
 			if isFirst && (isUnknownField(err) || isInvalidDigest(err)) {
-				pages(cmd, o, list, whole, advance)(yield)
+				pages(s, list, whole, advance)(yield)
 				return
 			}
 			isFirst = false

@@ -15,25 +15,25 @@ import (
 )
 
 func newPolicy() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{completions: Completions{"PATTERN": policyPatterns}}
 
-	return o.group("policy", "Manage retention policies, quotas, immutable tags and required signatures",
+	return s.group("policy", "Manage retention policies, quotas, immutable tags and required signatures",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
-		newPolicySet(o), newPolicyUnset(o), newPolicyTest(o), newPolicyRun(o),
-		newPolicyExplain(o), newPolicyList(o), newPolicyRemove(o))
+		newPolicySet(s), newPolicyUnset(s), newPolicyTest(s), newPolicyRun(s),
+		newPolicyExplain(s), newPolicyList(s), newPolicyRemove(s))
 }
 
-func newPolicyList(o *controlOptions) *cobra.Command {
+func newPolicyList(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the policies",
 		Example: "  pier policy ls",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListPolicies, printPolicies),
+		RunE:    runQuery(s, client.ListPolicies, printPolicies),
 	}
 }
 
-func newPolicyRemove(o *controlOptions) *cobra.Command {
+func newPolicyRemove(s *controlOptions) *cobra.Command {
 	var scope policyScope
 
 	cmd := &cobra.Command{
@@ -43,16 +43,16 @@ func newPolicyRemove(o *controlOptions) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tags") {
-				return o.unsetRules(cmd, args[0], scope, client.KeepNames)
+				return unsetRules(s, args[0], scope, client.KeepNames)
 			}
 
 			policy := client.Policy{Pattern: args[0], Namespace: scope.namespace}
-			return o.changePolicy(cmd, client.PolicyTest{Policy: policy, Remove: true}, "removed")
+			return changePolicy(s, client.PolicyTest{Policy: policy, Remove: true}, "removed")
 		},
 	}
 	scope.add(cmd)
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
 // policyFlags holds the flags of `pier policy set` and `pier policy test`. Each flag sets one rule of the policy.
@@ -135,7 +135,7 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n\n" +
 	"--signers takes names from `pier signer ls`. Callers with the push permission can still pull\n" +
 	"unsigned images, because they must read an image to sign it."
 
-func newPolicySet(o *controlOptions) *cobra.Command {
+func newPolicySet(s *controlOptions) *cobra.Command {
 	rules := &policyFlags{}
 
 	cmd := &cobra.Command{
@@ -147,17 +147,17 @@ func newPolicySet(o *controlOptions) *cobra.Command {
 			"  pier policy set 'team/**' --tags 'pr-*' --keep-last 20\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.setPolicy(cmd, args[0], rules)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return setPolicy(s, args[0], rules)
 		},
 	}
 	rules.add(cmd)
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
-func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *policyFlags) error {
-	request, err := rules.request(cmd, pattern)
+func setPolicy(s *controlOptions, pattern string, rules *policyFlags) error {
+	request, err := rules.request(s.cmd, pattern)
 	if err != nil {
 		return err
 	}
@@ -166,10 +166,10 @@ func (o *controlOptions) setPolicy(cmd *cobra.Command, pattern string, rules *po
 		return usageError("give at least one rule, such as --keep-last 10; `pier policy rm` removes a policy")
 	}
 
-	return o.changePolicy(cmd, client.PolicyTest{Policy: request}, "set")
+	return changePolicy(s, client.PolicyTest{Policy: request}, "set")
 }
 
-func newPolicyUnset(o *controlOptions) *cobra.Command {
+func newPolicyUnset(s *controlOptions) *cobra.Command {
 	var scope policyScope
 
 	cmd := &cobra.Command{
@@ -178,22 +178,22 @@ func newPolicyUnset(o *controlOptions) *cobra.Command {
 		Long:    "RULE is one of " + strings.Join(client.RuleNames, ", ") + ".",
 		Example: "  pier policy unset 'ci/**' quota keep-used",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.unsetRules(cmd, args[0], scope, args[1:])
+		RunE: func(_ *cobra.Command, args []string) error {
+			return unsetRules(s, args[0], scope, args[1:])
 		},
 	}
 	scope.add(cmd)
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
-func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, scope policyScope, rules []string) error {
-	request, err := scope.narrow(cmd, client.Policy{Pattern: pattern, Unset: rules})
+func unsetRules(s *controlOptions, pattern string, scope policyScope, rules []string) error {
+	request, err := scope.narrow(s.cmd, client.Policy{Pattern: pattern, Unset: rules})
 	if err != nil {
 		return err
 	}
 
-	policies, err := callAPI(cmd, o, client.ListPolicies, client.None{})
+	policies, err := callAPI(s, client.ListPolicies, client.None{})
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (o *controlOptions) unsetRules(cmd *cobra.Command, pattern string, scope po
 		return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", pattern)
 	}
 
-	return o.changePolicy(cmd, client.PolicyTest{Policy: request}, "changed")
+	return changePolicy(s, client.PolicyTest{Policy: request}, "changed")
 }
 
 func printPolicyEffect(w io.Writer, pattern string, effect client.PolicyEffect) {
@@ -220,7 +220,7 @@ func printPolicyEffect(w io.Writer, pattern string, effect client.PolicyEffect) 
 	}
 }
 
-func newPolicyTest(o *controlOptions) *cobra.Command {
+func newPolicyTest(s *controlOptions) *cobra.Command {
 	rules := &policyFlags{}
 
 	cmd := &cobra.Command{
@@ -231,8 +231,8 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 			"next.\n\n" + policyHelp,
 		Example: "  pier policy test 'team/**' --keep-last 10 --keep-tags 'release-*'",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.testPolicy(cmd, args[0], rules)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return testPolicy(s, args[0], rules)
 		},
 	}
 	rules.add(cmd)
@@ -240,23 +240,23 @@ func newPolicyTest(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) testPolicy(cmd *cobra.Command, pattern string, rules *policyFlags) error {
-	request, err := rules.request(cmd, pattern)
+func testPolicy(s *controlOptions, pattern string, rules *policyFlags) error {
+	request, err := rules.request(s.cmd, pattern)
 	if err != nil {
 		return err
 	}
 
-	effect, err := o.previewPolicy(cmd, client.PolicyTest{Policy: request})
+	effect, err := previewPolicy(s, client.PolicyTest{Policy: request})
 	if err != nil {
 		return err
 	}
 
-	return o.printPreview(cmd, request, effect)
+	return printPreview(s, request, effect)
 }
 
 // printPreview prints what a request would do to each tag.
-func (o *controlOptions) printPreview(cmd *cobra.Command, request client.Policy, effect client.PolicyEffect) error {
-	err := o.print(cmd, effect, func(w io.Writer) {
+func printPreview(s *controlOptions, request client.Policy, effect client.PolicyEffect) error {
+	err := s.print(effect, func(w io.Writer) {
 		// When only signatures are at stake, the retention table is left out, because every row would say "keep".
 		onlySignatures := len(request.Signers) > 0 && effect.Deletes == 0 && effect.Checked > 0
 		if onlySignatures {
@@ -268,7 +268,7 @@ func (o *controlOptions) printPreview(cmd *cobra.Command, request client.Policy,
 		printUnsigned(w, effect)
 	})
 
-	warnInversions(cmd, effect.Inversions)
+	warnInversions(s.cmd, effect.Inversions)
 	return err
 }
 
@@ -318,15 +318,15 @@ func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
 }
 
 // warnOfRetention warns that a restored tag may be deleted again, if a retention rule selects one of the tags.
-func (o *controlOptions) warnOfRetention(cmd *cobra.Command, repo string, tags []string) {
+func warnOfRetention(s *controlOptions, repo string, tags []string) {
 	// The tag is already restored, so a failure here must not fail the command.
-	applied, _ := callAPI(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: repo})
+	applied, _ := callAPI(s, client.ExplainPolicy, client.ListRequest{Repository: repo})
 
 	for _, r := range client.RulesOf(applied...) {
 		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.MatchTag(tag, r.Tags...) }
 
 		if strings.HasPrefix(r.Name, "keep-") && slices.ContainsFunc(tags, isSelected) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
+			fmt.Fprintf(s.cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
 				"within an hour; `pier policy test '%s'` shows whether it does\n", r.Pattern, repo)
 			return
 		}
@@ -340,14 +340,14 @@ func printEnded(w io.Writer, ended []client.Rule) {
 	}
 }
 
-func newPolicyExplain(o *controlOptions) *cobra.Command {
+func newPolicyExplain(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "explain REPOSITORY",
 		Short:   "Show the rules for a repository, and where they come from",
 		Example: "  pier policy explain team/app",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := callAndPrint(cmd, o, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
+		RunE: func(_ *cobra.Command, args []string) error {
+			_, err := callAndPrint(s, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
 			return err
 		},
 	}
@@ -405,11 +405,12 @@ func printUnsigned(w io.Writer, e client.PolicyEffect) {
 	}
 }
 
-func (o *controlOptions) policyPatterns(cmd *cobra.Command) (patterns []string) {
-	policies, _ := callAPI(cmd, o, client.ListPolicies, client.None{})
+// policyPatterns completes the patterns that have a policy, and the names of repositories.
+func policyPatterns(s *controlOptions, typed string) (patterns []string) {
+	policies, _ := callAPI(s, client.ListPolicies, client.None{})
 	for _, policy := range policies {
 		patterns = append(patterns, policy.Pattern)
 	}
 
-	return patterns
+	return append(patterns, s.repositoryNames(typed, "")...)
 }

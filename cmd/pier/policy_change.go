@@ -57,17 +57,17 @@ func (s *policyScope) narrow(cmd *cobra.Command, request client.Policy) (client.
 
 // changePolicy previews a change of a policy, and asks if it deletes or blocks existing images. It then makes the
 // change, and prints the rules that apply afterwards. verb describes the change in the past tense, such as "removed".
-func (o *controlOptions) changePolicy(cmd *cobra.Command, change client.PolicyTest, verb string) error {
-	if !o.confirmed() {
-		preview, err := o.previewPolicy(cmd, change)
+func changePolicy(s *controlOptions, change client.PolicyTest, verb string) error {
+	if !s.confirmed() {
+		preview, err := previewPolicy(s, change)
 		if err != nil {
 			return err
 		}
 
-		if o.dryRun {
-			return o.printPreview(cmd, change.Policy, preview)
+		if s.dryRun {
+			return printPreview(s, change.Policy, preview)
 		}
-		if proceed, err := o.confirm(cmd, effectOfPolicy(change.Policy, preview)); !proceed {
+		if proceed, err := s.confirm(effectOfPolicy(change.Policy, preview)); !proceed {
 			return err
 		}
 	}
@@ -77,20 +77,20 @@ func (o *controlOptions) changePolicy(cmd *cobra.Command, change client.PolicyTe
 		call = client.RemovePolicy
 	}
 
-	result, err := callAndPrint(cmd, o, call, change.Policy, func(w io.Writer, result client.PolicyEffect) {
+	result, err := callAndPrint(s, call, change.Policy, func(w io.Writer, result client.PolicyEffect) {
 		fmt.Fprintf(w, "%s the policy of %s\n", verb, change.Pattern)
 		printPolicyEffect(w, change.Pattern, result)
 	})
 
-	warnInversions(cmd, result.Inversions)
+	warnInversions(s.cmd, result.Inversions)
 	return err
 }
 
-func (o *controlOptions) previewPolicy(cmd *cobra.Command, change client.PolicyTest) (client.PolicyEffect, error) {
-	stopProgress := newProgress(cmd).showElapsed("examining the tags")
+func previewPolicy(s *controlOptions, change client.PolicyTest) (client.PolicyEffect, error) {
+	stopProgress := newProgress(s.cmd).showElapsed("examining the tags")
 	defer stopProgress()
 
-	return callAPI(cmd, o, client.TestPolicy, change)
+	return callAPI(s, client.TestPolicy, change)
 }
 
 // effectOfPolicy turns the preview of a request into a question, unless the change is harmless.

@@ -12,7 +12,7 @@ import (
 	"pier/internal/pattern"
 )
 
-func newPolicyRun(o *controlOptions) *cobra.Command {
+func newPolicyRun(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Apply the retention policies now, instead of within an hour",
@@ -20,17 +20,17 @@ func newPolicyRun(o *controlOptions) *cobra.Command {
 			"from which you can restore them. If you interrupt the command, the next hourly run deletes the rest.",
 		Example: "  pier policy run",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.runPolicies(cmd)
+		RunE: func(*cobra.Command, []string) error {
+			return runPolicies(s)
 		},
 	}
 
-	return o.asksAbout(o.retentionRun, cmd)
+	return s.asksAbout(retentionRun, cmd)
 }
 
 // retentionRun describes `pier policy run`.
-func (o *controlOptions) retentionRun(cmd *cobra.Command, _ []string) (effect, error) {
-	forecast, err := callAPI(cmd, o, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: pattern.All}})
+func retentionRun(s *controlOptions, _ []string) (effect, error) {
+	forecast, err := callAPI(s, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: pattern.All}})
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusForbidden {
 		return effect{}, errors.New("only administrators can start a run; retention policies also run every hour, " +
 			"and `pier policy test PATTERN` shows an owner what they will delete")
@@ -56,13 +56,13 @@ func (o *controlOptions) retentionRun(cmd *cobra.Command, _ []string) (effect, e
 	return run, nil
 }
 
-func (o *controlOptions) runPolicies(cmd *cobra.Command) error {
-	result, err := o.runPoliciesInSteps(cmd)
+func runPolicies(s *controlOptions) error {
+	result, err := runPoliciesInSteps(s)
 	if err != nil {
 		return err
 	}
 
-	err = o.print(cmd, result, func(w io.Writer) {
+	err = s.print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "moved %s to the trash\n", counted(result.Deleted, "tag"))
 	})
 	if err != nil {
@@ -77,18 +77,18 @@ func (o *controlOptions) runPolicies(cmd *cobra.Command) error {
 
 // runPoliciesInSteps applies the retention policies in a series of short requests, so that no proxy times out. It shows
 // the progress and returns the total.
-func (o *controlOptions) runPoliciesInSteps(cmd *cobra.Command) (client.PolicyRun, error) {
-	bar := newProgress(cmd)
+func runPoliciesInSteps(s *controlOptions) (client.PolicyRun, error) {
+	bar := newProgress(s.cmd)
 	defer bar.clear()
 
 	var total client.PolicyRun
 	request := client.PolicyRunRequest{Stepwise: true}
 
 	for {
-		step, err := callAPI(cmd, o, client.RunPolicies, request)
+		step, err := callAPI(s, client.RunPolicies, request)
 		if err != nil && total.Deleted > 0 {
 			bar.clear()
-			o.warn("stopped after moving at least " + counted(total.Deleted, "tag") + " to the trash; run the command again")
+			s.warn("stopped after moving at least " + counted(total.Deleted, "tag") + " to the trash; run the command again")
 		}
 		if err != nil {
 			return total, err

@@ -11,30 +11,30 @@ import (
 )
 
 func newProvider() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("provider", "Manage identity providers: LDAP and OpenID Connect",
+	return s.group("provider", "Manage identity providers: LDAP and OpenID Connect",
 		"  pier provider add ldap corp --url ldaps://ldap.example.org …\n  pier provider test corp --user alice",
-		newAddProvider(o), newTestProvider(o), newListProviders(o), newRemoveProvider(o))
+		newAddProvider(s), newTestProvider(s), newListProviders(s), newRemoveProvider(s))
 }
 
-func newAddProvider(o *controlOptions) *cobra.Command {
+func newAddProvider(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "add",
 		Short:   "Add an identity provider",
 		Example: "  pier provider add ldap --help",
 	}
 
-	return group(cmd, newAddLDAP(o), newAddOIDC(o))
+	return group(cmd, newAddLDAP(s), newAddOIDC(s))
 }
 
-func newListProviders(o *controlOptions) *cobra.Command {
+func newListProviders(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the identity providers",
 		Example: "  pier provider ls -o json",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListProviders, printProviders),
+		RunE:    runQuery(s, client.ListProviders, printProviders),
 	}
 }
 
@@ -54,13 +54,13 @@ func printProviders(w io.Writer, providers []client.Provider) {
 	}
 }
 
-func newRemoveProvider(o *controlOptions) *cobra.Command {
-	return o.asksAbout(o.providerRemoval, &cobra.Command{
+func newRemoveProvider(s *controlOptions) *cobra.Command {
+	return s.asksAbout(providerRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an identity provider and log out its users",
 		Example: "  pier provider rm corp",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
+		RunE: runAction(s, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
 		}),
 	})
@@ -116,13 +116,13 @@ func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[
 
 // save adds the provider to the cluster, and prints a hint about the next step. The hint is a format string in which
 // %[1]s stands for the provider's name.
-func (p *providerFlags) save(cmd *cobra.Command, o *controlOptions, provider client.Provider, hint string) error {
+func (p *providerFlags) save(s *controlOptions, provider client.Provider, hint string) error {
 	r := client.ProviderRequest{Provider: provider, Replace: p.replace, KeepSecret: p.keepSecret}
-	if _, err := callAPI(cmd, o, client.AddProvider, r); err != nil {
+	if _, err := callAPI(s, client.AddProvider, r); err != nil {
 		return err
 	}
 
-	return o.show(cmd, provider.Shown(), "added %[1]s; "+hint, provider.Name)
+	return s.show(provider.Shown(), "added %[1]s; "+hint, provider.Name)
 }
 
 const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +
@@ -137,7 +137,7 @@ const ldapHelp = "The directory authenticates everyone who is not a local user. 
 	"The password of the bind user is stored unencrypted in the cluster's state, so give that user read\n" +
 	"access only."
 
-func newAddLDAP(o *controlOptions) *cobra.Command {
+func newAddLDAP(s *controlOptions) *cobra.Command {
 	var ldap client.LDAP
 	var common providerFlags
 
@@ -158,7 +158,7 @@ func newAddLDAP(o *controlOptions) *cobra.Command {
 			}
 
 			provider := client.Provider{Name: args[0], LDAP: &ldap}
-			return common.save(cmd, o, provider, "try a login with `pier provider test %[1]s --user NAME`")
+			return common.save(s, provider, "try a login with `pier provider test %[1]s --user NAME`")
 		},
 	}
 
@@ -196,7 +196,7 @@ const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their 
 	"A session lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and\n" +
 	"is never sent to users."
 
-func newAddOIDC(o *controlOptions) *cobra.Command {
+func newAddOIDC(s *controlOptions) *cobra.Command {
 	var oidc client.OIDC
 	var common providerFlags
 
@@ -215,7 +215,7 @@ func newAddOIDC(o *controlOptions) *cobra.Command {
 			}
 
 			provider := client.Provider{Name: args[0], OIDC: &oidc}
-			return common.save(cmd, o, provider, "log in with `pier login --oidc %[1]s`")
+			return common.save(s, provider, "log in with `pier login --oidc %[1]s`")
 		},
 	}
 
@@ -238,7 +238,7 @@ func newAddOIDC(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func newTestProvider(o *controlOptions) *cobra.Command {
+func newTestProvider(s *controlOptions) *cobra.Command {
 	var request client.ProviderTest
 	var password passwordFlags
 
@@ -249,9 +249,9 @@ func newTestProvider(o *controlOptions) *cobra.Command {
 			"The exit code is 0 if the provider accepts the user, and 1 if not.",
 		Example: "  pier provider test corp --user alice\n  pier provider test corp --user alice --lookup-only",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			return o.testProvider(cmd, request, password)
+			return testProvider(s, request, password)
 		},
 	}
 
@@ -262,20 +262,20 @@ func newTestProvider(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) testProvider(cmd *cobra.Command, request client.ProviderTest, password passwordFlags) error {
+func testProvider(s *controlOptions, request client.ProviderTest, password passwordFlags) error {
 	if request.User == "" {
 		return usageError("add --user with the name to log in with")
 	}
 
 	if !request.LookupOnly {
-		typed, err := password.read(cmd)
+		typed, err := password.read(s.cmd)
 		if err != nil {
 			return err
 		}
 		request.Password = typed
 	}
 
-	report, err := callAndPrint(cmd, o, client.TestProvider, request, printProviderReport)
+	report, err := callAndPrint(s, client.TestProvider, request, printProviderReport)
 	return exitUnless(report.OK, exitFailure, err)
 }
 
@@ -289,14 +289,14 @@ func printProviderReport(w io.Writer, report client.ProviderReport) {
 	}
 }
 
-func (o *controlOptions) providerRemoval(cmd *cobra.Command, args []string) (effect, error) {
-	provider, err := findListed(cmd, o, client.ListProviders, "provider", args[0],
+func providerRemoval(s *controlOptions, args []string) (effect, error) {
+	provider, err := findListed(s, client.ListProviders, "provider", args[0],
 		func(p client.Provider) string { return p.Name })
 	if err != nil {
 		return effect{}, err
 	}
 
-	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	access, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil {
 		return effect{}, err
 	}

@@ -6,20 +6,18 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 	"pier/internal/pattern"
 )
 
-// purge implements `pier rm --purge`, which removes images permanently instead of moving them to the trash.
-func (o *controlOptions) purge(cmd *cobra.Command, args []string) error {
-	requests, err := o.purgeRequests(cmd, args)
+// purgeImages implements `pier rm --purge`, which removes images permanently instead of moving them to the trash.
+func purgeImages(s *controlOptions, args []string) error {
+	requests, err := purgeRequests(s, args)
 	if err != nil {
 		return err
 	}
 
-	names, err := o.describeWithTags(cmd, requests)
+	names, err := describeWithTags(s, requests)
 	if err != nil {
 		return err
 	}
@@ -31,16 +29,16 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string) error {
 		question: askToContinue,
 		preview:  requests,
 	}
-	if proceed, err := o.confirm(cmd, planned); !proceed {
+	if proceed, err := s.confirm(planned); !proceed {
 		return err
 	}
 
-	result, err := o.purgeAll(cmd, requests)
+	result, err := purgeAll(s, requests)
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, result, func(w io.Writer) {
+	return s.print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "removed %s for good; ", summary)
 		printGCResult(w, result)
 		if len(result.Shared) > 0 {
@@ -56,12 +54,12 @@ func (o *controlOptions) purge(cmd *cobra.Command, args []string) error {
 }
 
 // purgeRequests returns one request for each distinct image that the arguments select. Every argument must match.
-func (o *controlOptions) purgeRequests(cmd *cobra.Command, args []string) ([]client.PurgeRequest, error) {
+func purgeRequests(s *controlOptions, args []string) ([]client.PurgeRequest, error) {
 	var requests []client.PurgeRequest
 	seen := make(map[client.PurgeRequest]bool)
 
 	for _, arg := range args {
-		found, err := o.findToPurge(cmd, parseImage(arg))
+		found, err := findToPurge(s, parseImage(arg))
 		if err != nil {
 			return nil, err
 		}
@@ -81,11 +79,11 @@ func (o *controlOptions) purgeRequests(cmd *cobra.Command, args []string) ([]cli
 }
 
 // purgeAll purges the images one after another, and returns the combined result.
-func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeRequest) (client.Collected, error) {
+func purgeAll(s *controlOptions, requests []client.PurgeRequest) (client.Collected, error) {
 	var total client.Collected
 
 	for _, request := range requests {
-		result, err := callAPI(cmd, o, client.Purge, request)
+		result, err := callAPI(s, client.Purge, request)
 		if err != nil {
 			return client.Collected{}, fmt.Errorf("%s: %w", image{repo: request.Repository, digest: request.Digest}, err)
 		}
@@ -106,7 +104,7 @@ func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeReq
 	// A layer that was still shared when one image was purged may have been removed along with a later image.
 	if len(requests) > 1 {
 		total.Shared = slices.DeleteFunc(total.Shared, func(layer string) bool {
-			reasons, err := callAPI(cmd, o, client.Why, client.WhyRequest{Digest: layer})
+			reasons, err := callAPI(s, client.Why, client.WhyRequest{Digest: layer})
 			return err == nil && len(reasons) == 0
 		})
 	}
@@ -115,8 +113,8 @@ func (o *controlOptions) purgeAll(cmd *cobra.Command, requests []client.PurgeReq
 }
 
 // findToPurge returns the images that one argument selects. It searches the trash only if no existing tag matches.
-func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.PurgeRequest, error) {
-	matches, err := newDeletion(cmd, o).find(img)
+func findToPurge(s *controlOptions, img image) ([]client.PurgeRequest, error) {
+	matches, err := newDeletion(s).find(img)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +138,7 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 		wanted.tag = ""
 	}
 
-	trash, err := o.fetchTrash(cmd, wanted, noLimit)
+	trash, err := fetchTrash(s, wanted, noLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -157,12 +155,12 @@ func (o *controlOptions) findToPurge(cmd *cobra.Command, img image) ([]client.Pu
 
 // describeWithTags returns one line for each image to purge. Each line also lists the tags that will be removed with
 // the image.
-func (o *controlOptions) describeWithTags(cmd *cobra.Command, requests []client.PurgeRequest) ([]string, error) {
+func describeWithTags(s *controlOptions, requests []client.PurgeRequest) ([]string, error) {
 	var lines []string
 
 	for _, request := range requests {
 		why := client.WhyRequest{Repository: request.Repository, Digest: request.Digest}
-		reasons, err := callAPI(cmd, o, client.Why, why)
+		reasons, err := callAPI(s, client.Why, why)
 		if err != nil {
 			return nil, err
 		}

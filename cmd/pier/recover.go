@@ -9,7 +9,7 @@ import (
 	"pier/cmd/pier/repair"
 )
 
-func newRecover(o *controlOptions) *cobra.Command {
+func newRecover(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Rebuild the cluster from one node after a permanent loss of quorum",
@@ -24,18 +24,18 @@ func newRecover(o *controlOptions) *cobra.Command {
 			"their old disks: clients that reach them would see the old cluster.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.recoverCluster(cmd)
+		RunE: func(*cobra.Command, []string) error {
+			return recoverCluster(s)
 		},
 	}
-	o.asksFirst(cmd)
+	s.asksFirst(cmd)
 
 	return cmd
 }
 
 // recoverCluster turns the stopped node in the data directory into a new single-node cluster.
-func (o *controlOptions) recoverCluster(cmd *cobra.Command) error {
-	survivor, err := repair.Examine(o.dataDir)
+func recoverCluster(s *controlOptions) error {
+	survivor, err := repair.Examine(s.dataDir)
 	if err != nil {
 		return err
 	}
@@ -51,16 +51,16 @@ func (o *controlOptions) recoverCluster(cmd *cobra.Command) error {
 		question: "Changes after that are lost. Continue?",
 		preview:  survivor,
 	}
-	if proceed, err := o.confirm(cmd, planned); !proceed {
+	if proceed, err := s.confirm(planned); !proceed {
 		return err
 	}
 
-	recovered, err := repair.Recover(o.dataDir)
+	recovered, err := repair.Recover(s.dataDir)
 	if err != nil {
 		return err
 	}
 
-	return o.print(cmd, recovered, func(w io.Writer) { printRecovered(w, recovered) })
+	return s.print(recovered, func(w io.Writer) { printRecovered(w, recovered) })
 }
 
 func printRecovered(w io.Writer, s repair.Survivor) {
@@ -74,7 +74,7 @@ func printRecovered(w io.Writer, s repair.Survivor) {
 	}
 }
 
-func newRejoin(o *controlOptions) *cobra.Command {
+func newRejoin(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rejoin",
 		Short: "Reset a stopped node so that it joins the cluster again, keeping its layers",
@@ -83,23 +83,23 @@ func newRejoin(o *controlOptions) *cobra.Command {
 			"Use this after `pier cluster recover` on another node, or if this node's state is damaged.",
 		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.rejoinCluster(cmd)
+		RunE: func(*cobra.Command, []string) error {
+			return rejoinCluster(s)
 		},
 	}
 
-	return o.asksAbout(rejoining, cmd)
+	return s.asksAbout(rejoining, cmd)
 }
 
-func (o *controlOptions) rejoinCluster(cmd *cobra.Command) error {
-	if err := repair.Rejoin(o.dataDir); err != nil {
+func rejoinCluster(s *controlOptions) error {
+	if err := repair.Rejoin(s.dataDir); err != nil {
 		return err
 	}
 
-	return o.show(cmd, struct{}{}, "start the node with its usual settings; it joins the cluster as a new node")
+	return s.show(struct{}{}, "start the node with its usual settings; it joins the cluster as a new node")
 }
 
-func rejoining(*cobra.Command, []string) (effect, error) {
+func rejoining(*controlOptions, []string) (effect, error) {
 	return effect{
 		summary:  "This node would discard its tags, users and permissions, and get those of the cluster that it joins.",
 		question: "Continue?",

@@ -13,43 +13,43 @@ import (
 )
 
 func newRepo() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("repo", "Manage repositories", "  pier repo ls 'team/**'\n  pier repo rm team/old",
-		newRepoList(o), newRepoRemove(o), newRepoRename(o), newRepoSet(o), newRepoReadme(o))
+	return s.group("repo", "Manage repositories", "  pier repo ls 'team/**'\n  pier repo rm team/old",
+		newRepoList(s), newRepoRemove(s), newRepoRename(s), newRepoSet(s), newRepoReadme(s))
 }
 
-func newRepoRename(o *controlOptions) *cobra.Command {
-	return o.asksAbout(o.renaming, &cobra.Command{
+func newRepoRename(s *controlOptions) *cobra.Command {
+	return s.asksAbout(renaming, &cobra.Command{
 		Use:   "mv REPOSITORY NEW-NAME",
 		Short: "Rename a repository",
 		Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
 			"afterwards, those that match the new name apply. The command prints the rules that change.",
 		Example: "  pier repo mv team/app apps/app",
 		Args:    cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 			outcome := request.Repository + " is " + request.To + " now"
-			_, err := callAndPrint(cmd, o, client.RenameRepository, request, printRenamed(outcome))
+			_, err := callAndPrint(s, client.RenameRepository, request, printRenamed(outcome))
 			return err
 		},
 	})
 }
 
 // renaming describes `pier repo mv`, which asks only if the new name's rules could delete or block images.
-func (o *controlOptions) renaming(cmd *cobra.Command, args []string) (effect, error) {
+func renaming(s *controlOptions, args []string) (effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
-		return callAPI(cmd, o, client.ExplainPolicy, name)
+		return callAPI(s, client.ExplainPolicy, name)
 	})
-	if isPermanent(err) && !o.dryRun {
+	if isPermanent(err) && !s.dryRun {
 		return effect{}, nil // The rename itself says best which permission is missing, or which name is invalid.
 	}
 	if err != nil {
 		return effect{}, err
 	}
 
-	repo, err := o.findRepository(cmd, request.Repository)
+	repo, err := findRepository(s, request.Repository)
 	if err != nil {
 		return effect{}, err
 	}
@@ -91,7 +91,7 @@ var repoOrders = map[string]func(a, b client.Repository) int{
 	"pulled": func(a, b client.Repository) int { return b.Pulled.Compare(a.Pulled) },
 }
 
-func newRepoList(o *controlOptions) *cobra.Command {
+func newRepoList(s *controlOptions) *cobra.Command {
 	var order string
 
 	cmd := &cobra.Command{
@@ -99,8 +99,8 @@ func newRepoList(o *controlOptions) *cobra.Command {
 		Short:   "List repositories",
 		Example: "  pier repo ls --sort pushed\n  pier repo ls 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.listRepositories(cmd, optionalArg(args), order)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return listRepositories(s, optionalArg(args), order)
 		},
 	}
 	cmd.Flags().StringVar(&order, "sort", "name", "sort by name, size, tags, pushed or pulled")
@@ -109,13 +109,13 @@ func newRepoList(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string) error {
+func listRepositories(s *controlOptions, text, order string) error {
 	compare, ok := repoOrders[order]
 	if !ok {
 		return usageError("--sort %s: want name, size, tags, pushed or pulled", order)
 	}
 
-	repos, err := o.browseRepositories(cmd, text, false)
+	repos, err := s.browseRepositories(text, false)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string
 		header += "\tDESCRIPTION"
 	}
 
-	return o.print(cmd, repos, func(w io.Writer) {
+	return s.print(repos, func(w io.Writer) {
 		fmt.Fprintln(w, header)
 		for _, r := range repos {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s", r.Name, r.Tags, size(r.Bytes), ago(r.Pushed), ago(r.Pulled))
@@ -140,32 +140,32 @@ func (o *controlOptions) listRepositories(cmd *cobra.Command, text, order string
 	})
 }
 
-func newRepoRemove(o *controlOptions) *cobra.Command {
+func newRepoRemove(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm REPOSITORY",
 		Short:   "Delete a repository with all its images",
 		Example: "  pier repo rm team/old",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.deleteRepository(cmd, args[0])
+		RunE: func(_ *cobra.Command, args []string) error {
+			return deleteRepository(s, args[0])
 		},
 	}
-	o.asksFirst(cmd)
+	s.asksFirst(cmd)
 
 	return cmd
 }
 
-func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string) error {
+func deleteRepository(s *controlOptions, name string) error {
 	if !pattern.Pattern(name).IsLiteral() {
 		return usageError("%q is a pattern; name the one repository that you want to delete", name)
 	}
 
-	repo, err := o.findRepository(cmd, name)
+	repo, err := findRepository(s, name)
 	if err != nil {
 		return err
 	}
 
-	undo, err := o.undoPeriod(cmd, repo.Name)
+	undo, err := s.undoPeriod(repo.Name)
 	if err != nil {
 		return err
 	}
@@ -175,19 +175,19 @@ func (o *controlOptions) deleteRepository(cmd *cobra.Command, name string) error
 			repo.Name, counted(int(repo.Tags), "tag"), size(repo.Bytes), undo),
 		question: "Delete the repository?",
 	}
-	if proceed, err := o.confirm(cmd, planned); !proceed {
+	if proceed, err := s.confirm(planned); !proceed {
 		return err
 	}
 
 	request := client.RepositoryRequest{Repository: repo.Name}
 	outcome := fmt.Sprintf("deleted %s; undo with `pier trash restore %s` within %s", repo.Name, repo.Name, undo)
-	_, err = callAndPrint(cmd, o, client.DeleteRepository, request, printLine(outcome))
+	_, err = callAndPrint(s, client.DeleteRepository, request, printLine(outcome))
 	return err
 }
 
 // findRepository returns the repository with the given name, which must not be a pattern.
-func (o *controlOptions) findRepository(cmd *cobra.Command, name string) (client.Repository, error) {
-	repos, err := o.repositories(cmd, name, false)
+func findRepository(s *controlOptions, name string) (client.Repository, error) {
+	repos, err := s.repositories(name, false)
 	if err != nil {
 		return client.Repository{}, err
 	}

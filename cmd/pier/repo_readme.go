@@ -15,7 +15,7 @@ import (
 // maxReadmeFile limits how much of a file is read. The node checks the exact size, after converting line breaks.
 const maxReadmeFile = 128 << 10
 
-func newRepoSet(o *controlOptions) *cobra.Command {
+func newRepoSet(s *controlOptions) *cobra.Command {
 	var description, readmeFile string
 
 	cmd := &cobra.Command{
@@ -40,7 +40,7 @@ func newRepoSet(o *controlOptions) *cobra.Command {
 				request.Readme = &readme
 			}
 
-			_, err := callAndPrint(cmd, o, client.SetRepository, request, printLine("updated "+request.Repository))
+			_, err := callAndPrint(s, client.SetRepository, request, printLine("updated "+request.Repository))
 			return err
 		},
 	}
@@ -79,7 +79,7 @@ func readReadme(cmd *cobra.Command, path string) (string, error) {
 	return string(data), nil
 }
 
-func newRepoReadme(o *controlOptions) *cobra.Command {
+func newRepoReadme(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "readme REPOSITORY",
 		Short:   "Print the README of a repository",
@@ -88,12 +88,12 @@ func newRepoReadme(o *controlOptions) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			printReadme := func(_ io.Writer, texts client.RepositoryTexts) {
 				if texts.Readme == "" {
-					o.warn(args[0] + " has no README; add one with `pier repo set`")
+					s.warn(args[0] + " has no README; add one with `pier repo set`")
 				}
 				fmt.Fprint(cmd.OutOrStdout(), texts.Readme) // The table writer would replace tabs.
 			}
 
-			_, err := callAndPrint(cmd, o, client.GetReadme, client.ReadmeRequest{Repository: args[0]}, printReadme)
+			_, err := callAndPrint(s, client.GetReadme, client.ReadmeRequest{Repository: args[0]}, printReadme)
 			return err
 		},
 	}

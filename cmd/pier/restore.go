@@ -69,7 +69,7 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := o.check(cmd, args); err != nil {
+	if err := o.check(args); err != nil {
 		return err
 	}
 
@@ -84,10 +84,10 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	if len(args) == 1 {
-		return o.restoreAll(cmd, from, point, args[0])
+		return o.restoreAll(from, point, args[0])
 	}
 
-	return o.restoreRepositories(cmd, from, point, args[1])
+	return o.restoreRepositories(from, point, args[1])
 }
 
 // withTrashHint adds a hint to the error about a missing backup, if the target looks like the name of an image.
@@ -117,10 +117,10 @@ func (o *restoreOptions) parseAt() (time.Time, error) {
 }
 
 // check returns a usage error if the repository pattern is invalid, or if a flag doesn't apply to this kind of restore.
-func (o *restoreOptions) check(cmd *cobra.Command, args []string) error {
+func (o *restoreOptions) check(args []string) error {
 	if len(args) == 1 {
 		for _, name := range []string{"as", "server"} {
-			if cmd.Flag(name).Changed {
+			if o.cmd.Flag(name).Changed {
 				return usageError("--%s needs a repository: pier restore TARGET REPOSITORY", name)
 			}
 		}
@@ -130,7 +130,7 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) error {
 	if o.withoutLayers {
 		return usageError("--without-layers is only for a new cluster; leave REPOSITORY out")
 	}
-	if cmd.Flag("blob-dir").Changed {
+	if o.cmd.Flag("blob-dir").Changed {
 		return usageError("--blob-dir is only for a new cluster; leave REPOSITORY out")
 	}
 
@@ -147,18 +147,18 @@ func (o *restoreOptions) check(cmd *cobra.Command, args []string) error {
 
 // restoreAll restores a whole backup into the data directory of a new node. target is the backup's location as the user
 // has typed it.
-func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, point backup.Point, target string) error {
+func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, target string) error {
 	var lost []digest.Digest
 	err := repair.Restore(o.dataDir, o.blobDir, func(state string, blob backup.Paths) (err error) {
 		if o.withoutLayers {
 			blob = nil
 		}
 
-		bar := newProgress(cmd)
+		bar := newProgress(o.cmd)
 		defer bar.clear()
 		from.OnStep = bar.update
 
-		lost, err = from.Restore(cmd.Context(), point, state, blob, bar.bytes)
+		lost, err = from.Restore(o.Context(), point, state, blob, bar.bytes)
 		return err
 	})
 	if err != nil {
@@ -166,7 +166,7 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, poi
 	}
 
 	for _, layer := range lost {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or damaged in the backup; push its images again\n", layer)
+		fmt.Fprintf(o.cmd.ErrOrStderr(), "%s is missing or damaged in the backup; push its images again\n", layer)
 	}
 
 	contents := describeContents(point.Repositories, point.Tags)
@@ -175,7 +175,7 @@ func (o *restoreOptions) restoreAll(cmd *cobra.Command, from *backup.Target, poi
 	}
 
 	result := restoredCluster{Point: point, NextSteps: o.nextSteps(target)}
-	err = o.print(cmd, result, func(w io.Writer) {
+	err = o.print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "restored %s as of %s into %s\n", contents, localTime(point.Time), absolutePath(o.dataDir))
 		fmt.Fprintln(w, "What is left to do:")
 		for _, step := range result.NextSteps {
@@ -238,23 +238,23 @@ func (o *restoreOptions) serveFlags(target string) string {
 
 // restoreRepositories copies the repositories that match a pattern from a backup into the running cluster.
 func (o *restoreOptions) restoreRepositories(
-	cmd *cobra.Command, from *backup.Target, point backup.Point, pattern string,
+	from *backup.Target, point backup.Point, pattern string,
 ) error {
-	bar := newProgress(cmd)
+	bar := newProgress(o.cmd)
 	from.OnStep = bar.update
-	result, err := from.RestoreRepositories(cmd.Context(), point, pattern, o.as, o.client(), bar.bytes)
+	result, err := from.RestoreRepositories(o.Context(), point, pattern, o.as, o.client(), bar.bytes)
 	bar.clear()
 
 	for _, image := range result.Lost {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s is incomplete or damaged in the backup, so it was left out\n", image)
+		fmt.Fprintf(o.cmd.ErrOrStderr(), "%s is incomplete or damaged in the backup, so it was left out\n", image)
 	}
 	if err != nil {
-		err = orInterrupted(cmd, err, "run the command again to restore the rest")
-		return o.endEarly(cmd, &result, &result.Omissions, err)
+		err = orInterrupted(o.cmd, err, "run the command again to restore the rest")
+		return o.endEarly(&result, &result.Omissions, err)
 	}
 
-	printOmissions(cmd.ErrOrStderr(), result.Omissions)
-	err = o.show(cmd, result, "restored %s as of %s; sent %s, %s",
+	printOmissions(o.cmd.ErrOrStderr(), result.Omissions)
+	err = o.show(result, "restored %s as of %s; sent %s, %s",
 		describeContents(result.Repositories, result.Tags), localTime(point.Time),
 		counted(int(result.SentBlobs), "blob"), size(result.SentBytes))
 	return exitUnless(result.Failed == 0, exitFailure, err)

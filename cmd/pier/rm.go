@@ -12,7 +12,7 @@ import (
 )
 
 func newRm() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var purge bool
 
 	cmd := &cobra.Command{
@@ -28,24 +28,24 @@ func newRm() *cobra.Command {
 			"permission.",
 		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run\n  pier rm --purge team/app:1.3",
 		Args:    cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			if purge {
-				return o.purge(cmd, args)
+				return purgeImages(s, args)
 			}
-			return o.deleteImages(cmd, args)
+			return deleteImages(s, args)
 		},
 	}
 
-	o.addFlags(cmd)
-	o.asksFirst(cmd)
+	s.addFlags(cmd)
+	s.asksFirst(cmd)
 	cmd.Flags().BoolVar(&purge, "purge", false, "remove the images and their layers immediately and permanently")
 
 	return cmd
 }
 
 // deleteImages moves the images that the arguments select to the trash, after asking for confirmation.
-func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string) error {
-	found := newDeletion(cmd, o)
+func deleteImages(s *controlOptions, args []string) error {
+	found := newDeletion(s)
 
 	var requests []client.DeleteRequest
 	for _, arg := range args {
@@ -65,12 +65,12 @@ func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string) error {
 		repos = append(repos, request.Repository)
 	}
 
-	undo, err := o.undoPeriod(cmd, repos...)
+	undo, err := s.undoPeriod(repos...)
 	if err != nil {
 		return err
 	}
 
-	if !o.confirmed() {
+	if !s.confirmed() {
 		found.noteTagsOfImages()
 	}
 
@@ -81,31 +81,31 @@ func (o *controlOptions) deleteImages(cmd *cobra.Command, args []string) error {
 		question: "Delete " + summary + "?",
 		preview:  requests,
 	}
-	if proceed, err := o.confirm(cmd, planned); !proceed {
+	if proceed, err := s.confirm(planned); !proceed {
 		return err
 	}
 
-	if err := o.deleteAll(cmd, requests, found); err != nil {
+	if err := deleteAll(s, requests, found); err != nil {
 		return err
 	}
 
-	return o.show(cmd, requests, "deleted %s; undo with `pier trash restore` within %s", summary, undo)
+	return s.show(requests, "deleted %s; undo with `pier trash restore` within %s", summary, undo)
 }
 
 // deleteAll sends the requests, which cover what was found, and shows the progress. If it fails or is interrupted, it
 // says how far it got.
-func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteRequest, found *deletion) error {
-	bar := newProgress(cmd)
+func deleteAll(s *controlOptions, requests []client.DeleteRequest, found *deletion) error {
+	bar := newProgress(s.cmd)
 	defer bar.clear()
 
-	node := o.client()
+	node := s.client()
 	done := 0
 
 	for _, request := range requests {
-		if err := client.DeleteImages.Run(cmd.Context(), node, request); err != nil {
+		if err := client.DeleteImages.Run(s.Context(), node, request); err != nil {
 			bar.clear()
 			if done > 0 {
-				o.warn(fmt.Sprintf("stopped after deleting at least %d of %s; `pier trash ls` lists them",
+				s.warn(fmt.Sprintf("stopped after deleting at least %d of %s; `pier trash ls` lists them",
 					done, found.summary()))
 			}
 			return fmt.Errorf("%s: %w", request.Repository, err)
@@ -120,9 +120,8 @@ func (o *controlOptions) deleteAll(cmd *cobra.Command, requests []client.DeleteR
 
 // deletion looks up the images that the arguments of `pier rm` select, and remembers them for the summary.
 type deletion struct {
-	o   *controlOptions
-	cmd *cobra.Command
-	bar *progress
+	session *controlOptions
+	bar     *progress
 	// names lists the tags and digests that were found so far.
 	names []string
 	// images is the number of names that are digests.
@@ -133,8 +132,8 @@ type deletion struct {
 	locked, overridden []string
 }
 
-func newDeletion(cmd *cobra.Command, o *controlOptions) *deletion {
-	return &deletion{o: o, cmd: cmd, bar: newProgress(cmd)}
+func newDeletion(s *controlOptions) *deletion {
+	return &deletion{session: s, bar: newProgress(s.cmd)}
 }
 
 // summary counts what was found. It tells tags from images, because deleting a tag leaves its image in place.
@@ -225,7 +224,7 @@ func (d *deletion) find(img image) ([]client.DeleteRequest, error) {
 // findByDigest looks up one image by its digest, which may be abbreviated.
 func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
 	request := client.DigestRequest{Repository: img.repo, Digest: img.digest}
-	digest, err := callAPI(d.cmd, d.o, client.CompleteDigest, request)
+	digest, err := callAPI(d.session, client.CompleteDigest, request)
 	if err != nil {
 		return nil, fmt.Errorf("%s@%s: %w", img.repo, img.digest, err)
 	}
@@ -233,7 +232,7 @@ func (d *deletion) findByDigest(img image) ([]client.DeleteRequest, error) {
 	img.digest = digest
 
 	// The reasons only add to the description, so a failed request must not prevent the deletion.
-	reasons, _ := callAPI(d.cmd, d.o, client.Why, client.WhyRequest{Repository: img.repo, Digest: digest})
+	reasons, _ := callAPI(d.session, client.Why, client.WhyRequest{Repository: img.repo, Digest: digest})
 	d.warnIfInUse(img, usesIn(reasons))
 	d.names = append(d.names, withTags(img, reasons))
 	d.images++
@@ -252,7 +251,7 @@ func (d *deletion) findByTag(img image) ([]client.DeleteRequest, error) {
 		return nil, usageError("%v", err)
 	}
 
-	repos, err := d.o.repositories(d.cmd, img.repo, false)
+	repos, err := d.session.repositories(img.repo, false)
 	if err != nil {
 		return nil, err
 	}
@@ -290,7 +289,7 @@ func (d *deletion) matchingTags(repo string, img image, report func(found int)) 
 	var tags []client.Tag
 
 	request := client.ListRequest{Repository: repo, Tag: img.tag, InUse: true}
-	for page, err := range narrowedPages(d.cmd, d.o, client.ListTags, request, nextTags) {
+	for page, err := range narrowedPages(d.session, client.ListTags, request, nextTags) {
 		if err != nil {
 			return nil, err
 		}
@@ -311,7 +310,7 @@ func (d *deletion) matchingTags(repo string, img image, report func(found int)) 
 func (d *deletion) warnIfInUse(i image, lists []client.InUse) {
 	if len(lists) > 0 {
 		d.bar.clear()
-		d.o.warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
+		d.session.warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
 	}
 }
 

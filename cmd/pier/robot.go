@@ -12,14 +12,14 @@ import (
 )
 
 func newRobot() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("robot", "Manage robot accounts for CI jobs and other automation",
+	s := &controlOptions{completions: Completions{"NAME": principalNames}}
+	return s.group("robot", "Manage robot accounts for CI jobs and other automation",
 		"  pier robot add ci --grant push:team/app --expires 90d",
-		newAddRobot(o), newRotateRobot(o), newExtendRobot(o), newRemovePrincipal(o, "robot"),
-		newListPrincipals(o, "robot"), newRobotTrust(o))
+		newAddRobot(s), newRotateRobot(s), newExtendRobot(s), newRemovePrincipal(s, "robot"),
+		newListPrincipals(s, "robot"), newRobotTrust(s))
 }
 
-func newAddRobot(o *controlOptions) *cobra.Command {
+func newAddRobot(s *controlOptions) *cobra.Command {
 	var request client.RobotRequest
 	var grants []string
 
@@ -30,9 +30,9 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 		Example: "  pier robot add ci --grant push:team/app --expires 90d\n" +
 			"  pier robot add ci --grant push:team/app --no-secret",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			return o.addRobot(cmd, request, grants)
+			return addRobot(s, request, grants)
 		},
 	}
 
@@ -46,7 +46,7 @@ func newAddRobot(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) addRobot(cmd *cobra.Command, request client.RobotRequest, grants []string) error {
+func addRobot(s *controlOptions, request client.RobotRequest, grants []string) error {
 	if request.TTL == "never" {
 		request.TTL = ""
 	}
@@ -59,7 +59,7 @@ func (o *controlOptions) addRobot(cmd *cobra.Command, request client.RobotReques
 		request.Grants = append(request.Grants, client.Grant{Right: permission, Pattern: pattern})
 	}
 
-	_, err := callAndPrint(cmd, o, client.AddRobot, request, printSecret)
+	_, err := callAndPrint(s, client.AddRobot, request, printSecret)
 	return err
 }
 
@@ -71,7 +71,7 @@ func printSecret(w io.Writer, s client.RobotSecret) {
 	fmt.Fprintln(w, s.Secret)
 }
 
-func newRotateRobot(o *controlOptions) *cobra.Command {
+func newRotateRobot(s *controlOptions) *cobra.Command {
 	var grace string
 
 	cmd := &cobra.Command{
@@ -79,18 +79,18 @@ func newRotateRobot(o *controlOptions) *cobra.Command {
 		Short:   "Replace a robot's secret and print the new one",
 		Example: "  pier robot rotate ci --grace 24h",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.RotateRequest{Name: args[0], Grace: grace}
-			_, err := callAndPrint(cmd, o, client.RotateRobot, request, printSecret)
+			_, err := callAndPrint(s, client.RotateRobot, request, printSecret)
 			return err
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "", "how long the old secrets stay valid, such as 24h (default none)")
 
-	return o.asksAbout(o.robotRotation, cmd)
+	return s.asksAbout(robotRotation, cmd)
 }
 
-func newExtendRobot(o *controlOptions) *cobra.Command {
+func newExtendRobot(s *controlOptions) *cobra.Command {
 	var ttl string
 
 	cmd := &cobra.Command{
@@ -99,7 +99,7 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 		Long:    "You can also extend a robot that has already expired.",
 		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			change := client.PrincipalChange{Name: args[0], TTL: &ttl}
 			if ttl == "never" {
 				return change, change.Name + " never expires"
@@ -113,8 +113,8 @@ func newExtendRobot(o *controlOptions) *cobra.Command {
 }
 
 // robotRotation describes `pier robot rotate`. With a grace period, a rotation locks nobody out.
-func (o *controlOptions) robotRotation(cmd *cobra.Command, args []string) (effect, error) {
-	robot, _, err := o.findAccount(cmd, "robot", args[0])
+func robotRotation(s *controlOptions, args []string) (effect, error) {
+	robot, _, err := findAccount(s, "robot", args[0])
 	if err != nil {
 		return effect{}, err
 	}
@@ -124,7 +124,7 @@ func (o *controlOptions) robotRotation(cmd *cobra.Command, args []string) (effec
 		return effect{summary: summary}, nil
 	}
 
-	if grace := cmd.Flag("grace").Value.String(); grace != "" {
+	if grace := s.cmd.Flag("grace").Value.String(); grace != "" {
 		period, err := units.ParseDuration(grace)
 		if err != nil {
 			return effect{}, usageError("--grace: %v", err)

@@ -93,7 +93,7 @@ func newScan() *cobra.Command {
 }
 
 func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
-	if err := o.checkFlags(cmd); err != nil {
+	if err := o.checkFlags(); err != nil {
 		return err
 	}
 
@@ -110,7 +110,7 @@ func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	o.scan.IncludeCurrent = o.failOn != ""
-	o.scan.OnResult = func(result scan.Result) { o.record(cmd, result) }
+	o.scan.OnResult = func(result scan.Result) { o.record(result) }
 	// Unlike o.warn, this repeats a warning, which matters in the log of a service.
 	o.scan.Warn = func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), "warning:", text) }
 
@@ -128,13 +128,13 @@ func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
 		return orInterrupted(cmd, err, "add --every to continue with the images that have no recent report")
 	}
 
-	o.printSkipped(cmd, skipped)
+	o.printSkipped(skipped)
 	return o.verdict(skipped)
 }
 
 // checkFlags also refuses empty values, so that an unset shell variable can't turn off --fail-on.
-func (o *scanOptions) checkFlags(cmd *cobra.Command) error {
-	isSet := cmd.Flags().Changed
+func (o *scanOptions) checkFlags() error {
+	isSet := o.cmd.Flags().Changed
 	o.failOn = strings.ToLower(o.failOn)
 
 	switch {
@@ -198,7 +198,7 @@ func (o *scanOptions) chooseScanner() error {
 }
 
 // record counts and prints the result for one image.
-func (o *scanOptions) record(cmd *cobra.Command, result scan.Result) {
+func (o *scanOptions) record(result scan.Result) {
 	o.statuses[result.Status]++
 
 	if o.failOn != "" && result.Findings != nil {
@@ -209,7 +209,7 @@ func (o *scanOptions) record(cmd *cobra.Command, result scan.Result) {
 	}
 
 	if o.format == "json" {
-		_ = json.NewEncoder(cmd.OutOrStdout()).Encode(result)
+		_ = json.NewEncoder(o.cmd.OutOrStdout()).Encode(result)
 		return
 	}
 
@@ -218,9 +218,9 @@ func (o *scanOptions) record(cmd *cobra.Command, result scan.Result) {
 		name += " (" + result.Platform + ")"
 	}
 
-	out := cmd.OutOrStdout()
+	out := o.cmd.OutOrStdout()
 	if result.Status == scan.Failed {
-		out = cmd.ErrOrStderr()
+		out = o.cmd.ErrOrStderr()
 	}
 
 	o.nameWidth = min(max(o.nameWidth, len(name), minScanNameWidth), maxScanNameWidth)
@@ -254,13 +254,13 @@ func describeScan(result scan.Result) string {
 	return text
 }
 
-func (o *scanOptions) printSkipped(cmd *cobra.Command, skipped scan.Skipped) {
+func (o *scanOptions) printSkipped(skipped scan.Skipped) {
 	if skipped.Current > 0 && !o.scan.IncludeCurrent {
-		fmt.Fprintf(cmd.ErrOrStderr(), "skipped %s with a report younger than %s\n",
+		fmt.Fprintf(o.cmd.ErrOrStderr(), "skipped %s with a report younger than %s\n",
 			counted(skipped.Current, "image"), units.FormatDuration(o.scan.Every))
 	}
 	if skipped.NotStored > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "skipped %s whose layers aren't stored here; pull a mirrored image to scan it\n",
+		fmt.Fprintf(o.cmd.ErrOrStderr(), "skipped %s whose layers aren't stored here; pull a mirrored image to scan it\n",
 			counted(skipped.NotStored, "image"))
 	}
 }

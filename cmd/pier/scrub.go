@@ -11,7 +11,7 @@ import (
 )
 
 func newScrub() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 	var now bool
 
 	cmd := &cobra.Command{
@@ -28,17 +28,17 @@ func newScrub() *cobra.Command {
 			"  MISSING  The number of layers that the node still has to copy.",
 		Example: "  pier scrub\n  pier scrub --now",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(*cobra.Command, []string) error {
 			if now {
-				_, err := callAndPrint(cmd, o, client.StartScrub, client.None{}, printScrubStarted)
+				_, err := callAndPrint(s, client.StartScrub, client.None{}, printScrubStarted)
 				return err
 			}
 
-			_, err := callAndPrint(cmd, o, client.GetScrub, client.None{}, printScrub)
+			_, err := callAndPrint(s, client.GetScrub, client.None{}, printScrub)
 			return err
 		},
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 	cmd.Flags().BoolVar(&now, "now", false, "start a check on all nodes now; it runs in the background")
 
 	return cmd

@@ -14,7 +14,7 @@ import (
 	"pier/internal/wait"
 )
 
-func newSecret(o *controlOptions) *cobra.Command {
+func newSecret(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "secret",
 		Short: "Rotate the secret that all nodes share, without downtime",
@@ -25,25 +25,25 @@ func newSecret(o *controlOptions) *cobra.Command {
 		Example: "  pier cluster secret rotate\n  pier cluster secret status",
 	}
 
-	return group(cmd, newRotateSecret(o), newSecretStatus(o), newDropSecret(o))
+	return group(cmd, newRotateSecret(s), newSecretStatus(s), newDropSecret(s))
 }
 
-func newSecretStatus(o *controlOptions) *cobra.Command {
+func newSecretStatus(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Short:   "Show whether all nodes use the cluster's new secret",
 		Long:    "The exit code is 3 while a rotation is waiting for a node, 1 if the request fails, and otherwise 0.",
 		Example: "  pier cluster secret status\n  pier cluster secret status -o json",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := callAndPrint(cmd, o, client.GetSecretStatus, client.None{}, printSecretStatus)
-			return exitUnless(len(s.Waiting) == 0, exitDegraded, err)
+		RunE: func(*cobra.Command, []string) error {
+			status, err := callAndPrint(s, client.GetSecretStatus, client.None{}, printSecretStatus)
+			return exitUnless(len(status.Waiting) == 0, exitDegraded, err)
 		},
 	}
 }
 
-func newDropSecret(o *controlOptions) *cobra.Command {
-	return o.asksAbout(secretDropping, &cobra.Command{
+func newDropSecret(s *controlOptions) *cobra.Command {
+	return s.asksAbout(secretDropping, &cobra.Command{
 		Use:   "drop",
 		Short: "End the grace period of the old secret",
 		Long: "The old secret becomes invalid a few minutes after every node has switched to the new one, when the\n" +
@@ -51,7 +51,7 @@ func newDropSecret(o *controlOptions) *cobra.Command {
 			"clients that trust only the old CA can no longer connect.",
 		Example: "  pier cluster secret drop",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.DropSecret, printSecretDropped),
+		RunE:    runQuery(s, client.DropSecret, printSecretDropped),
 	})
 }
 
@@ -64,7 +64,7 @@ func printSecretDropped(w io.Writer, s client.SecretStatus) {
 	printExpiry(w, s)
 }
 
-func newRotateSecret(o *controlOptions) *cobra.Command {
+func newRotateSecret(s *controlOptions) *cobra.Command {
 	var grace string
 
 	cmd := &cobra.Command{
@@ -81,32 +81,32 @@ func newRotateSecret(o *controlOptions) *cobra.Command {
 		Example: "  pier cluster secret rotate\n  pier cluster secret rotate --grace 7d\n" +
 			"  pier cluster secret rotate --grace 0",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.rotateSecret(cmd, client.RotateSecretRequest{Grace: grace})
+		RunE: func(*cobra.Command, []string) error {
+			return rotateSecret(s, client.RotateSecretRequest{Grace: grace})
 		},
 	}
 	cmd.Flags().StringVar(&grace, "grace", "30d",
 		"how long the old secret stays valid, such as 12h or 7d; 0 means a few minutes")
 
-	return o.asksAbout(secretRotation, cmd)
+	return s.asksAbout(secretRotation, cmd)
 }
 
-func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateSecretRequest) error {
+func rotateSecret(s *controlOptions, request client.RotateSecretRequest) error {
 	if _, err := request.GracePeriod(); err != nil {
 		return usageError("%w", err)
 	}
 
-	status, err := callAPI(cmd, o, client.RotateSecret, request)
+	status, err := callAPI(s, client.RotateSecret, request)
 	if err != nil {
 		return err
 	}
 
-	status, err = o.watchRotation(cmd, status)
+	status, err = watchRotation(s, status)
 	if err != nil {
 		return fmt.Errorf("the nodes continue the rotation, but this command can't show its progress: %w", err)
 	}
 
-	return o.print(cmd, status, func(w io.Writer) {
+	return s.print(status, func(w io.Writer) {
 		fmt.Fprintln(w, "every node uses the new secret; existing invites are invalid")
 		printExpiry(w, status)
 	})
@@ -114,7 +114,7 @@ func (o *controlOptions) rotateSecret(cmd *cobra.Command, request client.RotateS
 
 // watchRotation waits until every node uses the new secret, and returns the final status. If that takes more than a
 // moment, it prints which nodes it is waiting for.
-func (o *controlOptions) watchRotation(cmd *cobra.Command, status client.SecretStatus) (client.SecretStatus, error) {
+func watchRotation(s *controlOptions, status client.SecretStatus) (client.SecretStatus, error) {
 	start := time.Now()
 	lastNotice := ""
 
@@ -122,16 +122,16 @@ func (o *controlOptions) watchRotation(cmd *cobra.Command, status client.SecretS
 		notice := describeWaiting(status)
 		isSlow := time.Since(start) > 2*time.Second
 		if isSlow && notice != "" && notice != lastNotice {
-			fmt.Fprintln(cmd.ErrOrStderr(), notice)
+			fmt.Fprintln(s.cmd.ErrOrStderr(), notice)
 			lastNotice = notice
 		}
 
-		if err := wait.Sleep(cmd.Context(), 300*time.Millisecond); err != nil {
+		if err := wait.Sleep(s.Context(), 300*time.Millisecond); err != nil {
 			return status, err
 		}
 
 		var err error
-		status, err = callAPI(cmd, o, client.GetSecretStatus, client.None{})
+		status, err = callAPI(s, client.GetSecretStatus, client.None{})
 		if err != nil {
 			return status, err
 		}
@@ -254,8 +254,8 @@ const endOfOldSecret = "the old secret would expire within minutes: users would 
 
 // secretRotation describes `pier cluster secret rotate`. A script that responds to a break-in with --grace 0 has asked
 // for exactly this effect, and must not be held up.
-func secretRotation(cmd *cobra.Command, _ []string) (effect, error) {
-	request := client.RotateSecretRequest{Grace: cmd.Flag("grace").Value.String()}
+func secretRotation(s *controlOptions, _ []string) (effect, error) {
+	request := client.RotateSecretRequest{Grace: s.cmd.Flag("grace").Value.String()}
 	grace, err := request.GracePeriod()
 	if err != nil {
 		return effect{}, usageError("%w", err)
@@ -269,6 +269,6 @@ func secretRotation(cmd *cobra.Command, _ []string) (effect, error) {
 	return effect{summary: summary + endOfOldSecret, question: askToContinue, onlyAtTerminal: true}, nil
 }
 
-func secretDropping(*cobra.Command, []string) (effect, error) {
+func secretDropping(*controlOptions, []string) (effect, error) {
 	return effect{summary: endOfOldSecret, question: askToContinue}, nil
 }

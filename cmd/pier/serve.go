@@ -49,7 +49,7 @@ func runServe(cmd *cobra.Command, _ []string) error {
 		return serve(cmd.Context(), cfg, node.Options{
 			Logger:       logger,
 			LostLogLines: lost,
-			Version:      versionText(),
+			Version:      cmd.Root().Version,
 			Resources:    limits.Available(),
 		})
 	})
@@ -99,7 +99,7 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 
 		logger.Info("serving",
 			"url", n.URL(), "node", n.ID(), "name", cfg.Name, "cluster", n.ClusterAddress(),
-			"data", cfg.DataDir, "version", versionText())
+			"data", cfg.DataDir, "version", opts.Version)
 
 		if err := runAsService(ctx, n, logger); !errors.Is(err, node.ErrRestart) {
 			return err

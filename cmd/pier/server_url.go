@@ -17,36 +17,36 @@ const schemeProbeTimeout = 5 * time.Second
 
 // serverURL returns the URL of the selected server, which the user may have named without a scheme. A saved login
 // settles the scheme, so that nobody on the network can downgrade a connection that has used HTTPS before.
-func (o *controlOptions) serverURL(cmd *cobra.Command) string {
-	if strings.Contains(o.server, "://") {
-		return o.server
+func (s *controlOptions) serverURL() string {
+	if strings.Contains(s.server, "://") {
+		return s.server
 	}
 
-	secure := "https://" + o.server
-	if _, ok := o.logins[secure]; ok {
+	secure := "https://" + s.server
+	if _, ok := s.logins[secure]; ok {
 		return secure
 	}
 
 	// A new login looks again, because the registry may have turned on TLS since the last one.
-	plain := "http://" + o.server
-	if _, ok := o.logins[plain]; ok && cmd.CommandPath() != "pier login" {
+	plain := "http://" + s.server
+	if _, ok := s.logins[plain]; ok && s.cmd.CommandPath() != "pier login" {
 		return plain
 	}
 
-	if responds(cmd.Context(), secure) {
+	if responds(s.Context(), secure) {
 		return secure
 	}
-	if isLoopback(o.server) {
+	if isLoopback(s.server) {
 		return plain
 	}
-	if !responds(cmd.Context(), plain) {
+	if !responds(s.Context(), plain) {
 		return secure
 	}
 
 	// In version 0.1.0, a bare host meant HTTP. Falling back exposes no credentials: none are saved for this URL, and
 	// both PIER_TOKEN and `pier login` refuse an unencrypted connection.
-	if o.warn != nil {
-		o.warn(o.server + " doesn't respond to HTTPS; write " + plain + " if you expect it to have no TLS")
+	if s.warn != nil {
+		s.warn(s.server + " doesn't respond to HTTPS; write " + plain + " if you expect it to have no TLS")
 	}
 
 	return plain
@@ -83,17 +83,17 @@ func savedURL(server string) string {
 }
 
 // prepareForHost is like prepare, for a command that can name its server in an argument. host may be empty.
-func (o *controlOptions) prepareForHost(cmd *cobra.Command, host string) error {
+func (s *controlOptions) prepareForHost(cmd *cobra.Command, host string) error {
 	if host == "" {
-		return o.prepare(cmd, nil)
+		return s.prepare(cmd, nil)
 	}
 
 	if cmd.Flags().Changed("server") || cmd.Flags().Changed("data-dir") {
 		return usageError("wrong arguments: use only one of HOST, --server and --data-dir")
 	}
 
-	o.server = host
-	return o.prepare(cmd, nil)
+	s.server = host
+	return s.prepare(cmd, nil)
 }
 
 // isPrivate reports whether the connection to the server is encrypted or local.

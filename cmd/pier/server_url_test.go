@@ -34,9 +34,9 @@ func TestSchemeOfABareHost(t *testing.T) {
 		cmd := &cobra.Command{}
 		cmd.SetContext(t.Context())
 
-		o := &controlOptions{server: test.host}
-		if err := o.prepareServer(cmd); err != nil || o.server != test.want+"://"+test.host {
-			t.Errorf("%s: got %s, %v", test.name, o.server, err)
+		s := &controlOptions{output: output{cmd: cmd}, server: test.host}
+		if err := s.prepareServer(); err != nil || s.server != test.want+"://"+test.host {
+			t.Errorf("%s: got %s, %v", test.name, s.server, err)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func addShow(noun *cobra.Command) {
 // showEntries prints all fields of the entries that have the wanted key. There can be several, such as the grants of
 // one subject.
 func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
-	out := output{format: cmd.Flag("output").Value.String()}
+	out := output{cmd: cmd, format: cmd.Flag("output").Value.String()}
 
 	listed, err := captureJSON(cmd, list.RunE)
 	if err != nil {
@@ -91,7 +91,7 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 		texts = append(texts, text)
 	}
 
-	return out.print(cmd, entries, func(w io.Writer) { fmt.Fprint(w, strings.Join(texts, "\n")) })
+	return out.print(entries, func(w io.Writer) { fmt.Fprint(w, strings.Join(texts, "\n")) })
 }
 
 // captureJSON switches cmd to JSON output, and returns what runList prints.

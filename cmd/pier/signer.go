@@ -18,23 +18,23 @@ import (
 const signerNamespaceHelp = "namespace whose owners manage the signer (default for an owner: their own)"
 
 func newSigner() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
-	return o.group("signer", "Manage the public keys that verify signatures",
+	return s.group("signer", "Manage the public keys that verify signatures",
 		"  pier signer add release --key cosign.pub\n  pier policy set 'prod/**' --signers release",
-		newSignerAdd(o), newSignerSet(o), newSignerList(o), newSignerRemove(o))
+		newSignerAdd(s), newSignerSet(s), newSignerList(s), newSignerRemove(s))
 }
 
-func newSignerAdd(o *controlOptions) *cobra.Command {
-	return newSignerPut(o, client.AddSigner, "added", &cobra.Command{
+func newSignerAdd(s *controlOptions) *cobra.Command {
+	return newSignerPut(s, client.AddSigner, "added", &cobra.Command{
 		Use:     "add NAME",
 		Short:   "Add a signer",
 		Example: "  pier signer add release --key cosign.pub",
 	})
 }
 
-func newSignerSet(o *controlOptions) *cobra.Command {
-	return newSignerPut(o, client.SetSigner, "changed", o.asksFirst(&cobra.Command{
+func newSignerSet(s *controlOptions) *cobra.Command {
+	return newSignerPut(s, client.SetSigner, "changed", s.asksFirst(&cobra.Command{
 		Use:   "set NAME",
 		Short: "Replace all keys of a signer",
 		Long: "A signature made with any of the signer's keys is accepted. To rotate a key, keep the old one in the\n" +
@@ -43,17 +43,17 @@ func newSignerSet(o *controlOptions) *cobra.Command {
 	}))
 }
 
-func newSignerList(o *controlOptions) *cobra.Command {
+func newSignerList(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the signers",
 		Example: "  pier signer ls",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.ListSigners, printSigners),
+		RunE:    runQuery(s, client.ListSigners, printSigners),
 	}
 }
 
-func newSignerRemove(o *controlOptions) *cobra.Command {
+func newSignerRemove(s *controlOptions) *cobra.Command {
 	var namespace string
 
 	cmd := &cobra.Command{
@@ -61,14 +61,14 @@ func newSignerRemove(o *controlOptions) *cobra.Command {
 		Short:   "Remove a signer that no policy uses",
 		Example: "  pier signer rm release",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
+		RunE: runAction(s, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
 			name := signerIn(namespace, args[0])
 			return client.NameRequest{Name: name}, "removed the signer " + name
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", signerNamespaceHelp)
 
-	return o.asksAbout(o.signerRemoval, cmd)
+	return s.asksAbout(signerRemoval, cmd)
 }
 
 // signerIn returns the full name of a signer in a namespace, which may be empty.
@@ -84,27 +84,27 @@ func signerIn(namespace, name string) string {
 // newSignerPut gives cmd the flags and behavior that `pier signer add` and `pier signer set` share. verb describes the
 // change in the past tense, such as "added".
 func newSignerPut(
-	o *controlOptions, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
+	s *controlOptions, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
 	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); repeatable, up to 10 keys")
 	namespace := cmd.Flags().String("namespace", "", signerNamespaceHelp)
 
 	cmd.Args = cobra.ExactArgs(1)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		keys, err := readPublicKeys(*files)
 		if err != nil {
 			return err
 		}
 
 		if call.Path == client.SetSigner.Path {
-			lookUp := func() (effect, error) { return o.keyReplacement(cmd, args[0], keys) }
-			if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+			lookUp := func() (effect, error) { return keyReplacement(s, args[0], keys) }
+			if proceed, err := s.lookUpAndConfirm(lookUp); !proceed {
 				return err
 			}
 		}
 
 		request := client.Signer{Name: args[0], Namespace: *namespace, Keys: keys}
-		_, err = callAndPrint(cmd, o, call, request, func(w io.Writer, signer client.Signer) {
+		_, err = callAndPrint(s, call, request, func(w io.Writer, signer client.Signer) {
 			fmt.Fprintf(w, "%s the signer %s with %s\n", verb, signer.Name, counted(len(signer.Keys), "key"))
 		})
 		return err
@@ -149,25 +149,25 @@ func printSigners(w io.Writer, signers []client.Signer) {
 }
 
 // findSigner returns the signer that an argument names. The owner of a single namespace may leave out its prefix.
-func (o *controlOptions) findSigner(cmd *cobra.Command, arg string) (client.Signer, error) {
-	name, err := o.fullSignerName(cmd, arg)
+func findSigner(s *controlOptions, arg string) (client.Signer, error) {
+	name, err := fullSignerName(s, arg)
 	if err != nil {
 		return client.Signer{}, err
 	}
 
-	return findListed(cmd, o, client.ListSigners, "signer", name, func(s client.Signer) string { return s.Name })
+	return findListed(s, client.ListSigners, "signer", name, func(signer client.Signer) string { return signer.Name })
 }
 
 // fullSignerName returns the name of the signer that the node will change. Owners also see the administrators' signers,
 // but a short name always means their own.
-func (o *controlOptions) fullSignerName(cmd *cobra.Command, arg string) (string, error) {
-	name := signerIn(cmd.Flag("namespace").Value.String(), arg)
+func fullSignerName(s *controlOptions, arg string) (string, error) {
+	name := signerIn(s.cmd.Flag("namespace").Value.String(), arg)
 	if strings.Contains(name, "/") {
 		return name, nil
 	}
 
 	// Unlike WhoAmI, this call also exists in version 0.1.0. It lists no namespaces for an administrator.
-	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	access, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil || len(access.Namespaces) == 0 {
 		return name, err
 	}
@@ -182,8 +182,8 @@ func (o *controlOptions) fullSignerName(cmd *cobra.Command, arg string) (string,
 	return signerIn(string(outermost), name), nil
 }
 
-func (o *controlOptions) signerRemoval(cmd *cobra.Command, args []string) (effect, error) {
-	signer, err := o.findSigner(cmd, args[0])
+func signerRemoval(s *controlOptions, args []string) (effect, error) {
+	signer, err := findSigner(s, args[0])
 	if err != nil {
 		return effect{}, err
 	}
@@ -199,8 +199,8 @@ func (o *controlOptions) signerRemoval(cmd *cobra.Command, args []string) (effec
 }
 
 // keyReplacement describes `pier signer set`, which can block images if it drops a key that a policy relies on.
-func (o *controlOptions) keyReplacement(cmd *cobra.Command, name string, keys []string) (effect, error) {
-	signer, err := o.findSigner(cmd, name)
+func keyReplacement(s *controlOptions, name string, keys []string) (effect, error) {
+	signer, err := findSigner(s, name)
 	if err != nil {
 		return effect{}, err
 	}

@@ -12,14 +12,14 @@ import (
 )
 
 func newTag() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("tag", "List, add, delete and roll back tags",
+	s := &controlOptions{}
+	return s.group("tag", "List, add, delete and roll back tags",
 		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
-		newTagList(o), newAddTag(o), newHistory(o), newRollback(o),
+		newTagList(s), newAddTag(s), newHistory(s), newRollback(s),
 		asVerb(newInspect(), "tag", "show"), asVerb(newRm(), "tag", "rm"))
 }
 
-func newTagList(o *controlOptions) *cobra.Command {
+func newTagList(s *controlOptions) *cobra.Command {
 	var limit limitFlag
 	var all bool
 
@@ -30,8 +30,8 @@ func newTagList(o *controlOptions) *cobra.Command {
 			"The ATTACHED column shows them next to the image that they belong to.",
 		Example: "  pier tag ls team/app\n  pier tag ls team/app -o json",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.listTags(cmd, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, o.limit(limit))
+		RunE: func(_ *cobra.Command, args []string) error {
+			return listTags(s, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, s.limit(limit))
 		},
 	}
 	limit.add(cmd, 50, "tags")
@@ -40,17 +40,17 @@ func newTagList(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) listTags(cmd *cobra.Command, request client.ListRequest, limit int) error {
-	tags, more, err := o.tags(cmd, request, limit)
+func listTags(s *controlOptions, request client.ListRequest, limit int) error {
+	tags, more, err := s.tags(request, limit)
 	if err != nil {
 		return err
 	}
 
 	if more {
-		defer o.warnOfLimit("older tags", limit)
+		defer s.warnOfLimit("older tags", limit)
 	}
 
-	return o.print(cmd, tags, func(w io.Writer) { printTags(w, tags) })
+	return s.print(tags, func(w io.Writer) { printTags(w, tags) })
 }
 
 func printTags(w io.Writer, tags []client.Tag) {
@@ -97,17 +97,17 @@ func whyBlocked(tag client.Tag) string {
 	return ""
 }
 
-func newHistory(o *controlOptions) *cobra.Command {
+func newHistory(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:     "history REPOSITORY:TAG",
 		Short:   "Show which images a tag has pointed at, who changed it, and when",
 		Example: "  pier tag history team/app:latest",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.showHistory,
+		RunE:    s.runs(showHistory),
 	}
 }
 
-func (o *controlOptions) showHistory(cmd *cobra.Command, args []string) error {
+func showHistory(s *controlOptions, args []string) error {
 	img, err := parseTag(args[0])
 	if err != nil {
 		return err
@@ -115,9 +115,9 @@ func (o *controlOptions) showHistory(cmd *cobra.Command, args []string) error {
 
 	var moves []client.Move
 	request := client.TagRequest{Repository: img.repo, Tag: img.tag}
-	for page, err := range pages(cmd, o, client.TagHistory, request, nextMoves) {
+	for page, err := range pages(s, client.TagHistory, request, nextMoves) {
 		if isUnknownField(err) {
-			o.warn("older entries are not listed, because the node runs an older version; upgrade it to see them")
+			s.warn("older entries are not listed, because the node runs an older version; upgrade it to see them")
 			break
 		}
 		if err != nil {
@@ -127,7 +127,7 @@ func (o *controlOptions) showHistory(cmd *cobra.Command, args []string) error {
 		moves = appendOlderMoves(moves, page)
 	}
 
-	return o.print(cmd, moves, func(w io.Writer) { printHistory(w, moves) })
+	return s.print(moves, func(w io.Writer) { printHistory(w, moves) })
 }
 
 // appendOlderMoves appends a page to a history. The page repeats entries if the tag was pushed since the last request.

@@ -13,7 +13,7 @@ import (
 // tagExistsMessage is how a node's refusal begins if a tag is in use. The refusal has no error code of its own.
 const tagExistsMessage = "the tag points at another image"
 
-func newAddTag(o *controlOptions) *cobra.Command {
+func newAddTag(s *controlOptions) *cobra.Command {
 	var replace bool
 
 	cmd := &cobra.Command{
@@ -23,8 +23,8 @@ func newAddTag(o *controlOptions) *cobra.Command {
 			"of them are set or none. The command needs the push permission, and policies apply as they do to a push.",
 		Example: "  pier tag add team/app:1.2 stable\n  pier tag add team/app:1.3 stable latest --replace",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.addTags(cmd, parseImage(args[0]), args[1:], replace)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return addTags(s, parseImage(args[0]), args[1:], replace)
 		},
 	}
 	cmd.Flags().BoolVar(&replace, "replace", false, "also move tags that point at another image")
@@ -32,11 +32,11 @@ func newAddTag(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) addTags(cmd *cobra.Command, source image, args []string, replace bool) error {
+func addTags(s *controlOptions, source image, args []string, replace bool) error {
 	var tags []string
 	for _, arg := range args {
 		// Like `docker tag`, the command accepts the full name of the new tag.
-		name, err := o.withoutHost(cmd, arg)
+		name, err := s.withoutHost(arg)
 		if err != nil {
 			return err
 		}
@@ -49,14 +49,14 @@ func (o *controlOptions) addTags(cmd *cobra.Command, source image, args []string
 		tags = append(tags, tag)
 	}
 
-	described, err := o.describeImage(cmd, source, "")
+	described, err := describeImage(s, source, "")
 	if err != nil {
 		return err
 	}
 
 	request := client.SetTagsRequest{Repository: source.repo, Digest: described.Digest, Tags: tags, Replace: replace}
 	outcome := fmt.Sprintf("tagged %s@%s as %s", source.repo, shortDigest(described.Digest), strings.Join(tags, ", "))
-	_, err = callAndPrint(cmd, o, client.SetTags, request, printLine(outcome))
+	_, err = callAndPrint(s, client.SetTags, request, printLine(outcome))
 
 	if refusal, ok := errors.AsType[*client.Error](err); ok && strings.HasPrefix(refusal.Message, tagExistsMessage) {
 		refusal.Message = strings.Join(tags, " or ") + " points at another image; add --replace to move the tag"

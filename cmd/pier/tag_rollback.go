@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 )
 
-func newRollback(o *controlOptions) *cobra.Command {
+func newRollback(s *controlOptions) *cobra.Command {
 	var to string
 
 	cmd := &cobra.Command{
@@ -23,8 +23,8 @@ func newRollback(o *controlOptions) *cobra.Command {
 			"you give --to a digest, it can be that of any image in the repository or its trash.",
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.rollBack(cmd, args[0], to)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return rollBack(s, args[0], to)
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
@@ -33,13 +33,13 @@ func newRollback(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) rollBack(cmd *cobra.Command, arg, to string) error {
+func rollBack(s *controlOptions, arg, to string) error {
 	img, err := parseTag(arg)
 	if err != nil {
 		return err
 	}
 
-	target, err := o.rollbackTarget(cmd, img, to)
+	target, err := rollbackTarget(s, img, to)
 	if err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (o *controlOptions) rollBack(cmd *cobra.Command, arg, to string) error {
 		Tags:       []string{img.tag},
 		Replace:    true,
 	}
-	_, err = callAndPrint(cmd, o, client.SetTags, request, printLine(outcome))
+	_, err = callAndPrint(s, client.SetTags, request, printLine(outcome))
 	return err
 }
 
 // rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
 // history, only the Digest of the result is set.
-func (o *controlOptions) rollbackTarget(cmd *cobra.Command, img image, to string) (client.Move, error) {
-	history, err := callAPI(cmd, o, client.TagHistory, client.TagRequest{Repository: img.repo, Tag: img.tag})
+func rollbackTarget(s *controlOptions, img image, to string) (client.Move, error) {
+	history, err := callAPI(s, client.TagHistory, client.TagRequest{Repository: img.repo, Tag: img.tag})
 	if err != nil {
 		return client.Move{}, err
 	}
@@ -73,7 +73,7 @@ func (o *controlOptions) rollbackTarget(cmd *cobra.Command, img image, to string
 	}
 
 	// The repository may still have an image with that digest, although the tag's history doesn't mention it.
-	digest, err := callAPI(cmd, o, client.CompleteDigest, client.DigestRequest{Repository: img.repo, Digest: to})
+	digest, err := callAPI(s, client.CompleteDigest, client.DigestRequest{Repository: img.repo, Digest: to})
 	if err != nil {
 		return client.Move{}, historyErr
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func newToken() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:   "token",
@@ -25,39 +25,39 @@ func newToken() *cobra.Command {
 		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
 			"registry.lan:5000",
 		Args: cobra.NoArgs,
-		RunE: o.printLoginToken,
+		RunE: s.runs(printLoginToken),
 	}
-	cmd.AddCommand(newAddToken(o), newListTokens(o), newRevokeToken(o))
-	o.addFlags(cmd)
+	cmd.AddCommand(newAddToken(s), newListTokens(s), newRevokeToken(s))
+	s.addFlags(cmd)
 
 	return cmd
 }
 
 // printLoginToken prints the token that `pier login` has saved. It doesn't contact the server.
-func (o *controlOptions) printLoginToken(cmd *cobra.Command, _ []string) error {
-	login, err := o.savedLogin()
+func printLoginToken(s *controlOptions, _ []string) error {
+	login, err := s.savedLogin()
 	if err != nil {
 		return err
 	}
 	if login.Cert != "" {
 		return fmt.Errorf("the login to %s uses a client certificate and has no token; "+
-			"docker and podman read certificates from certs.d", o.server)
+			"docker and podman read certificates from certs.d", s.server)
 	}
 
 	user, expires := login.User()
-	result := map[string]any{"server": o.server, "user": user, "token": login.Token}
+	result := map[string]any{"server": s.server, "user": user, "token": login.Token}
 
 	if login.Robot == "" {
 		if !time.Now().Before(expires) {
-			return fmt.Errorf("the login to %s has expired; run `pier login` again", o.server)
+			return fmt.Errorf("the login to %s has expired; run `pier login` again", s.server)
 		}
 		result["expires"] = expires.UTC()
 	}
 
-	return o.show(cmd, result, "%s", login.Token)
+	return s.show(result, "%s", login.Token)
 }
 
-func newAddToken(o *controlOptions) *cobra.Command {
+func newAddToken(s *controlOptions) *cobra.Command {
 	var request client.TokenRequest
 
 	cmd := &cobra.Command{
@@ -68,9 +68,9 @@ func newAddToken(o *controlOptions) *cobra.Command {
 		Example: "  pier token add laptop | docker login -u alice --password-stdin registry.lan:5000\n" +
 			"  pier token add cluster --read-only --expires 365d",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			_, err := callAndPrint(cmd, o, client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
+			_, err := callAndPrint(s, client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
 				fmt.Fprintln(w, token.Secret)
 			})
 			return err
@@ -84,7 +84,7 @@ func newAddToken(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func newListTokens(o *controlOptions) *cobra.Command {
+func newListTokens(s *controlOptions) *cobra.Command {
 	var all bool
 
 	cmd := &cobra.Command{
@@ -92,13 +92,13 @@ func newListTokens(o *controlOptions) *cobra.Command {
 		Short:   "List your personal tokens",
 		Example: "  pier token ls\n  pier token ls --all",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			tokens, err := o.fetchTokens(cmd, all)
+		RunE: func(*cobra.Command, []string) error {
+			tokens, err := fetchTokens(s, all)
 			if err != nil {
 				return err
 			}
 
-			return o.print(cmd, tokens, func(w io.Writer) { printTokens(w, tokens) })
+			return s.print(tokens, func(w io.Writer) { printTokens(w, tokens) })
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "list the tokens of all users; requires the admin permission")
@@ -121,13 +121,13 @@ func printTokens(w io.Writer, tokens []client.PersonalToken) {
 
 // fetchTokens returns the personal tokens of the logged-in user, or those of all users. A caller on the node's local socket
 // has no account, and therefore always gets the tokens of all users.
-func (o *controlOptions) fetchTokens(cmd *cobra.Command, all bool) ([]client.PersonalToken, error) {
-	if !all && o.server != "" {
-		account, err := callAPI(cmd, o, client.GetAccount, client.None{})
+func fetchTokens(s *controlOptions, all bool) ([]client.PersonalToken, error) {
+	if !all && s.server != "" {
+		account, err := callAPI(s, client.GetAccount, client.None{})
 		return account.Tokens, err
 	}
 
-	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+	access, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
 	}
@@ -143,28 +143,28 @@ func (o *controlOptions) fetchTokens(cmd *cobra.Command, all bool) ([]client.Per
 	return tokens, nil
 }
 
-func newRevokeToken(o *controlOptions) *cobra.Command {
-	return o.asksAbout(o.tokenRevocation, &cobra.Command{
+func newRevokeToken(s *controlOptions) *cobra.Command {
+	return s.asksAbout(tokenRevocation, &cobra.Command{
 		Use:     "rm [USER/]NAME",
 		Aliases: []string{"revoke"},
 		Short:   "Revoke a personal token, with immediate effect on all nodes",
 		Long:    "The USER/NAME form revokes the token of any user, and requires the admin permission.",
 		Example: "  pier token rm laptop\n  pier token rm alice/laptop",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.revokeToken,
+		RunE:    s.runs(revokeToken),
 	})
 }
 
-func (o *controlOptions) revokeToken(cmd *cobra.Command, args []string) error {
+func revokeToken(s *controlOptions, args []string) error {
 	printOutcome := printLine("revoked the token " + args[0])
 
 	if user, name, ok := strings.Cut(args[0], "/"); ok {
 		request := client.UserTokenRequest{User: user, Name: name}
-		_, err := callAndPrint(cmd, o, client.RevokeUserToken, request, printOutcome)
+		_, err := callAndPrint(s, client.RevokeUserToken, request, printOutcome)
 		return err
 	}
 
-	_, err := callAndPrint(cmd, o, client.RevokeToken, client.NameRequest{Name: args[0]}, printOutcome)
+	_, err := callAndPrint(s, client.RevokeToken, client.NameRequest{Name: args[0]}, printOutcome)
 	return err
 }
 
@@ -177,18 +177,18 @@ func describeTokens(tokens []client.PersonalToken) []string {
 	return lines
 }
 
-func (o *controlOptions) tokenRevocation(cmd *cobra.Command, args []string) (effect, error) {
+func tokenRevocation(s *controlOptions, args []string) (effect, error) {
 	user, name, hasUser := strings.Cut(args[0], "/")
 	if !hasUser {
 		user, name = "", args[0]
 	}
 
-	tokens, err := o.tokensOf(cmd, user)
+	tokens, err := tokensOf(s, user)
 	if err != nil {
 		return effect{}, err
 	}
 	if !slices.ContainsFunc(tokens, func(t client.PersonalToken) bool { return t.Name == name }) {
-		return effect{}, notListed(cmd, "token", args[0])
+		return effect{}, notListed(s.cmd, "token", args[0])
 	}
 
 	return effect{
@@ -198,12 +198,12 @@ func (o *controlOptions) tokenRevocation(cmd *cobra.Command, args []string) (eff
 }
 
 // tokensOf returns the personal tokens of a user, or those of the caller if user is empty.
-func (o *controlOptions) tokensOf(cmd *cobra.Command, user string) ([]client.PersonalToken, error) {
+func tokensOf(s *controlOptions, user string) ([]client.PersonalToken, error) {
 	if user == "" {
-		own, err := callAPI(cmd, o, client.GetAccount, client.None{})
+		own, err := callAPI(s, client.GetAccount, client.None{})
 		return own.Tokens, err
 	}
 
-	account, _, err := o.findAccount(cmd, "user", user)
+	account, _, err := findAccount(s, "user", user)
 	return account.Tokens, err
 }

@@ -6,15 +6,13 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"pier/images/transfer"
 )
 
 // endEarly prints what is known about a transfer that has failed, and returns the cause. omissions points into result.
-func (o *controlOptions) endEarly(cmd *cobra.Command, result any, omissions *transfer.Omissions, cause error) error {
+func (s *controlOptions) endEarly(result any, omissions *transfer.Omissions, cause error) error {
 	omissions.Error = cause.Error()
-	if err := o.print(cmd, result, func(io.Writer) { printOmissions(cmd.ErrOrStderr(), *omissions) }); err != nil {
+	if err := s.print(result, func(io.Writer) { printOmissions(s.cmd.ErrOrStderr(), *omissions) }); err != nil {
 		return errors.Join(cause, err)
 	}
 	return cause

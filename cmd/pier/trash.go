@@ -13,15 +13,15 @@ import (
 )
 
 func newTrash() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("trash", "List and restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
-		newTrashList(o), newTrashRestore(o), newTrashEmpty(o))
+	s := &controlOptions{completions: Completions{"IMAGE": trashNames}}
+	return s.group("trash", "List and restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
+		newTrashList(s), newTrashRestore(s), newTrashEmpty(s))
 }
 
 // fetchTrash returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty. It
 // stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag or
 // digest, but the result may contain other entries too.
-func (o *controlOptions) fetchTrash(cmd *cobra.Command, wanted image, limit int) ([]client.Deleted, error) {
+func fetchTrash(s *controlOptions, wanted image, limit int) ([]client.Deleted, error) {
 	selected := pattern.Pattern(cmp.Or(wanted.repo, pattern.All))
 	isUnwanted := func(d client.Deleted) bool { return !selected.Match(d.Repository) }
 
@@ -31,7 +31,7 @@ func (o *controlOptions) fetchTrash(cmd *cobra.Command, wanted image, limit int)
 		all := []client.Deleted{}
 		request.Pattern = text
 
-		for page, err := range narrowedPages(cmd, o, client.ListTrash, request, nextTrash) {
+		for page, err := range narrowedPages(s, client.ListTrash, request, nextTrash) {
 			if err != nil {
 				return nil, err
 			}
@@ -49,7 +49,7 @@ func (o *controlOptions) fetchTrash(cmd *cobra.Command, wanted image, limit int)
 	return listMatching(wanted.repo, list, func(d client.Deleted) string { return d.Repository })
 }
 
-func newTrashList(o *controlOptions) *cobra.Command {
+func newTrashList(s *controlOptions) *cobra.Command {
 	var limit limitFlag
 
 	cmd := &cobra.Command{
@@ -57,8 +57,8 @@ func newTrashList(o *controlOptions) *cobra.Command {
 		Short:   "List what was deleted and can be restored",
 		Example: "  pier trash ls\n  pier trash ls 'team/**' --limit 1000",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.listTrash(cmd, optionalArg(args), o.limit(limit))
+		RunE: func(_ *cobra.Command, args []string) error {
+			return listTrash(s, optionalArg(args), s.limit(limit))
 		},
 	}
 	limit.add(cmd, 100, "entries")
@@ -66,8 +66,8 @@ func newTrashList(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) listTrash(cmd *cobra.Command, repos string, limit int) error {
-	list := func(text string) ([]client.Deleted, error) { return o.fetchTrash(cmd, image{repo: text}, limit) }
+func listTrash(s *controlOptions, repos string, limit int) error {
+	list := func(text string) ([]client.Deleted, error) { return fetchTrash(s, image{repo: text}, limit) }
 
 	trash, err := browse(repos, list, hasNoEntries)
 	if err != nil {
@@ -75,11 +75,11 @@ func (o *controlOptions) listTrash(cmd *cobra.Command, repos string, limit int) 
 	}
 
 	if len(trash) > limit {
-		defer o.warnOfLimit(fmt.Sprintf("the entries from %s on", deletedImage(trash[limit])), limit)
+		defer s.warnOfLimit(fmt.Sprintf("the entries from %s on", deletedImage(trash[limit])), limit)
 		trash = trash[:limit]
 	}
 
-	return o.print(cmd, trash, func(w io.Writer) {
+	return s.print(trash, func(w io.Writer) {
 		fmt.Fprintln(w, "IMAGE\tDELETED\tBY\tSIZE\tUNTIL")
 		for _, entry := range trash {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
@@ -93,7 +93,7 @@ func deletedImage(entry client.Deleted) image {
 	return image{repo: entry.Repository, tag: entry.Tag, digest: entry.Digest}
 }
 
-func newTrashEmpty(o *controlOptions) *cobra.Command {
+func newTrashEmpty(s *controlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "empty [REPOSITORY]",
 		Short: "Empty the trash, so that deleted images can't be restored",
@@ -103,22 +103,22 @@ func newTrashEmpty(o *controlOptions) *cobra.Command {
 			"This requires the admin permission.",
 		Example: "  pier trash empty team/app",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.collectInSteps(cmd, client.CollectRequest{Repository: optionalArg(args), Trash: true})
+		RunE: func(_ *cobra.Command, args []string) error {
+			return collectInSteps(s, client.CollectRequest{Repository: optionalArg(args), Trash: true})
 		},
 	}
 
-	return o.asksAbout(o.trashEmptying, cmd)
+	return s.asksAbout(trashEmptying, cmd)
 }
 
 // trashEmptying describes `pier trash empty`.
-func (o *controlOptions) trashEmptying(cmd *cobra.Command, args []string) (effect, error) {
+func trashEmptying(s *controlOptions, args []string) (effect, error) {
 	repo := optionalArg(args)
 	if repo != "" && !pattern.Pattern(repo).IsLiteral() {
 		return effect{}, usageError("%q is a pattern; name one repository, or none for the whole registry", repo)
 	}
 
-	trash, err := o.fetchTrash(cmd, image{repo: repo}, noLimit)
+	trash, err := fetchTrash(s, image{repo: repo}, noLimit)
 	if err != nil {
 		return effect{}, err
 	}
@@ -143,8 +143,8 @@ func deletedNames(trash []client.Deleted) []string {
 	return names
 }
 
-func (o *controlOptions) trashNames(cmd *cobra.Command) (names []string) {
-	trash, _ := o.fetchTrash(cmd, image{}, maxCompletedTags)
+func trashNames(s *controlOptions, _ string) (names []string) {
+	trash, _ := fetchTrash(s, image{}, maxCompletedTags)
 	for _, entry := range trash {
 		names = append(names, deletedImage(entry).String())
 	}

@@ -19,7 +19,7 @@ import (
 	"pier/internal/units"
 )
 
-func newTrashRestore(o *controlOptions) *cobra.Command {
+func newTrashRestore(s *controlOptions) *cobra.Command {
 	var as, since string
 
 	cmd := &cobra.Command{
@@ -34,8 +34,8 @@ func newTrashRestore(o *controlOptions) *cobra.Command {
 		Example: "  pier trash restore team/app:1.2 'ci/*:pr-*'\n  pier trash restore --since 1h --dry-run\n" +
 			"  pier trash restore team/old --as team/older",
 		Args: cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			r := &restoration{o: o, cmd: cmd, newName: as}
+		RunE: func(_ *cobra.Command, args []string) error {
+			r := &restoration{session: s, newName: as}
 			if err := r.parse(args, since); err != nil {
 				return err
 			}
@@ -46,13 +46,12 @@ func newTrashRestore(o *controlOptions) *cobra.Command {
 	cmd.Flags().StringVar(&since, "since", "", "restore only what was deleted within this period, such as 2h or 3d")
 
 	// The command never asks, but accepts the flags of the deletion that it undoes.
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
 // restoration is one run of `pier trash restore`.
 type restoration struct {
-	o       *controlOptions
-	cmd     *cobra.Command
+	session *controlOptions
 	newName string
 	// args holds the arguments, and matched those that have selected something.
 	args    []image
@@ -75,7 +74,7 @@ type restoreFailure struct {
 }
 
 func (r *restoration) parse(args []string, since string) error {
-	if r.cmd.Flags().Changed("since") {
+	if r.session.cmd.Flags().Changed("since") {
 		period, err := units.ParsePositiveDuration(since)
 		if err != nil {
 			return usageError("--since: %v", err)
@@ -122,14 +121,14 @@ func (r *restoration) run() error {
 		summary: counted(len(entries), "item") + " would be restored, except where a name is in use again",
 		preview: entries,
 	}
-	if proceed, err := r.o.confirm(r.cmd, planned); !proceed {
+	if proceed, err := r.session.confirm(planned); !proceed {
 		return errors.Join(err, r.failures())
 	}
 
 	// The output says how far the command got, even if it was interrupted.
 	restoreErr := r.restore(entries)
 	failures := r.failures()
-	printErr := r.o.print(r.cmd, r.result, r.printResult)
+	printErr := r.session.print(r.result, r.printResult)
 
 	return errors.Join(failures, restoreErr, printErr)
 }
@@ -180,7 +179,7 @@ func (r *restoration) find() ([]client.Deleted, error) {
 
 		for _, entry := range selected {
 			if entry.Time.IsZero() && !r.since.IsZero() {
-				r.o.warn("--since skips untagged images, because the time of their deletion isn't recorded")
+				r.session.warn("--since skips untagged images, because the time of their deletion isn't recorded")
 			}
 			if entry.Time.Before(r.since) {
 				continue
@@ -207,7 +206,7 @@ func (r *restoration) selectedBy(img image) ([]client.Deleted, error) {
 	case img.digest != "":
 		return r.deletedWithImage(img)
 	case !r.since.IsZero():
-		return r.o.fetchTrash(r.cmd, img, noLimit)
+		return fetchTrash(r.session, img, noLimit)
 	}
 
 	limit := noLimit
@@ -215,14 +214,14 @@ func (r *restoration) selectedBy(img image) ([]client.Deleted, error) {
 		limit = 1 // Deleted repositories are listed first.
 	}
 
-	trash, err := r.o.fetchTrash(r.cmd, img, limit)
+	trash, err := fetchTrash(r.session, img, limit)
 	return slices.DeleteFunc(trash, func(d client.Deleted) bool { return !isWholeRepository(d) }), err
 }
 
 func (r *restoration) deletedTags(img image) ([]client.Deleted, error) {
 	isUnwanted := func(d client.Deleted) bool { return d.Tag == "" || !img.selects(d.Tag, d.Digest) }
 
-	trash, err := r.o.fetchTrash(r.cmd, image{repo: img.repo, tag: img.tag}, noLimit)
+	trash, err := fetchTrash(r.session, image{repo: img.repo, tag: img.tag}, noLimit)
 	return slices.DeleteFunc(trash, isUnwanted), err
 }
 
@@ -232,7 +231,7 @@ const sameDeletion = 100 * time.Millisecond
 // deletedWithImage returns the entries that undo a deletion by digest: the tags that the image lost last, or the image
 // itself if it had none.
 func (r *restoration) deletedWithImage(img image) ([]client.Deleted, error) {
-	trash, err := r.o.fetchTrash(r.cmd, img, noLimit)
+	trash, err := fetchTrash(r.session, img, noLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -296,7 +295,7 @@ func (r *restoration) restore(entries []client.Deleted) error {
 
 func (r *restoration) restoreRepository(entry client.Deleted) error {
 	request := client.RepositoryRequest{Repository: entry.Repository, To: r.newName}
-	change, err := callAPI(r.cmd, r.o, client.RestoreRepository, request)
+	change, err := callAPI(r.session, client.RestoreRepository, request)
 
 	r.result.Began = append(r.result.Began, change.Began...)
 	r.result.Ended = append(r.result.Ended, change.Ended...)
@@ -323,7 +322,7 @@ func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
 		return err
 	}
 
-	bar := newProgress(r.cmd)
+	bar := newProgress(r.session.cmd)
 	defer bar.clear()
 
 	tags := slices.Concat(attachments, others)
@@ -338,7 +337,7 @@ func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
 
 	bar.clear()
 	if restored := tagsInNames(r.result.Restored[before:]); len(restored) > 0 {
-		r.o.warnOfRetention(r.cmd, repo, restored)
+		warnOfRetention(r.session, repo, restored)
 	}
 
 	return nil
@@ -361,7 +360,7 @@ func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
 		request.Tags = append(request.Tags, client.TagAt{Tag: entry.Tag, Digest: entry.Digest})
 	}
 
-	response, err := callAPI(r.cmd, r.o, client.RestoreTags, request)
+	response, err := callAPI(r.session, client.RestoreTags, request)
 	if isPermanent(err) {
 		// Either the node runs version 0.1.0, which lacks the call, or it has refused every tag and named one reason.
 		return r.restoreEach(batch)
@@ -396,7 +395,7 @@ func (r *restoration) restoreEach(entries []client.Deleted) error {
 			request.Tags = []string{entry.Tag}
 		}
 
-		_, restoreErr := callAPI(r.cmd, r.o, client.SetTags, request)
+		_, restoreErr := callAPI(r.session, client.SetTags, request)
 		if err := r.record(deletedImage(entry), restoreErr); err != nil {
 			return err
 		}

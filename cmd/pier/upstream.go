@@ -13,11 +13,11 @@ import (
 )
 
 func newUpstream() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("upstream", "Run a pull-through cache or a mirror, or migrate from another registry",
+	s := &controlOptions{completions: Completions{"NAME": upstreamNames, "IMAGE": heldImages}}
+	return s.group("upstream", "Run a pull-through cache or a mirror, or migrate from another registry",
 		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --ahead '**'\n  pier upstream ls",
-		newUpstreamAdd(o), newUpstreamList(o), newUpstreamSet(o), newUpstreamTest(o), newUpstreamSync(o),
-		newUpstreamAccept(o), newUpstreamUnblock(o), newUpstreamRemove(o))
+		newUpstreamAdd(s), newUpstreamList(s), newUpstreamSet(s), newUpstreamTest(s), newUpstreamSync(s),
+		newUpstreamAccept(s), newUpstreamUnblock(s), newUpstreamRemove(s))
 }
 
 // upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
@@ -104,7 +104,7 @@ const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.l
 	"--user can read at the upstream; use --allow to restrict that. The password is stored\n" +
 	"unencrypted in the cluster's state, so use a token that can only pull."
 
-func newUpstreamAdd(o *controlOptions) *cobra.Command {
+func newUpstreamAdd(s *controlOptions) *cobra.Command {
 	flags := &upstreamFlags{}
 
 	cmd := &cobra.Command{
@@ -116,47 +116,47 @@ func newUpstreamAdd(o *controlOptions) *cobra.Command {
 			"  pier upstream add docker.io --offline --as /\n" +
 			"  pier upstream add old.lan:5000 --as / --ahead '**' --dry-run",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.addUpstream(cmd, args[0], flags)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return addUpstream(s, args[0], flags)
 		},
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false,
+	cmd.Flags().BoolVar(&s.dryRun, "dry-run", false,
 		"test the settings and show how much --ahead would sync, without changing anything")
 
 	return cmd
 }
 
-func (o *controlOptions) addUpstream(cmd *cobra.Command, name string, flags *upstreamFlags) error {
-	request, err := flags.request(cmd, name)
+func addUpstream(s *controlOptions, name string, flags *upstreamFlags) error {
+	request, err := flags.request(s.cmd, name)
 	if err != nil {
 		return err
 	}
 
-	if o.dryRun {
-		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request, New: true})
+	if s.dryRun {
+		return planUpstream(s, client.PlanRequest{UpstreamRequest: request, New: true})
 	}
 
-	change, err := callAndPrint(cmd, o, client.AddUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+	change, err := callAndPrint(s, client.AddUpstream, request, func(w io.Writer, c client.UpstreamChange) {
 		if c.Failure != "" {
 			fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
 			return
 		}
-		fmt.Fprintf(w, "added %s: %s\n", c.Name, o.upstreamEffect(c))
+		fmt.Fprintf(w, "added %s: %s\n", c.Name, upstreamEffect(s, c))
 	})
 
-	o.warnOfUpstream(change)
+	warnOfUpstream(s, change)
 	return err
 }
 
 // upstreamEffect tells the user how clients can pull the images of a newly added upstream.
-func (o *controlOptions) upstreamEffect(c client.UpstreamChange) string {
+func upstreamEffect(s *controlOptions, c client.UpstreamChange) string {
 	example := "NAME"
 	if c.Name == "docker.io" {
 		example = "library/alpine"
 	}
 
-	host := cmp.Or(o.server, c.Registry)
+	host := cmp.Or(s.server, c.Registry)
 	host = strings.TrimPrefix(host, "http://")
 	host = strings.TrimPrefix(host, "https://")
 	host = strings.TrimSuffix(host, "/")
@@ -175,18 +175,18 @@ func (o *controlOptions) upstreamEffect(c client.UpstreamChange) string {
 
 // warnOfUpstream warns if the upstream is failing, or if some of its repositories have the same names as local
 // repositories.
-func (o *controlOptions) warnOfUpstream(c client.UpstreamChange) {
+func warnOfUpstream(s *controlOptions, c client.UpstreamChange) {
 	if c.Failure != "" {
-		o.warn(fmt.Sprintf("%s fails: %s; `pier upstream set %[1]s` changes its settings", c.Name, c.Failure))
+		s.warn(fmt.Sprintf("%s fails: %s; `pier upstream set %[1]s` changes its settings", c.Name, c.Failure))
 	}
 	if len(c.Collisions) > 0 {
-		o.warn(collisionsText(c.Collisions))
+		s.warn(collisionsText(c.Collisions))
 	}
 	if len(c.Excluded) > 0 {
-		o.warn(excludedText(c.Excluded))
+		s.warn(excludedText(c.Excluded))
 	}
 	if c.RequiresSignatures {
-		o.warn(client.FallbackWarning(c.Name))
+		s.warn(client.FallbackWarning(c.Name))
 	}
 }
 
@@ -199,7 +199,7 @@ func collisionsText(names []string) string {
 	return "these repositories were pushed here, so they are not copied: " + strings.Join(names, ", ")
 }
 
-func newUpstreamSet(o *controlOptions) *cobra.Command {
+func newUpstreamSet(s *controlOptions) *cobra.Command {
 	flags := &upstreamFlags{}
 
 	cmd := &cobra.Command{
@@ -210,17 +210,17 @@ func newUpstreamSet(o *controlOptions) *cobra.Command {
 			"repositories.",
 		Example: "  pier upstream set docker.io --limit 500GiB\n  pier upstream set docker.io --password-file hub.txt",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.setUpstream(cmd, args[0], flags)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return setUpstream(s, args[0], flags)
 		},
 	}
 	flags.add(cmd)
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
-func (o *controlOptions) setUpstream(cmd *cobra.Command, name string, flags *upstreamFlags) error {
-	request, err := flags.request(cmd, name)
+func setUpstream(s *controlOptions, name string, flags *upstreamFlags) error {
+	request, err := flags.request(s.cmd, name)
 	if err != nil {
 		return err
 	}
@@ -228,28 +228,28 @@ func (o *controlOptions) setUpstream(cmd *cobra.Command, name string, flags *ups
 		return usageError("name a setting to change%s", seeHelp)
 	}
 
-	if o.dryRun {
-		return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: request})
+	if s.dryRun {
+		return planUpstream(s, client.PlanRequest{UpstreamRequest: request})
 	}
 
-	lookUp := func() (effect, error) { return o.upstreamChange(cmd, request) }
-	if proceed, err := o.lookUpAndConfirm(cmd, lookUp); !proceed {
+	lookUp := func() (effect, error) { return upstreamChange(s, request) }
+	if proceed, err := s.lookUpAndConfirm(lookUp); !proceed {
 		return err
 	}
 
-	change, err := callAndPrint(cmd, o, client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+	change, err := callAndPrint(s, client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {
 		fmt.Fprintf(w, "changed %s\n", c.Name)
 		printUpstreamSettings(w, c.Settings)
 	})
 
-	o.warnOfUpstream(change)
+	warnOfUpstream(s, change)
 	return err
 }
 
 // planUpstream implements --dry-run: it prints what a change or a sync would do. The exit code is 1 if the upstream is
 // failing, or if some images couldn't be copied.
-func (o *controlOptions) planUpstream(cmd *cobra.Command, request client.PlanRequest) error {
-	change, err := callAndPrint(cmd, o, client.PlanUpstream, request, printUpstreamPlan)
+func planUpstream(s *controlOptions, request client.PlanRequest) error {
+	change, err := callAndPrint(s, client.PlanUpstream, request, printUpstreamPlan)
 
 	isComplete := change.Plan == nil || change.Plan.Complete()
 	return exitUnless(change.Failure == "" && isComplete, exitFailure, err)
@@ -277,7 +277,7 @@ func printUpstreamPlan(w io.Writer, c client.UpstreamChange) {
 	fmt.Fprintln(w, "nothing was changed (--dry-run)")
 }
 
-func newUpstreamTest(o *controlOptions) *cobra.Command {
+func newUpstreamTest(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "test NAME",
 		Short: "Check that an upstream is reachable and accepts its credentials",
@@ -285,13 +285,13 @@ func newUpstreamTest(o *controlOptions) *cobra.Command {
 			"The exit code is 0 if the check succeeds, and 1 if not.",
 		Example: "  pier upstream test docker.io",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.testUpstream,
+		RunE:    s.runs(testUpstream),
 	}
 }
 
-func (o *controlOptions) testUpstream(cmd *cobra.Command, args []string) error {
+func testUpstream(s *controlOptions, args []string) error {
 	request := client.UpstreamName{Name: args[0]}
-	result, err := callAndPrint(cmd, o, client.TestUpstream, request, func(w io.Writer, result client.UpstreamTest) {
+	result, err := callAndPrint(s, client.TestUpstream, request, func(w io.Writer, result client.UpstreamTest) {
 		if result.Failure != "" {
 			fmt.Fprintf(w, "%s fails: %s\n", request.Name, result.Failure)
 		} else {
@@ -302,7 +302,7 @@ func (o *controlOptions) testUpstream(cmd *cobra.Command, args []string) error {
 	return exitUnless(result.Failure == "", exitFailure, err)
 }
 
-func newUpstreamAccept(o *controlOptions) *cobra.Command {
+func newUpstreamAccept(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept IMAGE",
 		Short: "Apply a pending tag update now, without waiting for --delay",
@@ -310,24 +310,24 @@ func newUpstreamAccept(o *controlOptions) *cobra.Command {
 			"has that digest. `pier upstream ls NAME` lists the pending updates.",
 		Example: "  pier upstream accept docker.io/library/alpine:3",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.acceptUpdate,
+		RunE:    s.runs(acceptUpdate),
 	}
 }
 
-func (o *controlOptions) acceptUpdate(cmd *cobra.Command, args []string) error {
+func acceptUpdate(s *controlOptions, args []string) error {
 	img, err := parseTag(args[0])
 	if err != nil {
 		return err
 	}
 
 	request := client.MoveRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest}
-	_, err = callAndPrint(cmd, o, client.AcceptMove, request, func(w io.Writer, m client.WaitingMove) {
+	_, err = callAndPrint(s, client.AcceptMove, request, func(w io.Writer, m client.WaitingMove) {
 		fmt.Fprintf(w, "%s:%s now points at %s\n", m.Repository, m.Tag, m.Digest)
 	})
 	return err
 }
 
-func newUpstreamUnblock(o *controlOptions) *cobra.Command {
+func newUpstreamUnblock(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unblock IMAGE",
 		Short: "Let a purged image be fetched from its upstream again",
@@ -335,44 +335,51 @@ func newUpstreamUnblock(o *controlOptions) *cobra.Command {
 			"next pull doesn't bring it back. `pier upstream ls NAME` lists the blocked images.",
 		Example: "  pier upstream unblock docker.io/library/alpine@sha256:243c259af2c3",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.unblockImage,
+		RunE:    s.runs(unblockImage),
 	}
 }
 
-func (o *controlOptions) unblockImage(cmd *cobra.Command, args []string) error {
+func unblockImage(s *controlOptions, args []string) error {
 	img := parseImage(args[0])
 	if img.digest == "" {
 		return usageError("%q: want REPOSITORY@DIGEST; `pier upstream ls NAME` lists the blocked images", args[0])
 	}
 
 	request := client.BlockedImage{Repository: img.repo, Digest: img.digest}
-	_, err := callAndPrint(cmd, o, client.UnblockImage, request, func(w io.Writer, b client.BlockedImage) {
+	_, err := callAndPrint(s, client.UnblockImage, request, func(w io.Writer, b client.BlockedImage) {
 		fmt.Fprintf(w, "%s can be pulled from its upstream again\n", image{repo: b.Repository, digest: b.Digest})
 	})
 	return err
 }
 
-// upstreamArguments returns the shell completions for the subcommands of `pier upstream`: the names of the upstreams
-// for a NAME argument, and otherwise the blocked images or the tags that have a pending update.
-func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (names []string) {
-	if cmd.Name() == "add" {
+// upstreamNames returns the names of the upstreams as shell completions, or well-known registries for a new upstream.
+func upstreamNames(s *controlOptions, _ string) (names []string) {
+	if s.cmd.Name() == "add" {
 		return []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 	}
 
-	upstreams, _ := callAPI(cmd, o, client.ListUpstreams, client.None{})
+	upstreams, _ := callAPI(s, client.ListUpstreams, client.None{})
+	for _, upstream := range upstreams {
+		names = append(names, upstream.Name)
+	}
+
+	return names
+}
+
+// heldImages returns shell completions: the blocked images for `pier upstream unblock`, and otherwise the tags that
+// have a pending update.
+func heldImages(s *controlOptions, _ string) (names []string) {
+	upstreams, _ := callAPI(s, client.ListUpstreams, client.None{})
 	for _, upstream := range upstreams {
 		switch {
-		case kind == "NAME":
-			names = append(names, upstream.Name)
-
-		case cmd.Name() == "unblock":
-			details, _ := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+		case s.cmd.Name() == "unblock":
+			details, _ := callAPI(s, client.GetUpstream, client.NameRequest{Name: upstream.Name})
 			for _, blocked := range details.Blocked {
 				names = append(names, blocked.Repository+"@"+blocked.Digest)
 			}
 
 		case upstream.Waiting > 0:
-			details, _ := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+			details, _ := callAPI(s, client.GetUpstream, client.NameRequest{Name: upstream.Name})
 			for _, update := range details.Moves {
 				names = append(names, update.Repository+":"+update.Tag)
 			}
@@ -383,9 +390,9 @@ func (o *controlOptions) upstreamArguments(cmd *cobra.Command, kind string) (nam
 }
 
 // upstreamChange describes `pier upstream set`, which blocks the mirrored repositories that a new allow list excludes.
-func (o *controlOptions) upstreamChange(cmd *cobra.Command, request client.UpstreamRequest) (effect, error) {
+func upstreamChange(s *controlOptions, request client.UpstreamRequest) (effect, error) {
 	blocked, err := request.NewlyExcluded(func(plan client.PlanRequest) (client.UpstreamChange, error) {
-		return callAPI(cmd, o, client.PlanUpstream, plan)
+		return callAPI(s, client.PlanUpstream, plan)
 	})
 	if err != nil || len(blocked) == 0 {
 		return effect{}, err

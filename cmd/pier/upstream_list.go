@@ -13,7 +13,7 @@ import (
 	"pier/api/client"
 )
 
-func newUpstreamList(o *controlOptions) *cobra.Command {
+func newUpstreamList(s *controlOptions) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls [NAME]",
 		Short: "List the upstreams, or show the details of one",
@@ -24,17 +24,17 @@ func newUpstreamList(o *controlOptions) *cobra.Command {
 			"  HITS    The cache hit rate for manifests and layers since the nodes started.",
 		Example: "  pier upstream ls\n  pier upstream ls docker.io",
 		Args:    cobra.MaximumNArgs(1),
-		RunE:    o.listUpstreams,
+		RunE:    s.runs(listUpstreams),
 	}
 }
 
-func (o *controlOptions) listUpstreams(cmd *cobra.Command, args []string) error {
+func listUpstreams(s *controlOptions, args []string) error {
 	if len(args) == 0 {
-		_, err := callAndPrint(cmd, o, client.ListUpstreams, client.None{}, printUpstreams)
+		_, err := callAndPrint(s, client.ListUpstreams, client.None{}, printUpstreams)
 		return err
 	}
 
-	_, err := callAndPrint(cmd, o, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
+	_, err := callAndPrint(s, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
 	return err
 }
 

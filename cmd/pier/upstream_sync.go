@@ -14,7 +14,7 @@ import (
 // syncPollInterval is how often a command polls for the progress of a sync run.
 const syncPollInterval = 300 * time.Millisecond
 
-func newUpstreamSync(o *controlOptions) *cobra.Command {
+func newUpstreamSync(s *controlOptions) *cobra.Command {
 	var dryRun bool
 
 	cmd := &cobra.Command{
@@ -27,11 +27,11 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 			"skipped a selected repository because that repository was pushed to this registry.",
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			if dryRun {
-				return o.planSync(cmd, args[0])
+				return planSync(s, args[0])
 			}
-			return o.syncAndReport(cmd, args[0])
+			return syncAndReport(s, args[0])
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show how much would be synced without changing anything")
@@ -40,18 +40,18 @@ func newUpstreamSync(o *controlOptions) *cobra.Command {
 }
 
 // planSync prints what a sync run would copy with the upstream's current settings.
-func (o *controlOptions) planSync(cmd *cobra.Command, name string) error {
-	return o.planUpstream(cmd, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: name}})
+func planSync(s *controlOptions, name string) error {
+	return planUpstream(s, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: name}})
 }
 
-func (o *controlOptions) syncAndReport(cmd *cobra.Command, name string) error {
-	upstream, err := o.syncUpstream(cmd, name)
+func syncAndReport(s *controlOptions, name string) error {
+	upstream, err := syncUpstream(s, name)
 	if err != nil {
 		return err
 	}
 
 	result := upstream.LastPass
-	err = o.print(cmd, result, func(w io.Writer) { printSyncResult(w, upstream) })
+	err = s.print(result, func(w io.Writer) { printSyncResult(w, upstream) })
 	return exitUnless(result.Complete(), exitFailure, err)
 }
 
@@ -66,12 +66,12 @@ func printSyncResult(w io.Writer, u client.Upstream) {
 
 // syncUpstream requests a sync run, and shows the progress until the run ends. The result is the upstream's new status,
 // whose LastPass field describes the run and is never nil.
-func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.Upstream, error) {
-	if _, err := callAPI(cmd, o, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
+func syncUpstream(s *controlOptions, name string) (client.Upstream, error) {
+	if _, err := callAPI(s, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
 		return client.Upstream{}, err
 	}
 
-	bar := newProgress(cmd)
+	bar := newProgress(s.cmd)
 	defer bar.clear()
 
 	interrupted := &exitError{
@@ -80,13 +80,13 @@ func (o *controlOptions) syncUpstream(cmd *cobra.Command, name string) (client.U
 	}
 
 	for {
-		if err := wait.Sleep(cmd.Context(), syncPollInterval); err != nil {
+		if err := wait.Sleep(s.Context(), syncPollInterval); err != nil {
 			return client.Upstream{}, interrupted
 		}
 
-		upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
+		upstream, err := callAPI(s, client.GetUpstream, client.NameRequest{Name: name})
 		switch {
-		case cmd.Context().Err() != nil:
+		case s.Context().Err() != nil:
 			return client.Upstream{}, interrupted
 		case err != nil:
 			return client.Upstream{}, err
@@ -114,7 +114,7 @@ func showSyncProgress(bar *progress, run *client.Pass) {
 	}
 }
 
-func newUpstreamRemove(o *controlOptions) *cobra.Command {
+func newUpstreamRemove(s *controlOptions) *cobra.Command {
 	var force bool
 
 	cmd := &cobra.Command{
@@ -127,59 +127,59 @@ func newUpstreamRemove(o *controlOptions) *cobra.Command {
 			"layers of a tag were evicted or never pulled. Platforms that were never pulled remain missing.",
 		Example: "  pier upstream rm quay.io\n  pier upstream rm old.lan:5000 --force",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.syncAndRemove(cmd, args[0], force)
+		RunE: func(_ *cobra.Command, args []string) error {
+			return syncAndRemove(s, args[0], force)
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "remove the upstream even if some of its images can't be copied")
 
-	return o.asksFirst(cmd)
+	return s.asksFirst(cmd)
 }
 
 // syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced once more before it is
 // removed.
-func (o *controlOptions) syncAndRemove(cmd *cobra.Command, name string, force bool) error {
-	upstream, err := callAPI(cmd, o, client.GetUpstream, client.NameRequest{Name: name})
+func syncAndRemove(s *controlOptions, name string, force bool) error {
+	upstream, err := callAPI(s, client.GetUpstream, client.NameRequest{Name: name})
 	if err != nil {
 		return err
 	}
 
-	if o.dryRun && upstream.CopiesAhead() {
-		return o.planSync(cmd, upstream.Name)
+	if s.dryRun && upstream.CopiesAhead() {
+		return planSync(s, upstream.Name)
 	}
-	if proceed, err := o.confirm(cmd, upstreamRemoval(upstream)); !proceed {
+	if proceed, err := s.confirm(upstreamRemoval(upstream)); !proceed {
 		return err
 	}
 
 	if upstream.CopiesAhead() {
-		upstream, err = o.syncUpstream(cmd, upstream.Name)
+		upstream, err = syncUpstream(s, upstream.Name)
 		if err != nil {
 			return err
 		}
 	}
 
-	return o.removeUpstream(cmd, upstream, force)
+	return removeUpstream(s, upstream, force)
 }
 
 // removeUpstream removes an upstream. Without force, it refuses if the last sync run couldn't copy every image.
-func (o *controlOptions) removeUpstream(cmd *cobra.Command, u client.Upstream, force bool) error {
+func removeUpstream(s *controlOptions, u client.Upstream, force bool) error {
 	isIncomplete := u.LastPass != nil && !u.LastPass.Complete()
 	if isIncomplete && !force {
-		if err := o.print(cmd, u, func(w io.Writer) { printSyncProblems(w, *u.LastPass) }); err != nil {
+		if err := s.print(u, func(w io.Writer) { printSyncProblems(w, *u.LastPass) }); err != nil {
 			return err
 		}
 		return fmt.Errorf("upstream %s was not removed, because some of its images couldn't be synced; "+
 			"--force removes it anyway", u.Name)
 	}
 
-	if _, err := callAPI(cmd, o, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
+	if _, err := callAPI(s, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
 		return err
 	}
 
 	if u.LastPass != nil {
-		o.warn("a sync copies no untagged images; if deployments pin digests, copy those with `pier import --digests`")
+		s.warn("a sync copies no untagged images; if deployments pin digests, copy those with `pier import --digests`")
 	}
-	return o.print(cmd, u, func(w io.Writer) { printUpstreamRemoved(w, u) })
+	return s.print(u, func(w io.Writer) { printUpstreamRemoved(w, u) })
 }
 
 func printUpstreamRemoved(w io.Writer, u client.Upstream) {

@@ -16,15 +16,15 @@ import (
 )
 
 func newUser() *cobra.Command {
-	o := &controlOptions{}
-	return o.group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
-		newAddUser(o), newChangePassword(o), newSetGroups(o), newUnbind(o),
-		newSetDisabled(o, "disable", "Disable a user or robot, and log it out on all nodes", true),
-		newSetDisabled(o, "enable", "Let a disabled user or robot log in again", false),
-		newRemovePrincipal(o, "user"), newListPrincipals(o, "user"), newImportUsers(o))
+	s := &controlOptions{completions: Completions{"NAME": principalNames}}
+	return s.group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
+		newAddUser(s), newChangePassword(s), newSetGroups(s), newUnbind(s),
+		newSetDisabled(s, "disable", "Disable a user or robot, and log it out on all nodes", true),
+		newSetDisabled(s, "enable", "Let a disabled user or robot log in again", false),
+		newRemovePrincipal(s, "user"), newListPrincipals(s, "user"), newImportUsers(s))
 }
 
-func newAddUser(o *controlOptions) *cobra.Command {
+func newAddUser(s *controlOptions) *cobra.Command {
 	var request client.UserRequest
 	var password passwordFlags
 
@@ -38,9 +38,9 @@ func newAddUser(o *controlOptions) *cobra.Command {
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
 			"  pier user add carol --provider corp",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			return o.addUser(cmd, request, password)
+			return addUser(s, request, password)
 		},
 	}
 
@@ -52,32 +52,32 @@ func newAddUser(o *controlOptions) *cobra.Command {
 	return cmd
 }
 
-func (o *controlOptions) addUser(cmd *cobra.Command, request client.UserRequest, password passwordFlags) error {
+func addUser(s *controlOptions, request client.UserRequest, password passwordFlags) error {
 	if request.Provider == "" {
-		typed, err := password.readNew(cmd)
+		typed, err := password.readNew(s.cmd)
 		if err != nil {
 			return err
 		}
 		request.Password = typed
 	}
 
-	added, err := callAPI(cmd, o, client.AddUser, request)
+	added, err := callAPI(s, client.AddUser, request)
 	if err != nil {
 		return err
 	}
 
 	if added.Warning != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", added.Warning)
+		fmt.Fprintln(s.cmd.ErrOrStderr(), "warning:", added.Warning)
 	}
 
 	if added.First {
-		return o.show(cmd, added, "added %s as administrator; access control is on, so clients need a login", request.Name)
+		return s.show(added, "added %s as administrator; access control is on, so clients need a login", request.Name)
 	}
 
-	return o.show(cmd, added, "added %s", request.Name)
+	return s.show(added, "added %s", request.Name)
 }
 
-func newChangePassword(o *controlOptions) *cobra.Command {
+func newChangePassword(s *controlOptions) *cobra.Command {
 	var password passwordFlags
 
 	cmd := &cobra.Command{
@@ -88,45 +88,45 @@ func newChangePassword(o *controlOptions) *cobra.Command {
 			"Changing another user's password requires the admin permission.",
 		Example: "  pier user password\n  pier user password alice",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 || o.isOrdinaryUser(cmd, args[0]) {
-				return o.changeOwnPassword(cmd, password)
+		RunE: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 || isOrdinaryUser(s, args[0]) {
+				return changeOwnPassword(s, password)
 			}
-			return o.resetPassword(cmd, args[0], password)
+			return resetPassword(s, args[0], password)
 		},
 	}
 	password.add(cmd)
 
-	return o.asksAbout(o.credentialReset, cmd)
+	return s.asksAbout(credentialReset, cmd)
 }
 
 // resetPassword sets a user's password without asking for the current one. It requires the admin permission.
-func (o *controlOptions) resetPassword(cmd *cobra.Command, name string, password passwordFlags) error {
-	typed, err := password.readNew(cmd)
+func resetPassword(s *controlOptions, name string, password passwordFlags) error {
+	typed, err := password.readNew(s.cmd)
 	if err != nil {
 		return err
 	}
 
 	change := client.PrincipalChange{Name: name, Password: &typed}
-	_, err = callAndPrint(cmd, o, client.ChangePrincipal, change, printLine("changed the password of "+name))
+	_, err = callAndPrint(s, client.ChangePrincipal, change, printLine("changed the password of "+name))
 	return err
 }
 
 // newSetDisabled returns the `pier user disable` or `pier user enable` command.
-func newSetDisabled(o *controlOptions, verb, short string, disabled bool) *cobra.Command {
+func newSetDisabled(s *controlOptions, verb, short string, disabled bool) *cobra.Command {
 	return &cobra.Command{
 		Use:     verb + " NAME",
 		Short:   short,
 		Example: "  pier user " + verb + " alice",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
 		}),
 	}
 }
 
-func newUnbind(o *controlOptions) *cobra.Command {
-	return o.asksAbout(o.credentialReset, &cobra.Command{
+func newUnbind(s *controlOptions) *cobra.Command {
+	return s.asksAbout(credentialReset, &cobra.Command{
 		Use:   "unbind NAME",
 		Short: "Unlink a user from their account at the identity provider",
 		Long: "A user's first login binds the user to the permanent ID of their account at the provider. Unbind the\n" +
@@ -134,13 +134,13 @@ func newUnbind(o *controlOptions) *cobra.Command {
 			"permissions. The user's sessions and personal tokens are revoked.",
 		Example: "  pier user unbind carol",
 		Args:    cobra.ExactArgs(1),
-		RunE: runAction(o, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: runAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
 	})
 }
 
-func newSetGroups(o *controlOptions) *cobra.Command {
+func newSetGroups(s *controlOptions) *cobra.Command {
 	var none bool
 
 	cmd := &cobra.Command{
@@ -156,7 +156,7 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: o.replaceGroups,
+		RunE: s.runs(replaceGroups),
 	}
 	cmd.Flags().BoolVar(&none, "none", false, "remove the user from all groups")
 
@@ -164,23 +164,23 @@ func newSetGroups(o *controlOptions) *cobra.Command {
 }
 
 // newRemovePrincipal returns the rm command for one kind of account, which is "user" or "robot".
-func newRemovePrincipal(o *controlOptions, kind string) *cobra.Command {
-	return o.asksAbout(o.accountRemoval, &cobra.Command{
+func newRemovePrincipal(s *controlOptions, kind string) *cobra.Command {
+	return s.asksAbout(accountRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a " + kind + ", its grants and its in-use list",
 		Example: "  pier " + kind + " rm old-" + kind,
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return o.removePrincipal(cmd, kind, args[0])
+		RunE: func(_ *cobra.Command, args []string) error {
+			return removePrincipal(s, kind, args[0])
 		},
 	})
 }
 
-func (o *controlOptions) removePrincipal(cmd *cobra.Command, kind, name string) error {
+func removePrincipal(s *controlOptions, kind, name string) error {
 	outcome := "removed " + name + " and its grants"
 
 	// An unreadable list must not keep an administrator from revoking access.
-	lists, err := callAPI(cmd, o, client.ListInUse, client.None{})
+	lists, err := callAPI(s, client.ListInUse, client.None{})
 	if err != nil {
 		outcome += "\nif it had an in-use list, retention policies can now delete those images"
 	} else if slices.ContainsFunc(lists, func(list client.InUseList) bool { return list.Owner == name }) {
@@ -189,19 +189,19 @@ func (o *controlOptions) removePrincipal(cmd *cobra.Command, kind, name string) 
 	}
 
 	request := client.RemovalRequest{Name: name, Kind: kind}
-	_, err = callAndPrint(cmd, o, client.RemovePrincipal, request, printLine(outcome))
+	_, err = callAndPrint(s, client.RemovePrincipal, request, printLine(outcome))
 	return err
 }
 
 // newListPrincipals returns the ls command for one kind of account, which is "user" or "robot".
-func newListPrincipals(o *controlOptions, kind string) *cobra.Command {
+func newListPrincipals(s *controlOptions, kind string) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the " + kind + "s",
 		Example: "  pier " + kind + " ls",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.listPrincipals(cmd, kind)
+		RunE: func(*cobra.Command, []string) error {
+			return listPrincipals(s, kind)
 		},
 	}
 }
@@ -213,8 +213,8 @@ var errUsersHidden error = &client.Error{
 	Message: "listing users needs the admin permission on **; `pier access ls` shows who has access to your namespace",
 }
 
-func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
-	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+func listPrincipals(s *controlOptions, kind string) error {
+	access, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (o *controlOptions) listPrincipals(cmd *cobra.Command, kind string) error {
 		}
 	}
 
-	return o.print(cmd, found, func(w io.Writer) { printPrincipals(w, kind, found) })
+	return s.print(found, func(w io.Writer) { printPrincipals(w, kind, found) })
 }
 
 func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
@@ -281,7 +281,7 @@ func expiryOrProvider(p client.Principal) string {
 	return p.Provider
 }
 
-func newImportUsers(o *controlOptions) *cobra.Command {
+func newImportUsers(s *controlOptions) *cobra.Command {
 	var file string
 	var groups []string
 
@@ -290,8 +290,8 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 		Short:   "Add the users of an htpasswd file (bcrypt)",
 		Example: "  pier user import --htpasswd /etc/registry/htpasswd --group dev",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.importUsers(cmd, file, groups)
+		RunE: func(*cobra.Command, []string) error {
+			return importUsers(s, file, groups)
 		},
 	}
 	cmd.Flags().StringVar(&file, "htpasswd", "", "`FILE` with lines of NAME:HASH, as written by htpasswd -B")
@@ -302,7 +302,7 @@ func newImportUsers(o *controlOptions) *cobra.Command {
 
 // importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all
 // such lines at the end. Any other error, such as an unreachable node, ends the import.
-func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []string) error {
+func importUsers(s *controlOptions, file string, groups []string) error {
 	if file == "" {
 		return usageError("add --htpasswd with the file to import")
 	}
@@ -320,7 +320,7 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []s
 			continue
 		}
 
-		err := o.importUser(cmd, text, groups)
+		err := importUser(s, text, groups)
 		if err == nil {
 			added++
 			continue
@@ -333,7 +333,7 @@ func (o *controlOptions) importUsers(cmd *cobra.Command, file string, groups []s
 		failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
 	}
 
-	if err := o.show(cmd, map[string]int{"added": added}, "added %s", counted(added, "user")); err != nil {
+	if err := s.show(map[string]int{"added": added}, "added %s", counted(added, "user")); err != nil {
 		return err
 	}
 
@@ -352,14 +352,14 @@ func isBadEntry(err error) bool {
 }
 
 // importUser adds the user in one line of an htpasswd file.
-func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []string) error {
+func importUser(s *controlOptions, line string, groups []string) error {
 	name, hash, ok := strings.Cut(line, ":")
 	if !ok {
 		return errNotHtpasswd
 	}
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
-	if _, err := callAPI(cmd, o, client.AddUser, request); err != nil {
+	if _, err := callAPI(s, client.AddUser, request); err != nil {
 		return fmt.Errorf("%.40q: %w", name, err)
 	}
 
@@ -367,8 +367,8 @@ func (o *controlOptions) importUser(cmd *cobra.Command, line string, groups []st
 }
 
 // findAccount returns a user or a robot, and the grants that name it.
-func (o *controlOptions) findAccount(cmd *cobra.Command, kind, name string) (client.Principal, []client.Grant, error) {
-	access, err := callAPI(cmd, o, client.ListAccess, client.None{})
+func findAccount(s *controlOptions, kind, name string) (client.Principal, []client.Grant, error) {
+	access, err := callAPI(s, client.ListAccess, client.None{})
 	if err != nil {
 		return client.Principal{}, nil, err
 	}
@@ -383,8 +383,8 @@ func (o *controlOptions) findAccount(cmd *cobra.Command, kind, name string) (cli
 }
 
 // accountRemoval describes `pier user rm` and `pier robot rm`.
-func (o *controlOptions) accountRemoval(cmd *cobra.Command, args []string) (effect, error) {
-	account, grants, err := o.findAccount(cmd, cmd.Parent().Name(), args[0])
+func accountRemoval(s *controlOptions, args []string) (effect, error) {
+	account, grants, err := findAccount(s, s.cmd.Parent().Name(), args[0])
 	if err != nil {
 		return effect{}, err
 	}
@@ -395,7 +395,7 @@ func (o *controlOptions) accountRemoval(cmd *cobra.Command, args []string) (effe
 	}
 
 	// An unreadable list must not keep anyone from revoking access.
-	lists, err := callAPI(cmd, o, client.ListInUse, client.None{})
+	lists, err := callAPI(s, client.ListInUse, client.None{})
 	if err != nil {
 		details = append(details, "its in-use list, if it has one")
 	}
@@ -411,4 +411,14 @@ func (o *controlOptions) accountRemoval(cmd *cobra.Command, args []string) (effe
 			account.Kind, account.Name, counted(len(grants), "grant")),
 		question: askToRemove,
 	}, nil
+}
+
+// principalNames returns the existing users or robots as shell completions, for the commands that act on one of them.
+func principalNames(s *controlOptions, _ string) []string {
+	noun := s.cmd.Parent().Name()
+	if s.cmd.Name() == "add" || noun == "trust" {
+		return nil
+	}
+
+	return s.accountNames(noun)
 }

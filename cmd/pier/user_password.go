@@ -15,43 +15,43 @@ import (
 
 // changeOwnPassword changes the password of the logged-in user. The change revokes the user's saved token, so the
 // function then logs in again with the new password.
-func (o *controlOptions) changeOwnPassword(cmd *cobra.Command, password passwordFlags) error {
-	login, err := o.savedLogin()
+func changeOwnPassword(s *controlOptions, password passwordFlags) error {
+	login, err := s.savedLogin()
 	if err != nil {
 		return err
 	}
 
-	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
+	account, err := callAPI(s, client.GetAccount, client.None{})
 	if err != nil {
 		return err
 	}
 
-	change, err := readPasswordChange(cmd, password)
+	change, err := readPasswordChange(s.cmd, password)
 	if err != nil {
 		return err
 	}
 
-	if _, err := callAPI(cmd, o, client.ChangePassword, change); err != nil {
+	if _, err := callAPI(s, client.ChangePassword, change); err != nil {
 		return err
 	}
 
-	if err := o.renewLogin(cmd, account.Name, change.New, login.CA); err != nil {
+	if err := renewLogin(s, account.Name, change.New, login.CA); err != nil {
 		return fmt.Errorf("the password was changed, but your session couldn't be renewed; run `pier login` again: %w", err)
 	}
 
-	return o.show(cmd, client.None{}, "changed your password; your other logins and your personal tokens have ended")
+	return s.show(client.None{}, "changed your password; your other logins and your personal tokens have ended")
 }
 
 // renewLogin logs in to the current server, and saves the new credentials together with the server's CA certificate.
-func (o *controlOptions) renewLogin(cmd *cobra.Command, user, password, ca string) error {
-	login, err := o.client().LogIn(cmd.Context(), user, password)
+func renewLogin(s *controlOptions, user, password, ca string) error {
+	login, err := s.client().LogIn(s.Context(), user, password)
 	if err != nil {
 		return err
 	}
 
 	login.CA = ca
-	o.logins[o.server] = login
-	return o.logins.save()
+	s.logins[s.server] = login
+	return s.logins.save()
 }
 
 // readPasswordChange reads the current and the new password, either at the terminal or as two lines of standard input.
@@ -78,12 +78,12 @@ func readPasswordChange(cmd *cobra.Command, password passwordFlags) (client.Pass
 }
 
 // isOrdinaryUser reports whether the caller is logged in under the given name and is not an administrator.
-func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
-	if o.server == "" {
+func isOrdinaryUser(s *controlOptions, name string) bool {
+	if s.server == "" {
 		return false
 	}
 
-	account, err := callAPI(cmd, o, client.GetAccount, client.None{})
+	account, err := callAPI(s, client.GetAccount, client.None{})
 	if err != nil || account.Name != name {
 		return false
 	}
@@ -95,13 +95,13 @@ func (o *controlOptions) isOrdinaryUser(cmd *cobra.Command, name string) bool {
 }
 
 // credentialReset describes `pier user password` and `pier user unbind`, which revoke the user's personal tokens.
-func (o *controlOptions) credentialReset(cmd *cobra.Command, args []string) (effect, error) {
+func credentialReset(s *controlOptions, args []string) (effect, error) {
 	// Users confirm a change of their own password by typing the current one.
-	if len(args) == 0 || o.isOrdinaryUser(cmd, args[0]) {
+	if len(args) == 0 || isOrdinaryUser(s, args[0]) {
 		return effect{summary: "your sessions and personal tokens would be revoked"}, nil
 	}
 
-	user, _, err := o.findAccount(cmd, "user", args[0])
+	user, _, err := findAccount(s, "user", args[0])
 	if err != nil {
 		return effect{}, err
 	}

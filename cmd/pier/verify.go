@@ -11,7 +11,7 @@ import (
 )
 
 func newVerify() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:   "verify IMAGE",
@@ -21,21 +21,21 @@ func newVerify() *cobra.Command {
 			"is missing.",
 		Example: "  pier verify prod/api:1.4",
 		Args:    cobra.ExactArgs(1),
-		RunE:    o.verifyImage,
+		RunE:    s.runs(verifyImage),
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 
 	return cmd
 }
 
-func (o *controlOptions) verifyImage(cmd *cobra.Command, args []string) error {
+func verifyImage(s *controlOptions, args []string) error {
 	img := parseImage(args[0])
 	if img.tag == "" && img.digest == "" {
 		return usageError("%s: name a tag or a digest, such as %s:1.2", img, img)
 	}
 
 	request := client.ImageRequest{Repository: img.repo, Tag: img.tag, Digest: img.digest}
-	result, err := callAndPrint(cmd, o, client.Verify, request, func(w io.Writer, v client.Verification) {
+	result, err := callAndPrint(s, client.Verify, request, func(w io.Writer, v client.Verification) {
 		fmt.Fprintf(w, "%s (%s) %s\n", img, shortDigest(v.Digest), signedBy(v))
 		if len(v.Missing) > 0 {
 			fmt.Fprintf(w, "the policy of %s demands a signature of %s\n", v.Policy, strings.Join(v.Missing, " and "))

@@ -45,9 +45,9 @@ func newVersion() *cobra.Command {
 		Short:   "Print the version",
 		Example: "  pier version\n  pier version -o json",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(*cobra.Command, []string) error {
 			b := build{Version: versionText(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
-			return o.show(cmd, b, "pier %s %s %s/%s", b.Version, b.Go, b.OS, b.Arch)
+			return o.show(b, "pier %s %s %s/%s", b.Version, b.Go, b.OS, b.Arch)
 		},
 	}
 	o.addFlags(cmd)

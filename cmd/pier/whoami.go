@@ -10,7 +10,7 @@ import (
 )
 
 func newWhoAmI() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:     "whoami",
@@ -18,9 +18,9 @@ func newWhoAmI() *cobra.Command {
 		Long:    "The command describes the credentials in use: those of `pier login`, or the secret in PIER_TOKEN.",
 		Example: "  pier whoami",
 		Args:    cobra.NoArgs,
-		RunE:    runQuery(o, client.WhoAmI, printIdentity),
+		RunE:    runQuery(s, client.WhoAmI, printIdentity),
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 
 	return cmd
 }

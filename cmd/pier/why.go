@@ -11,7 +11,7 @@ import (
 )
 
 func newWhy() *cobra.Command {
-	o := &controlOptions{}
+	s := &controlOptions{}
 
 	cmd := &cobra.Command{
 		Use:     "why IMAGE",
@@ -19,12 +19,12 @@ func newWhy() *cobra.Command {
 		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
 		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := callAndPrint(cmd, o, client.Why, whyRequest(args[0]), printReasons)
+		RunE: func(_ *cobra.Command, args []string) error {
+			_, err := callAndPrint(s, client.Why, whyRequest(args[0]), printReasons)
 			return err
 		},
 	}
-	o.addFlags(cmd)
+	s.addFlags(cmd)
 
 	return cmd
 }
