@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
@@ -147,7 +148,7 @@ func TestBrowserLogin(t *testing.T) {
 		"another state": back + "?code=x&state=y", "no state": back + "?code=x",
 		"another provider": back + "?code=x&iss=https://issuer.example&state=" + query(t, address, "state"),
 		"no code":          back + "?state=" + query(t, address, "state"),
-		"another path":     strings.TrimSuffix(back, callbackPath) + "/",
+		"another path":     strings.TrimSuffix(back, "/callback") + "/",
 	} {
 		if status, page := visit(t, stranger); status/100 != 4 {
 			t.Errorf("%s: %d %s", name, status, page)
@@ -219,7 +220,7 @@ func TestBrowserLoginFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	_, end = startLogin(t, ctx, "--server", server, "corp")
 	cancel()
-	if code, said := end(); code != exitInterrupted {
+	if code, said := end(); code != cli.ExitInterrupted {
 		t.Errorf("%d: %s", code, said)
 	}
 

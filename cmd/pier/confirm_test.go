@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
 )
 
 // These tables map a noun to its verbs. Every command must be in exactly one of them, except for ls and show.
@@ -72,7 +74,7 @@ func isListedIn(table map[string]string, cmd *cobra.Command) bool {
 func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
 	for _, cmd := range commandsBelow(newRoot()) {
 		onlyLists := cmd.Name() == "ls" || cmd.Name() == "show"
-		if !cmd.HasParent() || cmd.Hidden || takesOnlyCommands(cmd) || onlyLists {
+		if !cmd.HasParent() || cmd.Hidden || cli.TakesOnlyCommands(cmd) || onlyLists {
 			continue
 		}
 
@@ -88,7 +90,7 @@ func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
 
 		hasFlags := cmd.Flag("yes") != nil && cmd.Flag("dry-run") != nil
 		if asks && !hasFlags {
-			t.Errorf("`%s` lacks --yes or --dry-run; use asksAbout or asksFirst", cmd.CommandPath())
+			t.Errorf("`%s` lacks --yes or --dry-run; use AsksAbout or AsksFirst", cmd.CommandPath())
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pier/api/client"
+	"pier/cmd/pier/cli"
 )
 
 // commandsBelow returns all direct and indirect subcommands of a command.
@@ -55,7 +56,7 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 				t.Error("a command needs Short, Example, Args and RunE")
 			}
 
-			isVerb := standardVerb(cmd.Name()) != ""
+			isVerb := cli.StandardVerb(cmd.Name()) != ""
 			if isVerb && cmd.Flag("output") == nil {
 				t.Error("-o json is missing")
 			}
@@ -66,7 +67,7 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 			path := strings.TrimPrefix(cmd.CommandPath(), "pier ")
 			code, _, stderr := runWords(t, path+" nonsense --nonsense")
 			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
-			if code != exitUsage || blamesVerb != takesOnlyCommands(cmd) {
+			if code != cli.ExitUsage || blamesVerb != cli.TakesOnlyCommands(cmd) {
 				t.Errorf("an invalid command line exits with %d: %s", code, stderr)
 			}
 		})
@@ -76,23 +77,23 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 	t.Helper()
 
-	for verb, aliases := range verbAliases {
+	for verb, aliases := range cli.VerbAliases {
 		for _, alias := range aliases {
-			if subcommand(noun, alias) != subcommand(noun, verb) {
+			if cli.Subcommand(noun, alias) != cli.Subcommand(noun, verb) {
 				t.Errorf("%s and %s differ; use the standard verb, or add the command to standardVerbs", verb, alias)
 			}
 		}
 	}
 
 	for verb, companion := range map[string]string{"add": "rm", "rm": "ls", "ls": "show"} {
-		if subcommand(noun, verb) != nil && subcommand(noun, companion) == nil {
+		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil {
 			t.Errorf("a noun with %s also needs %s", verb, companion)
 		}
 	}
 
 	for _, sub := range noun.Commands() {
 		for _, name := range append([]string{sub.Name()}, sub.Aliases...) {
-			if subcommand(noun, name) != sub {
+			if cli.Subcommand(noun, name) != sub {
 				t.Errorf("%s names two commands", name)
 			}
 		}
@@ -105,15 +106,15 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 	shorthands := map[string][]string{
 		"f": {"file", "follow"}, "o": {"output"}, "u": {"user"}, "v": {"verbose"}, "y": {"yes"},
 	}
-	_, isListLimit := flag.Value.(*limitFlag)
+	_, isListLimit := flag.Value.(*cli.LimitFlag)
 
 	switch {
 	case flag.Shorthand != "" && !slices.Contains(shorthands[flag.Shorthand], flag.Name):
 		t.Errorf("-%s is not the usual shorthand for --%s", flag.Shorthand, flag.Name)
 	case flag.Name == "yes" && (flag.Shorthand != "y" || cmd.Flag("dry-run") == nil):
-		t.Error("--yes needs -y and --dry-run; use asksFirst")
+		t.Error("--yes needs -y and --dry-run; use AsksFirst")
 	case flag.Name == "limit" && flag.Value.Type() == "int" && !isListLimit:
-		t.Error("--limit must be a limitFlag")
+		t.Error("--limit must be a cli.LimitFlag")
 	case flag.Name == "password":
 		t.Error("a password must come from a file or from standard input")
 	case flag.Value.Type() == "duration":
@@ -124,11 +125,11 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 }
 
 func TestConventionTablesNameCommands(t *testing.T) {
-	paths := slices.Clone(inputCheckers)
-	for path := range standardVerbs {
+	paths := slices.Clone(cli.InputCheckers)
+	for path := range cli.StandardVerbs {
 		paths = append(paths, path)
 	}
-	for path := range entryKeys {
+	for path := range cli.EntryKeys {
 		paths = append(paths, path)
 	}
 
@@ -162,7 +163,7 @@ func TestSuggestions(t *testing.T) {
 		"login -p secret":                "did you mean --password-stdin?",
 		"events --since 1h --after 3":    "[after since] were all set",
 	} {
-		if code, _, stderr := runWords(t, line); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runWords(t, line); code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("pier %s exits with %d and prints %q, want %q", line, code, stderr, want)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"pier/cmd/pier/cli"
 )
 
 var (
@@ -27,7 +29,7 @@ func known(cmd *cobra.Command, into map[string]bool) map[string]bool {
 }
 
 func TestSynonymsNameCommands(t *testing.T) {
-	for word, suggestion := range synonyms {
+	for word, suggestion := range cli.Synonyms {
 		for other := range strings.SplitSeq(suggestion, " or ") {
 			if _, rest, err := newRoot().Find(strings.Fields(other)); err != nil || len(rest) > 0 {
 				t.Errorf("%s: there is no %q", word, other)

@@ -15,6 +15,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/commands/access"
+	"pier/cmd/pier/commands/cluster"
+	"pier/cmd/pier/commands/events"
+	"pier/cmd/pier/commands/images"
+	"pier/cmd/pier/commands/mirror"
+	"pier/cmd/pier/commands/security"
+	"pier/cmd/pier/commands/server"
+	"pier/cmd/pier/commands/setup"
 	"pier/internal/disk"
 	"pier/internal/limits"
 )
@@ -38,7 +47,7 @@ func main() {
 		for s := range signals {
 			// A closing terminal can send SIGHUP twice, which must not cut the graceful shutdown short.
 			if s != syscall.SIGHUP {
-				os.Exit(exitInterrupted)
+				os.Exit(cli.ExitInterrupted)
 			}
 		}
 	}()
@@ -83,15 +92,15 @@ func addThreads() {
 
 // run executes a command line, prints any error on stderr, and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	stdout = escapeStripper{stdout}
-	stderr = escapeStripper{stderr}
+	stdout = cli.StripEscapes(stdout)
+	stderr = cli.StripEscapes(stderr)
 
 	root := newRoot()
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
-	code, err := exitStatus(ctx, root.ExecuteContext(ctx))
+	code, err := cli.ExitStatus(ctx, root.ExecuteContext(ctx))
 	if err == nil {
 		return code
 	}
@@ -118,22 +127,28 @@ func newRoot() *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.SetFlagErrorFunc(flagError)
+	root.SetFlagErrorFunc(cli.FlagError)
 	root.SetVersionTemplate("pier {{.Version}}\n")
 
-	addGroup(root, "Run Pier:", newDev(), newInit(), newServe(), newVersion())
-	addGroup(root, "Manage images:", newRepo(), newTag(), newRm(), newTrash(), newPolicy(), newGC(), newDu(), newWhy(),
-		newInUse(), newInspect())
-	addGroup(root, "Check images:", newSigner(), newVerify(), newScan(), newFind())
-	addGroup(root, "Cache, mirror and migrate images:", newUpstream(), newImport(), newExport())
-	addGroup(root, "Notify other systems:", newWebhook(), newEvents())
-	addGroup(root, "Manage the cluster:", newCluster(), newDoctor(), newAudit(), newHealth(), newACME(), newScrub(),
-		newFsck(), newBackup(), newRestoreBackup(), newApply())
-	addGroup(root, "Manage access:", newUser(), newGroup(), newRobot(), newAccess(), newProvider(), newWhoAmI())
-	addGroup(root, "Set up clients:", newSetup(), newCA(), newLogin(), newLogout(), newToken(), newKubeletCredentials())
+	addGroup(root, "Run Pier:", server.NewDev(), server.NewInit(), server.NewServe(), newVersion())
+	addGroup(root, "Manage images:",
+		images.NewRepo(), images.NewTag(), images.NewRm(), images.NewTrash(), images.NewPolicy(),
+		images.NewGC(), images.NewDu(), images.NewWhy(), images.NewInUse(), images.NewInspect())
+	addGroup(root, "Check images:", security.NewSigner(), security.NewVerify(), security.NewScan(), security.NewFind())
+	addGroup(root, "Cache, mirror and migrate images:", mirror.NewUpstream(), mirror.NewImport(), mirror.NewExport())
+	addGroup(root, "Notify other systems:", events.NewWebhook(), events.NewEvents())
+	addGroup(root, "Manage the cluster:",
+		cluster.NewCluster(), cluster.NewDoctor(), events.NewAudit(), cluster.NewHealth(), cluster.NewACME(),
+		cluster.NewScrub(), cluster.NewFsck(), server.NewBackup(), server.NewRestoreBackup(), server.NewApply())
+	addGroup(root, "Manage access:",
+		access.NewUser(), access.NewGroup(), access.NewRobot(), access.NewAccess(), access.NewProvider(),
+		access.NewWhoAmI())
+	addGroup(root, "Set up clients:",
+		setup.NewSetup(), setup.NewCA(), access.NewLogin(), access.NewLogout(), access.NewToken(),
+		setup.NewKubeletCredentials())
 
-	group(root)
-	finalize(root)
+	cli.Group(root)
+	cli.Finalize(root)
 
 	return root
 }

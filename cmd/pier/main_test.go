@@ -22,6 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pier/cmd/pier/commands/server"
 	"pier/test/kit/ports"
 	"pier/test/kit/ramdisk"
 	"pier/test/kit/wait"
@@ -69,12 +70,12 @@ func setPorts(e *testscript.Env) error {
 	var claim ports.Claim
 	e.Defer(claim.Release)
 
-	free, err := claim.Take(1, 2, devClusterStep, devClusterStep+1, devClusterStep+2)
+	free, err := claim.Take(1, 2, server.DevClusterStep, server.DevClusterStep+1, server.DevClusterStep+2)
 	if err != nil {
 		return err
 	}
 
-	taken, err := claim.Take(devClusterStep)
+	taken, err := claim.Take(server.DevClusterStep)
 	if err != nil {
 		return err
 	}
@@ -84,11 +85,11 @@ func setPorts(e *testscript.Env) error {
 	}
 	e.Defer(func() { _ = lis.Close() })
 
-	takenUDP, err := claim.Take(devClusterStep)
+	takenUDP, err := claim.Take(server.DevClusterStep)
 	if err != nil {
 		return err
 	}
-	packets, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", takenUDP+devClusterStep))
+	packets, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", takenUDP+server.DevClusterStep))
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/cli"
 )
 
 // The command prints which nodes a rotation waits for, and later when the old secret expires.
@@ -58,7 +59,7 @@ func TestSecretRotateOutput(t *testing.T) {
 	}
 
 	code, out := pier("cluster", "secret", "status")
-	if code != exitDegraded {
+	if code != cli.ExitDegraded {
 		t.Errorf("exit code %d while it waits", code)
 	}
 	says(out, "every node has the new secret; switching to it", "waiting for b: it doesn't answer: connection refused",

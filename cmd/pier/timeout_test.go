@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/cmd/pier/cli"
 	"pier/cmd/pier/datadir"
 )
 
@@ -39,7 +40,7 @@ func TestListsGiveUpOnAFrozenNode(t *testing.T) {
 			var stderr strings.Builder
 			code := run(ctx, append(strings.Fields(line), "--data-dir", dir), io.Discard, &stderr)
 
-			if code != exitFailure || ctx.Err() != nil {
+			if code != cli.ExitFailure || ctx.Err() != nil {
 				t.Errorf("pier %s didn't give up by itself; exit code %d: %s", line, code, &stderr)
 			}
 		})

@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
 )
 
 // version is set by the linker in release builds, and is empty in all other builds.
@@ -39,7 +41,7 @@ type build struct {
 }
 
 func newVersion() *cobra.Command {
-	o := &output{}
+	o := &cli.Output{}
 	cmd := &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version",
@@ -47,9 +49,9 @@ func newVersion() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			b := build{Version: versionText(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
-			return o.show(b, "pier %s %s %s/%s", b.Version, b.Go, b.OS, b.Arch)
+			return o.Show(b, "pier %s %s %s/%s", b.Version, b.Go, b.OS, b.Arch)
 		},
 	}
-	o.addFlags(cmd)
+	o.AddFlags(cmd)
 	return cmd
 }

@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"net"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pier/api/client"
+)
+
+// placeholder returns the word that stands for argument i in the command's usage line, such as REPOSITORY, or "" if the
+// command takes no such argument. Shell completion and removeHosts recognize arguments by these words, so a new command
+// gets both features from its usage line.
+func placeholder(cmd *cobra.Command, i int) string {
+	words := strings.Fields(cmd.Use)[1:]
+	if len(words) == 0 {
+		return ""
+	}
+
+	lastRepeats := strings.Contains(cmd.Use, "...") || strings.Contains(cmd.Use, "…")
+	if i >= len(words) && !lastRepeats {
+		return ""
+	}
+
+	return strings.Trim(words[min(i, len(words)-1)], "[].…")
+}
+
+// removeHosts strips the registry's host from the arguments and flags that name repositories, so that users can paste
+// full image names. It modifies args in place, and cobra then passes the same slice to the command.
+func (s *Session) removeHosts(args []string) error {
+	for i := range args {
+		switch kind := placeholder(s.Cmd, i); kind {
+		case "REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME":
+			name, err := s.WithoutHost(args[i])
+			if err != nil {
+				return err
+			}
+
+			// The admin API reads an empty name as "all repositories", so an unset shell variable must not produce one.
+			if kind != "PATTERN" && (name == "" || strings.HasPrefix(name, ":")) {
+				return UsageError("the argument %q has no repository name; check that your shell variables are set", args[i])
+			}
+			args[i] = name
+		}
+	}
+
+	for _, name := range []string{"repository", "as"} {
+		flag := s.Cmd.Flags().Lookup(name)
+		if flag == nil || !flag.Changed {
+			continue
+		}
+
+		if err := s.removeHostsFromFlag(flag); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// removeHostsFromFlag strips the registry's host from a flag whose value is a name or a list of names.
+func (s *Session) removeHostsFromFlag(flag *pflag.Flag) error {
+	list, isList := flag.Value.(pflag.SliceValue)
+	if !isList {
+		name, err := s.WithoutHost(flag.Value.String())
+		if err != nil {
+			return err
+		}
+
+		return flag.Value.Set(name)
+	}
+
+	names := list.GetSlice()
+	for i := range names {
+		name, err := s.WithoutHost(names[i])
+		if err != nil {
+			return err
+		}
+		names[i] = name
+	}
+
+	return list.Replace(names)
+}
+
+// WithoutHost strips this registry's host from an image or repository name. It returns an error if the name clearly
+// belongs to another registry, because the command would otherwise act on the wrong registry.
+func (s *Session) WithoutHost(name string) (string, error) {
+	_, address, isURL := strings.Cut(name, "://")
+	if !isURL {
+		address = name
+	}
+
+	host, path, hasPath := strings.Cut(address, "/")
+	mayBeHost := isURL || LooksLikeHost(host)
+	if !hasPath || !mayBeHost {
+		return name, nil
+	}
+
+	isOwn, err := s.IsOwnHost(host)
+	if err != nil {
+		return "", err
+	}
+	if isOwn {
+		return path, nil
+	}
+
+	// Without a scheme or a port, a first segment such as docker.io may be part of the repository's name.
+	if !isURL && !strings.Contains(host, ":") {
+		return name, nil
+	}
+
+	return "", UsageError("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
+}
+
+// IsOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
+func (s *Session) IsOwnHost(host string) (bool, error) {
+	_, server, isURL := strings.Cut(s.Server, "://")
+	if !isURL {
+		server = s.Server
+	}
+
+	if strings.EqualFold(HostName(host), HostName(server)) {
+		return true, nil
+	}
+
+	// Even a remote node would claim the name localhost, so a loopback address counts only if the node is local.
+	if isLoopback(host) {
+		return server == "" || isLoopback(server), nil
+	}
+
+	return Call(s, client.IsOwnHost, client.HostRequest{Host: host})
+}
+
+// LooksLikeHost tells a host from other names by the same rule as Docker.
+func LooksLikeHost(text string) bool {
+	return strings.ContainsAny(text, ".:") || text == "localhost"
+}
+
+// HostName returns an address without its port.
+func HostName(address string) string {
+	return (&url.URL{Host: address}).Hostname()
+}
+
+func isLoopback(address string) bool {
+	host := HostName(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// OptionalArg returns the argument of a command that takes at most one, or "" if the user has left it out.
+func OptionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+
+	return args[0]
+}
+
+// IfChanged returns a pointer to value if the flag was given on the command line. Otherwise it returns nil, which tells
+// the admin API to leave the setting unchanged.
+func IfChanged[T any](cmd *cobra.Command, flag string, value T) *T {
+	if cmd.Flags().Changed(flag) {
+		return &value
+	}
+	return nil
+}
+
+// IsOn reports whether a boolean flag of the command is set.
+func IsOn(cmd *cobra.Command, flag string) bool { return cmd.Flag(flag).Value.String() == "true" }

@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+
+	"pier/api/client"
+	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
+)
+
+// Logins maps server URLs to the credentials that `pier login` has saved. They are stored in a file that only the user
+// can read.
+type Logins map[string]client.Login
+
+// Save replaces the file of saved credentials with l. It fails if the user has no writable configuration directory.
+func (l Logins) Save() error {
+	path, err := loginsPath()
+	if err != nil {
+		return err
+	}
+
+	data, err := json.MarshalIndent(l, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+
+	return disk.WriteSharedFile(path, func(f *os.File) error {
+		_, err := f.Write(data)
+		return err
+	})
+}
+
+func loginsPath() (string, error) {
+	dir, err := os.UserConfigDir()
+	return filepath.Join(dir, "pier", "logins.json"), err
+}
+
+// readLogins returns the saved credentials, or an empty map if the user has never logged in.
+func readLogins() (Logins, error) {
+	path, err := loginsPath()
+	if err != nil {
+		return nil, err
+	}
+
+	unreadable := func(err error) error {
+		return fmt.Errorf("read the saved credentials in %s: %w; delete the file and run `pier login` again", path, err)
+	}
+
+	data, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return Logins{}, nil
+	}
+	if err != nil {
+		return nil, unreadable(err)
+	}
+
+	saved := Logins{}
+	if err := json.Unmarshal(data, &saved); err != nil {
+		return nil, unreadable(err)
+	}
+
+	byURL := Logins{}
+	for server, login := range saved {
+		address := savedURL(server)
+		if _, hasOwnEntry := saved[address]; address == server || !hasOwnEntry {
+			byURL[address] = login
+		}
+	}
+
+	return byURL, nil
+}
+
+// SavedLogin returns the saved credentials for the selected server, or an error if the user isn't logged in there.
+func (s *Session) SavedLogin() (client.Login, error) {
+	if err := s.RequireServer(); err != nil {
+		return client.Login{}, err
+	}
+
+	login, ok := s.Logins[s.Server]
+	if !ok {
+		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", s.Server)
+	}
+
+	return login, nil
+}
+
+// lastServerPath returns the path of the file that stores the server URL of the most recent `pier login`.
+func lastServerPath() (string, error) {
+	path, err := loginsPath()
+	return filepath.Join(filepath.Dir(path), "server"), err
+}
+
+// SaveLastServer records the server that later commands talk to by default.
+func SaveLastServer(server string) error {
+	path, err := lastServerPath()
+	if err != nil {
+		return err
+	}
+	return disk.WriteSharedFile(path, func(f *os.File) error {
+		_, err := f.WriteString(server)
+		return err
+	})
+}
+
+// lastServer returns the server URL of the most recent `pier login`. It returns "" if the user has never logged in, or
+// has since logged out of that server.
+func lastServer() string {
+	path, err := lastServerPath()
+	if err != nil {
+		return ""
+	}
+
+	// The file doesn't exist before the first login, which leaves the URL empty.
+	data, _ := os.ReadFile(path)
+	server := savedURL(string(data))
+
+	saved, err := readLogins()
+	if err != nil {
+		return server // The command reports the error when it loads the credentials for this server.
+	}
+	if _, isLoggedIn := saved[server]; !isLoggedIn {
+		return ""
+	}
+
+	return server
+}
+
+// usesLastLogin reports whether a command that has neither --server nor --data-dir should talk to the server of the
+// most recent login. A node on this machine takes precedence, even if it is stopped. Commands that act on "this node",
+// such as `pier cluster leave`, never contact another machine unless the user names it.
+func (s *Session) usesLastLogin() bool {
+	switch s.Cmd.CommandPath() {
+	case "pier login", "pier logout", "pier token":
+		return true
+	case "pier health", "pier cluster join", "pier cluster leave":
+		return false
+	}
+
+	_, err := os.Lstat(datadir.Socket(s.DataDir))
+	hasLocalNode := !os.IsNotExist(err) || disk.DataMark.IsIn(s.DataDir)
+	userChoseNode := os.Getenv("PIER_DATA_DIR") != "" || s.Cmd.Flags().Changed("server")
+
+	return !hasLocalNode && !userChoseNode
+}
+
+// InstalledPath returns the file from which the pier command itself reads the CA certificate of a registry.
+func InstalledPath(address string) string {
+	return "/etc/pier/certs.d/" + address + "/ca.crt"
+}
+
+// InstalledCA returns the CA certificate that `pier setup` has installed for a server, or "" if there is none.
+func InstalledCA(server string) string {
+	u, err := url.Parse(server)
+	if err != nil || u.Scheme != "https" {
+		return ""
+	}
+
+	address := u.Host
+	if u.Port() == "" {
+		address = net.JoinHostPort(u.Hostname(), "443")
+	}
+
+	// The file is optional. Without it, the client relies on the system's CAs.
+	data, _ := os.ReadFile(InstalledPath(address))
+	return string(data)
+}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"reflect"
+	"sync"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+)
+
+// Output holds the --output flag, and prints a command's result as text or JSON accordingly.
+type Output struct {
+	// Cmd is the running command. It is set after the command line has been parsed, and before the command runs.
+	Cmd *cobra.Command
+	// Format is the value of --output: "json", or "" for text.
+	Format string
+}
+
+// Context returns the context of the running command, which an interrupt cancels.
+func (o *Output) Context() context.Context { return o.Cmd.Context() }
+
+// AddFlags gives --output to a command that talks to no node, and to its subcommands.
+func (o *Output) AddFlags(cmd *cobra.Command) {
+	cmd.PersistentFlags().StringVarP(&o.Format, "output", "o", "", "output format: json")
+	CompleteFlag(cmd, "output", "json")
+	cmd.PersistentPreRunE = func(running *cobra.Command, _ []string) error {
+		o.Cmd = running
+		return o.checkFormat()
+	}
+}
+
+// CompleteFlag lets shells complete a flag with a fixed list of values. The flag must already be defined.
+func CompleteFlag(cmd *cobra.Command, flag string, values ...string) {
+	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+}
+
+func (o *Output) checkFormat() error {
+	if o.Format != "" && o.Format != "json" {
+		return UsageError("-o %s: want json", o.Format)
+	}
+	return nil
+}
+
+// Show prints v if the output format is JSON. Otherwise it prints a line that is formatted as by fmt.Printf.
+func (o *Output) Show(v any, line string, args ...any) error {
+	return o.Print(v, func(w io.Writer) { fmt.Fprintf(w, line+"\n", args...) })
+}
+
+// Print prints v if the output format is JSON. Otherwise it calls printText, and aligns the tab-separated columns in
+// the text that printText writes.
+func (o *Output) Print(v any, printText func(w io.Writer)) error {
+	if o.Format == "json" {
+		// An empty list is [] rather than null, so that scripts can iterate over it.
+		if value := reflect.ValueOf(v); value.Kind() == reflect.Slice && value.IsNil() {
+			v = []any{}
+		}
+
+		enc := json.NewEncoder(o.Cmd.OutOrStdout())
+		enc.SetIndent("", "  ")
+		return enc.Encode(v)
+	}
+
+	table := tabwriter.NewWriter(o.Cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+	printText(table)
+	return table.Flush()
+}
+
+// printWarnings returns a function that prints each distinct warning only once, and is safe for concurrent use.
+func printWarnings(w io.Writer) func(text string) {
+	var mu sync.Mutex
+	printed := map[string]bool{}
+
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		if !printed[text] {
+			printed[text] = true
+			fmt.Fprintln(w, "warning:", text)
+		}
+	}
+}

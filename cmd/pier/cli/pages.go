@@ -1,0 +1,109 @@
+package cli
+
+import (
+	"errors"
+	"iter"
+
+	"pier/api/client"
+)
+
+// Pages iterates over the pages of a list in the admin API, and requests each page only when the loop reaches it. If a
+// request fails, the iterator yields the error and stops.
+//
+// advance updates the request so that it asks for the page after the given one, and reports whether that page exists.
+func Pages[Request, Page any](
+	s *Session, list client.Call[Request, Page], first Request,
+	advance func(*Request, Page) bool,
+) iter.Seq2[Page, error] {
+	return func(yield func(Page, error) bool) {
+		request := first
+
+		for {
+			page, err := Call(s, list, request)
+			if err != nil {
+				yield(page, err)
+				return
+			}
+
+			if !yield(page, nil) {
+				return
+			}
+			if !advance(&request, page) {
+				return
+			}
+		}
+	}
+}
+
+// NarrowedPages is like Pages, for a request that may select a tag or a digest. Nodes that run version 0.1.0 refuse
+// those fields, and are asked for the whole list instead, so the caller must filter the entries too.
+//
+// The two lists have different cursors. If a load balancer switches to an old node after the first page, the iterator
+// therefore yields an error.
+func NarrowedPages[Page any](
+	s *Session, list client.Call[client.ListRequest, Page], request client.ListRequest,
+	advance func(*client.ListRequest, Page) bool,
+) iter.Seq2[Page, error] {
+	whole := request
+	whole.Tag = ""
+	whole.Digest = ""
+
+	return func(yield func(Page, error) bool) {
+		isFirst := true
+		for page, err := range Pages(s, list, request, advance) {
+			if isFirst && (IsUnknownField(err) || isInvalidDigest(err)) {
+				Pages(s, list, whole, advance)(yield)
+				return
+			}
+			isFirst = false
+
+			if IsUnknownField(err) {
+				err = errors.New("a node with an older version can't continue the list; name one node with --server")
+			}
+			if !yield(page, err) {
+				return
+			}
+		}
+	}
+}
+
+// isInvalidDigest reports whether a node refused a digest, for example because it is too short to be looked up.
+func isInvalidDigest(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Code == "DIGEST_INVALID"
+}
+
+func nextRepositories(request *client.ListRequest, page client.Repositories) bool {
+	request.After = page.Next
+	return page.Next != ""
+}
+
+// NextTags advances a request to the next page of a repository's tags; see Pages.
+func NextTags(request *client.ListRequest, page client.Tags) bool {
+	request.After = page.Next
+	return page.Next != ""
+}
+
+// NextMoves advances a request to the next page of a tag's history; see Pages.
+func NextMoves(request *client.TagRequest, page []client.Move) bool {
+	request.Skip += len(page)
+	return len(page) == client.HistoryPageSize
+}
+
+// NextTrash advances a request to the next page of the trash; see Pages.
+func NextTrash(request *client.ListRequest, page client.Trash) bool {
+	request.After = page.Next
+	return page.Next != ""
+}
+
+// NextMatches advances a request to the next page of a search's matches; see Pages.
+func NextMatches(request *client.FindRequest, page client.Found) bool {
+	request.After = page.Next
+	return page.Next != ""
+}
+
+// NextEvents advances a request to the next page of events; see Pages.
+func NextEvents(request *client.EventsRequest, page client.Events) bool {
+	request.After = page.Next
+	return page.More
+}

@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestProgress(t *testing.T) {
+	for columns, want := range map[int]string{
+		0: " 25 %  1 of 4 tags?[2J\n100 %  all\n",
+		40: "\r[=====               ]  25 %  1 of 4 ta\r[====================] 100 %  all      \r" +
+			strings.Repeat(" ", 39) + "\r",
+	} {
+		var out strings.Builder
+		p := &Progress{to: &out, columns: columns}
+		p.Update(1, 4, "1 of 4 tags\x1b[2J")
+		p.Update(5, 4, "all")
+		p.Clear()
+		if out.String() != want {
+			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
+		}
+	}
+}
+
+func TestProgressOfUnknownLength(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		p := &Progress{to: &out, interval: lineInterval, shown: time.Now()}
+
+		stop := p.ShowElapsed("searching")
+		time.Sleep(25 * time.Second)
+		stop()
+
+		if want := "searching (10s)\nsearching (20s)\n"; out.String() != want {
+			t.Errorf("got %q, want %q", out.String(), want)
+		}
+	})
+}

@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+func TestSchemeOfABareHost(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+
+	plainServer := httptest.NewServer(http.NotFoundHandler())
+	defer plainServer.Close()
+	plain := plainServer.Listener.Addr().String()
+
+	tlsServer := httptest.NewTLSServer(http.NotFoundHandler())
+	defer tlsServer.Close()
+	secure := tlsServer.Listener.Addr().String()
+
+	for _, test := range []struct{ name, host, saved, want string }{
+		{"TLS is preferred", secure, "other.lan", "https"},
+		{"loopback falls back", plain, "other.lan", "http"},
+		{"a saved login prevents the fallback", plain, "https://" + plain, "https"},
+		{"a login from version 0.1.0", "registry.lan:5000", "registry.lan:5000", "http"},
+	} {
+		saved := Logins{test.saved: {}}
+		if err := saved.Save(); err != nil {
+			t.Fatal(err)
+		}
+
+		cmd := &cobra.Command{}
+		cmd.SetContext(t.Context())
+
+		s := &Session{Output: Output{Cmd: cmd}, Server: test.host}
+		if err := s.prepareServer(); err != nil || s.Server != test.want+"://"+test.host {
+			t.Errorf("%s: got %s, %v", test.name, s.Server, err)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"pier/internal/units"
+)
+
+// entryKey says how the show command finds entries in the JSON output of a noun's ls command.
+type entryKey struct {
+	// field is the field that identifies an entry, and example is a value of that field for the help.
+	field   string
+	example string
+	// list is the field that holds the entries. It is empty if the output is an array.
+	list string
+	// sizes lists the fields that hold a number of bytes, which the text output shows with a unit.
+	sizes []string
+}
+
+// EntryKeys has the keys of the nouns whose entries aren't identified by a name.
+var EntryKeys = map[string]entryKey{
+	"pier access":         {field: "subject", example: "group:qa", list: "grants"},
+	"pier cluster invite": {field: "id", example: "3f227cd1404b"},
+	"pier policy":         {field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}},
+}
+
+// addShow derives a show command from a noun's ls command, unless the noun has its own. If ls already selects entries
+// with an argument, show is only an alias.
+func addShow(noun *cobra.Command) {
+	list := Subcommand(noun, "ls")
+	if list == nil || Subcommand(noun, "show") != nil {
+		return
+	}
+
+	if placeholder(list, 0) != "" {
+		addAliases(list, "show")
+		return
+	}
+
+	key, ok := EntryKeys[noun.CommandPath()]
+	if !ok {
+		key = entryKey{field: "name", example: "NAME"}
+	}
+
+	show := &cobra.Command{
+		Use:               "show " + strings.ToUpper(key.field),
+		Short:             "Show the details for one " + key.field + " in the list",
+		Example:           "  " + noun.CommandPath() + " show " + key.example,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: list.ValidArgsFunction,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return showEntries(cmd, list, key, args[0])
+		},
+	}
+	show.Flags().AddFlagSet(list.Flags())
+	noun.AddCommand(show)
+}
+
+// showEntries prints all fields of the entries that have the wanted key. There can be several, such as the grants of
+// one subject.
+func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
+	out := Output{Cmd: cmd, Format: cmd.Flag("output").Value.String()}
+
+	listed, err := captureJSON(cmd, list.RunE)
+	if err != nil {
+		return err
+	}
+
+	entries, err := key.find(listed, wanted)
+	if err != nil {
+		return fmt.Errorf("read the output of `%s`: %w", list.CommandPath(), err)
+	}
+	if len(entries) == 0 {
+		return fmt.Errorf("there is no entry with the %s %q; `%s` lists them", key.field, wanted, list.CommandPath())
+	}
+
+	var texts []string
+	for _, entry := range entries {
+		text, err := formatFields(entry, key.sizes)
+		if err != nil {
+			return err
+		}
+		texts = append(texts, text)
+	}
+
+	return out.Print(entries, func(w io.Writer) { fmt.Fprint(w, strings.Join(texts, "\n")) })
+}
+
+// captureJSON switches cmd to JSON output, and returns what runList prints.
+func captureJSON(cmd *cobra.Command, runList RunFunc) ([]byte, error) {
+	if err := cmd.Flags().Set("output", "json"); err != nil {
+		return nil, err
+	}
+
+	stdout := cmd.OutOrStdout()
+	defer cmd.SetOut(stdout)
+
+	var captured bytes.Buffer
+	cmd.SetOut(&captured)
+
+	err := runList(cmd, nil)
+	return captured.Bytes(), err
+}
+
+// find returns the entries of a JSON list that have the wanted key.
+func (k entryKey) find(listed []byte, wanted string) ([]json.RawMessage, error) {
+	if k.list != "" {
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal(listed, &fields); err != nil {
+			return nil, err
+		}
+		listed = fields[k.list]
+	}
+
+	var entries []json.RawMessage
+	if err := json.Unmarshal(listed, &entries); err != nil {
+		return nil, err
+	}
+
+	return slices.DeleteFunc(entries, func(entry json.RawMessage) bool {
+		var fields map[string]any
+		err := json.Unmarshal(entry, &fields)
+		return err != nil || fields[k.field] != wanted
+	}), nil
+}
+
+// formatFields formats a JSON object as YAML, with one field on each line and in the original order.
+func formatFields(entry json.RawMessage, sizes []string) (string, error) {
+	var document yaml.Node
+	if err := yaml.Unmarshal(entry, &document); err != nil {
+		return "", err
+	}
+	useBlockStyle(&document)
+
+	for field := range slices.Chunk(document.Content[0].Content, 2) {
+		name, value := field[0], field[1]
+
+		var size int64
+		if slices.Contains(sizes, name.Value) && value.Decode(&size) == nil {
+			value.SetString(units.FormatSize(size))
+		}
+	}
+
+	text, err := yaml.Marshal(&document)
+	return string(text), err
+}
+
+// useBlockStyle removes the braces and quotes that a YAML node has kept from its JSON source.
+func useBlockStyle(node *yaml.Node) {
+	node.Style = 0
+	for _, child := range node.Content {
+		useBlockStyle(child)
+	}
+}

@@ -1,0 +1,290 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+	"pier/internal/model"
+)
+
+func newStatus(s *cli.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the nodes and whether the cluster is healthy",
+		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 1 if\n" +
+			"the node doesn't respond.",
+		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
+		Args:    cobra.NoArgs,
+		RunE:    s.Bind(showStatus),
+	}
+}
+
+func showStatus(s *cli.Session, _ []string) error {
+	status, err := cli.CallAndPrint(s, client.GetStatus, client.None{}, printStatus)
+
+	switch {
+	case err != nil:
+		return err
+	case !status.Quorum:
+		return &cli.ExitError{Code: cli.ExitNoQuorum}
+	case !status.Healthy:
+		return &cli.ExitError{Code: cli.ExitDegraded}
+	}
+
+	return nil
+}
+
+func printStatus(w io.Writer, s client.Status) {
+	if len(s.Nodes) == 0 {
+		fmt.Fprintln(w, "no cluster yet: `pier doctor` says what this node waits for")
+		return
+	}
+
+	isDamagedSelf := func(n client.NodeStatus) bool { return n.Name == s.Name && n.StateDamaged }
+	if slices.ContainsFunc(s.Nodes, isDamagedSelf) {
+		fmt.Fprintf(w, "%s has a DAMAGED STATE, and can't judge its cluster; %s\n", s.Name, model.DamagedStateRunbook)
+		printNodes(w, s)
+		return
+	}
+
+	fmt.Fprintf(w, "%s: %s\n", strings.TrimSpace("cluster "+s.ClusterID), describeHealth(s))
+	for _, problem := range s.Problems {
+		fmt.Fprintln(w, "  - "+problem)
+	}
+
+	for _, n := range s.Nodes {
+		if n.DiskFault != "" {
+			fmt.Fprintf(w, "%s takes no pushes: %s\n", n.Name, n.DiskFault)
+		}
+		if n.NotVoting != "" {
+			fmt.Fprintf(w, "%s does not vote: %s\n", cmp.Or(n.Name, n.ID), n.NotVoting)
+		}
+	}
+
+	if s.Upgrade != nil {
+		fmt.Fprintln(w, "the upgrade can still be rolled back;", s.Upgrade.NextStep())
+	}
+
+	printTolerance(w, s)
+	for _, n := range s.Nodes {
+		if n.Draining && n.State == "alive" {
+			fmt.Fprintf(w, "these numbers count %s as running, although it is reserved for a stop\n", n.Name)
+		}
+	}
+
+	printReplicas(w, s)
+	printAgreement(w, s)
+	printZones(w, s)
+	printNodes(w, s)
+}
+
+func describeHealth(s client.Status) string {
+	switch {
+	case !s.Quorum && s.LacksLayers:
+		return fmt.Sprintf("NO QUORUM, term %d: tags may be old, and pushes fail", s.Term)
+	case !s.Quorum:
+		return fmt.Sprintf("NO QUORUM, term %d: pulls work but tags may be old, and pushes fail", s.Term)
+	case !s.Healthy:
+		return fmt.Sprintf("degraded, term %d", s.Term)
+	}
+
+	return fmt.Sprintf("healthy, term %d", s.Term)
+}
+
+// printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.
+func printTolerance(w io.Writer, s client.Status) {
+	onlyCacheNodes := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 })
+	anyDamaged := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.StateDamaged })
+	allAlive := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" })
+
+	switch {
+	case s.RefusesPushes && onlyCacheNodes:
+		fmt.Fprintln(w, "pushes are refused: all nodes are caches; restart some without --capacity 0")
+	case s.RefusesPushes:
+		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n",
+			cli.Counted(s.MissingNodes, "node"))
+	case s.TakesPushes && !s.LacksLayers && !s.ReplicasUnknown:
+		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop, and %d before pulls stop\n",
+			s.CanFail, len(s.Nodes), s.PullsCanFail)
+		return
+	case s.TakesPushes:
+		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
+	case s.Quorum:
+		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
+	case anyDamaged:
+		fmt.Fprintln(w, "pushes fail until the damaged state is replaced")
+	case allAlive:
+		fmt.Fprintln(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`")
+	default:
+		fmt.Fprintln(w, model.MajorityRemedy)
+	}
+
+	switch {
+	case s.LacksLayers:
+		fmt.Fprintln(w, "some pulls may fail: some layers may have no replica on the nodes that answer")
+	case s.ReplicasUnknown:
+		fmt.Fprintln(w, "it is not known yet how many nodes can fail before pulls stop")
+	default:
+		fmt.Fprintf(w, "%d of %d nodes can fail before pulls stop\n", s.PullsCanFail, len(s.Nodes))
+	}
+}
+
+// printReplicas prints the free space, the replication settings, and the progress of any replication under way.
+func printReplicas(w io.Writer, s client.Status) {
+	if s.TakesPushes {
+		fmt.Fprintf(w, "space for %s more, with %s of each layer\n",
+			cli.FormatSize(s.Room), cli.Counted(s.Replicas, "replica"))
+	}
+	if s.MissingNodes > 0 && !s.RefusesPushes {
+		fmt.Fprintf(w, "layers have fewer replicas than --replicas asks for: add %s\n", cli.Counted(s.MissingNodes, "node"))
+	}
+	if s.HasOneCopy() {
+		fmt.Fprintln(w,
+			"a push waits for only one replica, so an acknowledged push may not survive the loss of a node or zone")
+	}
+	if s.Settings != nil {
+		printReplication(w, *s.Settings)
+	}
+
+	if s.Copying != nil {
+		fmt.Fprintln(w, describeCopying(*s.Copying))
+	}
+	for _, line := range describeWaits(s) {
+		fmt.Fprintln(w, line)
+	}
+
+	for _, n := range s.Nodes {
+		if n.Displaced > 0 {
+			fmt.Fprintf(w, "other nodes keep %s for %s, which has no space\n", cli.Counted(int(n.Displaced), "blob"), n.Name)
+		}
+	}
+}
+
+// printAgreement prints how many nodes have found that a majority has their state, and the oldest of those results.
+func printAgreement(w io.Writer, s client.Status) {
+	var times []time.Time
+	for _, n := range s.Nodes {
+		if !n.StateAgreed.IsZero() && !n.StateDamaged && !n.StateDisputed {
+			times = append(times, n.StateAgreed)
+		}
+	}
+
+	if len(times) > 1 {
+		oldest := slices.MinFunc(times, time.Time.Compare)
+		fmt.Fprintf(w, "the states of %d of %d nodes last agreed %s\n", len(times), len(s.Nodes), humanize.Time(oldest))
+	}
+}
+
+func describeCopying(c client.Copying) string {
+	return fmt.Sprintf("copying layers: %d%% in place, %d to fetch (%s), %d to hand over",
+		c.Percent, c.Missing, cli.FormatSize(c.MissingBytes), c.Surplus)
+}
+
+func printZones(w io.Writer, s client.Status) {
+	if len(s.Zones) == 0 {
+		return
+	}
+
+	verbs := map[bool]string{true: "work", false: "STOP"}
+	fmt.Fprintln(w, "\nZONE\tNODES\tCAPACITY\tIF IT FAILS")
+	for _, z := range s.Zones {
+		pulls := verbs[z.PullsSurvive]
+		if s.ReplicasUnknown && !z.PullsSurvive {
+			pulls = "UNKNOWN"
+		}
+
+		fmt.Fprintf(w, "%s\t%d\t%s\tpushes %s, pulls %s\n",
+			z.Name, z.Nodes, capacity(z.Capacity), verbs[z.PushesSurvive], pulls)
+	}
+}
+
+// capacity formats the capacity of a node or a zone. A node without capacity is a cache node.
+func capacity(bytes int64) string {
+	if bytes == 0 {
+		return "cache"
+	}
+	return cli.FormatSize(bytes)
+}
+
+// printNodes prints the table of nodes. It includes the columns for zones and capacities only if the cluster uses them.
+func printNodes(w io.Writer, s client.Status) {
+	printRow := func(row nodeRow) {
+		if len(s.Zones) > 0 {
+			fmt.Fprintf(w, "%s\t", row.zone)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", row.name, row.role, row.state, row.stats)
+		if s.UsesCapacities() {
+			fmt.Fprintf(w, "%s\t%s\t", row.cached, row.capacity)
+		}
+		fmt.Fprintf(w, "%s\t%s\n", row.free, row.details)
+	}
+
+	fmt.Fprintln(w)
+	printRow(nodeRow{
+		zone:     "ZONE",
+		name:     "NAME",
+		role:     "ROLE",
+		state:    "STATE",
+		stats:    "APPLIED\tBLOBS\tMISSING\tSIZE",
+		cached:   "CACHED",
+		capacity: "CAPACITY",
+		free:     "FREE",
+		details:  "API\tCLUSTER\tVERSION\tID",
+	})
+
+	for _, n := range s.Nodes {
+		printRow(newNodeRow(n))
+	}
+}
+
+// nodeRow is one row in the table of nodes. The stats and details fields each hold several tab-separated columns.
+type nodeRow struct {
+	zone, name, role, state string
+	stats                   string
+	cached, capacity, free  string
+	details                 string
+}
+
+func newNodeRow(n client.NodeStatus) nodeRow {
+	row := nodeRow{
+		zone:     cmp.Or(n.Zone, "-"),
+		name:     n.Name,
+		role:     n.Role,
+		state:    n.State,
+		stats:    fmt.Sprintf("%d\t%d\t%d\t%s", n.AppliedIndex, n.Blobs, n.BlobsMissing, cli.FormatSize(n.Bytes)),
+		cached:   cli.FormatSize(n.CacheBytes),
+		capacity: capacity(n.Capacity),
+		free:     cli.FormatSize(n.DiskFree),
+		details:  strings.Join([]string{n.API, n.Cluster, n.Version, n.ID}, "\t"),
+	}
+
+	if n.Draining {
+		row.state += ", draining"
+	}
+	if n.NeverVotes && n.Role == "nonvoter" {
+		row.role = "never votes"
+	}
+
+	isUnreachable := strings.HasPrefix(n.State, "dead") || strings.HasPrefix(n.State, "suspect")
+	switch {
+	case isUnreachable:
+		row.stats = "-\t-\t-\t-"
+		row.cached = "-"
+		row.free = "-"
+	case n.DiskFull:
+		row.free = "FULL"
+	case n.DiskFault != "":
+		row.free = "FAULT"
+	}
+
+	return row
+}

@@ -1,0 +1,72 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/internal/model"
+)
+
+// A cluster that has just started has no leader yet. That is no reason to recover it.
+func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
+	for state, want := range map[string]bool{"alive": false, "dead": true} {
+		var out strings.Builder
+		printStatus(&out, client.Status{Nodes: []client.NodeStatus{{State: "alive"}, {State: state}}})
+		if got := strings.Contains(out.String(), model.MajorityRemedy); got != want {
+			t.Errorf("with a node that is %s:\n%s", state, &out)
+		}
+	}
+}
+
+func TestStatusNamesVotersThatDoNotVote(t *testing.T) {
+	var out strings.Builder
+	printStatus(&out, client.Status{Nodes: []client.NodeStatus{{Name: "a"}, {Name: "b", NotVoting: "its log is lost"}}})
+	got := out.String()
+	if !strings.Contains(got, "\nb does not vote: its log is lost\n") || strings.Contains(got, "a does") {
+		t.Error(got)
+	}
+}
+
+func TestStatusText(t *testing.T) {
+	nodes := []client.NodeStatus{{Name: "n1", Capacity: 1 << 30}, {Name: "n2", Capacity: 1 << 30}}
+	plain := client.Status{Quorum: true, TakesPushes: true, PullsCanFail: 1, Replicas: 2, Room: 1 << 20, Nodes: nodes}
+	zoned := plain
+	zoned.WriteQuorum, zoned.Copying = 1, &client.Copying{Missing: 3, MissingBytes: 2048, Surplus: 4, Percent: 70}
+	zoned.Zones = []client.ZoneStatus{{Name: "far", Nodes: 1, PullsSurvive: true}}
+	zoned.Nodes = append(nodes, client.NodeStatus{
+		Name: "n3", Zone: "far", Role: "nonvoter", NeverVotes: true, Displaced: 5,
+	})
+
+	for _, c := range []struct {
+		status client.Status
+		want   []string // ! means absent
+	}{
+		{plain, []string{
+			"and 1 before pulls stop\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME",
+			"!CAPACITY",
+		}},
+		{zoned, []string{
+			"may not survive", "70% in place, 3 to fetch (2.0 KiB), 4 to hand over", "keep 5 blobs for n3",
+			"far\t1\tcache\tpushes STOP, pulls work", "far\tn3\tnever votes", "-\tn1",
+		}},
+		{client.Status{Quorum: true, RefusesPushes: true, MissingNodes: 1, Nodes: nodes}, []string{"refused: add 1 node "}},
+		{client.Status{LacksLayers: true, MissingNodes: 2, Nodes: nodes}, []string{"may fail", "add 2 nodes", "!pulls work"}},
+	} {
+		var out strings.Builder
+		printStatus(&out, c.status)
+
+		for _, want := range c.want {
+			if text, absent := strings.CutPrefix(want, "!"); strings.Contains(out.String(), text) == absent {
+				t.Errorf("want %q in:\n%s", want, &out)
+			}
+		}
+	}
+}
+
+func TestStatusLineWithoutQuorum(t *testing.T) {
+	want := "NO QUORUM, term 2: pulls work but tags may be old, and pushes fail"
+	if got := describeHealth(client.Status{Term: 2}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,78 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/doctor"
+)
+
+// NewDoctor returns the `pier doctor` command.
+func NewDoctor() *cobra.Command {
+	s := &cli.Session{}
+	var all bool
+
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Find problems on all nodes and show how to fix them",
+		Long: "The command checks certificates, access control, files, disks, blobs, clocks and versions on all\n" +
+			"nodes.\n\n" +
+			"The exit code is 0 if there are no problems or only warnings, 3 if there is a problem, and 1 if the\n" +
+			"node doesn't respond.",
+		Example: "  pier doctor\n  pier doctor --all --data-dir /var/lib/pier\n  pier doctor -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return diagnose(s, all)
+		},
+	}
+	s.AddFlags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "also show the checks that passed")
+
+	return cmd
+}
+
+func diagnose(s *cli.Session, all bool) error {
+	// A node that has left its cluster serves no API, so the findings must come from its data directory.
+	if findings := doctor.Left(s.DataDir); s.Server == "" && findings != nil {
+		if err := s.Print(findings, func(w io.Writer) { printFindings(w, findings, all) }); err != nil {
+			return err
+		}
+		return &cli.ExitError{Code: cli.ExitDegraded}
+	}
+
+	findings, err := cli.CallAndPrint(s, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
+		printFindings(w, findings, all)
+	})
+	return cli.ExitUnless(!hasProblem(findings), cli.ExitDegraded, err)
+}
+
+func hasProblem(found []client.Finding) bool {
+	return slices.ContainsFunc(found, func(f client.Finding) bool { return f.Level == client.LevelProblem })
+}
+
+// printFindings prints the problems and warnings with their remedies, followed by a summary. With all, it also prints
+// the checks that passed.
+func printFindings(w io.Writer, findings []client.Finding, all bool) {
+	count := map[string]int{}
+	for _, f := range findings {
+		count[f.Level]++
+		if f.Level == client.LevelOK && !all {
+			continue
+		}
+
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", f.Node, f.Check, f.Level, f.Message)
+		if f.Remedy != "" {
+			fmt.Fprintf(w, "\t\t\t  %s\n", f.Remedy)
+		}
+	}
+
+	fmt.Fprintf(w, "%s, %s, %s\n",
+		cli.Counted(len(findings), "check"),
+		cli.Counted(count[client.LevelProblem], "problem"),
+		cli.Counted(count[client.LevelWarning], "warning"))
+}

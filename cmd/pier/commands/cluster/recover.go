@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/repair"
+)
+
+func newRecover(s *cli.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Rebuild the cluster from one node after a permanent loss of quorum",
+		Long: "  1. Stop the surviving nodes, and run this command with --dry-run on each.\n" +
+			"  2. Choose the node with the highest term. If several have it, choose the one with the highest entry.\n" +
+			"  3. Run this command without --dry-run on that node. It becomes a new cluster of one node, and\n" +
+			"     keeps its images, users and permissions.\n" +
+			"  4. Run `pier cluster rejoin` on the other surviving nodes.\n" +
+			"  5. Start all of them with their usual settings. Leave out --voter=false and --capacity 0 on the\n" +
+			"     recovered node until the others have joined it.\n\n" +
+			"Changes that reached none of the surviving nodes are lost. Never start the lost nodes again with\n" +
+			"their old disks: clients that reach them would see the old cluster.",
+		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return recoverCluster(s)
+		},
+	}
+	s.AsksFirst(cmd)
+
+	return cmd
+}
+
+// recoverCluster turns the stopped node in the data directory into a new single-node cluster.
+func recoverCluster(s *cli.Session) error {
+	survivor, err := repair.Examine(s.DataDir)
+	if err != nil {
+		return err
+	}
+
+	position := fmt.Sprintf("term %d, entry %d of %s: %s",
+		survivor.Term, survivor.Entry, cli.FormatTime(survivor.Time),
+		cli.DescribeContents(survivor.Repositories, survivor.Tags))
+	if survivor.Cache {
+		position += " (it is a cache node, so most layers must come from other nodes or a backup)"
+	}
+
+	planned := cli.Effect{
+		Summary:  "this node has all changes up to " + position,
+		Question: "Changes after that are lost. Continue?",
+		Preview:  survivor,
+	}
+	if proceed, err := s.Confirm(planned); !proceed {
+		return err
+	}
+
+	recovered, err := repair.Recover(s.DataDir)
+	if err != nil {
+		return err
+	}
+
+	return s.Print(recovered, func(w io.Writer) { printRecovered(w, recovered) })
+}
+
+func printRecovered(w io.Writer, s repair.Survivor) {
+	for _, reason := range s.LeftOut {
+		fmt.Fprintf(w, "an image was not restored from the trash: %s; push it again\n", reason)
+	}
+
+	fmt.Fprintln(w, "this node is a cluster of its own now; start it, then run `pier cluster rejoin` on the others")
+	if s.Cache || s.NonVoter {
+		fmt.Fprintln(w, "start it without --voter=false and --capacity 0 until the others have joined it")
+	}
+}
+
+func newRejoin(s *cli.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rejoin",
+		Short: "Reset a stopped node so that it joins the cluster again, keeping its layers",
+		Long: "At its next start, the node joins its former cluster, or the nodes given with --join. It fetches\n" +
+			"only the layers that it is missing, and doesn't serve clients until it has joined.\n\n" +
+			"Use this after `pier cluster recover` on another node, or if this node's state is damaged.",
+		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return rejoinCluster(s)
+		},
+	}
+
+	return s.AsksAbout(rejoining, cmd)
+}
+
+func rejoinCluster(s *cli.Session) error {
+	if err := repair.Rejoin(s.DataDir); err != nil {
+		return err
+	}
+
+	return s.Show(struct{}{}, "start the node with its usual settings; it joins the cluster as a new node")
+}
+
+func rejoining(*cli.Session, []string) (cli.Effect, error) {
+	return cli.Effect{
+		Summary:  "This node would discard its tags, users and permissions, and get those of the cluster that it joins.",
+		Question: "Continue?",
+	}, nil
+}

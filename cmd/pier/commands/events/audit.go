@@ -1,0 +1,200 @@
+package events
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+	"pier/internal/units"
+	"pier/internal/wait"
+)
+
+// auditOptions holds the flags of `pier audit`.
+type auditOptions struct {
+	cli.Session
+	request client.AuditRequest
+	since   string
+	lines   cli.LimitFlag
+	follow  bool
+}
+
+// NewAudit returns `pier audit`, which also accepts the verb ls, as other lists do.
+func NewAudit() *cobra.Command {
+	cmd := newAuditList()
+	cmd.AddCommand(cli.AsVerb(newAuditList(), "audit", "ls"))
+
+	return cmd
+}
+
+func newAuditList() *cobra.Command {
+	o := &auditOptions{}
+
+	cmd := &cobra.Command{
+		Use:   "audit",
+		Short: "Show the audit log of changes and denied requests on all nodes",
+		Long: "The oldest lines come first. With -o json, each line is a JSON object.\n\n" +
+			"A question mark after a user, as in alice?, marks the name that was given in a failed login. Unknown\n" +
+			"names are not recorded, because they may be passwords typed into the wrong field.\n\n" +
+			"The user operator is whoever ran a command on a node itself. Owners see only their namespaces.\n" +
+			"Warnings say which entries were dropped, and which nodes' own lines are missing.\n\n" +
+			"If --limit is above 100, long lists of tags are truncated.",
+		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
+		Args:    cobra.NoArgs,
+		RunE:    o.run,
+	}
+
+	flags := cmd.Flags()
+	flags.StringVar(&o.since, "since", "", "show only lines newer than this, such as 1h or 7d")
+	flags.StringVar(&o.request.Principal, "user", "", "show only the requests of this user or robot")
+	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository")
+	flags.StringVar(&o.request.Namespace, "namespace", "", "show only what the owners of this namespace see")
+	flags.StringVar(&o.request.Only, "only", "", "show only one kind of request: changes, refusals or pulls")
+	o.lines.Add(cmd, 100, "lines, counted from the newest")
+	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running and print new lines as they arrive")
+
+	// AddFlags comes last, because it sets up shell completion only for the flags that already exist.
+	o.AddFlags(cmd)
+
+	return cmd
+}
+
+func (o *auditOptions) run(*cobra.Command, []string) error {
+	if o.since != "" {
+		age, err := units.ParsePositiveDuration(o.since)
+		if err != nil {
+			return cli.UsageError("--since %w", err)
+		}
+		o.request.Since = time.Now().Add(-age)
+	}
+
+	// Following starts with the newest lines in all formats, so that a restarted collector doesn't repeat the whole log.
+	o.request.Limit = o.Limit(o.lines)
+	if o.follow && !o.lines.IsSet {
+		o.request.Limit = o.lines.Value
+	}
+
+	if o.request.Limit == cli.NoLimit {
+		o.request.After = client.AuditStart
+		o.request.Limit = followLimit
+	}
+
+	return printAudit(&o.Session, o.request, o.follow)
+}
+
+const (
+	// followPause is how long `pier audit --follow` waits before it polls for new lines.
+	followPause = time.Second
+	// followLimit is the maximum number of lines that one poll fetches from each node.
+	followLimit = 10_000
+)
+
+// printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
+func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error {
+	api := s.Client()
+	var lastWarnings []string
+
+	for {
+		page, err := client.ReadAudit.Do(s.Context(), api, request)
+		if err != nil {
+			return err
+		}
+
+		warnings := auditWarnings(page)
+		for _, warning := range warnings {
+			if !slices.Contains(lastWarnings, warning) {
+				fmt.Fprintln(s.Cmd.ErrOrStderr(), "warning:", warning)
+			}
+		}
+		lastWarnings = warnings
+
+		for _, line := range page.Lines {
+			if err := printAuditLine(s, line); err != nil {
+				return err
+			}
+		}
+
+		hasBacklog := request.After != "" && page.More
+		if !follow && !hasBacklog {
+			if page.More {
+				s.WarnOfLimit("older lines", request.Limit)
+			}
+			return nil
+		}
+
+		request.After = page.Next
+		request.Limit = followLimit
+		if hasBacklog {
+			continue
+		}
+
+		if wait.Sleep(s.Context(), followPause) != nil {
+			return nil // An interrupt is the normal way to end --follow.
+		}
+	}
+}
+
+// auditWarnings says what a page of the audit log lacks.
+func auditWarnings(page client.AuditPage) []string {
+	var warnings []string
+	if len(page.Unreachable) > 0 {
+		nodes := strings.Join(page.Unreachable, ", ")
+		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
+	}
+	if page.Stale {
+		warnings = append(warnings, "this node is behind the cluster, so the newest changes may be missing")
+	}
+
+	for _, gap := range page.Gaps {
+		warnings = append(warnings, gap.String())
+	}
+	return warnings
+}
+
+func printAuditLine(s *cli.Session, line client.AuditLine) error {
+	if s.Format == "json" {
+		return json.NewEncoder(s.Cmd.OutOrStdout()).Encode(line)
+	}
+
+	user := line.Principal
+	switch {
+	case user == "" && line.Claimed != "":
+		user = line.Claimed + "?"
+	case user == "":
+		user = line.Kind
+	}
+
+	// The client of a Unix socket has no address, which Linux reports as "@".
+	address := cmp.Or(line.Address, "-")
+	if line.Kind == "operator" && (line.Address == "@" || line.Address == "") {
+		address = "local"
+	}
+
+	object := line.Repository
+	switch {
+	case line.Reference != "":
+		object += ":" + line.Reference
+	case line.Digest != "":
+		object += "@" + line.Digest
+	case line.Target != "":
+		object = line.Target
+	}
+
+	if line.Restored {
+		object += " (restored)"
+	}
+	if line.Incomplete {
+		object += " (failed partway)"
+	}
+
+	_, err := fmt.Fprintf(s.Cmd.OutOrStdout(), "%s  %-8s %-12s %-15s %3d  %-16s %s\n",
+		line.Time.Local().Format(time.DateTime), cmp.Or(line.Node, "-"), user, address,
+		line.Status, line.Action, object)
+	return err
+}

@@ -1,0 +1,159 @@
+package images
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// NewGC returns the `pier gc` command.
+func NewGC() *cobra.Command {
+	s := &cli.Session{}
+	var now bool
+
+	cmd := &cobra.Command{
+		Use:   "gc [REPOSITORY]",
+		Short: "Show what garbage collection will free, or run it now",
+		Long: "Garbage collection runs automatically: every node removes deleted and replaced images once they can\n" +
+			"no longer be restored. With REPOSITORY, the command shows what that repository alone will free.\n\n" +
+			"With --now, the nodes remove these images immediately, from REPOSITORY or else from all\n" +
+			"repositories. That requires the admin permission.",
+		Example: "  pier gc\n  pier gc --now team/app",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if now {
+				return collectGarbage(s, args)
+			}
+
+			request := client.CollectionRequest{Repository: cli.OptionalArg(args)}
+			_, err := cli.CallAndPrint(s, client.GetCollection, request, printGCStatus)
+			if cli.IsUnknownField(err) {
+				return errors.New("this node can't forecast a single repository; upgrade it, or use `pier du`")
+			}
+			return err
+		},
+	}
+
+	s.AddFlags(cmd)
+	s.AsksFirst(cmd)
+	cmd.Flags().BoolVar(&now, "now", false, "empty the trash and remove untagged, unpinned images immediately")
+
+	return cmd
+}
+
+// collectGarbage runs garbage collection immediately in one repository, or in all repositories if args is empty.
+func collectGarbage(s *cli.Session, args []string) error {
+	lookUp := func() (cli.Effect, error) { return collection(s, args) }
+	if proceed, err := s.LookUpAndConfirm(lookUp); !proceed {
+		return err
+	}
+
+	return collectInSteps(s, client.CollectRequest{Repository: cli.OptionalArg(args)})
+}
+
+// collectInSteps runs a garbage collection as a series of short requests, so that no proxy times out. It shows the
+// progress and prints the total.
+func collectInSteps(s *cli.Session, request client.CollectRequest) error {
+	bar := cli.NewProgress(s.Cmd)
+	defer bar.Clear()
+
+	var total client.Collected
+	request.Stepwise = true
+
+	for {
+		step, err := cli.Call(s, client.Collect, request)
+		if cli.IsUnknownField(err) {
+			// Version 0.1.0 does all the work in one request.
+			whole := client.CollectRequest{Repository: request.Repository, Trash: request.Trash}
+			step, err = cli.Call(s, client.Collect, whole)
+		}
+		if err != nil && request.Resume != "" {
+			bar.Clear()
+			s.Warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue",
+				cli.FormatSize(total.Freed)))
+		}
+		if err != nil {
+			return err
+		}
+
+		total.Removed += step.Removed
+		total.Freed += step.Freed
+		total.Waiting = append(total.Waiting, step.Waiting...)
+		if step.Resume == "" {
+			break
+		}
+
+		request.Resume = step.Resume
+		bar.Update(0, cli.UnknownTotal,
+			"removed "+cli.Counted(total.Removed, "item")+" and freed "+cli.FormatSize(total.Freed))
+	}
+
+	slices.Sort(total.Waiting)
+	total.Waiting = slices.Compact(total.Waiting)
+
+	bar.Clear()
+	return s.Print(total, func(w io.Writer) { printGCResult(w, total) })
+}
+
+func printGCStatus(w io.Writer, c client.Collection) {
+	fmt.Fprint(w, "Garbage collection runs automatically. ")
+	if c.Since.IsZero() {
+		fmt.Fprintln(w, "It has freed nothing yet.")
+	} else {
+		fmt.Fprintf(w, "It has freed %s since %s.\n", cli.FormatSize(c.Freed), cli.FormatTime(c.Since))
+	}
+
+	if len(c.Next) == 0 {
+		fmt.Fprintln(w, "Nothing waits to be removed.")
+		return
+	}
+
+	fmt.Fprintln(w, "\nREMOVED ON\tSIZE\tMOSTLY IN")
+	for _, r := range c.Next {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", cli.FormatDay(r.When), cli.FormatSize(r.Bytes), r.Repository)
+	}
+
+	fmt.Fprintln(w, "\nTo free it now: pier gc --now [REPOSITORY]")
+}
+
+func printGCResult(w io.Writer, c client.Collected) {
+	fmt.Fprintf(w, "freed %s on each node\n", cli.FormatSize(c.Freed))
+	if len(c.Waiting) > 0 {
+		fmt.Fprintf(w, "%s did not answer, and will remove the files later\n", strings.Join(c.Waiting, ", "))
+	}
+}
+
+// collection describes `pier gc --now`.
+func collection(s *cli.Session, args []string) (cli.Effect, error) {
+	removal, err := trashEmptying(s, args)
+	if err != nil {
+		return cli.Effect{}, err
+	}
+
+	repos, err := s.Repositories(cli.OptionalArg(args), true)
+	if err != nil {
+		return cli.Effect{}, err
+	}
+
+	var losses []string
+	for _, repo := range repos {
+		if repo.Reclaimable > 0 {
+			losses = append(losses, repo.Name+" would lose "+cli.FormatSize(repo.Reclaimable))
+		}
+	}
+
+	return cli.Effect{
+		Details: append(losses, removal.Details...),
+		Summary: removal.Summary + "\n" +
+			"untagged images would be removed unless an import has pinned them, even if clients pull them by digest\n" +
+			"pushes in progress may have to upload layers again",
+		Question: cli.AskToContinue,
+	}, nil
+}

@@ -1,0 +1,170 @@
+package images
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// NewTag returns the `pier tag` command.
+func NewTag() *cobra.Command {
+	s := &cli.Session{}
+	return s.Group("tag", "List, add, delete and roll back tags",
+		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
+		newTagList(s), newAddTag(s), newHistory(s), newRollback(s),
+		cli.AsVerb(NewInspect(), "tag", "show"), cli.AsVerb(NewRm(), "tag", "rm"))
+}
+
+func newTagList(s *cli.Session) *cobra.Command {
+	var limit cli.LimitFlag
+	var all bool
+
+	cmd := &cobra.Command{
+		Use:   "ls REPOSITORY",
+		Short: "List tags, the most recently pushed first",
+		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
+			"The ATTACHED column shows them next to the image that they belong to.",
+		Example: "  pier tag ls team/app\n  pier tag ls team/app -o json",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return listTags(s, client.ListRequest{Repository: args[0], Platforms: true, Fold: !all}, s.Limit(limit))
+		},
+	}
+	limit.Add(cmd, 50, "tags")
+	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
+
+	return cmd
+}
+
+func listTags(s *cli.Session, request client.ListRequest, limit int) error {
+	tags, more, err := s.Tags(request, limit)
+	if err != nil {
+		return err
+	}
+
+	if more {
+		defer s.WarnOfLimit("older tags", limit)
+	}
+
+	return s.Print(tags, func(w io.Writer) { printTags(w, tags) })
+}
+
+func printTags(w io.Writer, tags []client.Tag) {
+	namesByDigest := make(map[string][]string)
+	for _, tag := range tags {
+		namesByDigest[tag.Digest] = append(namesByDigest[tag.Digest], tag.Name)
+	}
+	hasAttachments := slices.ContainsFunc(tags, func(tag client.Tag) bool { return len(tag.Attached) > 0 })
+	hasBlocked := slices.ContainsFunc(tags, func(tag client.Tag) bool { return whyBlocked(tag) != "" })
+
+	fmt.Fprint(w, "TAG\tIMAGE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\t")
+	if hasAttachments {
+		fmt.Fprint(w, "ATTACHED\t")
+	}
+	if hasBlocked {
+		fmt.Fprint(w, "BLOCKED\t")
+	}
+	fmt.Fprintln(w, "ALSO")
+
+	for _, tag := range tags {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t", tag.Name, cli.ShortDigest(tag.Digest), cli.FormatSize(tag.Bytes),
+			strings.Join(tag.Platforms, " "), cli.Ago(tag.Pushed), cli.UserName(tag.By), cli.Ago(tag.Pulled))
+		if hasAttachments {
+			fmt.Fprintf(w, "%s\t", strings.Join(tag.Attached, " "))
+		}
+		if hasBlocked {
+			fmt.Fprintf(w, "%s\t", whyBlocked(tag))
+		}
+
+		otherNames := slices.Clone(namesByDigest[tag.Digest])
+		otherNames = slices.DeleteFunc(otherNames, func(name string) bool { return name == tag.Name })
+		fmt.Fprintln(w, strings.Join(otherNames, " "))
+	}
+}
+
+// whyBlocked says why a signature policy blocks a tag's image. It returns "" if the image can be pulled.
+func whyBlocked(tag client.Tag) string {
+	switch {
+	case tag.SignaturesUnread:
+		return "unknown; run `pier verify`"
+	case len(tag.MissingSigners) > 0:
+		return "not signed by " + strings.Join(tag.MissingSigners, ", ")
+	}
+	return ""
+}
+
+func newHistory(s *cli.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:     "history REPOSITORY:TAG",
+		Short:   "Show which images a tag has pointed at, who changed it, and when",
+		Example: "  pier tag history team/app:latest",
+		Args:    cobra.ExactArgs(1),
+		RunE:    s.Bind(showHistory),
+	}
+}
+
+func showHistory(s *cli.Session, args []string) error {
+	img, err := cli.ParseTag(args[0])
+	if err != nil {
+		return err
+	}
+
+	var moves []client.Move
+	request := client.TagRequest{Repository: img.Repo, Tag: img.Tag}
+	for page, err := range cli.Pages(s, client.TagHistory, request, cli.NextMoves) {
+		if cli.IsUnknownField(err) {
+			s.Warn("older entries are not listed, because the node runs an older version; upgrade it to see them")
+			break
+		}
+		if err != nil {
+			return err
+		}
+
+		moves = appendOlderMoves(moves, page)
+	}
+
+	return s.Print(moves, func(w io.Writer) { printHistory(w, moves) })
+}
+
+// appendOlderMoves appends a page to a history. The page repeats entries if the tag was pushed since the last request.
+func appendOlderMoves(moves, page []client.Move) []client.Move {
+	if len(moves) == 0 {
+		return page
+	}
+
+	last := moves[len(moves)-1]
+	isLast := func(move client.Move) bool { return move.Digest == last.Digest && move.Time.Equal(last.Time) }
+
+	return append(moves, page[slices.IndexFunc(page, isLast)+1:]...)
+}
+
+func printHistory(w io.Writer, moves []client.Move) {
+	fmt.Fprintln(w, "WHEN\tBY\tIMAGE\tSIZE\tALSO\t")
+
+	for i, move := range moves {
+		fmt.Fprintf(w, "%s\t%s\t", cli.FormatTime(move.Time), cli.UserName(move.By))
+		if move.Digest == "" {
+			fmt.Fprintln(w, "deleted\t\t\t")
+			continue
+		}
+
+		status := "can come back"
+		switch {
+		case i == 0:
+			status = "now"
+		case move.Gone:
+			status = "gone"
+		case !move.Until.IsZero():
+			status += " until " + cli.FormatDay(move.Until)
+		}
+
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
+			cli.ShortDigest(move.Digest), cli.FormatSize(move.Bytes), strings.Join(move.Tags, " "), status)
+	}
+}

@@ -1,0 +1,249 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
+	"pier/images/transfer"
+)
+
+const importHelp = "Use this command to migrate from another registry, or to load images at an air-gapped site.\n" +
+	"SOURCE is never modified, and is one of the following:\n\n" +
+	"  the storage directory of distribution (registry:2) or zot\n" +
+	"  an OCI image layout, as a directory or a tar archive\n" +
+	"  a file written by `docker save` or `pier export`; - for standard input\n" +
+	"  a registry, as a URL or as HOST:PORT\n\n" +
+	"An archive may be compressed with gzip, zstd, xz or bzip2.\n\n" +
+	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. By default,\n" +
+	"everything is imported. REPOSITORY@DIGEST selects a single image.\n\n" +
+	"Untagged images are imported and kept if the source lists them. Most registries don't, so use\n" +
+	"--digests for the images that deployments pin. Harbor and GitLab keep tags in a database, so\n" +
+	"import from their URL, not from their directory.\n\n" +
+	"Digests and the age of tags are preserved, and signatures and other referrers are included.\n" +
+	"If an image fails, the others are still imported and the exit code is 1. After an\n" +
+	"interruption, run the command again: it sends only what is still missing."
+
+// importOptions holds the flags of `pier import`.
+type importOptions struct {
+	cli.Session
+	digestsFile  string
+	copy         transfer.ImportOptions
+	open         transfer.OpenOptions
+	passwordFile string
+	caFile       string
+}
+
+// NewImport returns the `pier import` command.
+func NewImport() *cobra.Command {
+	o := &importOptions{}
+
+	cmd := &cobra.Command{
+		Use:   "import SOURCE [PATTERN...]",
+		Short: "Import or migrate images from a directory, a file or another registry",
+		Long:  importHelp,
+		Example: "  pier import /var/lib/registry --dry-run\n" +
+			"  pier import tuesday.tar\n" +
+			"  pier import https://old.lan 'team/**' --as legacy --user alice --password-file old.txt\n" +
+			"  docker save alpine:3 | pier import - --full-names",
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			o.copy.Patterns = args[1:]
+			if err := o.check(args[0]); err != nil {
+				return err
+			}
+			return o.run(args[0])
+		},
+	}
+	o.AddFlags(cmd)
+	addDigests(cmd, &o.digestsFile)
+
+	flags := cmd.Flags()
+	flags.StringVar(&o.copy.As, "as", "",
+		"prefix for the imported names; with a single PATTERN, it replaces the segments before the first *")
+	flags.BoolVar(&o.open.FullNames, "full-names", false,
+		"keep the registry host in names from docker save, as in docker.io/library/alpine")
+	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "show how much would be copied without changing anything")
+	flags.BoolVar(&o.copy.SkipUntagged, "skip-untagged", false, "leave out untagged images, except those named by digest")
+	flags.BoolVar(&o.copy.Replace, "replace", false, "overwrite an existing tag even if it points at a newer image")
+	flags.BoolVar(&o.copy.ByCreation, "by-creation", false,
+		"date each tag by its image's creation time; use this if the files have lost their timestamps")
+	flags.BoolVar(&o.copy.AnyOrder, "any-order", false,
+		"import an incremental bundle even if the previous one wasn't imported")
+	flags.StringVar(&o.open.User, "user", "", "user name for the source registry")
+	flags.StringVar(&o.passwordFile, "password-file", "",
+		"file with the password or token of --user; - for standard input")
+	flags.StringSliceVar(&o.open.CredentialHelpers, "credential-helper", nil,
+		"Docker credential helper for the source registry, as HOST=PROGRAM")
+	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
+
+	return cmd
+}
+
+// check validates the patterns and flags, and loads the CA certificate and the password from their files.
+func (o *importOptions) check(source string) error {
+	if slices.ContainsFunc(o.copy.Patterns, isArchive) {
+		return cli.UsageError("import one file at a time")
+	}
+	if err := o.copy.Check(); err != nil {
+		return cli.UsageError("%w", err)
+	}
+
+	hasUser := o.open.User != ""
+	hasPassword := o.passwordFile != ""
+	hasRegistryFlags := hasUser || hasPassword || o.caFile != ""
+	if hasRegistryFlags && !transfer.IsRegistry(source) {
+		return cli.UsageError("--user, --password-file and --ca apply only when the source is a registry; " +
+			"give its URL, such as https://old.lan")
+	}
+	if len(o.open.CredentialHelpers) > 0 && !transfer.IsRegistry(source) {
+		return cli.UsageError("--credential-helper applies only when the source is a registry")
+	}
+	if hasUser != hasPassword {
+		return cli.UsageError("use --user and --password-file together")
+	}
+
+	if o.caFile != "" {
+		ca, err := os.ReadFile(o.caFile)
+		if err != nil {
+			return err
+		}
+		o.open.CA = string(ca)
+	}
+
+	if hasPassword {
+		password, err := cli.ReadRegistryPassword(o.Cmd, o.passwordFile)
+		if err != nil {
+			return err
+		}
+		o.open.Password = password
+	}
+
+	return nil
+}
+
+// isArchive reports whether an argument names an existing tar archive.
+func isArchive(arg string) bool {
+	info, err := os.Stat(arg)
+	return err == nil && info.Mode().IsRegular() && strings.Contains(arg, ".tar")
+}
+
+func (o *importOptions) run(name string) error {
+	digests, err := readDigests(o.digestsFile, name)
+	if err != nil {
+		return err
+	}
+	o.copy.Digests = digests
+
+	if name == "-" {
+		name = "/dev/stdin"
+	}
+
+	o.open.Version = o.Cmd.Root().Version
+	source, err := transfer.Open(o.Context(), name, o.open)
+	if err != nil {
+		return cli.OrInterrupted(o.Cmd, err, "nothing was changed")
+	}
+	defer func() { _ = source.Close() }()
+
+	bar := cli.NewProgress(o.Cmd)
+	o.copy.Progress = copyProgress(bar)
+	o.copy.Warn = o.Warn
+	result, err := transfer.Import(o.Context(), source, o.Client(), o.copy)
+	bar.Clear()
+
+	if _, isOutOfOrder := errors.AsType[*transfer.OrderError](err); isOutOfOrder {
+		return fmt.Errorf("%w, or add --any-order", err)
+	}
+	if err != nil {
+		err = cli.OrInterrupted(o.Cmd, err, "run the command again to copy the rest")
+		return o.EndEarly(&result, &result.Omissions, err)
+	}
+
+	err = o.Print(result, func(w io.Writer) { o.summarize(w, result) })
+	return cli.ExitUnless(result.Failed == 0, cli.ExitFailure, err)
+}
+
+func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
+	outcome := func(subject, participle string) string {
+		if o.copy.DryRun {
+			return subject + " would be " + participle
+		}
+		return subject + " " + participle
+	}
+
+	tags := []string{outcome(cli.Counted(r.Added, "tag"), "added")}
+	if r.Moved > 0 {
+		tags = append(tags, outcome(humanize.Comma(int64(r.Moved)), "moved"))
+	}
+	if r.Unchanged > 0 {
+		tags = append(tags, humanize.Comma(int64(r.Unchanged))+" unchanged")
+	}
+	if r.Referrers > 0 {
+		tags = append(tags, outcome(cli.Counted(r.Referrers, "referrer"), "added"))
+	}
+
+	fmt.Fprintf(w, "%s: %s; %s\n",
+		cli.Counted(r.Repositories, "repository"), strings.Join(tags, ", "), outcome(cli.FormatSize(r.Bytes), "copied"))
+	cli.PrintOmissions(w, r.Omissions)
+
+	if r.Untagged > 0 {
+		fmt.Fprintf(w, "%s for deployments that pin a digest; -o json lists the digests\n",
+			outcome(cli.Counted(r.Untagged, "untagged image"), "kept"))
+	}
+
+	if o.copy.DryRun {
+		fmt.Fprintln(w, "nothing was changed (--dry-run)")
+	}
+}
+
+// copyProgress returns a callback that shows the progress of an import or export on the bar.
+func copyProgress(bar *cli.Progress) func(transfer.Result) {
+	return func(r transfer.Result) {
+		text := fmt.Sprintf("%s of %s, %s",
+			humanize.Comma(int64(r.Done)), cli.Counted(r.Images, "image"), cli.FormatSize(r.Bytes))
+		bar.Update(int64(r.Fraction()*1000), 1000, text)
+	}
+}
+
+func addDigests(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "digests", "", "file with further images to copy, one REPOSITORY@DIGEST on each line")
+}
+
+// readDigests reads the file of the --digests flag, if there is one. The references may begin with the source's host.
+func readDigests(file, source string) ([]string, error) {
+	if file == "" {
+		return nil, nil
+	}
+
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+
+	var host string
+	if transfer.IsRegistry(source) {
+		host = strings.TrimPrefix(strings.TrimPrefix(source, "https://"), "http://")
+		host = strings.TrimSuffix(host, "/") + "/"
+	}
+
+	var selection transfer.Selection
+	for line := range strings.Lines(string(text)) {
+		line, _, _ = strings.Cut(line, "#")
+		for reference := range strings.FieldsSeq(line) {
+			selection.Digests = append(selection.Digests, strings.TrimPrefix(reference, host))
+		}
+	}
+
+	if err := selection.Check(); err != nil {
+		return nil, cli.UsageError("%s: %w", file, err)
+	}
+	return selection.Digests, nil
+}

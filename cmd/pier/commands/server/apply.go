@@ -1,0 +1,215 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/apply"
+	"pier/cmd/pier/cli"
+	"pier/internal/pattern"
+)
+
+// exitDiffers is the exit code of a dry run that has found changes.
+const exitDiffers = 3
+
+const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
+	"policies, upstreams, signers, webhooks and repositories. It contains no secrets, only the paths of\n" +
+	"files that hold them. A secret is sent to the cluster when its entry is added or changed, or if you\n" +
+	"pass --send-secrets.\n\n" +
+	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
+	"rules, policies, signers, webhooks and repository descriptions of one namespace. Other entries are\n" +
+	"neither exported nor pruned.\n\n" +
+	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
+	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
+	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +
+	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
+
+// applyOptions holds the flags of `pier apply`.
+type applyOptions struct {
+	cli.Session
+	plan      apply.Options
+	file      string
+	export    bool
+	namespace string
+}
+
+// NewApply returns the `pier apply` command.
+func NewApply() *cobra.Command {
+	o := &applyOptions{}
+
+	cmd := &cobra.Command{
+		Use:   "apply",
+		Short: "Configure robots, permissions, policies and more from a YAML file",
+		Long:  applyHelp,
+		Example: "  pier apply --export > registry.yaml\n  pier apply -f registry.yaml --prune --dry-run\n" +
+			"  pier apply -f payments.yaml --namespace payments --prune",
+		Args: cobra.NoArgs,
+		RunE: o.run,
+	}
+
+	flags := cmd.Flags()
+	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply; - for standard input")
+	flags.BoolVar(&o.export, "export", false, "print the cluster's current configuration as YAML")
+	flags.StringVar(&o.namespace, "namespace", "", "apply or export only the entries that belong to this namespace")
+	flags.BoolVar(&o.plan.Prune, "prune", false,
+		"remove entries that aren't in the file (only for the sections that it has)")
+	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secrets, even for entries that haven't changed")
+	o.AddFlags(cmd)
+
+	return o.AsksFirst(cmd)
+}
+
+func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
+	hasFile := o.file != ""
+	if hasFile == o.export {
+		return cli.UsageError("use either -f FILE or --export%s", cli.SeeHelp)
+	}
+
+	// An empty value is refused, so that an unset shell variable doesn't apply a team's file to the whole registry.
+	if cmd.Flags().Changed("namespace") {
+		namespace, err := pattern.ParseNamespace(o.namespace)
+		if err != nil {
+			return cli.UsageError("%v", err)
+		}
+		o.plan.Namespace = namespace
+	}
+
+	if hasFile {
+		return o.apply()
+	}
+
+	if o.DryRun || o.plan.Prune || o.plan.SendSecrets || o.Format != "" {
+		return cli.UsageError("--export only prints YAML; leave out --prune, --dry-run, --send-secrets and -o")
+	}
+
+	file, err := apply.Export(cmd.Context(), o.Client(), o.plan.Namespace)
+	if err != nil {
+		return err
+	}
+
+	for _, text := range file.Omitted {
+		o.Warn("the export leaves out " + text)
+	}
+
+	return file.Write(cmd.OutOrStdout())
+}
+
+func (o *applyOptions) readFile() (apply.File, error) {
+	if o.file == "-" {
+		return apply.Parse(o.Cmd.InOrStdin())
+	}
+
+	f, err := os.Open(o.file)
+	if err != nil {
+		return apply.File{}, err
+	}
+	defer func() { _ = f.Close() }()
+
+	file, err := apply.Parse(f)
+	if err != nil {
+		return apply.File{}, fmt.Errorf("%s: %w", o.file, err)
+	}
+
+	return file, nil
+}
+
+// apply compares the file with the cluster's configuration, and makes the changes that bring the cluster in line.
+func (o *applyOptions) apply() error {
+	file, err := o.readFile()
+	if err != nil {
+		return err
+	}
+
+	o.plan.Dir = filepath.Dir(o.file)
+	o.plan.Warn = o.Warn
+	o.plan.Remote = o.Server != ""
+	o.plan.Robot = o.Logins[o.Server].Robot
+
+	changes, err := apply.Plan(o.Context(), o.Client(), file, o.plan)
+	if err != nil {
+		return fmt.Errorf("%w\nnothing was changed", err)
+	}
+
+	// A dry run lists all changes, and not only the destructive ones.
+	if !o.DryRun {
+		if proceed, err := o.Confirm(destructiveChanges(changes)); !proceed {
+			return err
+		}
+	}
+
+	// The JSON output lists the completed changes even if a later change has failed.
+	done, err := o.makeChanges(changes)
+	printErr := o.Print(done, func(w io.Writer) {
+		if len(changes) == 0 {
+			fmt.Fprintln(w, "no changes")
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	isInSync := !o.DryRun || len(changes) == 0
+	return cli.ExitUnless(isInSync, exitDiffers, printErr)
+}
+
+// destructiveChanges describes the changes that need confirmation.
+func destructiveChanges(changes []apply.Change) cli.Effect {
+	var details []string
+	for _, change := range changes {
+		if change.IsDestructive() && !change.Interim {
+			details = append(details, change.String())
+		}
+	}
+	if len(details) == 0 {
+		return cli.Effect{}
+	}
+
+	return cli.Effect{
+		Details:  details,
+		Summary:  cli.Counted(len(details), "change") + " would remove entries, or delete or block images",
+		Question: "Apply the file?",
+	}
+}
+
+// makeChanges makes the changes in order, stops at the first failure, and returns the changes that succeeded. Unless
+// the output is JSON, each successful change is also printed. A dry run reports all changes without making them.
+func (o *applyOptions) makeChanges(changes []apply.Change) ([]apply.Change, error) {
+	done := []apply.Change{}
+	total := len(slices.DeleteFunc(slices.Clone(changes), func(c apply.Change) bool { return c.Interim }))
+
+	for i, change := range changes {
+		if !o.DryRun {
+			if err := change.Run(o.Context()); err != nil {
+				o.warnUnfinished(changes[:i], changes[i:])
+				return done, fmt.Errorf("%w\nmade %d of %s; run the command again for the rest",
+					err, len(done), cli.Counted(total, "change"))
+			}
+		}
+
+		if change.Interim {
+			continue
+		}
+
+		done = append(done, change)
+		if o.Format == "" {
+			fmt.Fprintln(o.Cmd.OutOrStdout(), change)
+		}
+	}
+
+	return done, nil
+}
+
+// warnUnfinished names the entries that an interim step has narrowed, and whose final change is still pending.
+func (o *applyOptions) warnUnfinished(made, pending []apply.Change) {
+	for _, step := range made {
+		isSameEntry := func(c apply.Change) bool { return c.Kind == step.Kind && c.Name == step.Name }
+		if step.Interim && slices.ContainsFunc(pending, isSameEntry) {
+			o.Warn(step.Kind + " " + step.Name + " is partly changed, and allows less than it will in the end")
+		}
+	}
+}

@@ -1,0 +1,293 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/cli"
+)
+
+// backupOptions holds the flags of `pier backup`.
+type backupOptions struct {
+	cli.Session
+	keep    string
+	keys    backup.Options
+	inClear bool
+}
+
+const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n" +
+	"Write ./NAME for a directory whose name looks like a subcommand or like HOST:PATH.\n\n" +
+	"The cluster secret isn't in a backup. Save the file cluster.secret separately, so that the CA\n" +
+	"and all logins survive a restore.\n\n" +
+	"A backup is a snapshot of all images, users, permissions and policies, taken while the\n" +
+	"cluster keeps running. Backups are incremental: only layers that aren't in the target yet are\n" +
+	"copied. If a backup is interrupted, run the command again to resume it.\n\n" +
+	"--keep sets a retention policy for old backups. For example, 7d,4w,12m keeps one backup a day\n" +
+	"for 7 days, one a week for 4 weeks, and one a month for 12 months. The newest backup of each\n" +
+	"period is kept.\n\n" +
+	"For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log in with AWS's tools. For a server\n" +
+	"other than Amazon's, set AWS_ENDPOINT_URL to its URL and SSL_CERT_FILE to its CA certificate.\n\n" +
+	"A backup in S3 must be encrypted, unless you add --in-clear. Create a key for --encrypt-to\n" +
+	"with `age-keygen -o pier.key`, and store it outside the cluster. Only `pier restore` and\n" +
+	"`pier backup verify` need the private key.\n\n" +
+	"In an unencrypted backup directory, each repository is an OCI image layout that other tools\n" +
+	"can read:\n" +
+	"  oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
+
+// NewBackup returns the `pier backup` command.
+func NewBackup() *cobra.Command {
+	o := &backupOptions{}
+
+	cmd := &cobra.Command{
+		Use:   "backup TARGET",
+		Short: "Back up the registry to a directory or an S3 bucket",
+		Long:  backupHelp,
+		Example: "  pier backup /backup --keep 7d,4w,12m\n" +
+			"  pier backup s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
+			"  pier backup - | ssh nas 'cat > pier.tar'\n  pier backup ls /backup\n  pier backup verify /backup",
+		Args: cobra.ExactArgs(1),
+		RunE: o.run,
+	}
+	cmd.AddCommand(newBackupList(&o.Session), newBackupVerify(&o.Session))
+	o.AddFlags(cmd)
+
+	flags := cmd.Flags()
+	flags.StringVar(&o.keep, "keep", "", "daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
+	flags.StringArrayVar(&o.keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
+	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "list the backups that --keep would delete, without making a backup")
+	cmd.MarkFlagsMutuallyExclusive("encrypt-to", "in-clear")
+
+	return cmd
+}
+
+func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
+	retention, err := backup.ParseKeep(o.keep)
+	if err != nil {
+		return cli.UsageError("--keep %v", err)
+	}
+
+	needsEncryption := strings.HasPrefix(args[0], "s3://") && !o.inClear
+	if needsEncryption && len(o.keys.EncryptTo) == 0 {
+		return cli.UsageError("a backup contains password hashes; encrypt it with --encrypt-to, or add --in-clear")
+	}
+
+	// If the reader of a pipe exits, the process must live long enough to tell the cluster that it no longer has to keep
+	// blobs for this backup.
+	signal.Ignore(syscall.SIGPIPE)
+
+	target, err := openTarget(cmd, args[0], o.keys)
+	if err != nil {
+		return err
+	}
+
+	if o.DryRun {
+		return o.previewBackup(target, args[0], retention)
+	}
+
+	bar := cli.NewProgress(cmd)
+	target.OnStep = bar.Update
+	point, err := target.RunAndExpire(cmd.Context(), o.Client(), retention, bar.Bytes)
+	bar.Clear()
+	if err != nil {
+		return err
+	}
+
+	for _, layer := range point.Missing {
+		fmt.Fprintf(cmd.ErrOrStderr(), "no node has %s, so the backup lacks it; `pier why %s` shows its images\n",
+			layer, layer)
+	}
+
+	for _, image := range point.NotInLayouts {
+		o.Warn("the OCI layouts lack " + image + "; this affects other tools that read the backup, but not a full restore")
+	}
+
+	isComplete := len(point.Missing) == 0
+	if isComplete {
+		if _, err := cli.Call(&o.Session, client.FinishBackup, client.None{}); err != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
+		}
+	}
+
+	err = o.Show(point, "backed up %s; %s, %s written to %s",
+		cli.DescribeContents(point.Repositories, point.Tags), cli.Counted(point.NewFiles, "new file"),
+		cli.FormatSize(point.NewBytes),
+		describeTarget(args[0]))
+	return cli.ExitUnless(isComplete, cli.ExitFailure, err)
+}
+
+// previewBackup lists the backups that a run would delete.
+func (o *backupOptions) previewBackup(target *backup.Target, name string, keep backup.Keep) error {
+	status, err := cli.Call(&o.Session, client.GetStatus, client.None{})
+	if err != nil {
+		return err
+	}
+
+	expired, err := target.WouldExpire(o.Context(), keep, status.ClusterID)
+	if err != nil {
+		return err
+	}
+
+	var details []string
+	for _, point := range expired {
+		details = append(details, "delete the backup of "+point.Time.Format(time.RFC3339))
+	}
+	summary := fmt.Sprintf("a backup would be written to %s, and %s would be deleted",
+		describeTarget(name), cli.Counted(len(expired), "old backup"))
+
+	return o.ShowEffect(cli.Effect{Details: details, Summary: summary})
+}
+
+// isDirectoryTarget reports whether a TARGET argument names a directory, as opposed to a URL or a stream.
+func isDirectoryTarget(name string) bool {
+	return name != "-" && !strings.Contains(name, "://")
+}
+
+func describeTarget(name string) string {
+	switch {
+	case name == "-":
+		return "standard output"
+	case isDirectoryTarget(name):
+		return cli.AbsolutePath(name)
+	default:
+		return name
+	}
+}
+
+// openBackups opens a target for reading. A directory that exists is accepted whatever its name.
+func openBackups(name string, keys backup.Options) (*backup.Target, error) {
+	if isDirectoryTarget(name) && cli.IsMissing(name) {
+		if err := cli.CheckDestination(name); err != nil {
+			return nil, err
+		}
+	}
+
+	return backup.Open(name, keys)
+}
+
+// openTarget opens the destination of a backup. The name - selects a tar archive on standard output, in which case the
+// command's own output is redirected to standard error.
+func openTarget(cmd *cobra.Command, name string, keys backup.Options) (*backup.Target, error) {
+	if isDirectoryTarget(name) {
+		if err := cli.CheckDestination(name); err != nil {
+			return nil, err
+		}
+	}
+
+	if name != "-" {
+		return backup.Open(name, keys)
+	}
+
+	if term.IsTerminal(int(os.Stdout.Fd())) {
+		return nil, cli.UsageError("can't write a tar archive to a terminal; redirect standard output to a file or a pipe")
+	}
+
+	cmd.SetOut(cmd.ErrOrStderr())
+	return backup.Archive(os.Stdout, keys)
+}
+
+func newBackupList(s *cli.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls TARGET",
+		Short:   "List the backups in a directory or an S3 bucket",
+		Example: "  pier backup ls /backup",
+		Args:    cobra.ExactArgs(1),
+		RunE:    s.Bind(listBackups),
+	}
+}
+
+func listBackups(s *cli.Session, args []string) error {
+	target, err := openBackups(args[0], backup.Options{})
+	if err != nil {
+		return err
+	}
+
+	points, err := target.Points(s.Context())
+	if err != nil {
+		return err
+	}
+
+	return s.Print(points, func(w io.Writer) { printBackups(w, points) })
+}
+
+func printBackups(w io.Writer, points []backup.Point) {
+	fmt.Fprintln(w, "TIME\tREPOSITORIES\tTAGS\tNEW")
+
+	for _, point := range points {
+		newest := points[len(points)-1]
+
+		remark := ""
+		switch {
+		case point.Damaged:
+			remark = "\tdamaged summary"
+		case point.Cluster != "" && point.Cluster != newest.Cluster:
+			remark = "\tof the cluster " + point.Cluster
+		}
+
+		fmt.Fprintf(w, "%s\t%d\t%d\t%s%s\n",
+			point.Time.Format(time.RFC3339), point.Repositories, point.Tags, cli.FormatSize(point.NewBytes), remark)
+	}
+}
+
+func newBackupVerify(s *cli.Session) *cobra.Command {
+	var keys backup.Options
+
+	cmd := &cobra.Command{
+		Use:   "verify TARGET",
+		Short: "Check that each backup can be restored, and report what would be lost",
+		Long: "The check needs temporary disk space for the metadata of one backup, but not for layers. Set TMPDIR\n" +
+			"to choose the directory.\n\n" +
+			"If layers are damaged or missing, the next `pier backup` copies them again, provided that the\n" +
+			"cluster still has them.",
+		Example: "  pier backup verify /backup",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return verifyBackups(s, args[0], keys)
+		},
+	}
+	addIdentity(cmd, &keys)
+
+	return cmd
+}
+
+func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
+	target, err := openBackups(name, keys)
+	if err != nil {
+		return err
+	}
+
+	bar := cli.NewProgress(s.Cmd)
+	target.OnStep = bar.Update
+	result, err := target.Verify(s.Context())
+	bar.Clear()
+	if err != nil {
+		return err
+	}
+
+	err = s.Print(result, func(w io.Writer) {
+		for _, fault := range result.Faults {
+			fmt.Fprintln(w, fault)
+		}
+		for _, image := range result.Incomplete {
+			fmt.Fprintf(w, "note: %s was only partly stored in the registry, so the backup alone can't restore it\n", image)
+		}
+		fmt.Fprintf(w, "read %s, %s: %s\n",
+			cli.Counted(result.Files, "file"), cli.FormatSize(result.Bytes), cli.Counted(len(result.Faults), "fault"))
+	})
+	return cli.ExitUnless(len(result.Faults) == 0, cli.ExitFailure, err)
+}
+
+func addIdentity(cmd *cobra.Command, keys *backup.Options) {
+	cmd.Flags().StringVar(&keys.Identity, "identity", "",
+		"file with the age identity (private key) that decrypts the backup")
+}

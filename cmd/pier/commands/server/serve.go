@@ -1,0 +1,112 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/node"
+	"pier/internal/limits"
+)
+
+// NewServe returns the `pier serve` command.
+func NewServe() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a node",
+		Long: "A single node is a complete registry. With --join, the node is a member of a cluster.\n\n" +
+			"You can also set each flag as an environment variable or in the YAML file of --config. For example,\n" +
+			"--data-dir is the variable PIER_DATA_DIR and the key data-dir.",
+		Example: "  pier serve\n" +
+			"  pier serve --listen 0.0.0.0:5000 --tls auto --hostnames registry.lan --data-dir /var/lib/pier\n" +
+			"  pier serve --cluster-listen 0.0.0.0:7000 --cluster-advertise a:7000 --join a:7000,b:7000,c:7000 " +
+			"--bootstrap-expect 3",
+		Args: cobra.NoArgs,
+		RunE: runServe,
+	}
+
+	config.AddFlags(cmd.Flags())
+	cmd.SetUsageFunc(serveUsage)
+	cli.CompleteFlag(cmd, "log-format", "text", "json")
+	cli.CompleteFlag(cmd, "log-level", "debug", "info", "warn", "error")
+	cli.CompleteFlag(cmd, "tls", "auto", "acme")
+
+	return cmd
+}
+
+func runServe(cmd *cobra.Command, _ []string) error {
+	cfg, err := config.Load(cmd.Flags(), os.Environ())
+	if err != nil {
+		return cli.UsageError("invalid settings:\n%w", err)
+	}
+
+	return withLog(cmd.ErrOrStderr(), cfg, func(logger *slog.Logger, lost func() int64) error {
+		return serve(cmd.Context(), cfg, node.Options{
+			Logger:       logger,
+			LostLogLines: lost,
+			Version:      cmd.Root().Version,
+			Resources:    limits.Available(),
+		})
+	})
+}
+
+// serveUsage prints the usage of `pier serve`, with its many flags grouped into sections.
+func serveUsage(cmd *cobra.Command) error {
+	out := cmd.OutOrStderr()
+	fmt.Fprintf(out, "Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
+
+	defaults := config.Default()
+	for i, section := range defaults.Sections() {
+		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+		flags.SortFlags = false
+		for _, s := range section.Settings {
+			flags.AddFlag(cmd.Flags().Lookup(s.Name))
+		}
+		if i == 0 {
+			flags.AddFlag(cmd.Flags().Lookup(config.FileFlag))
+		}
+
+		fmt.Fprintf(out, "\n%s:\n%s", section.Title, flags.FlagUsages())
+	}
+
+	return nil
+}
+
+// serve runs a node until ctx is canceled or the node stops. If the node returns node.ErrRestart, serve starts it
+// again.
+func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
+	logger := opts.Logger
+	for _, o := range cfg.Overrides {
+		logger.Warn(o.By+" overrides the settings file", "key", o.Key, "ignored", o.Ignored, "value", o.Value)
+	}
+
+	for {
+		n, err := node.New(cfg, opts)
+		if errors.Is(err, node.ErrLeft) {
+			// The node has left its cluster. Stay idle instead of exiting, or a service manager would restart it in a loop.
+			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)
+			notifySystemd(logger)
+			<-ctx.Done()
+		}
+		if err != nil {
+			return err
+		}
+
+		logger.Info("serving",
+			"url", n.URL(), "node", n.ID(), "name", cfg.Name, "cluster", n.ClusterAddress(),
+			"data", cfg.DataDir, "version", opts.Version)
+
+		if err := runAsService(ctx, n, logger); !errors.Is(err, node.ErrRestart) {
+			return err
+		}
+
+		logger.Info("starting again")
+	}
+}

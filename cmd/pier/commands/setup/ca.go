@@ -1,0 +1,159 @@
+package setup
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// NewCA returns the `pier ca` command.
+func NewCA() *cobra.Command {
+	s := &cli.Session{}
+
+	cmd := &cobra.Command{
+		Use:     "ca",
+		Short:   "Print the registry's CA certificate (--tls auto)",
+		Example: "  pier ca > registry-ca.crt\n  pier ca install registry.lan:5000",
+		Args:    cobra.NoArgs,
+		RunE: cli.RunQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
+			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
+		}),
+	}
+	s.AddFlags(cmd)
+	cmd.AddCommand(newCAInstall())
+
+	return cmd
+}
+
+func newCAInstall() *cobra.Command {
+	o := &setupOptions{}
+
+	cmd := &cobra.Command{
+		Use:   "install HOST:PORT…",
+		Short: "Make Docker, containerd and Podman on this machine trust a registry",
+		Long: "Use this command for a registry that runs with --tls auto. The pier command then trusts the registry\n" +
+			"too. This is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
+		Example: "  sudo pier ca install registry.lan:5000\n" +
+			"  sudo pier ca install registry.lan:5000 --fingerprint 3f0c…",
+		Args: cobra.MinimumNArgs(1),
+		RunE: o.run,
+	}
+	o.addFlags(cmd)
+
+	return cmd
+}
+
+const fingerprintHelp = "The CA certificate is fetched over a connection that can't be verified yet. To be sure\n" +
+	"that it is genuine, compare its fingerprint with the one that `pier ca -o json` prints\n" +
+	"on a node, or pass that fingerprint with --fingerprint."
+
+// checkedCA fetches the CA certificate of a registry, and returns it as PEM together with its SHA-256 fingerprint. Both
+// results are empty if this machine already trusts the registry. If want isn't empty, the CA must have that
+// fingerprint.
+func checkedCA(cmd *cobra.Command, address, want string) (content []byte, fingerprint string, err error) {
+	host, _, _ := net.SplitHostPort(address)
+	ca, err := fetchCA(cmd.Context(), address, host)
+	if err != nil {
+		return nil, "", err
+	}
+	if ca == nil && want != "" {
+		return nil, "", fmt.Errorf("%s sends no CA to compare with --fingerprint, but a certificate that this machine "+
+			"already trusts; if you expect that, leave out the flag", address)
+	}
+	if ca == nil {
+		fmt.Fprintf(cmd.OutOrStdout(), "this machine trusts the certificate of %s already\n", address)
+		return nil, "", nil
+	}
+
+	fingerprint = checksum(ca.Raw)
+	want = strings.ToLower(strings.ReplaceAll(want, ":", ""))
+	if want != "" && want != fingerprint {
+		return nil, "", fmt.Errorf("the CA of %s has the fingerprint %s, not %s; the connection may be intercepted",
+			address, fingerprint, want)
+	}
+
+	fmt.Fprintf(cmd.OutOrStdout(), "CA of %s, SHA-256 fingerprint %s\n", address, fingerprint)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}), fingerprint, nil
+}
+
+// fetchCA returns the CA that a registry sends with its certificate, or nil if the system already trusts the registry.
+func fetchCA(ctx context.Context, address, host string) (*x509.Certificate, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+
+	// The CA isn't known yet, so the handshake can't verify the chain. Instead, findCA verifies it, and the user compares
+	// the CA's fingerprint.
+	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("get the certificate of %s: %w", address, err)
+	}
+	defer func() { _ = conn.Close() }()
+
+	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
+	return findCA(chain, address, host, nil)
+}
+
+// findCA verifies a server's certificate chain. If the chain ends in a self-signed CA, as it does for nodes with --tls
+// auto, findCA returns that CA. Any other chain must be trusted by the roots in system, and the result is then nil. A
+// nil system pool stands for this machine's roots.
+func findCA(chain []*x509.Certificate, address, host string, system *x509.CertPool) (*x509.Certificate, error) {
+	leaf := chain[0]
+	ca := chain[len(chain)-1]
+
+	endsInOwnCA := ca.IsCA && len(chain) >= 2 && ca.CheckSignatureFrom(ca) == nil
+	if !endsInOwnCA {
+		intermediates := x509.NewCertPool()
+		for _, c := range chain[1:] {
+			intermediates.AddCert(c)
+		}
+
+		options := x509.VerifyOptions{Roots: system, Intermediates: intermediates, DNSName: host}
+		if _, err := leaf.Verify(options); err != nil {
+			return nil, fmt.Errorf("%s sends no CA to install (only registries with --tls auto do), "+
+				"and this machine doesn't trust its certificate: %w", address, err)
+		}
+
+		return nil, nil
+	}
+
+	roots := x509.NewCertPool()
+	roots.AddCert(ca)
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host}); err != nil {
+		return nil, fmt.Errorf("verify the certificate of %s: %w; start the nodes with --hostnames %s", address, err, host)
+	}
+
+	return ca, nil
+}
+
+// caFiles returns the files in which container tools look for the CA certificate of a registry. containerd reads its
+// ca.crt even if there is no hosts.toml beside it.
+func caFiles(address string, ca []byte) []clientFile {
+	// The tools look for the host as the image name spells it, and image names usually leave out the default port.
+	hosts := []string{address}
+	if host, ok := strings.CutSuffix(address, ":443"); ok {
+		hosts = append(hosts, host)
+	}
+
+	var files []clientFile
+	for _, host := range hosts {
+		files = append(files,
+			clientFile{"Docker", "/etc/docker/certs.d/" + host + "/ca.crt", ca},
+			clientFile{"Podman, Buildah, Skopeo, CRI-O", "/etc/containers/certs.d/" + host + "/ca.crt", ca},
+			clientFile{"containerd", "/etc/containerd/certs.d/" + host + "/ca.crt", ca},
+		)
+	}
+
+	return append(files, clientFile{"pier", cli.InstalledPath(address), ca})
+}

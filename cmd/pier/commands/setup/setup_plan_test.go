@@ -1,0 +1,88 @@
+package setup
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// setUpMirror configures the machine below root to pull from hub.example.org:5000 through one node.
+func setUpMirror(t *testing.T, root string, noFallback bool) error {
+	t.Helper()
+
+	machine, err := openClientFiles(root, false, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	plan, err := planMirrors(machine, mirrorConfig{
+		registries: []string{"hub.example.org:5000"},
+		nodes:      []endpoint{{address: "a.lan:5000"}},
+		noFallback: noFallback,
+	})
+	if err != nil {
+		return err
+	}
+	return plan.install(0)
+}
+
+func TestSetupKeepsExistingSettings(t *testing.T) {
+	const (
+		conf   = "/etc/containers/registries.conf"
+		ours   = registriesConfPath
+		table  = "[[registry]]\nprefix = 'hub.example.org:5000'\n"
+		hosts  = containerdHostsDir + "/hub.example.org:5000/hosts.toml"
+		server = "server = 'https://corp.lan'"
+	)
+
+	// The file named in skipped must not mention the node.
+	for name, c := range map[string]struct{ file, content, problem, skipped string }{
+		"blocked":       {conf, table + "blocked = true", "is blocked", ours},
+		"drop-in":       {conf + ".d/10.conf", table + "blocked = true", "is blocked", ours},
+		"wildcard":      {conf, "[[registry]]\nprefix = '*.example.org'\nblocked = true", "is blocked", ours},
+		"version 1":     {conf, "[registries.block]\nregistries = ['hub.example.org']", "is blocked", ours},
+		"rewrite":       {conf, table + "location = 'corp.lan/hub'", "is redirected", ours},
+		"digests only":  {conf, table + "mirror-by-digest-only = true", "mirror settings", ours},
+		"digest mirror": {conf, table + "[[registry.mirror]]\npull-from-mirror = 'digest-only'", "mirror settings", ours},
+		"damaged":       {conf, "[[registry", "correct the file", ours},
+		"own hosts":     {hosts, server, "someone else", hosts},
+		"default hosts": {containerdHostsDir + "/_default/hosts.toml", server, "already applies", hosts},
+		"escaped port":  {containerdHostsDir + "/hub.example.org_5000_/hosts.toml", server, "already applies", hosts},
+		"Docker's":      {dockerHostsDir + "/hub.example.org:5000/hosts.toml", server, "already applies", hosts},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			if err := writePublic(filepath.Join(root, c.file), []byte(c.content)); err != nil {
+				t.Fatal(err)
+			}
+
+			for _, noFallback := range []bool{false, true} {
+				if err := setUpMirror(t, root, noFallback); err == nil || !strings.Contains(err.Error(), c.problem) {
+					t.Errorf("got %v, want an error with %q", err, c.problem)
+				}
+				if data, _ := os.ReadFile(filepath.Join(root, c.skipped)); strings.Contains(string(data), "a.lan") {
+					t.Errorf("%s contains:\n%s", c.skipped, data)
+				}
+			}
+		})
+	}
+}
+
+func TestSetupReportsTablesThatBypassPier(t *testing.T) {
+	for file, location := range map[string]string{
+		"registries.conf":           "hub.example.org:5000/team",
+		"registries.conf.d/90.conf": "hub.example.org:5000",
+	} {
+		root := t.TempDir()
+		table := "[[registry]]\nlocation = '" + location + "'"
+		if err := writePublic(filepath.Join(root, "etc/containers", file), []byte(table)); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := setUpMirror(t, root, true); err == nil || !strings.Contains(err.Error(), file+" instead") {
+			t.Errorf("%s: got %v", file, err)
+		}
+	}
+}
