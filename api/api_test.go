@@ -31,20 +31,24 @@ func TestMetricsRequirePull(t *testing.T) {
 		open := false
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.MetricsPublic = open })
 		f.Want(f.Do("GET", "/metrics", nil, "X-Forwarded-For: 192.0.2.1"), 200, "")
+
 		f.User("root")
 		f.User("prometheus", "pull:**")
 		f.User("alice", "pull:team/**")
+
 		const proxied = "X-Forwarded-For: 192.0.2.1" // without it, the request comes from the node's machine
 		f.Want(f.Do("GET", "/metrics", nil), 200, "")
 		f.WantHeader(f.Want(f.Do("GET", "/metrics", nil, proxied), 401, apierr.Unauthorized),
 			`WWW-Authenticate: Basic realm="pier"`)
 		f.Want(f.Do("HEAD", "/metrics", nil, proxied), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/metrics", nil, "Via: 1.1 proxy"), 401, apierr.Unauthorized)
+
 		f.Want(f.Do("GET", "/metrics", nil, proxied, f.As("alice")), 403, apierr.Denied)
 		f.Want(f.Do("GET", "/metrics", nil, proxied, f.As("nobody")), 401, apierr.Unauthorized)
 		for _, name := range []string{"root", "prometheus"} {
 			f.Want(f.Do("GET", "/metrics", nil, proxied, f.As(name)), 200, "")
 		}
+
 		open = true
 		f = apitest.WithAccess(t, 1, func(c *api.Config) { c.MetricsPublic = open })
 		f.User("root")
@@ -97,11 +101,13 @@ func TestAccessLogOfTraces(t *testing.T) {
 		"00-" + strings.Repeat("0", 32) + "-" + parent + "-01": false,
 		"00-" + strings.ToUpper(trace) + "-" + parent + "-01":  false,
 	}
+
 	bubble.Test(t, func(t *testing.T) {
 		for header, valid := range headers {
 			var log apitest.Buffer
 			f := apitest.New(t, 1, func(c *api.Config) { c.AccessLog = slog.New(slog.NewJSONHandler(&log, nil)) })
 			f.Do("GET", "/v2/", nil, "Traceparent: "+header)
+
 			var line map[string]any
 			apitest.Eventually(t, func() error { return json.Unmarshal([]byte(log.String()), &line) })
 			if got, ok := line["trace_id"]; ok != valid || valid && got != trace {
@@ -143,10 +149,12 @@ func TestPanic(t *testing.T) {
 			panic("oh no")
 		}))
 		broken := f.Serve(&http.Server{Handler: panics}, f.Listen())
+
 		got := f.Want(f.DoOn(broken, "GET", "/", nil), 500, apierr.Unknown)
 		if bytes.Contains(got.Content, []byte("oh no")) {
 			t.Errorf("the client sees the panic's text: %s", got.Content)
 		}
+
 		begin = true
 		resp, err := f.Client.Get(broken.URL)
 		if err == nil {
@@ -156,6 +164,7 @@ func TestPanic(t *testing.T) {
 		if err == nil {
 			t.Error("a broken answer looks whole")
 		}
+
 		f.Want(f.Do("GET", "/v2/", nil), 200, "")
 	})
 }
@@ -170,10 +179,12 @@ func TestHealth(t *testing.T) {
 				return nil
 			}
 		})
+
 		f.Want(f.Do("GET", "/healthz", nil), 200, "")
 		f.Want(f.Do("GET", "/readyz", nil), 200, "")
 		f.Want(f.Do("GET", "/readyz?for=restart", nil), 200, "")
 		f.Want(f.Do("GET", "/readyz?for=psuh", nil), 400, apierr.Unsupported)
+
 		got := f.Want(f.Do("GET", "/readyz?for=push", nil), 503, apierr.Unavailable)
 		f.WantHeader(got, "Retry-After: 3")
 		if !bytes.Contains(got.Content, []byte("no leader")) {
@@ -197,10 +208,12 @@ func TestMetrics(t *testing.T) {
 				}
 			}
 		})
+
 		f.PushImage(f.Nodes[0], "secret-name", "t", "")
 		f.Do("BREW", "/v2/", nil)
 		f.Do("GET", "/v2/UPPER/tags/list", nil)
 		f.Do("GET", "/secret-path", nil)
+
 		got := string(f.Want(f.Do("GET", "/metrics", nil), 200, "").Content)
 		for _, line := range []string{
 			`pier_http_requests_total{method="PUT",route="manifest",status="201"} 1`,
@@ -222,6 +235,7 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("no %s", line)
 			}
 		}
+
 		for _, name := range []string{
 			"go_goroutines", "process_open_fds",
 			`pier_http_request_duration_seconds_bucket{method="PUT",route="manifest",le="0.5"}`,
@@ -230,6 +244,7 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("no %s", name)
 			}
 		}
+
 		for _, word := range []string{"secret-name", "secret-path", "BREW", "UPPER"} {
 			if strings.Contains(got, word) {
 				t.Errorf("%s from a request became a label", word)
@@ -250,6 +265,7 @@ func TestMetricsCountBytes(t *testing.T) {
 			}
 			return n
 		}
+
 		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(300000))
 		apitest.Eventually(t, func() error {
 			if n := counted("in"); n != 300000 {
@@ -257,6 +273,7 @@ func TestMetricsCountBytes(t *testing.T) {
 			}
 			return nil
 		})
+
 		before := counted("out")
 		// Each scrape also counts the previous one, so the test checks only a lower bound.
 		f.Do("GET", "/v2/a/blobs/"+d.String(), nil)
@@ -266,6 +283,7 @@ func TestMetricsCountBytes(t *testing.T) {
 			}
 			return nil
 		})
+
 		x, _ := request.New(httptest.NewRecorder(), httptest.NewRequest("HEAD", "/", nil), time.Minute, false)
 		if _, err := x.Write([]byte("unsent")); err != nil || x.Sent() != 0 {
 			t.Errorf("an answer to HEAD counts %d bytes (%v)", x.Sent(), err)
@@ -285,16 +303,19 @@ func TestConfigValidate(t *testing.T) {
 // propose none: they call package images.
 func TestOnlySessionsPropose(t *testing.T) {
 	t.Parallel()
+
 	files, err := filepath.Glob("*/*.go")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
+
 	allowed := []string{"access/log.go", "access/first_user.go", "certs/acme.go"} // the last two answer no request
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		call := "log.propose("
 		if strings.HasPrefix(name, "registry/") {
 			call = "propose("

@@ -31,6 +31,7 @@ func TestDeletingNeedsPulling(t *testing.T) {
 		f.Propose(fsm.PutManifest{
 			Repo: "secret/app", Digest: index, MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"},
 		})
+
 		broom := f.Basic("broom")
 		bearer := "Bearer " + f.Token(f.Nodes[0], "broom", "repository:secret/app:delete", "repository:other/app:delete")
 		for _, authorization := range []string{broom, bearer} {
@@ -44,6 +45,7 @@ func TestDeletingNeedsPulling(t *testing.T) {
 				}
 			}
 		}
+
 		if got := f.Do("DELETE", "/v2/secret/app/manifests/1", nil,
 			"Authorization: "+broom); !strings.Contains(string(got.Content), "needs the pull permission") {
 			t.Errorf("without the right to pull: %s", got.Content)
@@ -53,6 +55,7 @@ func TestDeletingNeedsPulling(t *testing.T) {
 			"has no push permission") {
 			t.Errorf("without the right to push: %s", got.Content)
 		}
+
 		f.Grant("broom", "pull:secret/**")
 		f.Want(f.Do("DELETE", "/v2/secret/app/manifests/1", nil, "Authorization: "+broom), 202, "")
 	})
@@ -94,17 +97,20 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 			{"DELETE", "/manifests/1"}, {"POST", "/blobs/uploads/?mount=BLOB&from=team/app"},
 			{"POST", "/blobs/uploads/?digest=" + digest.FromString("").String()},
 		}
+
 		for how, was := range map[string]bool{"open": false, "closed": true} {
 			f := apitest.WithAccess(t, len(requests)+1, nil)
 			blob := f.PushBlob(f.Nodes[0], "team/app", apitest.RandomBytes(100))
 			f.Propose(fsm.PutManifest{Repo: "team/app", Digest: digest.FromBytes(
 				apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}})
+
 			var headers []string
 			if was {
 				f.User("root")
 				f.User("alice", "push:**", "delete:**")
 				headers = []string{f.As("alice")}
 			}
+
 			for _, n := range f.Nodes[1:] {
 				n.Log.Lag()
 			}
@@ -114,6 +120,7 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 				f.User("root")
 				f.Grant("anonymous", "pull:public/**")
 			}
+
 			for i, x := range requests {
 				path := "/v2/team/app" + strings.Replace(x.path, "BLOB", blob.String(), 1)
 				got := f.DoOn(f.Nodes[i+1], x.method, path, nil, headers...)
@@ -121,6 +128,7 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 					t.Errorf("%s: %s %s: %d %s", how, x.method, x.path, got.StatusCode, got.Content)
 				}
 			}
+
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil, f.As("root")), 200, "")
 		}
 	})
@@ -161,6 +169,7 @@ func TestUnreadyNodeServesNoClient(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.Nodes[0].Config.Ready = func(bool) error { return api.ErrStarting }
 		f.Nodes[0].Renew()
+
 		for _, r := range [][2]string{
 			{"GET", "/v2/"}, {"GET", "/v2/_catalog"}, {"PUT", "/v2/a/manifests/1"}, {"DELETE", "/v2/a/manifests/1"},
 			{"POST", "/v2/a/blobs/uploads/"},
@@ -170,6 +179,7 @@ func TestUnreadyNodeServesNoClient(t *testing.T) {
 			f.Want(f.Do(r[0], r[1], nil), 503, apierr.Unavailable)
 		}
 		f.Want(f.Do("GET", "/healthz", nil), 200, "")
+
 		req, err := http.NewRequestWithContext(t.Context(), "PUT", "http://x/relay/v2/a/manifests/1", nil)
 		f.Must(req, err)
 		relayed := httptest.NewRecorder()
@@ -186,6 +196,7 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
+
 		a := f.Nodes[0].API
 		for _, header := range []string{"", "x", "root"} {
 			r := httptest.NewRequest("PUT", "/relay/v2/a/manifests/1", bytes.NewReader(apitest.EmptyIndex()))
@@ -193,11 +204,13 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 			if header != "" {
 				r.Header.Set(access.HeaderVersion, header)
 			}
+
 			w := httptest.NewRecorder()
 			if a.Peer().ServeHTTP(w, r); w.Code != 403 {
 				t.Errorf("relayed with %q: %d %s", header, w.Code, w.Body)
 			}
 		}
+
 		if _, err := new(access.Session).Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); err == nil {
 			t.Error("a session that was never authorized changes the state")
 		}
@@ -217,8 +230,10 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 		f.User("alice", "push:team/**")
 		f.User("bob", "push:team/**", "pull:*")
 		alice, root := f.Basic("alice"), f.Basic("root")
+
 		f.WantHeader(f.Want(f.Do("GET", "/v2/secret/app/blobs/"+secret.String(), nil, "Authorization: "+root), 200, ""),
 			"Cache-Control: "+"private, max-age=31536000, immutable")
+
 		for _, query := range []string{"mount=" + secret.String() + "&from=secret/app", "mount=" + secret.String(), "mount=" +
 			secret.String() + "&from=secret/none"} {
 			f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?"+query, nil, "Authorization: "+alice), 202, "")
@@ -229,16 +244,20 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 			f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+secret.String(), nil, "Authorization: "+authorization), 202,
 				"")
 		}
+
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+secret.String(), nil, "Authorization: "+root), 201, "")
+
 		for i := range 5 {
 			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("team/m%d", i)), Digest: secret})
 			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("secret/m%d", i)), Digest: secret})
 		}
+
 		// A full page has no Link if only hidden repositories follow.
 		f.Propose(fsm.MountBlob{Repo: "zoo", Digest: secret})
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=6", nil, "Authorization: "+alice), 200, ""), "Link: ")
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=5", nil, "Authorization: "+alice), 200, ""),
 			"Link: "+`</v2/_catalog?last=team%2Fm3&n=5>; rel="next"`)
+
 		var seen []string
 		for path := "/v2/_catalog?n=2"; path != ""; {
 			got := f.Want(f.Do("GET", path, nil, "Authorization: "+alice), 200, "")
@@ -250,6 +269,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 				t.Fatalf("the Link shows a hidden repository: %s", path)
 			}
 		}
+
 		if want := "team/app team/m0 team/m1 team/m2 team/m3 team/m4"; strings.Join(seen, " ") != want {
 			t.Errorf("alice sees %v", seen)
 		}
@@ -285,6 +305,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 			f.PushBlob(f.Nodes[0], "secret/app", apitest.RandomBytes(100))
 		f.User("root")
 		f.User("alice", "push:team/**")
+
 		mount := "/v2/team/app/blobs/uploads/?mount=" + ours.String() + "&from=team/base"
 		both := `scope="repository:team/base:pull repository:team/app:pull,push"`
 		for _, headers := range [][]string{
@@ -295,6 +316,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 				t.Errorf("the challenge: %s", challenge)
 			}
 		}
+
 		for _, alone := range []string{"", "&from=team/app", "&from=UPPER"} {
 			got := f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+ours.String()+alone, nil), 401, apierr.Unauthorized)
 			if challenge := got.Header.Get("WWW-Authenticate"); !strings.Contains(challenge,
@@ -302,6 +324,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 				t.Errorf("the challenge of a mount%s: %s", alone, challenge)
 			}
 		}
+
 		token := "Authorization: Bearer " + f.Token(f.Nodes[0], "alice",
 			"repository:team/base:pull repository:team/app:pull,push", "repository:secret/app:pull")
 		f.Want(f.Do("POST", mount, nil, token), 201, "")

@@ -63,6 +63,7 @@ func TestPersonalTokensEnd(t *testing.T) {
 		c.Name = "alice"
 		return admin("/access/change", c)
 	}
+
 	for name, c := range map[string]struct {
 		steps  []step
 		status int
@@ -89,14 +90,17 @@ func TestPersonalTokensEnd(t *testing.T) {
 				f.User("root")
 				f.User("alice", "push:**")
 				token := personalToken(f, "alice", f.As("alice"), client.TokenRequest{Name: "t"})
+
 				got := f.IssuedToken(f.Do("GET", "/token?offline_token=true&scope=repository:team/app:*", nil, token))
 				if got.RefreshToken != "" {
 					t.Error("a personal token got a refresh token")
 				}
 				wantPush(f, "Authorization: Bearer "+got.Token, 201)
+
 				for _, step := range c.steps {
 					f.Want(step(f), 200, "")
 				}
+
 				wantPush(f, token, c.status)
 				wantPush(f, "Authorization: Bearer "+got.Token, max(c.status, 401))
 			})
@@ -211,6 +215,7 @@ func TestRulesAreEnforcedOrRefused(t *testing.T) {
 			f.Must(body, err)
 			return f.DoOn(socket, "POST", client.Prefix+path, body)
 		}
+
 		wantRefusals := func(remedy string) {
 			t.Helper()
 			for path, in := range map[string]any{
@@ -222,12 +227,15 @@ func TestRulesAreEnforcedOrRefused(t *testing.T) {
 				wantText(t, string(f.Want(operator(path, in), 409, apierr.Conflict).Content), remedy)
 			}
 		}
+
 		wantRefusals("pier user add")
 		f.WantHeader(operator("/access/user/add", client.UserRequest{Name: "root", Password: "long enough"}), "Warning: ")
+
 		f.Want(operator("/access/disable", client.None{}), 200, "")
 		wantRefusals("pier access enable")
 		got := f.Want(operator("/access/change", client.PrincipalChange{Name: "root", Disabled: new(true)}), 200, "")
 		wantText(t, got.Header.Get("Warning"), "access control is off")
+
 		f.Want(operator("/access/enable", client.None{}), 200, "")
 		f.Want(operator("/access/remove", client.RemovalRequest{Name: "root"}), 200, "")
 		wantPush(f, "Accept: */*", 401)

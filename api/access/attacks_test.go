@@ -54,11 +54,13 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		now := time.Now()
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
+
 		good := f.Token(f.Nodes[0], "root", "repository:a:*")
 		seed := make([]byte, 32) // the same as in apitest.WithAccess
 		own := ed25519.NewKeyFromSeed(seed)
 		other := ed25519.NewKeyFromSeed(append([]byte{1}, seed[1:]...))
 		nothing := func(_, _ map[string]any) {}
+
 		foreign, err := auth.NewKeys([][]byte{append([]byte{1}, seed[1:]...)})
 		f.Must(foreign, err)
 		snapshot, err := f.Nodes[0].Access.Snapshot()
@@ -66,8 +68,10 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		root, _ := snapshot.Permissions.Active("root", now)
 		elsewhere, err := foreign.Issue(auth.UseAccess, root, nil, now, time.Hour)
 		f.Must(elsewhere, err)
+
 		refresh, err := f.Nodes[0].Access.Keys().Issue(auth.UseRefresh, root, nil, now, time.Hour)
 		f.Must(refresh, err)
+
 		head, rest, _ := strings.Cut(good, ".")
 		body, signature, _ := strings.Cut(rest, ".")
 		claim := func(name string, value any) string {
@@ -76,6 +80,7 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		kid := func(value any) string {
 			return resign(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) { h["kid"] = value })
 		}
+
 		forged := map[string]string{
 			"of another key":     resign(t, good, jwt.SigningMethodEdDSA, other, nothing),
 			"of another cluster": elsewhere.Text,
@@ -115,6 +120,7 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 			"6 kB of nonsense":        strings.Repeat("eyJ.", 1_500),
 			"6 kB that begin rightly": good + strings.Repeat("A", 6_000),
 		}
+
 		for _, n := range f.Nodes {
 			for what, token := range forged {
 				wantTokenRefused(f, n, what, token, token == refresh.Text)
@@ -175,6 +181,7 @@ func TestStrangeCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
+
 		right := map[string]string{
 			"colons": ":a:b::c:", "spaces": " two words ", "unicode": "pässwörd-☃", "nul": "nul\x00in it",
 			"long": strings.Repeat("x", 72), "quotes": `"'\"`,
@@ -184,6 +191,7 @@ func TestStrangeCredentials(t *testing.T) {
 			f.Must(hash, err)
 			f.Propose(fsm.PutPrincipal{Principal: fsm.Principal{Name: name, Password: hash}})
 		}
+
 		i := 0
 		for name, password := range right {
 			n := f.Nodes[i%3]
@@ -193,6 +201,7 @@ func TestStrangeCredentials(t *testing.T) {
 			form := url.Values{"grant_type": {"password"}, "username": {name}, "password": {password}}.Encode()
 			f.Want(f.DoOn(n, "POST", "/token", []byte(form), "Content-Type: application/x-www-form-urlencoded"), 200, "")
 		}
+
 		wrong := []struct{ name, password string }{
 			{"colons", "a:b::c:"}, {"colons", ":a:b::c"}, {"spaces", "two words"}, {"unicode", "password-☃"}, {"nul", "nul"},
 			{"nul", "nulin it"},
@@ -203,6 +212,7 @@ func TestStrangeCredentials(t *testing.T) {
 			{"root\r\nX: y", "root's-password"}, {"\x00root", "root's-password"}, {"röot", "root's-password"}, {"anonymous", ""},
 			{"operator", ""}, {"group:dev", ""}, {"<token>", "x"},
 		}
+
 		for i, x := range wrong {
 			got := f.DoOn(f.Nodes[i%3], "GET", "/v2/", nil, "Authorization: "+login(x.name, x.password))
 			if got.StatusCode != 401 && got.StatusCode != 429 {
@@ -224,8 +234,10 @@ func TestPathTricks(t *testing.T) {
 		f.User("root")
 		f.User("alice", "push:team/**", "delete:team/**")
 		root, alice := f.Basic("root"), f.Basic("alice")
+
 		f.Want(f.Do("PUT", "/v2/secret/app/manifests/1", index, "Content-Type: "+oci.TypeOCIIndex, "Authorization: "+root),
 			201, "")
+
 		var targets []string
 		for _, up := range []string{"..", "%2e%2e", ".%2e", "%2E.", "%252e%252e", "..;", "..%00", "%c0%ae%c0%ae"} {
 			for _, slash := range []string{"/", "//", "%2f", "%2F", "%5c", "\\", "%252f", "/./"} {
@@ -233,6 +245,7 @@ func TestPathTricks(t *testing.T) {
 					"/v2/team/x"+slash+up+slash+up+slash+"secret"+slash+"app/manifests/1")
 			}
 		}
+
 		targets = append(targets,
 			"//v2/secret/app/manifests/1", "/v2//secret/app/manifests/1", "/./v2/secret/app/manifests/1",
 			"/v2/./secret/app/manifests/1", "/x/../v2/secret/app/manifests/1",
@@ -245,6 +258,7 @@ func TestPathTricks(t *testing.T) {
 			"http://evil.example/v2/secret/app/manifests/1", "https://user:pass@"+f.Nodes[0].Address()+
 				"/v2/secret/app/manifests/1", "*", "secret/app/manifests/1",
 		)
+
 		for i, target := range targets {
 			for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 				for _, credentials := range []string{"", "Authorization: " + alice + "\r\n"} {
@@ -256,6 +270,7 @@ func TestPathTricks(t *testing.T) {
 				}
 			}
 		}
+
 		got := f.Want(f.Do("GET", "/v2/secret/app/manifests/1", nil, "Authorization: "+root), 200, "")
 		if string(got.Content) != string(index) {
 			t.Errorf("the manifest was changed to %s", got.Content)
@@ -268,6 +283,7 @@ func TestRepositoriesNamedLikeRoutes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
+
 		odd := []string{
 			"token/blobs", "v2/manifests", "v2", "token", "blobs/uploads", "tags/list", "a/manifests/b", "api/v1/access",
 			"uploads", "referrers/x", "metrics", "healthz", "a/blobs/uploads/b",
@@ -277,14 +293,18 @@ func TestRepositoriesNamedLikeRoutes(t *testing.T) {
 			f.User(name, "push:"+repo, "delete:"+repo)
 			own, other := f.As(name), odd[(i+1)%len(odd)]
 			n := f.Nodes[i%3]
+
 			put := func(n *apitest.Node, repo string) apitest.Answer {
 				return f.DoOn(n, "PUT", "/v2/"+repo+"/manifests/1", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex, own)
 			}
+
 			f.Want(put(n, repo), 201, "")
 			f.Want(f.DoOn(f.Nodes[(i+1)%3], "GET", "/v2/"+repo+"/manifests/1", nil, own), 200, "")
 			f.Want(f.DoOn(n, "GET", "/v2/"+repo+"/tags/list", nil, own), 200, "")
+
 			f.Want(put(n, other), 403, apierr.Denied)
 			f.Want(f.DoOn(n, "GET", "/v2/"+other+"/tags/list", nil, own), 403, apierr.Denied)
+
 			var page struct{ Repositories []string }
 			f.Must(nil, json.Unmarshal(f.Want(f.DoOn(n, "GET", "/v2/_catalog", nil, own), 200, "").Content, &page))
 			if len(page.Repositories) != 1 || page.Repositories[0] != repo {
@@ -301,6 +321,7 @@ func TestHeaderTricks(t *testing.T) {
 		f.User("root")
 		f.User("alice", "pull:team/**")
 		alice := "Authorization: " + f.Basic("alice") + "\r\n"
+
 		for i, headers := range []string{
 			"X-Forwarded-User: root\r\n", "X-Remote-User: root\r\n", "X-Forwarded-For: 127.0.0.1\r\n",
 			"X-Original-URL: /v2/team/app/tags/list\r\n", "X-Rewrite-URL: /v2/team/app/tags/list\r\n",
@@ -315,6 +336,7 @@ func TestHeaderTricks(t *testing.T) {
 				t.Errorf("%q: %d %s", headers, status, said)
 			}
 		}
+
 		for _, host := range []string{
 			"evil.example", "a b", "x\"y", "x\\y", "x,y", "[::1", "x/y?z", "<script>", strings.Repeat("x", 5000), "",
 		} {
@@ -339,6 +361,7 @@ func TestPagesOfOtherSites(t *testing.T) {
 		f.User("root")
 		f.User("bob", "push:team/**")
 		order := `{"name":"mallory","password":"a password of hers"}`
+
 		for i, from := range []string{
 			"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: https://evil.example", "Origin: null",
 		} {
@@ -353,6 +376,7 @@ func TestPagesOfOtherSites(t *testing.T) {
 				f.Want(f.Do("GET", "/v2/", nil, f.As("bob"), from), 200, "")
 			}
 		}
+
 		token := "Authorization: Bearer " + f.Token(f.Nodes[0], "bob", "repository:team/app:pull,push")
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/", nil, token, "Sec-Fetch-Site: cross-site"), 202, "")
 		f.Want(f.Do("POST", "/api/v1/access/user/add", order, f.As("root"),
@@ -401,6 +425,7 @@ func TestOpenRegistryAndPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.Access.Names = func() []string { return []string{"known.example"} } })
 		const browser = "User-Agent: Mozilla/5.0 (X11; Linux x86_64)\r\n"
+
 		for _, x := range []struct {
 			method, path, host, headers string
 			want                        int

@@ -112,6 +112,7 @@ func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 	gitlab := func(project int) jwt.MapClaims {
 		return jwt.MapClaims{"project_path": "team/app", "project_id": project}
 	}
+
 	for claim, c := range map[string]struct{ first, honest, other jwt.MapClaims }{
 		"repository=team/app":   {github("1", "1"), github("1", "1"), github("2", "1")},
 		"sub=repo:team/app:*":   {github("1", "1"), github("1", "1"), github("2", "1")},
@@ -126,10 +127,12 @@ func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 					Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", Claims: []string{claim},
 				}}
 				job := func(claims jwt.MapClaims) string { return apitest.BasicOf("ci", issuer.Token(time.Now(), claims)) }
+
 				f.Want(f.Admin("/access/trust/add", rule), 200, "")
 				wantPush(f, job(c.first), 201)
 				wantPush(f, job(c.honest), 201)
 				wantPush(f, job(c.other), 401)
+
 				f.Want(f.Admin("/access/trust/add", rule), 200, "")
 				wantPush(f, job(c.other), 201)
 				wantPush(f, job(c.first), 401)

@@ -199,6 +199,7 @@ func servedCalls(f *apitest.Fixture) (names []string) {
 			}
 			return nil
 		}))
+
 	source, err := os.ReadFile("../registry/route.go")
 	f.Must(source, err)
 	for _, kind := range regexp.MustCompile(`kind = "(.*)"`).FindAllStringSubmatch(string(source), -1) {
@@ -210,6 +211,7 @@ func servedCalls(f *apitest.Fixture) (names []string) {
 			names = append(names, method+" "+kind[1])
 		}
 	}
+
 	return names
 }
 
@@ -226,6 +228,7 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 		in := client.RobotRequest{Name: name, TTL: ttl, Grants: []client.Grant{{Right: right, Pattern: pattern}}}
 		return both(apitest.BasicOf(name, apitest.Decode[client.RobotSecret](f, f.Admin("/access/robot/add", in)).Secret))
 	}
+
 	out := map[string][]string{
 		"nobody": {"Accept: */*"}, "anonymous-token": {token()}, "forged": {token(f.As("root")) + "x"},
 		"root": both(f.As("root")), "robot": addRobot("robot", "", "push", "team/app"),
@@ -235,6 +238,7 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 		"personal-token":  both(personalToken(f, "root", f.As("root"), client.TokenRequest{Name: "all"})),
 		"read-only-token": both(personalToken(f, "root", f.As("root"), client.TokenRequest{Name: "pull", ReadOnly: true})),
 	}
+
 	for name, grants := range map[string][]string{
 		"chief": {"admin:team/**"}, "deleter": {"pull:team/**", "delete:team/**"}, "pusher": {"push:team/**"},
 		"puller": {"pull:team/**"}, "member": nil, "nothing": nil, "neighbour": {"admin:other/**"},
@@ -246,16 +250,20 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 		}
 		out[name] = both(f.As(name))
 	}
+
 	confined := apitest.Decode[client.RobotSecret](f, f.Admin("/access/robot/add", client.RobotRequest{
 		Name: "team-robot", Namespace: "team", Grants: []client.Grant{{Right: "admin", Pattern: "team/**"}},
 	}))
 	f.Grant(confined.Name, "admin:**", "owner:other/**") // The API refuses these grants, and they have no effect.
 	out[confined.Name] = both(apitest.BasicOf(confined.Name, confined.Secret))
+
 	change(f, "disabled", func(p *fsm.Principal) { p.Disabled = true })
 	trust(f, client.TrustRule{Name: "job", Robot: "robot", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
 	out["job"] = both(apitest.BasicOf("robot", issuer.Token(time.Now(), nil)))
+
 	person := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
 	out["person"] = both(apitest.BasicOf("jane.doe", person.RefreshToken))
+
 	time.Sleep(2 * time.Second)
 	return f, out
 }
@@ -265,22 +273,26 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, callers := everyCaller(t)
 		served := servedCalls(f)
+
 		for name := range calls {
 			if !slices.Contains(served, name) {
 				t.Errorf("%s has a row, but isn't served", name)
 			}
 		}
+
 		for _, name := range served {
 			allowed, ok := calls[name]
 			if !ok {
 				t.Errorf("%s has no row in the table calls", name)
 				continue
 			}
+
 			method, call, _ := strings.Cut(name, " ")
 			path, ok := registryPaths[call]
 			if !ok {
 				path = client.Prefix + strings.Replace(call, "{digest}", apitest.SomeDigest, 1) + "?repository=team/app&x=y"
 			}
+
 			for caller, headers := range callers {
 				for _, header := range headers {
 					got := f.Do(method, path, "{", header)

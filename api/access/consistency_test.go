@@ -35,6 +35,7 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 			{"POST", "/blobs/uploads/?mount=BLOB&from=team/app", 201},
 			{"POST", "/blobs/uploads/?digest=BLOB", 201},
 		}
+
 		for how, change := range map[string]func(f *apitest.Fixture){
 			"taken":  func(f *apitest.Fixture) { f.Propose(fsm.DeletePrincipal{Name: "alice"}) },
 			"closed": func(f *apitest.Fixture) { f.User("root") },
@@ -48,21 +49,26 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 				f.Propose(fsm.PutManifest{
 					Repo: "team/app", Digest: index, MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"},
 				})
+
 				upload := f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil), 202, "").Header.Get("Location")
 				relayed := f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil), 202, "").Header.Get("Location")
+
 				var headers []string
 				if how != "closed" {
 					f.User("root")
 					f.User("alice", "push:**", "delete:**")
 					headers = []string{f.As("alice")}
 				}
+
 				f.Nodes[1].Log.Lag()
 				change(f)
+
 				path := strings.NewReplacer("UPLOAD", upload, "RELAYED", relayed).Replace(x.path)
 				if path == x.path {
 					path = "/v2/team/app" + path
 				}
 				path = strings.NewReplacer("BLOB", blob.String(), "INDEX", index.String()).Replace(path)
+
 				var body []byte
 				switch {
 				case strings.Contains(path, "/manifests/2"):
@@ -70,6 +76,7 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 				case strings.Contains(path, "?digest="):
 					body = content
 				}
+
 				got := f.DoOn(f.Nodes[1], x.method, path, body, headers...)
 				want := 401
 				if how == "given" {
@@ -81,6 +88,7 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 				if want == 401 && !strings.Contains(got.Header.Get("WWW-Authenticate"), `scope="repository:team/app:`) {
 					t.Errorf("%s: %s %s: the challenge lacks the scope: %q", how, x.method, x.path, got.Header.Get("WWW-Authenticate"))
 				}
+
 				unchanged(f, how, x.method+" "+x.path, how == "given", blob, index)
 			}
 		}
@@ -183,27 +191,32 @@ func TestWaitingCallsUseLatestPermissions(t *testing.T) {
 		d, _ := f.PushImage(f.Nodes[0], "team/app", "t", "")
 		f.User("root")
 		f.User("alice", "pull:**", "push:**", "delete:team/app")
+
 		log := &laggingLog{Log: f.Nodes[0].Log, Open: make(chan struct{})}
 		f.Nodes[0].UseLog(log)
 		call := func(path, body string) apitest.Answer {
 			return f.Do("POST", "/api/v1"+path+"?repository=team/app", body, f.As("alice"))
 		}
+
 		var all sync.WaitGroup
 		defer all.Wait()
 		defer close(log.Open)
 		for range 4 {
 			all.Go(func() { call("/tag/set", `{"repository":"team/app","digest":"`+d.String()+`"}`) })
 		}
+
 		apitest.Eventually(t, func() error {
 			if n := log.Came.Load(); n != 4 {
 				return fmt.Errorf("%d calls have their turn", n)
 			}
 			return nil
 		})
+
 		all.Go(func() {
 			f.Want(call("/repository/rename", `{"repository":"team/app","to":"other"}`), 403, apierr.Denied)
 		})
 		f.AwaitBusy(5)
+
 		f.Must(log.Log.Propose(t.Context(),
 			fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "push", Pattern: "**"}}))
 	})
@@ -242,14 +255,17 @@ func TestTokenForOneRepository(t *testing.T) {
 		d, _ := f.PushImage(f.Nodes[0], "team/app", "t", "")
 		f.User("root")
 		f.User("alice", "push:**", "delete:**")
+
 		const team, prod = "repository:team/app:*", "repository:prod/app:*"
 		call := func(method, path, body string, scopes ...string) apitest.Answer {
 			return f.Do(method, "/api/v1"+path, body, "Authorization: Bearer "+f.Token(f.Nodes[0], "alice", scopes...))
 		}
+
 		for _, path := range []string{"/repositories", "/trash", "/why?digest=" + d.String()} {
 			f.Want(call("GET", path, "", team), 401, apierr.Unauthorized)
 			f.Want(call("GET", path, "", "registry:catalog:*"), 200, "")
 		}
+
 		const names = `{"repository":"team/app","to":"prod/app"}`
 		f.Want(call("POST", "/repository/rename?repository=team/app", names, team), 401, apierr.Unauthorized)
 		f.Want(call("POST", "/repository/delete?repository=team/app", `{"repository":"team/app"}`, team), 200, "")
@@ -265,6 +281,7 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 		f.User("root")
 		f.User("alice", "pull:a")
 		n := f.Nodes[0]
+
 		session := func() *access.Session {
 			r, err := http.NewRequestWithContext(t.Context(), "GET", n.URL+"/v2/a/manifests/1", nil)
 			f.Must(r, err)
@@ -275,8 +292,10 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 			f.Must(s, err)
 			return s
 		}
+
 		early, other := session(), session()
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
+
 		// only the first request waits for the log
 		if err := other.Wait(t.Context(), propose.SinceStart); err != access.ErrLogin {
 			t.Errorf("the first request: %v", err)

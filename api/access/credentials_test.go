@@ -32,6 +32,7 @@ func TestCredentialsInOtherPlaces(t *testing.T) {
 		f.Grant("ci", "push:team/*")
 		refresh := f.IssuedToken(f.PostToken(f.Nodes[0], url.Values{"username": {"alice"}, "password": {"alice's-password"},
 			"access_type": {"offline"}, "client_id": {client.ID}})).RefreshToken
+
 		for _, header := range []string{
 			apitest.BasicOf("<token>", refresh), apitest.BasicOf("", refresh), apitest.BasicOf("oauth2accesstoken", secret),
 			apitest.BasicOf(secret, ""), apitest.BasicOf(secret, "x-oauth-basic"), apitest.BasicOf("ci", secret+"\n"),
@@ -43,6 +44,7 @@ func TestCredentialsInOtherPlaces(t *testing.T) {
 				wantUpload(f, 202, "Authorization: Bearer "+token)
 			}
 		}
+
 		wantUpload(f, 202, "Authorization: Bearer "+secret)
 		for _, form := range []string{
 			"refresh_token=" + refresh, "grant_type=refresh_token&refresh_token=" + secret, "username=ci&password=" + secret,
@@ -50,6 +52,7 @@ func TestCredentialsInOtherPlaces(t *testing.T) {
 			token := f.IssuedToken(f.Do("POST", "/token", form+"&scope="+pushScope, "Content-Type: text/plain")).Token
 			wantUpload(f, 202, "Authorization: Bearer "+token)
 		}
+
 		for _, header := range []string{
 			apitest.BasicOf("<token>", "alice's-password"), apitest.BasicOf("root", secret), apitest.BasicOf("root", refresh),
 			"Authorization: Bearer " + secret + "A", "Authorization: Bearer " + refresh,

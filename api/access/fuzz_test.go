@@ -34,10 +34,12 @@ const (
 // in each of team/app, public/x and secret/app.
 func fuzzNode(t testing.TB) (*apitest.Node, *auth.Keys) {
 	t.Helper()
+
 	f := apitest.WithAccess(t, 1, nil)
 	n := f.Nodes[0]
 	hash, err := bcrypt.GenerateFromPassword([]byte(fuzzPassword), bcrypt.MinCost)
 	f.Must(hash, err)
+
 	index := image.Index{Annotations: image.Note(fuzzMarker)}.Build().Body
 	for _, c := range []fsm.Command{
 		fsm.PutPrincipal{Principal: fsm.Principal{Name: "root"}},
@@ -54,6 +56,7 @@ func fuzzNode(t testing.TB) (*apitest.Node, *auth.Keys) {
 	} {
 		f.Must(n.Log.Propose(f.Context(), c))
 	}
+
 	return n, n.Config.Access.Keys()
 }
 
@@ -65,20 +68,24 @@ func FuzzAuthorization(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	alice, _ := now.Permissions.Active("alice", time.Now())
 	token, err := keys.Issue(auth.UseAccess, alice, nil, time.Now(), time.Hour)
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	right := "Basic " + base64.StdEncoding.EncodeToString([]byte("alice:"+fuzzPassword))
 	f.Add(right)
 	f.Add("Bearer " + token.Text)
+
 	f.Fuzz(func(t *testing.T, header string) {
 		r := httptest.NewRequest("GET", "http://x/v2/", nil)
 		r.Header["Authorization"] = []string{header}
 		x, r := request.New(httptest.NewRecorder(), r, time.Minute, false)
 		_, err := n.Access.Authorize(x, r, access.Permission{Need: access.Login})
 		c := x.Caller
+
 		scheme, value, _ := strings.Cut(strings.TrimSpace(header), " ")
 		switch {
 		case err != nil:
@@ -108,6 +115,7 @@ func FuzzRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	alice, _ := now.Permissions.Active("alice", time.Now())
 	token, err := keys.Issue(auth.UseAccess, alice, []auth.Scope{{
 		Type: "repository", Name: "team/app", Actions: []string{"pull", "push", "delete"},
@@ -115,11 +123,13 @@ func FuzzRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	credentials := []string{
 		"", "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("alice:"+fuzzPassword)) + "\r\n",
 		"Authorization: Bearer " + token.Text + "\r\n", "Authorization: Bearer x\r\n",
 	}
 	handler := n.API.Handler()
+
 	f.Fuzz(func(t *testing.T, method, target, host, headers string, who uint8) {
 		raw := method + " " + target + " HTTP/1.1\r\nHost: " + host + "\r\n" + credentials[int(who)%len(credentials)] +
 			headers + "\r\n\r\n{}"
@@ -127,13 +137,16 @@ func FuzzRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		r.RemoteAddr = "192.0.2.1:5"
 		w := &brief{ResponseRecorder: httptest.NewRecorder()}
 		serveAborting(handler, w, r)
 		got := w.Result()
+
 		if got.StatusCode >= 500 && got.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("%q: %d %s", raw, got.StatusCode, w.Body)
 		}
+
 		var said bytes.Buffer
 		_ = got.Header.Write(&said)
 		said.Write(w.Body.Bytes())
@@ -143,6 +156,7 @@ func FuzzRequest(f *testing.F) {
 		if challenge := got.Header.Get("WWW-Authenticate"); strings.ContainsAny(challenge, "\r\n") {
 			t.Errorf("%q: the challenge is %q", raw, challenge)
 		}
+
 		repos, _, err := n.State.Repositories("", "", 100)
 		if err != nil {
 			t.Fatal(err)
@@ -151,6 +165,7 @@ func FuzzRequest(f *testing.F) {
 		if err != nil || !slices.Equal(tags, []oci.Tag{"1", fuzzMarker}) {
 			t.Errorf("%q: the tags of secret/app are %v, %v", raw, tags, err)
 		}
+
 		for _, repo := range repos {
 			if repo != "secret/app" && repo != "public/x" && !strings.HasPrefix(string(repo), "team/") {
 				t.Errorf("%q created %s", raw, repo)

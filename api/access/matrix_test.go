@@ -35,6 +35,7 @@ type endpoint struct {
 func endpoints(repo string) []endpoint {
 	d := "sha256:" + strings.Repeat("0", 64)
 	upload := "/v2/" + repo + "/blobs/uploads/node-1.none"
+
 	return []endpoint{
 		{"root", "GET", "/v2/", access.Login}, {"root", "HEAD", "/v2/", access.Login},
 		{"catalog", "GET", "/v2/_catalog", access.Catalog}, {"catalog", "HEAD", "/v2/_catalog", access.Catalog},
@@ -97,6 +98,7 @@ func newAccessMatrix(t *testing.T) *accessMatrix {
 		s.Propose(fsm.PutManifest{Repo: oci.Repo(repo), Digest: digest.FromBytes(
 			apitest.EmptyIndex()), MediaType: oci.TypeOCIIndex, Body: apitest.EmptyIndex(), Tags: []oci.Tag{"1"}})
 	}
+
 	s.User("root")
 	for name, grants := range map[string][]string{
 		"puller": {"pull:team/**"}, "pusher": {"push:team/**"}, "deleter": {"pull:team/**", "delete:team/**"},
@@ -106,6 +108,7 @@ func newAccessMatrix(t *testing.T) *accessMatrix {
 	} {
 		s.User(name, grants...)
 	}
+
 	s.Grant("anonymous", "pull:public/**")
 	s.Grant("group:dev", "push:team/*")
 	change(s.Fixture, "member", func(p *fsm.Principal) { p.Groups = []string{"dev"} })
@@ -153,10 +156,12 @@ func (s *accessMatrix) actors() []actor {
 	team := func(letters string) map[string]string {
 		return on("team/app", letters, "team/none", letters, "public/x", "r")
 	}
+
 	all := map[string]string{}
 	for _, repo := range s.repos {
 		all[repo] = "rwd"
 	}
+
 	out := []actor{{"nobody", always(""), on("public/x", "r"), 401, false}}
 	for name, rights := range map[string]map[string]string{
 		"root": all, "puller": team("r"), "pusher": team("rw"), "deleter": team("rd"), "broom": on("public/x", "r"),
@@ -170,6 +175,7 @@ func (s *accessMatrix) actors() []actor {
 		} else {
 			out = append(out, actor{name + " with a password", always(s.Basic(name)), rights, refused, false})
 		}
+
 		tokens := map[string]string{}
 		for _, repo := range s.repos {
 			tokens[repo] = "Bearer " + s.Token(s.Nodes[0], name, "repository:"+repo+":*", "registry:catalog:*")
@@ -178,17 +184,21 @@ func (s *accessMatrix) actors() []actor {
 			return tokens[repo]
 		}, rights, refused, false})
 	}
+
 	secret := s.robot("ci", time.Hour, "push:team/app")
 	out = append(out, actor{"a robot", always(login("ci", secret)), on("team/app", "rw", "public/x", "r"), 403, false})
+
 	pull := "Bearer " + s.Token(s.Nodes[1], "root", "repository:team/app:pull", "registry:catalog:*")
 	out = append(out,
 		actor{"root with a token to pull one", always(pull), on("team/app", "r"), 401, false},
 		actor{"root with a token for nothing", always("Bearer " + s.Token(s.Nodes[2], "root")), on(), 401, false})
+
 	old := s.robot("old", time.Minute, "admin:**")
 	oldToken := "Bearer " + s.robotToken("old", old)
 	offToken := "Bearer " + s.Token(s.Nodes[0], "off", "repository:team/app:*")
 	change(s.Fixture, "off", func(p *fsm.Principal) { p.Disabled = true })
 	time.Sleep(2 * time.Minute)
+
 	return append(out,
 		actor{"a disabled user's token", always(offToken), on(), 401, true},
 		actor{"an expired robot's token", always(oldToken), on(), 401, true},
@@ -216,6 +226,7 @@ func TestPermissionMatrix(t *testing.T) {
 		s := newAccessMatrix(t)
 		letters := map[access.Need]string{access.Pull: "r", access.Push: "w", access.Delete: "d"}
 		tried := 0
+
 		for _, a := range s.actors() {
 			said := map[string]string{} // refusals by endpoint and method
 			for r, repo := range s.repos {
@@ -226,11 +237,13 @@ func TestPermissionMatrix(t *testing.T) {
 					if h := a.header(repo); h != "" {
 						headers = []string{"Authorization: " + h}
 					}
+
 					may := !a.out && (letters[needs] == "" && len(headers) > 0 ||
 						letters[needs] != "" && strings.Contains(a.rights[repo], letters[needs]))
 					if needs == access.Catalog && a.name == "root with a token for nothing" {
 						may = false
 					}
+
 					got := s.DoOn(n, e.method, e.path, nil, headers...)
 					tried++
 					if refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429; refused == may ||
@@ -240,9 +253,11 @@ func TestPermissionMatrix(t *testing.T) {
 					if got.StatusCode >= 500 {
 						t.Errorf("%s: %s %s: %d %s", a.name, e.method, e.path, got.StatusCode, got.Content)
 					}
+
 					if got.StatusCode != 401 && got.StatusCode != 403 || repo != "other" && repo != "none" {
 						continue
 					}
+
 					key := e.name + " " + e.method
 					words := strings.ReplaceAll(fmt.Sprint(got.StatusCode, got.Header.Get("WWW-Authenticate"), string(got.Content)),
 						n.URL, "")
@@ -255,6 +270,7 @@ func TestPermissionMatrix(t *testing.T) {
 				}
 			}
 		}
+
 		t.Logf("%d requests", tried)
 	})
 }
@@ -263,6 +279,7 @@ func TestPermissionMatrix(t *testing.T) {
 func TestOperatorMayDoAll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
+
 		for _, header := range []string{"", login("wrong", "guess"), "Bearer x"} {
 			for _, repo := range s.repos {
 				for i, e := range endpoints(repo) {
@@ -270,6 +287,7 @@ func TestOperatorMayDoAll(t *testing.T) {
 					if header != "" {
 						r.Header.Set("Authorization", header)
 					}
+
 					w := &brief{httptest.NewRecorder()}
 					s.Nodes[i%3].API.Control().ServeHTTP(w, r)
 					if w.Code == 401 || w.Code == 403 || w.Code >= 500 {
@@ -288,6 +306,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 		open := []string{
 			"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/openapi.json", "/api/v1/login", "/v2", "/v2/*",
 		}
+
 		routes := map[string][]string{}
 		err := chi.Walk(s.Nodes[0].API.Handler().(chi.Routes),
 			func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
@@ -298,15 +317,18 @@ func TestAdminAPIPermissions(t *testing.T) {
 		if len(routes) < 20 {
 			t.Fatalf("only %v", routes)
 		}
+
 		before := s.Nodes[0].State.AccessVersion()
 		admin := s.Token(s.Nodes[0], "root", "cluster:pier:admin")
 		for path, methods := range routes {
 			if name := strings.Trim(path, "/*"); !html.IsTaken(name) {
 				t.Errorf("the page of a repository %s can't be reached", name)
 			}
+
 			if slices.Contains(open, path) {
 				continue
 			}
+
 			for _, method := range methods {
 				for who, header := range map[string]string{
 					"nobody": "", "alice": s.Basic("chief"),
@@ -321,8 +343,10 @@ func TestAdminAPIPermissions(t *testing.T) {
 					if path == client.Prefix+client.PathEventStream {
 						headers = append(headers, "Last-Event-ID: invalid") // else the stream outlasts the tokens
 					}
+
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
 						[]byte(`{"name":"eve","subject":"eve","right":"admin","pattern":"**","password":"long enough"}`), headers...)
+
 					row := calls[method+" "+strings.TrimPrefix(path, "/api/v1")]
 					// These callers all administer some repository, which includes the report permission.
 					isReport := path == client.Prefix+client.SetInUse.Path || path == client.Prefix+client.TestInUse.Path
@@ -334,9 +358,11 @@ func TestAdminAPIPermissions(t *testing.T) {
 				}
 			}
 		}
+
 		if after := s.Nodes[0].State.AccessVersion(); after != before {
 			t.Errorf("a caller without permission changed the state from version %d to %d", before, after)
 		}
+
 		// If an administrator's token has the wrong scope, the answer names the right one.
 		got := s.Want(s.Do("GET", "/api/v1/access", nil,
 			"Authorization: Bearer "+s.Token(s.Nodes[0], "root", "repository:a:pull")), 401, apierr.Unauthorized)
@@ -344,8 +370,10 @@ func TestAdminAPIPermissions(t *testing.T) {
 			`,scope="cluster:pier:admin",error="insufficient_scope"`) {
 			t.Errorf("the challenge for a token with another scope is %q", said)
 		}
+
 		s.Want(s.Do("GET", "/api/v1/access", nil, "Authorization: Bearer "+s.Token(s.Nodes[0], "chief", "repository:a:pull")),
 			403, apierr.Denied)
+
 		got = s.Want(s.Do("GET", "/api/v1/access", nil, "Authorization: Bearer "+admin), 200, "")
 		if strings.Contains(string(got.Content), "eve") {
 			t.Errorf("%s", got.Content)

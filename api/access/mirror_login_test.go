@@ -41,8 +41,10 @@ func TestMirrorNeedsPullOnTheResolvedName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withMirror(t, nil)
 		f.User("bob", "pull:acme/**")
+
 		f.Want(f.Do("GET", private, nil, f.As("bob")), 403, apierr.Denied)
 		f.Want(f.Do("GET", private, nil, f.As("alice")), 200, "")
+
 		realm := `realm="` + f.Nodes[0].URL + `/token?ns=docker.io"`
 		for path, want := range map[string]string{
 			"/docker.io/v2/": realm, private: realm + `,service="pier",scope="repository:docker.io/acme/private:pull"`,
@@ -53,12 +55,14 @@ func TestMirrorNeedsPullOnTheResolvedName(t *testing.T) {
 				t.Errorf("%s: the challenge is %s, want %s", path, got, want)
 			}
 		}
+
 		// Docker asks for the name that it knows, and containerd also for that of the challenge.
 		for _, scope := range []string{"acme/private", "docker.io/acme/private"} {
 			ask := "/token?ns=docker.io&scope=repository:" + scope + ":pull"
 			f.Want(f.Do("GET", private, nil, tokenHeader(f, f.Do("GET", ask, nil, f.As("alice")))), 200, "")
 			f.Want(f.Do("GET", private, nil, tokenHeader(f, f.Do("GET", ask, nil, f.As("bob")))), 403, apierr.Denied)
 		}
+
 		short := tokenHeader(f, f.Do("GET", "/token?scope=repository:docker.io/alpine:pull", nil))
 		f.Want(f.Do("GET", "/v2/docker.io/alpine/manifests/1", nil, short), 200, "")
 	})

@@ -57,12 +57,15 @@ func TestTrustedProxy(t *testing.T) {
 				"10.0.0.0/8")
 		})
 		f.User("root")
+
 		got := f.Do("GET", "/v2/", nil, "X-Forwarded-Host: registry.example", "X-Forwarded-Proto: https")
 		f.WantHeader(got, "WWW-Authenticate: "+`Bearer realm="https://registry.example/token",service="pier"`)
+
 		// With several proxies, each adds the host name of its request. The first one is the name that the client used.
 		got = f.Do("GET", "/v2/", nil, "X-Forwarded-Host: registry.example, inner.example:5000",
 			"X-Forwarded-Proto: https,http")
 		f.WantHeader(got, "WWW-Authenticate: "+`Bearer realm="https://registry.example/token",service="pier"`)
+
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://x", nil)
 		f.Must(r, err)
 		r.RemoteAddr = "127.0.0.1:5"
@@ -76,6 +79,7 @@ func TestTrustedProxy(t *testing.T) {
 				t.Errorf("the source of %s is %s, want %s", chain, got, want)
 			}
 		}
+
 		r.RemoteAddr = "192.0.2.9:5"
 		if got := f.Nodes[0].Access.Address(r); got != "192.0.2.9" {
 			t.Errorf("the source is %s: the header of an untrusted client counts", got)
@@ -117,6 +121,7 @@ func TestForeignNamesBehindAProxy(t *testing.T) {
 				f.Must(r, err)
 				r.Host = x.host
 				r.Header.Set("X-Forwarded-Host", x.forwarded)
+
 				resp, err := f.Client.Do(r)
 				f.Must(resp, err)
 				if _ = resp.Body.Close(); resp.StatusCode != 403 {

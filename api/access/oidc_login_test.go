@@ -26,8 +26,10 @@ const loginVerifier = "a-verifier-that-only-the-program-knows-0123456789"
 // browser logs in at the issuer, as a user does, and returns the form that the command then sends.
 func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
 	f.Helper()
+
 	var start client.LoginStart
 	f.Must(nil, json.Unmarshal(f.Want(f.DoOn(n, "GET", "/api/v1/login", nil), 200, "").Content, &start))
+
 	sum := sha256.Sum256([]byte(loginVerifier))
 	redirect := "http://127.0.0.1:1/callback"
 	query := url.Values{
@@ -35,14 +37,17 @@ func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
 		"scope": {strings.Join(start.Scopes, " ")}, "state": {"s"},
 		"nonce": {"n"}, "code_challenge": {base64.RawURLEncoding.EncodeToString(sum[:])}, "code_challenge_method": {"S256"},
 	}
+
 	resp, err := f.Client.Get(start.Authorization + "?" + query.Encode())
 	f.Must(resp, err)
 	_ = resp.Body.Close()
+
 	back, err := url.Parse(resp.Header.Get("Location"))
 	f.Must(back, err)
 	if back.Query().Get("code") == "" {
 		f.Fatalf("the issuer sends the browser to %q: %s", back, resp.Status)
 	}
+
 	return url.Values{
 		"grant_type": {"authorization_code"}, "provider": {"corp"}, "code": {back.Query().Get("code")},
 		"redirect_uri": {redirect}, "code_verifier": {loginVerifier},
@@ -60,24 +65,29 @@ func TestPeople(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, _ := apitest.WithOIDCUsers(t, 3, nil)
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+
 		bearer := "Authorization: Bearer " + got.Token
 		blob := apitest.RandomBytes(100)
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/?digest="+apitest.DigestOf(blob), blob, bearer), 201,
 			"")
 		f.Want(f.DoOn(f.Nodes[2], "GET", "/v2/team/app/blobs/"+apitest.DigestOf(blob), nil, bearer), 200, "")
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/other/blobs/uploads/", nil, bearer), 403, apierr.Denied)
+
 		refresh := url.Values{
 			"grant_type": {"refresh_token"}, "refresh_token": {got.RefreshToken}, "scope": {"repository:team/app:pull"},
 		}
 		f.IssuedToken(f.PostToken(f.Nodes[1], refresh))
+
 		// docker login accepts the output of pier token.
 		docker := f.IssuedToken(f.DoOn(f.Nodes[2], "GET", "/token?offline_token=true&scope=repository:team/app:push,pull",
 			nil, apitest.BasicOf("jane.doe", got.RefreshToken)))
 		f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("root", got.RefreshToken)), 401, apierr.Unauthorized)
+
 		f.StopCopying()
 		time.Sleep(oidcLoginLife - time.Minute)
 		f.IssuedToken(f.PostToken(f.Nodes[1], refresh))
+
 		time.Sleep(time.Minute + time.Second)
 		f.Want(f.PostToken(f.Nodes[1], refresh), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("jane.doe", docker.RefreshToken)), 401, apierr.Unauthorized)
@@ -88,18 +98,22 @@ func TestPeople(t *testing.T) {
 func TestWrongLogins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
+
 		form := browser(f, f.Nodes[0])
 		f.IssuedToken(f.PostToken(f.Nodes[0], form))
 		f.Want(f.PostToken(f.Nodes[0], form), 401, apierr.Unauthorized) // the code was used
 		f.Want(f.PostToken(f.Nodes[1], form), 401, apierr.Unauthorized)
+
 		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "nonce", "another")), 401, apierr.Unauthorized)
 		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "code_verifier",
 			"another-verifier-0123456789-0123456789-0123456789")), 401, apierr.Unauthorized)
 		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "code", "x")), 401, apierr.Unauthorized)
+
 		for _, missing := range []string{"code", "redirect_uri", "code_verifier", "nonce"} {
 			f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), missing, "")), 400, apierr.Unsupported)
 		}
 		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "provider", "none")), 404, apierr.NameUnknown)
+
 		slowed := false
 		for range 40 {
 			got := f.PostToken(f.Nodes[0], with(form, "code", "guess"))
@@ -111,6 +125,7 @@ func TestWrongLogins(t *testing.T) {
 		if !slowed {
 			t.Error("forty wrong codes without a 429")
 		}
+
 		f.Want(f.Do("GET", "/v2/", nil, f.As("root")), 200, "")
 	})
 }
@@ -125,6 +140,7 @@ func TestPeopleEnd(t *testing.T) {
 				"grant_type": {"refresh_token"}, "refresh_token": {got.RefreshToken},
 			}
 		}
+
 		yes := true
 		for name, end := range map[string]func(){
 			"the provider goes": func() {
@@ -142,6 +158,7 @@ func TestPeopleEnd(t *testing.T) {
 			f.Provide(i, nil)
 			bearer, refresh := login()
 			f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, bearer), 202, "")
+
 			end()
 			if got := f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, bearer); got.StatusCode != 401 {
 				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
@@ -149,22 +166,26 @@ func TestPeopleEnd(t *testing.T) {
 			if got := f.PostToken(f.Nodes[1], refresh); got.StatusCode != 401 {
 				t.Errorf("%s, again: %d %s", name, got.StatusCode, got.Content)
 			}
+
 			if strings.Contains(name, "provider") {
 				continue
 			}
 			if got := f.PostToken(f.Nodes[1], browser(f, f.Nodes[1])); got.StatusCode != 401 {
 				t.Errorf("%s, another login: %d %s", name, got.StatusCode, got.Content)
 			}
+
 			if strings.Contains(name, "kept out") { // without the entry she could log in again
 				f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 409, "CONFLICT")
 				f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: new(bool)}), 200, "")
 			}
 			f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 200, "")
 		}
+
 		// A linked user has her own grants as well as those of her groups.
 		f.Provide(i, nil)
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane.doe", Provider: "corp"}), 200, "")
 		f.Grant("jane.doe", "push:own/**")
+
 		bearer := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0],
 			with(browser(f, f.Nodes[0]), "scope", "repository:own/x:push,pull repository:team/app:push,pull"))).Token
 		for _, repo := range []string{"own/x", "team/app"} {
@@ -186,8 +207,10 @@ func TestIDTokensOfPeople(t *testing.T) {
 			}
 			return i.Token(time.Now(), c)
 		}
+
 		// the settings don't accept them yet
 		f.Want(f.PostToken(f.Nodes[0], exchangeForm(token(nil))), 401, apierr.Unauthorized)
+
 		takes := func(o *client.OIDC) { o.IDTokens = true }
 		f.Provide(i, takes)
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token(nil), "access_type", "offline")))
@@ -198,9 +221,11 @@ func TestIDTokensOfPeople(t *testing.T) {
 			time.Until(ends) > oidcLoginLife || time.Until(ends) < oidcLoginLife-time.Minute {
 			t.Errorf("%s until %s", user, ends)
 		}
+
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+got.Token), 202, "")
 		// an ID token of a user isn't accepted as a password
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("jane.doe", token(nil))), 401, apierr.Unauthorized)
+
 		for name, changes := range map[string]jwt.MapClaims{
 			"another program's":            {"aud": "other"},
 			"another program's, and ours":  {"aud": []string{i.ClientID, "other"}},
@@ -217,8 +242,10 @@ func TestIDTokensOfPeople(t *testing.T) {
 				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
 			}
 		}
+
 		f.IssuedToken(f.PostToken(f.Nodes[0],
 			exchangeForm(token(jwt.MapClaims{"aud": []string{i.ClientID, "other"}, "azp": i.ClientID}))))
+
 		f.Provide(i, func(o *client.OIDC) { o.NameClaim, o.IDTokens = "email", true })
 		for _, verified := range []any{nil, false, "no", 1} {
 			if got := f.PostToken(f.Nodes[0],
@@ -226,6 +253,7 @@ func TestIDTokensOfPeople(t *testing.T) {
 				t.Errorf("an e-mail address that is verified %v: %d", verified, got.StatusCode)
 			}
 		}
+
 		got = f.IssuedToken(f.PostToken(f.Nodes[0],
 			exchangeForm(token(jwt.MapClaims{"email_verified": true, "sub": "3"}), "access_type", "offline")))
 		if user, _ := (client.Login{Token: got.RefreshToken}).User(); user != "jane@example.org" {
@@ -261,6 +289,7 @@ func TestCodeForABadToken(t *testing.T) {
 		other := f.NewIssuer()
 		other.Rotate() // the library gives all servers the same key
 		claims := jwt.MapClaims{"iss": i.Issuer(), "aud": i.ClientID, "preferred_username": "jane", "nonce": "n"}
+
 		for _, x := range []struct {
 			name   string
 			by     *oidc.Server
@@ -276,6 +305,7 @@ func TestCodeForABadToken(t *testing.T) {
 			maps.Copy(all, x.change)
 			i.Answer(mockoidc.TokenEndpoint,
 				`{"access_token":"x","token_type":"Bearer","id_token":"`+x.by.Token(time.Now(), all)+`"}`)
+
 			if got := f.PostToken(f.Nodes[0], form); got.StatusCode != x.status {
 				t.Errorf("%s: %d %s", x.name, got.StatusCode, got.Content)
 			}
@@ -292,6 +322,7 @@ func TestGroupsOfPeople(t *testing.T) {
 			return f.Do("POST", "/v2/"+repo+"/blobs/uploads/", nil, "Authorization: Bearer "+got.Token).StatusCode == 202
 		}
 		f.Grant("group:corp-design", "push:design/**")
+
 		for name, x := range map[string]struct {
 			change       func(o *client.OIDC)
 			team, design bool
@@ -317,13 +348,16 @@ func TestProviderDown(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
 		form := browser(f, f.Nodes[0])
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+
 		// If the provider rejects the client secret, the user's login isn't counted as failed.
 		f.Provide(i, func(o *client.OIDC) { o.ClientSecret = "that of last year" })
 		for range 25 {
 			f.Want(f.PostToken(f.Nodes[0], form), 503, apierr.Unavailable)
 		}
+
 		f.Provide(i, nil)
 		got = f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+
 		i.Down(true)
 		f.Want(f.DoOn(f.Nodes[1], "GET", "/api/v1/login", nil), 503, apierr.Unavailable)
 		f.Want(f.PostToken(f.Nodes[1], form), 503, apierr.Unavailable)
@@ -331,6 +365,7 @@ func TestProviderDown(t *testing.T) {
 		if level := f.Doctor()["node-1 issuer "+i.Issuer()]; level != client.LevelWarning {
 			t.Errorf("the doctor reports %q for a node that never reached the issuer", level)
 		}
+
 		for _, n := range f.Nodes {
 			f.Want(f.DoOn(n, "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+got.Token), 202, "")
 			f.IssuedToken(f.PostToken(n, url.Values{"grant_type": {"refresh_token"}, "refresh_token": {got.RefreshToken}}))
@@ -343,6 +378,7 @@ func TestProviderDown(t *testing.T) {
 func TestHowToLogIn(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
+
 		got := f.Want(f.Do("GET", "/api/v1/login?provider=corp", nil), 200, "")
 		var start client.LoginStart
 		f.Must(nil, json.Unmarshal(got.Content, &start))
@@ -350,17 +386,20 @@ func TestHowToLogIn(t *testing.T) {
 			strings.Join(start.Scopes, " ") != "openid profile groups" {
 			t.Errorf("%+v", start)
 		}
+
 		list := f.Want(f.Do("GET", "/api/v1/access/providers", nil, f.As("root")), 200, "")
 		for _, a := range []apitest.Answer{got, list} {
 			if strings.Contains(string(a.Content), i.ClientSecret) {
 				t.Errorf("the answer has the client secret in it: %s", a.Content)
 			}
 		}
+
 		f.Want(f.Do("GET", "/api/v1/login?provider=none", nil), 404, apierr.NameUnknown)
 		o := client.OIDC{Issuer: i.Issuer(), ClientID: "x"}
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "two", OIDC: &o}}), 200,
 			"")
 		f.Want(f.Do("GET", "/api/v1/login", nil), 409, apierr.Conflict)
+
 		for _, name := range []string{"corp", "two"} {
 			f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: name}), 200, "")
 		}

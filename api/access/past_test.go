@@ -22,6 +22,7 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 		f.User("root")
 		f.User("alice", "push:public/**", "delete:public/**")
 		f.Grant("anonymous", "pull:public/**")
+
 		alice, base := f.As("alice"), []byte("base")
 		f.Want(f.Do("POST", "/v2/public/app/blobs/uploads/?digest="+apitest.DigestOf(base), base, alice), 201, "")
 		push := func(tag, note string) string {
@@ -30,11 +31,13 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 			return apitest.DigestOf(body)
 		}
 		signature := func(d string) string { return strings.Replace(d, ":", "-", 1) + ".sig" }
+
 		deleted, replaced, current := push("2", "deleted"), push("latest", "replaced"), push("latest", "current")
 		for _, d := range []string{deleted, replaced, current} {
 			push(signature(d), d)
 		}
 		f.Want(f.Do("DELETE", "/v2/public/app/manifests/2", nil, alice), 202, "")
+
 		stranger := f.Token(f.Nodes[0], "", "registry:catalog:*", "repository:public/app:*")
 		for path, shows := range map[string]string{
 			"/v2/public/app/tags/list":                        deleted,
@@ -51,6 +54,7 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 				t.Errorf("%s shows the past to a stranger: %s", path, a.Content)
 			}
 		}
+
 		f.User("bob", "pull:public/**")
 		bob, complete := f.As("bob"), "/api/v1/digest?repository=public/app&digest="
 		for _, past := range []string{deleted, replaced} {
@@ -64,21 +68,25 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 				}
 			}
 		}
+
 		f.Want(f.Do("GET", complete+replaced[:19], nil, bob), 404, "MANIFEST_UNKNOWN")
 		f.See(f.Nodes[0], "/public/app@"+replaced[:19], 404, "")
 		f.See(f.Nodes[0], "/public/app@"+replaced, 200, "")
 		f.Want(f.Do("GET", complete+replaced, nil, bob), 200, "")
 		f.Want(f.Do("GET", complete+current[:19], nil, bob), 200, "")
+
 		for _, path := range []string{"/-/trash", "/public/app", "/public/app:latest", "/public/app?filter=sha", "/?q=sha"} {
 			page := string(f.See(f.Nodes[0], path, 200, "").Content)
 			if strings.Contains(page, deleted[7:15]) || strings.Contains(page, replaced[7:15]) {
 				t.Errorf("the page %s shows the past to a stranger", path)
 			}
 		}
+
 		if a := f.Do("GET", "/v2/public/app/tags/list?n=2", nil); !bytes.Contains(a.Content, []byte(signature(current))) ||
 			a.Header.Get("Link") != "" {
 			t.Errorf("a stranger's tags are %s, with the link %q", a.Content, a.Header.Get("Link"))
 		}
+
 		f.Want(f.Do("GET", "/v2/public/app/manifests/"+replaced, nil), 200, "") // a deployment goes on working
 		f.Want(f.Do("GET", "/v2/public/app/manifests/"+signature(replaced), nil), 200, "")
 	})
@@ -89,12 +97,14 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 		method, path string
 		body         any
 	}
+
 	index := apitest.EmptyIndex()
 	d := apitest.DigestOf(index)
 	call := func(path string, in any) request {
 		body, _ := json.Marshal(in)
 		return request{"POST", client.Prefix + path + "?repository=team/app", body}
 	}
+
 	for name, r := range map[string]request{
 		"tag":      {"DELETE", "/v2/team/app/manifests/v1", nil},
 		"manifest": {"DELETE", "/v2/team/app/manifests/" + d, nil},
@@ -116,9 +126,11 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 					f.Want(f.Do("PUT", "/v2/team/app/manifests/"+tag, index, f.As("mallory"),
 						"Content-Type: "+oci.TypeOCIIndex), 201, "")
 				}
+
 				f.Want(f.Do(r.method, r.path, r.body, f.As("mallory")), 403, "DENIED")
 				f.Want(f.Do("DELETE", "/v2/team/app/manifests/other", nil, f.As("mallory")), 202, "")
 				f.Want(f.Do("GET", "/v2/team/app/manifests/latest", nil, f.As("mallory")), 200, "")
+
 				if a := f.Do(r.method, r.path, r.body, f.As("owner")); a.StatusCode >= 300 {
 					t.Errorf("the repository's administrator gets %d %s", a.StatusCode, a.Content)
 				}

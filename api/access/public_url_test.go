@@ -30,6 +30,7 @@ func TestQuote(t *testing.T) {
 func TestOrigin(t *testing.T) {
 	proxied := Network{Proxies: prefixes("10.0.0.0/8", "2001:db8::/32")}
 	public := Network{PublicURL: "https://registry.example/"}
+
 	for _, x := range []struct {
 		network        Network
 		remote         string
@@ -60,6 +61,7 @@ func TestOrigin(t *testing.T) {
 				r.Header.Set(name, x.headers[i])
 			}
 		}
+
 		if origin, source := x.network.origin(r), x.network.Address(r); origin != x.origin || source != x.source {
 			t.Errorf("%s, TLS %v, %q: %s from %s, want %s from %s",
 				x.remote, x.tls, x.headers, origin, source, x.origin, x.source)
@@ -71,6 +73,7 @@ func TestOrigin(t *testing.T) {
 // perhaps that of a container's published port, and no proxy.
 func TestPlaintextLogins(t *testing.T) {
 	plain := Network{RequireHTTPS: true, Proxies: prefixes("10.0.0.0/8")}
+
 	for _, x := range []struct {
 		remote, host, forwarded string
 		tls, exposed            bool
@@ -95,6 +98,7 @@ func TestPlaintextLogins(t *testing.T) {
 		if x.forwarded != "" {
 			r.Header.Set("X-Forwarded-Proto", x.forwarded)
 		}
+
 		if got := plain.isExposed(r); got != x.exposed {
 			t.Errorf("%+v: exposed %v", x, got)
 		}

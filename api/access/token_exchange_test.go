@@ -69,11 +69,13 @@ func TestJobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 3, nil)
 		token := i.Token(time.Now(), nil)
+
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token, "access_type", "offline")))
 		if got.IssuedType != typeAccess || got.Type != "Bearer" || got.AccessToken == "" || got.RefreshToken != "" ||
 			got.ExpiresIn != 270 {
 			t.Errorf("%+v", got)
 		}
+
 		bearer := "Authorization: Bearer " + got.AccessToken
 		blob := apitest.RandomBytes(1000)
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", blob, bearer), 202, "")
@@ -84,6 +86,7 @@ func TestJobs(t *testing.T) {
 			t.Error("other bytes")
 		}
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/other/blobs/uploads/", nil, bearer), 403, apierr.Denied)
+
 		// docker login sends the ID token as a password, and later again for each push.
 		login := apitest.BasicOf("ci", token)
 		docker := f.IssuedToken(f.DoOn(f.Nodes[2], "GET",
@@ -91,13 +94,16 @@ func TestJobs(t *testing.T) {
 		if docker.RefreshToken != "" || docker.Type != "" {
 			t.Errorf("%+v", docker)
 		}
+
 		f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, login), 202, "")
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/other/blobs/uploads/", nil, login), 403, apierr.Denied)
+
 		password := url.Values{
 			"grant_type": {"password"}, "username": {"ci"}, "password": {token}, "scope": {"repository:team/app:push,pull"},
 		}
 		f.IssuedToken(f.PostToken(f.Nodes[0], password))
+
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("root", token)), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("nobody", token)), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, "Authorization: Bearer "+token), 401, apierr.Unauthorized)
@@ -117,8 +123,10 @@ func TestWrongJobs(t *testing.T) {
 			f.Must(text, err)
 			return text
 		}
+
 		good := i.Token(time.Now(), nil)
 		f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(good)))
+
 		for name, token := range map[string]string{
 			"another audience":    i.Token(time.Now(), jwt.MapClaims{"aud": "elsewhere"}),
 			"no audience":         i.Token(time.Now(), jwt.MapClaims{"aud": nil}),
@@ -143,16 +151,19 @@ func TestWrongJobs(t *testing.T) {
 			} else {
 				f.Want(got, 401, apierr.Unauthorized)
 			}
+
 			for _, hidden := range []string{"team/app", "refs/heads/main", "for another audience"} {
 				if strings.Contains(string(got.Content), hidden) {
 					t.Errorf("%s: the answer shows a part of the rule: %s", name, got.Content)
 				}
 			}
+
 			if got := f.DoOn(f.Nodes[1], "GET", "/token?account=ci", nil,
 				apitest.BasicOf("ci", token)); got.StatusCode != 401 && got.StatusCode != 429 && got.StatusCode != 431 {
 				t.Errorf("%s as a password: %d %s", name, got.StatusCode, got.Content)
 			}
 		}
+
 		for name, form := range map[string]url.Values{
 			"no type":         exchangeForm(good, "subject_token_type", ""),
 			"an access token": exchangeForm(good, "subject_token_type", typeAccess),
@@ -179,6 +190,7 @@ func TestJobsEnd(t *testing.T) {
 				f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "ci", Disabled: &v}), 200, "")
 			}
 		}
+
 		for name, x := range map[string]struct{ end, begin func() }{
 			"the rule goes": {
 				func() { f.Want(f.Admin("/access/trust/remove", client.NameRequest{Name: "ci"}), 200, "") }, func() {
@@ -205,6 +217,7 @@ func TestJobsEnd(t *testing.T) {
 			for _, header := range []string{bearer, apitest.BasicOf("ci", token)} {
 				f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, header), 202, "")
 			}
+
 			x.end()
 			for _, header := range []string{bearer, apitest.BasicOf("ci", token)} {
 				if got := f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, header); got.StatusCode != 401 {
@@ -214,13 +227,16 @@ func TestJobsEnd(t *testing.T) {
 			if got := f.PostToken(f.Nodes[1], exchangeForm(token)); got.StatusCode != 401 {
 				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
 			}
+
 			x.begin()
 		}
+
 		// Another change of the robot also invalidates its tokens, but its jobs can get new ones.
 		before := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token))).Token
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "ci", Groups: &[]string{"bots"}}), 200, "")
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, before), 401, apierr.Unauthorized)
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, apitest.BasicOf("ci", token)), 202, "")
+
 		// A new robot with the name of a removed one doesn't inherit its trust rules.
 		f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "")
 		robot(f, "ci", "push:team/app")
@@ -271,11 +287,13 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 		other := f.NewIssuer()
 		stranger, err := rsa.GenerateKey(rand.Reader, 2048)
 		f.Must(stranger, err)
+
 		f.Want(f.PostToken(f.Nodes[0], exchangeForm(other.Token(time.Now(), nil))), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("dave", i.Token(time.Now(), nil))), 401, apierr.Unauthorized)
 		if i.Asked("") > 0 {
 			t.Fatal("a token for another name caused a request to the issuer")
 		}
+
 		for range 50 {
 			token := jwt.NewWithClaims(jwt.SigningMethodRS256, i.Claims(time.Now(), nil))
 			token.Header["kid"] = rand.Text()
@@ -283,6 +301,7 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 			f.Must(text, err)
 			f.Want(f.PostToken(f.Nodes[0], exchangeForm(text)), 401, apierr.Unauthorized)
 		}
+
 		if n := i.Asked(""); n != 2 || other.Asked("") != 0 {
 			t.Errorf("the issuer got %d requests, and one without a rule %d", n, other.Asked(""))
 		}
@@ -301,6 +320,7 @@ func TestTwoRobots(t *testing.T) {
 			Name: "ci-too", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"ref=refs/heads/main"},
 		})
 		token := i.Token(time.Now(), nil)
+
 		f.Want(f.PostToken(f.Nodes[0], exchangeForm(token)), 400, apierr.Unsupported)
 		for name, status := range map[string]int{"ci": 202, "deploy": 403} {
 			got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token, "username", name)))
@@ -317,6 +337,7 @@ func TestTrustRules(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		good := client.TrustRule{Name: "x", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=x"}}
+
 		for name, change := range map[string]func(r *client.TrustRule){
 			"no claim":     func(r *client.TrustRule) { r.Claims = nil },
 			"plain http":   func(r *client.TrustRule) { r.Issuer = "http://issuer.example" },
@@ -333,21 +354,25 @@ func TestTrustRules(t *testing.T) {
 				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
 			}
 		}
+
 		taken := good
 		taken.Name = "ci"
 		f.Want(f.Admin("/access/trust/add", client.TrustRequest{Rule: taken}), 409, apierr.Conflict)
 		f.Want(f.Admin("/access/trust/remove", client.NameRequest{Name: "none"}), 404, apierr.NameUnknown)
+
 		list := f.Want(f.Do("GET", "/api/v1/access/trust", nil, f.As("root")), 200, "")
 		var rules []client.TrustRule
 		f.Must(nil, json.Unmarshal(list.Content, &rules))
 		if len(rules) != 1 || rules[0].Robot != "ci" || len(rules[0].Claims) != 2 {
 			t.Errorf("%+v", rules)
 		}
+
 		f.User("alice", "push:**")
 		for _, path := range []string{"/access/trust/add", "/access/trust/remove", "/access/trust/test"} {
 			f.Want(f.Do("POST", "/api/v1"+path, []byte("{}"), f.As("alice")), 403, apierr.Denied)
 		}
 		f.Want(f.Do("GET", "/api/v1/access/trust", nil, f.As("alice")), 403, apierr.Denied)
+
 		var results []client.TrustResult
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/trust/test",
 			client.TrustTest{Token: i.Token(time.Now(), jwt.MapClaims{"ref": "x"})}), 200, "").Content, &results))
@@ -355,11 +380,13 @@ func TestTrustRules(t *testing.T) {
 			!strings.Contains(results[0].Reason, "ref does not match refs/heads/main") {
 			t.Errorf("%+v", results)
 		}
+
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/trust/test", client.TrustTest{Token: i.Token(time.Now(), nil)}),
 			200, "").Content, &results))
 		if len(results) != 1 || !results[0].Admits {
 			t.Errorf("%+v", results)
 		}
+
 		f.Want(f.Admin("/access/trust/test", client.TrustTest{Token: "x"}), 400, apierr.Invalid)
 		f.Want(f.Admin("/access/trust/test", client.TrustTest{Token: f.NewIssuer().Token(time.Now(), nil)}), 400,
 			apierr.Invalid)

@@ -31,15 +31,18 @@ func TestTokensEndWithAnOldSecret(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		recent := bytes.Repeat([]byte{1}, 32)
 		during, err := auth.NewKeys([][]byte{recent, make([]byte, 32)})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		after, err := auth.NewKeys([][]byte{recent})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nodes := 0
 		f := apitest.WithAccess(t, 2, func(c *api.Config) {
 			keys := []*auth.Keys{during, after}[nodes]
@@ -47,11 +50,13 @@ func TestTokensEndWithAnOldSecret(t *testing.T) {
 			nodes++
 		})
 		f.User("root")
+
 		snapshot, err := f.Nodes[0].Access.Snapshot()
 		f.Must(snapshot, err)
 		root, _ := snapshot.Permissions.Active("root", time.Now())
 		forged, err := old.Issue(auth.UseRefresh, root, nil, time.Now(), time.Hour)
 		f.Must(forged, err)
+
 		for name, got := range map[string]apitest.Answer{
 			"Basic": f.DoOn(f.Nodes[0], "GET", "/token?offline_token=true", nil, apitest.BasicOf("root", forged.Text)),
 			"refresh_token": f.PostToken(f.Nodes[0],
@@ -97,6 +102,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		token := f.Token(f.Nodes[0], "root", "repository:a:pull")
+
 		// The requests skip the network: the fake clock stops while bcrypt runs, so none would arrive meanwhile.
 		handler := f.Nodes[0].API.Handler()
 		get := func(ctx context.Context, path, header string) int {
@@ -105,6 +111,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 			handler.ServeHTTP(w, r)
 			return w.Code
 		}
+
 		const logins = 200 // more than may wait; each costs a whole bcrypt
 		var all sync.WaitGroup
 		var done atomic.Int32
@@ -112,6 +119,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 		ctx, hangUp := context.WithCancel(t.Context())
 		defer all.Wait()
 		defer hangUp()
+
 		for i := range logins {
 			all.Go(func() {
 				get(ctx, "/v2/", apitest.BasicOf("u"+strconv.Itoa(i), "a guess"))
@@ -119,6 +127,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 				answered <- struct{}{}
 			})
 		}
+
 		<-answered
 		for range 5 {
 			if status := get(ctx, "/v2/a/tags/list", "Bearer "+token); status != 404 {
@@ -137,15 +146,18 @@ func TestRefreshTokensAreAskedFor(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		root := f.As("root")
+
 		var ci client.RobotSecret
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "ci"}), 200, "").Content,
 			&ci))
+
 		password := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}}
 		offline := f.IssuedToken(f.PostToken(f.Nodes[0], with(with(password, "access_type", "offline"), "client_id", "pier")))
 		refresh := url.Values{
 			"grant_type": {"refresh_token"}, "refresh_token": {offline.RefreshToken}, "access_type": {"offline"},
 			"client_id": {"pier"},
 		}
+
 		for name, x := range map[string]struct {
 			got  apitest.Answer
 			want bool
@@ -162,6 +174,7 @@ func TestRefreshTokensAreAskedFor(t *testing.T) {
 				t.Errorf("%s: a refresh token comes: %v", name, !x.want)
 			}
 		}
+
 		if offline.RefreshToken == "" {
 			t.Error("no refresh token for a form")
 		}
@@ -173,6 +186,7 @@ func TestChallenge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.Want(f.Do("GET", "/v2/", nil), 200, "") // open until the first user exists
+
 		f.User("root")
 		host := f.Nodes[0].Address()
 		realm := `Bearer realm="http://` + host + `/token",service="pier"`
@@ -182,8 +196,10 @@ func TestChallenge(t *testing.T) {
 			got := f.Want(f.Do("GET", path, nil), 401, apierr.Unauthorized)
 			f.WantHeader(got, "WWW-Authenticate: "+realm+scope)
 		}
+
 		got := f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
 		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push"`)
+
 		pull := f.Token(f.Nodes[1], "root", "repository:a:pull")
 		got = f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, "Authorization: "+"Bearer "+pull), 401, apierr.Unauthorized)
 		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push",error="insufficient_scope"`)
@@ -191,15 +207,19 @@ func TestChallenge(t *testing.T) {
 		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push",error="insufficient_scope"`)
 		got = f.Want(f.Do("GET", "/v2/", nil, "Authorization: Bearer x.y.z"), 401, apierr.Unauthorized)
 		f.WantHeader(got, "WWW-Authenticate: "+realm+`,error="invalid_token"`)
+
 		for _, bad := range []string{"Basic !!!", "Basic", "Digest x", "", "Bearer", f.Basic("nobody")} {
 			f.Want(f.Do("GET", "/v2/", nil, "Authorization: "+bad), 401, apierr.Unauthorized)
 		}
+
 		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-Host: evil.example"), 401, apierr.Unauthorized)
 		f.WantHeader(f.Do("GET", "/v2/", nil, "X-Forwarded-Host: evil.example", "X-Forwarded-Proto: https"),
 			"WWW-Authenticate: "+strings.Replace(realm, "http:", "https:", 1)) // from this machine
+
 		two, err := http.NewRequestWithContext(t.Context(), "GET", f.Nodes[0].URL+"/v2/", nil)
 		f.Must(two, err)
 		two.Header["Authorization"] = []string{"Bearer " + pull, f.Basic("root")}
+
 		resp, err := f.Client.Do(two)
 		f.Must(resp, err)
 		_ = resp.Body.Close()
@@ -219,18 +239,22 @@ func TestTokensEnd(t *testing.T) {
 		get := func() int {
 			return f.DoOn(f.Nodes[1], "GET", "/v2/a/tags/list", nil, "Authorization: "+"Bearer "+token).StatusCode
 		}
+
 		if got := get(); got != 404 {
 			t.Fatalf("a good token: %d", got)
 		}
+
 		time.Sleep(6 * time.Minute)
 		if got := get(); got != 401 {
 			t.Errorf("an old token: %d", got)
 		}
+
 		token = f.Token(f.Nodes[0], "alice", "repository:a:pull")
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}})
 		if got := get(); got != 403 {
 			t.Errorf("a token after its grant was revoked: %d", got)
 		}
+
 		f.Grant("alice", "pull:a")
 		access, err := f.Nodes[0].State.Access()
 		f.Must(access, err)
@@ -241,6 +265,7 @@ func TestTokensEnd(t *testing.T) {
 				f.Propose(fsm.PutPrincipal{Principal: p, Expected: was})
 			}
 		}
+
 		if got := get(); got != 401 {
 			t.Errorf("a disabled user's token: %d", got)
 		}
@@ -256,6 +281,7 @@ func TestTokenForms(t *testing.T) {
 		post := func(form url.Values) apitest.Answer {
 			return f.Do("POST", "/token", []byte(form.Encode()), "Content-Type: application/x-www-form-urlencoded")
 		}
+
 		form := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}, "service": {
 			"pier",
 		}, "access_type": {"offline"},
@@ -265,12 +291,14 @@ func TestTokenForms(t *testing.T) {
 		if first.RefreshToken == "" {
 			t.Fatal("no refresh token")
 		}
+
 		form = url.Values{"grant_type": {"refresh_token"}, "refresh_token": {first.RefreshToken}, "service": {
 			"pier",
 		}, "scope": {"repository:a:push,pull"}}
 		f.Must(nil, json.Unmarshal(f.Want(post(form), 200, "").Content, &second))
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, "Authorization: "+"Bearer "+second.Token), 202, "")
 		f.Want(f.Do("GET", "/v2/", nil, "Authorization: "+"Bearer "+first.RefreshToken), 401, apierr.Unauthorized)
+
 		for name, bad := range map[string]url.Values{
 			"wrong password": {"grant_type": {"password"}, "username": {"root"}, "password": {"x"}},
 			"unknown user":   {"grant_type": {"password"}, "username": {"who"}, "password": {"x"}},
@@ -280,6 +308,7 @@ func TestTokenForms(t *testing.T) {
 				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
 			}
 		}
+
 		f.Want(post(url.Values{"grant_type": {"magic"}}), 400, apierr.Unsupported)
 		f.Want(post(url.Values{"grant_type": {strings.Repeat("x", 32<<10)}}), 400, apierr.Unsupported)
 		f.Want(f.Do("GET", "/token?scope=nonsense", nil), 200, "")
@@ -298,15 +327,18 @@ func TestTokensDontOutliveTheirSecret(t *testing.T) {
 			Name: "ci", Robot: true,
 			Secrets: []fsm.RobotSecret{{ID: kept.ID, Hash: kept.Hash, Expires: time.Now().Add(time.Hour).UnixMilli()}},
 		}})
+
 		secret := url.Values{"grant_type": {"password"}, "username": {"ci"}, "password": {text}, "access_type": {"offline"},
 			"client_id": {"pier"}}
 		if first := f.IssuedToken(f.PostToken(f.Nodes[0], secret)); first.ExpiresIn != 270 || first.RefreshToken != "" {
 			t.Errorf("%+v", first)
 		}
+
 		time.Sleep(58 * time.Minute)
 		if second := f.IssuedToken(f.PostToken(f.Nodes[0], secret)); second.ExpiresIn > 90 || second.ExpiresIn < 80 {
 			t.Errorf("two minutes before the end: %+v", second)
 		}
+
 		time.Sleep(3 * time.Minute)
 		f.Want(f.PostToken(f.Nodes[0], secret), 401, apierr.Unauthorized)
 	})
@@ -318,26 +350,31 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
 		f.User("alice", "push:a")
+
 		login := url.Values{
 			"grant_type": {"password"}, "username": {"alice"}, "password": {"alice's-password"}, "access_type": {"offline"},
 			"client_id": {"pier"},
 		}
 		first := f.IssuedToken(f.PostToken(f.Nodes[0], login))
+
 		own := apitest.BasicOf("alice", first.RefreshToken)
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, own), 202, "")
 		docker := f.IssuedToken(f.DoOn(f.Nodes[1], "GET", "/token?offline_token=true&scope=repository:a:push,pull", nil, own))
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")
+
 		said := func(a apitest.Answer, what string) {
 			t.Helper()
 			if f.Want(a, 401, apierr.Unauthorized); !strings.Contains(string(a.Content), what) {
 				t.Errorf("the answer is %s", a.Content)
 			}
 		}
+
 		said(f.Do("GET", "/v2/", nil, apitest.BasicOf("root", first.RefreshToken)), "another user")
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", first.Token)), 401, apierr.Unauthorized)
 		if docker.RefreshToken != "" {
 			t.Error("Docker would drop the token from the field that other programs read")
 		}
+
 		// A form gets the same refresh token again. A new one would outlive a secret of the cluster that was replaced.
 		login.Set("password", first.RefreshToken)
 		if form := f.IssuedToken(f.DoOn(f.Nodes[0], "POST", "/token", []byte(login.Encode()),
@@ -345,6 +382,7 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 			apitest.BasicOf("alice", "unused"))); form.RefreshToken != first.RefreshToken {
 			t.Error("a form exchanges a refresh token for another one")
 		}
+
 		f.StopCopying()
 		time.Sleep(29 * 24 * time.Hour)
 		again := f.IssuedToken(f.PostToken(f.Nodes[1], login))
@@ -352,9 +390,11 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		for _, text := range []string{first.RefreshToken, again.RefreshToken} {
 			said(f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", text)), "has expired")
 		}
+
 		login.Set("password", "alice's-password")
 		own = apitest.BasicOf("alice", f.IssuedToken(f.PostToken(f.Nodes[0], login)).RefreshToken)
 		f.Want(f.Do("GET", "/v2/", nil, own), 200, "")
+
 		disabled := true
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "alice", Disabled: &disabled}), 200, "")
 		f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/", nil, own), 401, apierr.Unauthorized)

@@ -18,16 +18,19 @@ func TestEachCallHasAHandler(t *testing.T) {
 			handlers[e.path]++
 		}
 	}
+
 	files, err := filepath.Glob("../client/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	declaration := regexp.MustCompile(`(\w+) += Call\[.*\]\{\s*(?:Path: +"(.*?)")?`)
 	for _, name := range files {
 		source, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range declaration.FindAllStringSubmatch(string(source), -1) {
 			call, path := m[1], m[2]
 			if n := handlers[path]; n != 1 {
@@ -36,6 +39,7 @@ func TestEachCallHasAHandler(t *testing.T) {
 			delete(handlers, path)
 		}
 	}
+
 	for path := range handlers {
 		t.Errorf("found no declaration in package client that begins with Path: %q", path)
 	}

@@ -105,18 +105,22 @@ func TestControl(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		cluster := &recordingCluster{}
 		c := control(f, cluster)
+
 		if s, err := client.GetStatus.Do(t.Context(), c, client.None{}); err != nil || s.ClusterID != "c" || !s.Quorum ||
 			len(s.Nodes) != 1 || s.Nodes[0].Blobs != 7 {
 			t.Errorf("status: %+v, %v", s, err)
 		}
+
 		if i, err := client.CreateInvite.Do(t.Context(), c, client.InviteRequest{TTL: "2h"}); err != nil ||
 			i.Token != "token" || i.Expires.Unix() != 1 {
 			t.Errorf("invite: %+v, %v", i, err)
 		}
+
 		if j, err := client.JoinCluster.Do(t.Context(), c, client.JoinRequest{Token: "x", Discard: true}); err != nil ||
 			j.ID != "i" || j.ClusterID != "c" {
 			t.Errorf("join: %+v, %v", j, err)
 		}
+
 		for _, call := range []struct {
 			do   func() error
 			want any
@@ -153,17 +157,20 @@ func TestControl(t *testing.T) {
 			if err := call.do(); err != nil || cluster.heard != call.want {
 				t.Errorf("the cluster heard %+v (%v), want %+v", cluster.heard, err, call.want)
 			}
+
 			var got *client.Error
 			cluster.err = apierr.New(409, "LAST_COPY", "no: it has the last copy")
 			if err := call.do(); !errors.As(err, &got) ||
 				*got != (client.Error{Status: 409, Code: "LAST_COPY", Message: "no: it has the last copy"}) {
 				t.Errorf("%+v: a refusal arrives as %v", call.want, err)
 			}
+
 			cluster.err = &model.UnavailableError{Reason: "no quorum"}
 			if err := call.do(); !errors.As(err, &got) || got.Status != 503 || got.Message != "no quorum" {
 				t.Errorf("%+v: no quorum arrives as %v", call.want, err)
 			}
 		}
+
 		if err := c.Health(t.Context(), true); err != nil {
 			t.Error(err)
 		}
@@ -197,6 +204,7 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 		f.User("root")
 		f.User("chief", "admin:**")
 		chief, cluster := f.As("chief"), &recordingCluster{}
+
 		for i, call := range calls {
 			n := f.Nodes[i+1]
 			n.Cluster = cluster
@@ -207,6 +215,7 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 			cluster.heard = nil
 			n.Log.Lag()
 		}
+
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "chief", Right: "admin", Pattern: "**"}})
 		for i, call := range calls {
 			if got := f.DoOn(f.Nodes[i+1], "POST", "/api/v1/cluster/"+call, "{}", chief); got.StatusCode != 401 ||

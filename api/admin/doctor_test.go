@@ -26,8 +26,10 @@ func TestFindingsAreInOrder(t *testing.T) {
 			p.Name = name
 			f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: p}), 200, "")
 		}
+
 		var all []client.Finding
 		f.Must(nil, json.Unmarshal(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content, &all))
+
 		var said []string
 		for _, x := range all {
 			if strings.HasPrefix(x.Check, "provider ") {
@@ -50,10 +52,12 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 				c.Access.Now = func() time.Time { return time.Now().Add(-slow) }
 			}
 		})
+
 		f.User("root")
 		f.User("eve")
 		check := func(want map[string]string) {
 			t.Helper()
+
 			got := f.Doctor()
 			for _, x := range []string{
 				"node-0 own node-0", "node-1 own node-1", "node-2 own node-2", "node-0 quorum", "node-0 versions",
@@ -63,6 +67,7 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 					want[x] = client.LevelOK
 				}
 			}
+
 			for x, level := range want {
 				if got[x] != level {
 					t.Errorf("%s is %q, not %q", x, got[x], level)
@@ -73,22 +78,27 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 				t.Errorf("unexpected findings: %v", got)
 			}
 		}
+
 		check(map[string]string{})
+
 		slow = 10 * time.Second
 		check(map[string]string{"node-1 clock": client.LevelWarning})
 		slow = time.Hour
 		check(map[string]string{"node-1 clock": client.LevelProblem})
 		slow = -time.Hour
 		check(map[string]string{"node-1 clock": client.LevelProblem})
+
 		slow = 0
 		f.Propose(fsm.BootNode{ID: "node-2", Name: "node-2", Epoch: 2, Version: "v2", Nonce: "n"})
 		check(map[string]string{"node-0 versions": client.LevelWarning})
+
 		f.Nodes[0].Log.SetAlone(true)
 		f.Nodes[2].Down()
 		check(map[string]string{
 			"node-0 versions": client.LevelWarning, "node-0 quorum": client.LevelProblem, "node-2 reach": client.LevelProblem,
 			"node-2 own node-2": "", "node-2 clock": "",
 		})
+
 		f.Want(f.Do("GET", "/api/v1/doctor", nil, f.As("eve")), 403, apierr.Denied)
 		f.Want(f.Do("GET", "/api/v1/doctor", nil), 401, apierr.Unauthorized)
 	})

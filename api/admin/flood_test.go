@@ -18,6 +18,7 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		log := f.Nodes[0].BlockLog()
 		defer close(log.Open)
+
 		const calls = 400
 		for _, c := range []struct{ size, missing, least, most int }{
 			{500 << 10, 1, 1, calls / 2}, {30 << 10, 0, calls, calls},
@@ -26,11 +27,13 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 			request := fmt.Appendf(nil,
 				"POST /api/v1/images/delete?repository=a HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
 				len(body)+c.missing, body)
+
 			before, busy := apitest.Heap(), f.BusyRequests()
 			for range calls {
 				conn := f.Dial(f.Nodes[0], "")
 				go func() { _, _ = conn.Write(request) }() // the node may not read all of it
 			}
+
 			time.Sleep(15 * time.Second) // longer than a request waits for memory
 			now, grown := f.BusyRequests()-busy, apitest.Heap()-before
 			if now < c.least || now > c.most || grown > 100<<20 {

@@ -25,15 +25,18 @@ var update = flag.Bool("update", false, "write openapi.json and docs/reference/a
 func TestOpenAPIIsUpToDate(t *testing.T) {
 	g := &generator{T: t, comments: map[string]string{}, names: map[string]string{}, schemas: object{}}
 	g.readSource()
+
 	want, err := json.MarshalIndent(g.document(), "", "  ")
 	if err != nil {
 		t.Fatal(err)
 	}
 	want = append(want, '\n')
+
 	page, err := reference(want)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range map[string]string{"openapi.json": string(want), "../../docs/reference/api.md": page} {
 		if *update {
 			if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
@@ -101,6 +104,7 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 	note := func(name string, own, fallback *ast.CommentGroup) {
 		g.comments[name] = strings.Join(strings.Fields(cmp.Or(own, fallback).Text()), " ")
 	}
+
 	ast.Inspect(spec, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.TypeSpec:
@@ -129,6 +133,7 @@ func (g *generator) document() object {
 			g.schema(reflect.TypeOf(e.handle).In(2), false)
 		}
 	}
+
 	paths, others := object{}, g.otherOperations()
 	for _, e := range routes {
 		op := others[e.path]
@@ -142,6 +147,7 @@ func (g *generator) document() object {
 		}
 		paths[e.path] = object{strings.ToLower(e.method): op}
 	}
+
 	return object{
 		"openapi": "3.1.0",
 		"info": object{
@@ -189,6 +195,7 @@ func (g *generator) operation(name, text string, right client.Right, parameters 
 	if text == "" || rightTexts[right] == "" {
 		g.Fatalf("%s needs a doc comment, and its right needs a line in rightTexts", name)
 	}
+
 	summary, rest, _ := strings.Cut(strings.ToUpper(text[:1])+text[1:], ". ")
 	op := object{
 		"operationId": name, "summary": strings.TrimSuffix(summary, "."),
@@ -197,12 +204,14 @@ func (g *generator) operation(name, text string, right client.Right, parameters 
 			"200": described(answer, "The call has succeeded."), "default": object{"$ref": "#/components/responses/Refusal"},
 		},
 	}
+
 	if right == client.Public {
 		op["security"] = []object{}
 	}
 	if len(parameters) > 0 {
 		op["parameters"] = parameters
 	}
+
 	return op
 }
 
@@ -228,6 +237,7 @@ func (g *generator) otherOperations() map[string]object {
 	text, file := object{"type": "string"}, object{"application/octet-stream": object{}}
 	checksum := object{client.HeaderChecksum: object{"description": "The SHA-256 of the body in hex.", "schema": text}}
 	return map[string]object{
+
 		client.PathOpenAPI: g.operation("GetOpenAPI", "Returns this document.", client.Public, nil,
 			object{"content": content("application/json", object{"type": "object"})}),
 		client.PathState: g.operation("ReadState", "Downloads a consistent copy of the cluster's state.", client.MayBackUp,
@@ -308,6 +318,7 @@ func (g *generator) schema(t reflect.Type, answer bool) object {
 	case zero.CanFloat():
 		return object{"type": "number", "format": "double"}
 	}
+
 	g.Fatalf("the type %s has no schema", t)
 	return nil
 }
@@ -319,6 +330,7 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 	} else if t.PkgPath() != reflect.TypeFor[client.None]().PkgPath() {
 		g.Fatalf("declare the type %s in package client, with a name", t)
 	}
+
 	if g.schemas[name] == nil {
 		properties, required := object{}, []string{}
 		s := described(object{"type": "object", "properties": properties}, g.comments[name])
@@ -334,5 +346,6 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 			}
 		}
 	}
+
 	return object{"$ref": "#/components/schemas/" + name}
 }

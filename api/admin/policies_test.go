@@ -25,10 +25,12 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 			time.Sleep(time.Second)
 			return tags
 		}
+
 		f.PushImage(n, "a", "old", `,"annotations":{"v":"1"}`)
 		old := want("old")[0]
 		f.PushImage(n, "a", "new", "")
 		newer := want("new", "old")[0]
+
 		for _, deletion := range []fsm.Command{
 			fsm.DeleteTags{Repo: "a", Tags: []fsm.TagAt{{Tag: "old"}}}, fsm.DeleteManifest{Repo: "a", Digest: old.Digest},
 		} {
@@ -39,6 +41,7 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 				t.Errorf("the tag was pushed at %v, and now says %v", old.Pushed, got.Pushed)
 			}
 		}
+
 		// A tag that is moved is in use now, and must not be the next to go.
 		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: newer.Digest, Tags: []oci.Tag{"old"}, Replace: true})
 		want("old", "new")

@@ -27,6 +27,7 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			"/access/provider/remove": client.NameRequest{Name: "corp"},
 			"/access/provider/test":   client.ProviderTest{Name: "corp", User: "alice", Password: "alice's own"},
 		}
+
 		try := func(want int, code string, headers ...string) {
 			t.Helper()
 			f.Want(f.Do("GET", "/api/v1/access/providers", nil, headers...), want, code)
@@ -36,16 +37,20 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 				f.Want(f.Do("POST", "/api/v1"+path, body, headers...), want, code)
 			}
 		}
+
 		try(403, apierr.Denied) // an open registry doesn't allow these calls
+
 		f.User("root")
 		f.User("alice", "admin:team/**")
 		try(401, apierr.Unauthorized)
 		try(403, apierr.Denied, f.As("alice"))
+
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: corp}), 200, "")
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: corp}), 409, apierr.Conflict)
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: corp, Replace: true}), 200, "")
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: client.Provider{Name: "x"}}), 400,
 			apierr.Invalid)
+
 		large := f.DeadProvider()
 		for i := range 1000 { // as many groups as may be mapped
 			large.LDAP.Groups.Map[fmt.Sprintf("cn=team-%d,ou=%s,dc=example,dc=org", i, strings.Repeat("unit", 40))] = "dev"
@@ -54,10 +59,12 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 		large.Name = "large"
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: large}), 200, "")
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "large"}), 200, "")
+
 		large.LDAP.BindPassword = strings.Repeat("x", 100<<10)
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
 		large.LDAP.BindPassword = strings.Repeat("x", 1<<20)
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: large}), 413, apierr.Unsupported)
+
 		var said []string
 		for _, n := range f.Nodes {
 			got := f.Want(f.DoOn(n, "GET", "/api/v1/access/providers", nil, f.As("root")), 200, "")
@@ -69,10 +76,12 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			}
 			said = append(said, string(got.Content))
 		}
+
 		report := f.Want(f.Admin("/access/provider/test", calls["/access/provider/test"]), 200, "")
 		f.Want(f.Admin("/access/provider/test", client.ProviderTest{Name: "none", User: "x"}), 404, apierr.NameUnknown)
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 404, apierr.NameUnknown)
+
 		apitest.Eventually(t, func() error { // the log is written a little later
 			got := f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "")
 			if !strings.Contains(string(got.Content), `"target":"corp ldap"`) ||
@@ -82,6 +91,7 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			said = append(said, string(got.Content), string(report.Content))
 			return nil
 		})
+
 		for _, text := range said {
 			if strings.Contains(text, apitest.BindSecret) || strings.Contains(text, "alice's own") {
 				t.Errorf("a secret is in %s", text)
@@ -95,8 +105,10 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
+
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp"}), 400, apierr.Invalid)
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: f.DeadProvider()}), 200, "")
+
 		for _, bad := range []client.UserRequest{
 			{Name: "Bob", Provider: "corp"}, {Name: "bob", Provider: "corp", Password: "a password"},
 			{Name: "bob", Provider: "corp", Hash: "$2"},
@@ -105,6 +117,7 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 		} {
 			f.Want(f.Admin("/access/user/add", bad), 400, apierr.Invalid)
 		}
+
 		for path, in := range map[string]any{"/access/change": client.PrincipalChange{
 			Name: "bob",
 		}, "/access/grant": client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}} {
@@ -113,11 +126,13 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 				t.Errorf("%s: %s", path, got.Content)
 			}
 		}
+
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "bob", Provider: "corp", Groups: []string{"dev"}}), 200,
 			"")
 		f.Want(f.Admin("/access/grant", client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}), 200, "")
 		password := "a password"
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "bob", Password: &password}), 400, apierr.Invalid)
+
 		got := f.Want(f.Do("GET", "/api/v1/access", nil, f.As("root")), 200, "")
 		if !strings.Contains(string(got.Content),
 			`{"name":"bob","kind":"user","provider":"corp","groups":["dev"],"disabled":false,"state":"active"}`) {
@@ -134,6 +149,7 @@ func TestProviderThatIsDead(t *testing.T) {
 		f.User("alice", "pull:a")
 		token := f.Token(f.Nodes[0], "alice", "repository:a:pull")
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: f.DeadProvider()}), 200, "")
+
 		for _, n := range f.Nodes {
 			for _, got := range []apitest.Answer{
 				f.DoOn(n, "GET", "/v2/", nil, f.As("carol")),
@@ -146,6 +162,7 @@ func TestProviderThatIsDead(t *testing.T) {
 					t.Errorf("%s", got.Content)
 				}
 			}
+
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, f.As("alice")), 404, apierr.NameUnknown)
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token), 404, apierr.NameUnknown)
 			f.Want(f.DoOn(n, "GET", "/v2/", nil, "Authorization: "+apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
@@ -176,11 +193,13 @@ func TestTokensOfExternalUsersEnd(t *testing.T) {
 			f.User("root")
 			f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: f.DeadProvider()}), 200, "")
 			f.Grant("group:dev", "pull:a")
+
 			documents, err := f.Nodes[0].State.Documents(fsm.KindProvider)
 			f.Must(documents, err)
 			carol := auth.Caller{Kind: auth.KindUser, Name: "carol", Groups: []string{
 				"dev",
 			}, Provider: "corp", ProviderGeneration: documents[0].Generation}
+
 			keys := f.Nodes[0].Access.Keys()
 			token, err := keys.Issue(auth.UseAccess, carol, []auth.Scope{auth.RepositoryScope("a", auth.Pull)}, time.Now(),
 				time.Minute)
@@ -188,11 +207,13 @@ func TestTokensOfExternalUsersEnd(t *testing.T) {
 			refresh, err := keys.Issue(auth.UseRefresh, carol, nil, time.Now(), time.Minute)
 			f.Must(refresh, err)
 			form := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refresh.Text}}
+
 			f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token.Text), 404,
 				apierr.NameUnknown)
 			f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/b/tags/list", nil, "Authorization: Bearer "+token.Text), 403, apierr.Denied)
 			// the provider must confirm the user, but doesn't answer
 			f.Want(f.PostToken(f.Nodes[1], form), 503, apierr.Unavailable)
+
 			change(f)
 			f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token.Text), 401,
 				apierr.Unauthorized)

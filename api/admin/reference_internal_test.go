@@ -93,6 +93,7 @@ func reference(openAPI []byte) (string, error) {
 	if err := json.Unmarshal(openAPI, &doc); err != nil {
 		return "", err
 	}
+
 	calls := map[string]string{} // by noun
 	for _, p := range slices.Sorted(maps.Keys(doc.Paths)) {
 		noun := strings.Split(p, "/")[1]
@@ -100,11 +101,13 @@ func reference(openAPI []byte) (string, error) {
 			calls[cmp.Or(singular[noun], noun)] += fmt.Sprintf("\n### `%s %s`\n\n%s", strings.ToUpper(method), p, op)
 		}
 	}
+
 	var index, page string
 	for _, noun := range slices.Sorted(maps.Keys(calls)) {
 		index += fmt.Sprintf("[%s](#calls-%s),\n", noun, strings.ReplaceAll(noun, ".", ""))
 		page += "\n## Calls: " + noun + "\n" + calls[noun]
 	}
+
 	page += "\n## Types\n"
 	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
 		s, fields := doc.Components.Schemas[name], ""
@@ -117,6 +120,7 @@ func reference(openAPI []byte) (string, error) {
 		}
 		page += "\n### " + name + "\n\n" + strings.TrimSpace(s.Description+"\n\n"+fields) + "\n"
 	}
+
 	return referenceHead + "\nJump to\n" + index + "or the [types](#types).\n" + page, nil
 }
 

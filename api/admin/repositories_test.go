@@ -24,11 +24,13 @@ func TestPlatformsOfAnAttacker(t *testing.T) {
 			`"padding":"%*s"}`
 		f.Want(f.Do("PUT", "/v2/a/manifests/small", fmt.Appendf(nil, index, 1, ""), "Content-Type: x/y"), 201, "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/large", fmt.Appendf(nil, index, 1<<17, ""), "Content-Type: x/y"), 201, "")
+
 		var got client.Tags
 		if err := json.Unmarshal(f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content,
 			&got); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, want := range [][]string{nil, {"linux v2 root/amd64"}} {
 			if !slices.Equal(got.Tags[i].Platforms, want) {
 				t.Errorf("%s is for %q", got.Tags[i].Name, got.Tags[i].Platforms)

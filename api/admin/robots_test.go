@@ -17,12 +17,14 @@ func TestRobotsComeWhole(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		root := f.As("root")
+
 		for _, bad := range []string{
 			`{"right":"fly","pattern":"a"}`, `{"right":"pull","pattern":"A"}`, `{"right":"pull","pattern":""}`,
 		} {
 			f.Want(f.Do("POST", "/api/v1/access/robot/add",
 				[]byte(`{"name":"ci","grants":[{"right":"pull","pattern":"a"},`+bad+`]}`), root), 400, apierr.Invalid)
 		}
+
 		f.Want(f.Do("POST", "/api/v1/access/robot/add",
 			[]byte(`{"name":"ci","grants":[{"right":"pull","pattern":"a"},{"right":"push","pattern":"b"}]}`), root), 200, "")
 		a, err := f.Nodes[0].State.Access()
@@ -38,6 +40,7 @@ func TestRobotSecretsRotate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
+
 		made := func(path string, in any) client.RobotSecret {
 			t.Helper()
 			var out client.RobotSecret
@@ -52,26 +55,34 @@ func TestRobotSecretsRotate(t *testing.T) {
 				}
 			}
 		}
+
 		first := made("/access/robot/add", client.RobotRequest{Name: "ci"})
 		second := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "1h"})
 		good("beside each other", true, first, second)
+
 		time.Sleep(time.Hour)
 		good("after an hour", false, first)
 		good("after an hour", true, second)
+
 		third := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "10h"})
 		fourth := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "1h"})
 		good("three", true, second, third, fourth)
+
 		fifth := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "10h"})
 		good("one too many", false, second)
 		good("one too many", true, third, fourth, fifth)
+
 		time.Sleep(time.Hour)
 		good("a later rotation doesn't extend an earlier grace period", false, third)
 		good("a later rotation doesn't extend an earlier grace period", true, fourth, fifth)
+
 		sixth := made("/access/robot/rotate", client.RotateRequest{Name: "ci"})
 		good("at once", false, fourth, fifth)
 		good("at once", true, sixth)
+
 		made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "0"})
 		good("with a grace period of 0", false, sixth)
+
 		f.Want(f.Admin("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "x"}), 400, apierr.Invalid)
 		f.Want(f.Admin("/access/robot/rotate", client.RotateRequest{Name: "root"}), 400, apierr.Invalid)
 		f.Want(f.Admin("/access/robot/rotate", client.RotateRequest{Name: "none"}), 404, apierr.NameUnknown)
@@ -106,6 +117,7 @@ func TestRobotsEnd(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
+
 		for _, x := range []struct {
 			in     client.RobotRequest
 			secret bool
@@ -117,6 +129,7 @@ func TestRobotsEnd(t *testing.T) {
 			if (out.Secret != "") != x.secret || out.Expires.IsZero() == x.ends {
 				t.Errorf("%+v gives %+v", x.in, out)
 			}
+
 			in := func() bool { return f.Do("GET", "/v2/", nil, apitest.BasicOf(x.in.Name, out.Secret)).StatusCode == 200 }
 			if in() != x.secret {
 				t.Errorf("%s can log in: %v", x.in.Name, !x.secret)
@@ -125,6 +138,7 @@ func TestRobotsEnd(t *testing.T) {
 				t.Errorf("%s: the login after an hour has the wrong result", x.in.Name)
 			}
 		}
+
 		f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "bad", TTL: "x"}), 400, apierr.Invalid)
 	})
 }

@@ -37,6 +37,7 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 			t.Errorf("%v: a 503 without Retry-After", err)
 		}
 	}
+
 	if p := From(errors.New("secret path")); p.Status != 500 || strings.Contains(p.Message, "secret") {
 		t.Errorf("an unknown error is answered by %v", p)
 	}

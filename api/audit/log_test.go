@@ -53,18 +53,21 @@ func TestRefusalsAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		l.rate, l.burst = 0, 2
+
 		for i := range 2 * maxCallers {
 			l.allowRefusal(fmt.Sprint("u", i))
 		}
 		if n := len(l.refusals); n > maxCallers {
 			t.Errorf("%d callers are remembered", n)
 		}
+
 		refuse := func(name, claimed string) {
 			x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("PUT", "/", nil), time.Minute, false)
 			x.Caller, x.Claimed, x.Object.Action = auth.Caller{Name: name}, claimed, "manifest"
 			x.WriteHeader(http.StatusForbidden)
 			l.Record(x, r)
 		}
+
 		for range 5 {
 			refuse("eve", "eve")
 			refuse("", "")
@@ -86,9 +89,11 @@ func TestPullsDisplaceNoChanges(t *testing.T) {
 			x.Object.Action = "manifest"
 			l.Record(x, r)
 		}
+
 		for range 2 * queueSize {
 			record(http.MethodGet)
 		}
+
 		dropped := l.Dropped()
 		for range queueSize / 2 {
 			record(http.MethodPut)
@@ -107,6 +112,7 @@ func TestRestart(t *testing.T) {
 		l.write(client.AuditLine{Time: time.Unix(int64(i), 0), Action: "PUT", Status: 200 + i})
 	}
 	l.file.close()
+
 	f, err := os.OpenFile(l.file.path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -114,6 +120,7 @@ func TestRestart(t *testing.T) {
 	if _, err := f.WriteString(`{"status":99`); err != nil || f.Close() != nil {
 		t.Fatal(err)
 	}
+
 	if lines, _ := read(t, l, client.AuditRequest{Limit: 7}); len(lines) != 7 || lines[0].Status != 203 ||
 		lines[6].Status != 209 {
 		t.Errorf("%+v", lines)
@@ -121,6 +128,7 @@ func TestRestart(t *testing.T) {
 	if info, err := os.Stat(l.file.path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the log's mode: %v, %v", info, err)
 	}
+
 	again := open(dir)
 	again.write(client.AuditLine{Time: time.Unix(10, 0), Action: "PUT", Status: 210})
 	again.write(client.AuditLine{Time: time.Unix(11, 0), Action: "PUT", Status: 211})
@@ -135,6 +143,7 @@ func TestFloodDisplacesNoChange(t *testing.T) {
 	l := open(t.TempDir())
 	l.file.max = 100_000
 	l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "DELETE manifest", Status: 202})
+
 	for i := range 2000 {
 		l.write(client.AuditLine{Time: time.Unix(2, 0), Action: "PUT manifest", Status: 403, Principal: "eve"})
 		l.write(client.AuditLine{Time: time.Unix(2, int64(i)), Action: "GET blob", Status: 200})
@@ -144,11 +153,13 @@ func TestFloodDisplacesNoChange(t *testing.T) {
 			}
 		}
 	}
+
 	lines := everything(t, l)
 	last := lines[len(lines)-1]
 	if lines[0].Status != 202 || len(lines) < 200 || last.Seq != 4001 {
 		t.Errorf("%d lines are left, from %+v to %+v", len(lines), lines[0], last)
 	}
+
 	if lines, _ := read(t, l, client.AuditRequest{Principal: "eve", Limit: 3}); len(lines) != 3 || lines[2].Status != 403 {
 		t.Errorf("eve: %+v", lines)
 	}
@@ -159,16 +170,20 @@ func TestWritesWhileShortening(t *testing.T) {
 	l := open(t.TempDir())
 	l.file.max = 100_000
 	write := func() { l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "PUT manifest", Status: 201}) }
+
 	for l.file.done == nil {
 		write()
 	}
+
 	copied, before := l.file.done, l.last.Load()
 	l.file.done = make(chan error, 1) // the copy takes long
 	for range 10 {
 		write()
 	}
+
 	l.file.done <- <-copied
 	write()
+
 	lines := everything(t, l)
 	if l.file.done != nil || l.Dropped() > 0 || lines[0].Seq == 1 || lines[len(lines)-1].Seq != before+11 {
 		t.Errorf("%d lines, from %+v to %+v", len(lines), lines[0], lines[len(lines)-1])
@@ -188,6 +203,7 @@ func TestFollow(t *testing.T) {
 		l.file.max = 400_000
 		l.write(client.AuditLine{Time: time.Now().Add(-101 * time.Hour), Action: "PUT", Status: 200})
 		_, next := read(t, l, client.AuditRequest{})
+
 		var seen []int
 		for i := 1; i <= 100; i++ {
 			l.write(client.AuditLine{
@@ -205,15 +221,18 @@ func TestFollow(t *testing.T) {
 				}
 			}
 		}
+
 		for i, n := range seen {
 			if len(seen) != 100 || n != (i+1)%100 {
 				t.Fatalf("want 100 lines in order, got %v", seen)
 			}
 		}
+
 		if lines, _ := read(t, l, client.AuditRequest{After: `{"n":10000}`, Limit: 200}); len(lines) != len(everything(t,
 			l)) {
 			t.Errorf("got %d lines of a new log", len(lines))
 		}
+
 		if lines, _ := read(t, l, client.AuditRequest{Since: time.Now().Add(-90 * time.Minute),
 			Limit: 200}); len(lines) != 2 {
 			t.Errorf("got %d lines of the last 90 minutes", len(lines))
@@ -226,13 +245,16 @@ func TestLongLines(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		_, next := read(t, l, client.AuditRequest{})
+
 		const lines = 500
 		for range lines {
 			l.write(client.AuditLine{Action: "PUT", Status: 200, Time: time.Now(), Target: strings.Repeat("x", 32<<10)})
 		}
+
 		if newest, _ := read(t, l, client.AuditRequest{Limit: 1000}); len(newest) != lines || len(newest[0].Target) > 2<<10 {
 			t.Errorf("got %d lines, the first with %d bytes", len(newest), len(newest[0].Target))
 		}
+
 		for seen := 0; seen < lines; {
 			var page []client.AuditLine
 			page, next = read(t, l, client.AuditRequest{After: next, Limit: 1000})
@@ -253,6 +275,7 @@ func TestOlderLinesOfAKind(t *testing.T) {
 			Status: []int{200, 200, 403}[i%3],
 		})
 	}
+
 	for first, only := range []string{"changes", "pulls", "refusals"} {
 		count := 0
 		for before := (time.Time{}); ; count++ {
@@ -266,10 +289,12 @@ func TestOlderLinesOfAKind(t *testing.T) {
 			}
 			before = lines[0].Time
 		}
+
 		if count != 10 {
 			t.Errorf("%s have %d pages", only, count)
 		}
 	}
+
 	if _, err := l.Read(client.AuditRequest{Only: "all"}); err == nil {
 		t.Error("the kind all is accepted")
 	}

@@ -29,9 +29,11 @@ func TestAudit(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
 		f.User("root")
 		f.User("alice", "pull:a")
+
 		upload := f.Do("POST", "/v2/c/blobs/uploads/", nil, f.As("root")).Header.Get("Location")
 		f.Want(f.Do("PATCH", upload, nil, f.As("root")), 202, "") // not recorded: it changes nothing yet
 		f.Want(f.Do("PUT", upload+"?digest="+apitest.DigestOf(nil), nil, f.As("root")), 201, "")
+
 		f.Want(f.DoOn(f.Nodes[1], "PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), f.As("alice"),
 			"Content-Type: "+oci.TypeOCIIndex), 403, apierr.Denied)
 		f.Want(f.Do("GET", "/v2/", nil, f.As("nobody")), 401, apierr.Unauthorized)
@@ -39,6 +41,7 @@ func TestAudit(t *testing.T) {
 		f.Want(f.Do("GET", "/v2/a/tags/list", nil, f.As("alice")), 404, apierr.NameUnknown)
 		f.Want(f.Do("HEAD", "/v2/a/manifests/1", nil, f.As("alice")), 404, "")
 		f.Want(f.Do("GET", "/v2/b/tags/list", nil, f.As("alice")), 403, apierr.Denied)
+
 		root := f.Token(f.Nodes[0], "root", "cluster:pier:admin")
 		var page client.AuditPage
 		var lines []client.AuditLine
@@ -49,6 +52,7 @@ func TestAudit(t *testing.T) {
 			lines = page.Lines
 			return got
 		}
+
 		want := []string{"root PUT upload 201", "alice PUT manifest 403", " GET root 401", "alice GET tags 403"}
 		apitest.Eventually(t, func() error {
 			got := read("")
@@ -64,10 +68,12 @@ func TestAudit(t *testing.T) {
 			}
 			return nil
 		})
+
 		l := lines[1]
 		if l.Repository != "a" || l.Reference != "1" || l.Address != "127.0.0.1" || l.Request == "" || l.Node != "node-1" {
 			t.Errorf("a refusal: %+v", l)
 		}
+
 		for query, want := range map[string]int{
 			"principal=alice": 2, "principal=alic": 0, "repository=a": 1, "repository=b": 1,
 			"principal=alice&repository=a": 1, "principal=root&repository=b": 0,
@@ -77,15 +83,18 @@ func TestAudit(t *testing.T) {
 				t.Errorf("%s: %+v", query, lines)
 			}
 		}
+
 		if read("?limit=1"); len(lines) != 1 || lines[0].Status != 403 {
 			t.Errorf("the newest: %+v", lines)
 		}
+
 		read("") // a failed login is recorded under its name if a user has that name
 		after := page.Next
 		f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/", nil, apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
 		f.Want(f.Do("POST", "/token", []byte("grant_type=password&username=alice&password=wrong"),
 			"Content-Type: application/x-www-form-urlencoded"), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("my-password", "alice")), 401, apierr.Unauthorized)
+
 		apitest.Eventually(t, func() error {
 			read("?after=" + url.QueryEscape(after))
 			if said := names(lines); said != "alice alice  " {
@@ -93,6 +102,7 @@ func TestAudit(t *testing.T) {
 			}
 			return nil
 		})
+
 		if read("?after=" + url.QueryEscape(page.Next)); len(lines) != 0 {
 			t.Errorf("lines after the last one: %+v", lines)
 		}
@@ -148,6 +158,7 @@ func TestAuditNamesUnreachableNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
 		f.User("root")
+
 		silent := func() []string {
 			t.Helper()
 			var page client.AuditPage
@@ -155,9 +166,11 @@ func TestAuditNamesUnreachableNodes(t *testing.T) {
 				json.Unmarshal(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "").Content, &page))
 			return page.Unreachable
 		}
+
 		if got := silent(); len(got) != 0 {
 			t.Errorf("all nodes respond, but these are unreachable: %q", got)
 		}
+
 		f.Nodes[1].Down()
 		if got := silent(); !slices.Equal(got, []string{"node-1"}) {
 			t.Errorf("node-1 is down, but these are unreachable: %q", got)
@@ -174,6 +187,7 @@ func TestAuditOfPulls(t *testing.T) {
 			f.User("root")
 			f.User("alice", "push:**")
 			alice := f.As("alice")
+
 			content := apitest.RandomBytes(100)
 			upload := f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/a/blobs/uploads/", nil, alice), 202, "").Header.Get("Location")
 			f.Want(f.DoOn(f.Nodes[1], "PUT", upload+"?digest="+apitest.DigestOf(content), content, alice), 201, "")
@@ -182,10 +196,12 @@ func TestAuditOfPulls(t *testing.T) {
 			f.Want(f.Do("HEAD", "/v2/a/blobs/"+apitest.DigestOf(content), nil, alice), 200, "")
 			f.Want(f.Do("GET", "/v2/a/tags/list", nil, alice), 200, "")
 			f.Want(f.Do("DELETE", "/v2/a/manifests/1", nil, alice), 403, apierr.Denied) // the last line
+
 			want := "0 PUT manifest 201, 0 GET manifest 200, 0 HEAD blob 200, 0 DELETE manifest 403, 1 PUT upload 201"
 			if !pulls {
 				want = strings.ReplaceAll(want, "0 GET manifest 200, 0 HEAD blob 200, ", "")
 			}
+
 			apitest.Eventually(t, func() error {
 				var said []string
 				for i, n := range f.Nodes {
@@ -209,22 +225,26 @@ func TestAuditOfUnknownClients(t *testing.T) {
 		f.User("root")
 		f.User("alice", "pull:a")
 		root := f.As("root")
+
 		form := []byte("grant_type=password&username=root&password=guess")
 		f.Want(f.Do("POST", "/token", form, "Content-Type: application/x-www-form-urlencoded"), 401, apierr.Unauthorized)
 		f.Want(f.Do("POST", "/api/v1/"+strings.Repeat("x", 10_000)+"%0a%1b[2Jforged", nil), 404, apierr.Unsupported)
 		f.Want(f.Do(strings.Repeat("X", 10_000), "/v2/a/manifests/1", nil), 405, apierr.Unsupported)
 		f.Want(f.Do("POST", "/nowhere", nil), 404, apierr.Unsupported)
+
 		for range 5 {
 			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil), 401, apierr.Unauthorized)
 		}
 		for range 5 { // known users have limits of their own
 			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil, f.As("alice")), 403, apierr.Denied)
 		}
+
 		f.Want(f.Do("POST", "/api/v1/access/grant", []byte(`{"subject":"alice","right":"push","pattern":"b/**"}`), root), 200,
 			"")
 		f.Want(f.Do("POST", "/api/v1/access/change",
 			[]byte(`{"name":"alice","password":"another one","groups":["x","y\n"],"disabled":false}`), root), 400,
 			apierr.Invalid)
+
 		want := []string{
 			" POST token  401", " POST /api/v1/*  404",
 			"anonymous PUT manifest  401", "anonymous PUT manifest  401", "anonymous PUT manifest  401",
@@ -234,6 +254,7 @@ func TestAuditOfUnknownClients(t *testing.T) {
 			"root POST /api/v1/access/grant alice push b/** 200",
 			"root POST /api/v1/access/change alice password groups=x,y  disabled=false 400",
 		}
+
 		apitest.Eventually(t, func() error {
 			var said []string
 			for _, l := range f.Nodes[0].AuditLines() {
@@ -275,18 +296,21 @@ func TestAuditOfChangesWithoutTheirClient(t *testing.T) {
 		n, d := f.Nodes[0], digest.FromString("x")
 		token := "Bearer " + f.Token(n, "root", "repository:a:*", "cluster:pier:admin")
 		f.Must(n.Log.Propose(t.Context(), fsm.LinkBlob{Repo: "a", Digest: d, Size: 1, Origin: n.ID}))
+
 		for _, change := range []struct{ method, path, body string }{
 			{"DELETE", "/v2/a/blobs/" + d.String(), ""},
 			{"POST", "/api/v1/access/grant", `{"subject":"root","right":"push","pattern":"b"}`},
 		} {
 			ctx, cancel := context.WithCancel(t.Context())
 			n.UseLog(disconnectingLog{n.Log, cancel})
+
 			r, err := http.NewRequestWithContext(ctx, change.method, n.URL+change.path, strings.NewReader(change.body))
 			f.Must(r, err)
 			r.Header.Set("Authorization", token)
 			if resp, err := f.Client.Do(r); err == nil {
 				_ = resp.Body.Close()
 			}
+
 			apitest.Eventually(t, func() error {
 				for _, l := range f.Nodes[0].AuditLines() {
 					if strings.HasPrefix(l.Action, change.method) && l.Status < 300 {
@@ -321,14 +345,17 @@ func TestAuditOfManyGrants(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
+
 		in := client.RobotRequest{Name: "ci"}
 		for i := range 20 {
 			in.Grants = append(in.Grants, client.Grant{Right: "pull", Pattern: fmt.Sprintf("team/app-%d", i)})
 		}
 		in.Grants = append(in.Grants, client.Grant{Right: "admin", Pattern: "**"})
+
 		body, err := json.Marshal(in)
 		f.Must(body, err)
 		f.Want(f.Do("POST", "/api/v1/access/robot/add", body, f.As("root")), 200, "")
+
 		apitest.Eventually(t, func() error {
 			if lines := f.Nodes[0].AuditLines(); len(lines) != 1 || !strings.Contains(lines[0].Target, "admin:**") {
 				return fmt.Errorf("no admin grant in %+v", lines)

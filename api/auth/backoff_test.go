@@ -23,10 +23,12 @@ func TestOneGuessForEachPause(t *testing.T) {
 			_, err := l.Login(t.Context(), d, "alice", "guess "+strconv.Itoa(i), "198.51.100."+strconv.Itoa(i))
 			return err
 		}
+
 		for i := range 20 {
 			_ = guess(i)
 			c.pass(10 * time.Second)
 		}
+
 		const guesses = 8
 		l.bcryptPool.Size = 2 * guesses
 		var checked atomic.Int64
@@ -38,6 +40,7 @@ func TestOneGuessForEachPause(t *testing.T) {
 			}
 			return bcrypt.ErrMismatchedHashAndPassword
 		}
+
 		var all sync.WaitGroup
 		var ended atomic.Int64
 		for i := range guesses {
@@ -49,6 +52,7 @@ func TestOneGuessForEachPause(t *testing.T) {
 			})
 		}
 		all.Wait()
+
 		if n := checked.Load(); n != 1 {
 			t.Errorf("%d guesses are checked after one pause", n)
 		}
@@ -77,9 +81,11 @@ func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 		_, err := l.Login(t.Context(), d, name, password, "192.0.2.1")
 		return err
 	}
+
 	if err := login("alice", "right one"); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 2 * maxBackoffEntries {
 		_ = login(strconv.Itoa(i/2), "guess")
 	}
@@ -89,6 +95,7 @@ func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 			_ = login(fmt.Sprint(round, "-", i/2), "guess")
 		}
 	}
+
 	var slowed *TooManyLoginsError
 	if err := login("alice", "right one"); !errors.As(err, &slowed) {
 		t.Errorf("a correct guess after many wrong ones is accepted: %v", err)

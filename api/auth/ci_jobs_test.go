@@ -14,6 +14,7 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 		{Name: "other", Kind: KindRobot, Generation: 3}, {Name: "alice", Kind: KindUser, Generation: 3},
 		{Name: "late", Kind: KindRobot, Generation: 3, Expires: now},
 	}, nil, rule, Rule("late", "late", 5), Rule("alice", "alice", 5), Provider{Name: "corp", Generation: 5})
+
 	c, ok := d.WorkloadCaller(rule, now.Add(time.Minute), now)
 	if !ok || c.Name != "ci" || c.Kind != KindRobot || !c.isWorkload() || c.Until != now.Add(time.Minute) ||
 		len(c.Groups) != 1 {
@@ -22,6 +23,7 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 	if again, ok := d.Renew(c, now); !ok || !again.isWorkload() || again.Until != c.Until {
 		t.Errorf("%+v %v", again, ok)
 	}
+
 	for name, rule := range map[string]Provider{
 		"a user's": Rule("alice", "alice", 5), "one that has changed": Rule("ci", "ci", 6),
 		"one that is gone":   Rule("gone", "ci", 5),
@@ -31,9 +33,11 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 			t.Errorf("%s: %+v", name, c)
 		}
 	}
+
 	if got, ok := d.Renew(Caller{Kind: KindRobot, Name: "ci", Provider: "rule:gone"}, now); ok {
 		t.Errorf("a job of a missing rule: %+v", got)
 	}
+
 	for name, change := range map[string]func(c *Caller){
 		"another robot": func(c *Caller) { c.Name = "other" }, "another generation": func(c *Caller) { c.Generation = 2 },
 		"another rule": func(c *Caller) { c.Provider = "rule:alice" }, "a user": func(c *Caller) { c.Kind = KindUser },
@@ -46,10 +50,12 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
+
 	keys, err := NewKeys([][]byte{make([]byte, 32)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	token, err := keys.Issue(UseAccess, c, nil, now, time.Minute)
 	if err != nil {
 		t.Fatal(err)

@@ -51,29 +51,35 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 	leaf := signed(between, pkix.Name{CommonName: "alice"}, 5*time.Hour)
 	c, _ := clientsOf(t, root.PEM())
 	chain := []*x509.Certificate{leaf.Certificate, between.Certificate}
+
 	if _, _, err := c.Verify(t.Context(), chain[:1], "", time.Now()); !errors.Is(err, ErrCertificate) {
 		t.Errorf("without the intermediate CA: %v", err)
 	}
+
 	for range 2 {
 		if name, until, err := c.Verify(t.Context(), chain, "", time.Now()); name != "alice" ||
 			!until.Equal(between.NotAfter) || err != nil {
 			t.Errorf("%q until %v, %v; want alice until %v", name, until, err, between.NotAfter)
 		}
 	}
+
 	if _, _, err := c.Verify(t.Context(), chain, "", time.Now().Add(3*time.Hour)); !errors.Is(err, ErrCertificate) ||
 		!strings.Contains(err.Error(), "an intermediate CA") {
 		t.Errorf("after the intermediate CA expired: %v", err)
 	}
+
 	for len(chain) < maxChainLength {
 		chain = append(chain, between.Certificate)
 	}
 	if _, _, err := c.Verify(t.Context(), chain, "", time.Now()); err != nil {
 		t.Errorf("with the maximum number of certificates: %v", err)
 	}
+
 	if _, _, err := c.Verify(t.Context(), append(chain, between.Certificate), "", time.Now()); !errors.Is(err,
 		ErrCertificate) {
 		t.Errorf("with one more: %v", err)
 	}
+
 	if _, _, err := c.Verify(t.Context(), nil, "", time.Now()); !errors.Is(err, ErrCertificate) {
 		t.Errorf("without any: %v", err)
 	}
@@ -104,6 +110,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 func TestOnlyTheCommonNameCounts(t *testing.T) {
 	root := testca.NewCA("root", time.Hour)
 	c, _ := clientsOf(t, root.PEM())
+
 	for _, x := range []struct {
 		subject pkix.Name
 		want    string
@@ -131,6 +138,7 @@ func TestBundles(t *testing.T) {
 	if c.Fault() != nil {
 		t.Error(c.Fault())
 	}
+
 	key := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: one.Raw}))
 	for name, bad := range map[string]string{
 		"nothing": "", "a client's": client.PEM(), "a key": one.PEM() + key, "cut off": one.PEM() + two.PEM()[:100],
@@ -142,12 +150,14 @@ func TestBundles(t *testing.T) {
 		if _, err := ClientsFromFile(path, silent()); err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		before := c.Current()
 		c.Refresh()
 		if c.Fault() == nil || c.Current() != before {
 			t.Errorf("%s: fault %v", name, c.Fault())
 		}
 	}
+
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
@@ -157,6 +167,7 @@ func TestBundles(t *testing.T) {
 	if _, err := ClientsFromFile(path, silent()); err == nil {
 		t.Error("started without the file")
 	}
+
 	if err := os.WriteFile(path, []byte(two.PEM()), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -166,6 +177,7 @@ func TestBundles(t *testing.T) {
 	if _, _, err := c.Verify(t.Context(), []*x509.Certificate{client.Certificate}, "", time.Now()); err == nil {
 		t.Error("a CA that was removed from the file is still trusted")
 	}
+
 	if err := os.Rename(path, path+".away"); err != nil {
 		t.Fatal(err)
 	}
@@ -205,6 +217,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 			_, _, err := c.Verify(ctx, []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now())
 			return err
 		}
+
 		var held []*limits.Permit
 		for i := range c.checks.Size {
 			lease, err := c.checks.Acquire(t.Context(), fmt.Sprint(i), 1, nil)
@@ -213,9 +226,11 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 			}
 			held = append(held, lease)
 		}
+
 		if err := check("alice"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a certificate is checked beyond the limit: %v", err)
 		}
+
 		for _, lease := range held {
 			lease.Release()
 		}
@@ -257,17 +272,21 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca := testca.NewCA("root", time.Hour)
 		c, _ := clientsOf(t, ca.PEM())
+
 		lan := faultnet.New().Of("test")
 		plain, err := lan.Listen("127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		server := &tls.Config{Certificates: []tls.Certificate{*ca.TLS()}}
 		lis := tls.NewListener(limits.BoundedListener(plain, limits.UnusedBytes), c.TLSConfig(server))
 		defer func() { _ = lis.Close() }()
+
 		for copies, want := range map[int]error{1: nil, 400: limits.ErrHandshake} {
 			cert := signed(ca, pkix.Name{CommonName: "alice"}, time.Hour).TLS()
 			cert.Certificate = slices.Repeat(cert.Certificate, copies)
+
 			ended := make(chan struct{})
 			go func() {
 				defer close(ended)
@@ -277,6 +296,7 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 					_ = conn.Close()
 				}
 			}()
+
 			conn, err := lis.Accept()
 			if err != nil {
 				t.Fatal(err)
@@ -284,6 +304,7 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 			if err := conn.(*tls.Conn).Handshake(); !errors.Is(err, want) {
 				t.Errorf("%d certificates: %v, want %v", copies, err, want)
 			}
+
 			_ = conn.Close()
 			<-ended
 		}

@@ -33,6 +33,7 @@ func TestPatterns(t *testing.T) {
 		if err := checkPattern(c.pattern); err != nil {
 			t.Error(err)
 		}
+
 		d := NewPermissions(true, nil, []Grant{{"u", Pull, c.pattern}})
 		caller := Caller{Kind: KindUser, Name: "u"}
 		for _, repo := range c.yes {
@@ -40,6 +41,7 @@ func TestPatterns(t *testing.T) {
 				t.Errorf("%s does not match %s", c.pattern, repo)
 			}
 		}
+
 		for _, repo := range c.no {
 			if _, ok := d.Decide(caller, Pull, repo); ok {
 				t.Errorf("%s matches %s", c.pattern, repo)
@@ -55,11 +57,13 @@ func TestPatternsTogether(t *testing.T) {
 	for _, p := range patterns {
 		grants = append(grants, Grant{p, Pull, p})
 	}
+
 	shared := make([]Grant, 0, len(patterns))
 	for _, p := range patterns {
 		shared = append(shared, Grant{"u", Pull, p})
 	}
 	alone, together := NewPermissions(true, nil, grants), NewPermissions(true, nil, shared)
+
 	for _, repo := range []string{
 		"a-1/x", "a-1/y", "a-1/z", "a-bc/z", "a-bc/w", "a-c/w", "a-b/w", "deep", "x/deep", "deep/x", "deep/deep", "a-1/v",
 		"a-1/q/r/v", "a-1/q", "plain/x", "plain/y", "plain",
@@ -72,6 +76,7 @@ func TestPatternsTogether(t *testing.T) {
 			}
 			want = want || ok
 		}
+
 		if g, ok := together.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo); ok != want ||
 			ok && !slowMatch(strings.Split(g.Pattern, "/"), strings.Split(repo, "/")) {
 			t.Errorf("%s among others: %v by %q", repo, ok, g.Pattern)
@@ -82,6 +87,7 @@ func TestPatternsTogether(t *testing.T) {
 // Names and patterns accept exactly the allowed characters, up to the maximum length.
 func TestNamesAndPatterns(t *testing.T) {
 	name, segment := regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`), regexp.MustCompile(`^[a-z0-9._*-]+$`)
+
 	for c := range 256 {
 		for _, s := range []string{string([]byte{byte(c)}), string([]byte{'x', byte(c)})} {
 			if got := CheckName(s) == nil; got != name.MatchString(s) {
@@ -92,6 +98,7 @@ func TestNamesAndPatterns(t *testing.T) {
 			}
 		}
 	}
+
 	if err := errors.Join(CheckName(strings.Repeat("x", maxName)),
 		checkPattern(strings.Repeat("x", maxPattern))); err != nil {
 		t.Error(err)
@@ -149,6 +156,7 @@ func TestDecide(t *testing.T) {
 	limited := alice
 	limited.Scope = tokenScopeOf([]Scope{{"repository", "team/app", []string{"pull"}}})
 	repos := []string{"team/app", "public/x", "mine/x", "other"}
+
 	for _, c := range []struct {
 		name   string
 		d      *Permissions
@@ -177,6 +185,7 @@ func TestDecide(t *testing.T) {
 			}
 		}
 	}
+
 	if !d.LacksPull(sweep, Delete, "mine/x") || d.LacksPull(sweep, Delete, "other") {
 		t.Error("LacksPull must report only callers that lack nothing but the right to pull")
 	}
@@ -186,6 +195,7 @@ func TestDecide(t *testing.T) {
 func TestDecideOnAll(t *testing.T) {
 	d, off := directories()
 	alice, ci, root := active(t, d, "alice"), active(t, d, "ci"), active(t, d, "root")
+
 	for _, c := range []struct {
 		caller Caller
 		want   bool
@@ -194,6 +204,7 @@ func TestDecideOnAll(t *testing.T) {
 			t.Errorf("%v administers: %v", c.caller, !c.want)
 		}
 	}
+
 	for _, c := range []struct {
 		caller Caller
 		right  Right
@@ -204,6 +215,7 @@ func TestDecideOnAll(t *testing.T) {
 			t.Errorf("%v has %s everywhere: %v", c.caller, c.right, !c.want)
 		}
 	}
+
 	token := root
 	token.Scope = tokenScopeOf([]Scope{{"repository", "team/app", []string{"*", "admin"}}})
 	if d.IsAdmin(token) || d.HasOnAll(token, Pull) {
@@ -212,11 +224,13 @@ func TestDecideOnAll(t *testing.T) {
 	if token.Scope = tokenScopeOf([]Scope{ClusterScope()}); !d.IsAdmin(token) || d.HasOnAll(token, Pull) {
 		t.Error("a token for the cluster doesn't work for it, or works for repositories")
 	}
+
 	public := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "**"}})
 	if public.HasOnAll(Caller{}, Pull) || !public.HasOnAll(AnonymousCaller(), Pull) ||
 		d.HasOnAll(Caller{Kind: KindAnonymous, Name: "root"}, Pull) {
 		t.Error("a caller without a kind has the grants of anonymous, or an anonymous caller lacks them or has others")
 	}
+
 	if off.IsAdmin(root) || off.IsAdmin(AnonymousCaller()) || off.HasOnAll(AnonymousCaller(), Admin) ||
 		!off.HasOnAll(AnonymousCaller(), Push) {
 		t.Error("an open registry must allow pushes but no administration")
@@ -361,15 +375,18 @@ func TestPrefixes(t *testing.T) {
 	}
 	d := NewPermissions(true, nil, grants)
 	al := Caller{Kind: KindUser, Name: "al", Groups: []string{"dev"}}
+
 	if got, want := d.Prefixes(al, Pull), []string{"dev", "old", "public", "team/app", "x"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
+
 	for _, repo := range []string{"dev/base", "dev/a/b/base", "public/a", "team/app", "x1/a", "x/a"} {
 		if _, ok := d.Decide(al, Pull, repo); !ok ||
 			!slices.ContainsFunc(d.Prefixes(al, Pull), func(p string) bool { return strings.HasPrefix(repo, p) }) {
 			t.Errorf("%s is left out", repo)
 		}
 	}
+
 	for _, c := range []Caller{Operator(), {Kind: KindUser, Name: "bo"}} {
 		if got := d.Prefixes(c, Pull); !slices.Equal(got, []string{""}) {
 			t.Errorf("%s: %q", c.Name, got)

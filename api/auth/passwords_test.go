@@ -81,12 +81,14 @@ func TestLogin(t *testing.T) {
 	oldText, old := NewSecret()
 	old.Expires = c.now()
 	longest := strings.Repeat("x", maxPassword)
+
 	d := NewPermissions(true, []Principal{
 		{Name: "alice", Kind: KindUser, Password: cheapHash(t, "p:ss wörd\x00"), Groups: []string{"dev"}},
 		{Name: "off", Kind: KindUser, Password: cheapHash(t, "right one"), Disabled: true},
 		{Name: "outside", Kind: KindUser}, {Name: "long", Kind: KindUser, Password: cheapHash(t, longest)},
 		{Name: "ci", Kind: KindRobot, Secrets: []Secret{old, secret}, Password: cheapHash(t, "a robot's")},
 	}, nil)
+
 	for _, x := range []struct {
 		name, password string
 		ok             bool
@@ -116,9 +118,11 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 		_, err := l.Login(t.Context(), d, name, password, source)
 		return err
 	}
+
 	if err := login("alice", "right one", "192.0.2.9"); err != nil {
 		t.Fatal(err)
 	}
+
 	var slowed *TooManyLoginsError
 	last := time.Duration(0)
 	for i := range 12 {
@@ -134,9 +138,11 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 			c.pass(slowed.RetryAfter)
 		}
 	}
+
 	if last < time.Second {
 		t.Errorf("the pauses grow to %s only", last)
 	}
+
 	_ = login("alice", "guess", "192.0.2.1")
 	if err := login("alice", "right one", "192.0.2.9"); err != nil {
 		t.Errorf("a cached login is locked out: %v", err)
@@ -144,6 +150,7 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 	if err := login("bob", "bob's own", "192.0.2.1"); err != nil {
 		t.Errorf("another account from that address: %v", err)
 	}
+
 	for i := range 40 {
 		_ = login("user"+string(rune('a'+i)), "guess", "192.0.2.1")
 	}
@@ -160,10 +167,12 @@ func TestLoginCacheKeepsBackoff(t *testing.T) {
 		_, err := l.Login(t.Context(), d, "alice", password, source)
 		return err
 	}
+
 	const home = "192.0.2.9"
 	if err := login("right one", home); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 5 {
 		_ = login("guess", "192.0.2.1")
 	}
@@ -171,12 +180,14 @@ func TestLoginCacheKeepsBackoff(t *testing.T) {
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
 		t.Errorf("a correct guess from an address that has to wait: %v", err)
 	}
+
 	for i := range maxMisses - 1 {
 		_ = login(fmt.Sprint("guess ", i), home)
 	}
 	if err := login("right one", home); err != nil {
 		t.Errorf("after a few failures from the same address: %v", err)
 	}
+
 	_ = login("guess", home)
 	if err := login("right one", home); !errors.As(err, &slowed) {
 		t.Errorf("after many failures: %v", err)
@@ -189,6 +200,7 @@ func TestWrongLoginsLeaveLittle(t *testing.T) {
 	d := NewPermissions(true, nil, nil)
 	came := "mallory:" + strings.Repeat("secret", 1000)
 	name, password, _ := strings.Cut(came, ":")
+
 	for _, x := range []struct{ name, source string }{
 		{name, "192.0.2.1"}, {came, "2001:db8:1:2::3"}, {came + "x", "2001:db8:1:2:ffff::4"}, {name, "::ffff:192.0.2.1"},
 	} {
@@ -196,6 +208,7 @@ func TestWrongLoginsLeaveLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for kept := range l.accounts.seen {
 		if len(kept) > maxName || kept != "" && unsafe.StringData(kept) == unsafe.StringData(came) {
 			t.Errorf("%.80q is too long, or keeps the request in memory", kept)
@@ -214,16 +227,19 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.dummy = dear
+
 	work := 0
 	l.compare = func(hash, password []byte) error {
 		cost, err := bcrypt.Cost(hash)
 		work += 1 << cost
 		return errors.Join(err, bcrypt.CompareHashAndPassword(hash, password))
 	}
+
 	d := NewPermissions(true, []Principal{
 		{Name: "imported", Kind: KindUser, Password: cheapHash(t, "right one")},
 		{Name: "off", Kind: KindUser, Password: cheapHash(t, "right one"), Disabled: true},
 	}, nil)
+
 	for _, x := range []struct {
 		name, password string
 		most           int
@@ -238,6 +254,7 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 			t.Errorf("%s costs %d, an unknown name %d", x.name, work, 1<<6)
 		}
 	}
+
 	if l.accounts.seen["off"].count != 2 {
 		t.Error("failures of a disabled user aren't counted")
 	}
@@ -251,6 +268,7 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 		runs++
 		return bcrypt.CompareHashAndPassword(hash, password)
 	}
+
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(want int) {
 		t.Helper()
@@ -258,18 +276,21 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 			t.Errorf("%d bcrypts, want %d: %v", runs, want, err)
 		}
 	}
+
 	login(1)
 	for i := range maxCachedLogins - 1 {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "a", Caller{})
 	}
 	c.pass(loginCacheTTL - 1)
 	login(1)
+
 	for i := range 10 {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "b", Caller{})
 	}
 	if n := len(l.verified); n != maxCachedLogins {
 		t.Errorf("%d logins are cached", n)
 	}
+
 	c.pass(1)
 	l.cacheLogin([sha256.Size]byte{}, "bob", "c", Caller{})
 	if n := len(l.verified); n > 11 { // a full cache may also have dropped some of the eleven
@@ -283,6 +304,7 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 	l, c := logins(t)
 	alice := Principal{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one"), Generation: 1}
 	seen := l.digest(alice, "right one", "x")
+
 	if _, err := l.Login(t.Context(), NewPermissions(true, []Principal{alice}, nil), "alice", "right one",
 		"x"); err != nil {
 		t.Fatal(err)
@@ -290,12 +312,14 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 	if _, ok := l.cachedLogin(seen, "alice", "x"); !ok {
 		t.Fatal("the login isn't cached")
 	}
+
 	changed := alice
 	changed.Password = cheapHash(t, "a new one")
 	if _, err := l.Login(t.Context(), NewPermissions(true, []Principal{changed}, nil), "alice", "right one",
 		"x"); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("the old password: %v", err)
 	}
+
 	c.pass(loginCacheTTL)
 	if _, ok := l.cachedLogin(seen, "alice", "x"); ok {
 		t.Error("the cached login doesn't expire")
@@ -310,11 +334,13 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil,
 			corp())
 		bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
+
 		fill(t, &l.bcryptPool)
 		fill(t, &l.ldapPool)
 		fill(t, &l.recheckPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
+
 		for _, name := range []string{"alice", "bob"} {
 			if who, err := l.Login(gone, d, name, "right one", "x"); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s cancelled the login: %+v, %v", name, who, err)
@@ -323,6 +349,7 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 		if who, err := l.Revalidate(gone, d, bob, "x"); !errors.Is(err, context.Canceled) {
 			t.Errorf("bob's token, after a cancelled request: %+v, %v", who, err)
 		}
+
 		for range 5 {
 			l.accounts.recordFailure("alice", c.now())
 			l.accounts.recordFailure("bob", c.now())
@@ -342,6 +369,7 @@ func TestLoginsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := logins(t)
 		fill(t, &l.bcryptPool)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		d := NewPermissions(true, nil, nil)
 		answers := make(chan error, maxQueue+2)
@@ -350,6 +378,7 @@ func TestLoginsAreBounded(t *testing.T) {
 			_, err := l.Login(ctx, d, "x", fmt.Sprint(guesses.Add(1)), source)
 			answers <- err
 		}
+
 		var slowed *TooManyLoginsError
 		for range maxQueue + 1 {
 			go login("the flood's")
@@ -357,10 +386,12 @@ func TestLoginsAreBounded(t *testing.T) {
 		if err := <-answers; !errors.As(err, &slowed) {
 			t.Errorf("one too many: %v", err)
 		}
+
 		go login("another")
 		if err := <-answers; !errors.As(err, &slowed) {
 			t.Errorf("one too many of the flood: %v", err)
 		}
+
 		cancel()
 		for range maxQueue {
 			if err := <-answers; !errors.Is(err, context.Canceled) {
@@ -379,9 +410,11 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 			_, err := l.Login(ctx, d, name, password, source)
 			return err
 		}
+
 		if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
 			t.Fatal(err)
 		}
+
 		c.pass(time.Hour)
 		fill(t, &l.bcryptPool)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -389,6 +422,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 		for i := range maxQueue + 1 {
 			go func() { ended <- login(ctx, "alice", fmt.Sprint("guess ", i), "198.51.100."+strconv.Itoa(i)) }()
 		}
+
 		var slowed *TooManyLoginsError
 		if err := <-ended; !errors.As(err, &slowed) {
 			t.Errorf("one too many: %v", err)
@@ -399,6 +433,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 		if err := login(t.Context(), "alice", "right one", "203.0.113.1"); !errors.As(err, &slowed) {
 			t.Errorf("alice from a new address: %v", err)
 		}
+
 		cancel()
 		for range maxQueue {
 			<-ended
@@ -416,26 +451,31 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 		_, err := l.Login(t.Context(), d, name, password, source)
 		return err
 	}
+
 	const home, proxy = "192.0.2.9", "192.0.2.1"
 	for _, source := range []string{home, proxy} {
 		if err := login("alice", "right one", source); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	c.pass(24 * time.Hour) // within the week for which a login is cached
 	for i := range 60 {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
 		_ = login("user"+strconv.Itoa(i), "guess", proxy)
 	}
+
 	for _, source := range []string{home, proxy} {
 		if err := login("alice", "right one", source); err != nil {
 			t.Errorf("alice at %s: %v", source, err)
 		}
 	}
+
 	var slowed *TooManyLoginsError
 	if err := login("bob", "bob's own", proxy); !errors.As(err, &slowed) {
 		t.Errorf("a login from there that isn't cached: %v", err)
 	}
+
 	c.pass(loginCacheTTL + time.Second)
 	for i := range 60 {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
@@ -452,6 +492,7 @@ func TestFailuresStayBounded(t *testing.T) {
 	for range 3 {
 		f.recordFailure("guessed at", now)
 	}
+
 	for i := range 3*maxBackoffEntries + 10 {
 		f.recordFailure(strconv.Itoa(i), now)
 		if len(f.seen) > maxBackoffEntries {
@@ -461,6 +502,7 @@ func TestFailuresStayBounded(t *testing.T) {
 	if n := f.count("guessed at", now); n != 3 {
 		t.Errorf("%d of 3 failures are known", n)
 	}
+
 	later := now.Add(failureWindow + 1)
 	for i := range maxBackoffEntries / 2 {
 		f.recordFailure(strconv.Itoa(i), now)
@@ -476,12 +518,14 @@ func TestFailuresStayBounded(t *testing.T) {
 // Pauses double up to a maximum, and start again after the failures are forgotten.
 func TestPauses(t *testing.T) {
 	f, now := newLoginBackoff(5, 10*time.Second), time.Unix(1_000_000, 0)
+
 	for i, want := range []time.Duration{0, 0, 0, 0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000} {
 		f.recordFailure("x", now)
 		if got := f.remaining("x", now); got != want*time.Millisecond {
 			t.Errorf("after %d: %s, want %d ms", i+1, got, want)
 		}
 	}
+
 	for range 1000 {
 		f.recordFailure("x", now)
 	}
@@ -491,6 +535,7 @@ func TestPauses(t *testing.T) {
 	if f.remaining("x", now.Add(10*time.Second)) != 0 || f.remaining("y", now) != 0 {
 		t.Error("an expired pause continues, or a new name has to wait")
 	}
+
 	if at := now.Add(failureWindow); f.count("x", at) == 0 || f.count("x", at.Add(1)) != 0 {
 		t.Error("failures are forgotten too early or too late")
 	}
@@ -511,11 +556,13 @@ func TestHashes(t *testing.T) {
 			t.Errorf("a hash of cost %d", cost)
 		}
 	}
+
 	for cost, want := range map[int]bool{bcryptCost + 4: true, bcryptCost + 5: false} {
 		if err := CheckHash(fmt.Appendf(nil, "$2y$%d$%s", cost, strings.Repeat("a", 53))); (err == nil) != want {
 			t.Errorf("a hash of cost %d: %v", cost, err)
 		}
 	}
+
 	if CheckHash([]byte("{SHA}abc")) == nil {
 		t.Error("a hash that can't be used is accepted")
 	}
@@ -535,17 +582,20 @@ func TestMissesAreNotForgotten(t *testing.T) {
 		_, err := l.Login(t.Context(), d, name, password, shared)
 		return err
 	}
+
 	for name, password := range map[string]string{"alice": "right one", "bob": "bob's own"} {
 		if err := login(name, password); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for range maxMisses {
 		_ = login("alice", "guess")
 	}
 	for i := range 5 * maxBackoffEntries {
 		_ = login(strconv.Itoa(i), "guess")
 	}
+
 	if err := login("bob", "bob's own"); err != nil {
 		t.Errorf("a login of bob, without failures before: %v", err)
 	}
