@@ -105,7 +105,7 @@ func (b *bootstrap) run(ctx context.Context) error {
 }
 
 // becomeReady records this start in the replicated state, and marks the node as ready once it may vote. A node whose
-// disk may have lost votes or log entries (see outdated_disk.go) becomes ready without waiting until it may vote.
+// disk may have lost votes or log entries (see disk_outdated.go) becomes ready without waiting until it may vote.
 func (b *bootstrap) becomeReady(ctx context.Context) error {
 	if err := b.votes.recordBoot(ctx); err != nil {
 		return err

@@ -8,7 +8,7 @@
 //   - forwarder (propose.go) sends commands to the leader.
 //   - reader (readindex.go) brings the local state up to date before a read.
 //   - bootstrap (bootstrap.go) forms a cluster or joins one.
-//   - voteKeeper (outdated_disk.go) decides when a restarted node may vote again.
+//   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again.
 //   - membership (membership.go) carries out administrative commands, such as drain and remove.
 //   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
 //   - stateComparer (state_compare.go) compares this node's state with the voters' states.

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -387,4 +388,13 @@ func (c *Cluster) servePeers(ctx context.Context, handler http.Handler) error {
 	}
 
 	return err
+}
+
+// parallel calls do for each item in a goroutine of its own, and waits for all calls to return.
+func parallel[T any](items []T, do func(i int, item T)) {
+	var calls sync.WaitGroup
+	for i, item := range items {
+		calls.Go(func() { do(i, item) })
+	}
+	calls.Wait()
 }

@@ -4,8 +4,8 @@
 // content and doesn't use the network.
 //
 // A [Machine] applies each [Command], and [State] answers queries. Start reading at blobs.go, a typical file with
-// the records, commands and queries for one topic. Then see keys.go for the layout of the file, and apply.go and
-// change.go for how log entries become transactions. DESIGN.md explains garbage collection.
+// the records, commands and queries for one topic. Then see file_keys.go for the layout of the file, and apply.go and
+// apply_change.go for how log entries become transactions. DESIGN.md explains garbage collection.
 //
 // # Terms
 //

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	_ "embed"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -182,4 +183,31 @@ func (a *Admin) Route(router chi.Router) {
 		}
 		router.Method(route.method, route.path, request.Handle(serve))
 	}
+}
+
+// OpenAPI is the OpenAPI 3.1 description of the admin API, in JSON. It is generated from the routes and from the
+// declarations in package client by `go test ./api/admin -run OpenAPI -update`.
+//
+//go:embed openapi.json
+var OpenAPI string
+
+// openAPIRoute serves the OpenAPI document. It needs no authentication, since it reveals nothing about this registry.
+func openAPIRoute() route {
+	serve := func(_ *Admin, w http.ResponseWriter, _ *http.Request) error {
+		request.Of(w).Object.Action = client.Prefix + client.PathOpenAPI
+		return request.WriteBody(w, "application/json", []byte(OpenAPI))
+	}
+	return route{method: http.MethodGet, path: client.PathOpenAPI, serve: serve}
+}
+
+// caRoutes returns the route that serves the certificate of the cluster's own certificate authority.
+func caRoutes(load func() (*certs.CA, error)) []route {
+	getCA := func(context.Context) (client.CA, error) {
+		ca, err := load()
+		if err != nil {
+			return client.CA{}, err
+		}
+		return client.CA{PEM: string(ca.PEM()), Fingerprint: ca.Fingerprint()}, nil
+	}
+	return []route{callRoute(client.GetCA, get(getCA))}
 }

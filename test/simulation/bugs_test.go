@@ -19,7 +19,7 @@ type edit struct{ file, correct, wrong string }
 
 var bugs = []bug{
 	{"push-does-not-wait-for-replicas", []edit{
-		{"images/put_manifest.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
+		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
 	{"link-count-is-ignored", []edit{
 		{"fsm/blobs.go", "if blob.Links > 0 {", "if false {"},
@@ -28,13 +28,13 @@ var bugs = []bug{
 		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, replicas[b.Digest])", "return false"},
 	}},
 	{"tag-is-read-without-read-index", []edit{
-		{"images/manifests.go", "m.log.Wait(ctx, caller, LatestUnlessCutOff)", "error(nil), error(nil)"},
+		{"images/manifests.go", "m.log.Wait(ctx, caller, propose.LatestUnlessCutOff)", "error(nil), error(nil)"},
 	}},
 	{"status-trusts-the-placement", []edit{
 		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
 	}},
 	{"stop-is-approved-although-pushes-fail", []edit{
-		{"cluster/departure.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
+		{"cluster/membership_ok_to_stop.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
 	}},
 	{"one-full-disk-evicts-everywhere", []edit{
 		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},
@@ -48,31 +48,31 @@ var bugs = []bug{
 		{"images/mirror/delay.go", `isNewTag := last == "" && !isPending`, `isNewTag := move.from == ""; _ = isPending`},
 	}},
 	{"replacement-is-recognized-only-by-its-id", []edit{
-		{"cluster/replacement.go", "m.id == id || m.address == old.lastAddress", "m.id == id"},
+		{"cluster/reconcile_replacement.go", "m.id == id || m.address == old.lastAddress", "m.id == id"},
 	}},
 	{"flags-override-the-settings", []edit{
-		{"cluster/replication.go", "return settings\n", "return settings.With(n.cfg.ReplicationFlags)\n"},
+		{"cluster/replication_settings.go", "return settings\n", "return settings.With(n.cfg.ReplicationFlags)\n"},
 	}},
 	{"drained-node-counts-as-running", []edit{
-		{"cluster/departure.go", "bool { return n.Draining }", "bool { return false }"},
+		{"cluster/membership_ok_to_stop.go", "bool { return n.Draining }", "bool { return false }"},
 	}},
 	{"restart-probe-does-not-wait-for-the-vote", []edit{
-		{"cluster/health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
+		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 	}},
 	{"retention-ignores-its-scope", []edit{
 		{"fsm/retention.go", "if !matchesTag(rule.Tags, info.Tag) {", "if false {"},
 	}},
 	{"owner-overrides-the-administrators", []edit{
-		{"fsm/policy_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
+		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
 	}},
 	{"change-is-proposed-without-its-record", []edit{
 		{"images/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},
 	}},
 	{"undo-trusts-an-outdated-trash", []edit{
-		{"api/admin/restore_tags.go", "images.Latest)", "images.LatestOrStale)"},
+		{"api/admin/tags_restore.go", "propose.Latest)", "propose.LatestOrStale)"},
 	}},
 	{"report-ends-the-mirroring", []edit{
-		{"fsm/attachments.go", "rec.Upstream = upstream", `rec.Upstream = ""`},
+		{"fsm/manifests_attachments.go", "rec.Upstream = upstream", `rec.Upstream = ""`},
 	}},
 	{"last-replica-is-not-verified", []edit{
 		{"blobsync/release.go", "s.unneeded(ctx, blobs, true)", "s.unneeded(ctx, blobs, false)"},
@@ -81,7 +81,7 @@ var bugs = []bug{
 		{"fsm/trash.go", "cmp.Or(p.Undo, defaultUndo) + 1", "cmp.Or(p.Undo, defaultUndo)"},
 	}},
 	{"sweep-ignores-a-backup", []edit{
-		{"fsm/garbage_collection.go", "if !backupRunning {", "if true {"},
+		{"fsm/gc.go", "if !backupRunning {", "if true {"},
 	}},
 	{"hidden-file-is-not-put-back", []edit{
 		{"blobsync/garbage_collection.go", "return !c.isGarbage(d)", "return false"},
@@ -90,7 +90,7 @@ var bugs = []bug{
 		{"blobsync/garbage_collection.go", "Current(ctx); stateErr != nil", "Current(ctx); stateErr != nil && false"},
 	}},
 	{"found-blob-keeps-its-old-lease", []edit{
-		{"images/leases.go", "!expiresSoon || !caller.Permissions.MayPush(use.Repo)", "!expiresSoon || use.Blob"},
+		{"images/gc_leases.go", "!expiresSoon || !caller.Permissions.MayPush(use.Repo)", "!expiresSoon || use.Blob"},
 	}},
 	{"running-image-expires", []edit{
 		{"images/in_use.go", `if ref.Digest == "" {`, "if true {"},
@@ -102,7 +102,7 @@ var bugs = []bug{
 		{"blobsync/placement/quorum.go", "len(replicas) >= l.Quorum()", "len(replicas) >= min(2, l.Quorum())"},
 	}},
 	{"outdated-disk-votes-at-once", []edit{
-		{"cluster/outdated_disk.go", "if own.outdated() {", "if false {"},
+		{"cluster/disk_outdated.go", "if own.outdated() {", "if false {"},
 	}},
 	{"hung-leader-stays", []edit{
 		{"cluster/disk_watch.go", "load.Waiting >= disk.HangTime", "false"},
@@ -115,7 +115,7 @@ var bugs = []bug{
 	}},
 	{"sweep-ignores-trashed-parents", []edit{
 		{
-			"fsm/garbage_collection.go",
+			"fsm/gc.go",
 			"return isNeeded(tx, it.repo, hash(it.name))",
 			"return hasParent(tx, it.repo, hash(it.name))",
 		},
@@ -145,7 +145,7 @@ var bugs = []bug{
 	}},
 	{"stop-check-counts-drained-nodes", []edit{
 		{
-			"cluster/departure.go",
+			"cluster/membership_ok_to_stop.go",
 			"s.now.without(d).stop(isDrained).checkPushes()",
 			"s.now.without(d).checkPushes()",
 		},
@@ -169,7 +169,7 @@ var bugs = []bug{
 	}},
 	{"checksum-is-not-verified", []edit{
 		{
-			"fsm/checksum.go",
+			"fsm/file_checksum.go",
 			"err == nil && sum != readNumber(tx, keyChecksum)",
 			"err != nil && sum != readNumber(tx, keyChecksum)",
 		},

@@ -1,6 +1,10 @@
 package fsm
 
-import bolt "go.etcd.io/bbolt"
+import (
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+)
 
 // SetSetting changes a cluster setting, or removes the setting if Value is empty. The command is refused with
 // ErrIDInvalid if it would set SettingAccess to anything other than AccessOn or AccessOpen.
@@ -51,4 +55,15 @@ func (s *State) Settings() (map[string]string, error) {
 
 		return settings, err
 	})
+}
+
+// SettingLastBackup is the cluster setting that records when the last complete backup finished, in RFC 3339 format.
+const SettingLastBackup = "last_backup"
+
+// LastBackup returns when the last complete backup finished. It returns the zero time if there has been no backup, or
+// if the state can't be read.
+func (s *State) LastBackup() time.Time {
+	text, _ := s.Setting(SettingLastBackup)
+	at, _ := time.Parse(time.RFC3339, text)
+	return at
 }

@@ -12,7 +12,7 @@ const (
 	phaseJoining phase = "joining"
 	// phaseMember means that the node has been part of a committed Raft configuration.
 	phaseMember phase = "member"
-	// phaseOutdated means that the node's disk may have lost votes or log entries; see outdated_disk.go.
+	// phaseOutdated means that the node's disk may have lost votes or log entries; see disk_outdated.go.
 	phaseOutdated phase = "outdated"
 	// phaseRecovered means that the node is the only member of a cluster created by Recover. The operator may have
 	// recovered another node too, so this node checks for a second cluster at every start.

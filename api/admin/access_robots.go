@@ -15,7 +15,7 @@ import (
 )
 
 // robots serves the calls that create robot accounts and rotate their secrets. Robots are changed and removed by the
-// same calls as users; see users.go.
+// same calls as users; see access_users.go.
 type robots struct {
 	accessGuard
 	mirror *mirror.Mirror
