@@ -91,6 +91,7 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 			quotes := strings.Repeat("'", 1<<19) // each takes five bytes in HTML
 			f.PushConfigured("a", "big", "application/vnd.oci.image.config.v1+json",
 				`{"os":"linux","config":{"User":"`+quotes+`"}}`, "x")
+
 			put := fsm.RestoreManifest{Repo: "a"}
 			var err error
 			put.Digest, err = f.Nodes[0].State.ResolveTag("a", "big")
@@ -99,10 +100,12 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 				put.Tags = append(put.Tags, oci.Tag(fmt.Sprintf("%0128d", i)))
 			}
 			f.Propose(put)
+
 			address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 			before := apitest.Heap()
 			stuckPulls(f, address, trust, "", path, n)
 			time.Sleep(15 * time.Second) // longer than an answer waits for memory
+
 			now, grown := f.BusyRequests(), apitest.Heap()-before
 			if now == 0 || now > n/2 || grown > 100<<20 {
 				t.Errorf("%s: %d requests are under way, and the heap grew by %d MiB", path, now, grown>>20)
@@ -115,10 +118,12 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
+
 		before := apitest.Heap()
 		for i := range 300 {
 			conn := f.Dial(f.Nodes[0], "")
 			f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(1))
+
 			get := func(path string) string {
 				return "GET " + path + " HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\r\n"
 			}
@@ -129,6 +134,7 @@ func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 			_, err = conn.Read(make([]byte, 1))
 			f.Must(nil, err)
 		}
+
 		time.Sleep(time.Second)
 		if grown := apitest.Heap() - before; grown > 60<<20 {
 			t.Errorf("the heap grew by %d MiB", grown>>20)
@@ -181,20 +187,24 @@ func TestLogLinesAreShort(t *testing.T) {
 			c.Logger = slog.New(slog.NewJSONHandler(&log, nil))
 			c.AccessLog = c.Logger
 		})
+
 		long := strings.Repeat("x", 7_000)
 		f.Nodes[0].Log.SetAlone(true)
 		for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
 			f.Want(f.Do("GET", path, nil), 200, "")
 		}
+
 		f.Want(f.Do("GET", "/v2/"+long+"%00%ff%0a", nil, "User-Agent: "+long), 400, apierr.NameInvalid)
 		f.Want(f.Do(long, "/v2/", nil), 405, apierr.Unsupported)
 		f.Want(f.Do("GET", "/v2/a/tags/list", nil, "User-Agent: "+strings.Repeat("\xff", 7_000)), 503, apierr.Unavailable)
+
 		apitest.Eventually(t, func() error {
 			if n := strings.Count(log.String(), `"msg":"request"`); n < 3 {
 				return fmt.Errorf("%d requests are logged", n)
 			}
 			return nil
 		})
+
 		for line := range strings.Lines(log.String()) {
 			if len(line) > 1000 {
 				t.Errorf("a line of %d bytes: %.1000s", len(line), line)
@@ -234,17 +244,20 @@ func TestProxyHint(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		f.User("root")
+
 		guess := func(times int, more ...string) {
 			for range times {
 				f.Do("GET", "/v2/", nil, append(more, f.As("nobody"))...)
 			}
 		}
 		const forwarded = "X-Forwarded-For: 192.0.2.1"
+
 		guess(1, forwarded) // one failure isn't delayed yet
 		guess(12)           // without a proxy
 		if len(log.String()) != 0 {
 			t.Errorf("logged without a reason: %s", log.String())
 		}
+
 		guess(12, forwarded)
 		if n := strings.Count(log.String(), "trusted-proxies"); n != 1 {
 			t.Errorf("the hint is logged %d times: %s", n, log.String())
@@ -279,16 +292,20 @@ func TestLongPushesMakeRoom(t *testing.T) {
 		n := f.Nodes[0]
 		config := []byte("{}")
 		f.PushBlob(n, "a", config)
+
 		f.Nodes[1].Down()
 		slowPeer(f, f.Nodes[1].ID)
+
 		m := apitest.Image("", config)
 		push := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s",
 			apitest.TypeManifest, len(m), m)
 		const next = "GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n"
+
 		for _, early := range []int{0, 1} {
 			conn := f.Dial(n, push+next[:early])
 			answers := bufio.NewReader(conn)
 			ended := make(chan int, 2)
+
 			read := func() {
 				resp, err := http.ReadResponse(answers, nil)
 				if err != nil {
@@ -299,6 +316,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 				_, _ = io.Copy(io.Discard, resp.Body)
 				ended <- resp.StatusCode
 			}
+
 			go read()
 			apitest.Eventually(t, func() error {
 				f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.7")
@@ -312,6 +330,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 					return errors.New("the push is still waiting")
 				}
 			})
+
 			_, err := io.WriteString(conn, next[early:])
 			f.Must(nil, err)
 			if read(); <-ended != 200 {

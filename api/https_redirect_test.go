@@ -26,6 +26,7 @@ func newRedirect(publicURL, port string) HTTPSRedirect {
 // Browsers are redirected to the same page with HTTPS, and never to a foreign host, whatever Host header they send.
 func TestRedirectSendsBrowsersToHTTPS(t *testing.T) {
 	t.Parallel()
+
 	for _, c := range []struct{ public, port, target, host, want string }{
 		{"", "5000", "/", "registry.lan", "https://registry.lan:5000/"},
 		{"", "443", "/a/b?n=1&x=%2f", "Registry.LAN.:80", "https://registry.lan/a/b?n=1&x=%2f"},
@@ -52,6 +53,7 @@ func TestRedirectSendsBrowsersToHTTPS(t *testing.T) {
 			}
 			w := httptest.NewRecorder()
 			newRedirect(c.public, c.port).ServeHTTP(w, r)
+
 			want := http.StatusPermanentRedirect
 			if c.want == "" {
 				want = http.StatusUpgradeRequired
@@ -66,6 +68,7 @@ func TestRedirectSendsBrowsersToHTTPS(t *testing.T) {
 // Registry clients get an error that names the HTTPS URL. They are neither redirected nor asked for a password.
 func TestRedirectRefusesRegistryClients(t *testing.T) {
 	t.Parallel()
+
 	for _, c := range [][2]string{
 		{"GET", "/v2"}, {"GET", "/v2/"}, {"HEAD", "/v2/a/manifests/1"}, {"GET", "/v2/a/blobs/x"},
 		{"POST", "/v2/a/blobs/uploads/"}, {"GET", "/token?service=pier"},
@@ -78,6 +81,7 @@ func TestRedirectRefusesRegistryClients(t *testing.T) {
 		r.SetBasicAuth("alice", "password")
 		w := httptest.NewRecorder()
 		newRedirect("", "5000").ServeHTTP(w, r)
+
 		var body apierr.Body
 		err := json.Unmarshal(w.Body.Bytes(), &body)
 		h := w.Header()
@@ -93,6 +97,7 @@ func TestRedirectRefusesRegistryClients(t *testing.T) {
 
 func TestRedirectServesHealthAndChallenges(t *testing.T) {
 	t.Parallel()
+
 	s := newRedirect("", "5000")
 	for target, want := range map[string]string{
 		"/healthz": `{"status":"ok"}`, challengePath + "abc": "answer to any.name",
@@ -105,6 +110,7 @@ func TestRedirectServesHealthAndChallenges(t *testing.T) {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}
+
 	s.Challenge = nil
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest("GET", challengePath+"abc", nil)

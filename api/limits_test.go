@@ -34,11 +34,13 @@ func TestSlowClientsLeaveRoom(t *testing.T) {
 		})
 		n := f.Nodes[0]
 		large := "/v2/a/blobs/" + f.PushBlob(n, "a", apitest.RandomBytes(1<<20)).String()
+
 		for range 64 {
 			f.Dial(n, "PUT "+f.Begin(n, "a", "")+"?digest="+string(digest.FromString("x"))+
 				" HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 192.0.2.1\r\nContent-Length: 100000\r\n\r\nx")
 		}
 		time.Sleep(time.Second)
+
 		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1"), 200, "")
 		f.Want(f.Do("GET", large, nil, "X-Forwarded-For: 192.0.2.2"), 200, "")
 		if u := n.API.Transfers().Usage(); u.Used != 32 || u.Ended != 0 {
@@ -60,17 +62,20 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 	seconds := int(each / time.Second)
 	d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(seconds*speed))
 	fleet := &slowFleet{server: f.Serve(f.Nodes[0].API.Server(f.Listen(), nil))}
+
 	for i := range clients {
 		// The first 24 clients share an address, and each further one has its own.
 		conn := dialFrom(f, fleet.server, max(0, i-23), "")
 		f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
 		f.Must(fmt.Fprintf(conn, "GET /v2/a/blobs/%s HTTP/1.1\r\nHost: x\r\n\r\n", d))
+
 		fleet.Go(func() {
 			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			if err == nil && resp.StatusCode == http.StatusTooManyRequests {
 				fleet.refused.Add(1)
 				return
 			}
+
 			for i := 0; i < seconds && err == nil; i++ {
 				time.Sleep(time.Second)
 				_, err = io.CopyN(io.Discard, resp.Body, speed)
@@ -80,6 +85,7 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 			}
 		})
 	}
+
 	return fleet
 }
 
@@ -170,6 +176,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		crowded := f.Serve(api.NewServer(f.Nodes[0].API.Handler(), nil), api.Limit(f.Listen(), 8, false))
+
 		busy := f.Dial(crowded,
 			"PATCH "+f.Begin(f.Nodes[0], "a", "")+" HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n1")
 		apitest.Eventually(t, func() error { // the request must have begun
@@ -178,6 +185,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 			}
 			return nil
 		})
+
 		silent := f.Dial(crowded, "")
 		for range 10 {
 			conn := f.Dial(crowded, "GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -187,10 +195,12 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 				t.Error(resp.Status)
 			}
 		}
+
 		f.Must(io.WriteString(silent, "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
 		if got := apitest.ReadAll(t, silent); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
 			t.Errorf("a connection that had no answer yet gets %q", got)
 		}
+
 		_, err := io.WriteString(busy, "2")
 		f.Must(nil, err)
 		if got := apitest.ReadAll(t, busy); !strings.HasPrefix(got, "HTTP/1.1 202 ") {
@@ -219,10 +229,12 @@ func TestDrippingBody(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
 		conn := f.Dial(f.Nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n")
+
 		var work sync.WaitGroup
 		defer work.Wait()
 		stop := make(chan struct{})
 		defer close(stop)
+
 		work.Go(func() {
 			tick := time.NewTicker(time.Second)
 			defer tick.Stop()
@@ -237,11 +249,13 @@ func TestDrippingBody(t *testing.T) {
 				}
 			}
 		})
+
 		time.Sleep(request.BodyIdle)
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
 			apierr.UploadInvalid) {
 			t.Errorf("answer: %s", got)
 		}
+
 		f.Want(f.Do("PATCH", loc, []byte("more")), 202, "")
 	})
 }
@@ -307,21 +321,25 @@ func TestManyPushes(t *testing.T) {
 		n := f.Nodes[0]
 		content := strings.Repeat("p", 1000)
 		d := digest.FromString(content)
+
 		conns := make([]net.Conn, 500)
 		for i := range conns {
 			loc := f.Begin(n, fmt.Sprintf("many/%d", i), "")
 			conns[i] = f.Dial(n, "PUT "+loc+"?digest="+d.String()+
 				" HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 1000\r\n\r\n"+content[:500])
 		}
+
 		apitest.Eventually(t, func() error {
 			if held := f.BusyRequests(); held != len(conns) {
 				return fmt.Errorf("%d of %d requests are under way", held, len(conns))
 			}
 			return nil
 		})
+
 		m, _ := f.PushImage(n, "other", "t", "")
 		f.Want(f.Do("GET", "/v2/other/manifests/"+m.String(), nil), 200, "")
 		f.Want(f.Do("GET", "/v2/other/tags/list", nil), 200, "")
+
 		for _, conn := range conns {
 			_, err := io.WriteString(conn, content[500:])
 			f.Must(nil, err)
@@ -331,6 +349,7 @@ func TestManyPushes(t *testing.T) {
 				t.Fatalf("a push ended with %s", got)
 			}
 		}
+
 		f.WantBlob(n, "many/499", []byte(content), d)
 	})
 }
@@ -343,6 +362,7 @@ func TestHangUps(t *testing.T) {
 		f := apitest.New(t, 2, func(c *api.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
+
 		n := f.Nodes[0]
 		config := []byte("{}")
 		f.PushBlob(n, "a", config)
@@ -351,10 +371,12 @@ func TestHangUps(t *testing.T) {
 		d := digest.FromString(content)
 		stored := f.PushBlob(n, "a", apitest.RandomBytes(1<<20))
 		local, remote := f.Begin(n, "a", ""), f.Begin(f.Nodes[1], "a", "")
+
 		const host = " HTTP/1.1\r\nHost: x\r\n"
 		sized := "Content-Length: 4000\r\n\r\n" + content
 		chunked := "Transfer-Encoding: chunked\r\n\r\nfa0\r\n" + content + "\r\n0\r\n\r\n"
 		manifest := fmt.Sprintf("Content-Type: %s\r\nContent-Length: %d\r\n\r\n%s", oci.TypeOCIManifest, len(m), m)
+
 		for name, request := range map[string]string{
 			"whole":     "POST /v2/a/blobs/uploads/?digest=" + d.String() + host + sized,
 			"patch":     "PATCH " + local + host + sized,
@@ -373,6 +395,7 @@ func TestHangUps(t *testing.T) {
 			"tags":      "GET /v2/a/tags/list" + host + "\r\n",
 			"delete":    "DELETE /v2/a/manifests/none" + host + "\r\n",
 		} {
+
 			head := strings.Index(request, "\r\n\r\n") + 4
 			for _, at := range []int{
 				1, head / 2, head - 1, head, head + 1, head + (len(request)-head)/2, len(request) - 1, len(request),
@@ -388,10 +411,12 @@ func TestHangUps(t *testing.T) {
 					f.Must(nil, conn.Close())
 				}
 			}
+
 			if got := f.Do("GET", "/v2/", nil); got.StatusCode != 200 {
 				t.Errorf("after %s: %s", name, got.Status)
 			}
 		}
+
 		for i, loc := range []string{local, remote} {
 			apitest.Eventually(t, func() error {
 				for _, name := range f.Nodes[i].Uploads() {
@@ -401,6 +426,7 @@ func TestHangUps(t *testing.T) {
 				}
 				return nil
 			})
+
 			got := f.DoOn(f.Nodes[i], "GET", "/metrics", nil)
 			for line := range strings.Lines(string(got.Content)) {
 				if strings.Contains(line, `status="5`) {
@@ -408,6 +434,7 @@ func TestHangUps(t *testing.T) {
 				}
 			}
 		}
+
 		if strings.Contains(log.String(), "panicked") {
 			t.Error(log.String())
 		}

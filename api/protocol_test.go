@@ -22,6 +22,7 @@ func TestRequestForms(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d := f.PushBlob(f.Nodes[0], "a", []byte("hello"))
 		blob := "/v2/a/blobs/" + d.String()
+
 		for _, c := range []struct {
 			text, body string
 			closes     bool
@@ -73,6 +74,7 @@ func TestMethods(t *testing.T) {
 				f.WantHeader(f.Want(f.Do(method, path, nil), 405, apierr.Unsupported), "Allow: "+allow)
 			}
 		}
+
 		f.Want(f.Do("BREW", "/nowhere", nil), 404, apierr.Unsupported)
 		f.Want(f.Do("BREW", "/v2/UPPER/tags/list", nil), 400, apierr.NameInvalid)
 	})
@@ -83,6 +85,7 @@ func TestPathsInWrongForms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, _ := f.PushImage(f.Nodes[0], "a/b", "t", "")
+
 		for status, paths := range map[int][]string{
 			200: {
 				"//v2/", "/v2//", "/v2/_catalog/", "/v2/a/b/tags/list/", "/v2/a/b/manifests/t/", "/v2/a//b//manifests//t",
@@ -136,15 +139,18 @@ func (c *spyConn) ReadFrom(src io.Reader) (int64, error) {
 // sendfile, so this test runs on the real clock.
 func TestBlobsLeaveBySendfile(t *testing.T) {
 	t.Parallel()
+
 	const first = 512 // net/http copies these together with the header
 	f := apitest.New(t, 1, nil)
 	content := apitest.RandomBytes(3 << 20)
 	path := "/v2/a/blobs/" + f.PushBlob(f.Nodes[0], "a", content).String()
+
 	sockets, err := net.Listen("tcp", "127.0.0.1:0")
 	f.Must(sockets, err)
 	lis := &spyListener{Listener: sockets}
 	spied := f.Serve(api.NewServer(f.Nodes[0].API.Handler(), nil), lis)
 	f.Client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
 	for _, header := range []string{"Range: bytes=0-", "Range: bytes=1000-2000999"} {
 		lis.files.Store(0)
 		got := f.Want(f.DoOn(spied, "GET", path, nil, header), 206, "")

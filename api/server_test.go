@@ -29,12 +29,14 @@ const connections = 2048
 // encrypted runs a server with TLS until the test ends.
 func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
+
 	authority, err := certs.NewCA(make([]byte, 32))
 	f.Must(authority, err)
 	cert, err := certs.FromCA(func() (*certs.CA, error) { return authority, nil }, func() []string {
 		return []string{"127.0.0.1"}
 	}, time.Now, f.Nodes[0].Config.Logger)
 	f.Must(cert, err)
+
 	server.TLSConfig = cert.TLS()
 	lis := api.Limit(f.Listen(), connections, true)
 	var work sync.WaitGroup
@@ -43,6 +45,7 @@ func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *
 		_ = server.Close()
 		work.Wait()
 	})
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority.PEM())
 	return lis.Addr().String(), &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
@@ -64,11 +67,13 @@ func TestHalfOpenHandshakes(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+
 		client := func() *http.Client {
 			transport := &http.Transport{DialContext: f.Net.DialContext, TLSClientConfig: trust.Clone(), ForceAttemptHTTP2: true}
 			t.Cleanup(transport.CloseIdleConnections)
 			return &http.Client{Transport: transport}
 		}
+
 		ask := func(c *http.Client) {
 			t.Helper()
 			resp, err := c.Get("https://" + address + "/v2/")
@@ -78,8 +83,10 @@ func TestHalfOpenHandshakes(t *testing.T) {
 				t.Fatal(resp.Proto, resp.Status)
 			}
 		}
+
 		first := client()
 		ask(first)
+
 		goroutines, before := runtime.NumGoroutine(), apitest.Heap()
 		var waits []time.Duration
 		for i := range 5000 {
@@ -93,16 +100,19 @@ func TestHalfOpenHandshakes(t *testing.T) {
 				waits = append(waits, time.Since(begun))
 			}
 		}
+
 		if slices.Sort(waits); waits[len(waits)-1] > 11*time.Second || waits[len(waits)-2] > time.Second {
 			t.Errorf("new clients waited for %v; only one may wait for a whole handshake", waits)
 		}
 		ask(first)
+
 		apitest.Eventually(t, func() error {
 			if n := runtime.NumGoroutine() - goroutines; n > connections+200 {
 				return errors.New("there are too many goroutines")
 			}
 			return nil
 		})
+
 		grown := apitest.Heap() - before
 		t.Logf("%d goroutines and %d MiB more", runtime.NumGoroutine()-goroutines, grown>>20)
 		if grown > 64<<20 {
@@ -298,10 +308,12 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				f := apitest.New(t, 0, nil)
 				crowded := f.Serve(api.NewServer(api.NotFoundOnceAdmitted(), nil), api.Limit(f.Listen(), 32, false))
+
 				for _, limit := range []time.Duration{15 * time.Second, 5 * time.Second, 5 * time.Second} {
 					for range 320 {
 						f.Dial(crowded, sent)
 					}
+
 					began := time.Now()
 					conn, err := f.Net.From("127.0.1.1").Dial(t.Context(), crowded.Address())
 					f.Must(conn, err)
@@ -309,6 +321,7 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 					time.Sleep(limit - time.Second) // it keeps its own patience
 					f.Must(io.WriteString(conn, "Host: x\r\n\r\n"))
 					f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
+
 					if took := time.Since(began); took > limit {
 						t.Errorf("another address waited for %v", took)
 					}
@@ -327,15 +340,18 @@ func TestIdleConnectionsNeedNoHeader(t *testing.T) {
 		lis, headers := api.LimitHeaders(f.Listen(), 2)
 		server := f.Serve(api.NewServer(http.NotFoundHandler(), nil), lis)
 		large := "GET / HTTP/1.1\r\nHost: x\r\nAuthorization: " + strings.Repeat("x", 5000) + "\r\n\r\n"
+
 		var open []net.Conn
 		for range 8 {
 			open = append(open, f.Dial(server, ""))
 		}
+
 		for _, conn := range slices.Concat(open, open) {
 			f.Must(io.WriteString(conn, large))
 			f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
 			time.Sleep(time.Second)
 		}
+
 		f.Must(io.WriteString(open[0], large+"GET / HTTP/1.1\r\n"))
 		time.Sleep(time.Second)
 		if u := headers.Usage(); u.Used != 1 || u.Ended != 0 {

@@ -54,20 +54,24 @@ func (v *discardWriter) ReadFrom(src io.Reader) (int64, error) {
 func BenchmarkPull(b *testing.B) {
 	const path = "team5/a/b/app-7"
 	content := apitest.RandomBytes(4 << 10)
+
 	for _, closed := range []bool{false, true} {
 		b.Run(map[bool]string{false: "open", true: "closed"}[closed], func(b *testing.B) {
 			f := apitest.WithAccess(b, 1, nil)
 			n := f.Nodes[0]
+
 			r, err := http.NewRequestWithContext(b.Context(), "GET",
 				"/v2/"+path+"/blobs/"+f.PushBlob(n, path, content).String(), nil)
 			f.Must(r, err)
 			r.Host, r.RemoteAddr = "registry.lan", "192.0.2.1:40000"
+
 			if closed {
 				f.User("root")
 				addRobots(f, 100, 100)
 				f.User("puller", "pull:team5/**/app-*")
 				r.Header.Set("Authorization", "Bearer "+f.Token(n, "puller", "repository:"+path+":pull"))
 			}
+
 			h := n.API.Handler()
 			b.ReportAllocs()
 			for b.Loop() {
@@ -101,6 +105,7 @@ func BenchmarkPage(b *testing.B) {
 	n := f.Nodes[0]
 	config := []byte(`{"os":"linux","architecture":"amd64"}`)
 	f.PushBlob(n, "team/app", config)
+
 	for i := range 200 {
 		var parts []v1.Descriptor
 		for _, arch := range []string{"amd64", "arm64", "arm"} {
@@ -111,15 +116,18 @@ func BenchmarkPage(b *testing.B) {
 			part.Platform = &v1.Platform{OS: "linux", Architecture: arch}
 			parts = append(parts, part)
 		}
+
 		index := image.Index{Manifests: parts}.Build().Body
 		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 	}
+
 	million(f, n, config)
 	for name, path := range map[string]string{"tags": "/team/app", "search": "/?q=nothing", "repositories": "/"} {
 		b.Run(name, func(b *testing.B) {
 			r, err := http.NewRequestWithContext(b.Context(), "GET", path, nil)
 			f.Must(r, err)
 			r.Host, r.RemoteAddr = "registry.lan", "192.0.2.1:40000"
+
 			h := n.API.Handler()
 			b.ReportAllocs()
 			for b.Loop() {
@@ -135,11 +143,13 @@ func BenchmarkPage(b *testing.B) {
 // million adds 1,000 repositories with 1,000 tags each, whose images have a configuration.
 func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
 	f.Helper()
+
 	for r := range 1000 {
 		repo := oci.Repo(fmt.Sprintf("group/app-%d", r))
 		commands := []fsm.Command{fsm.LinkBlob{
 			Repo: repo, Digest: digest.FromBytes(config), Size: int64(len(config)), Origin: n.ID,
 		}}
+
 		for m := range 10 {
 			body := apitest.Image(fmt.Sprintf(`,"annotations":{"a":"%d"}`, m), config)
 			put := fsm.PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: oci.TypeOCIManifest, Body: body}
@@ -148,6 +158,7 @@ func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
 			}
 			commands = append(commands, put)
 		}
+
 		var logs []*raft.Log // one transaction is faster than one for each command
 		for _, c := range commands {
 			data, err := fsm.Encode(fsm.CommandID{}, c)
@@ -171,16 +182,19 @@ func BenchmarkSignedPull(b *testing.B) {
 			} else {
 				f.PushArtifact("prod/app", key.Sign(d))
 			}
+
 			if name != "no-policy" {
 				f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "prod/**", Signers: []string{"release"}}})
 			}
 			f.User("root")
 			f.User("puller", "pull:prod/**")
+
 			server := httptest.NewServer(f.Nodes[0].API.Handler()) // the fixture's network has a delay
 			defer server.Close()
 			r, err := http.NewRequestWithContext(b.Context(), "GET", server.URL+"/v2/prod/app/manifests/1", nil)
 			f.Must(r, err)
 			r.Header.Set("Authorization", "Bearer "+f.Token(f.Nodes[0], "puller", "repository:prod/app:pull"))
+
 			b.ReportAllocs()
 			for b.Loop() {
 				resp, err := server.Client().Do(r)

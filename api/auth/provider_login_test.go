@@ -29,6 +29,7 @@ type fakeProvider struct {
 func (b *fakeProvider) answer(ctx context.Context, what, provider, name string, right bool) (Caller, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.asked = append(b.asked, what+" "+provider+" "+name)
 	switch {
 	case b.stuck != nil:
@@ -46,6 +47,7 @@ func (b *fakeProvider) answer(ctx context.Context, what, provider, name string, 
 	case !right:
 		return Caller{}, fmt.Errorf("corp: %w", ErrWrongLogin)
 	}
+
 	if b.as != "" {
 		name = b.as
 	}
@@ -95,6 +97,7 @@ func TestLoginSelectsProvider(t *testing.T) {
 		{Name: "single", Kind: KindUser, Provider: "oidc", Password: cheapHash(t, "right one")},
 		{Name: "lost", Kind: KindUser, Provider: "gone"},
 	}, nil, corp(), Provider{Name: "oidc", Generation: 6})
+
 	for _, x := range []struct {
 		name, password, asked string
 		want                  Caller
@@ -120,14 +123,17 @@ func TestLoginSelectsProvider(t *testing.T) {
 		if got := strings.Join(b.takeCalls(), ","); got != x.asked {
 			t.Errorf("%s: asked %q, want %q", x.name, got, x.asked)
 		}
+
 		if x.want.Name == "" && !errors.Is(err, ErrWrongLogin) {
 			t.Errorf("%s with %q: %+v, %v", x.name, x.password, c, err)
 		}
+
 		x.want.Kind = c.Kind
 		if fmt.Sprint(c) != fmt.Sprint(x.want) {
 			t.Errorf("%s: %+v, want %+v", x.name, c, x.want)
 		}
 	}
+
 	// Without a provider that checks passwords, no provider is asked.
 	for _, d := range []*Permissions{
 		NewPermissions(true, nil, nil), NewPermissions(true, nil, nil, Provider{Name: "oidc"}),
@@ -162,23 +168,28 @@ func TestExternalLoginsAreCached(t *testing.T) {
 		_, err := l.Login(t.Context(), d, "alice", "right one", "x")
 		return err
 	}
+
 	d := NewPermissions(true, nil, nil, corp())
 	if err := errors.Join(login(d), login(d)); err != nil || len(b.takeCalls()) != 1 {
 		t.Fatalf("twice: %v", err)
 	}
+
 	b.silent = true
 	if err := login(d); err != nil {
 		t.Errorf("a cached login while the provider doesn't answer: %v", err)
 	}
+
 	changed := corp()
 	changed.Generation++
 	if err := login(NewPermissions(true, nil, nil, changed)); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("the provider has changed: %v", err)
 	}
+
 	if err := login(NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Provider: "corp", Disabled: true}},
 		nil, corp())); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("disabled: %v", err)
 	}
+
 	c.pass(providerCacheTTL)
 	if err := login(d); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("after a minute: %v", err)
@@ -209,12 +220,14 @@ func TestGuessingAtAProvider(t *testing.T) {
 		_, err := l.Login(t.Context(), d, name, password, "192.0.2.1")
 		return err
 	}
+
 	b.silent = true
 	for range 10 {
 		if err := login("alice", "guess"); !errors.Is(err, ErrNoAnswer) {
 			t.Fatal(err)
 		}
 	}
+
 	b.silent = false
 	b.takeCalls()
 	var slowed *TooManyLoginsError
@@ -226,6 +239,7 @@ func TestGuessingAtAProvider(t *testing.T) {
 	if err := login("alice", "right one"); !errors.As(err, &slowed) || len(b.takeCalls()) != 5 {
 		t.Errorf("after five failures: %v", err)
 	}
+
 	for i := range 20 {
 		_ = login(fmt.Sprint("user", i), "guess")
 	}
@@ -242,11 +256,13 @@ func TestKnownAtAProvider(t *testing.T) {
 	login := func(password, source string) error {
 		_, err := l.Login(t.Context(), d, "alice", password, source)
 		return err
+
 	}
 	const home = "192.0.2.9"
 	if err := login("right one", home); err != nil {
 		t.Fatal(err)
 	}
+
 	c.pass(providerCacheTTL)
 	for range 5 {
 		_ = login("guess", "192.0.2.1")
@@ -255,9 +271,11 @@ func TestKnownAtAProvider(t *testing.T) {
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
 		t.Errorf("the attacker's address doesn't have to wait: %v", err)
 	}
+
 	if err := login("right one", home); err != nil {
 		t.Errorf("alice from her usual address: %v", err)
 	}
+
 	for range maxMisses {
 		_ = login("guess", home)
 	}
@@ -276,17 +294,20 @@ func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.pass(providerCacheTTL)
 		b.takeCalls()
 		fill(t, &l.ldapPool)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
+
 		if _, err := l.Revalidate(ctx, d, alice, "elsewhere"); err != nil {
 			t.Errorf("with a token: %v", err)
 		}
 		if _, err := l.Login(ctx, d, "alice", "right one", "home"); err != nil {
 			t.Errorf("with the password: %v", err)
 		}
+
 		if n := len(b.takeCalls()); n != 2 {
 			t.Errorf("the provider was asked %d times", n)
 		}
@@ -299,6 +320,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck, b.after = make(chan struct{}), ErrWrongLogin
 		d := NewPermissions(true, nil, nil, corp())
+
 		const many = maxProviderRequests + maxQueue + 1
 		answers := make(chan error, many)
 		for i := range many {
@@ -307,10 +329,12 @@ func TestGuessesAllAtOnce(t *testing.T) {
 				answers <- err
 			}()
 		}
+
 		var slowed *TooManyLoginsError
 		if err := <-answers; !errors.As(err, &slowed) { // now all the others are running or waiting
 			t.Errorf("one too many: %v", err)
 		}
+
 		close(b.stuck)
 		for range many - 1 {
 			<-answers
@@ -328,6 +352,7 @@ func TestAProviderThatHangs(t *testing.T) {
 		b.stuck = make(chan struct{})
 		d := NewPermissions(true, []Principal{{Name: "local", Kind: KindUser, Password: cheapHash(t, "its own")}}, nil,
 			corp())
+
 		const many = maxProviderRequests + maxQueue + 10
 		answers := make(chan error, many)
 		for i := range many {
@@ -336,15 +361,18 @@ func TestAProviderThatHangs(t *testing.T) {
 				answers <- err
 			}()
 		}
+
 		var slowed *TooManyLoginsError
 		for range 10 {
 			if err := <-answers; !errors.As(err, &slowed) {
 				t.Errorf("one too many: %v", err)
 			}
 		}
+
 		if _, err := l.Login(t.Context(), d, "local", "its own", "192.0.2.1"); err != nil {
 			t.Errorf("a local user meanwhile: %v", err)
 		}
+
 		close(b.stuck)
 		for range many - 10 {
 			if err := <-answers; !errors.Is(err, ErrNoAnswer) {
@@ -362,6 +390,7 @@ func TestRevalidate(t *testing.T) {
 	record := Principal{Name: "bob", Kind: KindUser, Provider: "corp", Groups: []string{"ops", "dev"}, Generation: 9}
 	d := NewPermissions(true, []Principal{record, {Name: "local", Kind: KindUser, Generation: 3}}, nil, corp())
 	end := c.now().Add(time.Hour)
+
 	alice := Caller{
 		Kind: KindUser, Name: "alice", Groups: []string{"old"}, Provider: "corp", ProviderGeneration: 5, Until: end,
 	}
@@ -369,16 +398,19 @@ func TestRevalidate(t *testing.T) {
 	if err != nil || !slices.Equal(got.Groups, []string{"dev"}) || !got.Until.Equal(end) {
 		t.Errorf("alice: %+v, %v", got, err)
 	}
+
 	bob := Caller{Kind: KindUser, Name: "bob", Generation: 9, Provider: "corp", ProviderGeneration: 5}
 	if got, err := l.Revalidate(t.Context(), d, bob, "x"); err != nil ||
 		!slices.Equal(got.Groups, []string{"dev", "ops"}) || got.Generation != 9 {
 		t.Errorf("bob: %+v, %v", got, err)
 	}
+
 	b.takeCalls()
 	if _, err := l.Revalidate(t.Context(), d, Caller{Kind: KindUser, Name: "local", Generation: 3}, "x"); err != nil ||
 		b.takeCalls() != nil {
 		t.Errorf("a local user: %v", err)
 	}
+
 	for _, b.as = range []string{"bob", "carol"} {
 		if got, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
 			t.Errorf("the provider returned %s: %+v, %v", b.as, got, err)
@@ -387,10 +419,12 @@ func TestRevalidate(t *testing.T) {
 	if got, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("the provider still returns another user: %+v, %v", got, err)
 	}
+
 	b.as, b.silent = "", true
 	if _, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("silent: %v", err)
 	}
+
 	b.silent, b.pages = false, nil
 	if _, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
 		t.Errorf("gone: %v", err)
@@ -402,10 +436,12 @@ func TestRevalidateWithoutDirectory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t)
 		d := NewPermissions(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
+
 		fill(t, &l.ldapPool)
 		fill(t, &l.recheckPool)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // waiting logins return at once
+
 		c := Caller{Kind: KindUser, Name: "alice", Groups: []string{
 			"g",
 		}, Provider: "sso", ProviderGeneration: 6, Until: time.Now().Add(time.Hour)}
@@ -413,10 +449,12 @@ func TestRevalidateWithoutDirectory(t *testing.T) {
 			!got.Until.Equal(c.Until) || b.takeCalls() != nil {
 			t.Errorf("%+v, %v", got, err)
 		}
+
 		c.ProviderGeneration = 5
 		if got, err := l.Revalidate(ctx, d, c, "x"); !errors.Is(err, ErrWrongLogin) {
 			t.Errorf("after a change of the provider: %+v, %v", got, err)
 		}
+
 		soon, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := l.LoginExternal(soon, "x", func() (Caller, error) { return c, nil }); err != nil {
@@ -434,10 +472,12 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := k.Verify(UseAccess, token.Text, now)
 	if err != nil || c.Provider != "corp" || c.ProviderGeneration != 5 || !slices.Equal(c.Groups, alice.Groups) {
 		t.Fatalf("the token says %+v, %v", c, err)
 	}
+
 	record := Principal{Name: "alice", Kind: KindUser, Provider: "corp", Groups: []string{"more"}, Generation: 9}
 	for what, x := range map[string]struct {
 		c         Caller
@@ -468,14 +508,17 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 			t.Errorf("%s: %+v, %v", what, got, ok)
 		}
 	}
+
 	d := NewPermissions(true, nil, []Grant{{"group:dev", Push, "team/**"}, {"group:sre", Pull, "**"}}, corp())
 	if _, ok := d.Decide(c, Push, "team/app"); ok {
 		t.Error("a token without scopes allows a push")
 	}
+
 	c.Scope = nil
 	if g, ok := d.Decide(c, Push, "team/app"); !ok || g.Subject != "group:dev" {
 		t.Errorf("the grant of the group isn't used: %v", g)
 	}
+
 	if got := d.Granted([]string{"ops", "dev"}); !slices.Equal(got, []string{"dev"}) {
 		t.Errorf("the groups with grants are %v", got)
 	}
@@ -503,10 +546,12 @@ func TestTokensStayShort(t *testing.T) {
 			t.Errorf("%d groups of %d bytes: %d are kept", x.groups, x.size, len(got))
 		}
 	}
+
 	var many []string
 	for i := range 5000 {
 		many = append(many, fmt.Sprintf("a-rather-long-name-of-a-group-%04d", i))
 	}
+
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
 	token, err := k.Issue(UseRefresh, Caller{Kind: KindUser, Name: "alice", Groups: many, Provider: "corp"}, nil, now,
@@ -514,6 +559,7 @@ func TestTokensStayShort(t *testing.T) {
 	if err != nil || len(token.Text) > maxCachedTokenSize {
 		t.Errorf("%d bytes, %v", len(token.Text), err)
 	}
+
 	c, err := k.Verify(UseRefresh, token.Text, now)
 	if err != nil || len(c.Groups) == 0 || c.Groups[0] != many[0] || len(c.Groups) > maxTokenGroups {
 		t.Errorf("%d groups, %v", len(c.Groups), err)

@@ -19,16 +19,19 @@ func TestSameLoginsAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := logins(t)
 		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+
 		var checks atomic.Int64
 		l.compare = func(hash, password []byte) error {
 			checks.Add(1)
 			return bcrypt.CompareHashAndPassword(hash, password)
 		}
+
 		release := fill(t, &l.bcryptPool)
 		var fleet sync.WaitGroup
 		first, giveUp := context.WithCancel(t.Context())
 		fleet.Go(func() { _, _ = l.Login(first, d, "ci", "right one", "first") })
 		time.Sleep(time.Second)
+
 		for i := range 4 * maxQueue {
 			fleet.Go(func() {
 				if _, err := l.Login(t.Context(), d, "ci", "right one", strconv.Itoa(i)); err != nil {
@@ -36,11 +39,13 @@ func TestSameLoginsAtOnce(t *testing.T) {
 				}
 			})
 		}
+
 		time.Sleep(time.Second)
 		giveUp()
 		time.Sleep(time.Second)
 		release()
 		fleet.Wait()
+
 		if n := checks.Load(); n != 1 {
 			t.Errorf("the logins cost %d checks", n)
 		}
@@ -55,9 +60,11 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		now := time.Now()
 		l.now = func() time.Time { return now }
 		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
+
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "first"); err != nil {
 			t.Fatal(err)
 		}
+
 		fill(t, &l.bcryptPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -67,6 +74,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "second"); err != nil {
 			t.Errorf("beside a client with an old password: %v", err)
 		}
+
 		guess := func(n int, from string) {
 			for i := range n {
 				_, _ = l.Login(gone, d, "ci", fmt.Sprint("guess ", i, from), from)
@@ -76,6 +84,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			_, err := l.Login(t.Context(), d, "ci", "right one", from)
 			return err == nil
 		}
+
 		guess(1000, "scanner")
 		if shared("scanner") {
 			t.Error("a correct guess skips the queue")
@@ -83,12 +92,14 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		if !shared("third") {
 			t.Error("a scanner ends the sharing for others")
 		}
+
 		for i := range sharedGuesses {
 			guess(1, strconv.Itoa(i))
 		}
 		if shared("guesser") {
 			t.Error("a correct guess from a new address skips the queue")
 		}
+
 		for range 2 {
 			guess(1, "persistent")
 			now = now.Add(failureWindow/2 + time.Second)

@@ -41,6 +41,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// this node, another node, and a node with a newer secret
 	for _, other := range []*Keys{k, keys(t, 1), keys(t, 2, 1)} {
 		c, err := other.Verify(UseAccess, token.Text, now.Add(time.Minute))
@@ -52,6 +53,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 			t.Errorf("the token says %+v", c)
 		}
 	}
+
 	both := keys(t, 2, 1)
 	next, err := both.Issue(UseAccess, alice, nil, now, time.Minute)
 	if err != nil {
@@ -61,6 +63,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 	if _, oldErr := keys(t, 1).Verify(UseAccess, next.Text, now); err != nil || !errors.Is(oldErr, ErrTokenInvalid) {
 		t.Errorf("the token isn't signed with the first key: %v, %v", err, oldErr)
 	}
+
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Generation: 7, Groups: []string{"x"}}}, nil)
 	if c, ok := d.Renew(alice, now); !ok || !slices.Equal(c.Groups, []string{"x"}) {
 		t.Errorf("renewed to %+v, %v", c, ok)
@@ -84,11 +87,13 @@ func TestCachedTokensKeepNoRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	form := "refresh_token=" + token.Text + "&pad=" + strings.Repeat("x", 30_000)
 	part := form[strings.Index(form, token.Text):][:len(token.Text)]
 	if _, err := k.Verify(UseAccess, part, now); err != nil {
 		t.Fatal(err)
 	}
+
 	if k.seen.Len() != 1 {
 		t.Errorf("%d tokens are cached", k.seen.Len())
 	}
@@ -116,9 +121,11 @@ func TestTokenValidityPeriod(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := k.Verify(UseAccess, token.Text, now); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, x := range []struct {
 		at   time.Duration
 		want error
@@ -162,10 +169,12 @@ func TestLargeTokensAreNotKept(t *testing.T) {
 	for range maxScopes {
 		scopes = append(scopes, Scope{"repository", strings.Repeat("a", 100), []string{"pull"}})
 	}
+
 	large, err := k.Issue(UseAccess, AnonymousCaller(), scopes, now, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if c, err := k.Verify(UseAccess, large.Text, now); err != nil || c.Scope.Repositories[scopes[0].Name] != Pull {
 			t.Errorf("%+v, %v", c, err)
@@ -174,6 +183,7 @@ func TestLargeTokensAreNotKept(t *testing.T) {
 	if k.seen.Len() != 0 {
 		t.Errorf("%d bytes are kept", len(large.Text))
 	}
+
 	usual, err := k.Issue(UseAccess, AnonymousCaller(), scopes[:1], now, time.Minute)
 	if _, verifyErr := k.Verify(UseAccess, usual.Text, now); err != nil || verifyErr != nil || k.seen.Len() != 1 {
 		t.Errorf("a usual one is not kept: %v, %v", err, verifyErr)
@@ -190,10 +200,12 @@ func TestForgedTokens(t *testing.T) {
 	foreign, _ := keys(t, 2).Issue(UseAccess, alice, nil, now, time.Minute)
 	early, _ := k.Issue(UseAccess, alice, nil, now.Add(time.Hour), time.Hour)
 	parts := strings.Split(good.Text, ".")
+
 	header := func(h map[string]string) string {
 		b, _ := json.Marshal(h)
 		return base64.RawURLEncoding.EncodeToString(b)
 	}
+
 	forge := func(method jwt.SigningMethod, key any, claims jwt.MapClaims) string {
 		claims["iss"], claims["nbf"], claims["use"] = Service, now.Unix(), UseAccess
 		token := jwt.NewWithClaims(method, claims)
@@ -204,11 +216,13 @@ func TestForgedTokens(t *testing.T) {
 		}
 		return text
 	}
+
 	end := now.Add(time.Minute).Unix()
 	if _, err := k.Verify(UseAccess, forge(jwt.SigningMethodEdDSA, k.sign, jwt.MapClaims{"aud": Service, "exp": end}),
 		now); err != nil {
 		t.Fatal(err)
 	}
+
 	swapped := forge(jwt.SigningMethodHS256, []byte(k.sign.Public().(ed25519.PublicKey)),
 		jwt.MapClaims{"aud": Service, "exp": end})
 	endless := forge(jwt.SigningMethodEdDSA, k.sign, jwt.MapClaims{"aud": Service})
@@ -227,14 +241,17 @@ func TestForgedTokens(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+
 	for _, k := range []*Keys{k, keys(t, 1)} { // a node that has seen the token, and one that hasn't
 		if _, err := k.Verify(UseAccess, good.Text, good.Expiry); !errors.Is(err, ErrTokenExpired) {
 			t.Errorf("at its end: %v", err)
 		}
 	}
+
 	if left := good.Expiry.Sub(good.Issued) - good.Lasts(); left != maxClockSkew {
 		t.Errorf("a client asks for the next token %s before the end", left)
 	}
+
 	if _, err := k.Verify(UseRefresh, good.Text, now); !errors.Is(err, ErrTokenInvalid) {
 		t.Errorf("access token as refresh token: %v", err)
 	}
@@ -254,6 +271,7 @@ func TestGrantable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	for _, s := range d.FilterScopes(alice, asked) {
 		got = append(got, s.String())
@@ -262,6 +280,7 @@ func TestGrantable(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("granted %q, want %q", got, want)
 	}
+
 	asked, err = ParseScopes([]string{
 		strings.Repeat("registry:catalog:* ", 60), "repository:" + strings.Repeat("a/", 200) + "a:pull",
 	})
@@ -269,6 +288,7 @@ func TestGrantable(t *testing.T) {
 	if got := all.FilterScopes(AnonymousCaller(), asked); err != nil || len(got) != 1 {
 		t.Errorf("an anonymous caller gets %d scopes, %v", len(got), err)
 	}
+
 	root := Caller{Kind: KindUser, Name: "root"}
 	chief := NewPermissions(true, nil, []Grant{{"root", Admin, "**"}})
 	longest := strings.Repeat("a", maxPattern)
@@ -282,15 +302,18 @@ func TestGrantable(t *testing.T) {
 		!slices.Equal(got, want) {
 		t.Errorf("an administrator gets %q, %v", got, err)
 	}
+
 	if got := chief.FilterScopes(root,
 		[]Scope{{"strange", "catalog", []string{"*"}}, {"registry", "other", []string{"*"}}}); len(got) != 0 {
 		t.Errorf("unknown scopes are granted: %v", got)
 	}
+
 	l := tokenScopeOf([]Scope{{"strange", "catalog", []string{"*"}}, {"registry", "other", []string{"*"}}, {"strange",
 		"pier", []string{"admin"}}, {"repository", "a", []string{"pull", "later"}}})
 	if l.Catalog || l.Cluster || len(l.Repositories) != 1 || l.Repositories["a"] != Pull {
 		t.Errorf("strange scopes allow %+v", l)
 	}
+
 	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes)}); err != nil {
 		t.Error(err)
 	}
@@ -338,18 +361,22 @@ func TestTheLargestToken(t *testing.T) {
 	for i := range maxScopes {
 		asked = append(asked, Scope{"repository", strings.Repeat("a", maxPattern-2) + strconv.Itoa(10+i), []string{"*"}})
 	}
+
 	var groups []string
 	for range maxTokenGroups {
 		groups = append(groups, strings.Repeat("g", maxTokenGroupBytes/maxTokenGroups))
 	}
+
 	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
 	root := Caller{Kind: KindUser, Name: "root", Provider: strings.Repeat("p",
 		maxName), ProviderGeneration: 1 << 62, Generation: 1 << 62, Groups: groups}
 	k, now := keys(t, 1), time.Unix(1_000_000, 0)
+
 	token, err := k.Issue(UseAccess, root, d.FilterScopes(root, asked), now, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := k.Verify(UseAccess, token.Text, now)
 	if err != nil || len(c.Scope.Repositories) != maxScopes {
 		t.Errorf("a token of %d bytes for %d repositories: %v", len(token.Text), maxScopes, err)
@@ -377,17 +404,20 @@ func FuzzToken(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	now := time.Unix(1_000_000, 0)
 	good, err := k.Issue(UseAccess, Caller{Kind: KindUser, Name: "alice"}, nil, now, time.Minute)
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good.Text)
 	f.Fuzz(func(t *testing.T, text string) {
 		c, err := k.Verify(UseAccess, text, now)
 		if err != nil {
 			return
 		}
+
 		// Each process of the fuzzer signs a token of its own, so check the signature and not the text.
 		parts := strings.Split(text, ".")
 		signature, err := base64.RawURLEncoding.DecodeString(parts[len(parts)-1])
@@ -409,12 +439,14 @@ func BenchmarkVerify(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	check := func(b *testing.B) {
 		c, err := k.Verify(UseAccess, token.Text, now)
 		if _, ok := d.Renew(c, now); err != nil || !ok {
 			b.Fatal(err, ok)
 		}
 	}
+
 	b.Run("first", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
@@ -422,6 +454,7 @@ func BenchmarkVerify(b *testing.B) {
 			check(b)
 		}
 	})
+
 	b.Run("again", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {

@@ -33,12 +33,14 @@ func authority(t *testing.T, b byte) *CA {
 // dial does a TLS handshake with a server that uses c, as a client that trusts only a.
 func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, error) {
 	t.Helper()
+
 	lan := faultnet.New().Of("test")
 	lis, err := lan.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = lis.Close() }()
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -48,21 +50,25 @@ func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, 
 			_ = conn.Close()
 		}
 	}()
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(a.PEM()) {
 		t.Fatal("the CA's PEM is no certificate")
 	}
+
 	raw, err := lan.Dial(t.Context(), lis.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = raw.Close() }()
+
 	conn := tls.Client(raw, &tls.Config{RootCAs: roots, ServerName: name})
 	err = conn.Handshake()
 	<-done
 	if err != nil {
 		return nil, err
 	}
+
 	return conn.ConnectionState().PeerCertificates[0], nil
 }
 
@@ -73,17 +79,20 @@ func TestCAIsTheSameOnAllNodes(t *testing.T) {
 		if !bytes.Equal(one.PEM(), two.PEM()) || bytes.Equal(one.PEM(), other.PEM()) {
 			t.Error("the CA isn't a function of the secret")
 		}
+
 		c, err := FromCA(func() (*CA, error) { return two, nil }, func() []string {
 			return []string{"registry.lan", "127.0.0.1"}
 		}, time.Now, silent())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range []string{"registry.lan", "127.0.0.1"} {
 			if _, err := dial(t, c, one, name); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		if _, err := dial(t, c, other, "registry.lan"); err == nil {
 			t.Error("a client that trusts another cluster's CA accepts the certificate")
 		}
@@ -102,6 +111,7 @@ func TestCARotation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		twin, err := NewCA(seed(3), seed(1), seed(2))
 		if err != nil || !bytes.Equal(bytes.Join(next.crossSigned, nil), bytes.Join(twin.crossSigned, nil)) {
 			t.Errorf("two nodes cross-sign differently: %v", err)
@@ -109,12 +119,14 @@ func TestCARotation(t *testing.T) {
 		if !bytes.Equal(next.PEM(), authority(t, 3).PEM()) {
 			t.Error("the CA depends on the previous CAs")
 		}
+
 		c, err := FromCA(func() (*CA, error) { return next, nil }, func() []string {
 			return []string{"a.lan"}
 		}, time.Now, silent())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for name, a := range map[string]*CA{"old": old, "older": older, "new": next} {
 			if _, err := dial(t, c, a, "a.lan"); err != nil {
 				t.Errorf("a client that trusts the %s CA alone: %v", name, err)
@@ -123,10 +135,12 @@ func TestCARotation(t *testing.T) {
 		if _, err := dial(t, c, authority(t, 4), "a.lan"); err == nil {
 			t.Error("a client that trusts an unrelated CA accepts the certificate")
 		}
+
 		last := c.Current().Certificate[len(c.Current().Certificate)-1]
 		if !bytes.Equal(last, next.cert.Raw) {
 			t.Error("the chain doesn't end with the new CA")
 		}
+
 		next = authority(t, 3)
 		c.Refresh()
 		if _, err := dial(t, c, old, "a.lan"); err == nil {
@@ -158,22 +172,26 @@ func TestCertificateIsRenewed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		first := c.Current()
 		c.Refresh()
 		if c.Current() != first {
 			t.Error("a good certificate is replaced")
 		}
+
 		at.pass(certificateLifetime - renewBeforeExpiry + time.Hour)
 		c.Refresh()
 		renewed := c.Current()
 		if renewed == first || !renewed.Leaf.NotAfter.After(first.Leaf.NotAfter) {
 			t.Error("the certificate isn't renewed before it ends")
 		}
+
 		hosts = []string{"a.lan", "b.lan"}
 		c.Refresh()
 		if c.Current() == renewed || c.Current().Leaf.VerifyHostname("b.lan") != nil {
 			t.Error("a new name isn't covered")
 		}
+
 		by = authority(t, 2)
 		// Go back to today, because the TLS client uses the real time.
 		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour)
@@ -198,6 +216,7 @@ func TestCertificateFollowsTheClock(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			at.pass(-wrong)
 			c.Refresh()
 			if _, err := dial(t, c, by, "a.lan"); err != nil || c.Fault() != nil {
@@ -232,6 +251,7 @@ func TestFilesAreReloaded(t *testing.T) {
 		if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, silent()); err == nil {
 			t.Error("missing files are accepted")
 		}
+
 		empty := filepath.Join(dir, "empty")
 		if err := os.WriteFile(empty, nil, 0o600); err != nil {
 			t.Fatal(err)
@@ -239,20 +259,24 @@ func TestFilesAreReloaded(t *testing.T) {
 		if _, err := FromFiles(empty, empty, time.Now, silent()); err == nil {
 			t.Error("empty files are accepted")
 		}
+
 		first, err := a.Issue([]string{"a.lan"}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
 		cert, key := writePair(t, dir, first)
+
 		var said strings.Builder
 		c, err := FromFiles(cert, key, time.Now, slog.New(slog.NewTextHandler(&said, nil)))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.Refresh()
 		if said.Len() != 0 {
 			t.Errorf("logged without a change: %s", said.String())
 		}
+
 		if err := os.WriteFile(key, []byte("broken"), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -264,6 +288,7 @@ func TestFilesAreReloaded(t *testing.T) {
 		if _, err := dial(t, c, a, "a.lan"); err != nil {
 			t.Errorf("after a broken change the old certificate is gone: %v", err)
 		}
+
 		second, err := a.Issue([]string{"b.lan"}, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -273,6 +298,7 @@ func TestFilesAreReloaded(t *testing.T) {
 		if _, err := dial(t, c, a, "b.lan"); err != nil || c.Fault() != nil || !c.Covers("b.lan") || c.Covers("a.lan") {
 			t.Errorf("the new pair isn't in use: %v, %v", err, c.Fault())
 		}
+
 		c.Refresh()
 		if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 2 {
 			t.Errorf("the log after two changes: %q", said.String())
@@ -287,17 +313,20 @@ func TestNewPairIsNotGood(t *testing.T) {
 	a, dir, at := authority(t, 1), t.TempDir(), &clock{at: time.Now()}
 	issue := func(host string, when time.Duration) *tls.Certificate {
 		t.Helper()
+
 		c, err := a.Issue([]string{host}, time.Now().Add(when))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return c
 	}
+
 	cert, key := writePair(t, dir, issue("good.lan", 0))
 	c, err := FromFiles(cert, key, at.now, silent())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	over, early, strange := issue("over.lan", -2*certificateLifetime), issue("early.lan", 48*time.Hour),
 		issue("strange.lan", 0)
 	strange.PrivateKey = early.PrivateKey
@@ -315,15 +344,18 @@ func TestNewPairIsNotGood(t *testing.T) {
 			}
 		}
 	}
+
 	writePair(t, dir, early)
 	at.pass(72 * time.Hour)
 	if c.Refresh(); c.Fault() != nil || c.Current().Leaf.VerifyHostname("early.lan") != nil {
 		t.Errorf("a certificate that became valid isn't used: %v", c.Fault())
 	}
+
 	at.pass(2 * certificateLifetime)
 	if c.Refresh(); c.Fault() == nil {
 		t.Error("the certificate in use has expired without a fault")
 	}
+
 	writePair(t, dir, over)
 	if c, err = FromFiles(cert, key, at.now, silent()); err != nil || c.Fault() == nil {
 		t.Errorf("want a start with an expired certificate, and a fault: %v", err)

@@ -66,6 +66,7 @@ func TestRefusals(t *testing.T) {
 			w.WriteHeader(status)
 			_, _ = w.Write([]byte(answer))
 		}))
+
 		// The server may be given without its scheme and with a slash at the end.
 		c := New(Options{Dial: lan.DialContext, Server: strings.TrimPrefix(server, "http://") + "/"})
 		for body, want := range map[string]Error{
@@ -80,6 +81,7 @@ func TestRefusals(t *testing.T) {
 				t.Errorf("%q: %v, want %v", body, err, want)
 			}
 		}
+
 		status = http.StatusInternalServerError
 		if err := LeaveCluster.Run(t.Context(), c, LeaveRequest{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
 			t.Errorf("a fault of the server's own: %v", err)
@@ -97,6 +99,7 @@ func TestLoginIsOver(t *testing.T) {
 			w.WriteHeader(status)
 		}))
 		c := New(Options{Dial: lan.DialContext, Server: server, Login: Login{Token: "x"}})
+
 		for code, want := range map[int]bool{
 			http.StatusUnauthorized: true, http.StatusServiceUnavailable: false, http.StatusInternalServerError: false,
 		} {
@@ -106,6 +109,7 @@ func TestLoginIsOver(t *testing.T) {
 				t.Errorf("%d: %v", code, err)
 			}
 		}
+
 		stop()
 		if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil ||
 			!strings.HasPrefix(err.Error(), "no answer from the node") {
@@ -155,6 +159,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 		}))
 		server, _ := serve(t, lan, http.RedirectHandler(thief+"/token", http.StatusPermanentRedirect))
 		c := New(Options{Dial: lan.DialContext, Server: server})
+
 		_, err := c.LogIn(t.Context(), "alice", "a password")
 		_, status := GetStatus.Do(t.Context(), c, None{})
 		for _, err := range []error{err, status} {
@@ -162,6 +167,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 		}
+
 		if n := seen.Load(); n != 0 {
 			t.Errorf("%d requests followed the redirect", n)
 		}

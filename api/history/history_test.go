@@ -18,9 +18,11 @@ func TestDay(t *testing.T) {
 		steady.Count(now.Add(-time.Hour), 1, 0) // the clock has gone back
 		steady.Measure(now, disk.Usage{Size: 1000, Free: 250})
 	}
+
 	if n := len(filling.Points()); n != Points {
 		t.Errorf("a node keeps %d points", n)
 	}
+
 	nodes := map[string][]Point{"filling": filling.Points(), "steady": steady.Points(), "new": nil}
 	day := Merge(now, nodes)
 	last := Points - 1
@@ -30,6 +32,7 @@ func TestDay(t *testing.T) {
 	if day.FullNode != "filling" || day.FullIn.Round(time.Minute) != 200*Step {
 		t.Errorf("%q is full in %v", day.FullNode, day.FullIn)
 	}
+
 	if day := Merge(now.Add(24*time.Hour-2*Step), nodes); day.FullNode != "" || day.Pushes[1] != 3 || day.Pushes[2] != 0 {
 		t.Errorf("a day later it is %+v", day)
 	}

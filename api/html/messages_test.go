@@ -49,15 +49,18 @@ func TestMessagesHaveKorean(t *testing.T) {
 	korean := loadKorean(t)
 	used := map[string]bool{}
 	prose := regexp.MustCompile(`[a-z] [a-z%=]`)
+
 	read := func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") ||
 			strings.HasPrefix(path, "../html/") {
 			return err
 		}
+
 		source, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		file, err := parser.ParseFile(token.NewFileSet(), path, source, 0)
 		name := filepath.Base(path)
 		finds := name == "exposure.go" || name != "fsck.go" && bytes.Contains(source, []byte("client.Warning("))
@@ -77,6 +80,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 			default:
 				return true
 			}
+
 			format := formatOf(n.(ast.Expr))
 			used[format] = true
 			if finds && prose.MatchString(format) && korean.Messages[format] == "" {
@@ -86,15 +90,18 @@ func TestMessagesHaveKorean(t *testing.T) {
 		})
 		return err
 	}
+
 	for _, root := range []string{"..", "../../cluster", "../../cmd/pier/doctor", "../../images", "../../internal"} {
 		if err := filepath.WalkDir(root, read); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for format, translation := range korean.Messages {
 		if !used[format] {
 			t.Errorf("nothing says %q", format)
 		}
+
 		values := []any{"1", "2", "3", "4"}[:strings.Count(format, "%s")]
 		want := fmt.Sprintf(translation, values...)
 		if got := korean.translate(fmt.Sprintf(format, values...)); got != want || strings.Contains(want, "%!") {

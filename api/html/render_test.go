@@ -28,6 +28,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 	} {
 		used[name] = true
 	}
+
 	for _, text := range noticeTexts {
 		used[text] = true
 	}
@@ -37,16 +38,19 @@ func TestEveryTextHasKorean(t *testing.T) {
 			used[to.title] = true
 		}
 	}
+
 	call := regexp.MustCompile(`\bt ("(?:[^"\\]|\\.)*")|\bcount .*? ("(?:[^"\\]|\\.)*") ("(?:[^"\\]|\\.)*")`)
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil || len(names) == 0 {
 		t.Fatal(names, err)
 	}
+
 	for _, name := range names {
 		body, err := files.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, found := range call.FindAllStringSubmatch(string(body), -1) {
 			for _, quoted := range found[1:] {
 				if text, err := strconv.Unquote(quoted); err == nil {
@@ -55,6 +59,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 			}
 		}
 	}
+
 	verbs := func(s string) []string {
 		found := regexp.MustCompile("%(\\[\\d\\])?[a-z]|`[a-z]+`").FindAllString(s, -1)
 		for i, v := range found {
@@ -65,11 +70,13 @@ func TestEveryTextHasKorean(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
+
 	for text := range used {
 		if korean[text] == "" {
 			t.Errorf("%q has no Korean", text)
 		}
 	}
+
 	for _, text := range slices.Sorted(maps.Keys(korean)) {
 		if !used[text] {
 			t.Errorf("nothing uses %q", text)

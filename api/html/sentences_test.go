@@ -60,6 +60,7 @@ func TestSentences(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	say := func(language string, e Event) string {
 		var out strings.Builder
 		if err := template.Must(rd.templates[language]()).ExecuteTemplate(&out, "sentence", e); err != nil {
@@ -67,6 +68,7 @@ func TestSentences(t *testing.T) {
 		}
 		return strings.ReplaceAll(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(out.String(), ""), "&#39;", "'")
 	}
+
 	const call, d = "POST /api/v1", "sha256:0123456789abcdef"
 	for want, e := range map[string]Event{
 		"bob could not change an account (2 times)":  {Action: call + "/access/change", Status: 403, Times: 2},
@@ -95,10 +97,12 @@ func TestSentences(t *testing.T) {
 			t.Errorf("got %q, want %q", say("en", e), want)
 		}
 	}
+
 	refused := Event{Who: "bob", Action: call + "/access/change", Status: 403, Times: 2}
 	if got := say("ko", refused); got != "bob 님이 계정을 변경하지 못했습니다 (2회)" {
 		t.Errorf("got %q", got)
 	}
+
 	// No sentence has a gap, whatever the log lacks.
 	for key := range predicates {
 		for _, e := range []Event{{}, {Status: 403}, {Repository: "a"}, {Target: " "}, {Target: "a b c d"}} {

@@ -40,6 +40,7 @@ func FuzzClaim(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		got := rule.claims[0].matches(value)
 		head, tail, stars := strings.Cut(pattern, "*")
 		switch {
@@ -62,12 +63,14 @@ func BenchmarkVerify(b *testing.B) {
 	i, issuers := knownIssuer(b, now)
 	from := Issuer{URL: i.Issuer()}
 	text := i.Token(now, nil)
+
 	rule, err := ParseRule(client.TrustRule{
 		Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=repo:team/app:*"},
 	}, 1)
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for b.Loop() {
 		c, err := issuers.Verify(b.Context(), from, text)
 		if err == nil {

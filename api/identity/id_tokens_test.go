@@ -43,11 +43,13 @@ func TestGoodToken(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
 		issuers := lan.newIssuers()
+
 		text := i.Token(time.Now(),
 			jwt.MapClaims{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
 		if iss, ok := IssuerOf(text); !ok || iss != i.Issuer() {
 			t.Errorf("the token's issuer is %q", iss)
 		}
+
 		c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
 		if err != nil {
 			t.Fatal(err)
@@ -68,15 +70,18 @@ func TestBadTokens(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
 		now := time.Now()
+
 		other, err := rsa.GenerateKey(rand.Reader, 2048)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		id, err := i.Keypair.KeyID()
 		if err != nil {
 			t.Fatal(err)
 		}
 		public := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: mustPKIX(t, i.Keypair.PublicKey)})
+
 		good := i.Token(now, nil)
 		parts := strings.Split(good, ".")
 		encode := base64.RawURLEncoding.EncodeToString
@@ -110,10 +115,12 @@ func TestBadTokens(t *testing.T) {
 			"nothing":                    "",
 			"an unknown critical header": forgeCritical(t, i, i.Claims(now, nil)),
 		}
+
 		issuers := lan.newIssuers()
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, good); err != nil {
 			t.Fatal(err)
 		}
+
 		for name, text := range tokens {
 			c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
 			if !isRejected(err) {
@@ -122,6 +129,7 @@ func TestBadTokens(t *testing.T) {
 				t.Errorf("%s: the refusal is %.400q", name, err)
 			}
 		}
+
 		time.Sleep(minRefreshInterval) // another request would be allowed, but the key is known
 		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
@@ -145,19 +153,23 @@ func mustPKIX(t *testing.T, key any) []byte {
 // forgeCritical signs correctly, but with a critical header that Pier doesn't know and must reject.
 func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 	t.Helper()
+
 	o := (&jose.SignerOptions{}).WithHeader("crit", []string{"magic"}).WithHeader("magic", true)
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.RS256, Key: i.Keypair.PrivateKey}, o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	payload, err := json.Marshal(claims)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signed, err := signer.Sign(payload)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := signed.CompactSerialize()
 	if err != nil {
 		t.Fatal(err)
@@ -176,8 +188,10 @@ func TestRotationAndRandomKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		flood := func() {
 			t.Helper()
+
 			var all sync.WaitGroup
 			for range 200 {
 				all.Go(func() {
@@ -190,21 +204,25 @@ func TestRotationAndRandomKeys(t *testing.T) {
 			}
 			all.Wait()
 		}
+
 		flood()
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
 			t.Errorf("200 strangers made the node ask %d times", n)
 		}
+
 		old := i.Token(time.Now(), nil)
 		i.Rotate()
 		fresh := i.Token(time.Now(), nil)
 		if _, err := issuers.Verify(t.Context(), from, fresh); !isRejected(err) {
 			t.Errorf("a new key within the pause: %v", err)
 		}
+
 		time.Sleep(minRefreshInterval)
 		flood()
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 2 {
 			t.Errorf("after the pause the node has asked %d times", n)
 		}
+
 		if _, err := issuers.Verify(t.Context(), from, fresh); err != nil {
 			t.Errorf("a token by the new key: %v", err)
 		}
@@ -239,6 +257,7 @@ func TestIssuerDown(t *testing.T) {
 		i := lan.startIssuer(nil)
 		from := Issuer{URL: i.Issuer()}
 		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+
 		i.Down(true)
 		issuers := lan.newIssuers()
 		for range 3 {
@@ -249,11 +268,13 @@ func TestIssuerDown(t *testing.T) {
 		if n := i.Asked(mockoidc.DiscoveryEndpoint); n != 1 {
 			t.Errorf("an issuer that is down was asked %d times in a row", n)
 		}
+
 		i.Down(false)
 		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
 			t.Fatalf("it is back: %v", err)
 		}
+
 		i.Down(true)
 		for _, d := range []time.Duration{time.Minute, keyRefreshAge, maxKeyAge - 2*keyRefreshAge} {
 			time.Sleep(d)
@@ -261,11 +282,13 @@ func TestIssuerDown(t *testing.T) {
 				t.Errorf("%s later: %v", d, err)
 			}
 		}
+
 		stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
 		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
 			t.Errorf("an unknown key while the issuer is down: %v", err)
 		}
+
 		time.Sleep(2 * keyRefreshAge)
 		if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
 			t.Errorf("keys older than a day: %v", err)
@@ -280,12 +303,15 @@ func TestIssuerHangs(t *testing.T) {
 		i := lan.startIssuer(nil)
 		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
 		from, issuers := Issuer{URL: i.Issuer()}, lan.newIssuers()
+
 		known := lan.newIssuers()
 		if _, err := known.Verify(t.Context(), from, text); err != nil {
 			t.Fatal(err)
 		}
+
 		hangs := make(chan struct{})
 		i.Hang(hangs)
+
 		const tokens = 3 * maxRefreshWaiters
 		ctx, cancel := context.WithCancel(t.Context())
 		ends := make(chan error, tokens)
@@ -295,23 +321,27 @@ func TestIssuerHangs(t *testing.T) {
 				ends <- err
 			}()
 		}
+
 		for range tokens - maxRefreshWaiters { // tokens beyond the limit are refused at once
 			if err := <-ends; !isUnreachable(err) {
 				t.Error(err)
 			}
 		}
+
 		cancel()
 		for range maxRefreshWaiters {
 			if err := <-ends; !errors.Is(err, context.Canceled) {
 				t.Error(err)
 			}
 		}
+
 		time.Sleep(2 * keyRefreshAge)
 		for range 3 {
 			if _, err := known.Verify(t.Context(), from, text); err != nil {
 				t.Errorf("a key that is known: %v", err)
 			}
 		}
+
 		close(hangs)
 	})
 }
@@ -342,6 +372,7 @@ func TestStrangeIssuers(t *testing.T) {
 			}
 			i.Answer(x.path,
 				strings.NewReplacer("ISSUER", i.Issuer(), "OWN", strings.TrimSuffix(string(own), "}")).Replace(x.answer))
+
 			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(time.Now(), nil))
 			if !isUnreachable(err) || !strings.Contains(err.Error(), x.want) || len(err.Error()) > 500 {
 				t.Errorf("%s: %v", name, err)
@@ -354,14 +385,17 @@ func TestStrangeIssuers(t *testing.T) {
 func TestOtherAlgorithms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
+
 		curve, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		public, edwards, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, x := range []struct {
 			method    jwt.SigningMethod
 			key       any
@@ -379,9 +413,11 @@ func TestOtherAlgorithms(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			i.Answer(mockoidc.JWKSEndpoint, string(set))
 			i.Answer(mockoidc.DiscoveryEndpoint, `{"issuer":"`+i.Issuer()+`","jwks_uri":"`+i.JWKSEndpoint()+
 				`","id_token_signing_alg_values_supported":`+x.announced+`}`)
+
 			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()},
 				forge(t, x.method, x.key, "k", i.Claims(time.Now(), nil)))
 			if (err == nil) != x.good || err != nil && !isRejected(err) {
@@ -416,14 +452,17 @@ func TestPrivateCA(t *testing.T) {
 		own := root.Sign(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 		ca := string(root.PEM())
 		i := lan.startIssuer(&tls.Config{Certificates: []tls.Certificate{*own.TLS()}})
+
 		from, text := Issuer{URL: i.Issuer(), CA: ca}, i.Token(time.Now(), nil)
 		if err := from.Validate(); err != nil {
 			t.Fatal(err)
 		}
+
 		issuers := lan.newIssuers()
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
 			t.Error(err)
 		}
+
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text); !isUnreachable(err) {
 			t.Errorf("without its CA: %v", err)
 		}
@@ -435,6 +474,7 @@ func TestGoneWhileAsking(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
+
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		issuers, from := lan.newIssuers(), Issuer{URL: i.Issuer()}
@@ -443,6 +483,7 @@ func TestGoneWhileAsking(t *testing.T) {
 		} else if !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
+
 		if _, err := issuers.Verify(t.Context(), from, i.Token(time.Now(), nil)); err != nil {
 			t.Error(err)
 		}
@@ -482,6 +523,7 @@ func TestIssuerNames(t *testing.T) {
 			t.Errorf("%.80q: %v", name, err)
 		}
 	}
+
 	if err := (Issuer{URL: "http://gitlab.lan", Insecure: true}).Validate(); err != nil {
 		t.Error(err)
 	}

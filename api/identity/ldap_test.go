@@ -69,6 +69,7 @@ func TestSettingsOfProviders(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, x.fault)
 		}
 	}
+
 	l, o := example(), client.OIDC{Issuer: "https://login.example.org", ClientID: "pier"}
 	for name, p := range map[string]client.Provider{
 		"neither": {Name: "corp"}, "both": {Name: "corp", LDAP: &l, OIDC: &o}, "no name": {LDAP: &l},
@@ -78,6 +79,7 @@ func TestSettingsOfProviders(t *testing.T) {
 			t.Errorf("%s is accepted", name)
 		}
 	}
+
 	for _, body := range []string{"", "{}", "[]", `{"ldap":{}}`, `{"ldap":{"urls":"x"}}`,
 		`{"later":1,"ldap":{"urls":["ldaps://x"],"base":"dc=x","groups":{}}}`,
 		`{"ldap":{"urls":["ldaps://x"],"base":"dc=x","later":1,"groups":{}}}`} {
@@ -85,6 +87,7 @@ func TestSettingsOfProviders(t *testing.T) {
 			t.Errorf("%s is %+v", body, p)
 		}
 	}
+
 	if p, err := Decode("corp", []byte(`{"name":"other","ldap":{"urls":["ldaps://x"],"base":"dc=x","groups":{}}}`),
 		3); err != nil || p.Name != "corp" || p.Generation != 3 {
 		t.Errorf("%+v, %v", p, err)
@@ -107,10 +110,12 @@ func (n network) server(serve func(conn net.Conn)) (url string) {
 			})
 		}
 	})
+
 	n.t.Cleanup(func() {
 		_ = lis.Close()
 		work.Wait()
 	})
+
 	return "ldap://" + lis.Addr().String()
 }
 
@@ -145,6 +150,7 @@ func TestBrokenServers(t *testing.T) {
 				l := example()
 				l.URLs, l.Insecure = []string{lan.server(serve)}, insecure
 				d := newLDAPProvider(l, lan.DialContext)
+
 				began := time.Now()
 				_, err := d.login(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 				if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
@@ -188,13 +194,16 @@ func TestUnreachableServersBackOff(t *testing.T) {
 		var tries sync.Map
 		silent := lan.server(func(conn net.Conn) { tries.Store(conn.RemoteAddr().String(), true) })
 		count := func() (n int) { tries.Range(func(any, any) bool { n++; return true }); return n }
+
 		l := example()
 		l.URLs, l.Insecure = []string{silent, silent}, true
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+
 		if _, err := p.Check(t.Context(), "", "alice", ""); !errors.Is(err, auth.ErrWrongLogin) || count() != 0 {
 			t.Errorf("an empty password: %v, after %d connections", err, count())
 		}
+
 		for range 5 {
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) ||
 				!strings.Contains(err.Error(), "corp") {
@@ -204,12 +213,14 @@ func TestUnreachableServersBackOff(t *testing.T) {
 		if n := count(); n != 2 {
 			t.Errorf("%d connections for five logins; two servers were asked once", n)
 		}
+
 		// the same settings don't end the pause
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 2 {
 			t.Errorf("%d connections after the same settings again", n)
 		}
+
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 2}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 4 {
@@ -228,12 +239,14 @@ func TestServersBehindSilentOnes(t *testing.T) {
 		l.URLs = append(slices.Repeat([]string{lan.server(hang)}, 4), live)
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+
 		for range 2 { // each login has time for three servers, and begins one server later
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
 				t.Fatalf("a server that hangs: %v", err)
 			}
 			time.Sleep(ldapBackoff)
 		}
+
 		if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
 			t.Errorf("the last server: %v", err)
 		}
@@ -250,18 +263,21 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 		p.Set([]Provider{
 			{Provider: client.Provider{Name: "a", OIDC: &second}}, {Provider: client.Provider{Name: "b", LDAP: &first}},
 		})
+
 		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
 			t.Errorf("%v", err)
 		}
 		if _, err := p.Check(t.Context(), "a", "alice", "x"); !errors.Is(err, auth.ErrWrongLogin) {
 			t.Errorf("at a provider that checks no passwords: %v", err)
 		}
+
 		for _, name := range []string{"a", "none", ""} {
 			if _, err := p.Revalidate(t.Context(), auth.Caller{Name: "alice", Provider: name}); !errors.Is(err,
 				auth.ErrWrongLogin) {
 				t.Errorf("at %q: %v", name, err)
 			}
 		}
+
 		if _, ok := p.Try(context.Background(), client.ProviderTest{Name: "none"}); ok {
 			t.Error("a missing provider is tried")
 		}
@@ -274,6 +290,7 @@ func (n network) answering(code map[string]int64) (url string, binds *atomic.Int
 	str := func(s string) *ber.Packet {
 		return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
 	}
+
 	return n.server(func(conn net.Conn) {
 		answer := func(id any, tag ber.Tag, parts ...*ber.Packet) {
 			out := ber.NewSequence("")
@@ -285,14 +302,17 @@ func (n network) answering(code map[string]int64) (url string, binds *atomic.Int
 			out.AppendChild(op)
 			_, _ = conn.Write(out.Bytes())
 		}
+
 		result := func(id any, tag ber.Tag, code int64) {
 			answer(id, tag, ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagEnumerated, code, ""), str(""), str(""))
 		}
+
 		for {
 			p, err := ber.ReadPacket(conn)
 			if err != nil {
 				return
 			}
+
 			switch id, op := p.Children[0].Value, p.Children[1]; op.Tag {
 			case 0: // bind
 				binds.Add(1)
@@ -332,8 +352,10 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 				}
 				url, binds := lan.answering(map[string]int64{l.Groups.Base: code})
 				l.URLs = append(others, url)
+
 				p := &Providers{Dial: lan.DialContext}
 				p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+
 				for range 2 {
 					if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
 						t.Errorf("%d: %v", code, err)
@@ -357,9 +379,11 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 		l.URLs = []string{url}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+
 		if c, err := p.Check(t.Context(), "", "alice", "x"); err != nil || c.Name != "alice" {
 			t.Fatalf("%+v, %v", c, err)
 		}
+
 		had := binds.Load()
 		for _, password := range []string{"", "\x00", "\x00x", "x\x00", strings.Repeat("x", maxLDAPPassword+1)} {
 			if _, err := p.Check(t.Context(), "", "alice", password); !errors.Is(err, auth.ErrWrongLogin) ||

@@ -63,12 +63,14 @@ func TestClaimPatterns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		rule, err := ParseRule(client.TrustRule{
 			Issuer: "https://a", Audience: "r", Claims: []string{"c=" + x.pattern}, AnyJob: true,
 		}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := rule.Admits(c) == nil; got != x.want {
 			t.Errorf("%s for %s: %v", x.pattern, x.value, got)
 		}
@@ -81,6 +83,7 @@ func TestAdmits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for payload, want := range map[string]string{
 		`{"iss":"https://a","aud":"r","sub":"x:1","ref":"main"}`:         "",
 		`{"iss":"https://a","aud":["q","r"],"sub":"x:1","ref":"main"}`:   "",
@@ -99,6 +102,7 @@ func TestAdmits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		err = good.Admits(c)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v", payload, err)
@@ -138,6 +142,7 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	worst := client.TrustRule{
 		Issuer: "https://a", Audience: "r", Claims: []string{"sub=x" + strings.Repeat("*a", maxPattern/2-1)},
 	}
@@ -145,10 +150,12 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := parseClaims([]byte(`{"iss":"https://a","aud":"r","sub":"x` + strings.Repeat("a", maxToken) + `b"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if rule.Admits(c) == nil {
 		t.Error("a nasty pattern matches")
 	}
@@ -162,12 +169,14 @@ func TestRuleWithKeys(t *testing.T) {
 		for _, k := range keys {
 			set.Keys = append(set.Keys, jose.JSONWebKey{Key: k})
 		}
+
 		text, err := json.Marshal(set)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return string(text)
 	}
+
 	ours := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{1}, ed25519.SeedSize))
 	theirs := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{2}, ed25519.SeedSize))
 	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
@@ -176,11 +185,13 @@ func TestRuleWithKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = func(context.Context, string, string) (net.Conn, error) {
 		t.Error("the issuer was contacted")
 		return nil, net.ErrClosed
 	}
+
 	for keys, want := range map[string]string{
 		setOf(theirs.Public(), ours.Public()): "<nil>", setOf(theirs.Public()): "matches the token",
 		setOf(ours.Public(), theirs): "has a secret key", `{"keys":[]}`: "want a key set",

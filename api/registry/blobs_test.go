@@ -58,6 +58,7 @@ func TestBlobRanges(t *testing.T) {
 		content := apitest.RandomBytes(2000)
 		d := f.PushBlob(f.Nodes[0], "a", content)
 		empty := f.PushBlob(f.Nodes[0], "a", nil)
+
 		for _, c := range []struct {
 			header     string
 			status     int
@@ -84,16 +85,20 @@ func TestBlobRanges(t *testing.T) {
 			case 206:
 				f.WantHeader(got, fmt.Sprintf("Content-Range: bytes %d-%d/2000", c.start, c.end))
 			}
+
 			f.Want(got, c.status, "")
 			if !bytes.Equal(got.Content, content[c.start:c.end+1]) {
 				t.Errorf("%s sends %d other bytes", c.header, len(got.Content))
 			}
 		}
+
 		got := f.Do("GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=5-9", `If-Range: "`+d.String()+`"`)
 		f.Want(got, 206, "")
 		f.Want(f.Do("GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=5-9", `If-Match: W/"`+d.String()+`"`), 206, "")
+
 		got = f.Do("GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=5-9", `If-Range: "other"`)
 		f.Want(got, 200, "")
+
 		for _, header := range []string{"bytes=0-", "bytes=-5", "bytes=0-10"} {
 			if got := f.Want(f.Do("GET", "/v2/a/blobs/"+empty.String(), nil, "Range: "+header), 200, ""); len(got.Content) != 0 {
 				t.Errorf("the empty blob has %d bytes", len(got.Content))
@@ -108,15 +113,18 @@ func TestBlobInSeveralRanges(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		content := apitest.RandomBytes(3 << 20)
 		d := f.PushBlob(f.Nodes[0], "a", content)
+
 		for _, node := range f.Nodes {
 			got := f.DoOn(node, "GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=0-9,1048570-2097160,-5")
 			f.Want(got, 206, "")
 			if len(got.Content) > 1<<20+2000 {
 				t.Errorf("the answer has %d bytes", len(got.Content))
 			}
+
 			_, params, err := mime.ParseMediaType(got.Header.Get("Content-Type"))
 			f.Must(params, err)
 			parts := multipart.NewReader(bytes.NewReader(got.Content), params["boundary"])
+
 			for _, want := range []struct {
 				stretch string
 				content []byte
@@ -129,10 +137,12 @@ func TestBlobInSeveralRanges(t *testing.T) {
 				f.Must(part, err)
 				body, err := io.ReadAll(part)
 				f.Must(body, err)
+
 				if part.Header.Get("Content-Range") != want.stretch || !bytes.Equal(body, want.content) {
 					t.Errorf("%s: %d other bytes, %v", want.stretch, len(body), part.Header)
 				}
 			}
+
 			if _, err := parts.NextPart(); err != io.EOF {
 				t.Errorf("after the last part: %v", err)
 			}
@@ -228,10 +238,12 @@ func TestBlobElsewhere(t *testing.T) {
 		content := apitest.RandomBytes(300 << 10)
 		d := f.PushBlob(f.Nodes[0], "a", content)
 		path := "/v2/a/blobs/" + d.String()
+
 		f.Want(f.DoOn(f.Nodes[1], "HEAD", path, nil), 200, "")
 		if got := f.Want(f.DoOn(f.Nodes[1], "GET", path, nil), 200, ""); !bytes.Equal(got.Content, content) {
 			t.Error("the other node sends other bytes")
 		}
+
 		loseBlob(f, d)
 		f.Want(f.Do("HEAD", path, nil), 404, "")
 		got := f.Want(f.Do("GET", path, nil), 503, apierr.Unavailable)
@@ -239,6 +251,7 @@ func TestBlobElsewhere(t *testing.T) {
 			t.Error("no Retry-After")
 		}
 		f.WantHeader(got, "Cache-Control: ", "ETag: ", "Docker-Content-Digest: ", "Accept-Ranges: ")
+
 		// A mount must not succeed either, because no node has the blob.
 		f.Want(f.Do("POST", "/v2/b/blobs/uploads/?mount="+d.String()+"&from=a", nil), 202, "")
 	})
@@ -292,14 +305,17 @@ func BenchmarkBlobGet(b *testing.B) {
 			f := apitest.New(b, 1, nil)
 			server := httptest.NewServer(f.Nodes[0].API.Handler()) // real sockets, for sendfile
 			defer server.Close()
+
 			url := server.URL + "/v2/a/blobs/" + f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(size)).String()
 			b.SetBytes(int64(size))
 			b.ReportAllocs()
+
 			for b.Loop() {
 				resp, err := server.Client().Get(url)
 				if err != nil {
 					b.Fatal(err)
 				}
+
 				_, _ = io.Copy(io.Discard, resp.Body)
 				_ = resp.Body.Close()
 			}

@@ -22,16 +22,19 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		f.User("pat", "pull:public/**", "pull:x*/a", "pull:team/app")
+
 		n := f.Nodes[0]
 		d := digest.FromString("x")
 		add := func(repo string) {
 			f.Must(n.Log.Propose(f.Context(), fsm.LinkBlob{Repo: oci.Repo(repo), Digest: d, Size: 1, Origin: n.ID}))
 		}
+
 		for _, repo := range []string{
 			"public/base", "public/z", "publicity", "team/app", "team/app/b", "team/app2", "x1/a", "x1/b", "y",
 		} {
 			add(repo)
 		}
+
 		const want = `{"repositories":["public/base","public/z","team/app","x1/a"]}`
 		token := "Authorization: Bearer " + f.Token(n, "pat", "registry:catalog:*")
 		handler := n.API.Handler()
@@ -41,10 +44,12 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 			r.Header.Set(name, value)
 			return testing.AllocsPerRun(3, func() { handler.ServeHTTP(httptest.NewRecorder(), r) })
 		}
+
 		before := cost()
 		for i := range 2000 {
 			add(fmt.Sprintf("secret/r%d", i))
 		}
+
 		if got := f.Want(f.Do("GET", "/v2/_catalog", nil, token), 200, ""); string(got.Content) != want {
 			t.Errorf("the list is %s", got.Content)
 		}
@@ -61,10 +66,12 @@ func TestCatalogPagesOfSingleGrants(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		f.User("pat", "pull:a/x", "pull:b/y", "pull:c/*")
+
 		n := f.Nodes[0]
 		for _, repo := range []oci.Repo{"a/x", "a/x2", "b/y", "c/z"} {
 			f.Must(n.Log.Propose(t.Context(), fsm.LinkBlob{Repo: repo, Digest: digest.FromString("x"), Size: 1, Origin: n.ID}))
 		}
+
 		var all []string
 		for path := "/v2/_catalog?n=1"; path != "" && len(all) < 10; {
 			got := f.Want(f.Do("GET", path, nil, f.As("pat")), 200, "")
@@ -73,6 +80,7 @@ func TestCatalogPagesOfSingleGrants(t *testing.T) {
 			all = append(all, page.Repositories...)
 			path, _, _ = strings.Cut(strings.TrimPrefix(got.Header.Get("Link"), "<"), ">")
 		}
+
 		if want := []string{"a/x", "b/y", "c/z"}; !slices.Equal(all, want) {
 			t.Errorf("the pages have %q, want %q", all, want)
 		}

@@ -31,13 +31,16 @@ func TestUploadSessionsAreBounded(t *testing.T) {
 			got := f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, "X-Forwarded-For: "+source), 202, "")
 			return got.Header.Get("Location")
 		}
+
 		other, first, last := begin("198.51.100.1"), begin("192.0.2.1"), ""
 		for range 3000 {
 			last = begin("192.0.2.1")
 		}
+
 		if open := n.Store.Uploads.Open(); open > 1100 {
 			t.Errorf("%d uploads are open", open)
 		}
+
 		f.Want(f.Do("GET", first, nil), 404, apierr.UploadUnknown)
 		f.Want(f.Do("PATCH", last, []byte("x")), 202, "")
 		f.Want(f.Do("PATCH", other, []byte("x")), 202, "")
@@ -83,9 +86,11 @@ func TestWaitingPushesAreBounded(t *testing.T) {
 		for i := range 1000 {
 			fmt.Fprintf(&body, "%q,", f.PushBlob(f.Nodes[0], "a", fmt.Append(nil, i)))
 		}
+
 		for _, n := range f.Nodes[1:] {
 			n.Down()
 		}
+
 		before := apitest.Heap()
 		const pushes = 400
 		for i := range pushes {
@@ -94,6 +99,7 @@ func TestWaitingPushesAreBounded(t *testing.T) {
 				fmt.Sprintf("PUT /v2/a/manifests/t%d HTTP/1.1\r\nHost: x\r\nContent-Type: x/y\r\nContent-Length: %d\r\n\r\n%s",
 					i, len(text), text))
 		}
+
 		f.AwaitBusy(pushes / 2)
 		if grown := apitest.Heap() - before; grown > 100<<20 {
 			t.Errorf("the heap grew by %d MiB", grown>>20)
@@ -108,21 +114,25 @@ func TestManifestMemory(t *testing.T) {
 		manifest := func(headers ...string) apitest.Answer {
 			return f.Do("PUT", "/v2/a/manifests/t", []byte("{}"), append(headers, apitest.TypeManifest)...)
 		}
+
 		var held []net.Conn
 		for range 64 << 20 / (2 * oci.MaxManifest) {
 			head := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", oci.MaxManifest)
 			held = append(held, f.Dial(f.Nodes[0], head))
 		}
 		time.Sleep(time.Second)
+
 		began := time.Now()
 		f.Want(manifest("X-Forwarded-For: 192.0.2.7"), 400, apierr.ManifestInvalid)
 		if time.Since(began) > time.Second {
 			t.Error("another address has to wait")
 		}
+
 		got := f.Want(manifest(), 400, apierr.ManifestInvalid)
 		if time.Since(began) < request.Patience-time.Second {
 			t.Error("an address gets more than half")
 		}
+
 		for _, conn := range held {
 			f.Must(nil, conn.Close())
 		}
@@ -158,8 +168,10 @@ func TestManyTagsDelayNoOthers(t *testing.T) {
 		config := []byte("{}")
 		f.PushBlob(f.Nodes[0], "a", config)
 		f.PushBlob(f.Nodes[0], "b", config)
+
 		log := &slowLog{Log: f.Nodes[0].Log, turn: make(chan struct{}, 1)}
 		f.Nodes[0].UseLog(log)
+
 		const pushes, maxTags = 200, 100
 		var all sync.WaitGroup
 		for i := range pushes {
@@ -168,18 +180,21 @@ func TestManyTagsDelayNoOthers(t *testing.T) {
 				for j := range maxTags {
 					tags = append(tags, fmt.Sprintf("tag=t%d-%d", i%20, j))
 				}
+
 				m := apitest.Image(fmt.Sprintf(`,"annotations":{"i":"%d"}`, i), config)
 				path := "/v2/a/manifests/" + digest.FromBytes(m).String() + "?" + strings.Join(tags, "&")
 				f.Do("PUT", path, m, "Content-Type: "+oci.TypeOCIManifest, "X-Forwarded-For: 192.0.2.1")
 			})
 		}
 		f.AwaitBusy(pushes / 2)
+
 		before := log.done.Load()
 		f.Want(f.Do("PUT", "/v2/b/manifests/1", apitest.Image("", config), "Content-Type: "+oci.TypeOCIManifest,
 			"X-Forwarded-For: 198.51.100.1"), 201, "")
 		if waited := log.done.Load() - before; waited > 40 {
 			t.Errorf("a push waited for %d pushes of another client, with %d tags each", waited, maxTags)
 		}
+
 		all.Wait()
 	})
 }

@@ -59,14 +59,17 @@ func TestTags(t *testing.T) {
 			want = append(want, tag)
 			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, body, apitest.TypeManifest), 201, "")
 		}
+
 		all, pages := follow(f, "/v2/a/tags/list", tagsOf)
 		if !slices.Equal(all, want) || pages != 1 {
 			t.Errorf("in one: %v on %d pages", all, pages)
 		}
+
 		all, pages = follow(f, "/v2/a/tags/list?n=10", tagsOf)
 		if !slices.Equal(all, want) || pages != 3 {
 			t.Errorf("in tens: %v on %d pages", all, pages)
 		}
+
 		f.Want(f.Do("DELETE", "/v2/a/manifests/t10", nil), 202, "")
 		for query, expect := range map[string]string{
 			"?n=0":                             `{"name":"a","tags":[]}`,
@@ -86,6 +89,7 @@ func TestTags(t *testing.T) {
 				f.Want(got, 400, apierr.PageInvalid)
 				continue
 			}
+
 			if f.Want(got, 200, ""); string(got.Content) != expect {
 				t.Errorf("%s: %s, want %s", query, got.Content, expect)
 			}
@@ -94,6 +98,7 @@ func TestTags(t *testing.T) {
 				t.Errorf("%s: Link %q", query, got.Header.Get("Link"))
 			}
 		}
+
 		f.Want(f.Do("GET", "/v2/none/tags/list", nil), 404, apierr.NameUnknown)
 		f.Want(f.Do("GET", "/v2/none/tags/list?n=0", nil), 404, apierr.NameUnknown)
 		f.Want(f.Do("POST", "/v2/a/tags/list", nil), 405, apierr.Unsupported)
@@ -135,20 +140,24 @@ func TestCatalog(t *testing.T) {
 		if got := f.Do("GET", "/v2/_catalog", nil); string(got.Content) != `{"repositories":[]}` {
 			t.Errorf("empty: %s", got.Content)
 		}
+
 		var want []string
 		for i := range 7 {
 			repo := fmt.Sprintf("team/app%d", i)
 			want = append(want, repo)
 			f.PushBlob(f.Nodes[0], repo, []byte("x"))
 		}
+
 		all, pages := follow(f, "/v2/_catalog?n=3", reposOf)
 		if !slices.Equal(all, want) || pages != 3 {
 			t.Errorf("%v on %d pages", all, pages)
 		}
+
 		if got := f.Do("GET", "/v2/_catalog?n=0", nil); string(got.Content) != `{"repositories":[]}` ||
 			got.Header.Get("Link") != "" {
 			t.Errorf("n=0: %s", got.Content)
 		}
+
 		// The next page is right even if the last repository of the previous page was deleted.
 		f.Want(f.Do("DELETE", "/v2/team/app3/blobs/"+digest.FromString("x").String(), nil), 202, "")
 		for _, path := range []string{"/v2/_catalog?n=2&last=team/app3", "/v2/_catalog?n=2&last=team%2Fapp3"} {
@@ -157,10 +166,12 @@ func TestCatalog(t *testing.T) {
 				t.Errorf("%s: %s, Link %q", path, got.Content, got.Header.Get("Link"))
 			}
 		}
+
 		got := f.Want(f.Do("GET", "/v2/_catalog?n=1000000000&last=team/app5", nil), 200, "")
 		if string(got.Content) != `{"repositories":["team/app6"]}` || got.Header.Get("Link") != "" {
 			t.Errorf("a huge n: %s, Link %q", got.Content, got.Header.Get("Link"))
 		}
+
 		f.Want(f.Do("GET", "/v2/_catalog?n=-1", nil), 400, apierr.PageInvalid)
 		f.Want(f.Do("GET", "/v2/_catalog?n=1e9", nil), 400, apierr.PageInvalid)
 	})
@@ -188,9 +199,11 @@ func TestReferrers(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		subject, manifest := f.PushImage(f.Nodes[0], "a", "t", "")
 		path := "/v2/a/referrers/" + subject.String()
+
 		config := []byte("{}")
 		attach := func(i int, kind, note string) {
 			f.Helper()
+
 			extra := fmt.Sprintf(
 				`,"artifactType":%q,"annotations":{"i":"%d","note":%q},"subject":{"mediaType":%q,"digest":%q,"size":%d}`,
 				kind, i, note, oci.TypeOCIManifest, subject, len(manifest))
@@ -198,14 +211,17 @@ func TestReferrers(t *testing.T) {
 				apitest.TypeManifest), 201, "")
 			f.WantHeader(got, "OCI-Subject: "+subject.String())
 		}
+
 		for i := range 9 {
 			attach(i, []string{"example/sbom+json", "example/sig"}[i%2], "")
 		}
+
 		digests := func(body []byte) []string {
 			var l struct {
 				Manifests []oci.Descriptor
 			}
 			_ = json.Unmarshal(body, &l)
+
 			var out []string
 			for _, m := range l.Manifests {
 				if m.Annotations["i"] == "" || m.ArtifactType == "" || m.MediaType != oci.TypeOCIManifest {
@@ -215,19 +231,23 @@ func TestReferrers(t *testing.T) {
 			}
 			return out
 		}
+
 		all, _ := follow(f, path, digests)
 		paged, pages := follow(f, path+"?n=4", digests)
 		if len(all) != 9 || pages != 3 || !slices.Equal(all, paged) {
 			t.Errorf("%d in one, %d on %d pages", len(all), len(paged), pages)
 		}
+
 		sbom := path + "?artifactType=" + url.QueryEscape("example/sbom+json")
 		f.WantHeader(f.Do("GET", sbom, nil), "OCI-Filters-Applied: artifactType")
 		if found, pages := follow(f, sbom+"&n=2", digests); len(found) != 5 || pages != 3 {
 			t.Errorf("filtered: %d on %d pages", len(found), pages)
 		}
+
 		if found, _ := follow(f, path+"?artifactType=example/sbom+json&n=2", digests); len(found) != 5 {
 			t.Errorf("a filter with an unescaped plus sign finds %d referrers", len(found))
 		}
+
 		for query, status := range map[string]int{
 			"?n=-1": 400, "?n=x": 400, "?n=1000000000": 200, "?last=gone": 200, "?last=%00%ff": 200,
 		} {
@@ -235,9 +255,11 @@ func TestReferrers(t *testing.T) {
 				t.Errorf("%s: %s", query, got.Status)
 			}
 		}
+
 		if got := f.Do("GET", path+"?n=0", nil); string(got.Content) != noReferrers || got.Header.Get("Link") != "" {
 			t.Errorf("n=0: %s", got.Content)
 		}
+
 		// A deleted referrer isn't listed any more, but the next page can still begin after it.
 		f.Want(f.Do("DELETE", "/v2/a/manifests/"+all[3], nil), 202, "")
 		rest, _ := follow(f, path+"?last="+all[3], digests)
@@ -245,10 +267,12 @@ func TestReferrers(t *testing.T) {
 			!slices.Equal(rest, all[4:]) {
 			t.Errorf("after a delete: %d, behind it %d", len(left), len(rest))
 		}
+
 		// Pages with large annotations have fewer items, so that clients can read them.
 		for i := 10; i < 14; i++ {
 			attach(i, "example/large", strings.Repeat("z", 1<<20))
 		}
+
 		found, pages := follow(f, path+"?artifactType=example/large", func(body []byte) []string {
 			if len(body) > oci.MaxManifest {
 				t.Errorf("a page of %d bytes", len(body))
@@ -269,24 +293,29 @@ func TestTagHistory(t *testing.T) {
 		first, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"1"}`)
 		second, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"2"}`)
 		f.Want(f.Do("DELETE", "/v2/a/manifests/t", nil), 202, "")
+
 		var got []string
 		for next := "/v2/a/_oci/tag-history/t?n=1"; next != ""; {
 			a := f.Want(f.Do("GET", next, nil), 200, "")
 			var index struct{ Manifests []oci.Descriptor }
 			f.Must(a, json.Unmarshal(a.Content, &index))
+
 			for _, m := range index.Manifests {
 				got = append(got, m.Annotations["org.opencontainers.distribution.tag.event"]+" "+m.Digest.String())
 			}
 			next, _, _ = strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<"), ">")
 		}
+
 		want := []string{"deleted " + second.String(), "created " + second.String(), "created " + first.String()}
 		if !slices.Equal(got, want) {
 			t.Errorf("%v, not %v", got, want)
 		}
+
 		a := f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?digest="+first.String(), nil), 200, "")
 		if strings.Count(string(a.Content), "created") != 1 || strings.Contains(string(a.Content), "deleted") {
 			t.Errorf("the history of one image: %s", a.Content)
 		}
+
 		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?before=yesterday", nil), 400, apierr.PageInvalid)
 		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/none", nil), 404, apierr.ManifestUnknown)
 	})

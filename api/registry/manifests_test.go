@@ -93,6 +93,7 @@ func TestManifestByDigestWithTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, body := f.PushImage(f.Nodes[0], "a", "first", "")
+
 		for _, alg := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
 			d := alg.FromBytes(body)
 			query := url.Values{}
@@ -102,15 +103,18 @@ func TestManifestByDigestWithTags(t *testing.T) {
 				tags = append(tags, tag)
 				query.Add("tag", tag)
 			}
+
 			got := f.Want(f.Do("PUT", "/v2/a/manifests/"+d.String()+"?"+query.Encode(), body, apitest.TypeManifest), 201, "")
 			f.WantHeader(got, "OCI-Tag: "+strings.Join(tags, "|"), "Docker-Content-Digest: "+d.String())
 			f.WantHeader(f.Do("HEAD", "/v2/a/manifests/"+tags[11], nil), "Docker-Content-Digest: "+d.String())
+
 			f.Want(f.Do("PUT", "/v2/a/manifests/"+d.String()+"?tag=ok&tag=.bad", body, apitest.TypeManifest), 400,
 				apierr.TagInvalid)
 			f.Want(f.Do("PUT", "/v2/a/manifests/"+d.String()+"?tag=t"+strings.Repeat("&tag=t", 100), body, apitest.TypeManifest),
 				414,
 				apierr.TagInvalid)
 		}
+
 		f.Want(f.Do("HEAD", "/v2/a/manifests/ok", nil), 404, "")
 	})
 }
@@ -119,12 +123,14 @@ func TestManifestRefusals(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.PushImage(f.Nodes[0], "a", "ok", "")
+
 		config, layer, absent := []byte("{}"), []byte("layer of a"), []byte("never pushed")
 		good := string(apitest.Image("", config, layer))
 		wrongSize := strings.Replace(good, `"size":10`, `"size":11`, 1)
 		index := func(d string) string {
 			return fmt.Sprintf(`{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":2}]}`, oci.TypeOCIManifest, d)
 		}
+
 		for name, c := range map[string]struct {
 			ref, body, mediaType string
 			status               int
@@ -159,10 +165,12 @@ func TestManifestRefusals(t *testing.T) {
 				t.Errorf("%s: got %d %s, want %d %s", name, got.StatusCode, got.Content, c.status, c.code)
 			}
 		}
+
 		got := f.Do("PUT", "/v2/a/manifests/t", apitest.Image("", config, absent), apitest.TypeManifest)
 		if !bytes.Contains(got.Content, []byte(digest.FromBytes(absent))) {
 			t.Errorf("the refusal doesn't name what is missing: %s", got.Content)
 		}
+
 		f.Want(f.Do("GET", "/v2/a/manifests/t", nil), 404, apierr.ManifestUnknown)
 	})
 }
@@ -172,10 +180,12 @@ func TestManifestSizes(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		config := []byte("{}")
 		f.PushBlob(f.Nodes[0], "a", config)
+
 		sized := func(n int) []byte {
 			bare := apitest.Image(`,"annotations":{"x":""}`, config)
 			return apitest.Image(`,"annotations":{"x":"`+strings.Repeat("y", n-len(bare))+`"}`, config)
 		}
+
 		f.Want(f.Do("PUT", "/v2/a/manifests/max", sized(oci.MaxManifest), apitest.TypeManifest), 201, "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/over", sized(oci.MaxManifest+1), apitest.TypeManifest), 413,
 			apierr.ManifestInvalid)
@@ -183,6 +193,7 @@ func TestManifestSizes(t *testing.T) {
 			apierr.ManifestInvalid)
 		f.Want(f.Do("PUT", "/v2/a/manifests/stream", io.MultiReader(bytes.NewReader(sized(5<<10))), apitest.TypeManifest),
 			201, "")
+
 		if got := f.Do("GET", "/v2/a/manifests/max", nil); len(got.Content) != oci.MaxManifest {
 			t.Errorf("the largest manifest comes back with %d bytes", len(got.Content))
 		}
@@ -194,16 +205,20 @@ func TestManifestConditions(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		old, body := f.PushImage(f.Nodes[0], "a", "t", "")
 		next := apitest.Image(`,"annotations":{"n":"2"}`, []byte("{}"), []byte("layer of a"))
+
 		put := func(ref string, body []byte, header string) apitest.Answer {
 			return f.Do("PUT", "/v2/a/manifests/"+ref, body, apitest.TypeManifest, header)
 		}
+
 		f.Want(put("t", next, "If-None-Match: *"), 412, apierr.PreconditionFailed)
 		f.Want(put("t", next, `If-None-Match: "`+old.String()+`"`), 412, apierr.PreconditionFailed)
 		f.Want(put("t", next, `If-Match: "`+apitest.SomeDigest+`"`), 412, apierr.PreconditionFailed)
 		f.Want(put("u", next, "If-Match: *"), 412, apierr.PreconditionFailed)
 		f.WantHeader(f.Do("HEAD", "/v2/a/manifests/t", nil), "Docker-Content-Digest: "+old.String())
+
 		f.Want(put("t", next, `If-Match: "x", "`+old.String()+`"`), 201, "")
 		f.Want(put("t", body, "If-Match: *"), 201, "")
+
 		f.Want(put("u", body, "If-None-Match: *"), 201, "")
 		f.Want(put("u", body, "If-None-Match: *"), 412, apierr.PreconditionFailed)
 		f.Want(put(old.String(), body, "If-None-Match: *"), 412, apierr.PreconditionFailed)
@@ -299,6 +314,7 @@ func TestTroubleInsideIsUnavailable(t *testing.T) {
 			context.Canceled, context.DeadlineExceeded, fsm.ErrHalted, &os.PathError{Op: "write", Err: syscall.EIO},
 		} {
 			f.Nodes[0].UseLog(failingLog{f.Nodes[0].Log, fmt.Errorf("wrapped: %w", err)})
+
 			for _, c := range []struct{ method, path string }{
 				{"GET", "/v2/_catalog"}, {"GET", "/v2/a/tags/list"}, {"GET", "/v2/a/manifests/t"},
 				{"HEAD", "/v2/a/manifests/" + apitest.SomeDigest},
@@ -335,14 +351,18 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 		for _, tag := range []string{"1", "sha256-" + digest.Digest(apitest.SomeDigest).Encoded()} {
 			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
+
 		want, damaged := digest.FromBytes(apitest.EmptyIndex()), f.Nodes[1]
 		damage := func(n *apitest.Node) {
 			t.Helper()
+
 			file, err := os.OpenFile(filepath.Join(n.Dir, "state.db"), os.O_RDWR, 0)
 			f.Must(file, err)
 			defer func() { _ = file.Close() }()
+
 			data, err := io.ReadAll(file)
 			f.Must(data, err)
+
 			at := 0
 			for i := bytes.Index(data, apitest.EmptyIndex()); i >= 0; i = bytes.Index(data[at:], apitest.EmptyIndex()) {
 				at += i + len(apitest.EmptyIndex())
@@ -352,19 +372,23 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 				t.Fatal("the manifest isn't in the file")
 			}
 		}
+
 		for _, path := range []string{"/manifests/1", "/manifests/" + want.String(), "/referrers/" + apitest.SomeDigest} {
 			damage(damaged)
 			got := f.Want(f.DoOn(damaged, "GET", "/v2/a"+path, nil), 200, "")
 			if strings.Contains(path, "manifests") && digest.FromBytes(got.Content) != want {
 				t.Errorf("%s: %s", path, got.Content)
 			}
+
 			m, err := damaged.State.Manifest("a", want)
 			f.Must(m, err)
 		}
+
 		damage(damaged)
 		if n, err := damaged.Images.Manifests.Check(t.Context()); n != 1 || err != nil {
 			t.Errorf("%d damaged manifests, %v", n, err)
 		}
+
 		damage(damaged)
 		damage(f.Nodes[0])
 		if n, err := damaged.Images.Manifests.Check(t.Context()); n != 1 || err == nil {

@@ -29,6 +29,7 @@ func TestManyLists(t *testing.T) {
 			images: images.New(images.Config{Log: currentLog{}}),
 		}
 		control := access.New(access.Config{}, nil, g.images.Log, nil)
+
 		made, open := make(chan string, 11), make(chan struct{})
 		list := g.pages("application/json", maxPage, func(
 			_ http.ResponseWriter, _ *http.Request, _ route, s *access.Session, _ page,
@@ -37,6 +38,7 @@ func TestManyLists(t *testing.T) {
 			<-open
 			return nil, "", nil
 		})
+
 		var all sync.WaitGroup
 		for i := range 11 {
 			r := httptest.NewRequest("GET", "/", nil)
@@ -45,18 +47,21 @@ func TestManyLists(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			all.Go(func() {
 				if err := list(httptest.NewRecorder(), r, route{}, s); err != nil {
 					t.Error(err)
 				}
 			})
 		}
+
 		synctest.Wait()
 		if len(made) != 2 {
 			t.Errorf("%d pages are made at a time, want one for each client", len(made))
 		} else if first, second := <-made, <-made; first == second {
 			t.Errorf("two pages are made at a time, both for %s", first)
 		}
+
 		close(open)
 		all.Wait()
 	})

@@ -38,9 +38,11 @@ func TestContentTellsTheType(t *testing.T) {
 			layer := []byte(strconv.Itoa(i))
 			named := apitest.Image("", layer)
 			unnamed := bytes.Replace(named, []byte(`"mediaType":"`+oci.TypeOCIManifest+`",`), nil, 1)
+
 			for _, body := range [][]byte{named, unnamed} {
 				f.Want(f.Do("PUT", "/v2/a/manifests/t", body, "Content-Type: "+generic), 400, apierr.ManifestBlobUnknown)
 			}
+
 			f.PushBlob(f.Nodes[0], "a", layer)
 			for body, right := range map[string]string{string(named): apitest.TypeManifest,
 				string(unnamed): apitest.TypeManifest, indexOf(): typeIndex} {
@@ -58,9 +60,11 @@ func TestManifestsThatNoClientCouldPull(t *testing.T) {
 		_, image := f.PushImage(f.Nodes[0], "a", "t", "")
 		layer := []byte("layer")
 		f.PushBlob(f.Nodes[0], "a", layer)
+
 		config := `{"schemaVersion":2,"config":` + descriptor("c", layer, 0)
 		const schema1 = `{"schemaVersion":1,"name":"a","tag":"t","fsLayers":[],"history":[]}`
 		foreign := strings.Replace(descriptor("foreign", layer, 1), "{", `{"urls":["https://elsewhere.lan"],`, 1)
+
 		for _, c := range []struct{ mediaType, body, says string }{
 			{"application/vnd.docker.distribution.manifest.v1+prettyjws", schema1, "schema 1"},
 			{"application/json", schema1, "schema 1"},

@@ -61,6 +61,7 @@ func TestMirrorRequestsOfOtherRegistries(t *testing.T) {
 			Tags: []oci.Tag{"1"},
 		})
 		f.Propose(fsm.BootNode{ID: "node-0", API: "pier-0.example:5000", Epoch: 2})
+
 		for ns, status := range map[string]int{
 			"quay.io": 404, "docker.io": 404, "registry.lan.evil": 404, "": 200, "registry.lan": 200, "registry.lan:5000": 200,
 			"pier-0.example:5000": 200, f.Nodes[0].Address(): 200,

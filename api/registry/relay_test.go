@@ -56,25 +56,32 @@ func TestRelayWholeUpload(t *testing.T) {
 		a, b, c := f.Nodes[0], f.Nodes[1], f.Nodes[2]
 		content := apitest.RandomBytes(3 << 20)
 		d := digest.FromBytes(content)
+
 		loc := f.Begin(a, "team/app", "")
 		got := f.Want(f.DoOn(b, "PATCH", loc, io.MultiReader(bytes.NewReader(content[:1<<20])), "X-Request-Id: follows-me"),
 			202, "")
 		f.WantHeader(got, "Location: "+loc, "Range: 0-1048575", "X-Request-Id: follows-me")
+
 		got = f.Want(f.DoOn(c, "PATCH", loc, content[:5], "Content-Range: 0-4"), 416, apierr.UploadInvalid)
 		f.WantHeader(got, "Location: "+loc, "Range: 0-1048575")
+
 		f.Want(f.DoOn(c, "PATCH", loc, content[1<<20:2<<20], "Content-Range: 1048576-2097151"), 202, "")
 		f.WantHeader(f.Want(f.DoOn(b, "GET", loc, nil), 204, ""), "Range: 0-2097151")
+
 		for _, n := range []*apitest.Node{b, c, a} {
 			got = f.Want(f.DoOn(n, "PUT", loc+"?digest="+d.String(), content[2<<20:], "Content-Range: 2097152-3145727"), 201, "")
 			f.WantHeader(got, "Location: /v2/team/app/blobs/"+d.String())
 		}
+
 		for _, n := range f.Nodes {
 			f.WantBlob(n, "team/app", content, d)
 		}
+
 		loc = f.Begin(a, "team/app", "")
 		f.Want(f.DoOn(b, "PUT", loc+"?digest="+apitest.SomeDigest, content), 400, apierr.DigestInvalid)
 		f.Want(f.DoOn(b, "DELETE", loc, nil), 204, "")
 		f.Want(f.DoOn(c, "GET", loc, nil), 404, apierr.UploadUnknown)
+
 		f.Want(f.DoOn(b, "PATCH", "/v2/other/blobs/uploads/"+loc[strings.LastIndex(loc, "/")+1:], content), 404,
 			apierr.UploadUnknown)
 	})
@@ -88,6 +95,7 @@ func TestRelayKeepsCredentials(t *testing.T) {
 		f.User("root")
 		root := f.As("root")
 		loc := f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, root), 202, "").Header.Get("Location")
+
 		var relayed http.Header
 		f.Nodes[0].Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
 			relayed = r.Header.Clone()
@@ -97,6 +105,7 @@ func TestRelayKeepsCredentials(t *testing.T) {
 			return f.Nodes[0].Transport.RoundTrip(r)
 		})
 		f.Nodes[0].Renew()
+
 		f.Want(f.Do("GET", loc, nil, root, "Connection: close"), 204, "")
 		if relayed == nil || relayed.Get("Authorization") != "" {
 			t.Errorf("relayed with %v", relayed)
@@ -110,17 +119,21 @@ func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
 		f.User("alice", "push:**")
+
 		n := f.Nodes[0]
 		full, err := store.Open(store.Config{Dir: n.Dir, Space: disk.NewSpace(n.Dir, disk.Reserve{Bytes: 1 << 60}, nil)})
 		f.Must(full, err)
 		n.UseStore(full)
+
 		n.Log.Lag()
 		f.Must(f.Nodes[1].Log.Propose(f.Context(),
 			fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "b"}}))
+
 		content := apitest.RandomBytes(1000)
 		push := func() apitest.Answer {
 			return f.Do("POST", "/v2/a/blobs/uploads/?digest="+apitest.DigestOf(content), content, f.As("alice"))
 		}
+
 		f.WantHeader(f.Want(push(), 503, apierr.Unavailable), "Retry-After: 3")
 		f.Must(nil, n.Log.Current(f.Context()))
 		f.Want(push(), 201, "")
@@ -166,6 +179,7 @@ func TestRelayWaitsForOwner(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
 		f.SetPeer("node-1", "127.0.0.1:1")
+
 		var tried sync.Once
 		first := make(chan struct{})
 		f.Nodes[0].Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
@@ -174,11 +188,13 @@ func TestRelayWaitsForOwner(t *testing.T) {
 			return resp, err
 		})
 		f.Nodes[0].Renew()
+
 		var back sync.WaitGroup
 		back.Go(func() {
 			<-first
 			f.SetPeer("node-1", f.Nodes[1].Peer)
 		})
+
 		f.WantHeader(f.Want(f.Do("PATCH", loc, []byte("hello")), 202, ""), "Range: 0-4")
 		back.Wait()
 	})

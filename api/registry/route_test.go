@@ -47,6 +47,7 @@ func TestParseRoute(t *testing.T) {
 			t.Errorf("%s: %v", c.path, err)
 			continue
 		}
+
 		ref := ""
 		switch rt.kind {
 		case kindManifest:
@@ -56,6 +57,7 @@ func TestParseRoute(t *testing.T) {
 		case kindUpload:
 			ref = string(rt.owner) + "." + rt.upload
 		}
+
 		if rt.kind != c.kind || string(rt.repo) != c.repo || ref != c.ref {
 			t.Errorf("%s is %v of %q at %q, want %v of %q at %q", c.path, rt.kind, rt.repo, ref, c.kind, c.repo, c.ref)
 		}
@@ -97,6 +99,7 @@ func TestParseRouteRefuses(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want %v", path, rt, err, want)
 		}
 	}
+
 	for _, path := range []string{
 		"/v2/a/blobs/uploads/x", "/v2/a/blobs/uploads/..", "/v2/a/blobs/uploads/n.", "/v2/a/blobs/uploads/n.x.y",
 	} {
@@ -113,11 +116,13 @@ func FuzzParseRoute(f *testing.F) {
 	if err != nil || len(corpus) == 0 {
 		f.Fatalf("the corpus is empty (%v)", err)
 	}
+
 	for _, name := range corpus {
 		if info, err := os.Stat(name); err != nil || info.Size() == 0 {
 			f.Fatalf("%s is empty (%v)", name, err)
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, path string) {
 		rt, err := parseRoute(path)
 		if err != nil {
@@ -126,11 +131,13 @@ func FuzzParseRoute(f *testing.F) {
 			}
 			return
 		}
+
 		if rt.kind != kindRoot && rt.kind != kindCatalog {
 			if _, err := oci.ParseRepo(string(rt.repo)); err != nil {
 				t.Fatalf("%q has the repository %q", path, rt.repo)
 			}
 		}
+
 		again, err := parseRoute(rt.path())
 		if err != nil || again != rt {
 			t.Fatalf("%q is %+v, but its path %q is %+v (%v)", path, rt, rt.path(), again, err)

@@ -63,6 +63,7 @@ func TestUploadWays(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
 		content := apitest.RandomBytes(100000)
+
 		for name, push := range map[string]func(repo string, d digest.Digest) apitest.Answer{
 			"one post": func(repo string, d digest.Digest) apitest.Answer {
 				return f.Do("POST", "/v2/"+repo+"/blobs/uploads/?digest="+d.String(), content)
@@ -94,6 +95,7 @@ func TestUploadWays(t *testing.T) {
 				f.WantBlob(n, repo, content, d)
 			}
 		}
+
 		empty := digest.FromBytes(nil)
 		f.Want(f.Do("PUT", f.Begin(n, "e", "")+"?digest="+empty.String(), nil), 201, "")
 		f.WantBlob(n, "e", nil, empty)
@@ -138,16 +140,20 @@ func TestRepeatedPutKeepsQuotas(t *testing.T) {
 		n := f.Nodes[0]
 		deleted, other := apitest.RandomBytes(2<<20), apitest.RandomBytes(2<<20+1)
 		d := digest.FromBytes(deleted)
+
 		put := f.Begin(n, "a", "") + "?digest=" + d.String()
 		f.Want(f.Do("PUT", put, deleted), 201, "")
 		f.Want(f.Do("DELETE", "/v2/a/blobs/"+d.String(), nil), 202, "")
+
 		f.Must(n.Log.Propose(t.Context(), fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", Quota: 3 << 20}}))
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/?digest="+digest.FromBytes(other).String(), other), 201, "")
 		f.Want(f.Do("PUT", put, nil), 403, apierr.Denied)
+
 		isDeleted := func(blob digest.Digest) bool { return blob == d }
 		if err := n.Store.Aside.Hide(t.Context(), isDeleted); err != nil {
 			t.Fatal(err)
 		}
+
 		if freed, err := n.Store.Aside.Settle(func(digest.Digest) bool { return false }); err != nil ||
 			freed != int64(len(deleted)) {
 			t.Errorf("a collection freed %d bytes of the deleted blob: %v", freed, err)
@@ -264,9 +270,11 @@ func TestUploadGoesOnWithoutClient(t *testing.T) {
 			if i%3 == 0 {
 				request = "POST /v2/a/blobs/uploads/?digest="
 			}
+
 			conn := f.Dial(f.Nodes[0],
 				request+d.String()+fmt.Sprintf(" HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(content), content))
 			f.Must(nil, conn.Close())
+
 			apitest.Eventually(t, func() error {
 				if got := f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil); got.StatusCode != 200 {
 					return fmt.Errorf("blob %d, %.20s: %s", i, request, got.Status)
@@ -282,6 +290,7 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
+
 		var conns []net.Conn
 		var blobs []digest.Digest
 		log := n.BlockLog()
@@ -292,6 +301,7 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 				f.Dial(n, fmt.Sprintf("POST /v2/a/blobs/uploads/?digest=%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
 					blobs[i], len(content), content)))
 		}
+
 		apitest.Eventually(t, func() error {
 			for i, d := range blobs {
 				if !n.Store.Has(d, int64(100+i)) {
@@ -300,10 +310,12 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 			}
 			return nil
 		})
+
 		for _, conn := range conns {
 			f.Must(nil, conn.Close())
 		}
 		time.Sleep(time.Second) // the node notices that
+
 		close(log.Open)
 		apitest.Eventually(t, func() error {
 			for i, d := range blobs {
@@ -322,6 +334,7 @@ func TestUploadBusy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
+
 		conn := f.Dial(f.Nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nhello")
 		apitest.Eventually(t, func() error {
 			if got := f.Do("GET", loc, nil).Header.Get("Range"); got != "0-4" {
@@ -329,16 +342,19 @@ func TestUploadBusy(t *testing.T) {
 			}
 			return nil
 		})
+
 		d := digest.FromString("hello world")
 		for _, c := range []struct{ method, path string }{{"PATCH", loc}, {"PUT", loc + "?digest=" + d.String()}} {
 			got := f.Want(f.Do(c.method, c.path, nil), 503, apierr.Unavailable)
 			f.WantHeader(got, "Retry-After: 3")
 		}
+
 		var work sync.WaitGroup
 		work.Go(func() { f.Want(f.Do("PATCH", loc, []byte(" world")), 202, "") })
 		time.Sleep(4 * time.Second)
 		f.Must(nil, conn.Close())
 		work.Wait()
+
 		f.Want(f.Do("PUT", loc+"?digest="+d.String(), nil), 201, "")
 	})
 }
@@ -348,6 +364,7 @@ func TestUploadUnknown(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
 		_, id, _ := strings.Cut(loc, "/uploads/")
+
 		for _, path := range []string{
 			"/v2/b/blobs/uploads/" + id,
 			"/v2/a/blobs/uploads/node-0.nobody",
@@ -358,6 +375,7 @@ func TestUploadUnknown(t *testing.T) {
 				f.Want(f.Do(method, path+"?digest="+apitest.SomeDigest, nil), 404, apierr.UploadUnknown)
 			}
 		}
+
 		f.Want(f.Do("DELETE", loc, nil), 204, "")
 		for _, method := range []string{"GET", "PATCH", "DELETE"} {
 			f.Want(f.Do(method, loc, nil), 404, apierr.UploadUnknown)
@@ -373,6 +391,7 @@ func TestMount(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := []byte("shared")
 		d := f.PushBlob(f.Nodes[0], "from", content)
+
 		for i, c := range []struct {
 			query  string
 			status int
@@ -397,6 +416,7 @@ func TestMount(t *testing.T) {
 				}
 			}
 		}
+
 		f.Nodes[0].Log.SetAlone(true)
 		f.Want(f.Do("POST", "/v2/t/blobs/uploads/?mount="+apitest.SomeDigest, nil), 202, "")
 	})
@@ -407,14 +427,17 @@ func TestUploadOnFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
+
 		content := []byte("before")
 		d := f.PushBlob(n, "a", content)
 		loc := f.Begin(n, "a", "")
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		f.Want(f.Do("PATCH", loc, []byte("some ")), 202, "")
+
 		full, err := store.Open(store.Config{Dir: n.Dir, Space: disk.NewSpace(n.Dir, disk.Reserve{Bytes: 1 << 60}, nil)})
 		f.Must(full, err)
 		n.UseStore(full)
+
 		for _, c := range []struct{ method, path string }{
 			{"POST", "/v2/a/blobs/uploads/"}, {"POST", "/v2/a/blobs/uploads/?digest=" + apitest.SomeDigest},
 			{"POST", "/v2/b/blobs/uploads/?from=a&mount=" + d.String()},
@@ -425,12 +448,15 @@ func TestUploadOnFullDisk(t *testing.T) {
 				t.Errorf("%s %s: %s", c.method, c.path, got.Content)
 			}
 		}
+
 		f.Want(f.Do("PUT", "/v2/a/manifests/2", apitest.EmptyIndex(), "Content-Type: "+oci.TypeOCIIndex), 408,
 			apierr.Unavailable)
 		tags := fmt.Sprintf(`{"repository":"a","digest":%q,"tags":["2"]}`, digest.FromBytes(apitest.EmptyIndex()))
 		f.Want(f.Do("POST", "/api/v1/tag/set?repository=a", tags), 408, apierr.Unavailable)
+
 		f.WantBlob(n, "a", content, d)
 		f.Want(f.Do("DELETE", "/v2/a/manifests/1", nil), 202, "")
+
 		n.UseStore(n.Store)
 		f.Want(f.Do("PUT", loc+"?digest="+digest.FromString("some more").String(), []byte("more")), 201, "")
 	})

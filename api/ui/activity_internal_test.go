@@ -23,6 +23,7 @@ func TestEvents(t *testing.T) {
 			Status: 201, Repository: repo, Reference: []string{"", "1.0", "latest"}[i%3],
 		})
 	}
+
 	for want := 100; want > 0; {
 		events, rest := eventsOf(lines)
 		for _, e := range events {
@@ -30,10 +31,12 @@ func TestEvents(t *testing.T) {
 				t.Fatalf("event %d: %+v", want, e)
 			}
 		}
+
 		if lines = rest; len(events) != PageRows {
 			t.Fatalf("a page has %d events", len(events))
 		}
 	}
+
 	if events, _ := eventsOf(lines); len(events) != 0 {
 		t.Errorf("more events: %+v", events)
 	}

@@ -18,15 +18,18 @@ func TestLastDayAndLastBackup(t *testing.T) {
 		n.Cluster = threeNodes{}
 		n.Config.Doctor = func(context.Context) []client.Finding { return nil }
 		n.Renew()
+
 		f.PushImage(n, "team/app", "1", "")
 		for range 2 {
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil), 200, "")
 		}
 		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made",
 			"24 h ago", "100%", "per 15 minutes")
+
 		backup := fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().Format(time.RFC3339)}
 		f.Must(n.Log.Propose(t.Context(), backup))
 		f.See(n, "/-/cluster", 200, "", "The last backup was made just now")
+
 		time.Sleep(9 * 24 * time.Hour)
 		f.User("root", "admin:**")
 		f.See(n, "/-/cluster?check=all", 200, logIn(f, n, "root"),

@@ -132,11 +132,13 @@ func TestListsReadLittle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
+
 		for tag, size := range map[string]int{"small": 1, "large": inspect.MaxListed} {
 			d, _ := f.PushImage(n, tag, "1", `,"annotations":{"for":"`+tag+`"}`)
 			signature := apitest.Image(`,"artifactType":"application/sig"`, []byte("x"))
 			f.PushBlob(n, tag, []byte("x"))
 			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/signature", signature, "Content-Type: "+oci.TypeOCIManifest), 201, "")
+
 			entry := image.NewBlob(oci.TypeOCIManifest, signature)
 			entry.ArtifactType = "application/sig"
 			padding := image.Note(strings.Repeat("x", size))
@@ -144,6 +146,7 @@ func TestListsReadLittle(t *testing.T) {
 			f.Want(f.Do("PUT", "/v2/"+tag+"/manifests/"+strings.Replace(d.String(), ":", "-", 1), list,
 				"Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
+
 		f.See(n, "/small", 200, "", `aria-label="Signature"`)
 		f.See(n, "/large", 200, "", `!aria-label="Signature"`)
 	})
@@ -184,10 +187,12 @@ func TestListsDoWithoutOtherNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
+
 		silent := f.Listen()
 		defer func() { _ = silent.Close() }()
 		f.SetPeer("silent", silent.Addr().String())
 		f.Must(n.Log.Propose(f.Context(), fsm.BootNode{ID: "silent", Name: "silent", Epoch: 1, Nonce: "n"}))
+
 		for i := range 20 {
 			config := fmt.Appendf(nil, `{"os":"linux","architecture":"%d"}`, i)
 			body := apitest.Image("", config)
@@ -198,11 +203,14 @@ func TestListsDoWithoutOtherNodes(t *testing.T) {
 				Tags: []oci.Tag{oci.Tag(fmt.Sprint(i))},
 			}))
 		}
+
 		for _, path := range []string{"/app", "/api/v1/tags?repository=app&platforms=true"} {
 			ctx, cancel := context.WithTimeout(f.Context(), 30*time.Second) // one image could take 20 s
 			defer cancel()
+
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+path, nil)
 			f.Must(r, err)
+
 			resp, err := f.Client.Do(r)
 			f.Must(resp, err)
 			f.Must(nil, resp.Body.Close())
@@ -336,14 +344,17 @@ func TestPageOfCluster(t *testing.T) {
 		n.Cluster = threeNodes{}
 		n.Renew()
 		f.See(n, "/-/cluster", 200, "", "1 of 3 nodes can fail", "no answer", "pier doctor", "!/-/cluster?check")
+
 		f.User("root", "admin:**")
 		root := logIn(f, n, "root")
 		f.See(n, "/-/cluster", 200, root, "/-/cluster?check=all")
+
 		n.Config.Doctor = func(ctx context.Context) []client.Finding {
 			return []client.Finding{client.Fine("disk", "fine"), client.Problem("disk", "it is <full>", "run `pier gc --now`")}
 		}
 		n.Renew()
 		f.See(n, "/-/cluster?check=all", 200, root, "It is &lt;full&gt;", "pier gc --now")
+
 		n.Cluster = noLeader{}
 		n.Renew()
 		f.See(n, "/-/cluster", 200, root, "elm does not vote: The journal", "!oak does not vote", "2 of 3 nodes answer")

@@ -45,6 +45,7 @@ func TestSortedTags(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		pushVersions(f, "app", "1.10", "main", "1.9", "2.0", "2.0-rc.1")
 		f.PushConfigured("app", "big", imageConfig, "{}", strings.Repeat("x", 5000))
+
 		order := func(path string) string {
 			var out []string
 			page := string(f.See(f.Nodes[0], path, 200, "").Content)
@@ -53,6 +54,7 @@ func TestSortedTags(t *testing.T) {
 			}
 			return strings.Join(out, " ")
 		}
+
 		for query, want := range map[string]string{
 			"sort=version": "2.0 2.0-rc.1 1.10 1.9 big main", "sort=name": "1.10 1.9 2.0 2.0-rc.1 big main",
 			"sort=version&filter=1.": "1.10 1.9", "sort=size": "big ", "sort=nonsense": "big 2.0-rc.1 2.0 1.9 main 1.10",
@@ -61,11 +63,13 @@ func TestSortedTags(t *testing.T) {
 				t.Errorf("%s gives %q, want %q", query, got, want)
 			}
 		}
+
 		for i := range 52 {
 			pushVersions(f, "long", fmt.Sprint("1.", i))
 		}
 		f.See(f.Nodes[0], "/long?sort=version", 200, "", "<b>1.2</b>", "!<b>1.1</b>", "from=50")
 		f.See(f.Nodes[0], "/long?sort=name", 200, "", "<b>1.7</b>", "!<b>1.8</b>", "last=1.7")
+
 		if got := order("/long?sort=name&last=1.7"); got != "1.8 1.9" {
 			t.Errorf("the second page by name has %q", got)
 		}
@@ -266,25 +270,30 @@ func TestProblemIsOnEveryPage(t *testing.T) {
 		nodes := []client.NodeStatus{
 			{Name: "alder", State: "alive"}, {Name: "birch", State: "alive"}, {Name: "cedar", State: "alive"},
 		}
+
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		n.Cluster = brokenCluster{nodes: &nodes}
 		n.Renew()
+
 		pushVersions(f, "team/app", "1")
 		f.User("root", "admin:**")
 		f.User("bob", "pull:team/**")
 		root, bob := logIn(f, n, "root"), logIn(f, n, "bob")
 		f.See(n, "/", 200, root, "!banner")
+
 		nodes[1].State = "dead"
 		time.Sleep(time.Minute)
 		for _, path := range []string{"/", "/team", "/team/app", "/team/app:1", "/-/trash", "/-/access", "/-/policies"} {
 			f.See(n, path, 200, root, "needs attention", "No answer from: birch.")
 		}
 		f.See(n, "/", 200, bob, "!banner")
+
 		nodes[2].DiskFull = true
 		time.Sleep(time.Minute)
 		f.See(n, "/", 200, bob, "Pushes have stopped", "!birch", "!cedar")
 		f.See(n, "/nothing", 404, root, "Pushes have stopped", "Disk full or faulty: cedar.")
+
 		nodes[1].State, nodes[2].DiskFull = "alive", false
 		time.Sleep(time.Minute)
 		f.See(n, "/", 200, root, "!banner")

@@ -14,8 +14,10 @@ func TestCheckMarkMeansVerified(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		key := cosign.NewKey()
 		f.PushArtifact("team/app", key.Sign(f.PushArtifact("team/app", apitest.Runnable("1"))))
+
 		want := func(text string, marked bool) {
 			t.Helper()
+
 			for _, path := range []string{"/team/app", "/team/app:1"} {
 				page := f.See(f.Nodes[0], path, 200, "", text)
 				if strings.Contains(string(page.Content), `href="#signature"`) != marked {
@@ -23,21 +25,28 @@ func TestCheckMarkMeansVerified(t *testing.T) {
 				}
 			}
 		}
+
 		want("unknown key", false)
+
 		f.User("root")
 		f.Grant("anonymous", "pull:**")
 		root := logIn(f, f.Nodes[0], "root")
+
 		post := func(path string, fields ...string) {
 			t.Helper()
+
 			f.Want(submit(f, f.Nodes[0], path, root, fields...), 303, "")
 		}
+
 		post("/-/signer/add", "name=release", "keys="+key.Public())
 		want("signed by release", true)
+
 		post("/-/signer/set", "name=release", "keys="+cosign.NewKey().Public())
 		want("unknown key", false)
 		f.See(f.Nodes[0], "/-/policy?pattern=team/**&preview=yes&signers=release", 200, root,
 			"1 of 1 tags could not be pulled.", "unknown key")
 		f.See(f.Nodes[0], "/-/signers", 200, root, "release", "BEGIN PUBLIC KEY")
+
 		post("/-/signer/remove", "name=release")
 		f.See(f.Nodes[0], "/-/signers", 200, root, "None yet.")
 	})

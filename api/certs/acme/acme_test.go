@@ -139,6 +139,7 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
+
 		first := claim(t, a)
 		if first == nil {
 			t.Fatal("a can't order")
@@ -149,9 +150,11 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 		if attempt, err := b.claim(t.Context(), other); attempt == nil || err != nil {
 			t.Errorf("b can't order for another name: %v", err)
 		}
+
 		if claim(t, newManager(t, store, "a")) == nil {
 			t.Error("a can't continue after a restart")
 		}
+
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(-time.Second)})
 		if claim(t, b) == nil {
 			t.Error("b can't take over after the lease")
@@ -159,6 +162,7 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 		if err := first.save(t.Context()); !errors.Is(err, ErrChanged) {
 			t.Errorf("a continues after b took over: %v", err)
 		}
+
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(time.Minute)})
 		b.cfg.Gone = func(node string) bool { return node == "a" }
 		if claim(t, b) == nil {
@@ -191,6 +195,7 @@ func TestFailuresAreShared(t *testing.T) {
 				t.Errorf("after %d failures: %v, want %v", n, got, want)
 			}
 		}
+
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
 		time.Sleep(time.Second)
@@ -202,6 +207,7 @@ func TestFailuresAreShared(t *testing.T) {
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		r := b.load(host).record
 		if r.Failures != 1 || time.Until(r.RetryAt) < 119*time.Minute || strings.Contains(r.Error, "\n") {
 			t.Errorf("the record after a rate limit: %+v", r)
@@ -214,6 +220,7 @@ func TestFailuresAreShared(t *testing.T) {
 				t.Errorf("fault: %s", fault)
 			}
 		}
+
 		// A node that starts later may have better settings, and doesn't wait.
 		time.Sleep(time.Second)
 		late := newManager(t, store, "c")
@@ -221,6 +228,7 @@ func TestFailuresAreShared(t *testing.T) {
 		if attempt = claim(t, late); attempt == nil {
 			t.Fatal("a restarted node waits")
 		}
+
 		attempt.record.fail(errors.New("again"))
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
@@ -228,6 +236,7 @@ func TestFailuresAreShared(t *testing.T) {
 		if claim(t, late) != nil || late.load(host).record.Failures != 2 {
 			t.Error("a node doesn't wait after its own failure")
 		}
+
 		// A node whose clock was wrong doesn't keep the others from ordering.
 		r = late.load(host).record
 		r.Failed, r.RetryAt = r.Failed.AddDate(1, 0, 0), r.RetryAt.AddDate(1, 0, 0)
@@ -293,28 +302,33 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		old := selfSigned(t, host, time.Hour)
 		old.fail(errors.New("no way"))
 		store.write(t, a.recordName(host), old)
+
 		if _, err := a.Renew(t.Context(), []string{"evil.example.org"}); !errors.Is(err, ErrUnknownName) {
 			t.Errorf("an unknown name: %v", err)
 		}
 		if claim(t, b) != nil {
 			t.Fatal("the certificate is due without a request")
 		}
+
 		renew := func() {
 			t.Helper()
 			if err := a.requestRenewal(t.Context(), host); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		renew()
 		attempt := claim(t, b)
 		if attempt == nil {
 			t.Fatal("an earlier failure delays the renewal")
 		}
+
 		renew() // must not disturb the order
 		attempt.record.fail(errors.New("no, really"))
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err := a.waitRenewed(t.Context(), host)
 		if !errors.Is(err, ErrNotIssued) || !strings.Contains(err.Error(), "node b: no, really") {
 			t.Errorf("after a failed order: %v", err)
@@ -325,6 +339,7 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		if !b.load(host).due(time.Now()) {
 			t.Error("the renewal is forgotten after a failure")
 		}
+
 		renew()
 		if attempt = claim(t, b); attempt == nil {
 			t.Fatal("a second request waits for the next retry")
@@ -333,6 +348,7 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		expiry, err := a.waitRenewed(t.Context(), host)
 		if err != nil || time.Until(expiry) < 90*time.Minute || a.load(host).due(time.Now()) {
 			t.Errorf("the new certificate expires at %v (%v), or is due", expiry, err)
@@ -351,11 +367,13 @@ func TestRenewAll(t *testing.T) {
 		}
 		store.write(t, a.recordName(other), selfSigned(t, other, time.Hour))
 		before := claim(t, a)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // don't wait for the orders
 		if _, err := a.Renew(ctx, nil); !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
+
 		for _, name := range []string{host, other} {
 			if attempt, err := b.claim(t.Context(), name); attempt == nil || err != nil {
 				t.Errorf("%s isn't renewed: %v", name, err)
@@ -396,6 +414,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := func(token string) string {
 			answer, err := (&acme.Client{Key: key}).HTTP01ChallengeResponse(token)
 			if err != nil {
@@ -403,6 +422,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 			}
 			return answer
 		}
+
 		get := func(path, host string) (int, string) {
 			r := httptest.NewRequest(http.MethodGet, path, nil)
 			r.Host = host
@@ -410,17 +430,20 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 			m.ServeHTTP(w, r)
 			return w.Code, w.Body.String()
 		}
+
 		name := m.recordName(host)
 		store.write(t, name, record{Node: "b", Token: "old"})
 		old := store.docs[name]
 		if code, body := get(challengePath+"old", host); code != http.StatusOK || body != want("old") {
 			t.Errorf("a known challenge: %d %s", code, body)
 		}
+
 		store.write(t, name, record{Node: "b", Token: "new"})
 		store.hide(name, old)
 		if code, body := get(challengePath+"new", "REGISTRY.example.org:80"); code != http.StatusOK || body != want("new") {
 			t.Errorf("a new challenge: %d %s", code, body)
 		}
+
 		for _, c := range [][2]string{
 			{"other", host}, {"", host}, {"../new", host}, {strings.Repeat("x", 300), host},
 			{"new", "evil.example.org"}, {"new", other}, {"", other},
@@ -429,12 +452,14 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 				t.Errorf("%v: %d %s", c, code, body)
 			}
 		}
+
 		store.hide(name, old)
 		hello := &tls.ClientHelloInfo{ServerName: host, SupportedProtos: []string{acme.ALPNProto}}
 		answer, err := m.TLS().GetCertificate(hello)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		expected, err := (&acme.Client{Key: key}).TLSALPN01ChallengeCert("new", host)
 		if err != nil {
 			t.Fatal(err)
@@ -442,6 +467,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 		if got, want := acmeExtension(t, answer), acmeExtension(t, &expected); got != want {
 			t.Errorf("the tls-alpn-01 answer is %x, want %x", got, want)
 		}
+
 		hello.ServerName = other
 		if _, err := m.TLS().GetCertificate(hello); err == nil {
 			t.Error("a tls-alpn-01 answer without a challenge")
@@ -471,11 +497,13 @@ func TestDamagedRecords(t *testing.T) {
 	m := newManager(t, store, "a")
 	good := selfSigned(t, host, time.Hour)
 	store.write(t, m.recordName(host), good)
+
 	hello := &tls.ClientHelloInfo{ServerName: host}
 	before, err := m.TLS().GetCertificate(hello)
 	if err != nil || before == m.placeholder {
 		t.Fatalf("no certificate: %v", err)
 	}
+
 	for i, bad := range []any{
 		"secret", map[string]any{"chain": 1, "key": good.Key}, record{Chain: "secret", Key: good.Key},
 		selfSigned(t, "evil.example.org", time.Hour),
@@ -485,6 +513,7 @@ func TestDamagedRecords(t *testing.T) {
 		if after, err := m.TLS().GetCertificate(hello); err != nil || after != before {
 			t.Errorf("%d: the last good certificate isn't used: %v", i, err)
 		}
+
 		fault := fmt.Sprint(m.Fault())
 		if !strings.Contains(fault, "state") {
 			t.Errorf("%d: %s", i, fault)
@@ -492,10 +521,12 @@ func TestDamagedRecords(t *testing.T) {
 		if strings.Contains(fault, "secret") || strings.Contains(fault, "PRIVATE") {
 			t.Errorf("%d: the fault quotes the record: %s", i, fault)
 		}
+
 		if claim(t, m) != nil {
 			t.Errorf("%d: ordered while the last good certificate is used", i)
 		}
 	}
+
 	store.write(t, "account"+m.suffix, "secret")
 	if _, err := m.accountKey(t.Context()); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("a damaged account key: %v", err)
