@@ -24,6 +24,7 @@ import (
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/ociclient"
 )
 
 const (
@@ -64,7 +65,7 @@ func (s *scanSite) addRobot(name, right string) scanAccount {
 
 	login := client.Login{Robot: name, Token: robot.Secret}
 	return scanAccount{
-		Client: s.node.As(harness.Basic(name, robot.Secret)),
+		Client: s.node.As(ociclient.Basic(name, robot.Secret)),
 		api:    client.New(client.Options{Server: s.node.URL(), Login: login, Dial: s.DialContext}),
 	}
 }

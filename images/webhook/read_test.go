@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 func describe(all []client.Event) string {
@@ -33,7 +34,7 @@ func addRobot(c *harness.Cluster, name, right, pattern string) string {
 		Name: name, Grants: []client.Grant{{Right: right, Pattern: pattern}},
 	})
 	c.Must(err)
-	return harness.Basic(name, added.Secret)
+	return ociclient.Basic(name, added.Secret)
 }
 
 func closeRegistry(c *harness.Cluster) {

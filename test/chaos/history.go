@@ -9,35 +9,9 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"pier/test/kit/tagmodel"
 )
-
-// opKind is the kind of an operation on a tag.
-type opKind byte
-
-const (
-	// opPush points the tag at a new manifest.
-	opPush opKind = iota
-	// opRead resolves the tag. Its result is a digest, or "" after a 404.
-	opRead
-	// opDelete deletes the tag. Its result is "" if the tag didn't exist.
-	opDelete
-	// opDeleteManifest deletes a manifest by digest, which also deletes the tag if it points at that manifest.
-	opDeleteManifest
-)
-
-func (k opKind) String() string {
-	return [...]string{"push", "read", "delete", "delete manifest"}[k]
-}
-
-// input is the operation that a client has requested.
-type input struct {
-	kind opKind
-	// value is the digest of the manifest to push or delete.
-	value string
-	// loose makes the model accept any result of a deletion. It is set if a push with an unknown outcome was left out of
-	// the history, because the deletion may have seen that push.
-	loose bool
-}
 
 // outcome says what a client knows about the effect of its operation.
 type outcome byte
@@ -53,12 +27,9 @@ const (
 	discarded
 )
 
-// unknownResult is the result of an indeterminate operation.
-const unknownResult = "?"
-
 // operation is one request in the history of a tag. Its times are nanoseconds since the start of the run.
 type operation struct {
-	in               input
+	in               tagmodel.Input
 	result           string
 	call, returnedAt int64
 	outcome          outcome
@@ -77,11 +48,11 @@ type history struct {
 }
 
 // begin records that a client is about to send a request. Finish the operation with end, endIndeterminate or discard.
-func (h *history) begin(now int64, kind opKind, value string) *operation {
+func (h *history) begin(now int64, kind tagmodel.Kind, value string) *operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	op := &operation{in: input{kind: kind, value: value}, call: now}
+	op := &operation{in: tagmodel.Input{Kind: kind, Value: value}, call: now}
 	if !h.closed {
 		h.operations = append(h.operations, op)
 	}
@@ -106,7 +77,7 @@ func (h *history) end(op *operation, now int64, result string) {
 
 // endIndeterminate records an operation as never returning, which allows it to take effect at any later time.
 func (h *history) endIndeterminate(op *operation) {
-	h.set(op, math.MaxInt64, unknownResult, indeterminate)
+	h.set(op, math.MaxInt64, tagmodel.Unknown, indeterminate)
 }
 
 func (h *history) discard(op *operation) {
@@ -136,35 +107,6 @@ func (h *history) close() {
 	h.closed = true
 }
 
-// register returns the sequential model of a tag: a register that holds a digest, or "" if the tag doesn't exist.
-func register() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return "" },
-		Step: func(state, in, out any) (bool, any) { return stepRegister(state.(string), in.(input), out.(string)) },
-	}
-}
-
-// stepRegister reports whether an operation can have the given result while the tag has the digest current, and returns
-// the tag's digest after the operation.
-func stepRegister(current string, in input, result string) (possible bool, next string) {
-	switch in.kind {
-	case opPush:
-		return true, in.value
-	case opRead:
-		return result == current, current
-	case opDelete:
-		existed := current != ""
-		found := result != ""
-		return result == unknownResult || in.loose || found == existed, ""
-	case opDeleteManifest:
-		if current == in.value {
-			return true, ""
-		}
-	}
-
-	return true, current
-}
-
 // checkable returns the operations that matter for the linearizability check. It leaves out pending and discarded
 // operations, and indeterminate pushes whose digest no client has ever read.
 func (h *history) checkable() []porcupine.Operation {
@@ -173,13 +115,13 @@ func (h *history) checkable() []porcupine.Operation {
 
 	wasRead := map[string]bool{}
 	for _, op := range h.operations {
-		if op.in.kind == opRead && op.outcome == completed {
+		if op.in.Kind == tagmodel.Read && op.outcome == completed {
 			wasRead[op.result] = true
 		}
 	}
 
 	isUnobservedPush := func(op *operation) bool {
-		return op.in.kind == opPush && op.outcome == indeterminate && !wasRead[op.in.value]
+		return op.in.Kind == tagmodel.Push && op.outcome == indeterminate && !wasRead[op.in.Value]
 	}
 	loose := slices.ContainsFunc(h.operations, isUnobservedPush)
 
@@ -190,7 +132,7 @@ func (h *history) checkable() []porcupine.Operation {
 		}
 
 		in := op.in
-		in.loose = loose
+		in.Loose = loose
 		operations = append(operations, porcupine.Operation{
 			ClientId: i,
 			Input:    in,
@@ -206,7 +148,7 @@ func (h *history) checkable() []porcupine.Operation {
 // check timed out.
 func (h *history) check(timeout time.Duration) (violation string, decided bool) {
 	operations := h.checkable()
-	switch porcupine.CheckOperationsTimeout(register(), operations, timeout) {
+	switch porcupine.CheckOperationsTimeout(tagmodel.Register(), operations, timeout) {
 	case porcupine.Ok:
 		return "", true
 	case porcupine.Unknown:
@@ -229,8 +171,8 @@ func formatOperation(op porcupine.Operation) string {
 		returned = fmt.Sprintf("%.3f", float64(op.Return)/1e9)
 	}
 
-	in := op.Input.(input)
-	return fmt.Sprintf("  %.3f-%s %s %.14s: %.14s", float64(op.Call)/1e9, returned, in.kind, in.value, op.Output)
+	in := op.Input.(tagmodel.Input)
+	return fmt.Sprintf("  %.3f-%s %s %.14s: %.14s", float64(op.Call)/1e9, returned, in.Kind, in.Value, op.Output)
 }
 
 // shortestFailingPrefix returns the shortest beginning of a history that isn't linearizable. Its last operations show
@@ -242,13 +184,13 @@ func shortestFailingPrefix(all []porcupine.Operation) []porcupine.Operation {
 		var prefix []porcupine.Operation
 		for _, op := range all {
 			// A read that ends after the cutoff may have seen a write that isn't part of the prefix.
-			unfinishedRead := op.Input.(input).kind == opRead && op.Return > cutoff
+			unfinishedRead := op.Input.(tagmodel.Input).Kind == tagmodel.Read && op.Return > cutoff
 			if op.Call <= cutoff && !unfinishedRead {
 				prefix = append(prefix, op)
 			}
 		}
 
-		if porcupine.CheckOperationsTimeout(register(), prefix, time.Second) == porcupine.Illegal {
+		if porcupine.CheckOperationsTimeout(tagmodel.Register(), prefix, time.Second) == porcupine.Illegal {
 			return prefix
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"strings"
 	"syscall"
 	"time"
 
 	"pier/api/client"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/process"
 )
 
@@ -95,20 +95,11 @@ func (x *node) do(timeout time.Duration, method, path string, body []byte, heade
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, timeout)
 	defer cancel()
 
-	req, err := http.NewRequestWithContext(ctx, method, x.URL+path, bytes.NewReader(body))
-	if err != nil {
+	registry := ociclient.Client{HTTP: x.cluster.client}
+	resp, data, err := registry.Send(ctx, method, x.URL+path, bytes.NewReader(body), header...)
+	if resp == nil {
 		return response{err: err}
 	}
-	for i := 0; i+1 < len(header); i += 2 {
-		req.Header.Set(header[i], header[i+1])
-	}
 
-	resp, err := x.cluster.client.Do(req)
-	if err != nil {
-		return response{err: err}
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	data, err := io.ReadAll(resp.Body)
 	return response{code: resp.StatusCode, body: data, header: resp.Header, err: err}
 }

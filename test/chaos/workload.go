@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/test/kit/tagmodel"
 )
 
 // trackedImage is a pushed image, together with what the clients know about its fate. workload.mu guards its flags.
@@ -244,7 +246,7 @@ func (w *workload) push() {
 	w.images = append(w.images, img)
 	w.mu.Unlock()
 
-	op := h.begin(w.now(), opPush, img.digest.String())
+	op := h.begin(w.now(), tagmodel.Push, img.digest.String())
 	resp := w.pick().putManifest(h.repo, h.tag, manifest)
 	w.record("manifest", resp)
 
@@ -339,7 +341,7 @@ func (w *workload) pickPresent() *trackedImage {
 // readTag resolves a tag at a node, and adds the result to the tag's history. It returns false if the request fails, or
 // if the node warns that its response may be stale.
 func (w *workload) readTag(x *node, h *history) bool {
-	op := h.begin(w.now(), opRead, "")
+	op := h.begin(w.now(), tagmodel.Read, "")
 	resp := x.getManifest(requestTimeout, h.repo, h.tag)
 	w.record("read", resp)
 
@@ -426,7 +428,7 @@ func (w *workload) deleteTag() {
 	}
 	w.mu.Unlock()
 
-	op := h.begin(w.now(), opDelete, "")
+	op := h.begin(w.now(), tagmodel.Delete, "")
 	resp := w.pick().delete(h.repo, "manifests/"+h.tag)
 	w.record("delete tag", resp)
 
@@ -464,7 +466,7 @@ func (w *workload) deleteManifest() *trackedImage {
 		return nil
 	}
 
-	op := h.begin(w.now(), opDeleteManifest, img.digest.String())
+	op := h.begin(w.now(), tagmodel.DeleteManifest, img.digest.String())
 	resp := w.pick().delete(img.repo, "manifests/"+img.digest.String())
 	w.record("delete manifest", resp)
 

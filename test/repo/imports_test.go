@@ -132,6 +132,8 @@ var arrows = map[string][]string{
 	"test/kit/stranger":  {},
 	"test/kit/testca":    {},
 	"test/kit/faultnet":  {},
+	"test/kit/ociclient": {},
+	"test/kit/tagmodel":  {},
 	"test/kit/oidc":      {},
 	"test/kit/ports":     {},
 	"test/kit/upstream":  {"test/kit/image"},

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // propagationTime is long enough for all nodes of a healthy cluster to apply a change. Nodes check the credentials for
@@ -43,7 +43,7 @@ func (s *simulation) addRobot(name string, grants ...client.Grant) (credentials 
 
 	expectRecord(s, client.AddRobot, request, false)
 	s.sleep(propagationTime)
-	return harness.Basic(robot.Name, robot.Secret)
+	return ociclient.Basic(robot.Name, robot.Secret)
 }
 
 // toggleGrant grants or revokes the guest's permission.

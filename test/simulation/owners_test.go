@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 const (
@@ -96,7 +97,7 @@ func (s *simulation) addTeamRobot() error {
 		return err
 	}
 
-	robot := teamRobot{name: made.Name, credentials: harness.Basic(made.Name, made.Secret)}
+	robot := teamRobot{name: made.Name, credentials: ociclient.Basic(made.Name, made.Secret)}
 	s.owner.robots = append(s.owner.robots, robot)
 	return nil
 }

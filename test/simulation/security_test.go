@@ -23,6 +23,7 @@ import (
 	"pier/cluster/transport"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 const tokenLifetime = time.Minute
@@ -71,10 +72,10 @@ func trespass(s *simulation) bool {
 	s.forbid("the token is for another repository", narrow, http.MethodPost, uploadPath(writable.Repo), nil)
 
 	forged := token[:len(token)-10] + "AAAAAAAA" + token[len(token)-2:]
-	for _, credentials := range []string{"", harness.Basic(name, "guess"), "Bearer " + forged} {
+	for _, credentials := range []string{"", ociclient.Basic(name, "guess"), "Bearer " + forged} {
 		s.forbid("the credentials are wrong", via.registry.As(credentials), http.MethodGet, tagPath(readable), nil)
 	}
-	s.forbid("the password is wrong", via.registry.As(harness.Basic("root", "guess")), http.MethodGet, "/v2/", nil)
+	s.forbid("the password is wrong", via.registry.As(ociclient.Basic("root", "guess")), http.MethodGet, "/v2/", nil)
 
 	s.lockOut(name, readable.Repo)
 	s.sleep(propagationTime)
@@ -99,7 +100,7 @@ func replacePassword(s *simulation) bool {
 
 	addUser(oldPassword)
 	s.sleep(propagationTime)
-	user := via.registry.As(harness.Basic(name, oldPassword))
+	user := via.registry.As(ociclient.Basic(name, oldPassword))
 	bearer := via.registry.As("Bearer " + s.requestToken(user, img))
 	s.must("pull with a user's token", bearer.Pull(img))
 

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 
 	"pier/internal/wait"
 	"pier/test/kit/image"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/process"
 )
 
@@ -24,18 +24,22 @@ const requestTimeout = 2 * time.Minute
 
 var errNoMetric = errors.New("the node has no such metric")
 
-// client sends requests to a node over one connection. Unlike http.Client, it never repeats a request by itself, and
-// has no goroutines that compete with the node for the CPU. It isn't safe for concurrent use.
+// client sends requests to a node over one connection. Unlike http.Transport, it never repeats a request by itself,
+// and has no goroutines that compete with the node for the CPU. It isn't safe for concurrent use.
 type client struct {
-	address string
-	conn    net.Conn
-	buffer  *bufio.ReadWriter
+	registry ociclient.Client
+	conn     net.Conn
+	buffer   *bufio.ReadWriter
+	// isClosing is true if the node has announced that it closes the connection after its last response.
+	isClosing bool
 	// longest is the time that the slowest request took.
 	longest time.Duration
 }
 
 func newClient(n *process.Node) *client {
-	return &client{address: strings.TrimPrefix(n.URL, "http://")}
+	c := &client{}
+	c.registry = ociclient.Client{Name: n.Name, BaseURL: func() string { return n.URL }, HTTP: &http.Client{Transport: c}}
+	return c
 }
 
 // disconnect closes the connection. The next request opens a new one.
@@ -46,58 +50,51 @@ func (c *client) disconnect() {
 	}
 }
 
-// do sends a request and returns the response's body. It fails unless the status is 200 or 201.
+// do sends a request and returns the response's body. It fails unless the status is 200 for a GET, or else 201.
 func (c *client) do(ctx context.Context, method, path string, content image.Blob) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 
+	status := http.StatusCreated
+	if method == http.MethodGet {
+		status = http.StatusOK
+	}
+
 	began := time.Now()
-	body, err := c.roundTrip(method, path, content)
+	body, _, err := c.registry.Want(status, method, path, content.Body, "Content-Type", content.MediaType)
 	c.longest = max(c.longest, time.Since(began))
 	if err != nil {
 		c.disconnect()
-		return nil, fmt.Errorf("%s %s%s: %w", method, c.address, path, err)
 	}
-	return body, nil
+
+	return body, err
 }
 
-func (c *client) roundTrip(method, path string, content image.Blob) ([]byte, error) {
+// RoundTrip implements http.RoundTripper on the client's one connection.
+func (c *client) RoundTrip(request *http.Request) (*http.Response, error) {
+	if c.isClosing {
+		c.disconnect()
+	}
 	if c.conn == nil {
-		conn, err := net.DialTimeout("tcp", c.address, requestTimeout)
+		conn, err := net.DialTimeout("tcp", request.URL.Host, requestTimeout)
 		if err != nil {
 			return nil, err
 		}
 		c.conn = conn
 		c.buffer = bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))
 	}
+
 	if err := c.conn.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return nil, err
 	}
-
-	fmt.Fprintf(c.buffer, "%s %s HTTP/1.1\r\nHost: %s\r\nAccept: */*\r\n", method, path, c.address)
-	if len(content.Body) > 0 {
-		fmt.Fprintf(c.buffer, "Content-Type: %s\r\nContent-Length: %d\r\n", content.MediaType, len(content.Body))
-	}
-	fmt.Fprintf(c.buffer, "\r\n%s", content.Body)
-	if err := c.buffer.Flush(); err != nil {
+	if err := errors.Join(request.Write(c.buffer.Writer), c.buffer.Flush()); err != nil {
 		return nil, err
 	}
 
-	response, err := http.ReadResponse(c.buffer.Reader, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = response.Body.Close() }()
-
-	body, err := io.ReadAll(response.Body)
-	if response.Close {
-		c.disconnect()
-	}
-	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {
-		return nil, fmt.Errorf("%s: %s", response.Status, body)
-	}
-	return body, err
+	response, err := http.ReadResponse(c.buffer.Reader, request)
+	c.isClosing = err != nil || response.Close
+	return response, err
 }
 
 func (c *client) get(ctx context.Context, path string) ([]byte, error) {

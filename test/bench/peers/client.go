@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	"pier/internal/oci"
 	"pier/test/kit/image"
+	"pier/test/kit/ociclient"
 )
 
 // blob is content to push or pull. Its bytes are Body followed by sharedTail, and its descriptor covers both.
@@ -35,7 +37,8 @@ func newLayers(n, size int) []blob {
 }
 
 func (b blob) reader() io.Reader {
-	return io.MultiReader(bytes.NewReader(b.Body), bytes.NewReader(b.sharedTail))
+	content := io.MultiReader(bytes.NewReader(b.Body), bytes.NewReader(b.sharedTail))
+	return ociclient.Sized{Reader: content, Size: b.Size}
 }
 
 func newConfig(author string) blob {
@@ -66,31 +69,19 @@ func (r repository) push(b blob) error { return r.pushVia(b, "") }
 // pushVia starts an upload at the next node, and sends the blob's content to the node at nodeURL. If nodeURL is empty,
 // the content goes to the node that started the upload.
 func (r repository) pushVia(b blob, nodeURL string) error {
-	resp, _, err := r.do(http.MethodPost, r.url()+"/v2/"+r.name+"/blobs/uploads/", blob{}, http.StatusAccepted)
+	location, err := r.client().StartUpload(r.name)
 	if err != nil {
 		return err
 	}
 
-	location, err := resp.Location()
-	if err != nil {
-		return err
-	}
-
-	query := location.Query()
-	query.Set("digest", b.Digest.String())
-	location.RawQuery = query.Encode()
 	if nodeURL != "" {
 		location.Host = strings.TrimPrefix(nodeURL, "http://")
 	}
-
-	b.MediaType = "application/octet-stream"
-	_, _, err = r.do(http.MethodPut, location.String(), b, http.StatusCreated)
-	return err
+	return r.client().FinishUpload(location, b.Digest, b.reader())
 }
 
 func (r repository) pushManifest(tag string, m blob) error {
-	_, _, err := r.do(http.MethodPut, r.url()+"/v2/"+r.name+"/manifests/"+tag, m, http.StatusCreated)
-	return err
+	return r.client().PutManifest(r.name, tag, m.MediaType, m.Body)
 }
 
 func (r repository) pull(b blob) error { return r.get("blobs/"+b.Digest.String(), b) }
@@ -102,7 +93,22 @@ func (r repository) pullManifest(reference string, m blob) error {
 
 // get downloads a blob or manifest, and checks its size but not its content.
 func (r repository) get(path string, want blob) error {
-	_, size, err := r.do(http.MethodGet, r.url()+"/v2/"+r.name+"/"+path, blob{}, http.StatusOK)
+	path = "/v2/" + r.name + "/" + path
+	response, err := r.client().Open(context.Background(), http.MethodGet, path, nil, "Accept", oci.TypeOCIManifest)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	if response.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(response.Body)
+		return fmt.Errorf("%s: GET %s: %s: %s", r.server.name, path, response.Status, text)
+	}
+
+	// The wrapper hides io.Discard's ReadFrom method, which would use its own small buffer instead of ours.
+	discard := struct{ io.Writer }{io.Discard}
+	buffer := make([]byte, min(max(response.ContentLength, 512), 256<<10))
+	size, err := io.CopyBuffer(discard, response.Body, buffer)
 	if err != nil {
 		return err
 	}
@@ -147,38 +153,12 @@ func (r repository) pullImage(tag string, manifest blob, blobs []blob) error {
 	return nil
 }
 
-// do sends a request, discards the response body, and returns the response and the body's size in bytes. It returns an
-// error unless the response has the given status.
-func (s *server) do(method, url string, body blob, status int) (*http.Response, int64, error) {
-	req, err := http.NewRequest(method, url, body.reader())
-	if err != nil {
-		return nil, 0, err
-	}
-
-	req.ContentLength = body.Size
-	if body.Size == 0 {
-		req.Body = http.NoBody
-	}
-	req.Header.Set("Content-Type", body.MediaType)
-	req.Header.Set("Accept", oci.TypeOCIManifest)
+// client returns a client that sends each request to the server's next node.
+func (s *server) client() *ociclient.Client {
+	client := &ociclient.Client{Name: s.name, BaseURL: s.url, HTTP: s.http}
 	if s.credentials != nil {
-		req.SetBasicAuth(s.credentials.name, s.credentials.password)
+		client.Credentials = ociclient.Basic(s.credentials.name, s.credentials.password)
 	}
 
-	resp, err := s.http.Do(req)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	if resp.StatusCode != status {
-		text, _ := io.ReadAll(resp.Body)
-		return nil, 0, fmt.Errorf("%s: %s %s: %s: %s", s.name, method, url, resp.Status, text)
-	}
-
-	// The wrapper hides io.Discard's ReadFrom method, which would use its own small buffer instead of ours.
-	discard := struct{ io.Writer }{io.Discard}
-	buffer := make([]byte, min(max(resp.ContentLength, 512), 256<<10))
-	size, err := io.CopyBuffer(discard, resp.Body, buffer)
-	return resp, size, err
+	return client
 }

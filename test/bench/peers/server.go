@@ -204,9 +204,9 @@ func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
 	for {
 		var err error
 		if s.readOnly {
-			_, _, err = s.do(http.MethodGet, s.url()+"/v2/", blob{}, http.StatusOK)
+			_, _, err = s.client().Want(http.StatusOK, http.MethodGet, "/v2/", nil)
 		} else {
-			_, _, err = s.do(http.MethodPost, s.url()+"/v2/ready/blobs/uploads/", blob{}, http.StatusAccepted)
+			_, err = s.client().StartUpload("ready")
 		}
 		if err == nil {
 			return nil

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // TestSessions logs in at one node and continues at the others. Failed logins of clients don't end the session;
@@ -31,7 +31,7 @@ func TestSessions(t *testing.T) {
 			t.Errorf("%s doesn't accept the session: %d", x.Name, status)
 		}
 
-		_, _, err := x.As(harness.Basic("alice", "wrong")).Want(http.StatusUnauthorized, "GET", "/v2/", nil)
+		_, _, err := x.As(ociclient.Basic("alice", "wrong")).Want(http.StatusUnauthorized, "GET", "/v2/", nil)
 		c.Must(err)
 		if status := evaluate[int](b, "fetch('/v2/').then(answer => answer.status)"); status != http.StatusUnauthorized {
 			t.Errorf("%s accepts the session for /v2/: %d", x.Name, status)

@@ -20,6 +20,7 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // registry is a cluster of three nodes with users from an LDAP directory, and an image that developers may pull.
@@ -34,7 +35,7 @@ type registry struct {
 
 func secretOf(name string) string { return name + "'s own secret" }
 
-func basic(name string) string { return harness.Basic(name, secretOf(name)) }
+func basic(name string) string { return ociclient.Basic(name, secretOf(name)) }
 
 func startRegistry(t testing.TB) *registry {
 	t.Helper()
@@ -163,13 +164,13 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 			credentials string
 			status      int
 		}{
-			"password": {basic("alice"), 200}, "written otherwise": {harness.Basic("ALICE", secretOf("alice")), 200},
+			"password": {basic("alice"), 200}, "written otherwise": {ociclient.Basic("ALICE", secretOf("alice")), 200},
 			"another's token": {"Bearer " + token, 200},
-			"no group":        {basic("carol"), 403}, "wrong": {harness.Basic("alice", "wrong"), 401},
-			"unknown": {basic("nobody"), 401}, "empty": {harness.Basic("dora", ""), 401},
-			"injection":      {harness.Basic("*)(uid=*", secretOf("alice")), 401},
-			"injection more": {harness.Basic("alice)(|(cn=*", secretOf("alice")), 401},
-			"star":           {harness.Basic("*", secretOf("alice")), 401}, "local": {basic("root"), 200},
+			"no group":        {basic("carol"), 403}, "wrong": {ociclient.Basic("alice", "wrong"), 401},
+			"unknown": {basic("nobody"), 401}, "empty": {ociclient.Basic("dora", ""), 401},
+			"injection":      {ociclient.Basic("*)(uid=*", secretOf("alice")), 401},
+			"injection more": {ociclient.Basic("alice)(|(cn=*", secretOf("alice")), 401},
+			"star":           {ociclient.Basic("*", secretOf("alice")), 401}, "local": {basic("root"), 200},
 		} {
 			work.Go(func() {
 				if got := g.pull(x, c.credentials); got != c.status {
@@ -188,7 +189,7 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 	// The answer to a failed login doesn't reveal the reason.
 	var answers []string
 	for _, credentials := range []string{
-		harness.Basic("alice", "wrong"), basic("nobody"), harness.Basic("root", "wrong"), harness.Basic("*", "x"),
+		ociclient.Basic("alice", "wrong"), basic("nobody"), ociclient.Basic("root", "wrong"), ociclient.Basic("*", "x"),
 	} {
 		_, body, err := g.Nodes[1].As(credentials).Do("GET", "/v2/", nil)
 		g.Must(err)
@@ -234,7 +235,7 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 	g.Must(err)
 	var made client.PersonalToken
 	g.Must(json.Unmarshal(body, &made))
-	token := harness.Basic("alice", made.Secret)
+	token := ociclient.Basic("alice", made.Secret)
 	g.everywhere("alice's token works", func(x *harness.Node) bool { return g.pull(x, token) == 200 })
 
 	g.dir.Remove("uid=alice," + People)
@@ -301,7 +302,7 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 	g.Must(client.ChangePrincipal.Run(t.Context(), ctl, client.PrincipalChange{Name: "dora", Disabled: &yes}))
 	g.everywhere("dora is refused", func(x *harness.Node) bool {
 		status, _ := g.refresh(x, refresh)
-		return g.pull(x, basic("dora")) == 401 && g.pull(x, harness.Basic("Dora", secretOf("dora"))) == 401 &&
+		return g.pull(x, basic("dora")) == 401 && g.pull(x, ociclient.Basic("Dora", secretOf("dora"))) == 401 &&
 			g.pull(x, "Bearer "+token) == 401 && status == 401
 	})
 }
@@ -398,8 +399,8 @@ func BenchmarkLogin(b *testing.B) {
 		want        int
 	}{
 		{"right, of the directory", basic("alice"), 200}, {"right, of the cluster", basic("root"), 200},
-		{"wrong password there", harness.Basic("alice", "wrong"), 401},
-		{"unknown everywhere", basic("nobody"), 401}, {"wrong password here", harness.Basic("root", "wrong"), 401},
+		{"wrong password there", ociclient.Basic("alice", "wrong"), 401},
+		{"unknown everywhere", basic("nobody"), 401}, {"wrong password here", ociclient.Basic("root", "wrong"), 401},
 	} {
 		b.Run(x.name, func(b *testing.B) {
 			for b.Loop() {

@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // changingCalls has the path and the body of each admin call that changes something, in an order in which they succeed.
@@ -179,7 +180,7 @@ func makeChange(c *harness.Cluster, x *harness.Node, path, body string) error {
 	var named struct{ Repository string }
 	c.Must(json.Unmarshal([]byte(body), &named))
 
-	root := x.As(harness.Basic("root", "root's tangerine"))
+	root := x.As(ociclient.Basic("root", "root's tangerine"))
 	_, _, err := root.Want(200, "POST", client.Prefix+path+"?repository="+url.QueryEscape(named.Repository), []byte(body))
 	return err
 }

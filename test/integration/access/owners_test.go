@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/oidc"
 )
 
@@ -66,7 +67,7 @@ func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
 		wantCall(g, 200, g.root, client.AddRobot, client.RobotRequest{Name: "other-ci", Namespace: "other"})
 
 		made := wantCall(g, 200, owner, client.AddRobot, robotWith("team-ci", "push:team/**"))
-		g.wantTags(200, "Authorization", harness.Basic(made.Name, made.Secret))
+		g.wantTags(200, "Authorization", ociclient.Basic(made.Name, made.Secret))
 		wantCall(g, 200, owner, client.RotateRobot, client.RotateRequest{Name: "team-ci"})
 
 		wantCall(g, 403, owner, client.AddRobot, robotWith("team-wide", "pull:**"))
@@ -93,7 +94,7 @@ func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
 		old := wantCall(g, 200, owner, client.AddRobot, robotWith("team-again", "pull:team/**"))
 		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: old.Name})
 		wantCall(g, 200, owner, client.AddRobot, robotWith(old.Name, "pull:team/**"))
-		g.wantTags(401, "Authorization", harness.Basic(old.Name, old.Secret))
+		g.wantTags(401, "Authorization", ociclient.Basic(old.Name, old.Secret))
 
 		// The namespace has no claim on the next robot with the same name.
 		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: "team-ci"})
@@ -216,6 +217,6 @@ func TestOwnersTrustRules(t *testing.T) {
 
 		wantCall(g, 200, g.root, client.SetOwnerLimits, client.OwnerLimitsChange{RemoveHosts: hosts})
 		g.wantTags(401, "Authorization", "Bearer "+token)
-		g.wantTags(401, "Authorization", harness.Basic("team-ci", test.Token))
+		g.wantTags(401, "Authorization", ociclient.Basic("team-ci", test.Token))
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // testUser is a user or a robot, with all its credentials.
@@ -77,7 +78,7 @@ func grant(subject, text string) client.Grant {
 	return client.Grant{Subject: subject, Right: right, Pattern: pattern}
 }
 
-func (s *testUser) basic() string { return harness.Basic(s.name, s.secret) }
+func (s *testUser) basic() string { return ociclient.Basic(s.name, s.secret) }
 
 func (s *testUser) bearer() string { return "Bearer " + s.token }
 

@@ -13,6 +13,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and
@@ -110,7 +111,7 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 	}
 
 	for _, credentials := range []string{
-		"", "Bearer x.y.z", "Bearer " + alice.refresh, harness.Basic("nobody", "password"),
+		"", "Bearer x.y.z", "Bearer " + alice.refresh, ociclient.Basic("nobody", "password"),
 	} {
 		if _, _, err := last.As(credentials).Want(http.StatusUnauthorized, "GET",
 			"/v2/team/app/manifests/"+g.img.Digest.String(), nil); err != nil {

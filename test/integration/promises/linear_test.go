@@ -13,37 +13,15 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tagmodel"
 )
 
-// tagOp is a push or a read of one tag; the value is the image's number, 0 for none.
-type tagOp struct {
-	write bool
-	value int
-}
-
-// register is the model of a tag: a read returns the last value that was written.
-func register() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return 0 },
-		Step: func(state, input, output any) (bool, any) {
-			op := input.(tagOp)
-			if op.write {
-				return true, op.value
-			}
-			return output.(int) == state.(int), state
-		},
-		DescribeOperation: func(input, output any) string {
-			if op := input.(tagOp); op.write {
-				return fmt.Sprintf("push %d", op.value)
-			}
-			return fmt.Sprintf("read %d", output)
-		},
-	}
-}
+func pushOf(value string) tagmodel.Input { return tagmodel.Input{Kind: tagmodel.Push, Value: value} }
 
 // recorder records what clients do. A push without an answer may take effect at any time until the end.
 type recorder struct {
@@ -55,7 +33,7 @@ type recorder struct {
 
 func (r *recorder) now() int64 { return int64(time.Since(r.began)) }
 
-func (r *recorder) add(client int, op tagOp, call int64, output int, known bool) {
+func (r *recorder) add(client int, op tagmodel.Input, call int64, output string, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	back := r.now()
@@ -77,16 +55,14 @@ func (r *recorder) answered() int {
 type tagClients struct {
 	nodes     []*harness.Node
 	manifests [][]byte
-	byDigest  map[string]int
 	rec       *recorder
 }
 
 func newTagClients(c *harness.Cluster, images int) *tagClients {
-	tc := &tagClients{nodes: c.Nodes, byDigest: map[string]int{}, rec: &recorder{began: time.Now()}}
+	tc := &tagClients{nodes: c.Nodes, rec: &recorder{began: time.Now()}}
 	for i := range images {
 		img := harness.NewImage("team/app", fmt.Sprintf("v%d", i), 10)
 		c.Must(c.Nodes[0].Push(img))
-		tc.byDigest[img.Digest.String()] = i + 1
 		tc.manifests = append(tc.manifests, img.Manifest)
 	}
 	return tc
@@ -104,7 +80,8 @@ func (tc *tagClients) write(ctx context.Context, id int) {
 			rest(ctx)
 			continue // the request was never sent
 		}
-		tc.rec.add(id*100000+i, tagOp{true, n + 1}, call, 0, err == nil && resp.StatusCode == http.StatusCreated)
+		tc.rec.add(id*100000+i, pushOf(digest.FromBytes(tc.manifests[n]).String()), call, "",
+			err == nil && resp.StatusCode == http.StatusCreated)
 		rest(ctx)
 	}
 }
@@ -114,7 +91,7 @@ func (tc *tagClients) read(ctx context.Context, id int) {
 		call := tc.rec.now()
 		resp, _, err := tc.pick().Send(context.Background(), http.MethodGet, "/v2/team/app/manifests/latest", http.NoBody)
 		if err == nil && resp.Header.Get("Warning") == "" && resp.StatusCode != http.StatusServiceUnavailable {
-			tc.rec.add(id*100000+i, tagOp{}, call, tc.byDigest[resp.Header.Get("Docker-Content-Digest")], true)
+			tc.rec.add(id*100000+i, tagmodel.Input{Kind: tagmodel.Read}, call, resp.Header.Get("Docker-Content-Digest"), true)
 		}
 		rest(ctx)
 	}
@@ -173,7 +150,7 @@ func TestTagsAreLinearizable(t *testing.T) {
 		clients.Wait()
 		c.WaitReady()
 
-		switch porcupine.CheckOperationsTimeout(register(), tc.rec.ops, 30*time.Second) {
+		switch porcupine.CheckOperationsTimeout(tagmodel.Register(), tc.rec.ops, 30*time.Second) {
 		case porcupine.Illegal:
 			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
 		case porcupine.Unknown:
@@ -186,11 +163,11 @@ func TestTagsAreLinearizable(t *testing.T) {
 func TestRegisterFindsAStaleRead(t *testing.T) {
 	t.Parallel()
 	ops := []porcupine.Operation{
-		{ClientId: 1, Input: tagOp{true, 1}, Call: 0, Output: 0, Return: 10},
-		{ClientId: 1, Input: tagOp{true, 2}, Call: 20, Output: 0, Return: 30},
-		{ClientId: 2, Input: tagOp{}, Call: 40, Output: 1, Return: 50},
+		{ClientId: 1, Input: pushOf("old"), Call: 0, Output: "", Return: 10},
+		{ClientId: 1, Input: pushOf("new"), Call: 20, Output: "", Return: 30},
+		{ClientId: 2, Input: tagmodel.Input{Kind: tagmodel.Read}, Call: 40, Output: "old", Return: 50},
 	}
-	if porcupine.CheckOperations(register(), ops) {
+	if porcupine.CheckOperations(tagmodel.Register(), ops) {
 		t.Error("the checker accepts a stale read")
 	}
 }

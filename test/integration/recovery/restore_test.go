@@ -18,6 +18,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // ofTheCluster are the parts of a state that a new cluster doesn't take over.
@@ -64,7 +65,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		_, _, err := c.Nodes[1].Want(401, "GET", "/v2/", nil)
 		return err == nil
 	})
-	root := c.Nodes[1].As(harness.Basic("root", "root's password"))
+	root := c.Nodes[1].As(ociclient.Basic("root", "root's password"))
 	old, now := harness.NewImage("team/app", "latest", 5000), harness.NewImage("team/app", "latest", 6000)
 	gone, dropped := harness.NewImage("team/app", "gone", 7000), harness.NewImage("old/app", "1", 8000)
 	for _, img := range []harness.Image{old, now, gone, dropped} {
@@ -104,7 +105,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		}
 	}
 	last := c.Nodes[size-1]
-	root, ci := last.As(harness.Basic("root", "root's password")), last.As(harness.Basic("ci", robot.Secret))
+	root, ci := last.As(ociclient.Basic("root", "root's password")), last.As(ociclient.Basic("ci", robot.Secret))
 	c.Must(ci.PullPatiently(now))
 	admin = last.Control()
 	c.Must(client.RestoreRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: dropped.Repo}))

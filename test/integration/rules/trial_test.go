@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/cosign"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/upstream"
 )
 
@@ -69,7 +70,7 @@ func startSite(t *testing.T) *site {
 	vendor := client.Signer{Name: "vendor", Keys: []string{cosign.NewKey().Public()}}
 	s.Must(client.AddSigner.Run(t.Context(), s.operator, vendor))
 	s.Must(client.AddUser.Run(t.Context(), s.operator, client.UserRequest{Name: "root", Password: "a long password"}))
-	s.owner = s.node.As(harness.Basic("owner", s.addRobot("owner", "**")))
+	s.owner = s.node.As(ociclient.Basic("owner", s.addRobot("owner", "**")))
 
 	return s
 }
@@ -170,7 +171,7 @@ func (s *site) newTrial(label string) *trial {
 		image:     harness.NewImage(repo, tag, layerSize),
 		old:       harness.NewImage(repo, tag, layerSize),
 		login:     login,
-		registry:  s.node.As(harness.Basic(login.Robot, login.Token)),
+		registry:  s.node.As(ociclient.Basic(login.Robot, login.Token)),
 		api:       client.New(client.Options{Server: s.node.URL(), Login: login, Dial: s.DialContext}),
 	}
 }

@@ -2,12 +2,9 @@ package harness
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -19,6 +16,7 @@ import (
 
 	"pier/internal/oci"
 	"pier/test/kit/image"
+	"pier/test/kit/ociclient"
 )
 
 // Image is a test image together with the repository and tag to push it to.
@@ -79,77 +77,21 @@ func (img Image) AnyBlob() digest.Digest {
 	return ""
 }
 
-// Client sends registry requests to one node. It is safe for concurrent use.
-type Client struct {
-	name string
-	url  func() string
-	http *http.Client
-	// credentials is the value of the Authorization header, or empty for anonymous requests.
-	credentials string
-}
+// Client sends registry requests to one node, and pushes and pulls whole images. It is safe for concurrent use.
+type Client struct{ ociclient.Client }
 
-// As returns a copy of the client that sends credentials, such as the result of Basic, in the Authorization header.
+// As returns a copy of the client that sends credentials, such as ociclient.Basic, in the Authorization header.
 func (c *Client) As(credentials string) *Client {
 	clone := *c
-	clone.credentials = credentials
+	clone.Credentials = credentials
 	return &clone
 }
 
 // Over returns a copy of the client that sends its requests with the given HTTP client.
 func (c *Client) Over(httpClient *http.Client) *Client {
 	clone := *c
-	clone.http = httpClient
+	clone.HTTP = httpClient
 	return &clone
-}
-
-// Basic returns the value of the Authorization header for HTTP basic authentication.
-func Basic(name, password string) string {
-	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
-}
-
-// Do sends a request to the node, and returns the response and its whole body. header holds alternating names and
-// values. Do fails if no complete response arrives, but doesn't treat any status code as an error.
-func (c *Client) Do(method, path string, body []byte, header ...string) (*http.Response, []byte, error) {
-	return c.Send(context.Background(), method, path, bytes.NewReader(body), header...)
-}
-
-// Send is like Do, but streams the request body, and fails when ctx is canceled.
-func (c *Client) Send(
-	ctx context.Context, method, path string, body io.Reader, header ...string,
-) (*http.Response, []byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.url()+path, body)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	if c.credentials != "" {
-		req.Header.Set("Authorization", c.credentials)
-	}
-	for i := 0; i+1 < len(header); i += 2 {
-		req.Header.Set(header[i], header[i+1])
-	}
-
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	data, err := io.ReadAll(resp.Body)
-	return resp, data, err
-}
-
-// Want is like Do, but also returns an error if the response doesn't have the given status. The response and its body
-// are returned along with that error.
-func (c *Client) Want(status int, method, path string, body []byte, header ...string) ([]byte, *http.Response, error) {
-	resp, data, err := c.Do(method, path, body, header...)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s %s %s: %w", c.name, method, path, err)
-	}
-	if resp.StatusCode != status {
-		return data, resp, fmt.Errorf("%s %s %s: %s, not %d: %s", c.name, method, path, resp.Status, status, data)
-	}
-	return data, resp, nil
 }
 
 // Push uploads the image's blobs and then its manifest. It returns the error of the first request that fails, and
@@ -167,33 +109,15 @@ func (c *Client) Push(img Image) error {
 // PushManifests completes the push of an image whose blobs have been uploaded.
 func (c *Client) PushManifests(img Image) error {
 	if len(img.Platforms) == 0 {
-		return c.putManifest(img.Repo, img.Tag, oci.TypeOCIManifest, img.Manifest)
+		return c.PutManifest(img.Repo, img.Tag, oci.TypeOCIManifest, img.Manifest)
 	}
 
 	for d, manifest := range img.Platforms {
-		if err := c.putManifest(img.Repo, d.String(), oci.TypeOCIManifest, manifest); err != nil {
+		if err := c.PutManifest(img.Repo, d.String(), oci.TypeOCIManifest, manifest); err != nil {
 			return err
 		}
 	}
-	return c.putManifest(img.Repo, img.Tag, v1.MediaTypeImageIndex, img.Manifest)
-}
-
-func (c *Client) putManifest(repo, reference, mediaType string, manifest []byte) error {
-	path := fmt.Sprintf("/v2/%s/manifests/%s", repo, reference)
-	_, _, err := c.Want(http.StatusCreated, http.MethodPut, path, manifest, "Content-Type", mediaType)
-	return err
-}
-
-// PushBlob uploads a blob with one POST and one PUT request. It fails if the node rejects either of them.
-func (c *Client) PushBlob(repo string, d digest.Digest, data []byte) error {
-	_, resp, err := c.Want(http.StatusAccepted, http.MethodPost, "/v2/"+repo+"/blobs/uploads/", nil)
-	if err != nil {
-		return err
-	}
-
-	location := resp.Header.Get("Location")
-	_, _, err = c.Want(http.StatusCreated, http.MethodPut, location+"?digest="+d.String(), data)
-	return err
+	return c.PutManifest(img.Repo, img.Tag, v1.MediaTypeImageIndex, img.Manifest)
 }
 
 // Pull fetches the whole image by its tag. It fails if any part is missing or differs from img, or if the node warns
@@ -206,10 +130,10 @@ func (c *Client) Pull(img Image) error {
 	}
 
 	if warning := resp.Header.Get("Warning"); warning != "" {
-		return fmt.Errorf("%s served the tag with a warning: %s", c.name, warning)
+		return fmt.Errorf("%s served the tag with a warning: %s", c.Name, warning)
 	}
 	if !bytes.Equal(body, img.Manifest) {
-		return fmt.Errorf("%s serves the wrong manifest for tag %s: %.200s", c.name, img.Tag, body)
+		return fmt.Errorf("%s serves the wrong manifest for tag %s: %.200s", c.Name, img.Tag, body)
 	}
 
 	return c.PullDigests(img)
@@ -243,7 +167,7 @@ func (c *Client) pullDigest(pathPrefix string, d digest.Digest, want []byte) err
 	}
 
 	if !bytes.Equal(got, want) {
-		return fmt.Errorf("%s serves the wrong content for %s", c.name, d)
+		return fmt.Errorf("%s serves the wrong content for %s", c.Name, d)
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/test/kit/faultnet"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/ports"
 	"pier/test/kit/statefile"
 	"pier/test/kit/wait"
@@ -214,7 +215,7 @@ func (c *Cluster) add() *Node {
 		log:     newLogRecorder(c.T),
 	}
 	x.Disk = &Disk{dataDir: x.Dir}
-	x.Client = &Client{name: name, url: x.URL, http: c.http}
+	x.Client = &Client{ociclient.Client{Name: name, BaseURL: x.URL, HTTP: c.http}}
 
 	c.Nodes = append(c.Nodes, x)
 	return x
