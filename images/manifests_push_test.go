@@ -1,0 +1,69 @@
+package images_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images"
+)
+
+var latest = images.Reference{Repo: "app", Tag: "latest"}
+
+func TestManifestNeedsItsBlobsInItsOwnRepository(t *testing.T) {
+	withStandalone(t, func(_ context.Context, s standalone) {
+		manifest := s.upload("other")
+
+		err := s.put(latest, manifest)
+		if _, isMissing := errors.AsType[*fsm.MissingError](err); !isMissing {
+			t.Errorf("got %v, want an error about the missing configuration", err)
+		}
+
+		s.must(s.put(images.Reference{Repo: "other", Tag: "latest"}, manifest))
+	})
+}
+
+func TestManifestMustMatchTheDigestOfItsReference(t *testing.T) {
+	withStandalone(t, func(_ context.Context, s standalone) {
+		manifest := s.upload("app")
+
+		err := s.put(images.Reference{Repo: "app", Digest: digest.FromString("something else")}, manifest)
+		if mismatch, ok := errors.AsType[*images.DigestError](err); !ok || mismatch.Actual != manifest.Digest {
+			t.Errorf("got %v, want an error that names the digest %s", err, manifest.Digest)
+		}
+	})
+}
+
+func TestFailedPreconditionLeavesTheTagAlone(t *testing.T) {
+	withStandalone(t, func(ctx context.Context, s standalone) {
+		first := s.upload("app")
+		s.must(s.put(latest, first))
+
+		isAbsent := func(current digest.Digest) bool { return current == "" }
+		_, err := s.Manifests.Put(ctx, s.caller, latest, images.Push{Body: s.upload("app").Body, If: isAbsent})
+		if !errors.Is(err, fsm.ErrConditionFailed) {
+			t.Errorf("got %v, want a failed precondition", err)
+		}
+
+		found, err := s.Manifests.Resolve(ctx, s.caller, latest)
+		if err != nil || found.Digest != first.Digest {
+			t.Errorf("the tag points at %s (%v), want %s", found.Digest, err, first.Digest)
+		}
+	})
+}
+
+func TestContentEntersOnlyThroughTheGate(t *testing.T) {
+	withStandalone(t, func(ctx context.Context, s standalone) {
+		link := fsm.LinkBlob{Repo: "app", Digest: digest.FromString("x"), Size: 1}
+
+		if _, err := s.Log.Propose(ctx, s.caller, link); err == nil {
+			t.Error("the log has accepted a blob that didn't pass the Gate")
+		}
+
+		_, err := s.Gate.Enter(ctx, s.caller, link)
+		s.must(err)
+	})
+}

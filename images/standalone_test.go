@@ -1,0 +1,119 @@
+package images_test
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"pier/blobsync"
+	"pier/blobsync/store"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/internal/oci"
+	"pier/test/kit/bubble"
+	"pier/test/kit/image"
+)
+
+// standalone is package images on a real state and a real blob store, without HTTP or Raft. It suits the rules that
+// need only one node. Its methods fail the test if a step that isn't under test fails.
+type standalone struct {
+	*images.Images
+	t      *testing.T
+	caller propose.Caller
+}
+
+// withStandalone runs a test against a new standalone in a synctest bubble.
+func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) {
+	bubble.Test(t, func(t *testing.T) {
+		s := standalone{t: t, caller: propose.Internal("a test")}
+		dir := t.TempDir()
+
+		machine, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, "state.db")})
+		s.must(err)
+		defer machine.Close()
+
+		files, err := store.Open(store.Config{Dir: dir})
+		s.must(err)
+
+		node := &onlyNode{machine: machine}
+		blobs, err := blobsync.New(blobsync.Config{}, files, images.BlobIndex{State: machine.State, Log: node}, node)
+		s.must(err)
+
+		ctx, stop := context.WithCancel(t.Context())
+		var background sync.WaitGroup
+		background.Go(func() { _ = blobs.Run(ctx) })
+		defer background.Wait()
+		defer stop()
+
+		s.Images = images.New(images.Config{
+			ID:     node.ID(),
+			State:  machine.State,
+			Blobs:  blobs,
+			Log:    node,
+			Logger: slog.New(slog.DiscardHandler),
+		})
+		test(ctx, s)
+	})
+}
+
+func (s standalone) must(err error) {
+	s.t.Helper()
+
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// upload stores the configuration of a new image in a repository, and returns the image's manifest.
+func (s standalone) upload(repo oci.Repo) image.Blob {
+	s.t.Helper()
+
+	config := image.RandomConfig()
+	s.must(s.Blobs.Put(s.t.Context(), s.caller, repo, config.Digest, bytes.NewReader(config.Body)))
+	return image.Manifest{Config: config.Descriptor}.Build()
+}
+
+// put pushes a manifest, and returns the error of the push.
+func (s standalone) put(ref images.Reference, manifest image.Blob) error {
+	push := images.Push{MediaType: manifest.MediaType, Body: manifest.Body}
+	_, err := s.Manifests.Put(s.t.Context(), s.caller, ref, push)
+	return err
+}
+
+// onlyNode is the log and the peers of a cluster with one node. It applies each command at once.
+type onlyNode struct {
+	machine *fsm.Machine
+	mu      sync.Mutex
+}
+
+func (n *onlyNode) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	data, err := fsm.Encode(fsm.CommandID{}, cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	entry := &raft.Log{Index: n.machine.AppliedIndex() + 1, Term: 1, Data: data, AppendedAt: time.Now()}
+	result, _ := n.machine.Apply(entry).([]byte)
+	return fsm.DecodeResult(result)
+}
+
+func (*onlyNode) Current(context.Context) error         { return nil }
+func (*onlyNode) CheckLevel(context.Context, int) error { return nil }
+func (*onlyNode) Leading() bool                         { return true }
+func (*onlyNode) Leaderless() time.Duration             { return 0 }
+
+func (*onlyNode) ID() model.NodeID             { return "only" }
+func (*onlyNode) Transport() http.RoundTripper { return nil }
+func (n *onlyNode) Nodes() []model.Node        { return []model.Node{{ID: n.ID(), Capacity: 1, Up: true}} }
