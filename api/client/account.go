@@ -48,7 +48,12 @@ type TokenRequest struct {
 	ReadOnly bool `json:"read_only,omitempty"`
 }
 
-func (r TokenRequest) target() string { return r.Name }
+func (r TokenRequest) target() string {
+	return summarize(r.Name,
+		Setting{Name: "expires", Field: &r.TTL},
+		Setting{Name: "read-only", Field: &r.ReadOnly},
+	)
+}
 
 // UserTokenRequest identifies a personal token by its owner and its name.
 type UserTokenRequest struct {

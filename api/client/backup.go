@@ -29,8 +29,14 @@ type HoldRequest struct {
 	Hours uint32 `json:"hours"`
 }
 
+func (r HoldRequest) target() string {
+	return summarize(r.Backup, Setting{Name: "hours", Field: &r.Hours})
+}
+
 // HoldImages pauses or resumes garbage collection, so that no image is removed while a backup reads it.
-var HoldImages = Call[HoldRequest, None]{Path: "/backup/hold", Right: MayBackUp}
+var HoldImages = Call[HoldRequest, None]{
+	Path: "/backup/hold", Right: MayBackUp, Target: HoldRequest.target,
+}
 
 // FinishBackup records that a backup has just completed. The metrics and `pier doctor` report the time since the last
 // backup.

@@ -230,6 +230,10 @@ type InviteRequest struct {
 	TTL string `json:"ttl,omitempty"`
 }
 
+func (r InviteRequest) target() string {
+	return summarize("", Setting{Name: "expires", Field: &r.TTL})
+}
+
 // Lifetime returns TTL as a duration, or 0 if TTL is empty. It returns an error if TTL is malformed, not positive, or
 // longer than 30 days.
 func (r InviteRequest) Lifetime() (time.Duration, error) {
@@ -290,7 +294,9 @@ type RemoveRequest struct {
 	Force bool `json:"force,omitempty"`
 }
 
-func (r RemoveRequest) target() string { return r.Node }
+func (r RemoveRequest) target() string {
+	return summarize(r.Node, Setting{Name: "force", Field: &r.Force})
+}
 
 // DrainRequest drains a node so that it can be stopped safely, or returns it to service.
 type DrainRequest struct {
@@ -306,13 +312,17 @@ func (r DrainRequest) target() string {
 	if r.End {
 		return r.Node + " end"
 	}
-	return r.Node
+	return summarize(r.Node, Setting{Name: "force", Field: &r.Force})
 }
 
 // LeaveRequest asks the node that receives it to leave its cluster.
 type LeaveRequest struct {
 	// Force makes the node leave even if pushes would then fail or blobs would be lost.
 	Force bool `json:"force,omitempty"`
+}
+
+func (r LeaveRequest) target() string {
+	return summarize("", Setting{Name: "force", Field: &r.Force})
 }
 
 // StopRequest asks whether a set of nodes can be stopped at the same time.
@@ -340,15 +350,14 @@ type ReplicationRequest struct {
 }
 
 func (r ReplicationRequest) target() string {
-	var changes []string
-	if r.Replicas != nil {
-		changes = append(changes, fmt.Sprint("replicas=", *r.Replicas))
-	}
-	if r.WriteQuorum != nil {
-		changes = append(changes, fmt.Sprint("write-quorum=", *r.WriteQuorum))
-	}
+	changes := summarize("",
+		Setting{Name: "replicas", Field: &r.Replicas},
+		Setting{Name: "write-quorum", Field: &r.WriteQuorum},
+		Setting{Name: "force", Field: &r.Force},
+	)
 
-	return strings.Join(changes, ",")
+	// The Activity page shows the changes as one word.
+	return strings.ReplaceAll(changes, " ", ",")
 }
 
 // TransferRequest selects the next leader.
@@ -378,7 +387,9 @@ var (
 	GetStatus = Call[None, Status]{Path: "/cluster/status", Right: MayReadStatus, Read: true}
 
 	// CreateInvite creates a token that allows one node to join the cluster.
-	CreateInvite = Call[InviteRequest, Invite]{Path: "/cluster/invite"}
+	CreateInvite = Call[InviteRequest, Invite]{
+		Path: "/cluster/invite", Target: InviteRequest.target,
+	}
 
 	// ListInvites returns the invites that can still be used, oldest first.
 	ListInvites = Call[None, []OpenInvite]{Path: "/cluster/invites", Read: true}
@@ -390,7 +401,9 @@ var (
 	JoinCluster = Call[JoinRequest, Joined]{Path: "/cluster/join", Audit: AuditLocally}
 
 	// LeaveCluster removes the node that receives the call from its cluster. It returns once the node has been removed.
-	LeaveCluster = Call[LeaveRequest, None]{Path: "/cluster/leave", Audit: AuditAhead}
+	LeaveCluster = Call[LeaveRequest, None]{
+		Path: "/cluster/leave", Audit: AuditAhead, Target: LeaveRequest.target,
+	}
 
 	// RemoveNode removes another node from the cluster.
 	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target, Audit: AuditAhead}

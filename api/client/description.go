@@ -26,6 +26,13 @@ type RepositoryChange struct {
 	Readme *string `json:"readme,omitempty"`
 }
 
+func (r RepositoryChange) target() string {
+	return summarize(r.Repository,
+		Setting{Name: "description", Field: &r.Description, Syntax: Document},
+		Setting{Name: "readme", Field: &r.Readme, Syntax: Document},
+	)
+}
+
 func (r RepositoryChange) repo() string { return r.Repository }
 
 var (
@@ -42,6 +49,6 @@ var (
 		Path:   "/repository/set",
 		Right:  MayPush,
 		Repo:   RepositoryChange.repo,
-		Target: RepositoryChange.repo,
+		Target: RepositoryChange.target,
 	}
 )

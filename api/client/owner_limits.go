@@ -1,10 +1,5 @@
 package client
 
-import (
-	"strconv"
-	"strings"
-)
-
 // OwnerLimits says what the owners of namespaces may do.
 type OwnerLimits struct {
 	// Public is true if owners may grant the `pull` permission to `anonymous`.
@@ -24,18 +19,12 @@ type OwnerLimitsChange struct {
 	RemoveHosts []string `json:"remove_hosts,omitempty"`
 }
 
-func (c OwnerLimitsChange) target() string {
-	var words []string
-	if c.Public != nil {
-		words = append(words, "public="+strconv.FormatBool(*c.Public))
-	}
-	for _, host := range c.AllowHosts {
-		words = append(words, "allow-host="+host)
-	}
-	for _, host := range c.RemoveHosts {
-		words = append(words, "remove-host="+host)
-	}
-	return strings.Join(words, " ")
+func (r OwnerLimitsChange) target() string {
+	return summarize("",
+		Setting{Name: "public", Field: &r.Public},
+		Setting{Name: "allow-host", Field: &r.AllowHosts, Syntax: Lines},
+		Setting{Name: "remove-host", Field: &r.RemoveHosts, Syntax: Lines},
+	)
 }
 
 var (

@@ -128,7 +128,105 @@ type ProviderRequest struct {
 	KeepSecret bool `json:"keep_secret,omitempty"`
 }
 
-func (r ProviderRequest) target() string { return r.Provider.Name + " " + r.Provider.Kind() }
+// Settings describes the fields of the request, apart from the name. They depend on the kind of the provider.
+func (r *ProviderRequest) Settings() []Setting {
+	settings := []Setting{
+		{Name: "replace", Field: &r.Replace, Help: "replace an existing provider and log out its users"},
+		{
+			Name: "keep-secret", Field: &r.KeepSecret,
+			Help: "with --replace, keep the stored bind password or client secret",
+		},
+	}
+
+	switch r.Provider.Kind() {
+	case "ldap":
+		return append(r.Provider.LDAP.settings(), settings...)
+	case "oidc":
+		return append(r.Provider.OIDC.settings(), settings...)
+	}
+	return settings
+}
+
+func (l *LDAP) settings() []Setting {
+	return append([]Setting{
+		{
+			Name: "url", Field: &l.URLs, Syntax: Address,
+			Help: "ldaps://HOST, or ldap://HOST for StartTLS; repeat the flag for more servers",
+		},
+		{Name: "insecure-ldap", Field: &l.Insecure, Help: "use ldap:// without TLS, which exposes passwords"},
+		{Name: "bind-dn", Field: &l.BindDN, Help: "DN to bind as when searching the directory (default anonymous)"},
+		{
+			Name: "bind-password", Flag: "bind-password-file", Field: &l.BindPassword, Syntax: SecretText,
+			Help: "file with the password of --bind-dn; - for standard input",
+		},
+		{Name: "base", Field: &l.Base, Help: "base DN of the search for users"},
+		{Name: "filter", Field: &l.Filter, Help: "filter that finds a user (default (uid={user}))"},
+		{
+			Name: "name-attribute", Field: &l.NameAttribute,
+			Help: "attribute with the user's name in Pier; users must not be able to change it (default uid)",
+		},
+		{
+			Name: "group-attribute", Field: &l.Groups.Attribute,
+			Help: "attribute with the DNs of the user's groups (default memberOf)",
+		},
+		{Name: "group-base", Field: &l.Groups.Base, Help: "base DN of the groups; other groups are ignored"},
+		{
+			Name: "group-filter", Field: &l.Groups.Filter,
+			Help: "filter that finds a user's groups, such as (member={dn}) or (memberUid={user})",
+		},
+	}, providerSettings(&l.CA, &l.Groups.Map, &l.Groups.All, &l.Groups.Prefix)...)
+}
+
+func (o *OIDC) settings() []Setting {
+	return append([]Setting{
+		{Name: "issuer", Field: &o.Issuer, Syntax: Address, Help: "URL of the issuer"},
+		{
+			Name: "insecure-http", Field: &o.Insecure,
+			Help: "allow an issuer without TLS; an attacker on the network could then log in as any user",
+		},
+		{Name: "client-id", Field: &o.ClientID, Help: "client ID of Pier at the provider"},
+		{
+			Name: "client-secret", Flag: "client-secret-file", Field: &o.ClientSecret, Syntax: SecretText,
+			Help: "file with the client secret, if the provider needs one; - for standard input",
+		},
+		{
+			Name: "scope", Field: &o.Scopes,
+			Help: "scope to request in addition to openid, such as profile or groups; repeatable",
+		},
+		{
+			Name: "name-claim", Field: &o.NameClaim,
+			Help: "claim with the user's name in Pier; users must not be able to change it (default preferred_username)",
+		},
+		{
+			Name: "accept-id-tokens", Field: &o.IDTokens,
+			Help: "accept ID tokens that other programs obtained; unsafe if the issuer also serves CI jobs",
+		},
+		{Name: "groups-claim", Field: &o.GroupsClaim, Help: "claim with the user's groups (default groups)"},
+	}, providerSettings(&o.CA, &o.Map, &o.All, &o.Prefix)...)
+}
+
+// providerSettings describes the fields that both kinds of provider have.
+func providerSettings(ca *string, groups *map[string]string, allGroups *bool, prefix *string) []Setting {
+	return []Setting{
+		{
+			Name: "ca", Field: ca, Syntax: CAFile,
+			Help: "file with the provider's CA certificate (PEM), instead of the system's CAs",
+		},
+		{
+			Name: "map", Field: groups, Syntax: GroupMap,
+			Help: "THEIRS=GROUP: use the provider's group THEIRS as GROUP in Pier; repeatable",
+		},
+		{
+			Name: "all-groups", Field: allGroups,
+			Help: "map all of the provider's groups to groups of the same name in Pier",
+		},
+		{Name: "group-prefix", Field: prefix, Help: "with --all-groups, prefix for the group names in Pier"},
+	}
+}
+
+func (r ProviderRequest) target() string {
+	return summarize(r.Provider.Name+" "+r.Provider.Kind(), r.Settings()...)
+}
 
 // ProviderTest describes a test login through an identity provider.
 type ProviderTest struct {

@@ -48,7 +48,7 @@ func (r UpstreamRequest) target() string {
 		words = append(words, name+"="+strings.Join(elements, ","))
 	}
 
-	return strings.Join(words, " ")
+	return summarize(strings.Join(words, " "), Setting{Name: "password", Field: &r.Password, Syntax: SecretText})
 }
 
 // withoutCredentials strips everything up to the host from text such as https://user:password@host. Pier rejects such
@@ -101,10 +101,7 @@ type UpstreamName struct {
 }
 
 func (r UpstreamName) target() string {
-	if r.Force {
-		return withoutCredentials(r.Name) + " force"
-	}
-	return withoutCredentials(r.Name)
+	return summarize(withoutCredentials(r.Name), Setting{Name: "force", Field: &r.Force})
 }
 
 // Upstream describes a registry that Pier mirrors, as a pull-through cache or by scheduled sync. The traffic counters
@@ -275,7 +272,9 @@ type MoveRequest struct {
 	Digest string `json:"digest,omitempty"`
 }
 
-func (r MoveRequest) target() string { return r.Repository + ":" + r.Tag }
+func (r MoveRequest) target() string {
+	return summarize(r.Repository+":"+r.Tag, Setting{Name: "digest", Field: &r.Digest})
+}
 
 // BlockedImage is an image that was purged from a mirrored repository, and that Pier doesn't fetch again.
 type BlockedImage struct {

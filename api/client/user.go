@@ -1,10 +1,6 @@
 package client
 
-import (
-	"strconv"
-	"strings"
-	"time"
-)
+import "time"
 
 // UserRequest describes a user to add. Set exactly one of `password`, `hash` and `provider`.
 type UserRequest struct {
@@ -21,14 +17,12 @@ type UserRequest struct {
 }
 
 func (r UserRequest) target() string {
-	summary := r.Name
-	if r.Provider != "" {
-		summary += " provider=" + r.Provider
-	}
-	if len(r.Groups) > 0 {
-		summary += " groups=" + strings.Join(r.Groups, ",")
-	}
-	return summary
+	return summarize(r.Name,
+		Setting{Name: "provider", Field: &r.Provider},
+		Setting{Name: "groups", Field: &r.Groups},
+		Setting{Name: "password", Field: &r.Password, Syntax: SecretText},
+		Setting{Name: "hash", Field: &r.Hash, Syntax: SecretText},
+	)
 }
 
 // UserAdded is the result of adding a user.
@@ -60,25 +54,13 @@ type PrincipalChange struct {
 }
 
 func (r PrincipalChange) target() string {
-	summary := r.Name
-
-	if r.Password != nil {
-		summary += " password"
-	}
-	if r.Groups != nil {
-		summary += " groups=" + strings.Join(*r.Groups, ",")
-	}
-	if r.Disabled != nil {
-		summary += " disabled=" + strconv.FormatBool(*r.Disabled)
-	}
-	if r.TTL != nil {
-		summary += " expires=" + *r.TTL
-	}
-	if r.Unbind {
-		summary += " unbound"
-	}
-
-	return summary
+	return summarize(r.Name,
+		Setting{Name: "password", Field: &r.Password, Syntax: SecretText},
+		Setting{Name: "groups", Field: &r.Groups},
+		Setting{Name: "disabled", Field: &r.Disabled},
+		Setting{Name: "expires", Field: &r.TTL},
+		Setting{Name: "unbound", Field: &r.Unbind},
+	)
 }
 
 // RemovalRequest selects a user or a robot to remove.
@@ -111,10 +93,12 @@ func (r RobotRequest) target() string {
 	for _, g := range r.Grants {
 		summary += " " + g.Right + ":" + g.Pattern
 	}
-	if r.Namespace != "" {
-		summary += " namespace=" + r.Namespace
-	}
-	return summary
+
+	return summarize(summary,
+		Setting{Name: "namespace", Field: &r.Namespace},
+		Setting{Name: "expires", Field: &r.TTL},
+		Setting{Name: "no-secret", Field: &r.NoSecret},
+	)
 }
 
 // RotateRequest asks for a new secret for a robot.
@@ -125,7 +109,9 @@ type RotateRequest struct {
 	Grace string `json:"grace,omitempty"`
 }
 
-func (r RotateRequest) target() string { return r.Name }
+func (r RotateRequest) target() string {
+	return summarize(r.Name, Setting{Name: "grace", Field: &r.Grace})
+}
 
 // RobotSecret holds a robot's new credentials.
 type RobotSecret struct {

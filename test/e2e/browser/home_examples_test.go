@@ -54,7 +54,10 @@ func home() html.Repositories {
 // namespaceExamples are the tabs that the owners of a namespace get.
 func namespaceExamples() []example {
 	policy := html.PolicyRow{Pattern: "platform/**", Rules: client.RulesOf(client.Policy{KeepLast: 20})}
-	webhook := client.Webhook{Name: "argo", Host: "argocd.lan", Format: "harbor", Repositories: []string{"platform/**"}}
+	webhook := client.Webhook{
+		Name: "argo", Host: "argocd.lan",
+		WebhookSpec: client.WebhookSpec{Format: "harbor", Repositories: []string{"platform/**"}},
+	}
 
 	return []example{
 		{"namespace-access", namespaceWith(platformAccess()), nil},

@@ -11,16 +11,22 @@ import (
 
 func webhookExamples() []example {
 	argo := client.Webhook{
-		Name: "argo", Host: "argocd.lan", Format: "harbor", Registry: "https://registry.lan:5000",
-		Types: []string{"image.pushed"}, Repositories: []string{"team/**"}, Delivered: 1042, DeliveredAt: ago(time.Hour),
+		Name: "argo", Host: "argocd.lan", Delivered: 1042, DeliveredAt: ago(time.Hour),
+		WebhookSpec: client.WebhookSpec{
+			Format: "harbor", Registry: "https://registry.lan:5000",
+			Types: []string{"image.pushed"}, Repositories: []string{"team/**"},
+		},
 	}
 	chat := client.Webhook{
-		Name: "chat", Host: "chat.lan", Format: "slack", Registry: argo.Registry, Types: argo.Types, Waiting: 17,
-		Failure: "connection refused", FailsSince: ago(2 * time.Hour), Delivered: 1025, Skipped: 2,
+		Name: "chat", Host: "chat.lan", Waiting: 17,
+		WebhookSpec: client.WebhookSpec{Format: "slack", Registry: argo.Registry, Types: argo.Types},
+		Failure:     "connection refused", FailsSince: ago(2 * time.Hour), Delivered: 1025, Skipped: 2,
 		Rejection: "the receiver responded with 400 Bad Request", Lost: 3, Headers: []string{"Authorization"},
 	}
 
-	paused := client.Webhook{Name: "flux", Host: "flux.lan:9292", Format: "cloudevents", Paused: true, Waiting: 3}
+	paused := client.Webhook{Name: "flux", Host: "flux.lan:9292", Paused: true, Waiting: 3}
+	paused.Format = "cloudevents"
+
 	added := argo
 	added.Delivered = 0
 

@@ -68,63 +68,23 @@ func newRemoveProvider(s *cli.Session) *cobra.Command {
 	})
 }
 
-// providerFlags holds the flags that LDAP and OpenID providers have in common.
-type providerFlags struct {
-	secretFile string
-	caFile     string
-	groups     []string
-	replace    bool
-	keepSecret bool
-}
+// addsProvider completes a command that adds a provider of the given kind, and returns it. The command prints a hint
+// about the next step, which is a format string in which %[1]s stands for the provider's name.
+func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint string) *cobra.Command {
+	request := client.ProviderRequest{Provider: kind}
+	cli.AddSettings(cmd, request.Settings())
 
-func (p *providerFlags) add(cmd *cobra.Command, allGroups *bool, prefix *string) {
-	flags := cmd.Flags()
-	flags.StringVar(&p.caFile, "ca", "", "file with the provider's CA certificate (PEM), instead of the system's CAs")
-	flags.StringArrayVar(&p.groups, "map", nil,
-		"THEIRS=GROUP: use the provider's group THEIRS as GROUP in Pier; repeatable")
-	flags.BoolVar(allGroups, "all-groups", false, "map all of the provider's groups to groups of the same name in Pier")
-	flags.StringVar(prefix, "group-prefix", "", "with --all-groups, prefix for the group names in Pier")
-	flags.BoolVar(&p.replace, "replace", false, "replace an existing provider and log out its users")
-	flags.BoolVar(&p.keepSecret, "keep-secret", false, "with --replace, keep the stored bind password or client secret")
-}
-
-// read loads the provider's secret and CA certificate from their files, and parses the --map flags. The keys of groups
-// are the provider's group names, and the values are the corresponding names in Pier.
-func (p *providerFlags) read(cmd *cobra.Command) (secret, ca string, groups map[string]string, err error) {
-	secret, err = cli.ReadSecret(cmd, p.secretFile)
-	if err != nil {
-		return "", "", nil, err
-	}
-
-	ca, err = cli.ReadCA(p.caFile)
-	if err != nil {
-		return "", "", nil, err
-	}
-
-	groups = make(map[string]string)
-	for _, mapping := range p.groups {
-		// Split at the last equals sign, because an LDAP distinguished name contains equals signs too.
-		i := strings.LastIndexByte(mapping, '=')
-		if i < 1 {
-			return "", "", nil, cli.UsageError("--map %s: want THEIRS=GROUP, which is the provider's group followed by "+
-				"its name in Pier", mapping)
+	cmd.Args = cobra.ExactArgs(1)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		request.Provider.Name = args[0]
+		if _, err := cli.Call(s, client.AddProvider, request); err != nil {
+			return err
 		}
 
-		groups[strings.TrimSpace(mapping[:i])] = strings.TrimSpace(mapping[i+1:])
+		return s.Show(request.Provider.Shown(), "added %[1]s; "+hint, args[0])
 	}
 
-	return secret, ca, groups, nil
-}
-
-// save adds the provider to the cluster, and prints a hint about the next step. The hint is a format string in which
-// %[1]s stands for the provider's name.
-func (p *providerFlags) save(s *cli.Session, provider client.Provider, hint string) error {
-	r := client.ProviderRequest{Provider: provider, Replace: p.replace, KeepSecret: p.keepSecret}
-	if _, err := cli.Call(s, client.AddProvider, r); err != nil {
-		return err
-	}
-
-	return s.Show(provider.Shown(), "added %[1]s; "+hint, provider.Name)
+	return cmd
 }
 
 const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +
@@ -140,9 +100,6 @@ const ldapHelp = "The directory authenticates everyone who is not a local user. 
 	"access only."
 
 func newAddLDAP(s *cli.Session) *cobra.Command {
-	var ldap client.LDAP
-	var common providerFlags
-
 	cmd := &cobra.Command{
 		Use:   "ldap NAME",
 		Short: "Authenticate users against an LDAP directory",
@@ -151,38 +108,10 @@ func newAddLDAP(s *cli.Session) *cobra.Command {
 			"ldap-ca.crt \\\n" +
 			"    --bind-dn cn=pier,ou=services,dc=example,dc=org --bind-password-file bind.txt \\\n" +
 			"    --base ou=people,dc=example,dc=org --map 'cn=devs,ou=groups,dc=example,dc=org=developers'",
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var err error
-			ldap.BindPassword, ldap.CA, ldap.Groups.Map, err = common.read(cmd)
-			if err != nil {
-				return err
-			}
-
-			provider := client.Provider{Name: args[0], LDAP: &ldap}
-			return common.save(s, provider, "try a login with `pier provider test %[1]s --user NAME`")
-		},
 	}
 
-	flags := cmd.Flags()
-	flags.StringArrayVar(&ldap.URLs, "url", nil,
-		"ldaps://HOST, or ldap://HOST for StartTLS; repeat the flag for more servers")
-	flags.BoolVar(&ldap.Insecure, "insecure-ldap", false, "use ldap:// without TLS, which exposes passwords")
-	flags.StringVar(&ldap.BindDN, "bind-dn", "", "DN to bind as when searching the directory (default anonymous)")
-	flags.StringVar(&common.secretFile, "bind-password-file", "",
-		"file with the password of --bind-dn; - for standard input")
-	flags.StringVar(&ldap.Base, "base", "", "base DN of the search for users")
-	flags.StringVar(&ldap.Filter, "filter", "", "filter that finds a user (default (uid={user}))")
-	flags.StringVar(&ldap.NameAttribute, "name-attribute", "",
-		"attribute with the user's name in Pier; users must not be able to change it (default uid)")
-	flags.StringVar(&ldap.Groups.Attribute, "group-attribute", "",
-		"attribute with the DNs of the user's groups (default memberOf)")
-	flags.StringVar(&ldap.Groups.Base, "group-base", "", "base DN of the groups; other groups are ignored")
-	flags.StringVar(&ldap.Groups.Filter, "group-filter", "",
-		"filter that finds a user's groups, such as (member={dn}) or (memberUid={user})")
-	common.add(cmd, &ldap.Groups.All, &ldap.Groups.Prefix)
-
-	return cmd
+	const hint = "try a login with `pier provider test %[1]s --user NAME`"
+	return addsProvider(s, cmd, client.Provider{LDAP: &client.LDAP{}}, hint)
 }
 
 const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their name in Pier is a claim of the ID\n" +
@@ -199,45 +128,16 @@ const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their 
 	"is never sent to users."
 
 func newAddOIDC(s *cli.Session) *cobra.Command {
-	var oidc client.OIDC
-	var common providerFlags
-
 	cmd := &cobra.Command{
 		Use:   "oidc NAME",
 		Short: "Authenticate users with an OpenID Connect provider",
 		Long:  oidcHelp,
 		Example: "  pier provider add oidc corp --issuer https://login.example.org --client-id pier --all-groups " +
 			"--group-prefix corp-",
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var err error
-			oidc.ClientSecret, oidc.CA, oidc.Map, err = common.read(cmd)
-			if err != nil {
-				return err
-			}
-
-			provider := client.Provider{Name: args[0], OIDC: &oidc}
-			return common.save(s, provider, "log in with `pier login --oidc %[1]s`")
-		},
 	}
 
-	flags := cmd.Flags()
-	flags.StringVar(&oidc.Issuer, "issuer", "", "URL of the issuer")
-	flags.BoolVar(&oidc.Insecure, "insecure-http", false,
-		"allow an issuer without TLS; an attacker on the network could then log in as any user")
-	flags.StringVar(&oidc.ClientID, "client-id", "", "client ID of Pier at the provider")
-	flags.StringVar(&common.secretFile, "client-secret-file", "",
-		"file with the client secret, if the provider needs one; - for standard input")
-	flags.StringSliceVar(&oidc.Scopes, "scope", nil,
-		"scope to request in addition to openid, such as profile or groups; repeatable")
-	flags.StringVar(&oidc.NameClaim, "name-claim", "",
-		"claim with the user's name in Pier; users must not be able to change it (default preferred_username)")
-	flags.BoolVar(&oidc.IDTokens, "accept-id-tokens", false,
-		"accept ID tokens that other programs obtained; unsafe if the issuer also serves CI jobs")
-	flags.StringVar(&oidc.GroupsClaim, "groups-claim", "", "claim with the user's groups (default groups)")
-	common.add(cmd, &oidc.All, &oidc.Prefix)
-
-	return cmd
+	const hint = "log in with `pier login --oidc %[1]s`"
+	return addsProvider(s, cmd, client.Provider{OIDC: &client.OIDC{}}, hint)
 }
 
 func newTestProvider(s *cli.Session) *cobra.Command {

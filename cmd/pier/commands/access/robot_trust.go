@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -70,7 +69,6 @@ func newRemoveTrust(s *cli.Session) *cobra.Command {
 
 func newAddTrust(s *cli.Session) *cobra.Command {
 	var request client.TrustRequest
-	var caFile, keysFile string
 
 	cmd := &cobra.Command{
 		Use:   "add NAME --issuer URL --audience AUDIENCE --claim CLAIM=PATTERN…",
@@ -85,65 +83,21 @@ func newAddTrust(s *cli.Session) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Rule.Name = args[0]
-			return addTrustRule(s, request, caFile, keysFile)
+			return addTrustRule(s, request)
 		},
 	}
-
-	flags := cmd.Flags()
-	flags.StringVar(&request.Rule.Robot, "robot", "", "robot to log in as (default NAME)")
-	flags.StringVar(&request.Rule.Namespace, "namespace", "", "namespace of the robot and the rule (default the robot's)")
-	flags.StringVar(&request.Rule.Issuer, "issuer", "", "URL of the issuer, exactly as in the iss claim of its tokens")
-	flags.StringVar(&caFile, "ca", "", "file with the issuer's CA certificate (PEM), instead of the system's CAs")
-	flags.StringVar(&keysFile, "keys", "",
-		"file with the issuer's public keys (JWKS), if the nodes can't reach the issuer")
-	flags.StringVar(&request.Rule.Audience, "audience", "", "audience that the job requests the token for")
-	flags.StringArrayVar(&request.Rule.Claims, "claim", nil, "CLAIM=PATTERN that must match; repeatable")
-	flags.BoolVar(&request.Rule.AnyJob, "any-job", false, "accept every job of the issuer, without --claim")
-	flags.BoolVar(&request.Rule.Insecure, "insecure-http", false,
-		"allow an issuer without TLS; an attacker on the network could then log in")
-	flags.BoolVar(&request.Replace, "replace", false, "replace an existing rule and log out the jobs that used it")
+	cli.AddSettings(cmd, request.Settings())
 
 	return cmd
 }
 
-func addTrustRule(s *cli.Session, request client.TrustRequest, caFile, keysFile string) error {
-	ca, err := cli.ReadCA(caFile)
-	if err != nil {
-		return err
-	}
-
-	keys, err := readKeySet(keysFile)
-	if err != nil {
-		return err
-	}
-
-	request.Rule.CA = ca
-	request.Rule.Keys = keys
+func addTrustRule(s *cli.Session, request client.TrustRequest) error {
 	request.Rule.Robot = cmp.Or(request.Rule.Robot, request.Rule.Name)
 	if _, err := cli.Call(s, client.AddTrustRule, request); err != nil {
 		return err
 	}
 
 	return s.Show(request.Rule, "jobs of %s can log in as %s", request.Rule.Issuer, request.Rule.Robot)
-}
-
-// readKeySet returns the contents of a file with an issuer's public keys (JWKS), or "" if path is empty.
-func readKeySet(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-
-	// An empty file would create a rule without keys, and the nodes would then try to fetch the keys from the issuer.
-	if len(data) == 0 {
-		return "", fmt.Errorf("%s is empty; fill it with `kubectl get --raw /openid/v1/jwks`", path)
-	}
-
-	return string(data), nil
 }
 
 func newTestTrust(s *cli.Session) *cobra.Command {

@@ -21,19 +21,25 @@ import (
 	"pier/internal/wait"
 )
 
-// eventFilterFlags holds the flags with which `pier events` and `pier webhook` select events.
+// eventFilterFlags holds the flags with which `pier events` selects events.
 type eventFilterFlags struct {
 	repositories []string
 	tags         []string
 	types        []string
 }
 
-func (e *eventFilterFlags) add(cmd *cobra.Command, defaultTypes string) {
+func (e *eventFilterFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&e.repositories, "repository", nil,
 		"only events for repositories that match these patterns, such as 'team/**'")
 	flags.StringSliceVar(&e.tags, "tag", nil, "only events for tags that match these patterns, such as 'v*'")
-	flags.StringSliceVar(&e.types, "type", nil, "event types, such as tag.deleted, or all (default "+defaultTypes+")")
+	flags.StringSliceVar(&e.types, "type", nil,
+		"event types, such as tag.deleted, or all (default all, and image.pushed with --exec)")
+	completeEventTypes(cmd)
+}
+
+// completeEventTypes lets shells complete the --type flag.
+func completeEventTypes(cmd *cobra.Command) {
 	cli.CompleteFlag(cmd, "type", append([]string{"all"}, client.EventTypes...)...)
 }
 
@@ -72,7 +78,7 @@ func NewEvents() *cobra.Command {
 		RunE: o.run,
 	}
 	o.AddFlags(cmd)
-	o.filter.add(cmd, "all, and image.pushed with --exec")
+	o.filter.add(cmd)
 
 	flags := cmd.Flags()
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep waiting for new events, and reconnect if the node restarts")

@@ -44,93 +44,33 @@ func newWebhookAction(
 	}
 }
 
-// webhookFlags holds the flags of `pier webhook add` and `pier webhook set`.
-type webhookFlags struct {
-	eventFilterFlags
-	namespace  string
-	format     string
-	registry   string
-	urlFile    string
-	secretFile string
-	headerFile string
-	caFile     string
-}
-
-func (w *webhookFlags) add(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.SortFlags = false
-	flags.StringVar(&w.format, "format", "", "payload format: cloudevents (default), harbor or slack")
-	w.eventFilterFlags.add(cmd, "image.pushed")
-	flags.StringVar(&w.registry, "registry", "", "host of this registry in image names (default: public-url or hostnames)")
-	flags.StringVar(&w.urlFile, "url-file", "",
-		"file with the URL, for a URL that contains a secret; - for standard input")
-	flags.StringVar(&w.secretFile, "secret-file", "",
-		"file with the secret that signs the requests (default: a random one)")
-	flags.StringVar(&w.headerFile, "header-file", "", "file with additional HTTP headers, one NAME: VALUE per line")
-	flags.StringVar(&w.caFile, "ca", "", "file with the receiver's CA certificate (PEM), in addition to the system's CAs")
+// addWebhookFlags defines the flags that `pier webhook add` and `pier webhook set` store in the request.
+func addWebhookFlags(cmd *cobra.Command, request *client.WebhookRequest) {
+	cmd.Flags().SortFlags = false
+	cli.AddSettings(cmd, request.Settings())
 	cli.CompleteFlag(cmd, "format", "cloudevents", "harbor", "slack")
+	completeEventTypes(cmd)
 }
 
-// request builds a request from the NAME and URL arguments and from the flags that were given on the command line.
-func (w *webhookFlags) request(cmd *cobra.Command, args []string) (client.WebhookRequest, error) {
+// readWebhookArgs stores the NAME and URL arguments in a request.
+func readWebhookArgs(args []string, request *client.WebhookRequest) error {
 	if strings.Contains(args[0], "/") {
-		return client.WebhookRequest{}, cli.UsageError("name the webhook first, and then give its URL")
+		return cli.UsageError("name the webhook first, and then give its URL")
 	}
+	request.Name = args[0]
 
-	url, err := w.readURL(cmd, args)
-	if err != nil {
-		return client.WebhookRequest{}, err
-	}
-
-	secret, err := cli.ReadSecret(cmd, w.secretFile)
-	if err != nil {
-		return client.WebhookRequest{}, err
-	}
-
-	ca, err := cli.ReadCA(w.caFile)
-	if err != nil {
-		return client.WebhookRequest{}, err
-	}
-
-	headers, err := apply.ReadHeaders(w.headerFile)
-	if err != nil {
-		return client.WebhookRequest{}, err
-	}
-
-	return client.WebhookRequest{
-		Name:         args[0],
-		Namespace:    w.namespace,
-		URL:          url,
-		Secret:       cli.IfChanged(cmd, "secret-file", secret),
-		Headers:      cli.IfChanged(cmd, "header-file", headers),
-		CA:           cli.IfChanged(cmd, "ca", ca),
-		Format:       cli.IfChanged(cmd, "format", w.format),
-		Registry:     cli.IfChanged(cmd, "registry", w.registry),
-		Repositories: cli.IfChanged(cmd, "repository", w.repositories),
-		Tags:         cli.IfChanged(cmd, "tag", w.tags),
-		Types:        cli.IfChanged(cmd, "type", w.types),
-	}, nil
-}
-
-// readURL returns the receiver's URL from the second argument or from --url-file. It returns nil if neither is given.
-func (w *webhookFlags) readURL(cmd *cobra.Command, args []string) (*string, error) {
 	if len(args) > 1 {
-		if cmd.Flags().Changed("url-file") {
-			return nil, cli.UsageError("use either a URL or --url-file")
+		if request.URL != nil {
+			return cli.UsageError("use either a URL or --url-file")
 		}
-		return &args[1], nil
+		request.URL = &args[1]
 	}
 
-	url, err := cli.ReadSecret(cmd, w.urlFile)
-	if err != nil {
-		return nil, err
-	}
-
-	return cli.IfChanged(cmd, "url-file", url), nil
+	return nil
 }
 
 func newWebhookAdd(s *cli.Session) *cobra.Command {
-	flags := &webhookFlags{}
+	var request client.WebhookRequest
 
 	cmd := &cobra.Command{
 		Use:   "add NAME [URL]",
@@ -141,33 +81,33 @@ func newWebhookAdd(s *cli.Session) *cobra.Command {
 			"  pier webhook add chat --url-file slack.txt --format slack --tag 'v*'",
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return addWebhook(s, args, flags)
+			return addWebhook(s, args, request)
 		},
 	}
-	flags.add(cmd)
-	cmd.Flags().StringVar(&flags.namespace, "namespace", "",
+	addWebhookFlags(cmd, &request)
+	cmd.Flags().StringVar(&request.Namespace, "namespace", "",
 		"namespace whose owners manage the webhook, and whose events it gets (default for an owner: their own)")
 
 	return cmd
 }
 
-func addWebhook(s *cli.Session, args []string, flags *webhookFlags) error {
-	request, err := flags.request(s.Cmd, args)
-	if err != nil {
+func addWebhook(s *cli.Session, args []string, request client.WebhookRequest) error {
+	if err := readWebhookArgs(args, &request); err != nil {
 		return err
 	}
 	if request.URL == nil {
 		return cli.UsageError("the webhook needs a URL; give it after the name, or with --url-file")
 	}
 
-	usesServerHost := flags.registry == "" && s.Server != "" && apply.LacksDefaultRegistry(s.Context(), s.Client())
+	lacksRegistry := s.Cmd.Flag("registry").Value.String() == ""
+	usesServerHost := lacksRegistry && s.Server != "" && apply.LacksDefaultRegistry(s.Context(), s.Client())
 	if usesServerHost {
 		_, host, _ := strings.Cut(s.Server, "://")
 		request.Registry = &host
 	}
 
-	_, err = cli.CallAndPrint(s, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
-		if added.Secret == "" || flags.format == "slack" {
+	_, err := cli.CallAndPrint(s, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
+		if added.Secret == "" || s.Cmd.Flag("format").Value.String() == "slack" {
 			fmt.Fprintf(w, "added %s\n", request.Name)
 			return
 		}
@@ -187,7 +127,7 @@ func addWebhook(s *cli.Session, args []string, flags *webhookFlags) error {
 }
 
 func newWebhookSet(s *cli.Session) *cobra.Command {
-	flags := &webhookFlags{}
+	var request client.WebhookRequest
 
 	cmd := &cobra.Command{
 		Use:   "set NAME [URL]",
@@ -197,17 +137,16 @@ func newWebhookSet(s *cli.Session) *cobra.Command {
 		Example: "  pier webhook set argo --repository 'team/**,shop/**'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return setWebhook(s, args, flags)
+			return setWebhook(s, args, request)
 		},
 	}
-	flags.add(cmd)
+	addWebhookFlags(cmd, &request)
 
 	return cmd
 }
 
-func setWebhook(s *cli.Session, args []string, flags *webhookFlags) error {
-	request, err := flags.request(s.Cmd, args)
-	if err != nil {
+func setWebhook(s *cli.Session, args []string, request client.WebhookRequest) error {
+	if err := readWebhookArgs(args, &request); err != nil {
 		return err
 	}
 
@@ -216,7 +155,7 @@ func setWebhook(s *cli.Session, args []string, flags *webhookFlags) error {
 		return cli.UsageError("name a setting to change%s", cli.SeeHelp)
 	}
 
-	_, err = cli.CallAndPrint(s, client.SetWebhook, request, cli.PrintLine("changed "+request.Name))
+	_, err := cli.CallAndPrint(s, client.SetWebhook, request, cli.PrintLine("changed "+request.Name))
 	return err
 }
 
