@@ -3,7 +3,6 @@ package apply
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -13,19 +12,6 @@ import (
 )
 
 var errNeedsUpgrade = errors.New("namespaces can't be configured until all nodes have been upgraded to this version")
-
-// readLimits returns the limits for owners, or nil if the node runs version 0.1.0, which has no owners.
-func readLimits(ctx context.Context, c *client.Client) (*client.OwnerLimits, error) {
-	limits, err := client.GetOwnerLimits.Do(ctx, c, client.None{})
-	if err == nil {
-		return &limits, nil
-	}
-
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
-		err = nil
-	}
-	return nil, err
-}
 
 // limits plans the change to the limits for owners. They can only be updated, not added or pruned.
 func (p *planner) limits(ctx context.Context) []Change {

@@ -3,9 +3,7 @@ package apply
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -123,10 +121,6 @@ func (p upstreamPlanner) checkAtNode(ctx context.Context, ordered []Change) {
 	}
 
 	refusals, err := client.CheckUpstreams.Do(ctx, p.client, request)
-	if failure, ok := errors.AsType[*client.Error](err); ok && failure.Status == http.StatusNotFound {
-		p.Warn("this node is too old to check changes to upstreams in advance, so it may still refuse them")
-		return
-	}
 	if err != nil {
 		p.errs = append(p.errs, fmt.Errorf("check the upstreams: %w", err))
 		return

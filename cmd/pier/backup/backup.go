@@ -79,8 +79,6 @@ type run struct {
 	onStep      StepProgress
 	// previous is the newest earlier backup, or the zero Point.
 	previous Point
-	// noBatches is set once the node has refused a request for a batch of blobs.
-	noBatches atomic.Bool
 	// damagedRepos holds the repositories with a corrupt manifest that couldn't be repaired.
 	damagedRepos []oci.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.

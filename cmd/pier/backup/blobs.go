@@ -85,7 +85,7 @@ func (r *run) copyBlobs(ctx context.Context, from *client.Client, state *fsm.Sta
 // fetchBatch downloads as many of the blobs as it can in one request. It reports no error, because copyBlob requests
 // the remaining blobs one by one.
 func (r *run) fetchBatch(ctx context.Context, from *client.Client, blobs []model.Blob) map[digest.Digest][]byte {
-	if len(blobs) < 2 || r.noBatches.Load() {
+	if len(blobs) < 2 {
 		return nil
 	}
 
@@ -94,11 +94,7 @@ func (r *run) fetchBatch(ctx context.Context, from *client.Client, blobs []model
 		digests[i] = blob.Digest
 	}
 
-	fetched, err := from.ReadBlobs(ctx, digests)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status < http.StatusInternalServerError {
-		r.noBatches.Store(true) // The node probably runs version 0.1.0.
-	}
-
+	fetched, _ := from.ReadBlobs(ctx, digests)
 	return fetched
 }
 

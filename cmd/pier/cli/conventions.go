@@ -171,7 +171,7 @@ func IsInvalidValue(err error) bool {
 		return false
 	}
 
-	return slices.Contains(invalidValueCodes, refusal.Code) && !IsUnknownField(err)
+	return slices.Contains(invalidValueCodes, refusal.Code) && !isUnknownField(err)
 }
 
 // SeeHelp ends a usage error that the help explains.

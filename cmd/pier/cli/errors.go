@@ -78,8 +78,8 @@ func IsPermanent(err error) bool {
 	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests
 }
 
-// IsUnknownField reports whether a node refused a request because of a field that its version doesn't have.
-func IsUnknownField(err error) bool {
+// isUnknownField reports whether a node refused a request because of a field that its version doesn't have.
+func isUnknownField(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
 	return ok && refusal.Status == http.StatusBadRequest && strings.Contains(refusal.Message, "unknown field")
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -71,36 +70,6 @@ func HasDigest(digest, short string) bool {
 	return strings.HasPrefix(digest, short) || strings.HasPrefix(hex, short)
 }
 
-// ListMatching returns the items whose repository matches the pattern in text. The list function sends a pattern to the
-// node, which does the filtering.
-//
-// Nodes that run version 0.1.0 support only a trailing ** as a wildcard, and return an empty list for other patterns.
-// To stay correct during an upgrade, ListMatching retries an empty result with a broader pattern that every version
-// supports, and then filters the items itself.
-func ListMatching[T any](text string, list func(string) ([]T, error), repository func(T) string) ([]T, error) {
-	selected, err := pattern.Parse(cmp.Or(text, pattern.All))
-	if err != nil {
-		return nil, UsageError("%v", err)
-	}
-
-	items, err := list(text)
-	if err != nil || len(items) > 0 {
-		return items, err
-	}
-
-	wider := selected.Prefix() + pattern.All
-	if selected.IsLiteral() || string(selected) == wider {
-		return items, nil
-	}
-
-	items, err = list(wider)
-	if err != nil {
-		return nil, err
-	}
-
-	return slices.DeleteFunc(items, func(item T) bool { return !selected.Match(repository(item)) }), nil
-}
-
 // Browse calls list with the pattern that the user gave to a read-only command. It treats a prefix like a directory:
 // "team/" means team/**, and so does "team" if that name itself yields nothing. Commands that change something must not
 // use Browse, because they would affect more than the user has named.
@@ -131,21 +100,17 @@ func (s *Session) BrowseRepositories(
 
 // Repositories returns the repositories that match a pattern, or all repositories if the pattern is empty.
 func (s *Session) Repositories(text string, reclaimable bool) ([]client.Repository, error) {
-	list := func(text string) ([]client.Repository, error) {
-		var all []client.Repository
-		request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
+	var all []client.Repository
+	request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
 
-		for page, err := range Pages(s, client.ListRepositories, request, nextRepositories) {
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, page.Repositories...)
+	for page, err := range Pages(s, client.ListRepositories, request, nextRepositories) {
+		if err != nil {
+			return nil, err
 		}
-
-		return all, nil
+		all = append(all, page.Repositories...)
 	}
 
-	return ListMatching(text, list, func(r client.Repository) string { return r.Name })
+	return all, nil
 }
 
 // Tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.

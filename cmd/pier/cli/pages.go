@@ -35,11 +35,8 @@ func Pages[Request, Page any](
 	}
 }
 
-// NarrowedPages is like Pages, for a request that may select a tag or a digest. Nodes that run version 0.1.0 refuse
-// those fields, and are asked for the whole list instead, so the caller must filter the entries too.
-//
-// The two lists have different cursors. If a load balancer switches to an old node after the first page, the iterator
-// therefore yields an error.
+// NarrowedPages is like Pages, for a request that may select a tag or a digest. If the node can't look the digest up,
+// it is asked for the whole list instead, so the caller must filter the entries too.
 func NarrowedPages[Page any](
 	s *Session, list client.Call[client.ListRequest, Page], request client.ListRequest,
 	advance func(*client.ListRequest, Page) bool,
@@ -49,16 +46,10 @@ func NarrowedPages[Page any](
 	whole.Digest = ""
 
 	return func(yield func(Page, error) bool) {
-		isFirst := true
 		for page, err := range Pages(s, list, request, advance) {
-			if isFirst && (IsUnknownField(err) || isInvalidDigest(err)) {
+			if isInvalidDigest(err) {
 				Pages(s, list, whole, advance)(yield)
 				return
-			}
-			isFirst = false
-
-			if IsUnknownField(err) {
-				err = errors.New("a node with an older version can't continue the list; name one node with --server")
 			}
 			if !yield(page, err) {
 				return

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -34,9 +33,6 @@ func NewGC() *cobra.Command {
 
 			request := client.CollectionRequest{Repository: cli.OptionalArg(args)}
 			_, err := cli.CallAndPrint(s, client.GetCollection, request, printGCStatus)
-			if cli.IsUnknownField(err) {
-				return errors.New("this node can't forecast a single repository; upgrade it, or use `pier du`")
-			}
 			return err
 		},
 	}
@@ -69,11 +65,6 @@ func collectInSteps(s *cli.Session, request client.CollectRequest) error {
 
 	for {
 		step, err := cli.Call(s, client.Collect, request)
-		if cli.IsUnknownField(err) {
-			// Version 0.1.0 does all the work in one request.
-			whole := client.CollectRequest{Repository: request.Repository, Trash: request.Trash}
-			step, err = cli.Call(s, client.Collect, whole)
-		}
 		if err != nil && request.Resume != "" {
 			bar.Clear()
 			s.Warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue",

@@ -94,10 +94,9 @@ func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error
 	}
 
 	list, err := cli.Call(s, call, request)
-	if len(request.Images) > 0 && len(request.External) > 0 && mayBeDueToExternal(err) {
+	if len(request.Images) > 0 && len(request.External) > 0 && isTooLarge(err) {
 		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
-		s.Warn("images that are named by an upstream's host are left out, " +
-			"because the list is too large or the node has version 0.1.0")
+		s.Warn("images that are named by an upstream's host are left out, because the list is too large")
 		request.External = nil
 		list, err = cli.Call(s, call, request)
 	}
@@ -120,14 +119,10 @@ func printReleased(w io.Writer, released []string) {
 	fmt.Fprintf(w, "%s would leave the list; nothing was changed\n", cli.Counted(len(released), "image"))
 }
 
-// mayBeDueToExternal reports whether a refused report might succeed without the images of other registries.
-func mayBeDueToExternal(err error) bool {
+// isTooLarge reports whether the node has refused a report because of its size.
+func isTooLarge(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
-	if !ok {
-		return false
-	}
-
-	return cli.IsUnknownField(err) || refusal.Status == http.StatusRequestEntityTooLarge
+	return ok && refusal.Status == http.StatusRequestEntityTooLarge
 }
 
 // warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.

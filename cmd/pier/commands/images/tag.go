@@ -118,10 +118,6 @@ func showHistory(s *cli.Session, args []string) error {
 	var moves []client.Move
 	request := client.TagRequest{Repository: img.Repo, Tag: img.Tag}
 	for page, err := range cli.Pages(s, client.TagHistory, request, cli.NextMoves) {
-		if cli.IsUnknownField(err) {
-			s.Warn("older entries are not listed, because the node runs an older version; upgrade it to see them")
-			break
-		}
 		if err != nil {
 			return err
 		}

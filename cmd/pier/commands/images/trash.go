@@ -1,10 +1,8 @@
 package images
 
 import (
-	"cmp"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -24,31 +22,21 @@ func NewTrash() *cobra.Command {
 // It stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag
 // or digest, but the result may contain other entries too.
 func fetchTrash(s *cli.Session, wanted cli.Image, limit int) ([]client.Deleted, error) {
-	selected := pattern.Pattern(cmp.Or(wanted.Repo, pattern.All))
-	isUnwanted := func(d client.Deleted) bool { return !selected.Match(d.Repository) }
+	all := []client.Deleted{}
+	request := client.ListRequest{Pattern: wanted.Repo, Tag: wanted.Tag, Digest: wanted.Digest}
 
-	request := client.ListRequest{Tag: wanted.Tag, Digest: wanted.Digest}
-
-	list := func(text string) ([]client.Deleted, error) {
-		all := []client.Deleted{}
-		request.Pattern = text
-
-		for page, err := range cli.NarrowedPages(s, client.ListTrash, request, cli.NextTrash) {
-			if err != nil {
-				return nil, err
-			}
-
-			// ListMatching may have broadened the pattern, and what that adds must not count toward the limit.
-			all = append(all, slices.DeleteFunc(page.Deleted, isUnwanted)...)
-			if len(all) > limit {
-				break
-			}
+	for page, err := range cli.NarrowedPages(s, client.ListTrash, request, cli.NextTrash) {
+		if err != nil {
+			return nil, err
 		}
 
-		return all, nil
+		all = append(all, page.Deleted...)
+		if len(all) > limit {
+			break
+		}
 	}
 
-	return cli.ListMatching(wanted.Repo, list, func(d client.Deleted) string { return d.Repository })
+	return all, nil
 }
 
 func newTrashList(s *cli.Session) *cobra.Command {

@@ -363,7 +363,7 @@ func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
 
 	response, err := cli.Call(r.session, client.RestoreTags, request)
 	if cli.IsPermanent(err) {
-		// Either the node runs version 0.1.0, which lacks the call, or it has refused every tag and named one reason.
+		// The node has refused every tag, and named only one reason.
 		return r.restoreEach(batch)
 	}
 	if err != nil {

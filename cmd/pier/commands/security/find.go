@@ -2,7 +2,6 @@ package security
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -75,16 +74,7 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 		narrowed.Pattern = text
 		narrowed.Complete = s.Format == "json"
 
-		found, err := findInAllPages(s, narrowed)
-		if filtersFindings(request) && cli.IsUnknownField(err) {
-			return found, errors.New("the node's version doesn't support --severity and --fixable; upgrade the node")
-		}
-		if narrowed.Complete && cli.IsUnknownField(err) {
-			narrowed.Complete = false // The node runs version 0.1.0.
-			return findInAllPages(s, narrowed)
-		}
-
-		return found, err
+		return findInAllPages(s, narrowed)
 	}
 
 	found, err := cli.Browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })

@@ -168,7 +168,7 @@ func fullSignerName(s *cli.Session, arg string) (string, error) {
 		return name, nil
 	}
 
-	// Unlike WhoAmI, this call also exists in version 0.1.0. It lists no namespaces for an administrator.
+	// This call lists no namespaces for an administrator.
 	access, err := cli.Call(s, client.ListAccess, client.None{})
 	if err != nil || len(access.Namespaces) == 0 {
 		return name, err
