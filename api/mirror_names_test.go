@@ -86,7 +86,7 @@ func TestMirrorPortServesOnlyMirroredPulls(t *testing.T) {
 		}
 		f.Want(f.DoOn(hub, "POST", "/v2/team/app/blobs/uploads/&ns=", nil, f.As("root")), 405, apierr.Unsupported)
 
-		for _, path := range []string{manifest, upload, "/v2/_catalog", "/v2/team/app/_oci/tag-history/1"} {
+		for _, path := range []string{manifest, upload, "/v2/_catalog"} {
 			f.Want(f.DoOn(hub, "GET", path+own, nil, f.As("root")), 404, apierr.Unsupported)
 		}
 		f.Want(f.Do("GET", manifest, nil, f.As("root")), 200, "")

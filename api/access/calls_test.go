@@ -41,7 +41,6 @@ var calls = map[string]string{
 	"GET catalog": anyToken, "HEAD catalog": anyToken,
 	"GET tags": pullers, "HEAD tags": pullers,
 	"GET referrers": pullers, "HEAD referrers": pullers,
-	"GET history": pushers, "HEAD history": pushers,
 	"GET manifest": pullers, "HEAD manifest": pullers, "PUT manifest": scanners, "DELETE manifest": deleters,
 	"GET blob": pullers, "HEAD blob": pullers, "DELETE blob": deleters,
 	"POST uploads": scanners,
@@ -185,8 +184,8 @@ var calls = map[string]string{
 // registryPaths has a path for each kind of route of /v2.
 var registryPaths = map[string]string{
 	"root": "/v2/", "catalog": "/v2/_catalog", "tags": "/v2/team/app/tags/list",
-	"referrers": "/v2/team/app/referrers/" + apitest.SomeDigest, "history": "/v2/team/app/_oci/tag-history/1",
-	"manifest": "/v2/team/app/manifests/1", "blob": "/v2/team/app/blobs/" + apitest.SomeDigest,
+	"referrers": "/v2/team/app/referrers/" + apitest.SomeDigest,
+	"manifest":  "/v2/team/app/manifests/1", "blob": "/v2/team/app/blobs/" + apitest.SomeDigest,
 	"uploads": "/v2/team/app/blobs/uploads/?digest=wrong", "upload": "/v2/team/app/blobs/uploads/node-0.none",
 }
 

@@ -53,7 +53,6 @@ func endpoints(repo string) []endpoint {
 		{"uploads", "POST", "/v2/" + repo + "/blobs/uploads/?digest=wrong", access.Push},
 		{"upload", "GET", upload, access.Push}, {"upload", "PATCH", upload, access.Push},
 		{"upload", "PUT", upload + "?digest=" + d, access.Push}, {"upload", "DELETE", upload, access.Push},
-		{"history", "GET", "/v2/" + repo + "/_oci/tag-history/1", access.Push},
 		{"tags by time", "GET", "/api/v1/tags?repository=" + repo, access.Pull},
 		{"tag history", "GET", "/api/v1/tag/history?tag=1&repository=" + repo, access.Push},
 		{"set tags", "POST", "/api/v1/tag/set?repository=" + repo, access.Push},

@@ -40,12 +40,12 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 
 		stranger := f.Token(f.Nodes[0], "", "registry:catalog:*", "repository:public/app:*")
 		for path, shows := range map[string]string{
-			"/v2/public/app/tags/list":                        deleted,
-			"/v2/public/app/_oci/tag-history/latest":          replaced,
-			"/api/v1/tags?repository=public/app":              replaced,
-			"/api/v1/tag/history?repository=public/app&tag=2": deleted,
-			"/api/v1/trash":                                   deleted,
-			"/api/v1/why?digest=" + apitest.DigestOf(base):    replaced,
+			"/v2/public/app/tags/list":                             deleted,
+			"/api/v1/tag/history?repository=public/app&tag=latest": replaced,
+			"/api/v1/tags?repository=public/app":                   replaced,
+			"/api/v1/tag/history?repository=public/app&tag=2":      deleted,
+			"/api/v1/trash": deleted,
+			"/api/v1/why?digest=" + apitest.DigestOf(base): replaced,
 		} {
 			if a := f.Do("GET", path, nil, alice); !bytes.Contains(a.Content, []byte(shows[7:])) {
 				t.Errorf("%s hides the past from alice: %s", path, a.Content)

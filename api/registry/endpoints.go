@@ -32,7 +32,6 @@ func (h *base) endpoints() map[kind]map[string]endpoint {
 		kindCatalog:   {"GET": {access.Catalog, repos}, "HEAD": {access.Catalog, repos}},
 		kindTags:      {"GET": {access.Pull, tags}, "HEAD": {access.Pull, tags}},
 		kindReferrers: {"GET": {access.Pull, referrers}, "HEAD": {access.Pull, referrers}},
-		kindHistory:   {"GET": {access.Push, h.getHistory}, "HEAD": {access.Push, h.getHistory}},
 		kindManifest: {
 			"GET":    {access.Pull, manifest.get},
 			"HEAD":   {access.Pull, manifest.get},

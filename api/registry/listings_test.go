@@ -285,42 +285,6 @@ func TestReferrers(t *testing.T) {
 	})
 }
 
-// The history of a tag can be read in pages, also after its deletion.
-func TestTagHistory(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, nil)
-		n := f.Nodes[0]
-		first, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"1"}`)
-		second, _ := f.PushImage(n, "a", "t", `,"annotations":{"n":"2"}`)
-		f.Want(f.Do("DELETE", "/v2/a/manifests/t", nil), 202, "")
-
-		var got []string
-		for next := "/v2/a/_oci/tag-history/t?n=1"; next != ""; {
-			a := f.Want(f.Do("GET", next, nil), 200, "")
-			var index struct{ Manifests []oci.Descriptor }
-			f.Must(a, json.Unmarshal(a.Content, &index))
-
-			for _, m := range index.Manifests {
-				got = append(got, m.Annotations["org.opencontainers.distribution.tag.event"]+" "+m.Digest.String())
-			}
-			next, _, _ = strings.Cut(strings.TrimPrefix(a.Header.Get("Link"), "<"), ">")
-		}
-
-		want := []string{"deleted " + second.String(), "created " + second.String(), "created " + first.String()}
-		if !slices.Equal(got, want) {
-			t.Errorf("%v, not %v", got, want)
-		}
-
-		a := f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?digest="+first.String(), nil), 200, "")
-		if strings.Count(string(a.Content), "created") != 1 || strings.Contains(string(a.Content), "deleted") {
-			t.Errorf("the history of one image: %s", a.Content)
-		}
-
-		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/t?before=yesterday", nil), 400, apierr.PageInvalid)
-		f.Want(f.Do("GET", "/v2/a/_oci/tag-history/none", nil), 404, apierr.ManifestUnknown)
-	})
-}
-
 // A client that is told that a layer is there can rely on it, though no image has the layer yet.
 func TestHeadRenewsALease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -96,7 +96,7 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 		}
 
 		if next != "" {
-			linkNextPage(w, r, rt, p.n, "last", next)
+			linkNextPage(w, r, rt, p.n, next)
 		}
 
 		body, err := request.EncodeJSON(response)
@@ -112,10 +112,10 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 }
 
 // linkNextPage sets the Link header that leads to the next page. The link repeats the request's query, but sets "n" to
-// pageSize and the given parameter to cursor.
-func linkNextPage(w http.ResponseWriter, r *http.Request, rt route, pageSize int, parameter, cursor string) {
+// pageSize and "last" to cursor.
+func linkNextPage(w http.ResponseWriter, r *http.Request, rt route, pageSize int, cursor string) {
 	query := r.URL.Query()
 	query.Set("n", strconv.Itoa(pageSize))
-	query.Set(parameter, cursor)
+	query.Set("last", cursor)
 	w.Header().Set("Link", "<"+rt.link(query)+`>; rel="next"`)
 }

@@ -23,7 +23,6 @@ const (
 	kindCatalog   kind = "catalog"
 	kindTags      kind = "tags"
 	kindReferrers kind = "referrers"
-	kindHistory   kind = "history"
 	kindManifest  kind = "manifest"
 	kindBlob      kind = "blob"
 	kindUploads   kind = "uploads"
@@ -34,7 +33,7 @@ const (
 type route struct {
 	kind   kind
 	repo   oci.Repo
-	tag    oci.Tag       // set for a tag's history, and for a manifest that is addressed by tag
+	tag    oci.Tag       // set for a manifest that is addressed by tag
 	digest digest.Digest // set for a blob, for referrers, and for a manifest that is addressed by digest
 	owner  model.NodeID  // the node that stores the upload, to which the request may have to be relayed
 	upload string        // the upload's ID on its owner
@@ -119,10 +118,6 @@ func parseNamed(path string) (route, error) {
 		return parseDigested(kindReferrers, name, ref)
 	case "manifests":
 		return parseReference(name, ref)
-	case "tag-history":
-		if name, ok := strings.CutSuffix(name, "/_oci"); ok {
-			return parseTagged(kindHistory, name, ref)
-		}
 	}
 
 	if _, err := oci.ParseRepo(path); err != nil {
@@ -154,23 +149,19 @@ func parseDigested(k kind, name, ref string) (route, error) {
 	return rt, err
 }
 
-// parseTagged returns the route for a path that ends with a tag.
-func parseTagged(k kind, name, ref string) (route, error) {
-	rt, err := named(k, name)
+// parseReference returns the route for a manifest. ref is a digest if it contains a colon, and a tag otherwise.
+func parseReference(name, ref string) (route, error) {
+	if strings.Contains(ref, ":") {
+		return parseDigested(kindManifest, name, ref)
+	}
+
+	rt, err := named(kindManifest, name)
 	if err != nil {
 		return rt, err
 	}
 
 	rt.tag, err = oci.ParseTag(ref)
 	return rt, err
-}
-
-// parseReference returns the route for a manifest. ref is a digest if it contains a colon, and a tag otherwise.
-func parseReference(name, ref string) (route, error) {
-	if strings.Contains(ref, ":") {
-		return parseDigested(kindManifest, name, ref)
-	}
-	return parseTagged(kindManifest, name, ref)
 }
 
 // parseUpload returns the route for an upload, whose name has the form OWNER.ID. A malformed name is reported as an
@@ -202,8 +193,6 @@ func (rt route) path() string {
 		return repo + "/tags/list"
 	case kindReferrers:
 		return repo + "/referrers/" + rt.digest.String()
-	case kindHistory:
-		return repo + "/_oci/tag-history/" + string(rt.tag)
 	case kindManifest:
 		return repo + "/manifests/" + cmp.Or(string(rt.tag), rt.digest.String())
 	case kindBlob:

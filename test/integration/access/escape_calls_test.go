@@ -24,7 +24,6 @@ var ownerCalls = map[string][]string{
 	"GET /v2/_catalog":                     {""},
 	"GET /v2/$repo/tags/list":              {""},
 	"GET /v2/$repo/referrers/$digest":      {""},
-	"GET /v2/$repo/_oci/tag-history/$tag":  {""},
 	"GET /v2/$repo/manifests/$tag":         {""},
 	"GET /v2/$repo/manifests/$digest":      {""},
 	"PUT /v2/$repo/manifests/$newTag":      {"$manifest", indexWithSubject, indexWithEntry},
