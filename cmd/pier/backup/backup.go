@@ -77,8 +77,6 @@ type run struct {
 	// concurrency is how many blobs are copied in parallel.
 	concurrency int
 	onStep      StepProgress
-	// previous is the newest earlier backup, or the zero Point.
-	previous Point
 	// damagedRepos holds the repositories with a corrupt manifest that couldn't be repaired.
 	damagedRepos []oci.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.
@@ -158,11 +156,6 @@ func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
 		return nil, err
 	}
 	r.point.Time = backupTime
-
-	// Reading the previous state pays off only on a disk, and is possible only without encryption.
-	if _, isPlainDirectory := to.(directory); isPlainDirectory {
-		r.previous, _ = t.Find(ctx, time.Time{}) // The first backup finds nothing.
-	}
 
 	return r, nil
 }

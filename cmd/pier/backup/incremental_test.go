@@ -1,15 +1,12 @@
 package backup
 
 import (
-	"bytes"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
@@ -98,41 +95,5 @@ func TestLayoutReuse(t *testing.T) {
 		must(t, removeFolder(t.Context(), dir, "images/a", "index.json", "oci-layout", "blobs", layoutMark))
 		backUp("a removal by version 0.1.0", false, 0)
 		backUp("the layout's return", true, 0)
-	}
-}
-
-// The saved state is an ordinary zstd file, and only its intact and unchanged frames are reused.
-func TestFrameReuse(t *testing.T) {
-	statePath := filepath.Join(t.TempDir(), "state.db")
-	state, err := fsm.Open(fsm.Config{Path: statePath})
-	must(t, err)
-	must(t, state.Close())
-
-	var saved bytes.Buffer
-	must(t, new(run).compressState(t.Context(), &saved, statePath))
-
-	decoder, err := zstd.NewReader(nil)
-	must(t, err)
-	defer decoder.Close()
-
-	content, err := decoder.DecodeAll(saved.Bytes(), nil)
-	must(t, err)
-	content = content[:min(len(content), frameContent)]
-
-	reuses := func(file, chunk []byte) bool {
-		frames := frameReader{from: bytes.NewReader(file), decoder: decoder}
-		return frames.nextIfEqual(chunk) != nil
-	}
-
-	if !reuses(saved.Bytes(), content) {
-		t.Error("an unchanged frame wasn't reused")
-	}
-	if reuses(saved.Bytes(), make([]byte, len(content))) {
-		t.Error("a frame with other content was reused")
-	}
-
-	clear(saved.Bytes()[30:60])
-	if reuses(saved.Bytes(), content) {
-		t.Error("a damaged frame was reused")
 	}
 }
