@@ -13,7 +13,6 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/mirror"
-	"pier/internal/egress"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/upstream"
@@ -140,18 +139,6 @@ func TestFailingRepositoryIsReported(t *testing.T) {
 		if failing := s.status().Failing; len(failing) > 0 {
 			t.Errorf("after a successful pull, the status lists %v", failing)
 		}
-	})
-}
-
-func TestUnresolvedUpstreamIsLocatedLater(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, func(u *mirror.Upstream) {
-			u.Network = egress.Public
-			u.Unresolved = true
-		})
-
-		s.Eventually("the upstream is located", func() bool { return !s.status().Unresolved })
-		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10)))
 	})
 }
 

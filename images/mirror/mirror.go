@@ -92,7 +92,6 @@ func (m *Mirror) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { m.Syncer.run(ctx) })
 	work.Go(func() { m.evictor.run(ctx) })
-	work.Go(func() { m.locateUnresolved(ctx) })
 	work.Wait()
 
 	waitForTasks()

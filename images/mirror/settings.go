@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +13,6 @@ import (
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
-	"pier/internal/wait"
 )
 
 // maxUpstreams bounds the number of upstreams in a cluster.
@@ -47,45 +47,16 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 		return u, &model.SettingError{Err: err}
 	}
 
+	// Only the first DNS response counts, so that a public registry can't move into a private network later.
+	if located.Unresolved {
+		err := fmt.Errorf("the host name of %s doesn't resolve; check the name and this node's DNS", located.URL)
+		return u, &model.SettingError{Err: err}
+	}
+
 	u.URL = located.URL
 	u.Network = located.Network
-	u.Unresolved = located.Unresolved
+	u.Unresolved = false
 	return u, nil
-}
-
-// locateUnresolved completes the upstreams that were added while their hosts didn't resolve, until ctx ends. Only the
-// first DNS response counts, so a public registry can't move into a private network later.
-func (m *Mirror) locateUnresolved(ctx context.Context) {
-	// A name that is about to appear is noticed quickly, and one that never does causes few lookups.
-	const quickAttempts, slowInterval = 60, 10
-
-	for seconds := 0; wait.Sleep(ctx, time.Second) == nil; seconds++ {
-		unresolved := slices.DeleteFunc(slices.Clone(m.Upstreams()), func(u Upstream) bool {
-			return !u.Unresolved || u.Offline
-		})
-		if len(unresolved) == 0 || !m.cfg.Log.Leading() {
-			seconds = 0
-			continue
-		}
-
-		if seconds < quickAttempts || seconds%slowInterval == 0 {
-			for _, u := range unresolved {
-				m.locate(ctx, u)
-			}
-		}
-	}
-}
-
-// locate stores the network of an upstream, if its host resolves now.
-func (m *Mirror) locate(ctx context.Context, u Upstream) {
-	located, err := m.Complete(ctx, u)
-	if err != nil || located.Unresolved {
-		return
-	}
-
-	if err := m.Put(ctx, propose.Internal("upstream "+u.Name), located); err != nil {
-		m.cfg.Logger.Warn("can't store the network of an upstream", "upstream", u.Name, "err", err)
-	}
 }
 
 // Prepare makes the changed settings of an upstream ready for Put. It completes them if the upstream is new or has a
@@ -99,10 +70,10 @@ func (m *Mirror) Prepare(ctx context.Context, old, changed Upstream) (Upstream, 
 	return completed, m.Check(completed)
 }
 
-// completeIfMoved calls Complete if an upstream is new or has a new address.
+// completeIfMoved calls Complete if an upstream is new, has a new address, or was never located.
 func (m *Mirror) completeIfMoved(ctx context.Context, old, changed Upstream) (Upstream, error) {
 	isNew := old.Generation == 0
-	if !isNew && changed.URL == old.URL && !changed.Offline {
+	if !isNew && changed.URL == old.URL && !changed.Offline && !old.Unresolved {
 		return changed, nil
 	}
 	return m.Complete(ctx, changed)

@@ -33,7 +33,8 @@ type Upstream struct {
 	// Network is the kind of network to which the URL resolved when it was set. Redirects to a more private network are
 	// refused.
 	Network egress.Network `json:"network,omitempty"`
-	// Unresolved means that the URL's host hasn't resolved yet. The leader sets Network as soon as it does.
+	// Unresolved means that version 0.2.0 stored the upstream while its host didn't resolve. Network is then only
+	// assumed to be public, until the next change of the settings.
 	Unresolved bool `json:"unresolved,omitempty"`
 	// As is the prefix of the mirrored repositories in Pier. It is empty if they keep their original names.
 	As string `json:"as"`

@@ -1,0 +1,26 @@
+package mirror_test
+
+import (
+	"testing"
+
+	"pier/images/mirror"
+	"pier/internal/egress"
+	"pier/test/kit/bubble"
+)
+
+// Version 0.2.0 stored upstreams whose hosts didn't resolve.
+func TestChangeLocatesAnUnresolvedUpstream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) {
+			u.Network = egress.Public
+			u.Unresolved = true
+		})
+		m := s.Leader().Mirror()
+		stored, _ := m.Upstreams().Named(hubName)
+
+		located, err := m.Prepare(t.Context(), stored, stored)
+		if err != nil || located.Unresolved || located.Network == egress.Public {
+			t.Errorf("unresolved: %v, network: %v, error: %v", located.Unresolved, located.Network, err)
+		}
+	})
+}
