@@ -24,9 +24,9 @@ type Found struct {
 	Warning string
 }
 
-// Resolve finds the manifest for a tag or a digest, consulting the upstream if necessary. If fetch is set, the manifest
-// is stored in the repository. Otherwise, as for a HEAD request, the result may describe a manifest that only the
-// upstream has.
+// Resolve finds the manifest for a tag or a digest, consulting the upstream if necessary. fetch is false for a HEAD
+// request. The manifest is stored in the repository, except that a HEAD request for a digest may describe a manifest
+// that only the upstream has.
 //
 // If the upstream fails, a cached tag resolves to its newest complete image, and anything uncached fails with a
 // *remote.Error. An image that a rule here or at the upstream withholds results in an *images.RequestError. The other
@@ -59,9 +59,6 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 
 	isCached := err == nil
 	if isCached && ref.Tag == "" {
-		if fetch {
-			r.cacheIndexOf(ctx, local.Digest)
-		}
 		return r.countHit(Found{Resolved: local}, fetch), nil
 	}
 
@@ -73,7 +70,8 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 		return found, err
 	}
 
-	request := resolveRequest{Repo: r.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch}
+	// A tag is stored even for a HEAD request, because a client that already has its index may ask only for a platform.
+	request := resolveRequest{Repo: r.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch || ref.Tag != ""}
 	result := r.resolveInCluster(ctx, request, local.Digest)
 
 	switch {
@@ -86,7 +84,7 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 	case result.Failure != nil:
 		return Found{}, relayDenial(result.err())
 	case result.Digest != local.Digest:
-		return r.describeNew(ctx, caller, ref.Tag, result, fetch)
+		return r.describeNew(ctx, caller, result)
 	}
 
 	// The tag is up to date, but the upstream may have failed before it sent all layers.
@@ -99,21 +97,14 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 }
 
 // describeNew returns the result of a cache miss.
-func (r *Repository) describeNew(
-	ctx context.Context, caller propose.Caller, tag oci.Tag, result resolution, fetch bool,
-) (Found, error) {
+func (r *Repository) describeNew(ctx context.Context, caller propose.Caller, result resolution) (Found, error) {
 	if !result.Stored {
-		// The owner remembers the tag too, but it doesn't see the pull of a platform that is already cached.
-		if tag != "" {
-			r.rememberCheck(tagMove{tag: tag}, result.Manifest)
-		}
-
 		info := fsm.ManifestInfo{Digest: result.Digest, MediaType: result.MediaType, Size: result.Size}
 		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
 	}
 
 	stored, err := r.m.cfg.Images.Manifests.Find(ctx, caller, images.Reference{Repo: r.name, Digest: result.Digest})
-	if err == nil && fetch {
+	if err == nil {
 		r.upstream.stats.count(false, stored.Size)
 	}
 	return Found{Resolved: stored}, err
@@ -233,16 +224,11 @@ func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest,
 func (r *Repository) statManifest(ctx context.Context, ref string) (remote.Manifest, error) {
 	m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
 	if m.Body != nil {
-		r.keepDownload(m)
+		r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
 	}
 
 	m.Body = nil
 	return m, err
-}
-
-// keepDownload saves readManifest from downloading a manifest again in the next minute.
-func (r *Repository) keepDownload(m remote.Manifest) {
-	r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
 }
 
 // readManifest reads a manifest from the repository, or downloads it if the repository has no undamaged copy.

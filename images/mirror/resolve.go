@@ -22,7 +22,8 @@ type resolveRequest struct {
 	Repo   oci.Repo      `json:"repo"`
 	Tag    oci.Tag       `json:"tag,omitempty"`
 	Digest digest.Digest `json:"digest,omitempty"`
-	// Fetch asks the owner to store the manifest and to move the tag.
+	// Fetch asks the owner to store the manifest. It is always set together with Tag, because an owner that runs
+	// version 0.2.0 would otherwise not store a new tag.
 	Fetch bool `json:"fetch,omitempty"`
 }
 
@@ -114,7 +115,7 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 	}
 
 	if request.Tag != "" {
-		return r.resolveTag(ctx, request.Tag, request.Fetch)
+		return r.resolveTag(ctx, request.Tag)
 	}
 
 	if err := r.checkPurgedPart(request.Digest); err != nil {
@@ -128,13 +129,13 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 
 // resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed. If a
 // cached image can be served instead, it waits only for the upstream's timeout, and finishes in the background.
-func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag, fetch bool) resolution {
+func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag) resolution {
 	current, _ := r.m.cfg.State.ResolveTag(r.name, tag)
 	move := tagMove{tag: tag, from: current}
 
 	// Even an incomplete image is of use to the clients that have its layers, so any cached tag counts.
 	if current == "" {
-		return r.followTag(ctx, move, r.checkUpstream(ctx, string(tag), current), fetch)
+		return r.followTag(ctx, move, r.checkUpstream(ctx, string(tag), current))
 	}
 
 	key := string(tag) + " " + string(current)
@@ -145,7 +146,7 @@ func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag, fetch bool) re
 		if err := check.wait(ctx); err != nil {
 			return r.newResolution(remote.Manifest{}, err)
 		}
-		return r.followTag(ctx, move, check.value.(resolution), fetch)
+		return r.followTag(ctx, move, check.value.(resolution))
 	}
 
 	if check.endsWithin(ctx, r.upstream.Timeout) {
@@ -164,7 +165,7 @@ func (r *Repository) timeoutError() error {
 }
 
 // followTag applies latest, the upstream's response for a tag, to the local tag.
-func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolution, fetch bool) resolution {
+func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolution) resolution {
 	if latest.err() != nil {
 		return latest
 	}
@@ -185,25 +186,14 @@ func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolut
 	case move.from != "" && r.m.cfg.State.IsComplete(r.name, move.from):
 		err = tagUpdate{Repository: r, move: move, image: latest.Digest}.advance(ctx)
 
-	case fetch || r.mustStore(move, latest.Digest):
-		err = r.cacheManifest(ctx, latest.Digest, move)
-
 	default:
-		// If the client needs the image, it will fetch the manifest or a platform next. The tag is added then.
-		r.rememberCheck(move, latest.Manifest)
-		return latest
+		err = r.cacheManifest(ctx, latest.Digest, move)
 	}
 
 	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)
 	}
 	return result
-}
-
-// mustStore reports whether even a HEAD request has to store a tag. Only a new tag can wait, and only if no rule has to
-// know its first image.
-func (r *Repository) mustStore(move tagMove, image digest.Digest) bool {
-	return !move.addsTag() || r.upstream.Delay > 0 || r.isImmutable(move.tag) || r.hasManifest(image)
 }
 
 // keepDuringDelay gives a deleted tag its last image back, for as long as the upstream's new image has to wait.
@@ -264,14 +254,12 @@ func (r *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolut
 		return earlier.resolution
 	}
 
-	err := r.cacheWithRecentTags(ctx, d)
+	err := r.cacheManifest(ctx, d, tagMove{})
 	result := r.newResolution(remote.Manifest{Digest: d}, err)
 	if err != nil {
 		r.upstream.responses.put(key, tagCheck{resolution: result}, result.TTL, 0)
 		return result
 	}
-
-	r.cacheIndexOf(ctx, d)
 
 	result.Stored = true
 	return result

@@ -2,8 +2,6 @@ package mirror
 
 import (
 	"errors"
-	"slices"
-	"sync"
 	"time"
 
 	"pier/images/remote"
@@ -22,8 +20,6 @@ const (
 // responseCache holds an upstream's recent responses in memory, each with its own TTL. It is safe for concurrent use.
 type responseCache struct {
 	entries *cache.LRU[string, cachedResponse]
-	// listsMu makes addRecent, which reads an entry and then replaces it, atomic.
-	listsMu sync.Mutex
 }
 
 type cachedResponse struct {
@@ -38,35 +34,6 @@ func newResponseCache() *responseCache {
 // put caches a value. size estimates the value's memory in bytes, and may be 0 for a small value.
 func (c *responseCache) put(key string, value any, ttl time.Duration, size int) {
 	c.entries.Add(key, cachedResponse{value: value, expires: time.Now().Add(ttl)}, size+entryOverhead)
-}
-
-// addRecent moves or appends a small item to the end of the list under a key, and drops the oldest item if the list is
-// full.
-func addRecent[T comparable](c *responseCache, key string, item T) {
-	const (
-		maxItems     = 32
-		bytesPerItem = 256
-	)
-
-	c.listsMu.Lock()
-	defer c.listsMu.Unlock()
-
-	items := slices.DeleteFunc(recent[T](c, key), func(other T) bool { return other == item })
-	if len(items) >= maxItems {
-		items = items[1:]
-	}
-
-	items = append(items, item)
-	c.put(key, items, notFoundTTL, bytesPerItem*len(items))
-}
-
-// recent returns a copy of the list that addRecent has built under a key, or nil if the list has expired.
-func recent[T any](c *responseCache, key string) []T {
-	items, _, ok := cached[[]T](c, key)
-	if !ok {
-		return nil
-	}
-	return slices.Clone(items)
 }
 
 // cached returns the value under a key, and its remaining TTL. ok is false if the value is missing or has expired,

@@ -49,30 +49,20 @@ func TestPulledPlatformBringsItsCheckedIndex(t *testing.T) {
 	})
 }
 
-func TestWatchedIndexSparesTheRateLimit(t *testing.T) {
+func TestWatchedTagCostsOneDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, nil)
-		node := s.Nodes[0]
+		s := start(t, 3, nil)
 		watched, platforms := s.publishIndex("app", "watched", "amd64")
-		s.head(node, watched)
 
-		pulled, others := s.publishIndex("app", "pulled", "amd64")
-		s.pullPlatforms(pulled, others...)
-
-		checked, others := s.publishIndex("app", "checked", "amd64")
-		s.head(node, checked)
-		s.Must(node.PullDigests(others[0]))
-		s.wantDownloads(checked, 1)
-		s.wantDownloads(watched, 0)
-
-		// Only a download shows that the index doesn't list a pinned image.
-		for range 2 {
-			s.Must(node.PullDigests(s.publish("app", "", 10)))
+		for _, node := range s.Nodes {
+			s.head(node, watched)
+			expire()
 		}
+
 		s.wantDownloads(watched, 1)
 		s.wantDownloads(platforms[0], 0)
-		if _, err := node.State().ResolveTag("hub/app", "watched"); err == nil {
-			t.Error("the watched tag was stored")
+		if _, err := s.Leader().State().ResolveTag("hub/app", "watched"); err != nil {
+			t.Errorf("the watched tag wasn't stored: %v", err)
 		}
 	})
 }
