@@ -9,8 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/client"
 	"pier/blobsync/store"
+	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/units"
 )
@@ -169,9 +172,8 @@ func (d *Doctor) reclaimable() (sum int64) {
 func (d *Doctor) checkBlobs() client.Finding {
 	const check = "blobs"
 
-	if images := d.incompleteImages(); len(images) > 0 {
-		return client.Problem(check,
-			client.Textf("no node has all layers of %s", strings.Join(images, ", ")),
+	if loss, isLost := describeLoss(d.Blobs.Lost(), d.State.Why); isLost {
+		return client.Problem(check, loss,
 			"push these images again, restore them with `pier restore TARGET REPOSITORY`, or delete them")
 	}
 
@@ -200,17 +202,14 @@ func (d *Doctor) missingBlobsRemedy() client.Text {
 	return client.Textf("start the nodes that have them; the log names the errors")
 }
 
-// incompleteImages returns the sorted names of the images that need a layer which no node has. It considers only the
-// first maxLostLayers such layers.
-func (d *Doctor) incompleteImages() []string {
-	lost := d.Blobs.Lost()
-	lost = lost[:min(len(lost), maxLostLayers)]
-
+// describeLoss names the images that need the lost layers, and reports whether there may be any. It traces only the
+// first maxLostLayers layers with why, and counts them all if there are more.
+func describeLoss(lost []digest.Digest, why func(digest.Digest) ([]fsm.Reason, error)) (client.Text, bool) {
 	var images []string
-	for _, layer := range lost {
-		reasons, err := d.State.Why(layer)
+	for _, layer := range lost[:min(len(lost), maxLostLayers)] {
+		reasons, err := why(layer)
 		if err != nil {
-			return nil
+			return client.Textf("layers that no node has: %d; their images can't be looked up: %v", len(lost), err), true
 		}
 
 		for _, reason := range reasons {
@@ -225,7 +224,13 @@ func (d *Doctor) incompleteImages() []string {
 	}
 
 	slices.Sort(images)
-	return slices.Compact(images)
+	names := strings.Join(slices.Compact(images), ", ")
+
+	if len(lost) > maxLostLayers {
+		return client.Textf("layers that no node has: %d; the first %d belong to %s", len(lost), maxLostLayers, names), true
+	}
+
+	return client.Textf("no node has all layers of %s", names), len(images) > 0
 }
 
 // checkAudit warns if the node has dropped entries from its audit log.
