@@ -14,7 +14,7 @@ type effect struct{ action, principal, repository, tag, digest string }
 
 // effectsOf lists the events that a request may have caused.
 func effectsOf(line client.AuditLine) []effect {
-	if line.Status >= http.StatusBadRequest {
+	if line.Status >= http.StatusBadRequest || line.Repeated {
 		return nil
 	}
 

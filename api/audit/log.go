@@ -166,6 +166,7 @@ func (l *Log) Describe(info *request.Info, method string, status int) client.Aud
 		Target:     info.Object.Target,
 		Namespace:  info.Object.Namespace,
 		Replicated: info.Object.Replicated,
+		Repeated:   info.Object.Repeated,
 	}
 
 	if d, err := digest.Parse(info.Header().Get("Docker-Content-Digest")); err == nil {

@@ -340,6 +340,28 @@ func TestAuditOfTagParameters(t *testing.T) {
 	})
 }
 
+// A push that changes nothing must not be mistaken for the earlier push that set the tag.
+func TestAuditOfARepeatedPush(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root", "admin:**")
+
+		for _, id := range []string{"first", "second"} {
+			f.Want(f.Do("PUT", "/v2/a/manifests/prod", apitest.EmptyIndex(),
+				f.As("root"), "Content-Type: "+oci.TypeOCIIndex, "X-Request-Id: "+id), 201, "")
+			time.Sleep(6 * time.Second)
+		}
+
+		var page client.AuditPage
+		response := f.Want(f.Do("GET", "/api/v1/audit?limit=1", nil, f.As("root")), 200, "")
+		f.Must(response, json.Unmarshal(response.Content, &page))
+
+		if len(page.Lines) != 1 || page.Lines[0].Request != "second" || page.Lines[0].Replicated {
+			t.Errorf("the last entry isn't the second push: %+v", page.Lines)
+		}
+	})
+}
+
 // A dangerous grant is logged, however many harmless grants come with it.
 func TestAuditOfManyGrants(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -44,6 +44,8 @@ type AuditLine struct {
 	Replicated bool `json:"replicated,omitempty"`
 	// Restored is true if the request took a tag or an image out of the trash.
 	Restored bool `json:"restored,omitempty"`
+	// Repeated is true for the push of a manifest that the node already had under the same names.
+	Repeated bool `json:"repeated,omitempty"`
 	// Incomplete is true if the call failed after it had made a part of its change, or all of it.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

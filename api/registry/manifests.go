@@ -131,10 +131,13 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 		return err
 	}
 
+	previous := h.commonTarget(rt.reference(), push.Tags)
+
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
 	if err != nil {
 		return err
 	}
+	s.Request.Object.Repeated = result.Digest == previous
 
 	header := w.Header()
 	header.Set("ETag", etag(result.Digest))
@@ -149,6 +152,19 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 
 	return created(w, route{kind: kindManifest, repo: rt.repo, digest: result.Digest})
+}
+
+// commonTarget returns the manifest that ref and all the tags name in this node's state, or "" if there is none.
+func (h *manifests) commonTarget(ref images.Reference, tags []oci.Tag) digest.Digest {
+	target, _ := h.images.Catalog.Lookup(ref)
+
+	for _, tag := range tags {
+		if d, _ := h.state.ResolveTag(ref.Repo, tag); d != target {
+			return ""
+		}
+	}
+
+	return target
 }
 
 // pushMemory estimates how many bytes of memory the push of a manifest of the given size needs. The parsed references

@@ -76,6 +76,8 @@ type Object struct {
 	Namespace string
 	// Replicated is true if the replicated state has a record of the request.
 	Replicated bool
+	// Repeated is true for a push that has caused no event, because it changed nothing.
+	Repeated bool
 }
 
 // New starts tracking a request. Pass both results to the handlers in place of w and r.
