@@ -58,6 +58,7 @@ var calls = map[string]string{
 	"GET /digest":              pullers,
 	"GET /scan/counts":         pullers,
 	"GET /images/inspect":      pullers,
+	"GET /images/preview":      pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,
 	"POST /tags/restore":       pushers,

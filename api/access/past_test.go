@@ -44,6 +44,7 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 			"/api/v1/tag/history?repository=public/app&tag=latest": replaced,
 			"/api/v1/tags?repository=public/app":                   replaced,
 			"/api/v1/tag/history?repository=public/app&tag=2":      deleted,
+			"/api/v1/images/preview?repository=public/app":         replaced,
 			"/api/v1/trash": deleted,
 			"/api/v1/why?digest=" + apitest.DigestOf(base): replaced,
 		} {

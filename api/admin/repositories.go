@@ -37,6 +37,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.InspectImage, latest(rs.inspectImage)),
 		callRoute(client.TagHistory, latest(rs.tagHistory)),
 		callRoute(client.SetTags, latest(rs.setTags)),
+		callRoute(client.PreviewChange, latest(rs.Preview)),
 		callRoute(client.DeleteImages, rs.deleteImages),
 		callRoute(client.RestoreTags, rs.restoreTags),
 		callRoute(client.GetReadme, latest(do(rs.getReadme))),
@@ -208,7 +209,7 @@ func (rs Repositories) listTrash(ctx context.Context, s *access.Session, in clie
 	}
 
 	items, next, err := rs.images.Catalog.Trash(ctx, s, filter, cursor, pageSize)
-	return client.Trash{Deleted: convertAll(items, clientDeleted), Next: encodeCursor(next)}, err
+	return client.Trash{Deleted: convertAll(items, rs.clientDeleted), Next: encodeCursor(next)}, err
 }
 
 func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
@@ -240,10 +241,10 @@ func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
 // state can't be read.
 func (rs Repositories) DeletedTags(repo oci.Repo, n int) (_ []client.Deleted, tooMany bool, _ error) {
 	tags, tooMany, err := rs.images.Catalog.DeletedTags(repo, n)
-	return convertAll(tags, clientDeleted), tooMany, err
+	return convertAll(tags, rs.clientDeleted), tooMany, err
 }
 
-func clientDeleted(item fsm.Deleted) client.Deleted {
+func (rs Repositories) clientDeleted(item fsm.Deleted) client.Deleted {
 	return client.Deleted{
 		Repository: string(item.Repo),
 		Tag:        string(item.Tag),
@@ -253,6 +254,7 @@ func clientDeleted(item fsm.Deleted) client.Deleted {
 		Bytes:      item.ImageSize,
 		Pushed:     item.Pushed,
 		Until:      item.Until,
+		Taken:      rs.images.Catalog.IsTaken(images.Reference{Repo: item.Repo, Tag: item.Tag, Digest: item.Digest}),
 	}
 }
 

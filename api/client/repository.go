@@ -271,6 +271,8 @@ type Deleted struct {
 	Bytes int64 `json:"bytes"`
 	// Until is the earliest time at which garbage collection may remove the item.
 	Until time.Time `json:"until"`
+	// Taken is true if the name of the tag or repository is in use again, so that restoring it needs a new name.
+	Taken bool `json:"taken,omitempty"`
 }
 
 // Trash is one page of deleted items that can still be restored.

@@ -74,6 +74,8 @@ type Tag struct {
 	Aliases []string
 	// Immutable lists those of the tags that a policy protects.
 	Immutable []string
+	// InUse reports whether an in-use list has the image.
+	InUse bool
 
 	Digest    string
 	Platforms []string
@@ -176,17 +178,24 @@ type Tags struct {
 	MayDelete bool
 }
 
-// Confirmation is the page that asks before deleting the tags of some images, purging one image, or a risky rename.
+// Confirmation is the page that asks before deleting the tags of some images or purging one image, and before a risky
+// rename or deletion of a repository.
 type Confirmation struct {
 	Repository string
 	Purge      bool
 	Images     []Selected
+	Preview    client.Preview
+	// WholeRepository is set for the deletion of the repository.
+	WholeRepository bool
 	// NewName is set for a rename, and Rules then says how the repository's rules would change.
 	NewName string
 	Rules   client.RuleChange
 	// Back is the URL to which the visitor returns after confirming or canceling.
 	Back string
 }
+
+// HasRiskyRules reports whether the policies of the new name could delete or block images.
+func (c Confirmation) HasRiskyRules() bool { return c.Rules.MayDelete() || c.Rules.MayBlock() }
 
 // Selected is an image that the visitor has selected for deletion, with all of its tags.
 type Selected struct {
@@ -261,6 +270,9 @@ type Image struct {
 	// Previous is nil if there is no earlier image to compare the layers with.
 	Previous *Previous
 	History  *History
+
+	// Deletion says whether the tag is in use or immutable, if the visitor may delete it.
+	Deletion client.Preview
 
 	// MayTag lets the visitor give the image another tag.
 	MayTag bool

@@ -9,8 +9,6 @@ import (
 // TrashItem is a deleted tag, image or repository.
 type TrashItem struct {
 	client.Deleted
-	// Taken reports that the item's name has been reused, so the item can only be restored under a different name.
-	Taken bool
 	// MayRestore and MayPurge make the page offer the Restore and Purge buttons.
 	MayRestore bool
 	MayPurge   bool

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
+	"pier/api/client"
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
@@ -35,6 +36,7 @@ type imageViews struct {
 	signatures *images.Signatures
 	reports    *report.Reader
 	isMirrored func(oci.Repo) bool
+	preview    func(context.Context, *access.Session, client.PreviewRequest) (client.Preview, error)
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
@@ -69,7 +71,23 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	if s.MayPush(ref.repo) {
 		im.compareWithPrevious(&page, ref, d)
 	}
-	return page, nil
+
+	err = im.addWarnings(r.Context(), s, &page)
+	return page, err
+}
+
+// addWarnings marks an image that is in use, and adds what deleting the page's tag would affect.
+func (im imageViews) addWarnings(ctx context.Context, s *access.Session, page *html.Image) error {
+	whole, err := im.preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Digests: page.Digest})
+	if err != nil {
+		return err
+	}
+	page.InUse = whole.InUse > 0
+
+	if page.MayDelete && whole.NeedsWarning() {
+		page.Deletion, err = im.preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Tag: page.Name})
+	}
+	return err
 }
 
 // resolve returns the full digest of the image that ref names.

@@ -149,6 +149,11 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 		return err
 	}
 
+	usage, err := images.ReadUsage(p.state)
+	if err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
@@ -158,6 +163,7 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 	isMutable := func(name string) bool { return !rules.IsImmutable(oci.Tag(name)) }
 	for i, row := range page.Tags {
 		page.Tags[i].Immutable = slices.DeleteFunc(row.Names(), isMutable)
+		page.Tags[i].InUse = len(usage.Of(oci.Repo(page.Name), "", digest.Digest(row.Digest))) > 0
 	}
 	return nil
 }

@@ -33,8 +33,7 @@ func (p repositoryForms) route() {
 
 	p.mux.Handle("POST /-/repository/set", request.Handle(p.saveTexts))
 	p.mux.Handle("POST /-/repository/rename", p.form(p.rename))
-	p.mux.Handle("POST /-/repository/delete",
-		submitWithNotice(p.UI, client.DeleteRepository, parseRepository, repoDeletedNotice))
+	p.mux.Handle("POST /-/repository/delete", p.form(p.deleteRepository))
 }
 
 // needsOnRepository requires a permission on the repository that is named in the "repository" query parameter.
@@ -48,27 +47,35 @@ func needsOnRepository(need access.Need) permission {
 	}
 }
 
-// selection builds a confirmation page that lists up to limit of the images in the query, each with its tags.
-func (p repositoryForms) selection(query url.Values, limit int) (html.Confirmation, error) {
-	repo := query.Get("repository")
+// selection builds a confirmation page that lists the given images, each with its tags.
+func (p repositoryForms) selection(r *http.Request, s *access.Session, digests []string) (html.Confirmation, error) {
+	repo := r.URL.Query().Get("repository")
 	page := html.Confirmation{Repository: repo, Back: html.Path(repo, "")}
 
-	selected := query["image"]
-	for _, image := range selected[:min(limit, len(selected))] {
-		d, err := oci.ParseDigest(image)
-		if err != nil {
-			return html.Confirmation{}, err
-		}
-
-		tags := p.catalog.Names(oci.Repo(repo), d)
-		page.Images = append(page.Images, html.Selected{Digest: image, Tags: tags})
+	selected := client.PreviewRequest{Repository: repo, Digests: strings.TrimSpace(strings.Join(digests, " "))}
+	if selected.Digests == "" {
+		return page, nil // An empty selection would stand for the whole repository.
 	}
-	return page, nil
+
+	var err error
+	page.Preview, err = p.admin.Repositories.Preview(r.Context(), s, selected)
+
+	for _, entry := range page.Preview.Affected {
+		i := slices.IndexFunc(page.Images, func(image html.Selected) bool { return image.Digest == entry.Digest })
+		if i < 0 {
+			i = len(page.Images)
+			page.Images = append(page.Images, html.Selected{Digest: entry.Digest})
+		}
+		if entry.Tag != "" {
+			page.Images[i].Tags = append(page.Images[i].Tags, entry.Tag)
+		}
+	}
+	return page, err
 }
 
-// confirmDeletion lists every tag of the selected images, and asks the visitor to confirm their deletion.
-func (p repositoryForms) confirmDeletion(r *http.Request, _ *access.Session) (html.Body, error) {
-	page, err := p.selection(r.URL.Query(), 2*PageRows)
+// confirmDeletion lists the tags of the selected images, and asks the visitor to confirm their deletion.
+func (p repositoryForms) confirmDeletion(r *http.Request, s *access.Session) (html.Body, error) {
+	page, err := p.selection(r, s, r.URL.Query()["image"])
 	if err != nil {
 		return nil, err
 	}
@@ -78,12 +85,12 @@ func (p repositoryForms) confirmDeletion(r *http.Request, _ *access.Session) (ht
 }
 
 // confirmPurge asks the visitor to confirm the permanent removal of one image.
-func (p repositoryForms) confirmPurge(r *http.Request, _ *access.Session) (html.Body, error) {
-	page, err := p.selection(r.URL.Query(), 1)
+func (p repositoryForms) confirmPurge(r *http.Request, s *access.Session) (html.Body, error) {
+	page, err := p.selection(r, s, []string{r.URL.Query().Get("image")})
 	if err != nil {
 		return nil, err
 	}
-	if len(page.Images) == 0 {
+	if len(page.Images) != 1 {
 		return nil, fsm.ErrManifestUnknown
 	}
 
@@ -200,26 +207,53 @@ func parseRepository(form url.Values) client.RepositoryRequest {
 	return client.RepositoryRequest{Repository: form.Get("repository"), To: strings.TrimSpace(form.Get("name"))}
 }
 
-// rename renames a repository. It asks first if the new name's rules could delete or block images.
+// askIfRisky shows the question before a change to a whole repository, if the change could harm running images or
+// immutable tags, or if the question's rules could. It reports whether it has handled the request.
+func (p repositoryForms) askIfRisky(w http.ResponseWriter, r *http.Request, question html.Confirmation) (bool, error) {
+	if r.PostForm.Has("confirmed") {
+		return false, nil
+	}
+
+	info := request.Of(w)
+	whole := client.PreviewRequest{Repository: question.Repository}
+
+	preview, err := admin.CallFromPage(p.admin, info, r, client.PreviewChange, whole)
+	if isUnexpected(err) {
+		return true, err
+	}
+
+	if !preview.NeedsWarning() && !question.HasRiskyRules() {
+		return false, nil
+	}
+
+	question.Preview = preview
+	question.Back = html.Path(question.Repository, "")
+
+	info.Object = request.Object{} // The question is no change, so it stays out of the audit log.
+	return true, p.write(w, r, http.StatusOK, nil, question)
+}
+
+// isUnexpected reports whether a preview has failed for another reason than a missing permission. The change itself
+// says best which permission is missing, and its refusal belongs in the audit log.
+func isUnexpected(err error) bool {
+	return err != nil && apierr.From(err).Status != http.StatusForbidden
+}
+
+// rename renames a repository. It asks first if that is risky.
 func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	in := parseRepository(r.PostForm)
 
-	preview, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
+	rules, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
 		return admin.CallFromPage(p.admin, info, r, client.ExplainPolicy, name)
 	})
-
-	// The rename itself says best which permission is missing.
-	if err != nil && apierr.From(err).Status != http.StatusForbidden {
+	if isUnexpected(err) {
 		return err
 	}
 
-	isRisky := preview.MayDelete() || preview.MayBlock()
-	if isRisky && !r.PostForm.Has("confirmed") {
-		info.Object = request.Object{} // The question is no change, so it stays out of the audit log.
-		return p.write(w, r, http.StatusOK, nil, html.Confirmation{
-			Repository: in.Repository, NewName: in.To, Rules: preview, Back: html.Path(in.Repository, ""),
-		})
+	question := html.Confirmation{Repository: in.Repository, NewName: in.To, Rules: rules}
+	if handled, err := p.askIfRisky(w, r, question); handled {
+		return err
 	}
 
 	change, err := admin.CallFromPage(p.admin, info, r, client.RenameRepository, in)
@@ -232,7 +266,20 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func repoDeletedNotice(form url.Values, in client.RepositoryRequest, _ client.None) html.Notice {
-	form.Set("to", "/")
-	return html.Say(html.DeletedOne, in.Repository)
+// deleteRepository moves a repository to the trash. It asks first if that is risky.
+func (p repositoryForms) deleteRepository(w http.ResponseWriter, r *http.Request) error {
+	in := parseRepository(r.PostForm)
+
+	question := html.Confirmation{Repository: in.Repository, WholeRepository: true}
+	if handled, err := p.askIfRisky(w, r, question); handled {
+		return err
+	}
+
+	if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.DeleteRepository, in); err != nil {
+		return err
+	}
+
+	r.PostForm.Set("to", "/")
+	html.SetNotice(w, html.Say(html.DeletedOne, in.Repository))
+	return nil
 }

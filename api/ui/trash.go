@@ -5,13 +5,10 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
-	"pier/images"
 	"pier/internal/oci"
 )
 
@@ -73,16 +70,13 @@ func mayEmptyTrash(s *access.Session, pattern string) bool {
 // item returns the row for an entry in the trash, with the actions that the visitor may take.
 func (p trashPage) item(s *access.Session, deleted client.Deleted) html.TrashItem {
 	repo := oci.Repo(deleted.Repository)
-	ref := images.Reference{Repo: repo, Tag: oci.Tag(deleted.Tag), Digest: digest.Digest(deleted.Digest)}
-	taken := p.catalog.IsTaken(ref)
 
 	// A repository whose name has been reused must be restored under a new name, which requires the delete permission.
 	isRepository := deleted.Digest == ""
-	needsRename := isRepository && taken
+	needsRename := isRepository && deleted.Taken
 
 	return html.TrashItem{
 		Deleted:    deleted,
-		Taken:      taken,
 		MayPurge:   !isRepository && s.MayAdmin(repo),
 		MayRestore: mayChange(s, repo) && (!needsRename || s.MayDelete(repo)),
 	}

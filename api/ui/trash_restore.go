@@ -13,7 +13,6 @@ import (
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/request"
-	"pier/images"
 	"pier/internal/oci"
 	"pier/internal/units"
 )
@@ -60,7 +59,7 @@ func (p trashPage) restorableTags(
 		}
 
 		for _, entry := range page.Deleted {
-			if p.catalog.IsTaken(images.Reference{Repo: repo, Tag: oci.Tag(entry.Tag)}) {
+			if entry.Taken {
 				taken = append(taken, entry.Tag)
 			} else {
 				tags = append(tags, client.TagAt{Tag: entry.Tag, Digest: entry.Digest})

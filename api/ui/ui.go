@@ -115,6 +115,7 @@ func (p *UI) routeAll() {
 		signatures: p.cfg.Images.Signatures,
 		reports:    p.cfg.Images.Reports,
 		isMirrored: p.isMirrored,
+		preview:    p.admin.Repositories.Preview,
 	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()

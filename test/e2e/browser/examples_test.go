@@ -238,7 +238,8 @@ func trash() html.Trash {
 		d.Time = ago(time.Duration(i*i) * day)
 		d.Bytes = int64(i*i*40+48) * mega
 		d.Until = d.Time.Add(14 * day)
-		out.Items = append(out.Items, html.TrashItem{Deleted: d, MayRestore: i != 3, Taken: i == 1, MayPurge: i < 3})
+		d.Taken = i == 1
+		out.Items = append(out.Items, html.TrashItem{Deleted: d, MayRestore: i != 3, MayPurge: i < 3})
 	}
 	return out
 }

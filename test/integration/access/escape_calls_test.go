@@ -46,6 +46,7 @@ var ownerCalls = map[string][]string{
 	"GET /scan/targets":        {`"tool":"grype"`, `"tool":"grype","pattern":"$repo","reference":"$tag"`},
 	"GET /why":                 {`"digest":"$blob"`, byDigest, byTag},
 	"GET /host":                {`"host":"registry.example"`},
+	"GET /images/preview":      {`"repository":"$repo"`, `"repository":"$repo","digests":"$digest"`},
 	"GET /digest":              {byDigest},
 	"GET /images/inspect":      {byDigest, byTag},
 	"GET /scan/counts":         {byDigest + `,"report":"$digest"`},
