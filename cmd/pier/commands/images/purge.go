@@ -18,15 +18,20 @@ func purgeImages(s *cli.Session, args []string) error {
 		return err
 	}
 
-	names, err := describeWithTags(s, requests)
-	if err != nil {
-		return err
+	affected := impact{session: s}
+	names := make([]string, len(requests))
+
+	for i, request := range requests {
+		names[i], err = affected.addImage(request.Repository, request.Digest)
+		if err != nil {
+			return err
+		}
 	}
 
 	summary := cli.Counted(len(requests), "image")
 	planned := cli.Effect{
 		Details:  names,
-		Summary:  summary + " would be removed for good",
+		Summary:  affected.summary(summary + " would be removed for good"),
 		Question: cli.AskToContinue,
 		Preview:  requests,
 	}
@@ -113,9 +118,10 @@ func purgeAll(s *cli.Session, requests []client.PurgeRequest) (client.Collected,
 	return total, nil
 }
 
-// findToPurge returns the images that one argument selects. It searches the trash only if no existing tag matches.
+// findToPurge returns the images that one argument selects. A pattern also selects the matching tags in the trash. An
+// exact name does so only if it doesn't exist, because a deleted tag of that name belongs to another image.
 func findToPurge(s *cli.Session, img cli.Image) ([]client.PurgeRequest, error) {
-	matches, err := newDeletion(s).find(img)
+	matches, err := selectImages(s, img)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +135,9 @@ func findToPurge(s *cli.Session, img cli.Image) ([]client.PurgeRequest, error) {
 			requests = append(requests, client.PurgeRequest{Repository: match.Repository, Digest: tag.Digest})
 		}
 	}
-	if len(requests) > 0 {
+
+	isPattern := strings.Contains(img.Repo+img.Tag, "*")
+	if len(requests) > 0 && !isPattern {
 		return requests, nil
 	}
 
@@ -152,35 +160,4 @@ func findToPurge(s *cli.Session, img cli.Image) ([]client.PurgeRequest, error) {
 	}
 
 	return requests, nil
-}
-
-// describeWithTags returns one line for each image to purge. Each line also lists the tags that will be removed with
-// the image.
-func describeWithTags(s *cli.Session, requests []client.PurgeRequest) ([]string, error) {
-	var lines []string
-
-	for _, request := range requests {
-		why := client.WhyRequest{Repository: request.Repository, Digest: request.Digest}
-		reasons, err := cli.Call(s, client.Why, why)
-		if err != nil {
-			return nil, err
-		}
-
-		lines = append(lines, withTags(cli.Image{Repo: request.Repository, Digest: request.Digest}, reasons))
-	}
-
-	return lines, nil
-}
-
-// withTags returns the name of an image, followed by the tags among the reasons for keeping it.
-func withTags(img cli.Image, reasons []client.Reason) string {
-	line := img.String()
-	for _, reason := range reasons {
-		isTaggedDirectly := len(reason.Path) == 0 && len(reason.Tags) > 0
-		if reason.Repository == img.Repo && isTaggedDirectly {
-			line += ", tagged " + strings.Join(reason.Tags, ", ")
-		}
-	}
-
-	return line
 }

@@ -38,7 +38,8 @@ func newRepoRename(s *cli.Session) *cobra.Command {
 	})
 }
 
-// renaming describes `pier repo mv`, which asks only if the new name's rules could delete or block images.
+// renaming describes `pier repo mv`, which asks only if images are in use, or if the new name's rules could delete or
+// block images.
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
@@ -64,10 +65,22 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 		planned.Details = append(planned.Details, fmt.Sprintf("would apply: %s (from %s)", rule, rule.Source()))
 	}
 
-	if change.MayDelete() || change.MayBlock() {
-		planned.Summary += ", where policies could delete or block its " + cli.Counted(int(repo.Tags), "tag")
-		planned.Question = "Rename it?"
+	affected := impact{session: s}
+	preview, err := affected.add(client.PreviewRequest{Repository: repo.Name})
+	if err != nil {
+		return cli.Effect{}, err
 	}
+
+	hasRiskyRules := change.MayDelete() || change.MayBlock()
+	if hasRiskyRules {
+		planned.Summary += ", where policies could delete or block its " + cli.Counted(int(repo.Tags), "tag")
+	}
+	if hasRiskyRules || preview.InUse > 0 {
+		planned.Question = "Rename it?"
+		planned.OnlyAtTerminal = !hasRiskyRules
+	}
+
+	planned.Summary = affected.summary(planned.Summary)
 
 	return planned, nil
 }
@@ -172,11 +185,14 @@ func deleteRepository(s *cli.Session, name string) error {
 		return err
 	}
 
-	planned := cli.Effect{
-		Summary: fmt.Sprintf("%s would be deleted with %s and %s, and can be restored for %s",
-			repo.Name, cli.Counted(int(repo.Tags), "tag"), cli.FormatSize(repo.Bytes), undo),
-		Question: "Delete the repository?",
+	affected := impact{session: s}
+	if _, err := affected.add(client.PreviewRequest{Repository: repo.Name}); err != nil {
+		return err
 	}
+
+	summary := fmt.Sprintf("%s would be deleted with %s and %s, and can be restored for %s",
+		repo.Name, cli.Counted(int(repo.Tags), "tag"), cli.FormatSize(repo.Bytes), undo)
+	planned := cli.Effect{Summary: affected.summary(summary), Question: "Delete the repository?"}
 	if proceed, err := s.Confirm(planned); !proceed {
 		return err
 	}

@@ -47,7 +47,7 @@ func NewRm() *cobra.Command {
 
 // deleteImages moves the images that the arguments select to the trash, after asking for confirmation.
 func deleteImages(s *cli.Session, args []string) error {
-	found := newDeletion(s)
+	found := &deletion{impact: impact{session: s}}
 
 	var requests []client.DeleteRequest
 	for _, arg := range args {
@@ -72,14 +72,10 @@ func deleteImages(s *cli.Session, args []string) error {
 		return err
 	}
 
-	if !s.Confirmed() {
-		found.noteTagsOfImages()
-	}
-
 	summary := found.summary()
 	planned := cli.Effect{
 		Details:  found.names,
-		Summary:  found.outcome(undo),
+		Summary:  found.impact.summary(summary + " would be deleted, and can be restored for " + undo),
 		Question: "Delete " + summary + "?",
 		Preview:  requests,
 	}
@@ -122,20 +118,11 @@ func deleteAll(s *cli.Session, requests []client.DeleteRequest, found *deletion)
 
 // deletion looks up the images that the arguments of `pier rm` select, and remembers them for the summary.
 type deletion struct {
-	session *cli.Session
-	bar     *cli.Progress
+	impact impact
 	// names lists the tags and digests that were found so far.
 	names []string
 	// images is the number of names that are digests.
 	images int
-	// tagged lists the images that were selected by digest and that a tag keeps.
-	tagged []cli.Image
-	// locked lists the immutable tags that the caller may not delete, and overridden lists those that the caller may.
-	locked, overridden []string
-}
-
-func newDeletion(s *cli.Session) *deletion {
-	return &deletion{session: s, bar: cli.NewProgress(s.Cmd)}
 }
 
 // summary counts what was found. It tells tags from images, because deleting a tag leaves its image in place.
@@ -151,147 +138,121 @@ func (d *deletion) summary() string {
 	return strings.Join(parts, " and ")
 }
 
-// outcome says what the deletion would do, and names the immutable tags. undo is how long deleted images are kept.
-func (d *deletion) outcome(undo string) string {
-	var lines []string
-	if len(d.overridden) > 0 {
-		lines = append(lines, "immutable, but you have permission to delete: "+joinFirst(d.overridden))
-	}
-
-	if len(d.locked) > 0 {
-		lines = append(lines,
-			"immutable, and will be refused without the admin permission: "+joinFirst(d.locked),
-			"the command would stop at the first refusal; leave out the immutable tags to delete the rest")
-	} else {
-		lines = append(lines, fmt.Sprintf("%s would be deleted, and can be restored for %s", d.summary(), undo))
-	}
-
-	return strings.Join(lines, "\n")
-}
-
-// joinFirst joins as many names as may precede a question, and counts the rest.
-func joinFirst(names []string) string {
-	if omitted := len(names) - cli.MaxPromptDetails; omitted > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:cli.MaxPromptDetails], ", "), omitted)
-	}
-
-	return strings.Join(names, ", ")
-}
-
-// noteIfImmutable remembers an immutable tag for the preview.
-func (d *deletion) noteIfImmutable(repo string, tag client.Tag) {
-	switch {
-	case tag.Locked:
-		d.locked = append(d.locked, repo+":"+tag.Name)
-	case tag.Immutable:
-		d.overridden = append(d.overridden, repo+":"+tag.Name)
-	}
-}
-
-// noteTagsOfImages remembers the immutable tags of the images that were selected by digest. It has to list all tags of
-// their repositories, because a client.Reason names only a few.
-func (d *deletion) noteTagsOfImages() {
-	listed := map[string][]client.Tag{}
-
-	for _, img := range d.tagged {
-		if _, ok := listed[img.Repo]; !ok {
-			// The tags only add to the preview, so a failed request must not prevent the deletion.
-			listed[img.Repo], _ = d.matchingTags(img.Repo, cli.Image{Tag: "*"}, func(int) {})
-		}
-
-		for _, tag := range listed[img.Repo] {
-			if tag.Digest == img.Digest {
-				d.noteIfImmutable(img.Repo, tag)
-			}
-		}
-	}
-}
-
 // deleteBatch is the maximum number of tags that one request deletes. All their names must fit into one line of the
 // audit log.
 const deleteBatch = 200
 
-// find returns the requests that would delete what an argument selects, and warns about images that are in use.
+// find returns the requests that would delete what an argument selects, and adds their previews to the impact.
 func (d *deletion) find(img cli.Image) ([]client.DeleteRequest, error) {
-	switch {
-	case img.Tag != "":
-		return d.findByTag(img)
-	case img.Digest != "":
-		return d.findByDigest(img)
-	}
-
-	return nil, cli.UsageError("%s: name a tag or a digest, such as %s:1.2; `pier repo rm` deletes a repository", img, img)
-}
-
-// findByDigest looks up one image by its digest, which may be abbreviated.
-func (d *deletion) findByDigest(img cli.Image) ([]client.DeleteRequest, error) {
-	request := client.DigestRequest{Repository: img.Repo, Digest: img.Digest}
-	digest, err := cli.Call(d.session, client.CompleteDigest, request)
-	if err != nil {
-		return nil, fmt.Errorf("%s@%s: %w", img.Repo, img.Digest, err)
-	}
-
-	img.Digest = digest
-
-	// The reasons only add to the description, so a failed request must not prevent the deletion.
-	reasons, _ := cli.Call(d.session, client.Why, client.WhyRequest{Repository: img.Repo, Digest: digest})
-	d.warnIfInUse(img, usesIn(reasons))
-	d.names = append(d.names, withTags(img, reasons))
-	d.images++
-
-	if slices.ContainsFunc(reasons, func(r client.Reason) bool { return len(r.Tags) > 0 }) {
-		d.tagged = append(d.tagged, img)
-	}
-
-	return []client.DeleteRequest{{Repository: img.Repo, Digest: digest}}, nil
-}
-
-// findByTag treats the repository and the tag of img as patterns, and looks up all matching tags. If img also has a
-// digest, only the tags that point at that digest match.
-func (d *deletion) findByTag(img cli.Image) ([]client.DeleteRequest, error) {
-	if err := pattern.CheckTag(img.Tag); err != nil {
-		return nil, cli.UsageError("%v", err)
-	}
-
-	repos, err := d.session.Repositories(img.Repo, false)
+	selected, err := selectImages(d.impact.session, img)
 	if err != nil {
 		return nil, err
 	}
 
-	defer d.bar.Clear()
-
 	var requests []client.DeleteRequest
-	for i, repo := range repos {
-		tags, err := d.matchingTags(repo.Name, img, func(found int) {
-			d.bar.Update(int64(i), int64(len(repos)), "found "+cli.Counted(len(d.names)+found, "tag"))
-		})
-		if err != nil {
+	for _, inRepo := range selected {
+		if err := d.add(inRepo, img); err != nil {
 			return nil, err
 		}
 
-		var matching []client.TagAt
-		for _, tag := range tags {
-			matching = append(matching, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
-			d.names = append(d.names, repo.Name+":"+tag.Name)
-			d.noteIfImmutable(repo.Name, tag)
-			d.warnIfInUse(cli.Image{Repo: repo.Name, Tag: tag.Name}, tag.InUse)
+		if inRepo.Digest != "" {
+			requests = append(requests, inRepo)
 		}
-
-		for batch := range slices.Chunk(matching, deleteBatch) {
-			requests = append(requests, client.DeleteRequest{Repository: repo.Name, Tags: batch})
+		for batch := range slices.Chunk(inRepo.Tags, deleteBatch) {
+			requests = append(requests, client.DeleteRequest{Repository: inRepo.Repository, Tags: batch})
 		}
 	}
 
 	return requests, nil
 }
 
+// add records the names and the preview of what img has selected in one repository.
+func (d *deletion) add(selected client.DeleteRequest, img cli.Image) error {
+	if selected.Digest != "" {
+		name, err := d.impact.addImage(selected.Repository, selected.Digest)
+		d.names = append(d.names, name)
+		d.images++
+		return err
+	}
+
+	var digests []string
+	for _, tag := range selected.Tags {
+		d.names = append(d.names, selected.Repository+":"+tag.Tag)
+		if img.Digest != "" && !slices.Contains(digests, tag.Digest) {
+			digests = append(digests, tag.Digest)
+		}
+	}
+
+	request := client.PreviewRequest{Repository: selected.Repository, Tag: img.Tag, Digests: strings.Join(digests, " ")}
+	_, err := d.impact.add(request)
+	return err
+}
+
+// selectImages returns what an argument selects, with one entry for each repository that has a match.
+func selectImages(s *cli.Session, img cli.Image) ([]client.DeleteRequest, error) {
+	if img.Tag != "" {
+		return selectTags(s, img)
+	}
+	if img.Digest == "" {
+		return nil, cli.UsageError("%s: name a tag or a digest, such as %[1]s:1.2; `pier repo rm` deletes a repository", img)
+	}
+
+	digest, err := cli.Call(s, client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: img.Digest})
+	if err != nil {
+		return nil, fmt.Errorf("%s@%s: %w", img.Repo, img.Digest, err)
+	}
+
+	return []client.DeleteRequest{{Repository: img.Repo, Digest: digest}}, nil
+}
+
+// selectTags treats the repository and the tag of img as patterns, and looks up all matching tags. If img also has a
+// digest, only the tags that point at that digest match.
+func selectTags(s *cli.Session, img cli.Image) ([]client.DeleteRequest, error) {
+	if err := pattern.CheckTag(img.Tag); err != nil {
+		return nil, cli.UsageError("%v", err)
+	}
+
+	repos, err := s.Repositories(img.Repo, false)
+	if err != nil {
+		return nil, err
+	}
+
+	bar := cli.NewProgress(s.Cmd)
+	defer bar.Clear()
+
+	var selected []client.DeleteRequest
+	total := 0
+
+	for i, repo := range repos {
+		tags, err := matchingTags(s, repo.Name, img, func(found int) {
+			bar.Update(int64(i), int64(len(repos)), "found "+cli.Counted(total+found, "tag"))
+		})
+		if err != nil {
+			return nil, err
+		}
+		if len(tags) == 0 {
+			continue
+		}
+
+		inRepo := client.DeleteRequest{Repository: repo.Name}
+		for _, tag := range tags {
+			inRepo.Tags = append(inRepo.Tags, client.TagAt{Tag: tag.Name, Digest: tag.Digest})
+		}
+
+		selected = append(selected, inRepo)
+		total += len(tags)
+	}
+
+	return selected, nil
+}
+
 // matchingTags returns the tags of one repository that img selects, the most recently pushed first. After each page, it
 // calls report with the number of tags found so far.
-func (d *deletion) matchingTags(repo string, img cli.Image, report func(found int)) ([]client.Tag, error) {
+func matchingTags(s *cli.Session, repo string, img cli.Image, report func(found int)) ([]client.Tag, error) {
 	var tags []client.Tag
 
-	request := client.ListRequest{Repository: repo, Tag: img.Tag, InUse: true}
-	for page, err := range cli.NarrowedPages(d.session, client.ListTags, request, cli.NextTags) {
+	request := client.ListRequest{Repository: repo, Tag: img.Tag}
+	for page, err := range cli.NarrowedPages(s, client.ListTags, request, cli.NextTags) {
 		if err != nil {
 			return nil, err
 		}
@@ -306,22 +267,4 @@ func (d *deletion) matchingTags(repo string, img cli.Image, report func(found in
 
 	slices.SortStableFunc(tags, func(a, b client.Tag) int { return b.Pushed.Compare(a.Pushed) })
 	return tags, nil
-}
-
-// warnIfInUse prints a warning if an image that is about to be deleted appears in any in-use list.
-func (d *deletion) warnIfInUse(i cli.Image, lists []client.InUse) {
-	if len(lists) > 0 {
-		d.bar.Clear()
-		d.session.Warn(fmt.Sprintf("%s is %s", i, inUseIn(lists)))
-	}
-}
-
-// usesIn returns the in-use lists among the reasons for keeping an image.
-func usesIn(reasons []client.Reason) []client.InUse {
-	for _, r := range reasons {
-		if len(r.InUse) > 0 {
-			return r.InUse
-		}
-	}
-	return nil
 }

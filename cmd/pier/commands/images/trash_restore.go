@@ -122,6 +122,12 @@ func (r *restoration) run() error {
 		Summary: cli.Counted(len(entries), "item") + " would be restored, except where a name is in use again",
 		Preview: entries,
 	}
+	for i, entry := range entries {
+		if entry.Taken && r.newName == "" {
+			planned.Details[i] += " (the name is in use again)"
+		}
+	}
+
 	if proceed, err := r.session.Confirm(planned); !proceed {
 		return errors.Join(err, r.failures())
 	}

@@ -1,0 +1,143 @@
+package images
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// impact shows the node's previews of a deletion, a purge or a rename.
+type impact struct {
+	session *cli.Session
+	// locked has the immutable tags that the caller may not remove, and overridden has those that the caller may.
+	locked, overridden sample
+}
+
+// sample has some names from a list, and the length of the whole list.
+type sample struct {
+	names []string
+	total int
+}
+
+// String joins as many names as may precede a question, and counts the rest.
+func (s sample) String() string {
+	shown := s.names[:min(len(s.names), cli.MaxPromptDetails)]
+	if omitted := s.total - len(shown); omitted > 0 {
+		return strings.TrimSpace(fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), omitted))
+	}
+
+	return strings.Join(shown, ", ")
+}
+
+// add fetches the preview for a selection. It warns about the images in use, and notes the immutable tags for summary.
+func (m *impact) add(selected client.PreviewRequest) (client.Preview, error) {
+	preview, err := cli.Call(m.session, client.PreviewChange, selected)
+	if isUnknownCall(err) {
+		preview, err = previewFromListings(m.session, selected)
+	}
+	if err != nil {
+		return preview, fmt.Errorf("%s: %w", selected.Repository, err)
+	}
+
+	immutable := &m.overridden
+	if preview.Locked {
+		immutable = &m.locked
+	}
+	immutable.total += preview.Immutable
+
+	unnamed := preview.InUse
+	for _, entry := range preview.Affected {
+		name := cli.Image{Repo: selected.Repository, Tag: entry.Tag, Digest: entry.Digest}
+		if entry.Immutable {
+			immutable.names = append(immutable.names, name.String())
+		}
+		if len(entry.InUse) > 0 {
+			m.session.Warn(fmt.Sprintf("%s is %s", name, inUseIn(entry.InUse)))
+			unnamed--
+		}
+	}
+
+	if unnamed > 0 {
+		m.session.Warn(fmt.Sprintf("further tags and images in use in %s: %d", selected.Repository, unnamed))
+	}
+
+	return preview, nil
+}
+
+// addImage is like add for one image. It returns the image's name, followed by the tags that would go with it.
+func (m *impact) addImage(repo, digest string) (string, error) {
+	preview, err := m.add(client.PreviewRequest{Repository: repo, Digests: digest})
+	if err != nil {
+		return "", err
+	}
+
+	tags := sample{total: len(preview.Affected) + preview.Omitted}
+	for _, entry := range preview.Affected {
+		if entry.Tag != "" {
+			tags.names = append(tags.names, entry.Tag)
+		}
+	}
+
+	name := cli.Image{Repo: repo, Digest: digest}.String()
+	if len(tags.names) == 0 {
+		return name, nil
+	}
+
+	return name + ", tagged " + tags.String(), nil
+}
+
+// summary names the immutable tags, followed by outcome unless they would make the change fail.
+func (m *impact) summary(outcome string) string {
+	if m.locked.total > 0 {
+		outcome = fmt.Sprintf("immutable, and will be refused without the admin permission: %s\n"+
+			"the command would stop at the first refusal", m.locked)
+	}
+	if m.overridden.total > 0 {
+		outcome = fmt.Sprintf("immutable, but you have permission to delete: %s\n%s", m.overridden, outcome)
+	}
+
+	return outcome
+}
+
+// isUnknownCall reports whether a node has refused a call that its version doesn't have.
+func isUnknownCall(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && refusal.Status == http.StatusNotFound && refusal.Code == "UNSUPPORTED"
+}
+
+// previewFromListings stands in for client.PreviewChange on a node that runs version 0.2.0. It finds an untagged image
+// in use only if that image alone is selected.
+func previewFromListings(s *cli.Session, selected client.PreviewRequest) (client.Preview, error) {
+	var preview client.Preview
+	digests := strings.Fields(selected.Digests)
+
+	request := client.ListRequest{Repository: selected.Repository, Tag: cmp.Or(selected.Tag, "*"), InUse: true}
+	for page, err := range cli.Pages(s, client.ListTags, request, cli.NextTags) {
+		if err != nil {
+			return preview, err
+		}
+
+		for _, tag := range page.Tags {
+			if len(digests) == 0 || slices.Contains(digests, tag.Digest) {
+				preview.Add(client.Affected{Tag: tag.Name, Digest: tag.Digest, InUse: tag.InUse, Immutable: tag.Immutable})
+				preview.Locked = preview.Locked || tag.Locked
+			}
+		}
+	}
+
+	if len(preview.Affected) > 0 || len(digests) != 1 {
+		return preview, nil
+	}
+
+	reasons, err := cli.Call(s, client.Why, client.WhyRequest{Repository: selected.Repository, Digest: digests[0]})
+	if len(reasons) > 0 {
+		preview.Add(client.Affected{Digest: digests[0], InUse: reasons[0].InUse})
+	}
+	return preview, err
+}
