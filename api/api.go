@@ -147,7 +147,7 @@ func New(
 	}
 
 	var err error
-	a.ui, err = ui.New(uiConfig, state, control, a.admin)
+	a.ui, err = ui.New(uiConfig, control, a.admin)
 	return a, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -36,13 +37,41 @@ type Viewer interface {
 	EachRepository(ctx context.Context, pattern, after string, visit func(oci.Repo) (bool, error)) error
 }
 
+// Records lists the queries that a Catalog passes on unchanged. See fsm.State for their results and errors.
+type Records interface {
+	Access() (fsm.Access, error)
+	Blob(name oci.Repo, d digest.Digest) (model.Blob, error)
+	LastBackup() time.Time
+	ListedRepos(names ...oci.Repo) ([]fsm.ListedRepo, error)
+	Manifest(name oci.Repo, d digest.Digest) (fsm.Manifest, error)
+	MatchingPolicies(name string) ([]fsm.PolicyUse, error)
+	MirroredUsage(policyKey string) (int64, error)
+	PoliciesOf(r oci.Repo) (applied []fsm.PolicyUse, rules fsm.Policy, err error)
+	Readme(name oci.Repo) (string, error)
+	RepoInfo(name oci.Repo) (fsm.RepoInfo, error)
+	ResolveTag(name oci.Repo, tag oci.Tag) (digest.Digest, error)
+	StatManifest(name oci.Repo, d digest.Digest) (fsm.ManifestInfo, error)
+}
+
 // Catalog answers the queries behind lists and pages. It reads this node's state without waiting for newer changes.
 // Callers of a method that takes a repository must have checked that the client may pull it. In addition to their
 // documented errors, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
 type Catalog struct {
+	Records
 	state     *fsm.State
 	inspector *inspect.Reader
 }
+
+// Moves calls fsm.State.History.
+func (c *Catalog) Moves(name oci.Repo, tag oci.Tag, limit int) ([]fsm.Move, error) {
+	return c.state.History(name, tag, limit)
+}
+
+// Usage returns where the reported images are running.
+func (c *Catalog) Usage() (Usage, error) { return ReadUsage(c.state) }
+
+// InUseLists returns the reported lists of running images.
+func (c *Catalog) InUseLists() ([]InUseList, error) { return InUseLists(c.state) }
 
 // CompleteDigest expands an abbreviated digest. It returns fsm.ErrManifestUnknown if nothing that the viewer may see
 // matches, and a *RequestError if several digests match.

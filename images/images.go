@@ -140,7 +140,7 @@ func New(cfg Config) *Images {
 		Gate:         common.gate,
 		Signatures:   manifests.signatures,
 		Signers:      &Signers{shared: common},
-		Catalog:      &Catalog{state: cfg.State, inspector: inspector},
+		Catalog:      &Catalog{Records: cfg.State, state: cfg.State, inspector: inspector},
 		Inspector:    inspector,
 		Reports:      reports,
 		Scans:        manifests.scans,

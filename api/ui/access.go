@@ -135,7 +135,7 @@ func (p accessPages) accessPage(r *http.Request, s *access.Session) (html.Body, 
 		return nil, err
 	}
 	if !snapshot.Permissions.On() {
-		stored, err := p.state.Access()
+		stored, err := p.catalog.Access()
 		return html.Open{New: stored.Mode == fsm.AccessNew}, err
 	}
 
@@ -386,6 +386,6 @@ func (p accessPages) subjectPage(r *http.Request, s *access.Session) (html.Body,
 // mayOwnList reports whether an account has an in-use list. If the lists can't be read, it assumes so instead of
 // failing, because an administrator must still be able to revoke access.
 func (p accessPages) mayOwnList(name string) bool {
-	lists, err := images.InUseLists(p.state)
+	lists, err := p.catalog.InUseLists()
 	return err != nil || slices.ContainsFunc(lists, func(list images.InUseList) bool { return list.Owner == name })
 }

@@ -142,7 +142,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 		return err
 	}
 
-	blob, err := p.state.Blob(repo, layers[index].Digest)
+	blob, err := p.catalog.Blob(repo, layers[index].Digest)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 			DiskUse:    day.DiskUse[:],
 			FullIn:     day.FullIn,
 			FullNode:   day.FullNode,
-			LastBackup: p.state.LastBackup(),
+			LastBackup: p.catalog.LastBackup(),
 		},
 		MayCheck:  s.MayMonitor(),
 		MayChange: s.IsAdmin() && s.Stale == nil,

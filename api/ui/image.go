@@ -29,7 +29,6 @@ const (
 
 // imageViews builds the view data for images and their tags. Callers must check that the visitor may pull the images.
 type imageViews struct {
-	state      *fsm.State
 	catalog    *images.Catalog
 	inspector  *inspect.Reader
 	gate       *images.Gate
@@ -57,11 +56,11 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	}
 
 	if wantsManifest {
-		manifest, err := im.state.Manifest(ref.repo, d)
+		manifest, err := im.catalog.Manifest(ref.repo, d)
 		return html.Raw(manifest.Body), err
 	}
 
-	info, err := im.state.StatManifest(ref.repo, d)
+	info, err := im.catalog.StatManifest(ref.repo, d)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +92,7 @@ func (im imageViews) addWarnings(ctx context.Context, s *access.Session, page *h
 // resolve returns the full digest of the image that ref names.
 func (im imageViews) resolve(s *access.Session, ref reference) (digest.Digest, error) {
 	if ref.digest == "" {
-		return im.state.ResolveTag(ref.repo, ref.tag)
+		return im.catalog.ResolveTag(ref.repo, ref.tag)
 	}
 
 	short, err := fsm.ParseShortDigest(string(ref.digest))
@@ -159,7 +158,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	page.Attachments, page.More = im.attachments(repo, info.Digest, selected.Platform.Digest)
 
 	page.Bytes = info.ImageSize
-	if platform, err := im.state.StatManifest(repo, selected.Platform.Digest); err == nil {
+	if platform, err := im.catalog.StatManifest(repo, selected.Platform.Digest); err == nil {
 		page.Bytes = platform.ImageSize
 	}
 

@@ -11,7 +11,7 @@ import (
 // quotasOn returns those quotas of a repository that are set on one of the given patterns. The visitor must be allowed
 // to pull the repository.
 func (p *UI) quotasOn(s *access.Session, repo oci.Repo, patterns ...string) ([]html.Quota, error) {
-	policies, err := p.state.MatchingPolicies(string(repo))
+	policies, err := p.catalog.MatchingPolicies(string(repo))
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (p *UI) quotasOn(s *access.Session, repo oci.Repo, patterns ...string) ([]h
 			continue
 		}
 
-		mirrored, err := p.state.MirroredUsage(policy.Key())
+		mirrored, err := p.catalog.MirroredUsage(policy.Key())
 		if err != nil {
 			return nil, err
 		}

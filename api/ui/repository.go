@@ -66,7 +66,7 @@ func (p repositoryPages) checkVisible(s *access.Session, repo oci.Repo) error {
 		return err
 	}
 
-	_, err := p.state.RepoInfo(repo)
+	_, err := p.catalog.RepoInfo(repo)
 	return err
 }
 
@@ -89,7 +89,7 @@ func (p repositoryPages) repository(r *http.Request, s *access.Session, repo oci
 		}
 	}
 
-	info, err := p.state.RepoInfo(repo)
+	info, err := p.catalog.RepoInfo(repo)
 	if err != nil {
 		return nil, err
 	}
@@ -144,12 +144,12 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 		return err
 	}
 
-	_, rules, err := p.state.PoliciesOf(oci.Repo(page.Name))
+	_, rules, err := p.catalog.PoliciesOf(oci.Repo(page.Name))
 	if err != nil {
 		return err
 	}
 
-	usage, err := images.ReadUsage(p.state)
+	usage, err := p.catalog.Usage()
 	if err != nil {
 		return err
 	}
@@ -279,7 +279,7 @@ func (p repositoryPages) describeTags(repo oci.Repo, names []oci.Tag) []fsm.TagI
 
 // policy returns the combined rules of the policies that match a repository.
 func (p repositoryPages) policy(s *access.Session, repo oci.Repo) (html.Policy, error) {
-	_, rules, err := p.state.PoliciesOf(repo)
+	_, rules, err := p.catalog.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err
 	}

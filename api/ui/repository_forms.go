@@ -172,7 +172,7 @@ func parsePurge(form url.Values) client.PurgeRequest {
 
 func (p repositoryForms) purgedNotice(form url.Values, req client.PurgeRequest, result client.Collected) html.Notice {
 	// Purging the last image also removes the repository, so the visitor can't return to its page.
-	if _, err := p.state.RepoInfo(oci.Repo(req.Repository)); err != nil {
+	if _, err := p.catalog.RepoInfo(oci.Repo(req.Repository)); err != nil {
 		form.Set("to", "/")
 	}
 

@@ -134,7 +134,7 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 
 	var entries []*listEntry
 	for batch := range slices.Chunk(names, listBatch) {
-		repos, err := l.state.ListedRepos(batch...)
+		repos, err := l.catalog.ListedRepos(batch...)
 		if err != nil {
 			return nil, err
 		}

@@ -33,7 +33,7 @@ func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.T
 	var err error
 	switch page.Tab {
 	case "readme", "edit":
-		page.Texts.Readme, err = p.state.Readme(repo)
+		page.Texts.Readme, err = p.catalog.Readme(repo)
 	case "history":
 		err = p.addHistory(s, page, strings.TrimSpace(r.URL.Query().Get("tag")))
 	case "access":
@@ -88,7 +88,7 @@ func (p repositoryPages) rollbacks(s *access.Session, repo oci.Repo) ([]html.Rol
 
 	var offers []html.Rollback
 	for _, tag := range tags {
-		stored, err := p.state.History(repo, tag, longHistoryRows)
+		stored, err := p.catalog.Moves(repo, tag, longHistoryRows)
 		if err != nil {
 			return nil, err
 		}

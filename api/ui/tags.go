@@ -66,7 +66,7 @@ func (im imageViews) history(s *access.Session, repo oci.Repo, tag oci.Tag, n in
 		moves = moves[:1]
 	}
 
-	_, rules, err := im.state.PoliciesOf(repo)
+	_, rules, err := im.catalog.PoliciesOf(repo)
 	isFixed := err == nil && rules.IsImmutable(tag) && moves[0].Digest != ""
 	mayRollBack := im.mayTag(s, repo) && !isFixed
 	isOtherTag := func(name string) bool { return name != string(tag) }

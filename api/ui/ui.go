@@ -62,7 +62,6 @@ type UI struct {
 	Scans limits.Pool
 
 	cfg     Config
-	state   *fsm.State
 	catalog *images.Catalog
 	access  *access.Control
 	admin   *admin.Admin
@@ -75,7 +74,7 @@ type UI struct {
 }
 
 // New returns a UI with all of its routes registered. It fails only if html.New can't set up the renderer.
-func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Admin) (*UI, error) {
+func New(cfg Config, control *access.Control, calls *admin.Admin) (*UI, error) {
 	views, err := html.New()
 	if err != nil {
 		return nil, err
@@ -84,7 +83,6 @@ func New(cfg Config, state *fsm.State, control *access.Control, calls *admin.Adm
 	p := &UI{
 		Scans:       limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
 		cfg:         cfg,
-		state:       state,
 		catalog:     cfg.Images.Catalog,
 		access:      control,
 		admin:       calls,
@@ -108,7 +106,6 @@ func (p *UI) routeAll() {
 	p.routeLogin()
 
 	details := imageViews{
-		state:      p.state,
 		catalog:    p.catalog,
 		inspector:  p.cfg.Images.Inspector,
 		gate:       p.cfg.Images.Gate,
