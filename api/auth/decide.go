@@ -287,19 +287,3 @@ func (p *Permissions) Prefixes(caller Caller, want Right) []string {
 
 	return kept
 }
-
-// Includes reports whether having the permission r implies having want.
-func (r Right) Includes(want Right) bool {
-	switch r {
-	case want, Owner:
-		return true
-	case Admin:
-		return want != Owner
-	case Push:
-		return want == Pull || want == Scan || want == use
-	case Scan:
-		return want == Pull
-	default:
-		return r == Pull && want == use
-	}
-}

@@ -55,6 +55,22 @@ func (r Right) String() string {
 	return "none"
 }
 
+// Includes reports whether having the permission r implies having want.
+func (r Right) Includes(want Right) bool {
+	switch r {
+	case want, Owner:
+		return true
+	case Admin:
+		return want != Owner
+	case Push:
+		return want == Pull || want == Scan || want == use
+	case Scan:
+		return want == Pull
+	default:
+		return r == Pull && want == use
+	}
+}
+
 // IsClusterWide reports whether the permission can be granted only on the whole registry, that is, on the pattern **.
 func (r Right) IsClusterWide() bool { return r == Backup || r == Monitor }
 
