@@ -344,6 +344,7 @@ func TestAuditOfTagParameters(t *testing.T) {
 func TestAuditOfARepeatedPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.LogEpoch = time.Now().UnixMilli() // Lines match only events of about the same time.
 		f.User("root", "admin:**")
 
 		for _, id := range []string{"first", "second"} {
