@@ -41,7 +41,11 @@ var bugs = []bug{
 		{"images/mirror/evict.go", "onThisDisk: true", "onThisDisk: false"},
 	}},
 	{"immutable-tag-follows-its-upstream", []edit{
-		{"images/mirror/tag_rules.go", "return verdict{}, fsm.ErrTagImmutable", "return verdict{image: latest}, nil"},
+		{
+			"images/mirror/tag_rules.go",
+			"return verdict{}, fsm.ErrTagImmutable",
+			"_ = fsm.ErrTagImmutable; return verdict{image: latest}, nil",
+		},
 		{"images/mirror/update.go", "return layers.err", "return nil"},
 	}},
 	{"deletion-ends-the-delay", []edit{
@@ -60,13 +64,13 @@ var bugs = []bug{
 		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 	}},
 	{"retention-ignores-its-scope", []edit{
-		{"fsm/retention.go", "if !matchesTag(rule.Tags, info.Tag) {", "if false {"},
+		{"images/retention/retention.go", "rule.Tags...) {", "rule.Tags...) && false {"},
 	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
 	}},
 	{"change-is-proposed-without-its-record", []edit{
-		{"images/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},
+		{"images/propose/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},
 	}},
 	{"undo-trusts-an-outdated-trash", []edit{
 		{"api/admin/tags_restore.go", "propose.Latest)", "propose.LatestOrStale)"},
