@@ -84,7 +84,7 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 
 		apitest.Eventually(t, func() error { // the log is written a little later
 			got := f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "")
-			if !strings.Contains(string(got.Content), `"target":"corp ldap"`) ||
+			if !strings.Contains(string(got.Content), `"target":"corp ldap url=`) ||
 				!strings.Contains(string(got.Content), `"target":"corp user=alice"`) {
 				return net.ErrClosed
 			}
