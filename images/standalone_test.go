@@ -16,6 +16,7 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -54,13 +55,18 @@ func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) 
 		defer background.Wait()
 		defer stop()
 
+		logger := slog.New(slog.DiscardHandler)
 		s.Images = images.New(images.Config{
 			ID:     node.ID(),
 			State:  machine.State,
 			Blobs:  blobs,
 			Log:    node,
-			Logger: slog.New(slog.DiscardHandler),
+			Logger: logger,
 		})
+
+		// A mirror registers itself with the Gate, which needs one even if there is no upstream.
+		mirror.New(mirror.Config{State: machine.State, Log: node, Images: s.Images, Blobs: blobs, Logger: logger})
+
 		test(ctx, s)
 	})
 }
