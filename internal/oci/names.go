@@ -59,6 +59,7 @@ func ParseDigest(s string) (digest.Digest, error) {
 	return digest.Digest(strings.Clone(s)), nil
 }
 
+// MatchesDigest reports whether content has the digest d, which must be valid.
 func MatchesDigest(content []byte, d digest.Digest) bool {
 	return d.Algorithm().FromBytes(content) == d
 }

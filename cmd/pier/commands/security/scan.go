@@ -288,8 +288,9 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 	case len(problems) > 0:
 		return errors.New(strings.Join(problems, "\npier: "))
 	case o.rejected > 0:
-		return &cli.ExitError{cli.ExitDegraded, fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
-			cli.Counted(o.rejected, "image"), o.failOn, o.findCommand())}
+		err := fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
+			cli.Counted(o.rejected, "image"), o.failOn, o.findCommand())
+		return &cli.ExitError{Code: cli.ExitDegraded, Err: err}
 	}
 	return nil
 }
