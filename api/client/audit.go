@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -61,10 +62,11 @@ func (l AuditLine) Images() (tags []string, digest string, inTarget bool) {
 		return strings.Split(list, ","), l.Digest, true
 	}
 
-	// Other calls on an image log "REPOSITORY@DIGEST". SetTags appends the tags, separated by spaces.
+	// Other calls on an image log "REPOSITORY@DIGEST". SetTags appends the tags, and settings as NAME=VALUE.
 	if image, ok := strings.CutPrefix(l.Target, l.Repository+"@"); ok {
 		digest, list, _ := strings.Cut(image, " ")
-		return strings.Fields(list), digest, true
+		isSetting := func(word string) bool { return strings.Contains(word, "=") }
+		return slices.DeleteFunc(strings.Fields(list), isSetting), digest, true
 	}
 
 	return strings.Fields(l.Reference), l.Digest, false

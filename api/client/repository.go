@@ -165,7 +165,16 @@ type SetTagsRequest struct {
 func (r SetTagsRequest) repo() string { return r.Repository }
 
 func (r SetTagsRequest) target() string {
-	return r.Repository + "@" + r.Digest + " " + strings.Join(r.Tags, " ")
+	// Each setting has a value, which distinguishes it from a tag.
+	words := append([]string{r.Repository + "@" + r.Digest}, r.Tags...)
+	if r.Replace {
+		words = append(words, "replace=true")
+	}
+	if !r.Pushed.IsZero() {
+		words = append(words, "pushed="+r.Pushed.UTC().Format(time.RFC3339))
+	}
+
+	return strings.Join(words, " ")
 }
 
 // DeleteRequest selects either a list of tags or a whole image to delete.

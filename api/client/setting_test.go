@@ -35,15 +35,13 @@ var unrecorded = []string{
 	// The node ignores these fields.
 	"RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
 	// These fields only decide whether the change that the target describes is refused.
-	"DeleteRequest.Tags.Digest", "RemovalRequest.Kind", "RestoreTagsRequest.Tags.Digest", "SetTagsRequest.Replace",
+	"DeleteRequest.Tags.Digest", "RemovalRequest.Kind", "RestoreTagsRequest.Tags.Digest",
 	// These fields divide one piece of work into several requests.
 	"CollectRequest.Resume", "CollectRequest.Stepwise", "PolicyRunRequest.Resume", "PolicyRunRequest.Stepwise",
 	// Every request replaces these values, which are secret or too large, so the action says that they have changed.
 	"InUseRequest.External", "InUseRequest.Images", "PasswordChange.Current", "PasswordChange.New",
 	// The node adds the fingerprints of the keys to the target.
 	"Signer.Keys",
-	// Readers of the log would take any further word of this target for a tag.
-	"SetTagsRequest.Pushed",
 }
 
 // secretField matches the fields whose values must never reach the audit log.
