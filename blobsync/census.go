@@ -66,9 +66,6 @@ func (s *Sync) Census(
 	request := inventoryRequest{Placement: layout.Fingerprint(), Index: index, Nodes: slices.Sorted(maps.Keys(backlogs))}
 
 	results := askAll(ctx, holders, func(id model.NodeID) ([]placement.Group, error) {
-		if layout.Node(id).IsLegacy() && id != s.peers.ID() {
-			return s.legacyGroups(ctx, id, backlogs[id], request)
-		}
 		return s.groupsOf(ctx, id, request)
 	})
 
@@ -99,50 +96,6 @@ func (s *Sync) groupsOf(ctx context.Context, id model.NodeID, request inventoryR
 
 	latest, err := s.survey(ctx, request.Nodes, uploads, true)
 	return append(own.Groups, latest...), err
-}
-
-// legacyGroups replaces groupsOf for a node that runs version 0.1.0, which reports how many blobs it lacks, but not
-// which ones. Such a node counts as confirmed if it uses the same placement as this node, and lacks only new uploads.
-func (s *Sync) legacyGroups(
-	ctx context.Context, id model.NodeID, backlog model.Backlog, request inventoryRequest,
-) ([]placement.Group, error) {
-	if _, err := s.askKeeps(ctx, id, nil); err != nil {
-		return nil, err
-	}
-
-	// The other node doesn't report whether it has finished checking its disk for missing blobs, so use this node's
-	// progress as an estimate.
-	done := s.comparer.progress()
-	stableFor := time.Since(done.since)
-	if done.placement != request.Placement || stableFor < settleTime {
-		return nil, errUnconfirmed
-	}
-
-	// In version 0.1.0, the grace period for new uploads also covers blobs that were reassigned when the nodes changed.
-	// So check that the oldest missing blob went missing after that change.
-	onlyNewUploads := backlog.Oldest <= model.UploadGrace && backlog.Oldest+settleTime <= stableFor
-	if !onlyNewUploads {
-		return nil, errUnconfirmed
-	}
-
-	if backlog.Missing == 0 && backlog.Displaced == 0 {
-		return nil, nil
-	}
-
-	// Blobs that the node had no space for may stay on other nodes for good. The node doesn't report which blobs they
-	// are, so only a survey of all blobs can find them.
-	var groups []placement.Group
-	if backlog.Displaced > 0 {
-		result := s.surveyor.latest(request, true)
-		if result == nil {
-			return nil, errUnconfirmed
-		}
-		groups = result.groups
-	}
-
-	uploads, _, _ := s.index.Uploads(0)
-	latest, err := s.survey(ctx, request.Nodes, uploads[max(0, len(uploads)-pageSize):], true)
-	return slices.Concat(groups, latest), err
 }
 
 func (s *Sync) askInventory(ctx context.Context, id model.NodeID, request inventoryRequest) (inventory, error) {

@@ -14,16 +14,12 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// census takes a census of all nodes. Those in legacy count as nodes of version 0.1.0.
-func (x *testNode) census(legacy map[model.NodeID]model.Backlog) placement.Census {
+// census takes a census of all nodes.
+func (x *testNode) census() placement.Census {
 	nodes := x.Nodes()
 	backlogs := make(map[model.NodeID]model.Backlog)
-	for i, n := range nodes {
-		backlog, isLegacy := legacy[n.ID]
-		backlogs[n.ID] = backlog
-		if isLegacy {
-			nodes[i].Level = 1
-		}
+	for _, n := range nodes {
+		backlogs[n.ID] = model.Backlog{}
 	}
 
 	return x.Census(x.cluster.t.Context(), x.layoutOf(nodes), backlogs)
@@ -60,10 +56,10 @@ func TestCensusOfALargeBacklog(t *testing.T) {
 		time.Sleep(model.UploadGrace + time.Second)
 		scans := g.fullListings.Load()
 
-		wantCensus(t, origin.census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
+		wantCensus(t, origin.census(), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
 
 		time.Sleep(time.Second)
-		wantCensus(t, origin.census(nil), placement.Census{Groups: []placement.Group{{Nodes: []model.NodeID{"n1"}}}})
+		wantCensus(t, origin.census(), placement.Census{Groups: []placement.Group{{Nodes: []model.NodeID{"n1"}}}})
 
 		if g.fullListings.Load() != scans {
 			t.Error("a census has listed all blobs")
@@ -76,10 +72,10 @@ func TestCensusCountsOnlyBlobsThatWerePromised(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		lost := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 1})
 		time.Sleep(model.UploadGrace + time.Second)
-		wantCensus(t, g.nodes[0].census(nil), placement.Census{})
+		wantCensus(t, g.nodes[0].census(), placement.Census{})
 
 		g.needed = []digest.Digest{lost.Digest}
-		wantCensus(t, g.nodes[0].census(nil), placement.Census{Groups: []placement.Group{{}}})
+		wantCensus(t, g.nodes[0].census(), placement.Census{Groups: []placement.Group{{}}})
 	})
 }
 
@@ -89,34 +85,6 @@ func TestCensusDistrustsAnotherPlacement(t *testing.T) {
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Draining: true}})
 		g.nodes[0].push(payload(10, "a"))
 
-		wantCensus(t, g.nodes[0].census(nil), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
-	})
-}
-
-func TestCensusDuringAnUpgrade(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 2, Config{}, 0)
-		g.nodes[1].arrives(g.nodes[0].push(payload(10, "a")))
-		time.Sleep(5 * time.Second)
-
-		isConfirmed := func(backlog model.Backlog) bool {
-			return len(g.nodes[0].census(map[model.NodeID]model.Backlog{"n2": backlog}).Unconfirmed) == 0
-		}
-
-		for backlog, want := range map[model.Backlog]bool{
-			{}:                                    true,
-			{Missing: 1, Oldest: time.Second}:     true,
-			{Missing: 1, Oldest: 5 * time.Second}: false, // since the placement changed
-			{Displaced: 1}:                        false,
-		} {
-			if isConfirmed(backlog) != want {
-				t.Errorf("with the backlog %+v, the node is confirmed: %t", backlog, !want)
-			}
-		}
-
-		time.Sleep(5 * time.Second)
-		if !isConfirmed(model.Backlog{Displaced: 1}) {
-			t.Error("the displaced blobs of the old node were not surveyed")
-		}
+		wantCensus(t, g.nodes[0].census(), placement.Census{Unconfirmed: []model.NodeID{"n2"}})
 	})
 }

@@ -145,7 +145,7 @@ func (f *fetcher) groupBySupplier(
 		leavesZone := suppliers[0].near && !suppliers[attempt].near
 
 		peer := layout.Node(suppliers[attempt].id)
-		sendsBatches := peer.Up && !peer.IsLegacy() && !f.hasFailed(peer.ID)
+		sendsBatches := peer.Up && !f.hasFailed(peer.ID)
 		if sendsBatches && !leavesZone {
 			requests[peer.ID] = append(requests[peer.ID], b.Digest)
 		}

@@ -39,8 +39,7 @@ func (c *cluster) dropDamagedLastReplicas(
 	}
 }
 
-// askIntact asks a node to verify its replicas of the blobs, and returns the digests of the intact ones. A node that
-// runs version 0.1.0 ignores the verify parameter, and only reports which blobs it has.
+// askIntact asks a node to verify its replicas of the blobs, and returns the digests of the intact ones.
 func (c *cluster) askIntact(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	if id == c.peers.ID() {
 		return c.intact(ctx, blobs), nil

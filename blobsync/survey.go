@@ -139,7 +139,6 @@ type surveyor struct {
 	missing  *missingBlobs
 
 	wanted    chan struct{} // signals to run that a survey is wanted
-	wantsFull atomic.Bool   // whether the next survey must cover all blobs, as Sync.legacyGroups needs
 	displaced atomic.Int64  // how many times this node has left a blob to another node for lack of space
 	last      atomic.Pointer[surveyResult]
 }
@@ -149,7 +148,6 @@ type surveyResult struct {
 	comparison                // the comparer's progress when the survey began
 	nodes      []model.NodeID // the nodes that were asked
 	noted      uint64         // the pending.number up to which the survey covers the missing blobs
-	full       bool           // whether the survey covers all blobs, and not only the missing ones
 	groups     []placement.Group
 }
 
@@ -164,8 +162,7 @@ func (s *surveyor) run(ctx context.Context) {
 		}
 
 		began := time.Now()
-		full := s.wantsFull.Swap(false)
-		result, err := s.surveyBacklog(ctx, full)
+		result, err := s.surveyBacklog(ctx)
 		s.last.Store(result)
 
 		pause := max(minSurveyPause, surveyPauseFactor*time.Since(began))
@@ -177,46 +174,27 @@ func (s *surveyor) run(ctx context.Context) {
 	}
 }
 
-// surveyBacklog surveys the overdue blobs that this node lacks, or all blobs if full is true. It returns nil if there
-// is nothing to survey.
-func (s *surveyor) surveyBacklog(ctx context.Context, full bool) (*surveyResult, error) {
+// surveyBacklog surveys the overdue blobs that this node lacks. It returns nil if there is nothing to survey.
+func (s *surveyor) surveyBacklog(ctx context.Context) (*surveyResult, error) {
 	done := s.comparer.progress()
 	lacking, _ := s.missing.list(0, math.MaxInt)
 
-	if len(lacking.overdue) == 0 && !full {
+	if len(lacking.overdue) == 0 {
 		return nil, nil
 	}
 
 	nodes := s.answering(ctx)
 	groups := make(groupSet)
-	surveyPage := func(page []model.Blob) error {
-		found, err := s.survey(ctx, nodes, page, false)
-		groups.add(found...)
-		return err
-	}
 
 	for page := range slices.Chunk(lacking.overdue, pageSize) {
-		if err := surveyPage(page); err != nil {
-			return nil, err
-		}
-	}
-
-	if full {
-		// Give recent uploads time to be replicated, and ignore those that are made after the survey began.
-		if err := wait.Sleep(ctx, settleTime); err != nil {
-			return nil, err
-		}
-
-		err := s.eachPage(ctx, func(page []model.Blob) error {
-			earlier := filterBlobs(page, func(b model.Blob) bool { return b.Since <= done.index })
-			return surveyPage(earlier)
-		})
+		found, err := s.survey(ctx, nodes, page, false)
 		if err != nil {
 			return nil, err
 		}
+		groups.add(found...)
 	}
 
-	return &surveyResult{comparison: done, nodes: nodes, noted: lacking.noted, full: full, groups: groups.list()}, nil
+	return &surveyResult{comparison: done, nodes: nodes, noted: lacking.noted, groups: groups.list()}, nil
 }
 
 // answering returns the nodes that respond to a request right now. Gossip isn't enough, because it may still report a
@@ -246,16 +224,12 @@ func (s *surveyor) noteDisplaced() {
 }
 
 // latest requests a new background survey, and returns the result of the previous one. It returns nil if that result is
-// outdated for the request, or if full is true and the survey didn't cover all blobs.
-func (s *surveyor) latest(request inventoryRequest, full bool) *surveyResult {
-	if full {
-		s.wantsFull.Store(true)
-	}
-
+// outdated for the request.
+func (s *surveyor) latest(request inventoryRequest) *surveyResult {
 	s.wake()
 
 	result := s.last.Load()
-	if result == nil || (full && !result.full) {
+	if result == nil {
 		return nil
 	}
 
@@ -280,7 +254,7 @@ func (s *surveyor) unsurveyed(request inventoryRequest) (missingList, []placemen
 		return all, nil, nil
 	}
 
-	result := s.latest(request, false)
+	result := s.latest(request)
 	if result == nil {
 		return missingList{}, nil, errUnconfirmed
 	}

@@ -22,8 +22,7 @@ const previewTimeout = 15 * time.Second
 
 // Preview is what a new node can learn from a cluster without consuming its invite.
 type Preview struct {
-	// Settings holds a member's Config.InviteSettings. It is empty if only members with version 0.1.0 have responded,
-	// in which case the invite hasn't been checked either.
+	// Settings holds a member's Config.InviteSettings.
 	Settings map[string]string
 	// LocalHost is the IP address from which this machine has reached the member.
 	LocalHost string
@@ -37,27 +36,20 @@ func PreviewInvite(ctx context.Context, cfg JoinConfig) (Preview, error) {
 		return Preview{}, err
 	}
 
-	var fallback Preview
 	var failures []error
 	for _, address := range invite.Addresses {
 		reply, localHost, err := previewAt(ctx, cmp.Or(cfg.Network, transport.System()), address, invite)
-		switch {
-		case err == nil:
+		if err == nil {
 			return Preview{Settings: reply.Settings, LocalHost: localHost}, nil
-		case !errors.Is(err, ErrTokenUsed):
-			failures = append(failures, fmt.Errorf("%s: %w", address, err))
-		case reply.Previewed:
-			return Preview{}, err
-		default:
-			fallback.LocalHost = localHost
 		}
+		if errors.Is(err, ErrTokenUsed) {
+			return Preview{}, err
+		}
+
+		failures = append(failures, fmt.Errorf("%s: %w", address, err))
 	}
 
-	if fallback.LocalHost == "" {
-		return Preview{}, errors.Join(failures...)
-	}
-
-	return fallback, nil
+	return Preview{}, errors.Join(failures...)
 }
 
 func previewAt(

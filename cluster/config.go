@@ -139,7 +139,7 @@ type Stats struct {
 	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
 
-	// StateBytes is the size of the state file. Version 0.1.0 doesn't report it.
+	// StateBytes is the size of the state file.
 	StateBytes int64 `json:",omitempty"`
 	// Compacting is true while the node compacts its state file.
 	Compacting bool `json:",omitempty"`

@@ -214,8 +214,7 @@ func (m *membership) redeemInvite(ctx context.Context, key []byte) (joinReply, e
 // joinRequest is the message with which a new node redeems its invite.
 type joinRequest struct {
 	Key []byte `json:"key"`
-	// Preview holds the invite's key, in place of Key, if the node only asks for the cluster's settings. Version 0.1.0
-	// then sees an empty key, and refuses the request without consuming the invite.
+	// Preview holds the invite's key, in place of Key, if the node only asks for the cluster's settings.
 	Preview []byte `json:"preview,omitempty"`
 }
 
@@ -226,7 +225,7 @@ type joinReply struct {
 	ClusterID string       `json:"cluster_id,omitempty"`
 	Peers     []string     `json:"peers,omitempty"`
 
-	// Previewed is true if the member has understood joinRequest.Preview. Settings is the response to that request.
+	// Previewed confirms joinRequest.Preview to version 0.2.0. Settings is the response to that request.
 	Previewed bool              `json:"previewed,omitempty"`
 	Settings  map[string]string `json:"settings,omitempty"`
 }

@@ -77,9 +77,6 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 	wasDrained := m.node.recordOf(id).Draining
 
 	err := m.node.retry(ctx, func() error {
-		if leader, _ := m.node.raft.Leader(); m.node.recordOf(leader).IsLegacy() {
-			return m.reserveHere(ctx, d) // A leader that runs version 0.1.0 doesn't have the "reserve" RPC.
-		}
 		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
 	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown, ErrDeparting)
 	if IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) || errors.Is(err, ErrDeparting) {
@@ -181,7 +178,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 			return err
 		}
 
-		if slices.ContainsFunc(result.status.Nodes, NodeStatus.isFetching) {
+		if slices.ContainsFunc(result.status.Nodes, func(n NodeStatus) bool { return n.Fetching }) {
 			lastFetch = time.Now()
 		}
 
@@ -209,16 +206,6 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 			return err
 		}
 	}
-}
-
-// isFetching reports whether the node is downloading missing blobs. Version 0.1.0 doesn't report that, so the result is
-// an estimate for nodes that run it.
-func (n NodeStatus) isFetching() bool {
-	if n.IsLegacy() {
-		return n.BlobsMissing > 0 && n.obstacle() == ""
-	}
-
-	return n.Fetching
 }
 
 // reassess repeats the assessment of a departure after withReservation has marked the node as drained. It returns

@@ -90,7 +90,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 
 		// A node that is still checking its disk will soon know more than a scan of all blobs could find out now.
 		for _, n := range status.Nodes {
-			if after.health[n.ID].Serves && !n.IsLegacy() && slices.Contains(after.census.Unconfirmed, n.ID) {
+			if after.health[n.ID].Serves && slices.Contains(after.census.Unconfirmed, n.ID) {
 				result.unconfirmed = append(result.unconfirmed, n.label())
 			}
 		}

@@ -14,8 +14,7 @@ import (
 const flagInterval = time.Second
 
 // Replication returns the replication settings in effect on this node. These are normally the cluster-wide settings.
-// Until the cluster has agreed on its settings, as during an upgrade from version 0.1.0, each node follows its own
-// flags.
+// Until the cluster has agreed on its settings, as just after it was created, each node follows its own flags.
 func (n *node) Replication() model.Replication {
 	if settings, decided := n.records.Replication(); decided {
 		return settings
@@ -39,23 +38,12 @@ type replicationRequest struct {
 // SetReplication changes the given replication settings for the whole cluster, and returns the complete new settings.
 // The nodes then copy or release blobs in the background.
 //
-// SetReplication returns ErrBadSetting if the values contradict each other, and a *model.UnavailableError during an
-// upgrade from version 0.1.0. Unless force is true, it also returns ErrBadSetting if the cluster has too few nodes for
-// the values, and ErrWouldStopPushes if too few of the nodes are working.
+// SetReplication returns ErrBadSetting if the values contradict each other. Unless force is true, it also returns
+// ErrBadSetting if the cluster has too few nodes for the values, and ErrWouldStopPushes if too few of the nodes are
+// working.
 func (m *membership) SetReplication(
 	ctx context.Context, options model.ReplicationOptions, force bool,
 ) (model.Replication, error) {
-	if err := m.reads.readIndex(ctx); err != nil {
-		return model.Replication{}, err
-	}
-
-	for _, member := range m.node.Members() {
-		// A member that runs version 0.1.0 might be the leader, and wouldn't understand the request.
-		if member.IsLegacy() {
-			return model.Replication{}, model.NeedsUpgrade(member.label())
-		}
-	}
-
 	request := replicationRequest{Options: options, Force: force}
 	err := m.node.retry(ctx, func() error {
 		if err := atLeader(ctx, m.node, "replication", request, m.setReplicationHere); err != nil {
@@ -181,5 +169,5 @@ func (n *node) mustRecordFlags() bool {
 // hasLegacyMember reports whether a member last started with version 0.1.0.
 func (n *node) hasLegacyMember() bool {
 	records, _ := n.records.Nodes() // The error can be ignored, because an unreadable state stops the node.
-	return slices.ContainsFunc(records, model.Node.IsLegacy)
+	return slices.ContainsFunc(records, func(record model.Node) bool { return record.Level == 1 })
 }

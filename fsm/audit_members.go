@@ -93,16 +93,3 @@ func (c *change) auditMembers() {
 		c.putAuditRecord(record)
 	}
 }
-
-// AcceptsAudited reports whether the cluster is known to have finished the upgrade that Audited requires: it has used
-// the replicated audit log before, and no node has since started with an older version.
-func (s *State) AcceptsAudited() bool {
-	nodes, err := s.Nodes()
-	isOld := func(node model.Node) bool { return node.Level < Audited{}.Level() }
-	if err != nil || slices.ContainsFunc(nodes, isOld) {
-		return false
-	}
-
-	used, _ := query(s, func(tx *bolt.Tx) (bool, error) { return hasPrefix(tx, bucketAudit, nil), nil })
-	return used
-}

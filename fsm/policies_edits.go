@@ -46,18 +46,6 @@ type RetentionEdit struct {
 // Level returns 2, because version 0.1.0 doesn't know the command.
 func (EditPolicy) Level() int { return 2 }
 
-// Command returns the oldest command that has the same effect, so that the changes that version 0.1.0 supports remain
-// possible during an upgrade.
-func (cmd EditPolicy) Command() Command {
-	switch {
-	case cmd.Namespace != "" || len(cmd.Retention) > 0:
-		return cmd
-	case cmd.Remove:
-		return DeletePolicy{Pattern: cmd.Put.Policy.Pattern}
-	}
-	return cmd.Put
-}
-
 // Requested returns the policy that consists of just the rules that the command sets.
 func (cmd EditPolicy) Requested() Policy {
 	policy := cmd.Put.Policy

@@ -31,7 +31,7 @@ func TestInnerLayersNeverLoosen(t *testing.T) {
 		}
 		edit := EditPolicy{Put: PutPolicy{Policy: policy}, Namespace: anyOf(random, layers...), Remove: i%3 == 0}
 
-		_, err := do(t, s, edit.Command())
+		_, err := do(t, s, edit)
 		if !edit.Remove && (err == nil) != edit.Namespace.Contains(policy.Pattern) {
 			t.Fatalf("%+v: %v", edit, err)
 		}

@@ -8,7 +8,6 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
-	"pier/internal/model"
 )
 
 const (
@@ -19,25 +18,16 @@ const (
 	maxSweepRounds = 10
 )
 
-// sweepBatch proposes the batch of a sweep that starts at the position from. While a member runs version 0.1.0, it
-// falls back to the command that always starts at the beginning.
+// sweepBatch proposes the batch of a sweep that starts at the position from.
 func sweepBatch(
 	submit func(fsm.Command) (fsm.Result, error), sweep fsm.Sweep, from []byte,
 ) (fsm.SweepBatchResult, error) {
 	result, err := submit(fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from})
-	if err == nil {
-		return result.(fsm.SweepBatchResult), nil
-	}
-	if !errors.Is(err, model.ErrNeedsUpgrade) {
-		return fsm.SweepBatchResult{}, err
-	}
-
-	result, err = submit(sweep)
 	if err != nil {
 		return fsm.SweepBatchResult{}, err
 	}
 
-	return fsm.SweepBatchResult{Swept: result.(fsm.SweepResult)}, nil
+	return result.(fsm.SweepBatchResult), nil
 }
 
 // Step limits a garbage collection or a retention run to a part of its work. The zero value stands for all the work.

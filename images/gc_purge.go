@@ -2,7 +2,6 @@ package images
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -10,7 +9,6 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -74,14 +72,6 @@ func (r *Repositories) Collect(
 		list := usage.Of(image.Repo, "", image.Digest)[0]
 		return Collected{}, refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
 			"tag, or remove the list with `pier in-use rm`", image, list.Name)
-	}
-
-	// Nodes of version 0.1.0 would walk all their files after each step.
-	err = r.log.CheckLevel(ctx, fsm.SweepBatch{}.Level())
-	if errors.Is(err, model.ErrNeedsUpgrade) {
-		step.Until = time.Time{}
-	} else if err != nil {
-		return Collected{}, err
 	}
 
 	var collected Collected

@@ -49,35 +49,18 @@ type Push struct {
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
-	// Sparse and Keep are the options of fsm.ImportManifest. Pass a client's choice through AllowedOptions.
+	// Sparse and Keep are the options of fsm.ImportManifest. Check MayKeep before you set Keep.
 	Sparse, Keep bool
 }
 
-// AllowedOptions returns the push without Sparse and Keep if the caller can't use them. All nodes must
-// support them, and Keep needs the admin permission, because it overrides retention. AllowedOptions fails if it can't
-// find out what the nodes support, as without a quorum.
-func (m *Manifests) AllowedOptions(ctx context.Context, caller propose.Caller, repo oci.Repo, push Push) (Push, error) {
-	if !push.Sparse && !push.Keep {
-		return push, nil
+// MayKeep reports whether the caller may set Push.Keep. That needs the admin permission, because it overrides
+// retention. MayKeep fails if this node can't bring its state up to date, as without a quorum.
+func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci.Repo) (bool, error) {
+	if err := m.log.WaitLatest(ctx, caller); err != nil {
+		return false, err
 	}
 
-	err := m.log.CheckLevel(ctx, fsm.ImportManifest{}.Level())
-	if errors.Is(err, model.ErrNeedsUpgrade) {
-		push.Sparse = false
-		push.Keep = false
-		return push, nil
-	}
-	if err != nil {
-		return Push{}, err
-	}
-
-	// CheckLevel has brought the state up to date, which may have changed the caller's permissions.
-	if err := caller.Permissions.Recheck(); err != nil {
-		return Push{}, err
-	}
-
-	push.Keep = push.Keep && caller.Permissions.MayAdmin(repo)
-	return push, nil
+	return caller.Permissions.MayAdmin(repo), nil
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,

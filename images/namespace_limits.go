@@ -72,7 +72,7 @@ const (
 // returns the namespace of a stored document of the same kind.
 //
 // AddForTeam returns a *RequestError if MaxPerTeam or MaxForAllTeams has been reached, and otherwise the errors of
-// GuardedLog.Propose. It fails while a member runs version 0.1.0, which knows no namespaces.
+// GuardedLog.Propose.
 func AddForTeam(
 	ctx context.Context, log *propose.GuardedLog, caller propose.Caller, state *fsm.State,
 	team pattern.Namespace, document fsm.Document, namespaceOf func(fsm.Document) pattern.Namespace,

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -22,18 +21,14 @@ type PolicyPlan struct {
 }
 
 // PlanPolicy validates a change of a policy against the local state, and resolves the names of its signers. It returns
-// a *RequestError if a rule could never take effect, and the errors of fsm.EditPolicy and Log.CheckLevel.
+// a *RequestError if a rule could never take effect, and the errors of fsm.EditPolicy.
 //
 // A concurrent change can get past these checks. That is harmless, because the state applies the stricter rule anyway.
-func (i *Images) PlanPolicy(ctx context.Context, edit fsm.EditPolicy) (PolicyPlan, error) {
+func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	state := i.Catalog.state
 	requested := edit.Requested()
 
 	if err := checkPolicyPattern(requested.Pattern); err != nil {
-		return PolicyPlan{}, err
-	}
-
-	if err := i.Signers.log.CheckLevel(ctx, fsm.LevelOf(edit.Command())); err != nil {
 		return PolicyPlan{}, err
 	}
 
@@ -74,7 +69,7 @@ func (i *Images) PlanPolicy(ctx context.Context, edit fsm.EditPolicy) (PolicyPla
 			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
 	}
 
-	return PolicyPlan{PolicyResult: change, Command: edit.Command()}, nil
+	return PolicyPlan{PolicyResult: change, Command: edit}, nil
 }
 
 // checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.

@@ -59,13 +59,8 @@ type TargetPage struct {
 	examined int
 }
 
-// NewTargetPage returns an empty page. It returns the errors of ReadUsage and Log.CheckLevel, so that no scanner starts
-// work whose results the cluster would refuse.
-func (s *Scans) NewTargetPage(ctx context.Context, query TargetQuery) (*TargetPage, error) {
-	if err := s.log.CheckLevel(ctx, fsm.Attach{}.Level()); err != nil {
-		return nil, err
-	}
-
+// NewTargetPage returns an empty page. It returns the errors of ReadUsage.
+func (s *Scans) NewTargetPage(query TargetQuery) (*TargetPage, error) {
 	usage, err := ReadUsage(s.state)
 	if err != nil {
 		return nil, err

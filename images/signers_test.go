@@ -26,7 +26,7 @@ func TestSignerRules(t *testing.T) {
 
 		_, err = signers.Replace(ctx, r.caller, signer)
 		r.expectRefusal(err, images.NotFound)
-		_, err = r.all.PlanPolicy(ctx, fsm.EditPolicy{Put: policy})
+		_, err = r.all.PlanPolicy(fsm.EditPolicy{Put: policy})
 		r.expectRefusal(err, images.Invalid)
 
 		r.Must(signers.Add(ctx, r.caller, "", signer))

@@ -116,7 +116,6 @@ func (n *onlyNode) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, erro
 }
 
 func (*onlyNode) Current(context.Context) error         { return nil }
-func (*onlyNode) CheckLevel(context.Context, int) error { return nil }
 func (*onlyNode) Leading() bool                         { return true }
 func (*onlyNode) Leaderless() time.Duration             { return 0 }
 

@@ -235,10 +235,7 @@ func (r *Repositories) RestoreTags(
 
 // isOutage reports whether an error would also stop the restore of any other tag.
 func isOutage(ctx context.Context, err error) bool {
-	if err == nil || errors.Is(err, model.ErrNeedsUpgrade) {
-		return false
-	}
-	return ctx.Err() != nil || errors.Is(err, model.ErrUnavailable)
+	return err != nil && (ctx.Err() != nil || errors.Is(err, model.ErrUnavailable))
 }
 
 // finishRestore restores a single tag, unless it is already back.
@@ -251,7 +248,7 @@ func (r *Repositories) finishRestore(ctx context.Context, caller propose.Caller,
 	return err
 }
 
-// submitRestore proposes a restore. If it undoes a deletion and all nodes are upgraded, its events are marked as such.
+// submitRestore proposes a restore. If it undoes a deletion, its events are marked as such.
 func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller, restore fsm.RestoreManifest) error {
 	undoesDeletion, err := r.state.AreTrashed(restore.Repo, restore.Digest, restore.Tags...)
 	if err != nil {
@@ -260,9 +257,7 @@ func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller,
 
 	if undoesDeletion && !restore.Replace {
 		_, err := r.submit(ctx, caller, fsm.UndeleteManifest{Restore: restore})
-		if !errors.Is(err, model.ErrNeedsUpgrade) {
-			return err
-		}
+		return err
 	}
 
 	_, err = r.submit(ctx, caller, restore)

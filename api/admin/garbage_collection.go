@@ -46,7 +46,7 @@ func (c garbageCollection) routes() []route {
 		callRoute(client.Purge, latest(c.purge)),
 		callRoute(client.Why, latest(c.why)),
 		peerRoute("/collect", func(r *http.Request) (client.None, error) {
-			// Version 0.1.0 neither sends nor reads this parameter. Without it, a node walks all its files.
+			// Without this parameter, a node walks all its files.
 			since, _ := strconv.ParseUint(r.URL.Query().Get("since"), 10, 64)
 			return client.None{}, c.removeFilesOn(r.Context(), c.node.ID, since)
 		}),

@@ -76,7 +76,7 @@ func (ps policies) plan(
 		edit.CountWithin = countedIn(snapshot.Stored, namespace)
 	}
 
-	plan, err := ps.images.PlanPolicy(ctx, edit)
+	plan, err := ps.images.PlanPolicy(edit)
 	if err != nil {
 		return images.PolicyPlan{}, err
 	}

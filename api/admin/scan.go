@@ -38,7 +38,7 @@ func (st scanTargets) list(
 	}
 
 	query := images.TargetQuery{Author: s.Caller().Name, Tool: in.Tool, OnlyInUse: in.InUse, TagPattern: in.Tag}
-	page, err := st.scans.NewTargetPage(ctx, query)
+	page, err := st.scans.NewTargetPage(query)
 	if err != nil {
 		return client.ScanTargets{}, err
 	}

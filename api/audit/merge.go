@@ -54,11 +54,6 @@ func Merge(state *fsm.State, r client.AuditRequest, nodes []client.AuditPage) (c
 }
 
 func combine(q query, cursor position, replicated, nodes []client.AuditPage) client.AuditPage {
-	// Version 0.1.0 doesn't say whether it has more lines.
-	for i, page := range nodes {
-		nodes[i].More = page.More || len(page.Lines) == q.limit
-	}
-
 	pages := slices.Concat(replicated, nodes)
 	if q.follow {
 		align(pages)

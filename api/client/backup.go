@@ -59,15 +59,12 @@ func (c *Client) ReadState(ctx context.Context, w io.Writer) error {
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	// A node of version 0.1.0 ignores the parameter, and sends a SHA-256 hash.
-	expected := resp.Header.Get(HeaderChecksum)
-	checksum := NewStateChecksum(len(expected) == hex.EncodedLen(crc32.Size))
-
+	checksum := NewStateChecksum(true)
 	if err := CopyState(io.MultiWriter(w, checksum), resp.Body); err != nil {
 		return fmt.Errorf("download the cluster state: %w", err)
 	}
 
-	if expected != hex.EncodeToString(checksum.Sum(nil)) {
+	if resp.Header.Get(HeaderChecksum) != hex.EncodeToString(checksum.Sum(nil)) {
 		return errors.New("the downloaded cluster state is damaged (checksum mismatch); try again")
 	}
 	return nil
@@ -84,8 +81,7 @@ func (c *Client) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, 
 }
 
 // ReadBlobs downloads up to 256 blobs of at most 256 KiB each in one request, and verifies their digests. The result
-// lacks the blobs that the node didn't supply; request those with OpenBlob. A node of version 0.1.0 doesn't know the
-// request, and refuses it with an *Error.
+// lacks the blobs that the node didn't supply; request those with OpenBlob.
 func (c *Client) ReadBlobs(ctx context.Context, digests []digest.Digest) (map[digest.Digest][]byte, error) {
 	names := make([]string, len(digests))
 	for i, d := range digests {

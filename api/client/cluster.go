@@ -206,7 +206,7 @@ type NodeStatus struct {
 	// CacheBytes is the total size of the blobs that the node has cached for its clients, in bytes. They don't count as
 	// replicas.
 	CacheBytes int64 `json:"cache_bytes,omitempty"`
-	// StateBytes is the size of the node's state file in bytes, including its free pages. Version 0.1.0 omits it.
+	// StateBytes is the size of the node's state file in bytes, including its free pages.
 	StateBytes int64 `json:"state_bytes,omitempty"`
 	// Compacting is true while the node compacts its state file.
 	Compacting bool `json:"compacting,omitempty"`

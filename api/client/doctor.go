@@ -22,7 +22,7 @@ type Finding struct {
 	// Remedy tells the administrator how to fix a warning or a problem.
 	Remedy string `json:"remedy,omitempty"`
 	// MessageText is `message` split into a format and values, for translation. It is omitted if the message has no
-	// values, or comes from a node that runs version 0.1.0.
+	// values.
 	MessageText *Text `json:"message_text,omitempty"`
 	// RemedyText is `remedy` split into a format and values. It is omitted in the same cases as `message_text`.
 	RemedyText *Text `json:"remedy_text,omitempty"`

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"maps"
 	"net/http"
@@ -87,19 +86,14 @@ func (c *Client) PullableTags(ctx context.Context, repo string) (tags []string, 
 }
 
 // UntaggedImages returns the images of a repository that no tag leads to. It fails with model.ErrUntaggedWithheld
-// unless the caller may push, and with errors.ErrUnsupported on a node of version 0.1.0. An error status is returned as
-// an *Error.
+// unless the caller may push. An error status is returned as an *Error.
 func (c *Client) UntaggedImages(ctx context.Context, repo string) (images []digest.Digest, err error) {
 	var unlisted error
 	err = c.eachTagPage(ctx, repo, "untagged=true", func(page tagPage, _ http.Header) {
-		switch {
-		case page.Withheld:
+		if page.Withheld {
 			unlisted = model.ErrUntaggedWithheld
-		case page.Manifest == nil:
-			unlisted = errors.ErrUnsupported
-		default:
-			images = slices.AppendSeq(images, maps.Keys(page.Manifest))
 		}
+		images = slices.AppendSeq(images, maps.Keys(page.Manifest))
 	})
 	return images, cmp.Or(err, unlisted)
 }
@@ -233,7 +227,7 @@ func (c *Client) PushManifest(ctx context.Context, repo string, push model.Manif
 			Status: http.StatusConflict,
 			Code:   "UNSUPPORTED",
 			Message: "the image was stored, but will expire; give it a tag, or try again with the admin " +
-				"permission on the repository once no node has version 0.1.0",
+				"permission on the repository",
 		}
 	}
 	return nil

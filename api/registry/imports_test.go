@@ -1,32 +1,21 @@
 package registry_test
 
 import (
-	"context"
 	"testing"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/images/propose"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
 )
 
-// failingLevelCheck is a log whose CheckLevel returns err.
-type failingLevelCheck struct {
-	propose.Log
-	err error
-}
-
-func (l failingLevelCheck) CheckLevel(context.Context, int) error { return l.err }
-
 func TestImportHeaders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const keep, sparse = "Pier-Keep: true", "Pier-Sparse: true"
 
 		f := apitest.WithAccess(t, 1, nil)
-		node := f.Nodes[0]
 		present := f.PushPlatform("app", "amd64")
 		absent := image.Describe(v1.MediaTypeImageManifest, []byte("absent"))
 		f.User("root")
@@ -52,13 +41,5 @@ func TestImportHeaders(t *testing.T) {
 
 		f.Want(put("ci", sparse, "", absent), 400, "MANIFEST_BLOB_UNKNOWN")
 		f.Want(put("ci", sparse, "", present, absent), 201, "")
-
-		node.UseLog(failingLevelCheck{node.Log, model.NeedsUpgrade("old")})
-		wantEcho("owner", "")
-
-		node.UseLog(failingLevelCheck{node.Log, &model.UnavailableError{Reason: "no quorum"}})
-		if got := put("owner", keep, "", present); got.StatusCode != 503 {
-			t.Errorf("without a quorum: %d %s", got.StatusCode, got.Content)
-		}
 	})
 }

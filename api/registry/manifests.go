@@ -125,10 +125,11 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	memory.Shrink(pushMemory(int64(len(push.Body))))
 
 	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
-	push.Keep = r.Header.Get(model.HeaderKeep) == "true"
-	push, err = h.images.Manifests.AllowedOptions(r.Context(), s.Who(), rt.repo, push)
-	if err != nil {
-		return err
+	if r.Header.Get(model.HeaderKeep) == "true" {
+		push.Keep, err = h.images.Manifests.MayKeep(r.Context(), s.Who(), rt.repo)
+		if err != nil {
+			return err
+		}
 	}
 
 	previous := h.commonTarget(rt.reference(), push.Tags)

@@ -88,17 +88,8 @@ func (l *Layout) WithCapacity() int {
 }
 
 // RefusesPushes reports whether the cluster refuses pushes because too many of its nodes are cache nodes. One storage
-// node is enough, so that pushes work while a cluster grows and after a dead node was removed. Version 0.1.0 requires
-// as many storage nodes as replicas, and that stricter rule applies as long as any member runs that version.
+// node is enough, so that pushes work while a cluster grows and after a dead node was removed.
 func (l *Layout) RefusesPushes() bool {
 	hasCacheNodes := slices.ContainsFunc(l.nodes, func(n node) bool { return n.Capacity == 0 })
-	if !hasCacheNodes {
-		return false
-	}
-
-	if slices.ContainsFunc(l.nodes, node.IsLegacy) {
-		return l.MissingNodes() > 0
-	}
-
-	return l.WithCapacity() == 0
+	return hasCacheNodes && l.WithCapacity() == 0
 }

@@ -86,9 +86,7 @@ func (r Records) Forget(ctx context.Context, id model.NodeID) error {
 	}
 
 	// If this fails, the departure is recorded with the next change of membership.
-	if r.State.AcceptsAudited() {
-		_, _ = r.Log.Propose(ctx, fsm.AuditMembers{})
-	}
+	_, _ = r.Log.Propose(ctx, fsm.AuditMembers{})
 	return nil
 }
 

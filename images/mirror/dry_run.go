@@ -32,7 +32,7 @@ func (d *DryRun) Put(ctx context.Context, typedName string, settings map[string]
 		return err
 	}
 
-	if _, err := d.m.checkedDocument(ctx, d.all, u); err != nil {
+	if _, err := d.m.checkedDocument(d.all, u); err != nil {
 		return err
 	}
 

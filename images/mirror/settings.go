@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -116,7 +115,7 @@ func (m *Mirror) Put(ctx context.Context, caller propose.Caller, u Upstream) err
 		return err
 	}
 
-	document, err := m.checkedDocument(ctx, m.Upstreams(), u)
+	document, err := m.checkedDocument(m.Upstreams(), u)
 	if err != nil {
 		return err
 	}
@@ -130,11 +129,8 @@ func (m *Mirror) Put(ctx context.Context, caller propose.Caller, u Upstream) err
 }
 
 // checkedDocument returns the stored form of an upstream, or the reason why it can't join the upstreams in all.
-func (m *Mirror) checkedDocument(ctx context.Context, all Upstreams, u Upstream) (fsm.Document, error) {
+func (m *Mirror) checkedDocument(all Upstreams, u Upstream) (fsm.Document, error) {
 	if err := m.checkAmong(all, u); err != nil {
-		return fsm.Document{}, err
-	}
-	if err := m.cfg.Images.Log.CheckPatterns(ctx, slices.Concat(u.Allow, u.Ahead)); err != nil {
 		return fsm.Document{}, err
 	}
 

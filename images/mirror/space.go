@@ -55,7 +55,7 @@ func (m *Mirror) reportSpace(ctx context.Context) (spaceReport, error) {
 }
 
 // peerSpace returns the spare bytes of the other nodes that store blobs. It omits the nodes that don't report any:
-// those that are unreachable, have a faulty disk, or run version 0.1.0.
+// those that are unreachable or have a faulty disk.
 func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
 	layout := m.cfg.Blobs.Layout()
 	spare := make(map[model.NodeID]int64)

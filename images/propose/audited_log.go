@@ -28,7 +28,8 @@ func WithAuditTrail(ctx context.Context, trail AuditTrail) context.Context {
 type AuditedLog struct{ Log }
 
 // Propose is like Log.Propose, and returns the same errors. It proposes the command without a record if ctx has no
-// AuditTrail, or if a member is too old to store records.
+// AuditTrail. It also does so while a state of version 0.1.0 lists a member that hasn't started since, because that
+// member couldn't be removed otherwise.
 func (l AuditedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	trail, ok := ctx.Value(auditTrailKey{}).(AuditTrail)
 	if !ok {

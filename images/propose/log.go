@@ -11,7 +11,6 @@ import (
 	"pier/fsm"
 	"pier/internal/disk"
 	"pier/internal/model"
-	"pier/internal/pattern"
 	"pier/internal/wait"
 )
 
@@ -39,10 +38,6 @@ type Log interface {
 	// model.ErrUnavailable. If this node can reach a majority but lags behind, the error also matches
 	// cluster.ErrBehind.
 	Current(ctx context.Context) error
-
-	// CheckLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use commands of the given
-	// level (see fsm.LevelOf).
-	CheckLevel(ctx context.Context, level int) error
 
 	// Leading reports whether this node is the leader.
 	Leading() bool
@@ -86,11 +81,6 @@ type ContentFunc func(ctx context.Context, caller Caller, cmd fsm.Command, check
 func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
 	guarded := &GuardedLog{log: log}
 	return guarded, guarded.proposeChecked
-}
-
-// CheckLevel calls Log.CheckLevel.
-func (g *GuardedLog) CheckLevel(ctx context.Context, level int) error {
-	return g.log.CheckLevel(ctx, level)
 }
 
 // Leaderless calls Log.Leaderless.
@@ -249,20 +239,6 @@ func (g *GuardedLog) proposeChecked(
 			return nil, err
 		}
 	}
-}
-
-// CheckPatterns returns the error of model.NeedsUpgrade if a member still runs version 0.1.0 and would misread one of
-// the repository patterns. Call it before storing patterns that each node evaluates on its own.
-func (g *GuardedLog) CheckPatterns(ctx context.Context, patterns []string) error {
-	const levelOfInnerDoubleStar = 2
-
-	for _, text := range patterns {
-		if pattern.Pattern(text).HasInnerDoubleStar() {
-			return g.log.CheckLevel(ctx, levelOfInnerDoubleStar)
-		}
-	}
-
-	return nil
 }
 
 // RecordRobotUses stores when robots have authenticated, which needs no permission. It returns the errors of

@@ -41,11 +41,7 @@ type Proposer struct {
 // Propose returns an error from package fsm if the command is rejected, and model.ErrUnavailable if it can't be
 // committed.
 func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	checkLevel := p.CheckLevel
-	if _, finalizes := fsm.Unwrap(cmd).(fsm.Finalize); finalizes {
-		checkLevel = p.checkMembers
-	}
-	if err := checkLevel(ctx, p.levelToCheck(cmd)); err != nil {
+	if err := p.checkLevel(ctx, cmd); err != nil {
 		return nil, err
 	}
 
@@ -77,16 +73,6 @@ func isPartOfBoot(cmd fsm.Command) bool {
 		return c.Key == fsm.SettingFinalizeHour
 	}
 	return false
-}
-
-// levelToCheck returns the level that all members must have recorded before cmd is proposed. In a cluster that has
-// finished its upgrade, an audit record doesn't raise that level. Otherwise a node that is still joining would keep
-// records from being replicated, and every change would have to wait for this node's state to catch up.
-func (p *Proposer) levelToCheck(cmd fsm.Command) int {
-	if audited, ok := cmd.(fsm.Audited); ok && p.State.AcceptsAudited() {
-		return fsm.LevelOf(audited.Command)
-	}
-	return fsm.LevelOf(cmd)
 }
 
 // submit encodes a command, sends it to the leader, and waits as described for Propose.
@@ -130,15 +116,20 @@ func affectsLocalReads(cmd fsm.Command) bool {
 	return false
 }
 
-// CheckLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use commands of the given
-// level: every member must be able to apply them, and the upgrade to that level must have been finalized. CheckLevel
-// returns model.ErrUnavailable if it needs a quorum to find out, and there is none.
-func (p *Proposer) CheckLevel(ctx context.Context, level int) error {
-	if level < fsm.FirstFinalizedLevel {
+// checkLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use a command: every member
+// must be able to apply it, and the upgrade to its level must have been finalized. checkLevel returns
+// model.ErrUnavailable if it needs a quorum to find out, and there is none.
+func (p *Proposer) checkLevel(ctx context.Context, cmd fsm.Command) error {
+	level := fsm.LevelOf(cmd)
+	if _, finalizes := fsm.Unwrap(cmd).(fsm.Finalize); finalizes {
 		return p.checkMembers(ctx, level)
 	}
-	if p.State.Level() >= level {
+
+	if level == 1 || p.State.Level() >= level {
 		return nil
+	}
+	if level < fsm.FirstFinalizedLevel {
+		return p.checkMembers(ctx, level)
 	}
 
 	// Catch up, because the upgrade may have been finalized a moment ago.
@@ -155,10 +146,6 @@ func (p *Proposer) CheckLevel(ctx context.Context, level int) error {
 // matters during upgrades, because a node stops when it meets an unknown command. A member that hasn't recorded its
 // level yet counts as too old.
 func (p *Proposer) checkMembers(ctx context.Context, level int) error {
-	if level == 1 {
-		return nil
-	}
-
 	// Catch up first, because a node may have joined a moment ago.
 	if err := p.Cluster.ReadIndex(ctx); err != nil {
 		return cluster.AsUnavailable(err)

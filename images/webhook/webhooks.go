@@ -104,7 +104,7 @@ func (w Webhook) document() fsm.Document {
 }
 
 // check returns an error unless the cluster accepts the webhook's settings.
-func (ws *Webhooks) check(ctx context.Context, hook Webhook) error {
+func (ws *Webhooks) check(hook Webhook) error {
 	if err := hook.Check(); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (ws *Webhooks) check(ctx context.Context, hook Webhook) error {
 	if hook.Registry == "" {
 		return ErrNoRegistry
 	}
-	return ws.cfg.Guarded.CheckPatterns(ctx, hook.Repositories)
+	return nil
 }
 
 // Add stores a new webhook, which receives only future events. A namespace's webhook counts toward the limit of team;
@@ -132,7 +132,7 @@ func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern
 	}
 	hook.startAfter(events.Last)
 
-	if err := ws.check(ctx, hook); err != nil {
+	if err := ws.check(hook); err != nil {
 		return err
 	}
 
@@ -152,7 +152,7 @@ func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern
 // Update stores the changed settings of a webhook that Get has returned. The webhook keeps its position. Update returns
 // a *model.SettingError for invalid settings, and fsm.ErrDocumentChanged if the webhook was changed since it was read.
 func (ws *Webhooks) Update(ctx context.Context, caller propose.Caller, hook Webhook) error {
-	if err := ws.check(ctx, hook); err != nil {
+	if err := ws.check(hook); err != nil {
 		return err
 	}
 
@@ -173,23 +173,13 @@ func (ws *Webhooks) Replay(ctx context.Context, caller propose.Caller, hook Webh
 }
 
 // Pause pauses a webhook, or resumes it if pause is false. Events that occur during the pause are delivered afterwards.
-// Pause returns fsm.ErrDocumentChanged if a namespace's webhook was changed since it was read.
+// Pause returns fsm.ErrDocumentChanged if the webhook was changed since it was read.
 func (ws *Webhooks) Pause(ctx context.Context, caller propose.Caller, hook Webhook, pause bool) error {
 	if hook.Paused == pause && !hook.PausedByRestore {
 		return nil
 	}
 
-	// The administrators' webhooks use commands that version 0.1.0 knows, so that they can be paused during an upgrade.
-	var cmd fsm.Command
-	switch {
-	case hook.Namespace != "":
-		cmd = fsm.PauseWebhook{Name: hook.Name, Expected: hook.Generation, Paused: pause}
-	case pause:
-		cmd = fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindPaused, Name: hook.Name}, Overwrite: true}
-	default:
-		cmd = fsm.DeleteDocument{Kind: fsm.KindPaused, Name: hook.Name}
-	}
-
+	cmd := fsm.PauseWebhook{Name: hook.Name, Expected: hook.Generation, Paused: pause}
 	_, err := ws.cfg.Guarded.Propose(ctx, caller, cmd)
 	return err
 }

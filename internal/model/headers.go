@@ -10,7 +10,7 @@ const HeaderPushed = "Pier-Pushed"
 const HeaderInspect = "Pier-Inspect"
 
 // HeaderSparse and HeaderKeep are optional headers in the PUT request for a manifest. With the value "true", they set
-// the options of fsm.ImportManifest. They are ignored while a node has version 0.1.0. HeaderKeep also needs the admin
+// the options of fsm.ImportManifest. HeaderKeep also needs the admin
 // permission on the repository, so the response repeats HeaderKeep if that header was applied.
 const (
 	HeaderSparse = "Pier-Sparse"

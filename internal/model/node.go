@@ -31,7 +31,3 @@ type Node struct {
 	Up    bool `msgpack:"-"`
 	Votes bool `msgpack:"-"`
 }
-
-// IsLegacy reports whether the node last started with version 0.1.0, which takes the replication settings from its
-// own flags and can't report which blobs it lacks.
-func (n Node) IsLegacy() bool { return n.Level == 1 }

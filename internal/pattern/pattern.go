@@ -130,12 +130,6 @@ func (p Pattern) IsLiteral() bool {
 	return !strings.Contains(string(p), "*")
 }
 
-// HasInnerDoubleStar reports whether ** occurs before the end of the pattern, as in **/app. Version 0.1.0 understands
-// such patterns only in grants.
-func (p Pattern) HasInnerDoubleStar() bool {
-	return strings.Contains(string(p), All+"/")
-}
-
 // CheckAll returns an error for the first invalid pattern in a list of repository patterns and a list of tag patterns.
 func CheckAll(repositories, tags []string) error {
 	for _, text := range repositories {

@@ -477,7 +477,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 	if old != nil {
 		c.Details = append(c.Details, "its users must log in again")
 
-		if p.canKeepSecret(ctx, *old, entry) && p.keepsSecret(c, entry.SecretFile) {
+		if canKeepSecret(*old, entry) && p.keepsSecret(c, entry.SecretFile) {
 			return p.replaceKeepingSecret(c, *old, entry)
 		}
 	}

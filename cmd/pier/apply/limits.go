@@ -1,8 +1,6 @@
 package apply
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -11,10 +9,8 @@ import (
 	"pier/internal/egress"
 )
 
-var errNeedsUpgrade = errors.New("namespaces can't be configured until all nodes have been upgraded to this version")
-
 // limits plans the change to the limits for owners. They can only be updated, not added or pruned.
-func (p *planner) limits(ctx context.Context) []Change {
+func (p *planner) limits() []Change {
 	if p.file.Limits == nil {
 		return nil
 	}
@@ -36,12 +32,7 @@ func (p *planner) limits(ctx context.Context) []Change {
 		return nil
 	}
 
-	// A cluster has settings of its own once all its nodes have been upgraded.
-	status, err := readStatus(ctx, p.client)
-	if err == nil && status.Settings == nil {
-		err = errNeedsUpgrade
-	}
-	if err := errors.Join(egress.Hosts(want.Hosts).Validate(), err); err != nil {
+	if err := egress.Hosts(want.Hosts).Validate(); err != nil {
 		p.reject(change, err)
 		return nil
 	}

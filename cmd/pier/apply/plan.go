@@ -141,7 +141,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	upstreams := p.upstreams(ctx)
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
-	limits := p.limits(ctx)
+	limits := p.limits()
 	descriptions := p.repositories(ctx)
 
 	if len(p.errs) > 0 {

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"context"
 	"errors"
 
 	"pier/api/client"
@@ -9,14 +8,9 @@ import (
 )
 
 // canKeepSecret reports whether the cluster would accept a change of a provider that doesn't repeat its secret.
-func (p *planner) canKeepSecret(ctx context.Context, old, entry provider) bool {
-	if _, err := identity.KeepSecret(old.Provider, entry.Provider); err != nil {
-		return false
-	}
-
-	// Version 0.1.0 can't keep the secret. A cluster has settings of its own once all its nodes have been upgraded.
-	status, err := readStatus(ctx, p.client)
-	return err == nil && status.Settings != nil
+func canKeepSecret(old, entry provider) bool {
+	_, err := identity.KeepSecret(old.Provider, entry.Provider)
+	return err == nil
 }
 
 // replaceKeepingSecret plans the replacement of a provider whose secret stays in the cluster.

@@ -27,7 +27,7 @@ func (p *planner) replication(ctx context.Context) []Change {
 	status, err := readStatus(ctx, p.client)
 	have := status.Settings
 	if err == nil && have == nil {
-		err = errors.New("the replication settings can't be changed until all nodes have been upgraded to this version")
+		err = errors.New("the replication settings can't be changed until every node has started once")
 	}
 
 	if err := errors.Join(model.Replication(*want).Check(), err); err != nil {

@@ -82,17 +82,8 @@ func (p *plan) previewInvite(ctx context.Context) (cluster.Preview, error) {
 			"`pier init --cluster-advertise HOST:PORT` on that node. After that, or after a rotation of the "+
 			"cluster secret, you need a new invite", err)
 	}
-	if err != nil {
-		return preview, err
-	}
 
-	if len(preview.Settings) == 0 && !choosesTLS(p.values) {
-		return preview, errors.New("the cluster runs version 0.1.0, which can't send its settings; the invite wasn't " +
-			"used; repeat the other nodes' settings as flags: --tls or --tls-cert (--tls= for plain HTTP), " +
-			"and others that they have, such as --hostnames and --replicas")
-	}
-
-	return preview, nil
+	return preview, err
 }
 
 func choosesTLS(values config.Values) bool { return values.Has("tls") || values.Has("tls-cert") }

@@ -12,8 +12,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// The nodes of version 0.1.0 disagree about the replicas. During the upgrade, the first new node doesn't call that
-// healthy, and keeps stops safe although an old node leads. At the end, the safest values win.
+// The nodes of version 0.1.0 disagree about the replicas. A cluster that starts on their data directories doesn't call
+// that healthy while one of them is missing. At the end, the safest values win.
 func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 
@@ -25,12 +25,11 @@ func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 	}
 	nodes := previous.start(t, t.TempDir(), len(hosts), hosts...).Nodes
 
-	upgrade := func(n *process.Node) {
+	for _, n := range nodes {
 		must(t, n.Stop())
 		n.SetBinary(current.path)
-		must(t, n.Start())
-		wait.Until(t, patience, n.Name+" is ready", func() error { return n.CheckReady(t.Context()) })
 	}
+
 	await := func(command, want string) {
 		wait.Until(t, patience, command, func() error {
 			out, err := nodes[0].Pier(t.Context(), strings.Fields(command)...)
@@ -41,17 +40,12 @@ func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 		})
 	}
 
-	upgrade(nodes[0])
+	must(t, nodes[0].Start())
+	must(t, nodes[1].Start())
 	await("cluster status", "follows its own --replicas")
-	await("cluster set --replicas 3", "needs a newer version of pier on node n2")
-	await("upstream add old.lan --offline --allow **/app", "needs a newer version of pier on node n2")
-	await("webhook add ci http://ci.lan --registry r.lan --repository **/app", "needs a newer version of pier")
-	await("cluster drain n1", "can be stopped")
-	await("cluster drain n2", "n1 is drained")
-	await("cluster undrain n1", "gets layers again")
+	await("cluster set --replicas 3 --force", "needs a newer version of pier on node n3")
 
-	upgrade(nodes[1])
-	upgrade(nodes[2])
+	must(t, nodes[2].Start())
 	await("cluster status", "replicas: 3, write quorum: a majority")
 	await("cluster status", ": healthy")
 }

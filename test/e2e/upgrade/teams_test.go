@@ -29,38 +29,29 @@ var (
 	alice = login{"alice", password}
 )
 
-// The grants and policies of version 0.1.0 mean the same before, during and after an upgrade, except that an unknown
-// version suffix no longer displaces a release. Owners, scoped retention and the replicated audit log become available
-// when the last node has been upgraded.
+// The grants and policies of version 0.1.0 keep their meaning, except that an unknown version suffix no longer displaces
+// a release. A member that never starts with the new version can be removed, which makes owners, scoped retention and
+// the replicated audit log available.
 func TestUpgradeToTeams(t *testing.T) {
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes
-	first, last := nodes[0], nodes[2]
-	r := &rollout{t: t, nodes: nodes, robot: root}
+	first, last, lost := nodes[0], nodes[1], nodes[2]
 
 	createOldRules(t, first)
 	wantOldRules(t, first)
 	wantExpired(t, first, "1.2 1.3 build-1")
 
-	r.replace(first, current)
-	r.replace(nodes[1], current)
-	for _, leader := range []*process.Node{last, first} {
-		r.lead(leader)
-
-		for _, command := range teamCommands(t) {
-			wantNeedsUpgrade(t, first, command)
-		}
-
-		change(t, first, "", "access grant alice pull during/"+leader.Name)
-		change(t, first, "", "policy set during/"+leader.Name+" --keep-last 5")
-		wantAudited(t, nodes[1], client.AddGrant.Path, "during/"+leader.Name, false)
-		wantAudited(t, nodes[1], client.SetPolicy.Path, "during/"+leader.Name, false)
-		wantEqualStates(t, nodes)
+	for _, n := range nodes {
+		must(t, n.Stop())
+		n.SetBinary(current.path)
 	}
-	wantOldRules(t, first)
-	wantOldRules(t, last)
+	must(t, first.Start())
+	must(t, last.Start())
 
-	r.replace(last, current)
+	wantNeedsUpgrade(t, first, "access limits --public")
+	change(t, first, "", "access grant alice pull during/upgrade")
+	change(t, first, "", "cluster remove --force "+lost.Name)
+
 	wantOldRules(t, last)
 	wantExpired(t, last, "1.2 build-1")
 
@@ -68,17 +59,17 @@ func TestUpgradeToTeams(t *testing.T) {
 	for _, command := range teamCommands(t) {
 		change(t, first, "", command)
 	}
-	wantAudited(t, last, client.AddGrant.Path, "during/"+first.Name, false)
+	wantAudited(t, last, client.AddGrant.Path, "during/upgrade", false)
 	wantAudited(t, last, client.AddRobot.Path, "team-ci", true)
 
 	// Now that the namespace has an owner, its admin still isn't one.
 	wantOwnerPowers(t, last, chief, http.StatusForbidden)
 	wantOwnerPowers(t, last, login{"olga", password}, http.StatusOK)
 	wantExpired(t, last, "1.2 build-1 pr-1")
-	wantEqualStates(t, nodes)
+	wantEqualStates(t, nodes[:2])
 }
 
-// teamCommands returns commands whose results a node of version 0.1.0 would misread.
+// teamCommands returns commands that version 0.1.0 didn't have.
 func teamCommands(t *testing.T) []string {
 	key := filepath.Join(t.TempDir(), "cosign.pub")
 	must(t, os.WriteFile(key, []byte(cosign.NewKey().Public()), 0o600))
@@ -104,8 +95,7 @@ func wantNeedsUpgrade(t *testing.T, n *process.Node, command string) {
 			t.Fatalf("pier %s succeeds although a node runs the previous version", command)
 		}
 
-		// A namespace's webhook needs an allowed host first, and allowing one needs the upgrade.
-		if strings.Contains(err.Error(), "needs a newer version") || strings.Contains(err.Error(), "--allow-host") {
+		if strings.Contains(err.Error(), "needs a newer version") {
 			return nil
 		}
 		return err

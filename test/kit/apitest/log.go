@@ -150,8 +150,3 @@ func (n *Node) BlockLog() *BlockingLog {
 	n.UseLog(log)
 	return log
 }
-
-// CheckLevel never returns an error, because all nodes of a fixture run the same version.
-func (l *Log) CheckLevel(context.Context, int) error {
-	return nil
-}
