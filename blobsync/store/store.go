@@ -214,24 +214,3 @@ const timestampLength = 20
 // reclaimBatch is how many bytes reclaim frees in removed/ beyond what is needed. Listing a large directory is slow, so
 // it shouldn't be repeated for every write.
 const reclaimBatch = 1 << 30
-
-// reclaim frees space for a write on a full disk. It deletes, in this order and only as far as necessary, the files in
-// removed/, cached blobs, copies of other nodes' uploads, and uploads that have been idle for idleTTLWhenFull.
-//
-// lacks(n) reports whether the disk lacks the space for the write plus n more bytes.
-func (s *Store) reclaim(lacks func(n int64) bool) {
-	// Files that can't be deleted are reported by Removed.Purge.
-	_ = s.Removed.trim(func(string) bool { return lacks(reclaimBatch) })
-
-	// Don't empty the cache for a write that wouldn't fit anyway, unless the disk is already using its reserved space.
-	fitsWithoutCache := !lacks(-s.Cache.bytes.Load())
-	if fitsWithoutCache || s.Space.Check(0) != nil {
-		s.Cache.evict(lacks)
-	}
-
-	s.Tailed.reclaim(lacks)
-
-	if lacks(0) {
-		s.Uploads.expire(idleTTLWhenFull)
-	}
-}
