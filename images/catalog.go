@@ -68,7 +68,7 @@ func (c *Catalog) Moves(name oci.Repo, tag oci.Tag, limit int) ([]fsm.Move, erro
 }
 
 // Usage returns where the reported images are running.
-func (c *Catalog) Usage() (Usage, error) { return ReadUsage(c.state) }
+func (c *Catalog) Usage(repo oci.Repo) (Usage, error) { return ReadUsageIn(c.state, repo) }
 
 // InUseLists returns the reported lists of running images.
 func (c *Catalog) InUseLists() ([]InUseList, error) { return InUseLists(c.state) }

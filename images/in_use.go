@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -163,7 +164,7 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 type Usage struct {
 	// listed maps each reported tag or digest, and each parent index of such a digest, to the lists that report it.
 	listed map[Reference][]*InUseList
-	// tagged maps the current target of each reported tag to the lists that report the tag.
+	// tagged maps the last target of each reported tag to the lists that report the tag.
 	tagged map[Reference][]*InUseList
 	lists  []InUseList
 }
@@ -177,11 +178,31 @@ func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
 	}
 	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(except, list.Name) })
 
-	return NewUsage(state, lists)
+	return newUsage(state, lists)
 }
 
-// NewUsage looks up the images that the lists report. It fails only if the state can't be read.
-func NewUsage(state *fsm.State, lists []InUseList) (Usage, error) {
+// ReadUsageIn is like ReadUsage, but looks up only the images of one repository, which is much faster.
+func ReadUsageIn(state *fsm.State, repo oci.Repo) (Usage, error) {
+	lists, err := InUseLists(state)
+	if err != nil {
+		return Usage{}, err
+	}
+
+	return UsageIn(state, lists, repo)
+}
+
+// UsageIn looks up the images that the lists report in one repository. It fails only if the state can't be read.
+func UsageIn(state *fsm.State, lists []InUseList, repo oci.Repo) (Usage, error) {
+	narrowed := slices.Clone(lists)
+	for i, list := range lists {
+		narrowed[i].Tags = map[oci.Repo][]oci.Tag{repo: list.Tags[repo]}
+		narrowed[i].Digests = map[oci.Repo][]digest.Digest{repo: list.Digests[repo]}
+	}
+
+	return newUsage(state, narrowed)
+}
+
+func newUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),
 		tagged: make(map[Reference][]*InUseList),
@@ -206,7 +227,7 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 	record(u.listed, ref)
 
 	if ref.Tag != "" {
-		d, err := state.ResolveTag(ref.Repo, ref.Tag)
+		d, err := lastTarget(state, ref)
 		if err != nil {
 			return IgnoreUnknown(err)
 		}
@@ -224,6 +245,22 @@ func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
 		record(u.listed, Reference{Repo: ref.Repo, Digest: d})
 	}
 	return nil
+}
+
+// lastTarget returns the image that a tag points at. If the tag is in the trash, workloads still run the image that the
+// tag pointed at last.
+func lastTarget(state *fsm.State, ref Reference) (digest.Digest, error) {
+	d, resolveErr := state.ResolveTag(ref.Repo, ref.Tag)
+	if !errors.Is(resolveErr, fsm.ErrManifestUnknown) {
+		return d, resolveErr
+	}
+
+	deleted, _, err := state.TrashedTags(ref.Repo, string(ref.Tag), "", 1)
+	if len(deleted) == 0 {
+		return "", cmp.Or(err, resolveErr)
+	}
+
+	return deleted[0].Digest, nil
 }
 
 // Of returns the lists that report the image d as in use. A list counts if it names d itself, a manifest that d

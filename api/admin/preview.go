@@ -34,7 +34,7 @@ func (rs Repositories) Preview(
 	p := previewer{state: rs.state, session: s, repo: oci.Repo(in.Repository)}
 	p.result.Affected = []client.Affected{}
 
-	p.usage, err = images.ReadUsage(rs.state)
+	p.usage, err = images.ReadUsageIn(rs.state, p.repo)
 	if err != nil {
 		return client.Preview{}, err
 	}

@@ -76,3 +76,18 @@ func TestPreviewShowsUntaggedImagesOnlyToPushers(t *testing.T) {
 		}
 	})
 }
+
+func TestPreviewKnowsThatADeletedTagStillRuns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		running, _ := f.PushImage(f.Nodes[0], "team/app", "1", "")
+		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{"team/app:1"}}), 200, "")
+
+		f.Want(f.Do("DELETE", "/v2/team/app/manifests/1", nil), 202, "")
+		f.User("root", "admin:**")
+
+		if got := preview(f, "root", "&digests="+running.String()); got.InUse != 1 {
+			t.Errorf("the preview of a purge doesn't warn: %+v", got)
+		}
+	})
+}

@@ -38,7 +38,7 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 
 	var usage images.Usage
 	if in.InUse {
-		usage, err = images.ReadUsage(rs.state)
+		usage, err = images.ReadUsageIn(rs.state, oci.Repo(in.Repository))
 		if err != nil {
 			return client.Tags{}, err
 		}

@@ -70,7 +70,7 @@ func (h *base) getUntagged(repo oci.Repo, s *access.Session, p page) (tagList, s
 		return tagList{}, "", err
 	}
 
-	usage, err := images.ReadUsage(h.state)
+	usage, err := images.ReadUsageIn(h.state, repo)
 	if err != nil {
 		return tagList{}, "", err
 	}

@@ -149,7 +149,7 @@ func (p repositoryPages) addTags(r *http.Request, s *access.Session, page *html.
 		return err
 	}
 
-	usage, err := p.catalog.Usage()
+	usage, err := p.catalog.Usage(oci.Repo(page.Name))
 	if err != nil {
 		return err
 	}

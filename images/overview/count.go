@@ -96,7 +96,7 @@ func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRep
 		return nil, err
 	}
 
-	counter.usage, err = inputs.usageIn(c.state, name)
+	counter.usage, err = images.UsageIn(c.state, inputs.lists, name)
 	if err != nil {
 		return nil, err
 	}

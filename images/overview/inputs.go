@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"hash/maphash"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
@@ -82,14 +80,4 @@ func (o *Overview) signingChecksum() (uint64, error) {
 		}
 	}
 	return maphash.Bytes(o.seed, text), nil
-}
-
-// usageIn is like ReadUsage, but looks up only the images of one repository.
-func (in *overviewInputs) usageIn(state *fsm.State, repo oci.Repo) (images.Usage, error) {
-	narrowed := make([]images.InUseList, len(in.lists))
-	for i, list := range in.lists {
-		narrowed[i].Tags = map[oci.Repo][]oci.Tag{repo: list.Tags[repo]}
-		narrowed[i].Digests = map[oci.Repo][]digest.Digest{repo: list.Digests[repo]}
-	}
-	return images.NewUsage(state, narrowed)
 }
