@@ -80,6 +80,11 @@ func (p repositoryForms) confirmDeletion(r *http.Request, s *access.Session) (ht
 		return nil, err
 	}
 
+	// The form can delete only the tags that it lists.
+	if page.Preview.Omitted > 0 {
+		return nil, apierr.New(http.StatusBadRequest, apierr.Invalid, "these images have too many tags; select fewer images")
+	}
+
 	page.Images = slices.DeleteFunc(page.Images, func(image html.Selected) bool { return len(image.Tags) == 0 })
 	return page, nil
 }

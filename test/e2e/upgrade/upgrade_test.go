@@ -226,7 +226,7 @@ func (r *rollout) lead(n *process.Node) {
 	r.finished = append(r.finished, p)
 }
 
-// useCommands lets a program add a grant through a node, and list all grants so far.
+// useCommands lets a program preview a purge and add a grant through a node, and list all grants so far.
 func (r *rollout) useCommands(p program, n *process.Node) {
 	run := func(args ...string) (out string) {
 		must(r.t, repeat(r.t.Context(), func(ctx context.Context) (err error) {
@@ -235,9 +235,18 @@ func (r *rollout) useCommands(p program, n *process.Node) {
 		}))
 		return out
 	}
+
+	// The previous version has no call for previews, so the command line falls back to listings.
+	image := fmt.Sprintf("preview/app:%d", len(r.granted))
+	must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return r.robot.pushNew(ctx, n, image) }))
+	if preview := run("rm", "--purge", "--dry-run", image); !strings.Contains(preview, "1 image would be removed") {
+		r.t.Fatalf("the %s version previews a purge at %s as:\n%s", p.version, n.Name, preview)
+	}
+
 	pattern := fmt.Sprintf("project%d/**", len(r.granted))
 	run("access", "grant", "alice", "pull", pattern)
 	r.granted = append(r.granted, pattern)
+
 	list := run("access", "ls")
 	for _, pattern := range r.granted {
 		if !strings.Contains(list, pattern) {

@@ -70,13 +70,14 @@ func (m *impact) add(selected client.PreviewRequest) (client.Preview, error) {
 	return preview, nil
 }
 
-// addImage is like add for one image. It returns the image's name, followed by the tags that would go with it.
+// addImage is like add for one image, and returns its description.
 func (m *impact) addImage(repo, digest string) (string, error) {
 	preview, err := m.add(client.PreviewRequest{Repository: repo, Digests: digest})
-	if err != nil {
-		return "", err
-	}
+	return nameWithTags(repo, digest, preview), err
+}
 
+// nameWithTags returns an image's name, followed by the tags that would go with it.
+func nameWithTags(repo, digest string, preview client.Preview) string {
 	tags := sample{total: len(preview.Affected) + preview.Omitted}
 	for _, entry := range preview.Affected {
 		if entry.Tag != "" {
@@ -86,10 +87,10 @@ func (m *impact) addImage(repo, digest string) (string, error) {
 
 	name := cli.Image{Repo: repo, Digest: digest}.String()
 	if len(tags.names) == 0 {
-		return name, nil
+		return name
 	}
 
-	return name + ", tagged " + tags.String(), nil
+	return name + ", tagged " + tags.String()
 }
 
 // summary names the immutable tags, followed by outcome unless they would make the change fail.
@@ -99,7 +100,7 @@ func (m *impact) summary(outcome string) string {
 			"the command would stop at the first refusal", m.locked)
 	}
 	if m.overridden.total > 0 {
-		outcome = fmt.Sprintf("immutable, but you have permission to delete: %s\n%s", m.overridden, outcome)
+		outcome = fmt.Sprintf("immutable, but your admin permission overrides that: %s\n%s", m.overridden, outcome)
 	}
 
 	return outcome

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -22,10 +23,13 @@ func purgeImages(s *cli.Session, args []string) error {
 	names := make([]string, len(requests))
 
 	for i, request := range requests {
-		names[i], err = affected.addImage(request.Repository, request.Digest)
+		preview, err := affected.add(client.PreviewRequest{Repository: request.Repository, Digests: request.Digest})
 		if err != nil {
 			return err
 		}
+
+		names[i] = nameWithTags(request.Repository, request.Digest, preview)
+		warnOfOtherTags(s, request.Repository, preview, args)
 	}
 
 	summary := cli.Counted(len(requests), "image")
@@ -57,6 +61,21 @@ func purgeImages(s *cli.Session, args []string) error {
 		}
 		fmt.Fprintln(w, "Other repositories, earlier backups and pulled copies are unchanged. Revoke any leaked secret.")
 	})
+}
+
+// warnOfOtherTags names the tags that a purge removes although no argument selects them. Unlike the question, a warning
+// also shows with --yes.
+func warnOfOtherTags(s *cli.Session, repo string, preview client.Preview, args []string) {
+	for _, entry := range preview.Affected {
+		isSelected := slices.ContainsFunc(args, func(arg string) bool {
+			img := cli.ParseImage(arg)
+			img.Tag = cmp.Or(img.Tag, "*")
+			return pattern.Pattern(img.Repo).Match(repo) && img.Selects(entry.Tag, entry.Digest)
+		})
+		if entry.Tag != "" && !isSelected {
+			s.Warn(repo + ":" + entry.Tag + " points at a selected image, so the purge removes that tag too")
+		}
+	}
 }
 
 // purgeRequests returns one request for each distinct image that the arguments select. Every argument must match.

@@ -38,8 +38,8 @@ func newRepoRename(s *cli.Session) *cobra.Command {
 	})
 }
 
-// renaming describes `pier repo mv`, which asks only if images are in use, or if the new name's rules could delete or
-// block images.
+// renaming describes `pier repo mv`, which asks only if images are in use or immutable, or if the new name's rules
+// could delete or block images.
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
@@ -75,7 +75,7 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	if hasRiskyRules {
 		planned.Summary += ", where policies could delete or block its " + cli.Counted(int(repo.Tags), "tag")
 	}
-	if hasRiskyRules || preview.InUse > 0 {
+	if hasRiskyRules || preview.NeedsWarning() {
 		planned.Question = "Rename it?"
 		planned.OnlyAtTerminal = !hasRiskyRules
 	}

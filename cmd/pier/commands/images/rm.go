@@ -252,7 +252,7 @@ func matchingTags(s *cli.Session, repo string, img cli.Image, report func(found 
 	var tags []client.Tag
 
 	request := client.ListRequest{Repository: repo, Tag: img.Tag}
-	for page, err := range cli.NarrowedPages(s, client.ListTags, request, cli.NextTags) {
+	for page, err := range cli.Pages(s, client.ListTags, request, cli.NextTags) {
 		if err != nil {
 			return nil, err
 		}
