@@ -109,7 +109,7 @@ func readHistory(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) ([]move, erro
 	return moves, nil
 }
 
-// MaxHistory is the maximum number of tag history entries that are returned to a client.
+// MaxHistory is how many entries of a tag's history version 0.2.0 returned in one response. Nothing applies it now.
 const MaxHistory = 10_000
 
 // History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it

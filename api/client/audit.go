@@ -57,8 +57,9 @@ func (l AuditLine) Images() (tags []string, digest string, inTarget bool) {
 		return nil, l.Digest, false
 	}
 
-	// DeleteImages logs its target as "REPOSITORY:TAG,TAG".
+	// DeleteImages logs its target as "REPOSITORY:TAG,TAG". Other calls may append settings.
 	if list, ok := strings.CutPrefix(l.Target, l.Repository+":"); ok {
+		list, _, _ = strings.Cut(list, " ")
 		return strings.Split(list, ","), l.Digest, true
 	}
 

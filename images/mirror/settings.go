@@ -72,10 +72,18 @@ func (m *Mirror) Prepare(ctx context.Context, old, changed Upstream) (Upstream, 
 // completeIfMoved calls Complete if an upstream is new, has a new address, or was never located.
 func (m *Mirror) completeIfMoved(ctx context.Context, old, changed Upstream) (Upstream, error) {
 	isNew := old.Generation == 0
-	if !isNew && changed.URL == old.URL && !changed.Offline && !old.Unresolved {
-		return changed, nil
+	if isNew || changed.URL != old.URL || changed.Offline {
+		return m.Complete(ctx, changed)
 	}
-	return m.Complete(ctx, changed)
+
+	// The other settings must remain changeable while the host name still doesn't resolve.
+	if old.Unresolved {
+		if located, err := m.Complete(ctx, changed); err == nil {
+			return located, nil
+		}
+	}
+
+	return changed, nil
 }
 
 // Draft returns a copy of u that is treated as not yet stored. Testing a draft leaves the recorded health and the
