@@ -309,7 +309,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 		t.Fatal(files, err)
 	}
 
-	allowed := []string{"access/log.go", "access/first_user.go", "certs/acme.go"} // the last two answer no request
+	allowed := []string{"access/log.go", "access/admin_user_setting.go", "certs/acme.go"} // the last two answer no request
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {

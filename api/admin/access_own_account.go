@@ -12,12 +12,6 @@ import (
 	"pier/images/propose"
 )
 
-const (
-	day = 24 * time.Hour
-	// defaultTokenLifetime applies to personal tokens that are requested without a lifetime.
-	defaultTokenLifetime = 90 * day
-)
-
 // accounts lets users change their own password and their personal tokens.
 type accounts struct {
 	state *fsm.State

@@ -14,6 +14,12 @@ import (
 	"pier/images/propose"
 )
 
+const (
+	day = 24 * time.Hour
+	// defaultTokenLifetime applies to personal tokens that are requested without a lifetime.
+	defaultTokenLifetime = 90 * day
+)
+
 func tokensOf(user fsm.Principal, now time.Time) []client.PersonalToken {
 	var tokens []client.PersonalToken
 	for _, token := range user.Tokens {

@@ -2,7 +2,7 @@
 // results to them. It is an ordinary client: no node runs a scanner.
 //
 // Start with run.go, which decides what is due. image.go scans one image, and follow.go keeps scanning. scanner.go,
-// tools.go and process.go run the scanner and check its output.
+// grype_trivy.go and process.go run the scanner and check its output.
 //
 // Invariants:
 //   - Nothing is stored outside the registry. What is due follows from the reports there, so a restart or a lost event
