@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"pier/internal/timing"
 )
 
 const (
@@ -32,6 +34,9 @@ const (
 //
 // The zero value is ready to use. A Budget is safe for concurrent use.
 type Budget struct {
+	// Syncs counts the durations of the small writes, such as the fsyncs of the Raft log.
+	Syncs timing.Histogram
+
 	mu      sync.Mutex
 	changed sync.Cond // wakes up the large writes that are waiting
 	limit   int64     // the limit for queued; 0 means firstBudget
@@ -44,6 +49,7 @@ type Budget struct {
 	running  list.List // the start times of the running writes, oldest first
 	finished time.Time // when the last write ended
 	slow     time.Time // when the last slow write ended
+	small    timing.Window
 }
 
 // Do calls write and returns its error. write must block until the disk has written about n bytes. If n is more than 64
@@ -112,6 +118,10 @@ func (b *Budget) end(entry *list.Element, n, queuedAtStart int64) {
 		b.limit = min(max(ideal, limit), 2*limit, maxBudget)
 	}
 
+	if n <= smallWrite {
+		b.small.Add(elapsed)
+		b.Syncs.Observe(elapsed)
+	}
 	if elapsed >= slowWrite {
 		b.slow = b.finished
 	}
@@ -131,6 +141,8 @@ type Load struct {
 	Guessed bool          // Limit is still the default, because the disk's speed hasn't been measured yet
 	Waiting time.Duration // the age of the oldest running write
 	Stalled time.Duration // how long writes have been running without any of them finishing
+	Latency time.Duration // the typical duration of the latest small writes, or 0 while it is unknown
+	Worst   time.Duration // the longest duration among those writes and the running ones
 	Slow    bool          // a recent or running write has taken a second or more
 }
 
@@ -144,6 +156,8 @@ func (b *Budget) Load() Load {
 		load.Waiting = time.Since(oldest.Value.(time.Time))
 		load.Stalled = min(load.Waiting, time.Since(b.finished))
 	}
+	_, load.Latency, load.Worst = b.small.Summary()
+	load.Worst = max(load.Worst, load.Waiting)
 	load.Slow = load.Waiting >= slowWrite || time.Since(b.slow) < slowFor
 
 	return load

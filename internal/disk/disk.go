@@ -109,16 +109,17 @@ func (d *Disk) Failure() error {
 // Fault returns a *FaultError if the last probe failed or Fail has been called, and nil otherwise. If the last probe is
 // more than two seconds old, Fault requests a new one, but doesn't wait for it.
 func (d *Disk) Fault() error {
-	_, err := d.result()
+	_, err := d.result(probeAge)
 	return err
 }
 
-// result implements Fault. If it requests a new probe, it also returns a channel that is closed when that probe ends.
-func (d *Disk) result() (probeDone <-chan struct{}, err error) {
+// result implements Fault. If the last probe is older than maxAge, it requests a new one, and also returns a channel that
+// is closed when that probe ends.
+func (d *Disk) result(maxAge time.Duration) (probeDone <-chan struct{}, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if len(d.probes) > 0 && time.Since(d.probed) >= probeAge {
+	if len(d.probes) > 0 && time.Since(d.probed) >= maxAge {
 		probeDone = d.next
 		select {
 		case d.wake <- struct{}{}:
@@ -145,21 +146,29 @@ func (d *Disk) Hang() error {
 // Check returns nil if the disk is healthy, a *FaultError if it refuses writes, and ErrHangs if a write is stuck. If
 // the last probe is outdated, Check first waits up to half a second for a new one, unless the disk is known to be slow.
 func (d *Disk) Check(ctx context.Context) error {
-	probeDone, _ := d.result()
-	if probeDone != nil && !d.Load().Slow {
-		ctx, cancel := context.WithTimeout(ctx, probeWait)
-		defer cancel()
-
-		select {
-		case <-probeDone:
-		case <-ctx.Done():
-		}
-	}
+	d.Measure(ctx, probeAge)
 
 	if err := d.Fault(); err != nil {
 		return err
 	}
 	return d.Hang()
+}
+
+// Measure probes the disk unless the last probe is younger than maxAge, and waits up to half a second for the result. It
+// doesn't wait for a disk that is known to be slow. An idle disk reveals in no other way that it has become slow.
+func (d *Disk) Measure(ctx context.Context, maxAge time.Duration) {
+	probeDone, _ := d.result(maxAge)
+	if probeDone == nil || d.Load().Slow {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, probeWait)
+	defer cancel()
+
+	select {
+	case <-probeDone:
+	case <-ctx.Done():
+	}
 }
 
 // Run probes the disk every 30 seconds, and whenever Fault or Check requests it. It returns when ctx is canceled or

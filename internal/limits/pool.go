@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"pier/internal/timing"
 )
 
 var (
@@ -116,6 +118,8 @@ type Permit struct {
 // Acquire returns ErrFlood if the request was dropped from a full queue, ErrBusy if it has waited for p.Wait, or
 // ctx.Err() if ctx is done first.
 func (p *Pool) Acquire(ctx context.Context, name string, n int64, holder Holder) (*Permit, error) {
+	defer timing.Track(ctx, timing.Queue)()
+
 	p.mu.Lock()
 	permit := &Permit{
 		pool:   p,

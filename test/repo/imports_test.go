@@ -17,6 +17,9 @@ var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsyn
 // addition, every package outside internal may import the packages inside it.
 var arrows = map[string][]string{
 	"internal":           {"internal/wait"},
+	"internal/disk":      {"internal/timing", "internal/wait"},
+	"internal/limits":    {"internal/timing", "internal/wait"},
+	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
 	"fsm":                {},
 	"cluster/transport":  {},

@@ -1,0 +1,195 @@
+// Package peerstats keeps a node's one record of how its peers perform. Package cluster fills it from regular probes,
+// and package blobsync from its transfers. Replication, reads, the choice of the leader and the status all consult it.
+//
+// The record is only a hint. It decides which peer is asked first and how long a request waits, but never whether data
+// counts as safe.
+package peerstats
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"pier/internal/model"
+	"pier/internal/timing"
+)
+
+const (
+	// MinHedgeDelay is the shortest time for which a request waits for one peer before it turns to another. It covers the
+	// ordinary delays of a busy machine, so that a healthy cluster does no work twice.
+	MinHedgeDelay = 200 * time.Millisecond
+
+	// The time for which Avoid makes downloads prefer other peers doubles from minAvoidTime up to maxAvoidTime.
+	minAvoidTime = time.Second
+	maxAvoidTime = 30 * time.Second
+
+	// recoveryTime is how long a peer counts as shaky after it has begun to respond again. The links to a peer that
+	// returns don't all recover at the same moment.
+	recoveryTime = 5 * time.Second
+
+	// A transfer says more about bandwidth than about latency if it has at least largeTransfer bytes, or has at least
+	// smallTransfer bytes and is slow.
+	largeTransfer = 1 << 20
+	smallTransfer = 16 << 10
+)
+
+// Peer describes how a peer has performed lately. The zero value describes a peer about which nothing bad is known.
+type Peer struct {
+	// Silent is true if the peer hasn't responded to the last probe. Shaky is also true for a few seconds afterwards.
+	Silent, Shaky bool
+	// SlowDisk is true if the peer has reported a slow disk.
+	SlowDisk bool
+	// Avoided is true if the peer has recently failed a download, or was slower than another peer.
+	Avoided bool
+
+	// Distance is the shortest recent round-trip time, and RoundTrip is the typical one. They are 0 while unknown.
+	Distance, RoundTrip time.Duration
+	// Speed is the typical speed of blob transfers, in bytes per second. It is 0 while unknown.
+	Speed float64
+}
+
+// Impaired reports whether a request that waits for the peer is likely to stall.
+func (p Peer) Impaired() bool { return p.Silent || p.SlowDisk }
+
+// HedgeDelay returns how long a request waits for a sign of progress before it turns to another peer.
+func (p Peer) HedgeDelay() time.Duration { return MinHedgeDelay + 4*p.RoundTrip }
+
+// IsMuchFarther reports whether one round-trip time exceeds another by more than is usual within one site.
+func IsMuchFarther(distance, than time.Duration) bool { return distance > 2*than+5*time.Millisecond }
+
+// Table holds the record of each peer. The zero value is ready to use, and safe for concurrent use.
+type Table struct {
+	// RoundTrips counts the round-trip times of all probes that got a response.
+	RoundTrips timing.Histogram
+
+	mu      sync.Mutex
+	records map[model.NodeID]*record
+}
+
+type record struct {
+	silent     bool
+	slowDisk   bool
+	recovered  time.Time
+	roundTrips timing.Window
+
+	avoidUntil time.Time
+	avoidTime  time.Duration
+
+	// secondsPerByte is a moving average. Unlike an average of speeds, it isn't dominated by a few instant transfers.
+	secondsPerByte float64
+
+	// sound is canceled and replaced by each probe that finds the peer impaired.
+	sound  context.Context
+	impair context.CancelFunc
+}
+
+// with calls use with a peer's record, while it holds the lock.
+func (t *Table) with(id model.NodeID, use func(*record)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.records == nil {
+		t.records = make(map[model.NodeID]*record)
+	}
+
+	r := t.records[id]
+	if r == nil {
+		r = &record{}
+		r.sound, r.impair = context.WithCancel(context.Background())
+		t.records[id] = r
+	}
+
+	use(r)
+}
+
+// Of returns what is known about a peer.
+func (t *Table) Of(id model.NodeID) (peer Peer) {
+	t.with(id, func(r *record) {
+		peer = Peer{
+			Silent:   r.silent,
+			Shaky:    r.silent || time.Since(r.recovered) < recoveryTime,
+			SlowDisk: r.slowDisk,
+			Avoided:  time.Now().Before(r.avoidUntil),
+		}
+
+		peer.Distance, peer.RoundTrip, _ = r.roundTrips.Summary()
+		if r.secondsPerByte > 0 {
+			peer.Speed = 1 / r.secondsPerByte
+		}
+	})
+
+	return peer
+}
+
+// NoteResponse records that a peer has responded to a probe, and whether it has reported a slow disk.
+func (t *Table) NoteResponse(id model.NodeID, roundTrip time.Duration, slowDisk bool) {
+	t.RoundTrips.Observe(roundTrip)
+
+	t.with(id, func(r *record) {
+		if r.silent {
+			r.recovered = time.Now()
+		}
+
+		r.silent = false
+		r.slowDisk = slowDisk
+		r.roundTrips.Add(roundTrip)
+
+		if slowDisk {
+			r.alert()
+		}
+	})
+}
+
+// NoteSilence records that a probe has failed or timed out.
+func (t *Table) NoteSilence(id model.NodeID) {
+	t.with(id, func(r *record) {
+		r.silent = true
+		r.alert()
+	})
+}
+
+// alert starts the functions that are waiting in AfterImpaired.
+func (r *record) alert() {
+	r.impair()
+	r.sound, r.impair = context.WithCancel(context.Background())
+}
+
+// AfterImpaired calls do in a goroutine of its own as soon as a later probe finds the peer impaired, unless stop is
+// called first. A request can use it to give up on a peer that fails in the middle of a long operation.
+func (t *Table) AfterImpaired(id model.NodeID, do func()) (stop func() bool) {
+	t.with(id, func(r *record) { stop = context.AfterFunc(r.sound, do) })
+	return stop
+}
+
+// NoteTransfer records how long it has taken to transfer blobs to or from a peer. It ignores small transfers.
+func (t *Table) NoteTransfer(id model.NodeID, bytes int64, elapsed time.Duration) {
+	isSlow := bytes >= smallTransfer && elapsed >= MinHedgeDelay
+	if bytes < largeTransfer && !isSlow {
+		return
+	}
+
+	sample := elapsed.Seconds() / float64(bytes)
+	t.with(id, func(r *record) {
+		if r.secondsPerByte == 0 {
+			r.secondsPerByte = sample
+		}
+		r.secondsPerByte += (sample - r.secondsPerByte) / 4
+	})
+}
+
+// Avoid makes downloads prefer other peers for a second. While the peer keeps disappointing, that time doubles up to 30
+// seconds. A single hiccup therefore shifts little traffic to other nodes.
+func (t *Table) Avoid(id model.NodeID) {
+	t.with(id, func(r *record) {
+		sinceLast := time.Since(r.avoidUntil)
+		if sinceLast < 0 {
+			return
+		}
+		if sinceLast > maxAvoidTime {
+			r.avoidTime = 0
+		}
+
+		r.avoidTime = min(max(2*r.avoidTime, minAvoidTime), maxAvoidTime)
+		r.avoidUntil = time.Now().Add(r.avoidTime)
+	})
+}

@@ -1,0 +1,66 @@
+package peerstats
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestAvoidanceGrowsWhileAPeerKeepsDisappointing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		avoid := func() time.Duration {
+			start := time.Now()
+			for table.Avoid("a"); table.Of("a").Avoided; time.Sleep(time.Second) {
+				table.Avoid("a") // Concurrent downloads that suffer from the same hiccup count once.
+			}
+			return time.Since(start)
+		}
+
+		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {
+			if got := avoid(); got != seconds*time.Second {
+				t.Fatalf("the peer was avoided for %s, want %d seconds", got, seconds)
+			}
+		}
+
+		time.Sleep(time.Minute)
+		if got := avoid(); got != time.Second {
+			t.Errorf("after a good minute, the peer was avoided for %s", got)
+		}
+	})
+}
+
+func TestOnlyALaterProbeAlerts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		table.NoteSilence("a")
+
+		alerts := make(chan struct{}, 1)
+		table.AfterImpaired("a", func() { alerts <- struct{}{} })
+
+		table.NoteResponse("a", time.Millisecond, false)
+		synctest.Wait()
+		if peer := table.Of("a"); len(alerts) > 0 || peer.Impaired() || !peer.Shaky {
+			t.Fatalf("after a recovery: %d alerts, %+v", len(alerts), peer)
+		}
+
+		table.NoteResponse("a", time.Millisecond, true)
+		<-alerts
+	})
+}
+
+func TestOutliersDoNotDefineAPeer(t *testing.T) {
+	var table Table
+	for _, milliseconds := range []time.Duration{900, 2, 1, 3, 700} {
+		table.NoteResponse("a", milliseconds*time.Millisecond, false)
+	}
+
+	table.NoteTransfer("a", 10<<20, time.Second)
+	table.NoteTransfer("a", 10<<20, time.Microsecond)
+	table.NoteTransfer("a", 100, time.Second)
+
+	peer := table.Of("a")
+	if peer.Distance != time.Millisecond || peer.RoundTrip != 3*time.Millisecond || int(peer.Speed)>>20 != 13 {
+		t.Errorf("got %+v", peer)
+	}
+}

@@ -1,0 +1,38 @@
+package timing
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestHistogramBucketsAreCumulative(t *testing.T) {
+	var h Histogram
+	for _, d := range []time.Duration{time.Millisecond, time.Second, time.Minute} {
+		h.Observe(d)
+	}
+
+	count, sum, buckets := h.Read()
+	if count != 3 || sum != 61.001 || buckets[.0005] != 0 || buckets[.001] != 1 || buckets[10] != 2 {
+		t.Errorf("got %d durations with the sum %v, and the buckets %v", count, sum, buckets)
+	}
+}
+
+func TestPhasesAddUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var phases Phases
+		ctx := phases.Attach(t.Context())
+
+		for _, phase := range []Phase{Commit, Upstream, Commit} {
+			end := Track(ctx, phase)
+			time.Sleep(time.Second)
+			end()
+		}
+		Track(t.Context(), Disk)()
+
+		if got := fmt.Sprint(phases.Summary()); got != "[commit=2s upstream=1s] 3s" {
+			t.Error(got)
+		}
+	})
+}
