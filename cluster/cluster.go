@@ -33,7 +33,7 @@ type Cluster struct {
 	stateComparer *stateComparer
 	bootstrap     *bootstrap
 	reconciler    *reconciler
-	watch         *leaderWatch
+	handover      *handover
 	disk          *diskWatch
 	killed        context.Context // canceled by Kill
 	kill          context.CancelFunc
@@ -47,6 +47,7 @@ type Cluster struct {
 func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
+	n.prober.node = n
 	n.log.logger = cfg.Logger
 	n.upgraded = n.hasLegacyMember()
 
@@ -77,9 +78,8 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 	c.stateComparer.setDispute(n.identity.get().Disputes)
 
 	c.reconciler = &reconciler{node: n, reads: c.reader, members: c.membership}
-	c.watch = &leaderWatch{node: n, failed: make(chan model.NodeID, 1)}
-	c.disk = &diskWatch{node: n, members: c.membership}
-	n.peers.dialFailed = c.watch.dialFailed
+	c.handover = &handover{node: n, members: c.membership}
+	c.disk = &diskWatch{node: n}
 	c.killed, c.kill = context.WithCancel(context.Background())
 
 	return c, nil
@@ -188,7 +188,14 @@ func (n *node) setUpPeers() error {
 		n.advertise = Reachable(n.port.Addr(), "")
 	}
 
-	n.peers = &peers{port: n.port, dialTimeout: n.raft.RPCTimeout(), address: n.addressOf, removed: n.setRemoved}
+	n.peers = &peers{
+		port:        n.port,
+		dialTimeout: n.raft.RPCTimeout(),
+		address:     n.addressOf,
+		removed:     n.setRemoved,
+		busy:        n.prober.noteBusy,
+	}
+
 	newTransport := func() *http.Transport { return newHTTPTransport(n.peers.dial) }
 	n.peers.bulk = newRotatingTransport(newTransport)
 	n.peers.control = newRotatingTransport(newTransport)
@@ -255,7 +262,7 @@ func (n *node) Close() {
 // handler routes requests from other nodes to the RPCs of this package, or else to Config.PeerHandler.
 func (c *Cluster) handler() http.Handler {
 	parts := []interface{ register(*http.ServeMux) }{
-		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.watch, c.disk,
+		c.node, c.forwarder, c.reader, c.voteKeeper, c.membership, rotationAdapter{c}, c.bootstrap, c.handover,
 		c.stateComparer,
 	}
 
@@ -309,7 +316,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.voteKeeper.announce(running) })
 	group.Go(func() error { return c.publishFlags(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
-	group.Go(func() error { return c.watch.run(running) })
+	group.Go(func() error { return c.prober.run(running) })
+	group.Go(func() error { return c.handover.run(running) })
 	group.Go(func() error { return c.disk.run(running) })
 	group.Go(func() error { return c.stateComparer.run(running) })
 	group.Go(func() error { return c.rotator.Run(running) })

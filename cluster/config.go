@@ -15,6 +15,7 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 const (
@@ -223,6 +224,10 @@ type Config struct {
 	Stats func() Stats
 	// Disk is the disk that holds DataDir.
 	Disk *disk.Disk
+	// BlobDisk is the disk that holds the blobs. It defaults to Disk.
+	BlobDisk *disk.Disk
+	// PeerStats is the record of how the other nodes perform. The Cluster adds the results of its probes.
+	PeerStats *peerstats.Table
 	// Fatal is called with an error after which the process must exit, such as a damaged Raft log.
 	Fatal func(error)
 	// MakeRoom is called to free up space when a write fails on a full disk; see raftlog.Config.
@@ -241,6 +246,8 @@ func (c Config) withDefaults() Config {
 
 	c.SecretFile = cmp.Or(c.SecretFile, filepath.Join(c.DataDir, secretFile))
 	c.Disk = cmp.Or(c.Disk, disk.New(c.DataDir, c.Logger))
+	c.BlobDisk = cmp.Or(c.BlobDisk, c.Disk)
+	c.PeerStats = cmp.Or(c.PeerStats, new(peerstats.Table))
 	c.RaftTimeout = cmp.Or(c.RaftTimeout, time.Second)
 	c.MaxVoters = cmp.Or(c.MaxVoters, 7)
 	c.RepairDelay = cmp.Or(c.RepairDelay, 15*time.Minute)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -17,12 +16,10 @@ import (
 // forever, because Raft holds on to a connection for every message that it can't answer.
 const deadDiskSeconds = 60
 
-// diskWatch makes this node give up leadership if its disk is full, hangs or rejects writes. Such a leader blocks every
-// change, but Raft would keep it, because heartbeats don't touch the disk (hashicorp/raft v1.7.3, issue 503).
-// A damaged state counts as a disk that rejects writes.
+// diskWatch makes this node give up leadership if its disk rejects writes, and stops the node if its disk is dead. A
+// damaged state counts as a disk that rejects writes. The handover deals with a leader whose disk is full or slow.
 type diskWatch struct {
-	node    *node
-	members *membership
+	node *node
 
 	// stalled is how long the disk had gone without completing a write at the last check.
 	stalled time.Duration
@@ -32,15 +29,6 @@ type diskWatch struct {
 
 	warned   string // the last warning that was logged about a hanging disk
 	warnedAt time.Time
-}
-
-func (w *diskWatch) register(mux *http.ServeMux) {
-	handle(mux, "take-over", func(_ context.Context, from model.NodeID, _ struct{}) (struct{}, error) {
-		if leader, _ := w.node.raft.Leader(); leader == from && w.node.Voting() {
-			w.node.raft.Transport.ElectNow()
-		}
-		return struct{}{}, nil
-	})
 }
 
 // run checks the disk once a second until ctx is canceled.
@@ -62,17 +50,14 @@ func (w *diskWatch) run(ctx context.Context) error {
 			}
 		case load.Waiting >= disk.HangTime:
 			w.handleHang(ctx)
-		case w.node.state.WaitsForSpace() && w.node.raft.Leading():
-			w.yieldWithoutSpace(ctx)
 		}
 	})
 
 	return nil
 }
 
-// handleHang reacts to a hanging disk. It asks another voter to take over as leader, and stops this node if the disk
-// no longer completes any writes. The other voters' disks may be just as slow, so handleHang takes these steps only if
-// those voters can carry on without this node.
+// handleHang warns about a hanging disk, and stops this node if the disk no longer completes any writes. The other
+// voters' disks may be just as slow, so the node stops only if those voters can carry on without it.
 func (w *diskWatch) handleHang(ctx context.Context) {
 	hang := w.node.cfg.Disk.Hang()
 	writers, voters := w.node.otherWriters(ctx)
@@ -86,22 +71,11 @@ func (w *diskWatch) handleHang(ctx context.Context) {
 	switch {
 	case !othersHaveMajority:
 		w.warn("the disk hangs; pushes are blocked until it responds", hang)
-	case w.node.raft.Leading():
-		w.warn("the disk hangs, so another node has to lead", hang)
-		w.requestTakeOver(ctx, writers[0])
 	case diskIsDead:
 		w.node.cfg.Fatal(fmt.Errorf("%w, and the disk has not completed any other write either; %s", hang, disk.Remedy(hang)))
 	default:
 		w.warn("the disk hangs; the other nodes go on without this one", hang)
 	}
-}
-
-// requestTakeOver asks a voter to start an election. It ignores failures, because the next disk check tries again.
-func (w *diskWatch) requestTakeOver(ctx context.Context, voter model.NodeID) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-
-	_ = w.node.peers.call(ctx, voter, "take-over", struct{}{}, nil)
 }
 
 // warn logs a warning about a hanging disk, unless it would repeat the last warning about the same hang.
@@ -116,25 +90,12 @@ func (w *diskWatch) warn(message string, hang error) {
 	w.node.cfg.Logger.Warn(message, "err", hang)
 }
 
-// yieldWithoutSpace transfers leadership to a node with free disk space, because a leader that can't apply entries
-// blocks every change in the cluster.
-func (w *diskWatch) yieldWithoutSpace(ctx context.Context) {
-	writers, _ := w.node.otherWriters(ctx)
-	if len(writers) == 0 {
-		return
-	}
-
-	err := w.members.transferHere(ctx, writers[0])
-	w.node.cfg.Logger.Warn("the disk is full; transferring leadership", "peer", writers[0], "err", err)
-}
-
 // otherWriters returns the other voters that are up to date and can write to their disks, along with the total number
 // of voters. The best candidate for leadership comes first: the list is sorted by traits.rank, then by the longest log.
 func (n *node) otherWriters(ctx context.Context) (writers []model.NodeID, voters int) {
 	reports, voters := n.voterReports(ctx)
 	for id, r := range reports {
-		canWrite := !r.WaitsForSpace && !r.DiskHangs
-		if id != n.id && r.caughtUp(n.raft.CommitIndex()) && canWrite {
+		if id != n.id && r.canLead(n.raft.CommitIndex()) {
 			writers = append(writers, id)
 		}
 	}
@@ -154,18 +115,26 @@ func (n *node) voterReports(ctx context.Context) (reports map[model.NodeID]repor
 	defer cancel()
 
 	ids := votersOf(n.raft.Servers())
+	return collectReports(ctx, ids, n.report), len(ids)
+}
+
+// reportFunc gets a member's report.
+type reportFunc func(context.Context, model.NodeID) (report, error)
+
+// collectReports asks members in parallel, and returns the reports of those that respond.
+func collectReports(ctx context.Context, ids []model.NodeID, ask reportFunc) map[model.NodeID]report {
 	responses := make([]report, len(ids))
 	errs := make([]error, len(ids))
-	parallel(ids, func(i int, id model.NodeID) { responses[i], errs[i] = n.report(ctx, id) })
+	parallel(ids, func(i int, id model.NodeID) { responses[i], errs[i] = ask(ctx, id) })
 
-	reports = make(map[model.NodeID]report)
+	reports := make(map[model.NodeID]report)
 	for i, id := range ids {
 		if errs[i] == nil {
 			reports[id] = responses[i]
 		}
 	}
 
-	return reports, len(ids)
+	return reports
 }
 
 // hasDiskTrouble reports whether this node's disk is slow or has failed.

@@ -11,6 +11,8 @@
 //   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again.
 //   - membership (membership.go) carries out administrative commands, such as drain and remove.
 //   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
+//   - prober (peer_probes.go) measures how the other nodes respond.
+//   - handover (leader_handover.go) runs on the leader, and steps aside for a voter that would do better.
 //   - stateComparer (state_compare.go) compares this node's state with the voters' states.
 //
 // DESIGN.md gives the reasons for the main decisions.

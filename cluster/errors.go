@@ -94,6 +94,8 @@ var (
 var (
 	// errNotLeader tells the caller to look up the current leader and retry.
 	errNotLeader = errors.New("this node is not the leader")
+	// errSilent means that a member hasn't responded to this node's last probe.
+	errSilent = errors.New("the node doesn't respond")
 	// errRemoved tells the calling node that it was removed. A member returns it only once the removal is committed.
 	errRemoved = errors.New("the calling node was removed from the cluster")
 )

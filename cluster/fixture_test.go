@@ -67,6 +67,7 @@ type testNode struct {
 	secrets     transport.Secrets
 	state       *mapState
 	logReleased atomic.Pointer[chan struct{}] // if set, writes to the Raft log block until the channel is closed
+	logDelay    atomic.Int64                  // how long each write to the Raft log takes, in nanoseconds
 	readOnly    atomic.Bool                   // if true, writes to the Raft log fail as on a read-only disk
 
 	cluster *Cluster
@@ -304,11 +305,13 @@ func (m *testNode) hangLog() (release func()) {
 	return sync.OnceFunc(func() { close(released) })
 }
 
-// waitForLog runs before each write to the Raft log, and injects the faults of hangLog and readOnly.
+// waitForLog runs before each write to the Raft log, and injects the faults of hangLog, logDelay and readOnly.
 func (m *testNode) waitForLog() error {
 	if released := m.logReleased.Load(); released != nil {
 		<-*released
 	}
+	m.delayLog()
+
 	if m.readOnly.Load() {
 		return syscall.EROFS
 	}

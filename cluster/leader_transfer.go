@@ -28,7 +28,7 @@ func (m *membership) ResignLeadership(ctx context.Context) error {
 // Transfer returns ErrNodeUnknown if the node isn't a member, ErrCantLead if the node can't become the leader right
 // now, and a *model.UnavailableError for any other failure.
 func (m *membership) Transfer(ctx context.Context, to model.NodeID) error {
-	err := atLeader(ctx, m.node, "transfer", to, m.transferHere)
+	err := atLeader(ctx, m.node, "transfer", to, m.transferOnRequest)
 	if err == nil || errors.Is(err, ErrCantLead) || errors.Is(err, ErrNodeUnknown) {
 		return err
 	}
@@ -39,7 +39,16 @@ func (m *membership) Transfer(ctx context.Context, to model.NodeID) error {
 	}
 }
 
-// transferHere is the part of Transfer that runs on the current leader.
+// transferOnRequest is the part of Transfer that runs on the current leader.
+func (m *membership) transferOnRequest(ctx context.Context, to model.NodeID) error {
+	if to != "" && to != m.node.id {
+		m.node.requestedTerm.Store(m.node.raft.CurrentTerm() + 1)
+	}
+
+	return m.transferHere(ctx, to)
+}
+
+// transferHere hands this node's leadership to the given voter, or to the most suitable one if the ID is empty.
 func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 	if to == m.node.id {
 		return nil

@@ -25,7 +25,7 @@ func (m *membership) register(mux *http.ServeMux) {
 	handleLeading(mux, m.node, "reserve", m.reserveHere)
 	handleLeading(mux, m.node, "replication", m.setReplicationHere)
 	handleLeading(mux, m.node, "remove", m.removeHere)
-	handleLeading(mux, m.node, "transfer", m.transferHere)
+	handleLeading(mux, m.node, "transfer", m.transferOnRequest)
 }
 
 // serialize calls do while no other serialized function is running. The leader uses it to check and commit one change

@@ -81,7 +81,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		return result, ctx.Err()
 	}
 
-	after := status.now.without(d).stop(isDrained)
+	after := status.now.without(d).stop(isDrained).connected()
 	if check.trustCensus {
 		after.census = m.replicas.Census(ctx, after.layout, status.backlogs())
 		if after.tolerance().Pulls >= 0 {
@@ -167,6 +167,7 @@ func (s scenario) checkPushes() error {
 		return nil
 	}
 
+	s = s.connected()
 	voters, electing := s.layout.Voters(s.health)
 	writable := slices.DeleteFunc(s.layout.Storing(), func(id model.NodeID) bool { return !s.health[id].Stores })
 
@@ -197,7 +198,7 @@ func (s Status) explain(err error, d departure) error {
 
 // obstacles says which of the other nodes can't take over from the departing ones, and why.
 func (s Status) obstacles(d departure) []string {
-	var obstacles []string
+	obstacles := s.linkProblems(d)
 	for _, n := range s.Nodes {
 		matters := n.Votes || n.Capacity > 0
 		if obstacle := n.obstacle(); obstacle != "" && matters && !d.includes(n.Node) {

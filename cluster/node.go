@@ -39,6 +39,10 @@ type node struct {
 	raft   *raftnet.Raft
 	gossip *gossip.Members
 	peers  *peers
+	prober prober
+
+	handedOver    atomic.Int64  // when this node last handed leadership over by itself, in Unix nanoseconds
+	requestedTerm atomic.Uint64 // the term of the last leader to which this node handed over on an operator's request
 
 	joinFault atomic.Pointer[error] // why the last attempt to form or join a cluster failed
 	ready     chan struct{}         // closed when startup is complete; see Ready

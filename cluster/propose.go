@@ -13,6 +13,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/internal/model"
+	"pier/internal/timing"
 )
 
 const (
@@ -56,6 +57,8 @@ func (f *forwarder) propose(ctx context.Context, cmd []byte) (result []byte, ind
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTimeout)
 	defer cancel()
 
+	defer timing.Track(ctx, timing.CatchUp)()
+
 	// The command is committed, so the proposal has succeeded even if this node is slow to apply it.
 	_ = f.node.state.WaitApplied(ctx, index)
 	return result, index, nil
@@ -75,6 +78,9 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 	if err := f.node.state.Damage(); err != nil {
 		return nil, 0, err
 	}
+
+	defer timing.Track(ctx, timing.Commit)()
+	f.node.prober.noteBusy()
 
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -180,16 +186,16 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 const (
 	// liveMemberTimeout is how long WaitAppliedEverywhere waits for a live member.
 	liveMemberTimeout = 2 * time.Second
-	// deadMemberTimeout is how long WaitAppliedEverywhere waits for a member that gossip considers dead. Such a member is
-	// still asked, because gossip may not have noticed yet that it is back.
+	// deadMemberTimeout is how long WaitAppliedEverywhere waits for a member that seems dead or impaired. Such a member is
+	// still asked, because it may have just recovered.
 	deadMemberTimeout = 300 * time.Millisecond
 )
 
 // WaitAppliedEverywhere waits up to two seconds for all other members to apply the log entry at index. It returns an
 // error if any member, dead or alive, doesn't confirm that in time.
 //
-// Dead members get a shorter timeout. Members that gossip hasn't heard of count as alive, because a node that has just
-// started doesn't know any peers yet.
+// Dead and impaired members get a shorter timeout. Members that gossip hasn't heard of count as alive, because a node
+// that has just started doesn't know any peers yet.
 func (c *Cluster) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	return c.forwarder.waitAppliedEverywhere(ctx, index)
 }
@@ -204,7 +210,7 @@ func (f *forwarder) waitAppliedEverywhere(ctx context.Context, index uint64) err
 
 		timeout := liveMemberTimeout
 		hint, _ := f.node.gossip.Hint(id)
-		if hint.State == gossip.Dead || hint.State == gossip.Left {
+		if hint.State == gossip.Dead || hint.State == gossip.Left || f.node.cfg.PeerStats.Of(id).Impaired() {
 			timeout = deadMemberTimeout
 		}
 

@@ -472,7 +472,7 @@ type dialer struct {
 
 func (d dialer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { return d.dial() }
 
-// A follower that the leader can't reach falls behind, and forces no election.
+// A follower that no node can reach falls behind, and forces no election.
 func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -482,6 +482,11 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 		term := ldr.cluster.Term()
 
 		var campaigns atomic.Int64
+		deaf.stop()
+		h.cutOneWay([]*testNode{ldr, follower}, []*testNode{deaf})
+		h.raftTimeout = time.Second
+		deaf.start()
+
 		follower.cluster.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 			switch o.Data.(type) {
 			case raft.RequestPreVoteRequest, raft.RequestVoteRequest:
@@ -489,11 +494,6 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 			}
 			return false
 		}))
-
-		h.cutOneWay([]*testNode{ldr}, []*testNode{deaf})
-		deaf.stop()
-		h.raftTimeout = time.Second
-		deaf.start()
 		eventually(t, func() error {
 			if campaigns.Load() < 2 {
 				return errors.New("the deaf node hasn't tried twice to become the leader")
@@ -513,66 +513,6 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 			}
 			return nil
 		})
-	})
-}
-
-// A follower that the leader reaches keeps following, though it can't reach the leader.
-func TestFollowerThatCantReachTheLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		h := newTestCluster(t)
-		nodes := h.startWithoutTimeouts(3)
-		ldr := leader(t, nodes)
-		mute := others(nodes, ldr)[0]
-		term := ldr.cluster.Term()
-
-		h.cutOneWay([]*testNode{mute}, []*testNode{ldr})
-		for i := range 100 {
-			ldr.mustPut(fmt.Sprint(i), "x")
-		}
-		eventually(t, func() error {
-			if v := mute.state.value("99"); v != "x" {
-				return fmt.Errorf("the mute one has %q", v)
-			}
-			return nil
-		})
-
-		if mute.cluster.watch.hasMajority(t.Context(), ldr.cluster.ID()) {
-			t.Error("the mute node would replace a leader that the other follower reaches")
-		}
-
-		others(nodes, mute)[1].mustPut("more", "x")
-		if now := ldr.cluster.Term(); now != term {
-			t.Fatalf("the mute node forced an election: term %d, was %d", now, term)
-		}
-
-		h.net.Heal()
-		eventually(t, func() error { return mute.put("healed", "x") }) // a dial from before may take longer than one put
-	})
-}
-
-// A node that accepts no connections doesn't replace a leader that has the same fault: they would take turns for ever.
-func TestBlockedNodeReplacesNoLeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		h := newTestCluster(t)
-		nodes := h.startNodes(3)
-		blocked, candidate, voter := nodes[0], nodes[1], nodes[2]
-		h.net.BlockTCP(blocked.name)
-
-		supports := func() bool {
-			return voter.cluster.watch.supports(t.Context(), candidate.cluster.ID(), blocked.cluster.ID())
-		}
-
-		eventually(t, func() error {
-			if !supports() {
-				return errors.New("a candidate that accepts connections gets no support")
-			}
-			return nil
-		})
-
-		h.net.BlockTCP(candidate.name)
-		if supports() {
-			t.Error("a candidate that accepts no connections gets support")
-		}
 	})
 }
 

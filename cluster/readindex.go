@@ -13,6 +13,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/timing"
 	"pier/internal/wait"
 )
 
@@ -60,6 +61,9 @@ func (r *reader) readIndex(ctx context.Context) error {
 	if err := r.node.state.Damage(); err != nil {
 		return err
 	}
+
+	defer timing.Track(ctx, timing.CatchUp)()
+	r.node.prober.noteBusy()
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

@@ -142,7 +142,7 @@ type peers struct {
 	dialTimeout time.Duration
 	address     func(model.NodeID) (string, error)
 	removed     func(by model.NodeID) // called when a member responds that this node was removed
-	dialFailed  func(to model.NodeID) // called when a connection to a member can't be opened
+	busy        func()                // called for each request about blobs or on behalf of a client
 
 	// bulk carries blobs and relayed requests, which can saturate a link. control carries this package's RPCs on separate
 	// connections, so that they don't queue behind that traffic.
@@ -153,6 +153,8 @@ type peers struct {
 // RoundTrip sends a request to the member whose ID is the host of the URL. If req.Close is set, the request gets a
 // dedicated HTTP/1.1 connection, which needs less CPU time than HTTP/2 for a large response.
 func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
+	p.busy()
+
 	if req.Close {
 		dedicated := &http.Transport{DialContext: p.dial, DisableKeepAlives: true}
 		return dedicated.RoundTrip(req)
@@ -269,13 +271,7 @@ func (p *peers) dial(ctx context.Context, _, hostPort string) (net.Conn, error) 
 	ctx, cancel := context.WithTimeout(ctx, p.dialTimeout)
 	defer cancel()
 
-	conn, err := p.port.Dial(ctx, transport.ProtoPeer, id, address)
-	if err != nil {
-		p.dialFailed(id)
-		return nil, err
-	}
-
-	return conn, nil
+	return p.port.Dial(ctx, transport.ProtoPeer, id, address)
 }
 
 // newHTTPTransport returns an HTTP/2 transport that uses dial. The transport adds no TLS of its own, because the

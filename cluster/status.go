@@ -7,11 +7,13 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -48,9 +50,11 @@ type NodeStatus struct {
 	// command.
 	WaitingFor string
 
-	waits   map[model.NodeID]string // what the departures that this member coordinates are waiting for
-	answers bool                    // whether the member responded to the status request
-	fit     bool                    // whether the member responded, is ready, and is allowed to vote
+	waits    map[model.NodeID]string // what the departures that this member coordinates are waiting for
+	answers  bool                    // whether the member responded to the status request
+	links    map[model.NodeID]link   // the member's connections to other members
+	slowDisk bool
+	fit      bool // whether the member responded, is ready, and is allowed to vote
 }
 
 // report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
@@ -67,9 +71,19 @@ type report struct {
 	WaitsForSpace bool // whether the node has stopped applying entries because its disk is full
 	DiskSlow      bool // whether a recent write took a second or more
 	DiskHangs     bool
+	DiskLatency   time.Duration `json:",omitempty"` // the typical duration of a write to the Raft log
+	DiskWorst     time.Duration `json:",omitempty"` // the longest duration among the latest and the running writes
+	BlobDiskSlow  bool          `json:",omitempty"` // like DiskSlow, for the disk that holds the blobs
 	Leads         bool
 	LastIndex     uint64 // index of the last entry in the node's Raft log
 	Traits        traits
+
+	// Links describes the node's connections to the voters and the storage nodes. Version 0.2.0 doesn't report them.
+	Links map[model.NodeID]link `json:",omitempty"`
+	// HandedOver is true for handoverPause after the node has handed leadership over by itself.
+	HandedOver bool `json:",omitempty"`
+	// RequestedTerm is the term of the last leader to which the node has handed over on an operator's request.
+	RequestedTerm uint64 `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -86,8 +100,43 @@ func (r report) caughtUp(commitIndex uint64) bool {
 	return r.Member && r.hasLog(commitIndex)
 }
 
+// canLead reports whether the member is up to date, and can write to its disk.
+func (r report) canLead(commitIndex uint64) bool {
+	return r.caughtUp(commitIndex) && !r.WaitsForSpace && !r.DiskHangs
+}
+
+// diskTime returns how long a write to the member's Raft log can be expected to take.
+func (r report) diskTime() time.Duration {
+	switch {
+	case r.DiskHangs:
+		return disk.HangTime
+	case r.DiskSlow:
+		return max(r.DiskLatency, time.Second)
+	default:
+		return r.DiskLatency
+	}
+}
+
+// isMuchSlower reports whether the member's disk is typically much slower than another's is at worst. The margin keeps
+// chance from deciding, and also covers disks that become slow together.
+func (r report) isMuchSlower(other report) bool {
+	return r.diskTime() > 4*max(other.diskTime(), other.DiskWorst)+100*time.Millisecond
+}
+
+// hasSlowDisk reports whether one of the member's disks is so slow that clients notice.
+func (r report) hasSlowDisk() bool { return r.BlobDiskSlow || r.diskTime() >= 500*time.Millisecond }
+
+// statusRequest is the request of the "status" RPC.
+type statusRequest struct {
+	// Measure makes the node probe its disk and its peers before it responds.
+	Measure bool `json:",omitempty"`
+}
+
 func (n *node) register(mux *http.ServeMux) {
-	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) {
+	handle(mux, "status", func(ctx context.Context, _ model.NodeID, request statusRequest) (report, error) {
+		if request.Measure {
+			return n.measuredReport(ctx), nil
+		}
 		return n.ownReport(), nil
 	})
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
@@ -96,6 +145,8 @@ func (n *node) register(mux *http.ServeMux) {
 }
 
 func (n *node) ownReport() report {
+	load := n.cfg.Disk.Load()
+
 	r := report{
 		AppliedIndex:  n.state.AppliedIndex(),
 		Version:       n.cfg.Version,
@@ -105,10 +156,16 @@ func (n *node) ownReport() report {
 		WaitsForSpace: n.state.WaitsForSpace(),
 		NotVoting:     n.NotVoting(),
 		LastIndex:     n.raft.LastIndex(),
-		DiskSlow:      n.cfg.Disk.Load().Slow,
+		DiskSlow:      load.Slow,
+		DiskLatency:   load.Latency,
+		DiskWorst:     load.Worst,
+		BlobDiskSlow:  n.cfg.BlobDisk.Load().Slow,
 		DiskHangs:     n.cfg.Disk.Hang() != nil,
 		Leads:         n.raft.Leading(),
 		Traits:        n.cfg.traits(),
+		Links:         n.prober.links(),
+		HandedOver:    time.Since(time.Unix(0, n.handedOver.Load())) < handoverPause,
+		RequestedTerm: n.requestedTerm.Load(),
 	}
 
 	if err := n.rotator.Fault(); err != nil {
@@ -116,6 +173,16 @@ func (n *node) ownReport() report {
 	}
 
 	return r
+}
+
+// measuredReport is like ownReport, but first probes the disk and the peers, which takes up to 1.25 seconds.
+func (n *node) measuredReport(ctx context.Context) report {
+	var probes sync.WaitGroup
+	probes.Go(func() { n.prober.probeAll(ctx) })
+	n.cfg.Disk.Measure(ctx, 0)
+	probes.Wait()
+
+	return n.ownReport()
 }
 
 // report asks a member, which may be this node, to describe itself.
@@ -129,12 +196,17 @@ func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	return r, err
 }
 
-// reportWithStats is like report, but includes the member's statistics. Collecting them may require probing the disk,
-// which is why the periodic health checks leave them out.
+// reportWithStats is like report, but includes the member's statistics and the current state of its links. Collecting
+// them may require probing the disk, which is why the periodic health checks leave them out.
 func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, error) {
 	if id == n.id {
+		var probes sync.WaitGroup
+		probes.Go(func() { n.prober.probeAll(ctx) })
+		stats := n.cfg.Stats()
+		probes.Wait()
+
 		r := n.ownReport()
-		r.Figures = n.cfg.Stats()
+		r.Figures = stats
 		r.Waits = n.waits.all()
 		return r, nil
 	}
@@ -276,6 +348,8 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	status.answers = true
 	status.fit = r.Member
 	status.waits = r.Waits
+	status.links = r.Links
+	status.slowDisk = r.hasSlowDisk()
 	status.AppliedIndex = r.AppliedIndex
 	status.Stats = r.Figures
 	status.Version = r.Version

@@ -47,12 +47,26 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, problem)
 	}
 
+	problems = append(problems, s.linkProblems(departure{})...)
+
 	if s.lagging {
 		problems = append(problems, "this node lacks the latest changes, so it can't count the replicas; ask another node")
 	}
 
 	if s.ReplicasUnknown && !s.SettingsDecided {
 		problems = append(problems, "each node still follows its own --replicas and --write-quorum; check that they agree")
+	}
+
+	return problems
+}
+
+// linkProblems names the broken links among the members that remain after a departure.
+func (s Status) linkProblems(d departure) []string {
+	var problems []string
+	for from, to := range brokenLinks(s.Nodes) {
+		if !d.includes(from.Node) && !d.includes(to.Node) {
+			problems = append(problems, from.label()+" can't reach "+to.label()+" at its cluster port")
+		}
 	}
 
 	return problems
@@ -118,6 +132,8 @@ func (n NodeStatus) fault() string {
 // result is a phrase to put after the node's name. newest is the highest log index that any node has applied.
 func (n NodeStatus) lag(newest uint64) string {
 	switch {
+	case n.slowDisk:
+		return "has a slow disk"
 	case n.AppliedIndex+raftnet.MaxAppend < newest:
 		return "is still catching up with the Raft log"
 	case n.Away: // No blobs are placed on a node that is marked as away, so BlobsMissing wouldn't show this lag.

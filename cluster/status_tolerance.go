@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"iter"
 	"maps"
 	"slices"
 
@@ -49,6 +50,7 @@ type scenario struct {
 	layout *placement.Layout
 	health map[model.NodeID]placement.Health // Nodes that are down have no entry.
 	census placement.Census
+	broken [][2]model.NodeID // the pairs of nodes of which the first can't reach the second
 }
 
 // newScenario models the cluster as its members have reported it. The census of replicas is left empty.
@@ -62,11 +64,55 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 		}
 	}
 
-	return scenario{layout: placement.New(nodes, settings), health: health}
+	s := scenario{layout: placement.New(nodes, settings), health: health}
+	for from, to := range brokenLinks(members) {
+		s.broken = append(s.broken, [2]model.NodeID{from.ID, to.ID})
+	}
+
+	return s
+}
+
+// brokenLinks yields each member that can't reach another one, although both respond to this node.
+func brokenLinks(members []NodeStatus) iter.Seq2[NodeStatus, NodeStatus] {
+	return func(yield func(from, to NodeStatus) bool) {
+		for _, from := range members {
+			for _, to := range members {
+				if from.links[to.ID].Silent && to.answers && !yield(from, to) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// connected returns a copy of the scenario in which all running nodes reach each other. One end of each broken link
+// counts as down: a cache node if possible, and otherwise the node with the most broken links.
+func (s scenario) connected() scenario {
+	blame := make(map[model.NodeID]int)
+	for _, ends := range s.broken {
+		if !s.health[ends[0]].Serves || !s.health[ends[1]].Serves {
+			continue
+		}
+
+		for _, id := range ends {
+			blame[id]++
+			if n := s.layout.Node(id); !n.Votes && n.Capacity == 0 {
+				blame[id] += len(s.broken)
+			}
+		}
+	}
+	if len(blame) == 0 {
+		return s
+	}
+
+	worst := slices.MaxFunc(slices.Sorted(maps.Keys(blame)), func(a, b model.NodeID) int { return blame[a] - blame[b] })
+	return s.stop(func(n model.Node) bool { return n.ID == worst }).connected()
 }
 
 // tolerance returns how many more nodes can fail before pushes and pulls stop.
-func (s scenario) tolerance() placement.Tolerance { return s.layout.Tolerance(s.health, s.census) }
+func (s scenario) tolerance() placement.Tolerance {
+	return s.layout.Tolerance(s.connected().health, s.census)
+}
 
 // stop returns a copy of the scenario in which the selected nodes are down as well.
 func (s scenario) stop(selected func(model.Node) bool) scenario {

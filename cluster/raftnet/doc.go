@@ -23,8 +23,6 @@
 //     reads snapshots with a deadline.
 //   - leader_exit.go: Raft waits for a timeout even when the leader's process has exited. Needed until Raft watches its
 //     connections.
-//   - leader_exit.go: Raft keeps a leader that accepts no connections. Package cluster detects that and calls Replace.
-//     Needed until followers check that they can connect to the leader.
 //   - stream.go: a large batch of entries always times out on a slow link. Needed until the timeout counts only time
 //     without progress.
 //   - stream.go: Raft falls back to a stale address if looking up the current one fails. Needed until Raft returns the

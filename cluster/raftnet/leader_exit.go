@@ -41,16 +41,16 @@ func (r *Raft) replaceIfExited(id model.NodeID) {
 	defer r.replacing.Unlock()
 
 	if r.refuses(id) {
-		r.Replace(id)
+		r.replace(id)
 	}
 }
 
-// Replace starts an election to replace the given leader. The other voters take part even if they are still receiving
+// replace starts an election to replace the given leader. The other voters take part even if they are still receiving
 // that leader's heartbeats.
 //
-// Simultaneous candidates could split the vote, so the voters take turns in the order of their IDs. Replace blocks
+// Simultaneous candidates could split the vote, so the voters take turns in the order of their IDs. replace blocks
 // until it is this node's turn, and does nothing if there is a new leader by then.
-func (r *Raft) Replace(leader model.NodeID) {
+func (r *Raft) replace(leader model.NodeID) {
 	var candidates []raft.ServerID
 	for _, server := range r.Servers() {
 		if server.Suffrage == raft.Voter && server.ID != raft.ServerID(leader) {

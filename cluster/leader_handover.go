@@ -1,0 +1,226 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"pier/internal/model"
+	"pier/internal/peerstats"
+	"pier/internal/wait"
+)
+
+// handoverPause is how long a node that has handed leadership over doesn't get it back, unless the leader can't write at
+// all. Whatever the measurements say, the number of handovers in this time is therefore below the number of voters.
+const handoverPause = 2 * time.Minute
+
+// handover makes the leader step aside when another voter would do clearly better. Raft keeps any leader whose
+// heartbeats reach a majority, even if it can't write to its disk (hashicorp/raft v1.7.3, issue 503), or accepts no
+// connections and so gets no forwarded commands.
+type handover struct {
+	node    *node
+	members *membership
+}
+
+func (h *handover) register(mux *http.ServeMux) {
+	handle(mux, "take-over", func(_ context.Context, from model.NodeID, _ struct{}) (struct{}, error) {
+		if leader, _ := h.node.raft.Leader(); leader == from && h.node.Voting() {
+			h.node.raft.Transport.ElectNow()
+		}
+		return struct{}{}, nil
+	})
+}
+
+// run compares the leader with the other voters until ctx is canceled. On a follower, it does nothing.
+func (h *handover) run(ctx context.Context) error {
+	wait.Every(ctx, busyProbeInterval, func() {
+		if !h.node.raft.Leading() {
+			return
+		}
+
+		// The latest reports cost nothing, but an idle voter's view of its disk and its links may be out of date.
+		if successor, _ := h.compare(ctx, h.node.prober.lastReport); successor == "" {
+			return
+		}
+		if successor, reason := h.compare(ctx, h.measure); successor != "" {
+			h.handOver(ctx, successor, reason)
+		}
+	})
+
+	return nil
+}
+
+// measure asks a voter to probe its disk and its peers, and to report the result.
+func (h *handover) measure(ctx context.Context, id model.NodeID) (r report, err error) {
+	if id == h.node.id {
+		return h.node.measuredReport(ctx), nil
+	}
+	if h.node.cfg.PeerStats.Of(id).Silent {
+		return r, errSilent
+	}
+
+	err = h.node.peers.call(ctx, id, "status", statusRequest{Measure: true}, &r)
+	return r, err
+}
+
+// compare returns the voter that should lead instead of this node, and the reason. Both are empty if there is none.
+func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model.NodeID, reason string) {
+	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+	defer cancel()
+
+	voters := votersOf(h.node.raft.Servers())
+	contest := contest{
+		leader:      h.node.id,
+		term:        h.node.raft.CurrentTerm(),
+		commitIndex: h.node.raft.CommitIndex(),
+		voters:      voters,
+		reports:     collectReports(ctx, voters, ask),
+	}
+
+	return contest.decide()
+}
+
+func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason string) {
+	// An ordinary transfer needs Raft's main loop, which may be waiting for the disk.
+	var err error
+	if h.node.cfg.Disk.Load().Slow {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		err = h.node.peers.call(ctx, successor, "take-over", struct{}{}, nil)
+	} else {
+		err = h.members.transferHere(ctx, successor)
+	}
+
+	if err != nil {
+		h.node.log.info("can't hand leadership over", successor, err)
+		return
+	}
+
+	h.node.handedOver.Store(time.Now().UnixNano())
+	h.node.cfg.Logger.Warn("handing leadership to another node, because "+reason, "peer", successor)
+}
+
+// contest compares the leader with the other voters, without I/O.
+type contest struct {
+	leader      model.NodeID
+	term        uint64
+	commitIndex uint64
+	voters      []model.NodeID
+	reports     map[model.NodeID]report // Voters that haven't responded have no entry.
+}
+
+// decide returns the best voter among those that would do clearly better than the leader, and the reason.
+func (c contest) decide() (successor model.NodeID, reason string) {
+	candidates := slices.SortedFunc(maps.Keys(c.reports), func(a, b model.NodeID) int {
+		return cmp.Or(
+			cmp.Compare(c.reports[a].Traits.rank(), c.reports[b].Traits.rank()),
+			cmp.Compare(c.cutOff(a), c.cutOff(b)),
+			cmp.Compare(c.reports[b].LastIndex, c.reports[a].LastIndex),
+			cmp.Compare(a, b),
+		)
+	})
+	candidates = slices.DeleteFunc(candidates, func(id model.NodeID) bool { return id == c.leader })
+
+	// A leader that is waiting for its disk doesn't notice that it has been replaced.
+	if slices.ContainsFunc(candidates, func(id model.NodeID) bool { return c.reports[id].Leads }) {
+		return "", ""
+	}
+
+	for _, id := range candidates {
+		if reason := c.advantageOf(id); reason != "" {
+			return id, reason
+		}
+	}
+
+	return "", ""
+}
+
+// advantageOf says why a voter would be a clearly better leader, or returns "". The criteria are ordered by importance,
+// and a voter that is worse by one of them can't win by a later one.
+func (c contest) advantageOf(id model.NodeID) string {
+	leader := c.reports[c.leader]
+	voter := c.reports[id]
+
+	switch {
+	case !voter.canLead(c.commitIndex):
+		return ""
+	case leader.WaitsForSpace:
+		return "this node's disk is full"
+	case leader.DiskHangs && c.outpacesLeader(id):
+		return "this node's disk hangs"
+	case voter.HandedOver || voter.Traits.NonVoter || voter.Links == nil || c.cutOff(id) > c.cutOff(c.leader):
+		return ""
+	case c.cutOff(id) < c.cutOff(c.leader):
+		return "this node and some voters can't reach each other"
+	case c.outpacesLeader(id):
+		return "this node's disk is slow"
+	case voter.hasSlowDisk() || voter.isMuchSlower(leader) || voter.Traits.Cache:
+		return ""
+	case c.distance(id) > 0 && peerstats.IsMuchFarther(c.distance(c.leader), c.distance(id)) && !c.wasRequested():
+		return "this node is far from the other voters"
+	}
+
+	return ""
+}
+
+// cutOff counts the voters that a node couldn't work with, because the link fails in at least one direction. For any
+// node but the leader, a link that has only just recovered counts too.
+func (c contest) cutOff(id model.NodeID) int {
+	fails := func(l link) bool { return l.Silent || (l.Shaky && id != c.leader) }
+
+	count := 0
+	for _, other := range c.voters {
+		if fails(c.reports[id].Links[other]) || fails(c.reports[other].Links[id]) {
+			count++
+		}
+	}
+
+	return count
+}
+
+// outpacesLeader reports whether a voter belongs to a majority whose disks are much faster than the leader's. Without
+// such a majority, every commit would wait for a slow disk under any leader.
+func (c contest) outpacesLeader(id model.NodeID) bool {
+	leader := c.reports[c.leader]
+
+	faster := 0
+	for _, r := range c.reports {
+		if leader.isMuchSlower(r) && r.canLead(c.commitIndex) {
+			faster++
+		}
+	}
+
+	return leader.isMuchSlower(c.reports[id]) && 2*faster > len(c.voters)
+}
+
+// distance returns the round-trip time in which a node reaches a majority, or 0 if that time is unknown.
+func (c contest) distance(id model.NodeID) time.Duration {
+	var distances []time.Duration
+	for _, other := range c.voters {
+		if l := c.reports[id].Links[other]; other != id && !l.Silent {
+			distances = append(distances, l.Distance)
+		}
+	}
+	slices.Sort(distances)
+
+	needed := len(c.voters) / 2
+	if needed == 0 || len(distances) < needed || distances[0] == 0 {
+		return 0
+	}
+
+	return distances[needed-1]
+}
+
+// wasRequested reports whether an operator has chosen the leader, and may have good reasons to prefer a distant one.
+func (c contest) wasRequested() bool {
+	for _, r := range c.reports {
+		if r.RequestedTerm == c.term {
+			return true
+		}
+	}
+
+	return false
+}

@@ -1,0 +1,198 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+)
+
+// trio is a cluster of three voters.
+type trio struct {
+	*testCluster
+	leader, a, b *testNode
+}
+
+func startTrio(t *testing.T) trio {
+	h := newTestCluster(t)
+	nodes := h.startNodes(3)
+	first := leader(t, nodes)
+	first.mustPut("first", "1")
+
+	rest := others(nodes, first)
+	return trio{testCluster: h, leader: first, a: rest[0], b: rest[1]}
+}
+
+// delayLog lets the fake clock advance for the time that a write to the node's log takes.
+func (m *testNode) delayLog() { time.Sleep(time.Duration(m.logDelay.Load())) }
+
+// keepWriting writes through a and b for the given time. It returns the longest write, and the number of new terms.
+func (c trio) keepWriting(duration time.Duration) (longest time.Duration, terms uint64) {
+	term := c.a.cluster.Term()
+
+	for start := time.Now(); time.Since(start) < duration; time.Sleep(200 * time.Millisecond) {
+		for _, m := range []*testNode{c.a, c.b} {
+			began := time.Now()
+			m.mustPut("key", began.String())
+			longest = max(longest, time.Since(began))
+		}
+	}
+
+	return longest, c.a.cluster.Term() - term
+}
+
+func (c trio) moveAway(m *testNode) {
+	for _, other := range others(c.nodes, m) {
+		c.net.RoundTrip(m.name, other.name, 40*time.Millisecond)
+	}
+}
+
+func TestSickLeaderHandsOverOnce(t *testing.T) {
+	faults := map[string]func(trio){
+		"hanging disk": func(c trio) { c.t.Cleanup(c.leader.hangLog()) },
+		"slow disk":    func(c trio) { c.leader.logDelay.Store(int64(300 * time.Millisecond)) },
+		"blocked port": func(c trio) { c.net.BlockTCP(c.leader.name) },
+		"cut link":     func(c trio) { c.net.Cut(c.leader.name, c.b.name) },
+		"refused link": func(c trio) { c.net.Refuse(c.b.name, c.leader.name) },
+		"far away":     func(c trio) { c.moveAway(c.leader) },
+	}
+
+	for name, inject := range faults {
+		bubble.Run(t, name, func(t *testing.T) {
+			c := startTrio(t)
+			time.Sleep(2 * busyTime) // An idle cluster has to notice the fault too.
+
+			inject(c)
+			longest, terms := c.keepWriting(20 * time.Second)
+			if longest > 4*time.Second || terms != 1 {
+				t.Errorf("the longest write took %s on the fake clock, with %d new terms", longest, terms)
+			}
+
+			if successor := leader(t, []*testNode{c.a, c.b}); strings.HasSuffix(name, "link") && successor != c.a {
+				t.Error("the new leader is at an end of the broken link")
+			}
+		})
+	}
+}
+
+func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
+	faults := map[string]func(trio){
+		"all disks slow": func(c trio) {
+			for _, m := range c.nodes {
+				m.logDelay.Store(int64(300 * time.Millisecond))
+			}
+		},
+		"link between the followers": func(c trio) { c.net.Cut(c.a.name, c.b.name) },
+		"distant follower":           func(c trio) { c.moveAway(c.b) },
+		"restarted follower": func(c trio) {
+			c.b.kill()
+			time.Sleep(3 * time.Second)
+			startAll(c.b)
+		},
+		"frozen follower": func(c trio) {
+			c.net.Freeze(c.b.name)
+			time.Sleep(8 * time.Second)
+			c.net.Thaw(c.b.name)
+		},
+	}
+
+	for name, inject := range faults {
+		bubble.Run(t, name, func(t *testing.T) {
+			c := startTrio(t)
+			term := c.leader.cluster.Term()
+
+			inject(c)
+			c.keepWriting(20 * time.Second)
+
+			if now := c.leader.cluster.Term(); now != term {
+				t.Errorf("the term went from %d to %d", term, now)
+			}
+		})
+	}
+}
+
+// Here each node's disk is slow exactly while that node leads, so every handover looks like an improvement.
+func TestLeadershipDoesNotFlap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+
+		var terms uint64
+		for start := time.Now(); time.Since(start) < handoverPause/2; {
+			for _, m := range c.nodes {
+				m.logDelay.Store(0)
+			}
+			leader(t, c.nodes).logDelay.Store(int64(300 * time.Millisecond))
+
+			_, more := c.keepWriting(5 * time.Second)
+			terms += more
+		}
+
+		if terms != 2 {
+			t.Errorf("leadership changed %d times, want 2", terms)
+		}
+	})
+}
+
+func TestOperatorMayChooseADistantLeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+		c.moveAway(c.b)
+
+		if err := c.a.cluster.Transfer(t.Context(), c.b.cluster.ID()); err != nil {
+			t.Fatal(err)
+		}
+		c.keepWriting(20 * time.Second)
+
+		if leader(t, c.nodes) != c.b {
+			t.Error("the transfer was undone")
+		}
+	})
+}
+
+func TestStatusNamesTheGrayFailure(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+		wantProblem := func(problem string) {
+			t.Helper()
+			if s := status(t, c.leader); s.Healthy || !slices.Contains(s.Problems, problem) {
+				t.Errorf("the problems are %q, want %q", s.Problems, problem)
+			}
+		}
+
+		c.b.logDelay.Store(int64(600 * time.Millisecond))
+		c.keepWriting(5 * time.Second)
+		wantProblem(c.b.name + " has a slow disk")
+
+		c.net.Cut(c.a.name, c.b.name)
+		wantProblem(fmt.Sprintf("%s can't reach %s at its cluster port", c.a.name, c.b.name))
+	})
+}
+
+// The two followers can't form a majority without the leader, which is the only node that both of them reach.
+func TestStopOfTheBridgeIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+		time.Sleep(2 * busyTime)
+		c.net.Cut(c.a.name, c.b.name)
+
+		for _, m := range c.nodes {
+			reasons, err := c.leader.cluster.CheckStop(t.Context(), []model.NodeID{m.cluster.ID()})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			namesLink := strings.Contains(fmt.Sprint(reasons), "can't reach")
+			if isBridge := m == c.leader; namesLink != isBridge || (len(reasons) > 0) != isBridge {
+				t.Errorf("stopping %s, with %s as the bridge: %q", m.name, c.leader.name, reasons)
+			}
+		}
+
+		if s := status(t, c.leader); s.CanFail != 0 {
+			t.Errorf("the status says that %d nodes can fail", s.CanFail)
+		}
+	})
+}

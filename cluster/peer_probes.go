@@ -1,0 +1,157 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+const (
+	// probeTimeout is how long a peer may take to respond, on top of its usual round trips, before it counts as silent.
+	probeTimeout = time.Second
+
+	// A busy node probes its peers every busyProbeInterval, but sends at most one probe per probeGap on average. A node
+	// counts as busy for busyTime after it last needed another node for a request.
+	busyProbeInterval = 250 * time.Millisecond
+	probeGap          = 100 * time.Millisecond
+	busyTime          = 10 * time.Second
+
+	// An idle leader still has to probe often, because a node that can't connect to it has no way to tell it so.
+	leaderProbeInterval = time.Second
+	// idleProbeInterval is short enough to keep the connections open.
+	idleProbeInterval = 20 * time.Second
+)
+
+// prober regularly asks the voters and the storage nodes for their reports, and notes in Config.PeerStats how they
+// respond. It uses the same connections as forwarded commands and reads, so it fails whenever they do. Gossip can't
+// replace it, because gossip also counts a node that responds only over UDP or through a third node.
+type prober struct {
+	node   *node
+	needed atomic.Int64 // when a request last needed another node, in Unix nanoseconds
+
+	running sync.Map // the set of peers with a regular probe in flight
+	reports sync.Map // maps a peer's ID to its report, if it has responded to the last probe
+}
+
+// link describes the connection from one node to another. Nodes send it to each other as JSON.
+type link struct {
+	Silent   bool          `json:",omitempty"`
+	Shaky    bool          `json:",omitempty"`
+	Distance time.Duration `json:",omitempty"`
+}
+
+// noteBusy makes the probes frequent for a while.
+func (p *prober) noteBusy() { p.needed.Store(time.Now().UnixNano()) }
+
+// targets returns the peers that requests may have to wait for. Nothing waits for a cache node, unless it votes.
+func (p *prober) targets() []model.NodeID {
+	var ids []model.NodeID
+	for _, n := range p.node.Nodes() {
+		if n.ID != p.node.id && (n.Votes || n.Capacity > 0) {
+			ids = append(ids, n.ID)
+		}
+	}
+
+	return ids
+}
+
+// run sends the regular probes until ctx is canceled.
+func (p *prober) run(ctx context.Context) error {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+
+	p.noteBusy() // A new node should learn the distances before its first request.
+
+	var lastRound time.Time
+	var targets []model.NodeID
+
+	wait.Every(ctx, busyProbeInterval, func() {
+		if time.Since(lastRound).Round(busyProbeInterval) < p.interval(len(targets)) {
+			return
+		}
+
+		lastRound = time.Now()
+		targets = p.targets()
+
+		for _, id := range targets {
+			if _, isRunning := p.running.LoadOrStore(id, nil); isRunning {
+				continue
+			}
+
+			probes.Go(func() {
+				defer p.running.Delete(id)
+				p.probe(ctx, id)
+			})
+		}
+	})
+
+	return nil
+}
+
+// interval returns the time between two rounds of probes to the given number of peers.
+func (p *prober) interval(peers int) time.Duration {
+	shortest := time.Duration(peers) * probeGap
+
+	switch {
+	case time.Since(time.Unix(0, p.needed.Load())) < busyTime:
+		return shortest
+	case p.node.raft.Leading():
+		return max(shortest, leaderProbeInterval)
+	default:
+		return idleProbeInterval
+	}
+}
+
+// probe asks a peer for its report, and records the outcome.
+func (p *prober) probe(ctx context.Context, id model.NodeID) {
+	stats := p.node.cfg.PeerStats
+
+	bounded, cancel := context.WithTimeout(ctx, probeTimeout+min(2*stats.Of(id).RoundTrip, probeTimeout/4))
+	defer cancel()
+
+	start := time.Now()
+	r, err := p.node.report(bounded, id)
+
+	switch {
+	case err == nil:
+		stats.NoteResponse(id, time.Since(start), r.hasSlowDisk())
+		p.reports.Store(id, r)
+	case ctx.Err() == nil:
+		stats.NoteSilence(id)
+		p.reports.Delete(id)
+	}
+}
+
+// probeAll brings the record of all peers up to date, which takes about a second if one of them is silent.
+func (p *prober) probeAll(ctx context.Context) {
+	parallel(p.targets(), func(_ int, id model.NodeID) { p.probe(ctx, id) })
+}
+
+// links returns what the latest probes say about this node's connections.
+func (p *prober) links() map[model.NodeID]link {
+	links := make(map[model.NodeID]link)
+	for _, id := range p.targets() {
+		peer := p.node.cfg.PeerStats.Of(id)
+		links[id] = link{Silent: peer.Silent, Shaky: peer.Shaky, Distance: peer.Distance}
+	}
+
+	return links
+}
+
+// lastReport returns a member's latest report without contacting it. It fails if the member is silent.
+func (p *prober) lastReport(_ context.Context, id model.NodeID) (report, error) {
+	if id == p.node.id {
+		return p.node.ownReport(), nil
+	}
+
+	r, responds := p.reports.Load(id)
+	if !responds {
+		return report{}, errSilent
+	}
+
+	return r.(report), nil
+}
