@@ -123,12 +123,13 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.NodeID {
 	var chain []model.NodeID
 	failures := make(map[model.NodeID]int)
+	lastResorts := a.lastResorts() // The choice is made once, because a new tailer has to start from the beginning.
 
 	var lastSize int64
 	lastGrowth := time.Now()
 	for ctx.Err() == nil && time.Since(lastGrowth) < abandonedAfter {
 		state := u.State()
-		chain = a.chooseTailers(state.Name, failures)
+		chain = a.chooseTailers(state.Name, failures, lastResorts)
 
 		errs := a.notify(ctx, chain, state)
 		for i, id := range chain {
@@ -153,9 +154,20 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.N
 	return chain
 }
 
+// lastResorts returns the nodes that are impaired, or much farther away than the nodes that a push needs.
+func (a *announcer) lastResorts() []model.NodeID {
+	layout := a.layout()
+	others := without(layout.Active(), []model.NodeID{a.peers.ID()})
+	needed := a.distanceTo(layout.Quorum()-1, others)
+
+	return slices.DeleteFunc(others, func(id model.NodeID) bool {
+		return a.seemsHealthy(layout, id) && !a.isFar(id, needed)
+	})
+}
+
 // chooseTailers returns the chain of nodes that should tail an upload. It reads and updates failures, which counts each
 // node's consecutive failed notices.
-func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []model.NodeID {
+func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int, lastResorts []model.NodeID) []model.NodeID {
 	self := a.peers.ID()
 	nodes := a.peers.Nodes()
 	wanted := len(a.layoutOf(nodes).Tailers(name, self))
@@ -163,10 +175,13 @@ func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int) []
 	// A node that has failed or was down stays excluded after it recovers, because by then its replacement has copied
 	// more of the upload.
 	for i, n := range nodes {
-		if !n.Up {
+		if !n.Up || a.cfg.PeerStats.Of(n.ID).Silent {
 			failures[n.ID] = maxUnanswered
 		}
 		nodes[i].Up = failures[n.ID] < maxUnanswered
+
+		// Placement assumes that non-voters are far away, and puts them at the end of the chain.
+		nodes[i].NonVoter = n.NonVoter || slices.Contains(lastResorts, n.ID)
 	}
 	chain := a.layoutOf(nodes).Tailers(name, self)
 

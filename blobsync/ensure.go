@@ -13,6 +13,8 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/peerstats"
+	"pier/internal/timing"
 	"pier/internal/wait"
 )
 
@@ -20,17 +22,20 @@ import (
 // placement.Layout.Durable.
 //
 // Ensure asks each blob's holders (the nodes that should store it) to fetch the blob, and retries failed requests. If a
-// holder is down, unresponsive or full, Ensure asks another node instead. For a large blob, existing replicas on other
+// holder is down, impaired, late or full, Ensure also asks another node. For a large blob, existing replicas on other
 // nodes count too, such as the replica on the node that received the upload. Each of these nodes keeps its replica
 // until the nodes that placement prefers have the blob.
 //
 // Ensure returns a *TooFewReplicasError if ctx ends or replication makes no progress for 30 seconds, a *LostError if no
 // node has one of the blobs, and ErrNodesFull if too few nodes have free space.
 func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
+	defer timing.Track(ctx, timing.Replicas)()
+
 	request := &replicationRequest{
-		s:     s,
-		blobs: blobs,
-		full:  make(map[model.NodeID]bool),
+		s:       s,
+		blobs:   blobs,
+		hedging: &hedging{late: make(map[model.NodeID]bool), substitutes: make(map[digest.Digest][]model.NodeID)},
+		full:    make(map[model.NodeID]bool),
 		enough: func(layout *placement.Layout, _, replicas []model.NodeID) bool {
 			return layout.Durable(replicas)
 		},
@@ -82,6 +87,16 @@ type replicationRequest struct {
 
 	full    map[model.NodeID]bool // the nodes that had no space for one of the blobs
 	timeout *time.Timer           // ends the request, and is reset whenever a node reports progress
+
+	began      time.Time
+	hedgeAfter time.Duration // the time from began to the next hedge
+	hedging    *hedging      // is nil if the request waits for late nodes, instead of replacing them
+}
+
+// hedging is what a request remembers across its attempts about the nodes that it doesn't want to wait for.
+type hedging struct {
+	late        map[model.NodeID]bool            // the nodes that have failed, or have taken too long
+	substitutes map[digest.Digest][]model.NodeID // the nodes that were asked in their place
 }
 
 // run makes attempts until the blobs have enough replicas, or the request fails or times out.
@@ -89,6 +104,7 @@ func (r *replicationRequest) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	r.began = time.Now()
 	r.timeout = time.AfterFunc(ensureTimeout, cancel)
 	defer r.timeout.Stop()
 
@@ -99,9 +115,6 @@ func (r *replicationRequest) run(ctx context.Context) error {
 		if !tooFewReplicas || ctx.Err() != nil {
 			return err
 		}
-
-		// Find out whether a node has stopped responding, so that the next attempt can choose a substitute.
-		r.s.refreshFull(ctx, r.s.layout())
 	}
 }
 
@@ -113,40 +126,67 @@ type shortBlob struct {
 	replicas []model.NodeID // the nodes that have confirmed a replica
 }
 
+// impairedAsDown returns a layout in which the impaired nodes are marked as down. Gossip alone isn't enough: it reports a
+// node as alive even if the node's disk hangs, or if this node can't reach it.
+func (c *cluster) impairedAsDown(nodes []model.Node) *placement.Layout {
+	marked := slices.Clone(nodes)
+
+	var up []model.NodeID
+	for i, n := range marked {
+		marked[i].Up = n.Up && !c.cfg.PeerStats.Of(n.ID).Impaired()
+		if marked[i].Up {
+			up = append(up, n.ID)
+		}
+	}
+
+	// If too few nodes would remain for a push, ignore the probes, because this node may be the slow one.
+	layout := c.layoutOf(marked)
+	if !layout.Durable(up) {
+		return c.layoutOf(nodes)
+	}
+
+	return layout
+}
+
 // choose decides which nodes to ask for a replica of each blob.
-func (r *replicationRequest) choose(layout *placement.Layout) map[digest.Digest]*shortBlob {
+func (a *replicationAttempt) choose() {
 	storageNodesUp := 0
-	for _, n := range layout.Nodes() {
-		if n.Up && !layout.IsCache(n.ID) {
+	for _, n := range a.layout.Nodes() {
+		if n.Up && !a.layout.IsCache(n.ID) {
 			storageNodesUp++
 		}
 	}
 
 	// If too few nodes seem to be up for a quorum, the push can succeed only if gossip is wrong.
-	ignoreGossip := storageNodesUp < layout.Quorum()
-	usable := func(n model.Node) bool { return (n.Up || ignoreGossip) && !r.full[n.ID] }
-	full := slices.Collect(maps.Keys(r.full))
+	a.ignoreGossip = storageNodesUp < a.layout.Quorum()
 
-	short := make(map[digest.Digest]*shortBlob, len(r.blobs))
-	for _, b := range r.blobs {
-		targets := layout.Targets(b.Digest, usable)
+	for _, b := range a.blobs {
+		targets := a.layout.Targets(b.Digest, a.canStore)
 
 		// Also ask holders that seem to be down, because gossip may be wrong, and full nodes, because they may already
 		// have the blob.
-		asked := slices.Concat(targets, layout.Holders(b.Digest), full)
+		asked := slices.AppendSeq(slices.Concat(targets, a.layout.Holders(b.Digest)), maps.Keys(a.full))
+		if a.hedging != nil {
+			asked = append(asked, a.hedging.substitutes[b.Digest]...)
+		}
 		slices.Sort(asked)
 
-		short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
+		a.short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
 	}
-
-	return short
 }
 
-// replicationAttempt is one attempt of a replicationRequest, with a fixed choice of nodes.
+func (a *replicationAttempt) canStore(n model.Node) bool {
+	return (n.Up || a.ignoreGossip) && !a.full[n.ID]
+}
+
+// replicationAttempt is one attempt of a replicationRequest, with a fixed layout.
 type replicationAttempt struct {
 	*replicationRequest
-	layout    *placement.Layout
-	short     map[digest.Digest]*shortBlob // the blobs that the attempt is still waiting for
+	layout       *placement.Layout
+	short        map[digest.Digest]*shortBlob // the blobs that the attempt is still waiting for
+	stored       map[model.NodeID]int64       // the total size of the blobs that each node has confirmed
+	ignoreGossip bool
+
 	responses chan ensureResponse
 	requests  sync.WaitGroup
 	cancel    context.CancelFunc
@@ -157,17 +197,18 @@ type replicationAttempt struct {
 func (r *replicationRequest) try(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ensureTimeout/3)
 
-	layout := r.s.silentAsDown(r.s.peers.Nodes())
 	attempt := &replicationAttempt{
 		replicationRequest: r,
-		layout:             layout,
-		short:              r.choose(layout),
+		layout:             r.s.impairedAsDown(r.s.peers.Nodes()),
+		short:              make(map[digest.Digest]*shortBlob, len(r.blobs)),
+		stored:             make(map[model.NodeID]int64),
 		responses:          make(chan ensureResponse, 64),
 		cancel:             cancel,
 	}
 	defer attempt.requests.Wait()
 	defer cancel()
 
+	attempt.choose()
 	attempt.ask(ctx, ensureEndpoint, func(b *shortBlob) []model.NodeID { return b.asked })
 	return attempt.wait(ctx)
 }
@@ -186,15 +227,84 @@ func (a *replicationAttempt) ask(ctx context.Context, endpoint string, nodesOf f
 	}
 }
 
+// whenOverdue returns a channel that signals the time for the next hedge. It is nil if the request doesn't hedge.
+func (r *replicationRequest) whenOverdue() <-chan time.Time {
+	if r.hedging == nil {
+		return nil
+	}
+
+	return time.After(r.hedgeAfter - time.Since(r.began))
+}
+
+// hedgeDelay returns how long the nodes may take to store the blobs that still lack replicas, before other nodes are
+// asked too. It allows for a transfer that is several times slower than is usual for the fastest peer.
+func (a *replicationAttempt) hedgeDelay() time.Duration {
+	var bytes int64
+	for _, b := range a.short {
+		bytes += b.Size
+	}
+
+	delay := maxHedgeDelay
+	for _, id := range without(a.layout.Active(), []model.NodeID{a.s.peers.ID()}) {
+		peer := a.s.cfg.PeerStats.Of(id)
+
+		speed := float64(hedgeSpeed)
+		if bytes > smallBlob && peer.Speed > 0 {
+			speed = min(speed, peer.Speed/slowdownFactor)
+		}
+		transfer := time.Duration(float64(bytes) / speed * float64(time.Second))
+
+		delay = min(delay, peer.HedgeDelay()+transfer)
+	}
+
+	return delay
+}
+
+// hedge asks further nodes for the replicas that the late nodes haven't confirmed. The late nodes keep working, and
+// whichever replicas come first count. Surplus replicas are released once the holders have theirs.
+func (a *replicationAttempt) hedge(ctx context.Context) {
+	a.ask(ctx, ensureEndpoint, func(b *shortBlob) []model.NodeID {
+		isUsable := func(n model.Node) bool {
+			return slices.Contains(b.replicas, n.ID) || (a.canStore(n) && !a.hedging.late[n.ID])
+		}
+
+		substitutes := without(a.layout.Targets(b.Digest, isUsable), b.asked)
+		b.asked = append(b.asked, substitutes...)
+		a.hedging.substitutes[b.Digest] = append(a.hedging.substitutes[b.Digest], substitutes...)
+
+		return substitutes
+	})
+}
+
+// markLate marks all nodes that have yet to confirm a replica.
+func (a *replicationAttempt) markLate() {
+	for _, b := range a.short {
+		for _, id := range without(b.asked, b.replicas) {
+			a.hedging.late[id] = true
+		}
+	}
+}
+
 // wait collects the nodes' responses until every blob has enough replicas, or the attempt fails.
 func (a *replicationAttempt) wait(ctx context.Context) error {
+	if a.hedgeAfter == 0 {
+		a.hedgeAfter = a.hedgeDelay()
+	}
+
+	overdue := a.whenOverdue()
 	takingLong := time.After(lostCheckDelay)
 	lost := make(chan []digest.Digest, 1)
 
 	for len(a.short) > 0 {
 		select {
 		case response := <-a.responses:
-			a.record(response)
+			a.record(ctx, response)
+
+		case <-overdue:
+			a.markLate()
+			a.hedge(ctx)
+			a.hedgeAfter = 2*a.hedgeAfter + a.hedgeDelay()
+			overdue = a.whenOverdue()
 
 		case <-takingLong:
 			// Look for replicas on the nodes that weren't asked, and check that the blobs still exist at all.
@@ -221,10 +331,16 @@ func (a *replicationAttempt) wait(ctx context.Context) error {
 }
 
 // record updates the attempt with one response from a node.
-func (a *replicationAttempt) record(response ensureResponse) {
+func (a *replicationAttempt) record(ctx context.Context, response ensureResponse) {
 	switch response.digest {
 	case growingResponse:
 		a.timeout.Reset(ensureTimeout)
+
+	case failedResponse:
+		if a.hedging != nil && !a.hedging.late[response.node] {
+			a.hedging.late[response.node] = true
+			a.hedge(ctx)
+		}
 
 	case fullResponse:
 		// End the attempt, so that the next one chooses a substitute for the node.
@@ -237,6 +353,12 @@ func (a *replicationAttempt) record(response ensureResponse) {
 		b := a.short[response.digest]
 		if b == nil {
 			return
+		}
+
+		// A quick response says nothing about the node's speed, because the node may have had the blob already.
+		a.stored[response.node] += b.Size
+		if elapsed := time.Since(a.began); b.Size > smallBlob && elapsed > peerstats.MinHedgeDelay {
+			a.s.cfg.PeerStats.NoteTransfer(response.node, a.stored[response.node], elapsed)
 		}
 
 		b.replicas = append(b.replicas, response.node)
@@ -292,6 +414,12 @@ const (
 	arrivedEndpoint = "ensure?arrived=1"
 )
 
+const (
+	// hedgeSpeed is the highest speed that a push expects of the other nodes, in bytes per second.
+	hedgeSpeed    = 16 << 20
+	maxHedgeDelay = time.Hour
+)
+
 // lostCheckDelay is how long a push waits for replicas before it checks whether any node has its blobs at all.
 const lostCheckDelay = time.Second
 
@@ -299,10 +427,14 @@ const lostCheckDelay = time.Second
 // progress.
 const growingResponse = "growing"
 
+// failedResponse takes the place of a digest when a request to a node has failed, or the node has become impaired. Nodes
+// never send it.
+const failedResponse = "failed"
+
 // ensureResponse is one line of a node's response to a waiting push.
 type ensureResponse struct {
 	node   model.NodeID
-	digest digest.Digest // the blob whose replica the node confirms, or else growingResponse or fullResponse
+	digest digest.Digest // the blob whose replica the node confirms, or one of the three special responses
 }
 
 // ensureOn asks a node, possibly this one, to replicate the blobs, and sends the node's replies to the responses
@@ -316,19 +448,23 @@ func (s *Sync) ensureOn(
 		unconfirmed[b.Digest] = true
 	}
 
-	// Forward each digest only once, so that the node's replica can't be counted twice.
-	report := func(d digest.Digest) {
-		isStatus := d == fullResponse || d == growingResponse
-		if !isStatus && !unconfirmed[d] {
-			return
-		}
-		delete(unconfirmed, d)
-
+	send := func(d digest.Digest) {
 		select {
 		case responses <- ensureResponse{node: id, digest: d}:
 		case <-ctx.Done():
 		}
 	}
+
+	// Forward each digest only once, so that the node's replica can't be counted twice.
+	report := func(d digest.Digest) {
+		if d == fullResponse || d == growingResponse || unconfirmed[d] {
+			delete(unconfirmed, d)
+			send(d)
+		}
+	}
+
+	stop := s.cfg.PeerStats.AfterImpaired(id, func() { send(failedResponse) })
+	defer stop()
 
 	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
 		switch {
@@ -344,6 +480,10 @@ func (s *Sync) ensureOn(
 		}
 
 		blobs = slices.DeleteFunc(blobs, func(b model.Blob) bool { return !unconfirmed[b.Digest] })
+		if len(blobs) > 0 && endpoint == ensureEndpoint {
+			send(failedResponse)
+		}
+
 		return len(blobs) == 0
 	})
 }
@@ -431,7 +571,7 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	// that this node will never confirm.
 	c.refreshFull(context.Background(), layout)
 	notFull, _ := c.full.split(layout.Storing())
-	targets := c.silentAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
+	targets := c.impairedAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
 		return n.Up && slices.Contains(notFull, n.ID)
 	})
 

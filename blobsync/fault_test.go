@@ -250,7 +250,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 
 		done := make(chan error, 1)
 		go func() { done <- g.nodes[1].Ensure(context.Background(), []model.Blob{b}) }()
-		for failed := false; !failed; _, failed = g.nodes[1].fetches.failed.Load(model.NodeID("n1")) {
+		for !g.nodes[1].PeerStats().Of("n1").Avoided {
 			select {
 			case err := <-done:
 				t.Fatal(err)

@@ -27,9 +27,6 @@ const (
 	// copyBuffer is the size in bytes of the buffers that blobs are copied through.
 	copyBuffer = 256 << 10
 
-	// failurePenalty is how long after a peer's failure downloads try all other peers first.
-	failurePenalty = 30 * time.Second
-
 	// pushSlots limits the concurrent downloads that waiting pushes have started. Small and large blobs each have this
 	// many slots.
 	pushSlots = 64
@@ -50,11 +47,6 @@ const (
 	largeBlob      = 8 << 20
 	maxConnections = 64
 
-	// A download measures its peer's speed for speedSampleTime. If the transfer would take longer than maxRemainingTime
-	// at that speed, the download tries the node that the blob was uploaded to instead.
-	speedSampleTime  = 2 * time.Second
-	maxRemainingTime = 5 * time.Second
-
 	// startPause is how often a waiting request checks whether it may start its download.
 	startPause = 50 * time.Millisecond
 )
@@ -74,8 +66,6 @@ type fetcher struct {
 	largeSlots chan struct{}
 	smallSlots chan struct{}
 
-	// failed maps the ID of each peer that has failed to the time until which downloads try the other peers first.
-	failed sync.Map
 	// distrusted maps the digest of each blob that is damaged in Config.Source to the time when it may be read again.
 	distrusted sync.Map
 	// sourceFailed rate-limits the warnings that Config.Source can't be read.
@@ -416,7 +406,7 @@ func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID,
 func (f *fetcher) penalizeSenders(d *download, senders []model.NodeID) {
 	for _, id := range senders {
 		f.cfg.Logger.Warn("a downloaded blob doesn't match its digest", "digest", d.blob.Digest, "peer", id)
-		f.markFailed(id)
+		f.cfg.PeerStats.Avoid(id)
 	}
 
 	// The backup is known to be damaged only if every byte came from it.
@@ -494,18 +484,21 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	var senders []model.NodeID
 	var failures []error
 
-	plan := newSupplierPlan(f.suppliers(layout, d.blob), d)
+	plan := &supplierPlan{queue: f.suppliers(layout, d.blob)}
 	for len(plan.queue) > 0 {
-		src, minSpeed := f.nextSupplier(ctx, layout, d, plan)
+		src := f.nextSupplier(ctx, layout, d, plan)
 
 		sizeBefore := d.partial.Size()
-		speed, err := f.receiveFrom(ctx, d, src, minSpeed)
+		err := f.receiveFrom(ctx, d, src)
 
 		received := d.partial.Size() - sizeBefore
 		if received > 0 {
 			senders = append(senders, src.id)
 		}
 		if err == nil {
+			for _, id := range without(plan.left, []model.NodeID{src.id}) {
+				f.cfg.PeerStats.Avoid(id)
+			}
 			return senders, nil
 		}
 
@@ -518,7 +511,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 			plan.tryNext(target, src)
 
 		case errors.Is(err, errSlow):
-			plan.bypassSlow(src, speed)
+			plan.leave(src)
 
 		case disk.IsRefused(err), errors.Is(err, ErrLost), ctx.Err() != nil:
 			// The problem is on this node, so another supplier wouldn't help.
@@ -531,7 +524,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 		default:
 			lacksBlob := errors.Is(err, errNotHeld) || errors.Is(err, io.EOF)
 			if !lacksBlob && !isUnlinked(d.blob) {
-				f.markFailed(src.id)
+				f.cfg.PeerStats.Avoid(src.id)
 			}
 			failures = append(failures, fmt.Errorf("%s: %w", src.id, err))
 		}
@@ -540,46 +533,49 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	return senders, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failures...))
 }
 
-// receiveFrom downloads the rest of a blob from one supplier. If minSpeed is above zero, receiveFrom measures the speed
-// once, after speedSampleTime. If that speed is below minSpeed, receiveFrom stops, and returns the speed and errSlow.
-// Speeds are in bytes per second.
-func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier, minSpeed float64) (float64, error) {
+// receiveFrom downloads the rest of a blob from one supplier. If the supplier has a pace, receiveFrom returns errSlow when
+// the supplier misses it, or turns out to be impaired.
+func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) error {
 	if src.id == sourceID {
-		return 0, f.receiveFromSource(ctx, d)
+		return f.receiveFromSource(ctx, d)
 	}
 
-	startTime := time.Now()
+	requestCtx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+
+	if src.pace.delay > 0 {
+		stop := f.cfg.PeerStats.AfterImpaired(src.id, func() { giveUp(errSlow) })
+		defer stop()
+	}
+
 	startOffset := d.partial.Size()
 	src.dedicated = d.remaining() >= largeBlob && f.count() < maxConnections
 
-	body, err := f.read(ctx, src, d.blob, startOffset, d.blob.Size)
+	body, err := f.read(requestCtx, src, d.blob, startOffset, d.blob.Size)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	defer func() { _ = body.Close() }()
+	defer func() {
+		_ = body.Close()
+
+		// A new blob from an upstream shows the speed of that upstream, and not of the peer that relays it.
+		if !isUnlinked(d.blob) {
+			f.cfg.PeerStats.NoteTransfer(src.id, d.partial.Size()-startOffset, body.waited)
+		}
+	}()
 
 	buf := newBuffer(d.blob.Size)
-	measuring := minSpeed > 0
 	for d.remaining() > 0 {
 		n, readErr := body.Read(alignedChunk(buf, d.partial.Size(), d.blob.Size))
 		if err := f.add(ctx, d, buf[:n]); err != nil {
-			return 0, err
+			return err
 		}
 		if readErr != nil && d.remaining() > 0 {
-			return 0, readErr
-		}
-
-		elapsed := time.Since(startTime)
-		if measuring && elapsed > speedSampleTime {
-			speed := float64(d.partial.Size()-startOffset) / elapsed.Seconds()
-			if speed < minSpeed {
-				return speed, errSlow
-			}
-			measuring = false
+			return readErr
 		}
 	}
 
-	return 0, nil
+	return nil
 }
 
 // newBuffer returns a buffer for copying a blob of size bytes. Most blobs need much less than a full copyBuffer.

@@ -16,7 +16,7 @@ import (
 )
 
 // A node with a backlog copies small blobs in batches. A batch is only a shortcut: any blob that it doesn't deliver is
-// then downloaded on its own, and that download deals with full disks, damaged files, backups and older nodes.
+// then downloaded on its own, and that download deals with full disks, damaged files and backups.
 
 const (
 	// minBatchBacklog is how many blobs must be waiting for their first attempt before a node uses batches.
@@ -145,8 +145,7 @@ func (f *fetcher) groupBySupplier(
 		leavesZone := suppliers[0].near && !suppliers[attempt].near
 
 		peer := layout.Node(suppliers[attempt].id)
-		sendsBatches := peer.Up && !f.hasFailed(peer.ID)
-		if sendsBatches && !leavesZone {
+		if peer.Up && f.seemsHealthy(layout, peer.ID) && !leavesZone {
 			requests[peer.ID] = append(requests[peer.ID], b.Digest)
 		}
 	}
@@ -187,7 +186,7 @@ func (f *fetcher) receiveBatch(
 
 // requestBatch asks a peer for blobs, and returns the response body, which the caller must close.
 func (f *fetcher) requestBatch(ctx context.Context, id model.NodeID, digests []digest.Digest) (*peerReader, error) {
-	r := newPeerReader(ctx, false)
+	r := newPeerReader(ctx, false, pace{})
 	url := fmt.Sprintf("http://%s/blobs/batch", id)
 	body := bytes.NewReader(blobbatch.EncodeRequest(digests))
 
@@ -200,7 +199,7 @@ func (f *fetcher) requestBatch(ctx context.Context, id model.NodeID, digests []d
 	resp, err := f.peers.Transport().RoundTrip(req)
 	r.timer.Stop()
 	if err != nil {
-		f.markFailed(id)
+		f.cfg.PeerStats.Avoid(id)
 		r.stop()
 		return nil, r.cause(err)
 	}

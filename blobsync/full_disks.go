@@ -15,6 +15,7 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/timing"
 )
 
 const (
@@ -60,35 +61,6 @@ func (f *fullNodes) split(nodes []model.NodeID) (notFull, writable []model.NodeI
 	}
 
 	return notFull, writable
-}
-
-// isSilent reports whether a node failed to respond to the last poll.
-func (f *fullNodes) isSilent(id model.NodeID) bool {
-	isFull, hasProblem := f.all.Load(id)
-	return hasProblem && !isFull.(bool)
-}
-
-// silentAsDown returns a layout in which the nodes that didn't respond to the last poll are marked as down. Gossip
-// alone isn't enough: it reports a node as alive even if the node responds only over UDP, or has never been heard from.
-func (c *cluster) silentAsDown(nodes []model.Node) *placement.Layout {
-	marked := slices.Clone(nodes)
-
-	var up []model.NodeID
-	for i, n := range marked {
-		if c.full.isSilent(n.ID) {
-			marked[i].Up = false
-		} else if n.Up {
-			up = append(up, n.ID)
-		}
-	}
-
-	// If too few nodes would remain for a push, ignore the poll, because this node may be the slow one.
-	layout := c.layoutOf(marked)
-	if !layout.Durable(up) {
-		return c.layoutOf(nodes)
-	}
-
-	return layout
 }
 
 // Fault returns disk.ErrFaulty if one of this node's disks refuses writes, disk.ErrHangs if one hangs, and nil
@@ -144,6 +116,8 @@ func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
 	if layout.RefusesPushes() {
 		return &FewHoldersError{Nodes: layout.WithCapacity(), Replicas: max(1, layout.Settings().Replicas)}
 	}
+
+	defer timing.Track(ctx, timing.Replicas)()
 
 	s.full.added.Add(n)
 	s.refreshFull(ctx, layout)
@@ -211,16 +185,23 @@ func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 	c.pollFull(ctx, layout)
 }
 
-// pollFull asks the other nodes whether their disks are full, and caches the results.
+// pollFull asks the other nodes whether their disks are full, and caches the results. It returns as soon as enough nodes
+// for a push have reported free space. The remaining results are cached when they arrive.
 func (c *cluster) pollFull(ctx context.Context, layout *placement.Layout) {
 	// Later requests use the results too, so the poll must continue even if this client disconnects.
-	c.askSpace(context.WithoutCancel(ctx), layout.Storing(), func(id model.NodeID, isFull bool, err error) {
-		if err == nil && !isFull {
-			c.full.all.Delete(id)
-		} else {
-			c.full.all.Store(id, isFull)
+	responses := c.askSpace(context.WithoutCancel(ctx), layout)
+
+	var withSpace []model.NodeID
+	if c.store.Space.Check(store.UploadSpace) == nil {
+		withSpace = append(withSpace, c.peers.ID())
+	}
+
+	for id := range responses {
+		withSpace = append(withSpace, id)
+		if layout.Durable(withSpace) {
+			return
 		}
-	})
+	}
 }
 
 // CheckPush predicts whether a push would fail now, and returns the reason, such as disk.ErrNoSpace or ErrNodesFull.
@@ -244,23 +225,34 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 	return nil
 }
 
-// askSpace asks the given nodes, except this one, whether their disks are full. It calls report concurrently with each
-// node's result, and returns after the last call.
-func (c *cluster) askSpace(
-	ctx context.Context, nodes []model.NodeID, report func(id model.NodeID, isFull bool, err error),
-) {
-	ctx, cancel := context.WithTimeout(ctx, fullTimeout)
-	defer cancel()
+// askSpace asks the other storage nodes whether their disks are full, and caches the results. The channel delivers the
+// nodes that have free space as they respond, and is closed after the last result. The caller needn't drain it.
+func (c *cluster) askSpace(ctx context.Context, layout *placement.Layout) <-chan model.NodeID {
+	others := without(layout.Storing(), []model.NodeID{c.peers.ID()})
+	withSpace := make(chan model.NodeID, len(others))
 
-	var requests sync.WaitGroup
-	for _, id := range without(nodes, []model.NodeID{c.peers.ID()}) {
-		requests.Go(func() {
-			isFull, err := c.askIsFull(ctx, id)
-			report(id, isFull, err)
-		})
-	}
+	go func() {
+		defer close(withSpace)
 
-	requests.Wait()
+		ctx, cancel := context.WithTimeout(ctx, fullTimeout)
+		defer cancel()
+
+		var requests sync.WaitGroup
+		for _, id := range others {
+			requests.Go(func() {
+				if isFull, err := c.askIsFull(ctx, id); isFull || err != nil {
+					c.full.all.Store(id, isFull)
+					return
+				}
+
+				c.full.all.Delete(id)
+				withSpace <- id
+			})
+		}
+		requests.Wait()
+	}()
+
+	return withSpace
 }
 
 func (c *cluster) askIsFull(ctx context.Context, id model.NodeID) (bool, error) {
@@ -277,21 +269,7 @@ func (c *cluster) askIsFull(ctx context.Context, id model.NodeID) (bool, error) 
 // OtherUploadNode finds another storage node that has free space for an upload. It returns the first such node to
 // respond, or "" if none responds within a second.
 func (s *Sync) OtherUploadNode(ctx context.Context) model.NodeID {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	var first sync.Once
-	var found model.NodeID
-	s.askSpace(ctx, s.layout().Storing(), func(id model.NodeID, isFull bool, err error) {
-		if err != nil || isFull {
-			return
-		}
-
-		first.Do(func() { found = id })
-		cancel() // Don't wait for the remaining nodes, which may be down.
-	})
-
-	return found
+	return <-s.askSpace(context.WithoutCancel(ctx), s.layout())
 }
 
 // serveSpace responds with fullResponse if one of this node's disks is full or refuses writes, and with an empty body

@@ -24,48 +24,55 @@ const minProgress = 16 << 10
 // record separately would lead to small file writes, which are slow.
 const fillTime = 10 * time.Millisecond
 
-const (
-	// joinTimeout is how long this node waits for the first byte from a peer that has to download the blob itself.
-	// After the timeout, this node tries other peers, because it may be able to reach a replica that the first peer
-	// can't.
-	joinTimeout = 2 * time.Second
-
-	// nearJoinTimeout replaces joinTimeout for a peer in this node's zone. Such a peer may be waiting on a slow link
-	// between zones, which this node would have to use too.
-	nearJoinTimeout = 8 * time.Second
-)
-
 var (
 	errIdle    = errors.New("the download stalled: too little data arrived within the idle timeout")
 	errNotHeld = errors.New("the node does not have the blob")
 	errSlow    = errors.New("the node is sending the blob too slowly")
 )
 
-// peerReader reads a blob from a peer or an upstream. Its idle timeout counts only the time spent waiting for the
-// sender, and not the time spent on this node's disk or rate limit.
+// pace is the progress that a peer must make while another supplier could take its place. A request that misses its pace
+// fails with errSlow. The zero value asks for no more than the idle timeout does.
+type pace struct {
+	// delay is how long the peer may take to respond.
+	delay time.Duration
+	// speed is the number of bytes per second that the peer must then send, measured over twice the delay.
+	speed float64
+}
+
+// peerReader reads a blob from a peer or an upstream. Its timeout counts only the time spent waiting for the sender,
+// and not the time spent on this node's disk or rate limit.
 type peerReader struct {
-	ctx    context.Context // the request's context, whose cause tells which timeout expired
+	ctx    context.Context // the request's context, whose cause tells why it was given up
 	cancel context.CancelCauseFunc
 	body   io.ReadCloser
 	fill   bool // whether Read tries to fill its buffer, as it does on a dedicated connection
 
-	timer    *time.Timer   // cancels the request when the idle timeout expires
-	idleLeft time.Duration // how much of the idle timeout remains
-	progress int           // the number of bytes received since the idle timeout was last reset
+	// The sender must deliver quota bytes within each window. Otherwise the timer cancels the request.
+	window time.Duration
+	quota  int
+	timer  *time.Timer
+
+	windowLeft time.Duration
+	progress   int           // the number of bytes received in the current window
+	waited     time.Duration // the total time spent in Read
 }
 
-// newPeerReader returns a reader whose idle timeout is already running. The caller sends a request with the reader's
-// context, and then either sets body or calls stop.
-func newPeerReader(ctx context.Context, fill bool) *peerReader {
-	ctx, cancel := context.WithCancelCause(ctx)
+// newPeerReader returns a reader whose timeout is already running. The caller sends a request with the reader's context,
+// and then either sets body or calls stop.
+func newPeerReader(ctx context.Context, fill bool, required pace) *peerReader {
+	r := &peerReader{fill: fill, window: idleTimeout, quota: minProgress}
+	r.ctx, r.cancel = context.WithCancelCause(ctx)
 
-	return &peerReader{
-		ctx:      ctx,
-		cancel:   cancel,
-		fill:     fill,
-		timer:    time.AfterFunc(idleTimeout, func() { cancel(errIdle) }),
-		idleLeft: idleTimeout,
+	delay, cause := idleTimeout, errIdle
+	if required.delay > 0 && 2*required.delay < idleTimeout {
+		delay, cause = required.delay, errSlow
+		r.window = 2 * delay
+		r.quota = max(1, int(required.speed*r.window.Seconds()))
 	}
+
+	r.windowLeft = r.window
+	r.timer = time.AfterFunc(delay, func() { r.cancel(cause) })
+	return r
 }
 
 // read requests the byte range [offset, end) of a blob from a peer or an upstream. It returns errNotHeld if a peer
@@ -75,19 +82,7 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		return c.readUpstream(ctx, b, offset)
 	}
 
-	r := newPeerReader(ctx, src.dedicated)
-
-	// The join timeout doesn't apply to a new blob from an upstream: the upstream may take longer to respond, and there
-	// is no other replica to fall back to.
-	if src.join && !isUnlinked(b) {
-		timeout := joinTimeout
-		if src.near {
-			timeout = nearJoinTimeout
-		}
-
-		firstByte := time.AfterFunc(timeout, func() { r.cancel(errNotHeld) })
-		defer firstByte.Stop()
-	}
+	r := newPeerReader(ctx, src.dedicated, src.pace)
 
 	req, err := http.NewRequestWithContext(r.ctx, http.MethodGet, c.blobURL(src, b), nil)
 	if err != nil {
@@ -179,7 +174,7 @@ func checkRange(resp *http.Response, offset int64) error {
 
 func (r *peerReader) Read(p []byte) (int, error) {
 	started := time.Now()
-	r.timer.Reset(r.idleLeft)
+	r.timer.Reset(r.windowLeft)
 
 	n, err := r.body.Read(p)
 	for r.fill && err == nil && n < len(p) && time.Since(started) < fillTime {
@@ -189,12 +184,14 @@ func (r *peerReader) Read(p []byte) (int, error) {
 	}
 
 	r.timer.Stop()
-	r.idleLeft -= time.Since(started)
+	elapsed := time.Since(started)
+	r.waited += elapsed
+	r.windowLeft -= elapsed
 
 	r.progress += n
-	if r.progress >= minProgress {
+	if r.progress >= r.quota {
 		r.progress = 0
-		r.idleLeft = idleTimeout
+		r.windowLeft = r.window
 	}
 
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -204,10 +201,10 @@ func (r *peerReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// cause returns errIdle or errNotHeld if one of this reader's timeouts has canceled the request, and err otherwise.
+// cause returns errIdle or errSlow if the request was given up for that reason, and err otherwise.
 func (r *peerReader) cause(err error) error {
 	cause := context.Cause(r.ctx)
-	if errors.Is(cause, errIdle) || errors.Is(cause, errNotHeld) {
+	if errors.Is(cause, errIdle) || errors.Is(cause, errSlow) {
 		return cause
 	}
 

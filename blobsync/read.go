@@ -10,6 +10,7 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/timing"
 )
 
 // maxReopens is how many times a Reader may reopen its blob to continue from another file, download or peer.
@@ -48,6 +49,8 @@ type Reader struct {
 // while too many downloads are running, the node instead relays the bytes from another node without storing them. A
 // cache node downloads the blob even for a range request.
 func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
+	defer timing.Track(ctx, timing.Download)()
+
 	from, err := s.open(ctx, b, ranges)
 	if err != nil {
 		return nil, err
@@ -263,6 +266,8 @@ func (r *Reader) Close() error {
 // (Config.Source) may be damaged, so it counts as reachable only if it can be downloaded and verified within three
 // seconds.
 func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
+	defer timing.Track(ctx, timing.Download)()
+
 	if s.store.Has(b.Digest, b.Size) || s.findFile(ctx, b, nil) != "" {
 		return true
 	}

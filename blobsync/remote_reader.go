@@ -2,6 +2,7 @@ package blobsync
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,8 +10,8 @@ import (
 	"pier/internal/model"
 )
 
-// remoteReader reads a blob from the disk of another node, without storing it. If that node fails, the reader switches
-// to another node.
+// remoteReader reads a blob from the disk of another node, without storing it. If that node fails or stalls, the reader
+// switches to another node.
 //
 // A long range is streamed over a dedicated connection. On the connection that all requests to a node share, data that
 // a slow client leaves unread would block the other requests. So a request on that connection asks only for as much as
@@ -21,6 +22,7 @@ type remoteReader struct {
 	blob    model.Blob
 	holder  model.NodeID   // the node that is currently being read from
 	failed  []model.NodeID // the nodes that this reader has given up on
+	stalls  int            // how often a holder has been too slow; each time doubles the hedge delay
 	buf     []byte
 
 	stream     *peerReader // the open response from holder, or nil
@@ -73,6 +75,13 @@ func (r *remoteReader) Part(offset, n int64) (io.Reader, int64, error) {
 			return bytes.NewReader(r.buf[:size]), size, nil
 		}
 
+		if errors.Is(err, errSlow) {
+			r.stalls++
+			other := r.fetches.findFile(r.ctx, r.blob, append([]model.NodeID{r.holder}, r.failed...))
+			r.holder = cmp.Or(other, r.holder)
+			continue
+		}
+
 		// A healthy peer closes a stream that a slow client has left unread, so ask the same peer again.
 		if reusedStream && !errors.Is(err, errIdle) {
 			continue
@@ -123,7 +132,10 @@ func (r *remoteReader) openStream(n int64) error {
 	}
 	r.streamEnd = r.offset + length
 
-	stream, err := r.fetches.read(r.ctx, supplier{id: r.holder, dedicated: dedicated}, r.blob, r.offset, r.streamEnd)
+	src := supplier{id: r.holder, dedicated: dedicated}
+	src.pace.delay = r.fetches.cfg.PeerStats.Of(r.holder).HedgeDelay() << min(r.stalls, maxDoublings)
+
+	stream, err := r.fetches.read(r.ctx, src, r.blob, r.offset, r.streamEnd)
 	if err != nil {
 		r.fetches.returnStream(dedicated)
 		return err

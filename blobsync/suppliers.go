@@ -9,10 +9,23 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
-// searchPause is how long a search for a blob waits for one group of nodes before it also asks the next group.
-const searchPause = 500 * time.Millisecond
+const (
+	// A download leaves a supplier that is slowdownFactor times slower than another one usually is. It stays, however,
+	// while the supplier sends at least goodSpeed bytes per second, and is going to finish within maxRemainingTime.
+	slowdownFactor   = 4
+	goodSpeed        = 1 << 20
+	maxRemainingTime = 5 * time.Second
+
+	// maxDoublings is how often a hedge delay is doubled at most. It then exceeds every timeout.
+	maxDoublings = 8
+
+	// zoneDelay replaces the hedge delay if the next supplier is in another zone. A peer in this zone may be waiting on a
+	// slow link between zones, which this node would have to use too.
+	zoneDelay = 8 * time.Second
+)
 
 // supplier is a place to download a blob from: a peer, the backup in Config.Source, or an upstream registry.
 type supplier struct {
@@ -27,10 +40,13 @@ type supplier struct {
 	near bool
 	// dedicated gives the request its own connection, instead of the one that all requests to the peer share.
 	dedicated bool
+	// pace is the progress that the peer must make, because another supplier could take its place.
+	pace pace
 }
 
 // suppliers returns the suppliers of a blob in the order in which to try them: the peers as Layout.Sources orders them,
-// then the backup, and then the upstream. Suppliers that are down or have failed recently are moved to the end.
+// then the backup, and then the upstream. Suppliers that don't seem healthy are moved to the end, and so are those that
+// are much farther away than a peer earlier in the blob's chain.
 func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	self := f.peers.ID()
 	ahead, rest := layout.Sources(self, b)
@@ -47,9 +63,11 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	}
 	all = f.withUpstream(layout, b, all)
 
+	nearest := f.distanceTo(1, slices.DeleteFunc(ahead, func(id model.NodeID) bool { return !f.seemsHealthy(layout, id) }))
+
 	var healthy, doubtful []supplier
 	for _, src := range all {
-		if f.seemsHealthy(layout, src.id) {
+		if f.seemsHealthy(layout, src.id) && !(src.join && f.isFar(src.id, nearest)) {
 			healthy = append(healthy, src)
 		} else {
 			doubtful = append(doubtful, src)
@@ -59,61 +77,51 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	return append(healthy, doubtful...)
 }
 
-// seemsHealthy reports whether a supplier can be expected to respond.
-func (f *fetcher) seemsHealthy(layout *placement.Layout, id model.NodeID) bool {
+// seemsHealthy reports whether a supplier can be expected to respond promptly.
+func (c *cluster) seemsHealthy(layout *placement.Layout, id model.NodeID) bool {
+	stats := c.cfg.PeerStats.Of(id)
+
 	switch id {
 	case upstreamID:
 		return true
 	case sourceID:
-		return !f.hasFailed(id)
+		return !stats.Avoided
 	default:
-		return !f.hasFailed(id) && layout.Node(id).Up
+		return !stats.Avoided && !stats.Impaired() && layout.Node(id).Up
 	}
 }
 
-// markFailed makes downloads prefer other suppliers for the duration of failurePenalty.
-func (f *fetcher) markFailed(id model.NodeID) {
-	f.failed.Store(id, time.Now().Add(failurePenalty))
+// distanceTo returns the round-trip time within which this node reaches n of the peers, or 0 if that time is unknown.
+func (c *cluster) distanceTo(n int, peers []model.NodeID) time.Duration {
+	var distances []time.Duration
+	for _, id := range peers {
+		if distance := c.cfg.PeerStats.Of(id).Distance; distance > 0 {
+			distances = append(distances, distance)
+		}
+	}
+
+	if n < 1 || n > len(distances) {
+		return 0
+	}
+
+	slices.Sort(distances)
+	return distances[n-1]
 }
 
-func (f *fetcher) hasFailed(id model.NodeID) bool {
-	until, failed := f.failed.Load(id)
-	return failed && time.Now().Before(until.(time.Time))
+// isFar reports whether a peer is known to be much farther away than a result of distanceTo.
+func (c *cluster) isFar(id model.NodeID, distance time.Duration) bool {
+	return distance > 0 && peerstats.IsMuchFarther(c.cfg.PeerStats.Of(id).Distance, distance)
 }
 
 // supplierPlan tracks which suppliers a download has tried, and which it will try next.
 type supplierPlan struct {
 	queue        []supplier
 	tried        []supplier
-	searchedZone bool // whether the other nodes of this zone have been asked for the blob
+	left         []model.NodeID // has an entry for each time that the download has left a slow supplier
+	searchedZone bool           // whether the other nodes of this zone have been asked for the blob
 
-	// origin is the node that the blob was uploaded to. The download switches to it if the first supplier is slow.
-	origin supplier
-	// minSpeed is the speed in bytes per second that the next supplier must reach, or 0 if any speed will do.
-	minSpeed float64
-}
-
-// newSupplierPlan returns a plan that tries the suppliers in order.
-//
-// Each node in a replication chain downloads from the node before it, so one slow node delays all nodes after it. The
-// plan therefore sets a minimum speed for the first supplier, unless the origin comes first anyway, or switching to the
-// origin would transfer the blob into this zone a second time.
-func newSupplierPlan(suppliers []supplier, d *download) *supplierPlan {
-	plan := &supplierPlan{queue: suppliers}
-
-	headsChain := func(s supplier) bool { return s.id == d.blob.Origin && s.join && !s.refer }
-	i := slices.IndexFunc(suppliers, headsChain)
-	if i <= 0 {
-		return plan
-	}
-
-	leavesZone := suppliers[0].near && !suppliers[i].near
-	if !leavesZone {
-		plan.origin = suppliers[i]
-		plan.minSpeed = float64(d.remaining()) / maxRemainingTime.Seconds()
-	}
-
-	return plan
+	// fallback is the position in queue of the supplier that would replace the current one, if that one has a pace.
+	fallback int
 }
 
 // tryNext puts suppliers at the front of the queue.
@@ -121,39 +129,65 @@ func (p *supplierPlan) tryNext(suppliers ...supplier) {
 	p.queue = slices.Concat(suppliers, p.queue)
 }
 
-// bypassSlow switches from a slow supplier to the blob's origin. Unless the origin turns out to be at least twice as
-// fast, the download then returns to the slow supplier.
-func (p *supplierPlan) bypassSlow(slow supplier, speed float64) {
-	if slow == p.origin {
-		return
-	}
+// leave switches from a slow supplier to the fallback. The download returns if the fallback does no better.
+func (p *supplierPlan) leave(slow supplier) {
+	fallback := p.queue[p.fallback]
+	p.queue = slices.Delete(p.queue, p.fallback, p.fallback+1)
 
-	p.tryNext(p.origin, slow)
-	p.minSpeed = 2 * speed
+	p.tryNext(fallback, slow)
+	p.left = append(p.left, slow.id)
 }
 
-// nextSupplier takes the next supplier from the plan's queue, which must not be empty. It also returns the speed that
-// the supplier must reach, in bytes per second.
-func (f *fetcher) nextSupplier(
-	ctx context.Context, layout *placement.Layout, d *download, plan *supplierPlan,
-) (src supplier, minSpeed float64) {
+// nextSupplier takes the next supplier from the plan's queue, which must not be empty, and sets its pace.
+func (f *fetcher) nextSupplier(ctx context.Context, layout *placement.Layout, d *download, plan *supplierPlan) supplier {
 	// Before the download first turns to another zone, check whether any other node in this zone has the blob.
 	if !plan.queue[0].near && !plan.searchedZone {
 		plan.searchedZone = true
 		if neighbor, found := f.nearSupplier(ctx, layout, d, plan.tried); found {
 			plan.tryNext(neighbor)
-			plan.minSpeed = 0
 		}
 	}
 
-	src = plan.queue[0]
+	src := plan.queue[0]
 	plan.queue = plan.queue[1:]
 	plan.tried = append(plan.tried, src)
 
-	minSpeed = plan.minSpeed
-	plan.minSpeed = 0
+	// A supplier is left only for one that responds, and is likely to have the blob. The backup is a last resort.
+	plan.fallback = slices.IndexFunc(plan.queue, func(other supplier) bool {
+		isLikely := other.join || layout.Holds(other.id, d.blob.Digest)
+		responds := layout.Node(other.id).Up && !f.cfg.PeerStats.Of(other.id).Impaired()
+		return (isLikely && responds && other.id != src.id) || (other.id == upstreamID && isUnlinked(d.blob))
+	})
 
-	return src, minSpeed
+	src.pace = pace{}
+	if plan.fallback >= 0 {
+		src.pace = f.paceOf(d, src, plan.queue[plan.fallback])
+
+		// The delay doubles with each switch, so that a download settles if all suppliers are slow.
+		src.pace.delay <<= min(len(plan.left), maxDoublings)
+	}
+
+	return src
+}
+
+// paceOf returns the progress that a supplier must make to be preferred to the fallback.
+func (f *fetcher) paceOf(d *download, src, fallback supplier) pace {
+	// Any peer would have to wait for the same upstream, so only an impaired one is worth leaving.
+	if isUnlinked(d.blob) {
+		return pace{delay: idleTimeout}
+	}
+	if src.near && !fallback.near {
+		return pace{delay: zoneDelay}
+	}
+
+	other := f.cfg.PeerStats.Of(fallback.id)
+	required := pace{delay: other.HedgeDelay(), speed: goodSpeed}
+	if other.Speed > 0 {
+		toFinishSoon := float64(d.remaining()) / maxRemainingTime.Seconds()
+		required.speed = min(max(goodSpeed, toFinishSoon), other.Speed/slowdownFactor)
+	}
+
+	return required
 }
 
 // nearSupplier searches this node's zone for a node that hasn't been tried yet, and has at least a part of the blob.
@@ -187,7 +221,7 @@ func (f *fetcher) nearSupplier(
 		endpoint = "reads"
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, peerstats.MinHedgeDelay)
 	defer cancel()
 
 	id := f.search(ctx, endpoint, d.blob, candidates)
@@ -209,12 +243,13 @@ func (f *fetcher) sendable(blobs []model.Blob) []digest.Digest {
 
 // findFile returns another node that has a blob, as a replica or in its cache, or "" if it finds none. It asks the
 // nodes in this zone first, and then those in other zones. Within each group, the blob's holders are asked first.
+// Nodes that don't seem healthy are asked last.
 func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.NodeID) model.NodeID {
 	self := c.peers.ID()
 	layout := c.layout()
 	holders := layout.Holders(b.Digest)
 
-	var nearHolders, nearOthers, farHolders, farOthers []model.NodeID
+	var nearHolders, nearOthers, farHolders, farOthers, doubtful []model.NodeID
 	for _, n := range layout.Nodes() {
 		if n.ID == self || !n.Up || slices.Contains(except, n.ID) {
 			continue
@@ -223,6 +258,8 @@ func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.Nod
 		isNear := layout.SameZone(self, n.ID)
 		isHolder := slices.Contains(holders, n.ID)
 		switch {
+		case !c.seemsHealthy(layout, n.ID):
+			doubtful = append(doubtful, n.ID)
 		case isNear && isHolder:
 			nearHolders = append(nearHolders, n.ID)
 		case isNear:
@@ -234,12 +271,12 @@ func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.Nod
 		}
 	}
 
-	return c.search(ctx, "reads", b, nearHolders, nearOthers, farHolders, farOthers)
+	return c.search(ctx, "reads", b, nearHolders, nearOthers, farHolders, farOthers, doubtful)
 }
 
 // search asks nodes about a blob at an endpoint such as "has", and returns the first node that confirms the blob, or ""
 // if none does. It asks all nodes of a group concurrently, and adds the next group when they have all declined, or
-// after searchPause.
+// after the hedge delay.
 func (c *cluster) search(ctx context.Context, endpoint string, b model.Blob, groups ...[]model.NodeID) model.NodeID {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -257,7 +294,9 @@ func (c *cluster) search(ctx context.Context, endpoint string, b model.Blob, gro
 
 	inFlight := 0
 	for i, group := range groups {
+		var delay time.Duration
 		for _, id := range group {
+			delay = max(delay, c.cfg.PeerStats.Of(id).HedgeDelay())
 			inFlight++
 			go ask(id)
 		}
@@ -265,7 +304,7 @@ func (c *cluster) search(ctx context.Context, endpoint string, b model.Blob, gro
 		// For the last group, the channel stays nil, so that the search waits for all requests to end.
 		var widenSearch <-chan time.Time
 		if i < len(groups)-1 {
-			widenSearch = time.After(searchPause)
+			widenSearch = time.After(delay)
 		}
 
 	waiting:

@@ -21,6 +21,7 @@ import (
 	"pier/internal/cache"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 // These aliases let callers use the store's types without importing package store.
@@ -129,6 +130,9 @@ type Config struct {
 	// Rate limits this node's downloads, in bytes per second. Zero means no limit.
 	Rate int64
 
+	// PeerStats is the record of how the other nodes perform. Sync consults it, and adds the results of its transfers.
+	PeerStats *peerstats.Table
+
 	// Source is a backup to fall back to when no reachable node has a blob.
 	Source Source
 
@@ -174,6 +178,7 @@ func (cfg Config) withDefaults(st *store.Store) Config {
 
 	cfg.CollectInterval = cmp.Or(cfg.CollectInterval, collectInterval)
 	cfg.LargeLayer = cmp.Or(cfg.LargeLayer, defaultLargeLayer)
+	cfg.PeerStats = cmp.Or(cfg.PeerStats, new(peerstats.Table))
 	cfg.StateDisk = cmp.Or(cfg.StateDisk, st.Disk)
 	cfg.StateSpace = cmp.Or(cfg.StateSpace, st.Space)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -357,6 +362,9 @@ func (f *fetcher) needsPartial(d digest.Digest, mayHold bool) bool {
 
 	return mayHold && !alreadyStored
 }
+
+// PeerStats returns the record of how the other nodes perform.
+func (s *Sync) PeerStats() *peerstats.Table { return s.cfg.PeerStats }
 
 // Lost returns the blobs that this node should hold but that no node has, in no particular order. It omits blobs that
 // only deleted images reference.

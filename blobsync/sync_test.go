@@ -308,6 +308,7 @@ func TestPushWithADeadHolder(t *testing.T) {
 			t.Fatalf("with one of two holders down: %v", err)
 		}
 
+		time.Sleep(time.Second) // The canceled requests mark the node as down.
 		dead.answer.Store(nil)
 		dead.down.Store(false)
 		dead.arrives(b)

@@ -307,7 +307,7 @@ func (t *tailedUploads) continueDownload(ctx context.Context, d *download) {
 
 		// Ask the origin, because the other nodes may have only just started their downloads.
 		if d.remaining() > 0 {
-			_, _ = t.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin}, 0)
+			_ = t.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin})
 		}
 	}
 }

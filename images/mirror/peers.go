@@ -99,7 +99,8 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 // reports false if this node is the owner, or if the owner doesn't respond.
 func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest) (resolution, bool) {
 	peers := r.m.cfg.Peers
-	live := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up })
+	stats := r.m.cfg.Blobs.PeerStats()
+	live := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up || stats.Of(n.ID).Impaired() })
 	owners := placement.New(live, placement.Settings{Replicas: 1}).Holders(digest.Digest(r.name))
 	if len(owners) == 0 || owners[0] == peers.ID() {
 		return resolution{}, false
@@ -107,6 +108,12 @@ func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest)
 
 	// The owner may need a HEAD request, a GET request and a commit.
 	timeout := 2*r.upstream.Timeout + 2*time.Second
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	stop := stats.AfterImpaired(owners[0], cancel)
+	defer stop()
 
 	var result resolution
 	err := r.m.post(ctx, owners[0], "manifest", timeout, request, &result)

@@ -1,0 +1,196 @@
+package blobsync
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+)
+
+// hang makes a node accept requests, but never respond.
+func (x *testNode) hang() {
+	x.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
+		_, _ = io.Copy(io.Discard, r.Body) // Otherwise the server doesn't notice when the client is gone.
+		<-r.Context().Done()
+		return true
+	})
+}
+
+// within fails the test if do fails, or takes longer than limit on the fake clock.
+func within(t *testing.T, limit time.Duration, do func() error) {
+	t.Helper()
+
+	start := time.Now()
+	if err := do(); err != nil || time.Since(start) > limit {
+		t.Fatalf("after %s, with a limit of %s: %v", time.Since(start), limit, err)
+	}
+}
+
+func (x *testNode) ensure(blobs ...model.Blob) func() error {
+	return func() error { return x.Ensure(x.cluster.t.Context(), blobs) }
+}
+
+func TestPushDoesNotWaitForASickHolder(t *testing.T) {
+	faults := map[string]func(*testNode){
+		"hangs": (*testNode).hang,
+		"fails": func(x *testNode) {
+			x.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
+				w.WriteHeader(http.StatusBadGateway)
+				return true
+			})
+		},
+	}
+
+	for name, inject := range faults {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
+			inject(g.nodes[1])
+
+			b := g.nodes[0].push(g.placedOn(100_000, "n1", "n2"))
+			within(t, 500*time.Millisecond, g.nodes[0].ensure(b))
+
+			if !g.nodes[2].holds(b) {
+				t.Error("the push was acknowledged with one replica")
+			}
+		})
+	}
+}
+
+func TestHedgeKeepsTheSecondZone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "a", "b", "b", "c")
+		g.nodes[2].hang()
+
+		b := g.nodes[0].push(g.placedOn(1000, "n1", "n3"))
+		within(t, time.Second, g.nodes[0].ensure(b))
+
+		if g.nodes[1].holds(b) || g.nodes[3].holds(b) == g.nodes[4].holds(b) {
+			t.Error("the substitute isn't exactly one node in another zone")
+		}
+	})
+}
+
+// However slow the links are, a push that all nodes handle equally well makes no additional replica once their speed is
+// known.
+func TestHealthyClusterMakesNoExtraReplicas(t *testing.T) {
+	for name, bytesPerSecond := range map[string]int{"fast": 100 << 20, "slow": 1 << 20} {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, bytesPerSecond)
+			origin := g.nodes[0]
+
+			for _, holder := range []model.NodeID{"n2", "n3"} {
+				within(t, time.Minute, origin.ensure(origin.push(g.placedOn(4<<20, "n1", holder))))
+			}
+			time.Sleep(time.Minute)
+
+			before := origin.Stats().ServedBytes
+			b := origin.push(g.placedOn(16<<20, "n1", "n2"))
+			within(t, time.Minute, origin.ensure(b))
+
+			if sent := origin.Stats().ServedBytes - before; sent != b.Size || g.nodes[2].IsArriving(b) {
+				t.Errorf("the origin sent %d bytes for a blob of %d", sent, b.Size)
+			}
+		})
+	}
+}
+
+func TestReadLeavesASickHolder(t *testing.T) {
+	faults := map[string]func(*testNode){
+		"hangs": (*testNode).hang,
+		"drips": func(x *testNode) { x.drips.Store(true) },
+	}
+
+	for name, inject := range faults {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
+
+			contents := make(map[model.Blob][]byte)
+			for range 8 {
+				data := g.placedOn(200_000, "n1", "n2")
+				b := g.nodes[0].push(data)
+				g.nodes[1].arrives(b)
+				contents[b] = data
+			}
+
+			inject(g.nodes[1])
+			for b, data := range contents {
+				within(t, time.Second, func() error {
+					got, err := g.nodes[2].read(b)
+					if err == nil && !bytes.Equal(got, data) {
+						t.Error("the content is wrong")
+					}
+					return err
+				})
+			}
+
+			if !g.nodes[2].PeerStats().Of("n2").Avoided {
+				t.Error("later downloads would ask the sick holder again")
+			}
+		})
+	}
+}
+
+func TestRangeReadLeavesAHolderThatHangs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
+		b := g.nodes[0].push(g.placedOn(1000, "n1", "n2"))
+		g.nodes[1].arrives(b)
+
+		r, err := g.nodes[2].newRemoteReader(t.Context(), b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = r.Close() }()
+
+		g.named(r.holder).hang()
+		within(t, time.Second, func() error {
+			_, _, err := r.Part(0, 10)
+			return err
+		})
+	})
+}
+
+func TestChainSkipsADistantOrImpairedNode(t *testing.T) {
+	probes := map[string]func(x *testNode){
+		"distant": func(x *testNode) { x.PeerStats().NoteResponse("n2", 20*time.Millisecond, false) },
+		"silent":  func(x *testNode) { x.PeerStats().NoteSilence("n2") },
+		"slow":    func(x *testNode) { x.PeerStats().NoteResponse("n2", time.Millisecond, true) },
+	}
+
+	for name, probe := range probes {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newTestCluster(t, 3, Config{}, 0)
+			for range 5 {
+				probe(g.nodes[0])
+				probe(g.nodes[2])
+				g.nodes[0].PeerStats().NoteResponse("n3", time.Millisecond, false)
+				g.nodes[2].PeerStats().NoteResponse("n1", time.Millisecond, false)
+			}
+
+			g.nodes[2].arrives(g.nodes[0].push(g.placedOn(1000, "n1", "n2", "n3")))
+			if requests := g.nodes[1].gets.Load(); requests > 0 {
+				t.Errorf("the blob was requested through n2")
+			}
+
+			a := &announcer{fetcher: g.nodes[0].fetches}
+			for _, upload := range []string{"a", "b", "c", "d", "e", "f"} {
+				if tailers := a.chooseTailers(upload, map[model.NodeID]int{}, a.lastResorts()); tailers[0] != "n3" {
+					t.Errorf("the tailers are %v", tailers)
+				}
+			}
+		})
+	}
+}
+
+func TestSpaceCheckDoesNotWaitForASilentNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 0)
+		g.nodes[1].hang()
+
+		within(t, fullTimeout/10, func() error { return g.nodes[0].EnsureSpace(t.Context(), fullBytes) })
+	})
+}
