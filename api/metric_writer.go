@@ -1,9 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"maps"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"pier/internal/timing"
 )
 
 // collectorFunc turns a function into a prometheus.Collector. The function is called for each scrape.
@@ -45,6 +48,12 @@ func (w metricWriter) boolean(name string, condition bool, help string) {
 	}
 
 	w.gauge(name, value, help)
+}
+
+// histogram writes a histogram of durations in seconds. A nil histogram counts as empty.
+func (w metricWriter) histogram(name string, durations *timing.Histogram, help string) {
+	count, sum, buckets := cmp.Or(durations, new(timing.Histogram)).Read()
+	w.ch <- prometheus.MustNewConstHistogram(prometheus.NewDesc(name, help, nil, w.labels), count, sum, buckets)
 }
 
 func (w metricWriter) write(kind prometheus.ValueType, name string, value float64, help string) {

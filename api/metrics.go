@@ -21,6 +21,7 @@ import (
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/timing"
 )
 
 // NodeStats holds the statistics that /metrics exports on behalf of the node's other packages.
@@ -53,6 +54,9 @@ type NodeStats struct {
 	Disk         disk.Usage
 	DiskWritable bool
 	DiskWaiting  time.Duration // the age of the oldest running write
+
+	DiskSyncs      *timing.Histogram // the small writes to the data directory's disk
+	PeerRoundTrips *timing.Histogram
 
 	UnresolvedNames int // how many host names of other nodes DNS currently fails to resolve
 	LostLogLines    int64

@@ -12,6 +12,7 @@ import (
 
 	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/client"
 	"pier/api/request"
 	"pier/internal/limits"
 )
@@ -94,6 +95,36 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 
 	a.cfg.Audit.Record(info, r)
 	a.logAccess(info, r, elapsed)
+	a.logIfSlow(info, r, elapsed)
+}
+
+// slowRequest is how long a request may take, apart from transferring its bodies, before it is logged as slow.
+const slowRequest = time.Second
+
+// logIfSlow logs where the time of a slow request went. Some admin calls take long by design, so those count as slow only
+// for the time that they have spent waiting.
+func (a *API) logIfSlow(info *request.Info, r *http.Request, elapsed time.Duration) {
+	if elapsed < slowRequest {
+		return
+	}
+
+	transfer := info.Transferring()
+	phases, waited := info.Phases.Summary()
+
+	isAdminCall := strings.HasPrefix(r.URL.Path, client.Prefix)
+	if elapsed-transfer < slowRequest || (isAdminCall && waited < slowRequest) {
+		return
+	}
+
+	attrs := []slog.Attr{
+		slog.String("request", info.ID),
+		slog.String("method", request.KnownMethod(r)),
+		slog.String("path", apierr.OneLine(r.URL.Path)),
+		slog.Duration("took", elapsed.Truncate(time.Millisecond)),
+		slog.Duration("transfer", transfer.Truncate(time.Millisecond)),
+		slog.Duration("other", max(0, elapsed-transfer-waited).Truncate(time.Millisecond)),
+	}
+	a.cfg.Logger.LogAttrs(r.Context(), slog.LevelInfo, "a request was slow", append(attrs, phases...)...)
 }
 
 // suggestsUntrustedProxy reports whether a request was probably refused because its reverse proxy isn't set up as a

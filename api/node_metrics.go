@@ -54,6 +54,8 @@ func collectCluster(out metricWriter, stats NodeStats) {
 
 	out.gauge("pier_cluster_nodes", float64(stats.Nodes), "Members of the cluster.")
 	out.gauge("pier_cluster_voters", float64(stats.Voters), "Members of the cluster that have a vote.")
+	out.histogram("pier_peer_round_trip_seconds", stats.PeerRoundTrips,
+		"Time that the voters and the storage nodes take to respond to this node's probes.")
 	out.gauge("pier_unresolved_names", float64(stats.UnresolvedNames),
 		"Host names of nodes that DNS fails to resolve, so that their last known addresses are used.")
 
@@ -122,6 +124,8 @@ func collectDisk(out metricWriter, stats NodeStats) {
 
 	out.boolean("pier_disk_writable", stats.DiskWritable, "1 unless a disk refuses writes or hangs.")
 	out.gauge("pier_disk_wait_seconds", stats.DiskWaiting.Seconds(), "Age of the oldest running write.")
+	out.histogram("pier_disk_sync_duration_seconds", stats.DiskSyncs,
+		"Time that small writes, such as those of the Raft log, take to reach the data directory's disk.")
 	out.gauge("pier_disk_write_budget_bytes", float64(stats.WriteBudget),
 		"Bytes of blobs that may be queued for the disk at once.")
 }

@@ -14,6 +14,7 @@ import (
 	"pier/images/propose"
 	"pier/internal/disk"
 	"pier/internal/oci"
+	"pier/internal/timing"
 )
 
 const (
@@ -209,7 +210,9 @@ func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 		}
 	}
 
+	endPhase := timing.Track(ctx, timing.Disk)
 	err = u.file.Commit(d)
+	endPhase()
 	if wrongOffset && errors.Is(err, blobsync.ErrDigestMismatch) {
 		return blobsync.ErrOffset
 	}

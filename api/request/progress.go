@@ -141,6 +141,9 @@ func (p *progress) extendWrite(deadline time.Time) {
 // progressReader wraps a request body, and requires the client to send minProgress bytes, or the end of the body,
 // within each idle timeout. Only the time spent waiting for the client counts.
 type progressReader struct {
+	// firstRead is when the first read began, and lastRead is when the latest one ended, in Unix nanoseconds.
+	firstRead, lastRead atomic.Int64
+
 	*progress
 	src        io.ReadCloser
 	idle       time.Duration // the idle timeout
@@ -183,7 +186,11 @@ func (b *progressReader) Read(p []byte) (int, error) {
 	n, err := b.src.Read(p)
 	b.end(int64(n))
 
-	b.left -= time.Since(start)
+	end := time.Now()
+	b.firstRead.CompareAndSwap(0, start.UnixNano())
+	b.lastRead.Store(end.UnixNano())
+
+	b.left -= end.Sub(start)
 	b.sinceReset += int64(n)
 	b.count.Add(int64(n))
 	if b.sinceReset >= minProgress && !b.wholeBody {

@@ -12,6 +12,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/internal/limits"
+	"pier/internal/timing"
 )
 
 // HeaderID is the header that carries a request's ID, both in the request and in its response.
@@ -58,6 +59,8 @@ type Info struct {
 
 	// Object tells the audit log what the request reads or changes.
 	Object Object
+	// Phases says what the request has waited for.
+	Phases timing.Phases
 	// Fault is the underlying error of a 5xx response. It is logged, but not shown to the client.
 	Fault error
 }
@@ -99,7 +102,7 @@ func New(w http.ResponseWriter, r *http.Request, bodyIdle time.Duration, operato
 	info.head = r.Method == http.MethodHead
 
 	// Replace the body in a shallow copy of the request, because the HTTP server still needs the original body.
-	r = r.WithContext(r.Context())
+	r = r.WithContext(info.Phases.Attach(r.Context()))
 	info.body = newProgressReader(&info.progress, r, bodyIdle)
 
 	return info, r
@@ -117,6 +120,20 @@ func (info *Info) Received() int64 {
 		return 0
 	}
 	return info.body.count.Load()
+}
+
+// Transferring returns how much of the time so far has passed while the request body was being read, or since the
+// response began.
+func (info *Info) Transferring() time.Duration {
+	var total time.Duration
+	if info.body != nil {
+		total = time.Duration(info.body.lastRead.Load() - info.body.firstRead.Load())
+	}
+	if !info.firstWrite.IsZero() {
+		total += time.Since(info.firstWrite)
+	}
+
+	return total
 }
 
 // LimitBody requires the rest of the request body to arrive within timeout, even if the client keeps making progress.

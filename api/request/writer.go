@@ -24,11 +24,12 @@ const (
 type writer struct {
 	http.ResponseWriter
 	progress
-	idle   time.Duration // the idle timeout
-	head   bool          // the method is HEAD, so net/http discards the body
-	status int           // the status code, or 0 until the response has begun
-	sent   int64         // the number of body bytes sent
-	piece  int64         // the size of the next piece of a file; 0 means firstPiece
+	idle       time.Duration // the idle timeout
+	head       bool          // the method is HEAD, so net/http discards the body
+	firstWrite time.Time     // when the first piece of the response was written
+	status     int           // the status code, or 0 until the response has begun
+	sent       int64         // the number of body bytes sent
+	piece      int64         // the size of the next piece of a file; 0 means firstPiece
 }
 
 // SetIdle sets the idle timeout of the response, which is how long the client may take to receive each piece of it.
@@ -136,7 +137,9 @@ func (w *writer) sendFile(file *io.LimitedReader) (int64, error) {
 func (w *writer) beginPiece() time.Time {
 	now := time.Now()
 	w.begin(now)
-	w.responding.Store(true)
+	if !w.responding.Swap(true) {
+		w.firstWrite = now
+	}
 	w.extendWrite(now.Add(w.idle))
 	return now
 }

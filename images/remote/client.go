@@ -19,6 +19,7 @@ import (
 
 	"pier/internal/cache"
 	"pier/internal/egress"
+	"pier/internal/timing"
 )
 
 const (
@@ -197,6 +198,8 @@ func discard(resp *http.Response) {
 // do runs request within totalTimeout and classifies its error. During a backoff, it returns the failure that caused
 // the backoff instead.
 func (c *Client) do(ctx context.Context, s scope, request func(context.Context) error) error {
+	defer timing.Track(ctx, timing.Upstream)()
+
 	if err := c.health.checkBackoff(s, IsBackground(ctx)); err != nil {
 		return err
 	}

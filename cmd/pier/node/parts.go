@@ -32,6 +32,7 @@ import (
 	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/disk"
+	"pier/internal/peerstats"
 )
 
 // parts holds the components that make up a node.
@@ -52,6 +53,9 @@ type parts struct {
 	keys     atomic.Pointer[auth.Keys]
 	overview *overview.Overview
 	api      *api.API
+
+	// peerStats is shared by the cluster and blob replication.
+	peerStats peerstats.Table
 
 	// stateStopped receives the error with which the state has stopped applying the log.
 	stateStopped chan error
@@ -79,6 +83,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Network:     p.opts.Network,
 		Resolver:    n.resolver,
 		PeerHandler: peers,
+		PeerStats:   &p.peerStats,
 
 		Secrets:    secrets,
 		SecretFile: p.cfg.SecretFile(),
@@ -94,6 +99,7 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 
 		DataDir:       p.cfg.DataDir,
 		Disk:          p.disks.data.disk,
+		BlobDisk:      p.disks.blobs.disk,
 		MakeRoom:      p.disks.data.space.MakeRoom,
 		TrailingLogs:  p.opts.TrailingLogs,
 		TrailingBytes: raftLogBytes(p.disks.dataSize),
@@ -394,12 +400,14 @@ func (p *parts) apiStats() api.NodeStats {
 		StateAgreed:   p.cluster.StateAgreed(),
 		StateFile:     p.state.CompactionStats(),
 
-		Stats:        blobs,
-		Capacity:     p.disks.capacity,
-		Disk:         p.diskUsage(),
-		DiskWritable: p.blobs.Fault() == nil,
-		DiskWaiting:  max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
-		Collection:   collection,
-		LastBackup:   p.state.LastBackup(),
+		Stats:          blobs,
+		Capacity:       p.disks.capacity,
+		Disk:           p.diskUsage(),
+		DiskWritable:   p.blobs.Fault() == nil,
+		DiskWaiting:    max(p.disks.data.disk.Load().Waiting, p.disks.blobs.disk.Load().Waiting),
+		DiskSyncs:      &p.disks.data.disk.Syncs,
+		PeerRoundTrips: &p.peerStats.RoundTrips,
+		Collection:     collection,
+		LastBackup:     p.state.LastBackup(),
 	}
 }

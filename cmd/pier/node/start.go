@@ -95,6 +95,7 @@ func (p *parts) openBlobs() error {
 		Replication: p.cluster.Replication,
 		Rate:        int64(p.cfg.ReplicationRate),
 		Source:      source,
+		PeerStats:   &p.peerStats,
 		WaitChecked: p.state.WaitChecked,
 		VerifyState: p.state.Verify,
 		StateDisk:   p.disks.data.disk,
