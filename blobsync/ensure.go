@@ -265,7 +265,9 @@ func (a *replicationAttempt) hedgeDelay() time.Duration {
 func (a *replicationAttempt) hedge(ctx context.Context) {
 	a.ask(ctx, ensureEndpoint, func(b *shortBlob) []model.NodeID {
 		isUsable := func(n model.Node) bool {
-			return slices.Contains(b.replicas, n.ID) || (a.canStore(n) && !a.hedging.late[n.ID])
+			// A node that is late with another blob may only have been waiting for the node that is really sick.
+			isLate := a.hedging.late[n.ID] && slices.Contains(b.asked, n.ID)
+			return slices.Contains(b.replicas, n.ID) || (a.canStore(n) && !isLate)
 		}
 
 		substitutes := without(a.layout.Targets(b.Digest, isUsable), b.asked)

@@ -23,6 +23,8 @@ const handoverPause = 2 * time.Minute
 type handover struct {
 	node    *node
 	members *membership
+
+	hadLeader bool // whether this node has heard from a leader since it last hastened an election
 }
 
 func (h *handover) register(mux *http.ServeMux) {
@@ -34,10 +36,11 @@ func (h *handover) register(mux *http.ServeMux) {
 	})
 }
 
-// run compares the leader with the other voters until ctx is canceled. On a follower, it does nothing.
+// run compares the leader with the other voters until ctx is canceled. On a follower, it hastens elections.
 func (h *handover) run(ctx context.Context) error {
 	wait.Every(ctx, busyProbeInterval, func() {
 		if !h.node.raft.Leading() {
+			h.hastenElection(ctx)
 			return
 		}
 
@@ -51,6 +54,43 @@ func (h *handover) run(ctx context.Context) error {
 	})
 
 	return nil
+}
+
+// hastenElection starts an election as soon as a majority of the voters has lost the leader, if this node is the first
+// of them with the longest log. Raft's random timers take up to three timeouts, and longer after a split vote.
+func (h *handover) hastenElection(ctx context.Context) {
+	if !h.node.hasLostLeader() {
+		_, h.hadLeader = h.node.raft.Leader()
+		return
+	}
+	if !h.hadLeader {
+		return
+	}
+
+	voters := votersOf(h.node.raft.Servers())
+	reports := collectReports(ctx, voters, h.node.prober.lastReport)
+	maps.DeleteFunc(reports, func(_ model.NodeID, r report) bool { return !r.LostLeader || !r.Member })
+	if 2*len(reports) <= len(voters) {
+		return
+	}
+
+	var longest uint64
+	for _, r := range reports {
+		longest = max(longest, r.LastIndex)
+	}
+
+	// Raft ignores the request for an election while it is a candidate (hashicorp/raft v1.7.3, timeoutNow).
+	maps.DeleteFunc(reports, func(_ model.NodeID, r report) bool { return r.LastIndex < longest || r.Campaigns })
+
+	if ids := slices.Sorted(maps.Keys(reports)); len(ids) > 0 && ids[0] == h.node.id {
+		h.hadLeader = false
+		h.node.raft.Transport.ElectNow()
+	}
+}
+
+// hasLostLeader reports whether this node has neither led nor heard from a leader for a whole Raft timeout.
+func (n *node) hasLostLeader() bool {
+	return !n.raft.Leading() && time.Since(n.raft.LastContact()) > n.cfg.RaftTimeout
 }
 
 // measure asks a voter to probe its disk and its peers, and to report the result.

@@ -79,6 +79,20 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 	}
 }
 
+func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
+	for round := range 5 {
+		bubble.Run(t, fmt.Sprint(round), func(t *testing.T) {
+			c := startTrio(t)
+			c.net.Freeze(c.leader.name)
+			defer c.net.Heal()
+
+			if longest, _ := c.keepWriting(time.Second); longest > 1800*time.Millisecond {
+				t.Errorf("a write took %s on the fake clock", longest)
+			}
+		})
+	}
+}
+
 func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 	faults := map[string]func(trio){
 		"all disks slow": func(c trio) {

@@ -113,6 +113,9 @@ func (p *prober) probe(ctx context.Context, id model.NodeID) {
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout+min(2*stats.Of(id).RoundTrip, probeTimeout/4))
 	defer cancel()
 
+	delay := time.AfterFunc(2*stats.Of(id).HedgeDelay(), func() { stats.NoteDelay(id) })
+	defer delay.Stop()
+
 	start := time.Now()
 	r, err := p.node.report(bounded, id)
 

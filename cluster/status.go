@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
@@ -49,12 +51,15 @@ type NodeStatus struct {
 	// WaitingFor says what a drain, leave or removal of this member is waiting for, no matter which node runs the
 	// command.
 	WaitingFor string
+	// Unreachable lists the members that this member can't reach, although they respond to the node that collected the
+	// status.
+	Unreachable []Member
+	SlowDisk    bool
 
-	waits    map[model.NodeID]string // what the departures that this member coordinates are waiting for
-	answers  bool                    // whether the member responded to the status request
-	links    map[model.NodeID]link   // the member's connections to other members
-	slowDisk bool
-	fit      bool // whether the member responded, is ready, and is allowed to vote
+	waits   map[model.NodeID]string // what the departures that this member coordinates are waiting for
+	answers bool                    // whether the member responded to the status request
+	links   map[model.NodeID]link   // the member's connections to other members
+	fit     bool                    // whether the member responded, is ready, and is allowed to vote
 }
 
 // report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
@@ -80,6 +85,10 @@ type report struct {
 
 	// Links describes the node's connections to the voters and the storage nodes. Version 0.2.0 doesn't report them.
 	Links map[model.NodeID]link `json:",omitempty"`
+	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
+	LostLeader bool `json:",omitempty"`
+	// Campaigns is true while the node is a candidate in an election.
+	Campaigns bool `json:",omitempty"`
 	// HandedOver is true for handoverPause after the node has handed leadership over by itself.
 	HandedOver bool `json:",omitempty"`
 	// RequestedTerm is the term of the last leader to which the node has handed over on an operator's request.
@@ -164,6 +173,8 @@ func (n *node) ownReport() report {
 		Leads:         n.raft.Leading(),
 		Traits:        n.cfg.traits(),
 		Links:         n.prober.links(),
+		LostLeader:    n.hasLostLeader(),
+		Campaigns:     n.raft.State() == raft.Candidate,
 		HandedOver:    time.Since(time.Unix(0, n.handedOver.Load())) < handoverPause,
 		RequestedTerm: n.requestedTerm.Load(),
 	}
@@ -297,6 +308,10 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	for i := range nodes {
 		for _, other := range nodes {
 			nodes[i].WaitingFor = cmp.Or(nodes[i].WaitingFor, other.waits[nodes[i].ID])
+
+			if other.answers && nodes[i].links[other.ID].Silent {
+				nodes[i].Unreachable = append(nodes[i].Unreachable, other.Member)
+			}
 		}
 	}
 
@@ -349,7 +364,7 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	status.fit = r.Member
 	status.waits = r.Waits
 	status.links = r.Links
-	status.slowDisk = r.hasSlowDisk()
+	status.SlowDisk = r.hasSlowDisk()
 	status.AppliedIndex = r.AppliedIndex
 	status.Stats = r.Figures
 	status.Version = r.Version

@@ -63,9 +63,11 @@ func (s Status) clusterProblems() []string {
 // linkProblems names the broken links among the members that remain after a departure.
 func (s Status) linkProblems(d departure) []string {
 	var problems []string
-	for from, to := range brokenLinks(s.Nodes) {
-		if !d.includes(from.Node) && !d.includes(to.Node) {
-			problems = append(problems, from.label()+" can't reach "+to.label()+" at its cluster port")
+	for _, from := range s.Nodes {
+		for _, to := range from.Unreachable {
+			if !d.includes(from.Node) && !d.includes(to.Node) {
+				problems = append(problems, from.label()+" can't reach "+to.label()+" at its cluster port")
+			}
 		}
 	}
 
@@ -132,7 +134,7 @@ func (n NodeStatus) fault() string {
 // result is a phrase to put after the node's name. newest is the highest log index that any node has applied.
 func (n NodeStatus) lag(newest uint64) string {
 	switch {
-	case n.slowDisk:
+	case n.SlowDisk:
 		return "has a slow disk"
 	case n.AppliedIndex+raftnet.MaxAppend < newest:
 		return "is still catching up with the Raft log"

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"iter"
 	"maps"
 	"slices"
 
@@ -56,33 +55,20 @@ type scenario struct {
 // newScenario models the cluster as its members have reported it. The census of replicas is left empty.
 func newScenario(members []NodeStatus, settings model.Replication) scenario {
 	var nodes []model.Node
+	var broken [][2]model.NodeID
 	health := make(map[model.NodeID]placement.Health)
 	for _, n := range members {
 		nodes = append(nodes, n.Node)
+		for _, other := range n.Unreachable {
+			broken = append(broken, [2]model.NodeID{n.ID, other.ID})
+		}
+
 		if n.answers {
 			health[n.ID] = placement.Health{Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit}
 		}
 	}
 
-	s := scenario{layout: placement.New(nodes, settings), health: health}
-	for from, to := range brokenLinks(members) {
-		s.broken = append(s.broken, [2]model.NodeID{from.ID, to.ID})
-	}
-
-	return s
-}
-
-// brokenLinks yields each member that can't reach another one, although both respond to this node.
-func brokenLinks(members []NodeStatus) iter.Seq2[NodeStatus, NodeStatus] {
-	return func(yield func(from, to NodeStatus) bool) {
-		for _, from := range members {
-			for _, to := range members {
-				if from.links[to.ID].Silent && to.answers && !yield(from, to) {
-					return
-				}
-			}
-		}
-	}
+	return scenario{layout: placement.New(nodes, settings), health: health, broken: broken}
 }
 
 // connected returns a copy of the scenario in which all running nodes reach each other. One end of each broken link

@@ -58,6 +58,7 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		Started:      n.Started,
 		Zone:         n.Zone,
 		NeverVotes:   n.NonVoter,
+		Unreachable:  convertAll(n.Unreachable, func(m cluster.Member) string { return m.Name }),
 
 		Capacity:     n.Capacity,
 		Blobs:        n.Blobs,
@@ -70,6 +71,7 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		DiskFree:     n.DiskFree,
 		DiskFull:     n.Full,
 		DiskFault:    n.DiskFault,
+		DiskSlow:     n.SlowDisk,
 
 		StateBytes:       n.StateBytes,
 		Compacting:       n.Compacting,

@@ -187,6 +187,7 @@ func (d Doctor) findings(
 		checkUpgrade(status),
 		rotation,
 		checkSilentMembers(status, nodes),
+		checkSickNodes(status),
 		checkPlacement(status),
 		syncRuns,
 		d.upstreams.checkExcluded(),

@@ -99,6 +99,28 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 		"start those nodes or remove them; `pier cluster secret status` shows what is blocking each node")
 }
 
+// checkSickNodes reports the broken links and the slow disks that the status has found.
+func checkSickNodes(status client.Status) []client.Finding {
+	var findings []client.Finding
+	for _, member := range status.Nodes {
+		add := func(finding client.Finding) {
+			finding.Node = member.Name
+			findings = append(findings, finding)
+		}
+
+		if len(member.Unreachable) > 0 {
+			add(client.Problem("reach",
+				client.Textf("this node can't reach the cluster port of %s", strings.Join(member.Unreachable, ", ")),
+				"check the firewalls and the routes between these nodes"))
+		}
+		if member.DiskSlow && member.DiskFault == "" {
+			add(client.Warning("writes", "the disk is slow", "check the disk, and look for other programs that use it"))
+		}
+	}
+
+	return findings
+}
+
 // checkSilentMembers warns about members that have not started since they joined. They appear in the cluster's status,
 // but are not yet among the nodes recorded in the replicated state.
 func checkSilentMembers(status client.Status, nodes []model.Node) []client.Finding {

@@ -221,6 +221,10 @@ type NodeStatus struct {
 	StateAgreed time.Time `json:"state_agreed,omitzero"`
 	// WaitingFor explains what is holding up the node while it is being drained, is leaving or is being removed.
 	WaitingFor string `json:"waiting_for,omitempty"`
+	// Unreachable has the names of the running nodes whose cluster port this node can't reach.
+	Unreachable []string `json:"unreachable,omitempty"`
+	// DiskSlow is true if one of the node's disks is so slow that the other nodes avoid waiting for it.
+	DiskSlow bool `json:"disk_slow,omitempty"`
 }
 
 // InviteRequest describes an invite to create.

@@ -148,14 +148,17 @@ func (t *Table) NoteSilence(id model.NodeID) {
 	})
 }
 
+// NoteDelay records that a probe is still waiting, although the peer usually responds much sooner.
+func (t *Table) NoteDelay(id model.NodeID) { t.with(id, (*record).alert) }
+
 // alert starts the functions that are waiting in AfterImpaired.
 func (r *record) alert() {
 	r.impair()
 	r.sound, r.impair = context.WithCancel(context.Background())
 }
 
-// AfterImpaired calls do in a goroutine of its own as soon as a later probe finds the peer impaired, unless stop is
-// called first. A request can use it to give up on a peer that fails in the middle of a long operation.
+// AfterImpaired calls do in a goroutine of its own as soon as a later probe is delayed or finds the peer impaired,
+// unless stop is called first. A request can use it to give up on a peer that fails during a long operation.
 func (t *Table) AfterImpaired(id model.NodeID, do func()) (stop func() bool) {
 	t.with(id, func(r *record) { stop = context.AfterFunc(r.sound, do) })
 	return stop
