@@ -188,6 +188,10 @@ bench-cache: build tool-registry ## compare pulls through an upstream with distr
 bench-import: build tool-registry ## compare pier import with skopeo sync, as root
 	go run ./test/bench/peers -import -rounds 5
 
+.PHONY: bench-gray
+bench-gray: ## measure how long requests take while one of three nodes is sick, as root
+	go run ./test/chaos -gray
+
 .PHONY: bench-large
 bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large
 	go run ./test/bench/large $(ARGS)

@@ -32,6 +32,8 @@ type cluster struct {
 	// nodes has the same order as processes.Nodes.
 	nodes  []*node
 	client *http.Client
+	// stalls tracks the goroutines that keep a disk frozen.
+	stalls sync.WaitGroup
 
 	mu sync.Mutex
 	// cuts holds the links on which all packets are dropped.

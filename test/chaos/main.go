@@ -30,6 +30,7 @@ type options struct {
 	without  string
 	replicas int
 	zones    bool
+	gray     bool
 	keep     bool
 }
 
@@ -53,6 +54,7 @@ func parseOptions() options {
 	flag.IntVar(&o.replicas, "replicas", 0, "number of replicas of each blob (default: one on every node)")
 	flag.BoolVar(&o.zones, "zones", false,
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
+	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run")
 
 	flag.Parse()
@@ -101,6 +103,9 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	o.pier = binary
 
+	if o.gray {
+		return runGray(ctx, o, dir)
+	}
 	if o.scenario != "" {
 		return runScenarios(ctx, o, dir)
 	}

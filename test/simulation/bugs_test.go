@@ -21,6 +21,13 @@ var bugs = []bug{
 	{"push-does-not-wait-for-replicas", []edit{
 		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
+	{"push-waits-for-a-sick-holder", []edit{
+		{"blobsync/ensure.go", "substitutes := without(a.layout.Targets(b.Digest, isUsable), b.asked)",
+			"var substitutes []model.NodeID; _ = isUsable"},
+	}},
+	{"leader-ignores-broken-links", []edit{
+		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},
+	}},
 	{"link-count-is-ignored", []edit{
 		{"fsm/blobs.go", "if blob.Links > 0 {", "if false {"},
 	}},

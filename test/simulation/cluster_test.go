@@ -48,6 +48,7 @@ var topologies = []topology{
 	{"three racks and a cache", 3, []string{"--zone=a", "--zone=b", "--zone=c", "--zone=office" + cacheOnly + nonVoter}},
 	{"unequal racks", 2, []string{"--zone=a", "--zone=a", "--zone=b", "--zone=c"}},
 	{"a main site and a second site", 3, []string{"--zone=a", "--zone=a", "--zone=a", "--zone=b" + nonVoter}},
+	{"five nodes in three zones", 3, []string{"--zone=a", "--zone=a", "--zone=b", "--zone=b", "--zone=c"}},
 }
 
 // node is a machine, and what the simulation has done to it.

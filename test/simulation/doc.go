@@ -31,6 +31,7 @@
 //     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
+//   - While one node hangs, or loses its port, a link or its disk, requests to the other nodes succeed within seconds.
 //   - A node repairs its damaged or diverged state, and no node raises a false alarm.
 //   - After the run, the replicated states of all nodes are equal.
 //
@@ -62,7 +63,7 @@
 //     hangs, while those of Raft continue. Package chaos covers all three.
 //   - All nodes run the same code, although some seeds begin at the previous command level. At least two nodes store
 //     blobs whenever clients push, and at most one has a damaged state.
-//   - Most checks allow a minute of retries, and none measures speed, so a stall of a few seconds goes unnoticed.
+//   - Most checks allow a minute of retries. Only the scenario gray-failure limits how long a request may take.
 //   - Only the cluster hour is shortened. No certificate, unfinished upload or removed file expires, no
 //     backup renews its hold, and all backups are from the same day.
 //   - The registry is small. No sweep or retention run needs a second batch, and no compaction starts by itself.

@@ -129,6 +129,9 @@ var scenarios = []operation{
 	{"outdated-disk", 1, voteWithOutdatedDisk},
 	{"fall-behind", 1, fallBehindLog},
 
+	// gray_test.go
+	{"gray-failure", 2, failGray},
+
 	// disks_test.go and settings_test.go
 	{"damage-blob", 1, damageBlob},
 	{"spread-damage", 1, spreadDamage},

@@ -96,6 +96,7 @@ type simulation struct {
 	skippedHours int       // see skipHours
 	truncatesLog bool      // whether the Raft log keeps only shortLog entries
 	disksFreed   time.Time // when a disk last stopped being full
+	handovers    int       // how often leaders had handed over by the last gray failure
 	names        int       // how many names newName has returned
 }
 

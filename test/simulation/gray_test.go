@@ -1,0 +1,117 @@
+package simulation
+
+import (
+	"sync"
+	"time"
+)
+
+// These are the longest times for which a push or a pull through a healthy node may take while another node is sick.
+const (
+	sickFollowerLimit = time.Second
+	sickLeaderLimit   = 4 * time.Second
+	// adaptedLimit applies once the cluster has had adaptTime to react.
+	adaptedLimit = 500 * time.Millisecond
+	adaptTime    = 5 * time.Second
+
+	// handoverPause is how long a node that has handed leadership over doesn't get it back.
+	handoverPause = 2 * time.Minute
+	handoverLog   = "handing leadership to another node"
+)
+
+// grayFault makes a node fail in an unclean way. It lasts until the network is healed and ended is closed.
+type grayFault struct {
+	name   string
+	inject func(s *simulation, sick *node, ended <-chan struct{})
+}
+
+var grayFaults = []grayFault{
+	{"hangs", func(s *simulation, sick *node, _ <-chan struct{}) { s.cluster.Net.Freeze(sick.Name) }},
+	{"has a blocked port", func(s *simulation, sick *node, _ <-chan struct{}) { s.cluster.Net.BlockTCP(sick.Name) }},
+	{"receives nothing", func(s *simulation, sick *node, _ <-chan struct{}) {
+		for _, other := range without(s.nodes, sick) {
+			s.cluster.Net.CutOneWay(other.Name, sick.Name)
+		}
+	}},
+	{"loses one link", func(s *simulation, sick *node, _ <-chan struct{}) {
+		s.separate([]*node{sick}, []*node{pick(s, without(s.voters(), sick, s.leader()))})
+	}},
+	{"has a hanging disk", func(_ *simulation, sick *node, ended <-chan struct{}) {
+		hung := sick.Node.Node.Disk()
+		go func() { _ = hung.Do(0, func() error { <-ended; return nil }) }()
+	}},
+}
+
+// failGray makes one node sick, while clients push and pull through all others. No request may fail or take long, and
+// no healthy node may call the cluster healthy.
+func failGray(s *simulation) bool {
+	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
+		return false
+	}
+	s.outlastEarlierFaults()
+
+	sick := pick(s, []*node{s.leader(), s.anyStorageNode()})
+	limit := sickFollowerLimit
+	if sick == s.leader() {
+		limit = sickLeaderLimit
+	}
+
+	healthy := without(s.nodes, sick)
+	earlier := s.mustPush(newImage(s.newName("team/gray"), "earlier"))
+	s.heal()
+
+	ended := make(chan struct{})
+	defer s.cluster.Net.Heal()
+	defer close(ended)
+
+	fault := pick(s, grayFaults)
+	s.notef("%s %s", sick, fault.name)
+	fault.inject(s, sick, ended)
+
+	s.timeClients(healthy, earlier, limit)
+	s.sleep(adaptTime)
+	s.timeClients(healthy, earlier, adaptedLimit)
+
+	if via := pick(s, healthy); s.status(via).Healthy {
+		s.failf("%s calls the cluster healthy while %s %s", via, sick, fault.name)
+	}
+	return true
+}
+
+// outlastEarlierFaults waits until every voter may take over from the leader.
+func (s *simulation) outlastEarlierFaults() {
+	handovers := 0
+	for _, x := range s.nodes {
+		handovers += x.Logged(handoverLog)
+	}
+
+	if handovers != s.handovers {
+		s.sleep(handoverPause)
+	}
+	s.handovers = handovers
+	s.sleep(adaptTime + time.Second)
+}
+
+// timeClients lets a client on each node pull an earlier image, and push a few new ones. Clients don't retry.
+func (s *simulation) timeClients(nodes []*node, earlier image, limit time.Duration) {
+	timed := func(via *node, what string, do func() error) {
+		start := time.Now()
+		if err := do(); err != nil || time.Since(start) > limit {
+			s.failf("a %s via %s took %s, with a limit of %s: %s", what, via, time.Since(start), limit, outcome(err))
+		}
+	}
+
+	var clients sync.WaitGroup
+	for _, via := range nodes {
+		clients.Go(func() {
+			timed(via, "pull", func() error { return s.pull(via, nameOf(earlier)) })
+		})
+
+		for range 2 {
+			img := newImage(earlier.Repo, s.newName("tag"))
+			clients.Go(func() {
+				timed(via, "push", func() error { return s.push(via, img) })
+			})
+		}
+	}
+	clients.Wait()
+}
