@@ -108,6 +108,7 @@ nav:
   - Concepts:
       - High availability and replication: concepts/replication.md
       - Garbage collection: concepts/garbage-collection.md
+      - Slow and half-connected nodes: concepts/sick-nodes.md
       - Zones: concepts/zones.md
       - Security model: concepts/security.md
       - Storage: concepts/storage.md
