@@ -13,9 +13,41 @@ import (
 	"pier/internal/wait"
 )
 
-// handoverPause is how long a node that has handed leadership over doesn't get it back, unless the leader can't write at
-// all. Whatever the measurements say, the number of handovers in this time is therefore below the number of voters.
-const handoverPause = 2 * time.Minute
+const (
+	// handoverPause is how long a node that has handed leadership over isn't chosen as the successor for the same reason.
+	// Whatever the measurements say, the number of handovers in this time is therefore small.
+	handoverPause = 2 * time.Minute
+
+	// distanceTime is how long a leader must seem far away before it hands over. A busy CPU delays the probes too, but
+	// rarely all of them for this long.
+	distanceTime = 10 * time.Second
+)
+
+// handoverReason completes the sentence "handing leadership to another node, because …". Nodes report it to each other.
+type handoverReason string
+
+const (
+	diskIsFull   handoverReason = "this node's disk is full"
+	diskHangs    handoverReason = "this node's disk hangs"
+	linkIsBroken handoverReason = "this node and some voters can't reach each other"
+	diskIsSlow   handoverReason = "this node's disk is slow"
+	isFarAway    handoverReason = "this node is far from the other voters"
+)
+
+// pastHandover records that this node has handed leadership over by itself.
+type pastHandover struct {
+	reason handoverReason
+	time   time.Time
+}
+
+// recentHandover returns the reason for which this node has handed over within handoverPause, or "".
+func (n *node) recentHandover() handoverReason {
+	if past := n.handedOver.Load(); past != nil && time.Since(past.time) < handoverPause {
+		return past.reason
+	}
+
+	return ""
+}
 
 // handover makes the leader step aside when another voter would do clearly better. Raft keeps any leader whose
 // heartbeats reach a majority, even if it can't write to its disk (hashicorp/raft v1.7.3, issue 503), or accepts no
@@ -24,7 +56,8 @@ type handover struct {
 	node    *node
 	members *membership
 
-	hadLeader bool // whether this node has heard from a leader since it last hastened an election
+	seemedNear time.Time // when distance last was no reason to hand over
+	hadLeader  bool      // whether this node has heard from a leader since it last hastened an election
 }
 
 func (h *handover) register(mux *http.ServeMux) {
@@ -40,20 +73,31 @@ func (h *handover) register(mux *http.ServeMux) {
 func (h *handover) run(ctx context.Context) error {
 	wait.Every(ctx, busyProbeInterval, func() {
 		if !h.node.raft.Leading() {
+			h.seemedNear = time.Now()
 			h.hastenElection(ctx)
 			return
 		}
 
 		// The latest reports cost nothing, but an idle voter's view of its disk and its links may be out of date.
-		if successor, _ := h.compare(ctx, h.node.prober.lastReport); successor == "" {
+		_, suspicion := h.compare(ctx, h.node.prober.lastReport)
+		if suspicion != isFarAway {
+			h.seemedNear = time.Now()
+		}
+		if !h.isUrgent(suspicion) {
 			return
 		}
-		if successor, reason := h.compare(ctx, h.measure); successor != "" {
+
+		if successor, reason := h.compare(ctx, h.measure); h.isUrgent(reason) {
 			h.handOver(ctx, successor, reason)
 		}
 	})
 
 	return nil
+}
+
+// isUrgent reports whether a reason, which may be empty, calls for a handover now.
+func (h *handover) isUrgent(reason handoverReason) bool {
+	return reason != "" && (reason != isFarAway || time.Since(h.seemedNear) >= distanceTime)
 }
 
 // hastenElection starts an election as soon as a majority of the voters has lost the leader, if this node is the first
@@ -107,7 +151,7 @@ func (h *handover) measure(ctx context.Context, id model.NodeID) (r report, err 
 }
 
 // compare returns the voter that should lead instead of this node, and the reason. Both are empty if there is none.
-func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model.NodeID, reason string) {
+func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model.NodeID, reason handoverReason) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
 
@@ -123,7 +167,7 @@ func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model
 	return contest.decide()
 }
 
-func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason string) {
+func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason handoverReason) {
 	// An ordinary transfer needs Raft's main loop, which may be waiting for the disk.
 	var err error
 	if h.node.cfg.Disk.Load().Slow {
@@ -139,8 +183,8 @@ func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason 
 		return
 	}
 
-	h.node.handedOver.Store(time.Now().UnixNano())
-	h.node.cfg.Logger.Warn("handing leadership to another node, because "+reason, "peer", successor)
+	h.node.handedOver.Store(&pastHandover{reason: reason, time: time.Now()})
+	h.node.cfg.Logger.Warn("handing leadership to another node, because "+string(reason), "peer", successor)
 }
 
 // contest compares the leader with the other voters, without I/O.
@@ -153,7 +197,7 @@ type contest struct {
 }
 
 // decide returns the best voter among those that would do clearly better than the leader, and the reason.
-func (c contest) decide() (successor model.NodeID, reason string) {
+func (c contest) decide() (successor model.NodeID, reason handoverReason) {
 	candidates := slices.SortedFunc(maps.Keys(c.reports), func(a, b model.NodeID) int {
 		return cmp.Or(
 			cmp.Compare(c.reports[a].Traits.rank(), c.reports[b].Traits.rank()),
@@ -170,7 +214,10 @@ func (c contest) decide() (successor model.NodeID, reason string) {
 	}
 
 	for _, id := range candidates {
-		if reason := c.advantageOf(id); reason != "" {
+		reason := c.advantageOf(id)
+		blocksAllWrites := reason == diskIsFull || reason == diskHangs
+
+		if blocksAllWrites || (reason != "" && reason != c.reports[id].HandedOver) {
 			return id, reason
 		}
 	}
@@ -180,7 +227,7 @@ func (c contest) decide() (successor model.NodeID, reason string) {
 
 // advantageOf says why a voter would be a clearly better leader, or returns "". The criteria are ordered by importance,
 // and a voter that is worse by one of them can't win by a later one.
-func (c contest) advantageOf(id model.NodeID) string {
+func (c contest) advantageOf(id model.NodeID) handoverReason {
 	leader := c.reports[c.leader]
 	voter := c.reports[id]
 
@@ -188,19 +235,19 @@ func (c contest) advantageOf(id model.NodeID) string {
 	case !voter.canLead(c.commitIndex):
 		return ""
 	case leader.WaitsForSpace:
-		return "this node's disk is full"
+		return diskIsFull
 	case leader.DiskHangs && c.outpacesLeader(id):
-		return "this node's disk hangs"
-	case voter.HandedOver || voter.Traits.NonVoter || voter.Links == nil || c.cutOff(id) > c.cutOff(c.leader):
+		return diskHangs
+	case voter.Traits.NonVoter || voter.Links == nil || c.cutOff(id) > c.cutOff(c.leader):
 		return ""
 	case c.cutOff(id) < c.cutOff(c.leader):
-		return "this node and some voters can't reach each other"
+		return linkIsBroken
 	case c.outpacesLeader(id):
-		return "this node's disk is slow"
-	case voter.hasSlowDisk() || voter.isMuchSlower(leader) || voter.Traits.Cache:
+		return diskIsSlow
+	case voter.hasSlowDisk() || voter.DiskWorst > leader.diskTime()+diskMargin || voter.Traits.Cache:
 		return ""
 	case c.distance(id) > 0 && peerstats.IsMuchFarther(c.distance(c.leader), c.distance(id)) && !c.wasRequested():
-		return "this node is far from the other voters"
+		return isFarAway
 	}
 
 	return ""

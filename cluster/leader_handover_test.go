@@ -151,6 +151,23 @@ func TestLeadershipDoesNotFlap(t *testing.T) {
 	})
 }
 
+func TestPauseDoesNotBlockAnotherReason(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+		c.leader.logDelay.Store(int64(300 * time.Millisecond))
+		c.keepWriting(5 * time.Second)
+		c.leader.logDelay.Store(0)
+
+		// Only the first leader reaches both other nodes.
+		c.net.Cut(c.a.name, c.b.name)
+		c.keepWriting(5 * time.Second)
+
+		if leader(t, c.nodes) != c.leader {
+			t.Error("a node at an end of the broken link leads")
+		}
+	})
+}
+
 func TestOperatorMayChooseADistantLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)

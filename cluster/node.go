@@ -41,7 +41,7 @@ type node struct {
 	peers  *peers
 	prober prober
 
-	handedOver    atomic.Int64  // when this node last handed leadership over by itself, in Unix nanoseconds
+	handedOver    atomic.Pointer[pastHandover]
 	requestedTerm atomic.Uint64 // the term of the last leader to which this node handed over on an operator's request
 
 	joinFault atomic.Pointer[error] // why the last attempt to form or join a cluster failed

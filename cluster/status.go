@@ -89,8 +89,8 @@ type report struct {
 	LostLeader bool `json:",omitempty"`
 	// Campaigns is true while the node is a candidate in an election.
 	Campaigns bool `json:",omitempty"`
-	// HandedOver is true for handoverPause after the node has handed leadership over by itself.
-	HandedOver bool `json:",omitempty"`
+	// HandedOver is the reason for which the node has handed leadership over within handoverPause, if it has.
+	HandedOver handoverReason `json:",omitempty"`
 	// RequestedTerm is the term of the last leader to which the node has handed over on an operator's request.
 	RequestedTerm uint64 `json:",omitempty"`
 
@@ -126,10 +126,13 @@ func (r report) diskTime() time.Duration {
 	}
 }
 
+// diskMargin is the difference between the write times of two disks below which neither counts as slower.
+const diskMargin = 100 * time.Millisecond
+
 // isMuchSlower reports whether the member's disk is typically much slower than another's is at worst. The margin keeps
 // chance from deciding, and also covers disks that become slow together.
 func (r report) isMuchSlower(other report) bool {
-	return r.diskTime() > 4*max(other.diskTime(), other.DiskWorst)+100*time.Millisecond
+	return r.diskTime() > 4*max(other.diskTime(), other.DiskWorst)+diskMargin
 }
 
 // hasSlowDisk reports whether one of the member's disks is so slow that clients notice.
@@ -175,7 +178,7 @@ func (n *node) ownReport() report {
 		Links:         n.prober.links(),
 		LostLeader:    n.hasLostLeader(),
 		Campaigns:     n.raft.State() == raft.Candidate,
-		HandedOver:    time.Since(time.Unix(0, n.handedOver.Load())) < handoverPause,
+		HandedOver:    n.recentHandover(),
 		RequestedTerm: n.requestedTerm.Load(),
 	}
 
