@@ -7,8 +7,10 @@ import (
 	"time"
 )
 
-// MajorityRemedy tells the operator what to do when a majority of the cluster's nodes is unavailable.
-const MajorityRemedy = "start the nodes that are down; if half of the nodes or more are lost for good, " +
+// MajorityRemedy tells the operator what to do when a node can't reach a majority of the cluster's nodes. The network
+// comes first, because the node may be the only one that is cut off, and a recovery would then split the cluster.
+const MajorityRemedy = "check the network between the nodes, because the others may still be working without this " +
+	"one; start the nodes that are down; only if half of the nodes or more are lost for good, " +
 	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), " +
 	"and `pier cluster rejoin` on the others"
 

@@ -75,7 +75,7 @@ func describeSpace(u disk.Usage) client.Text {
 }
 
 func outOfInodes(check string) client.Finding {
-	return client.Problem(check, "the disk has run out of inodes, so the node refuses pushes",
+	return client.Problem(check, "the disk has run out of inodes, so the node can't store pushes",
 		"delete files on this disk or enlarge its file system; `df -i` shows the free inodes")
 }
 
@@ -101,7 +101,7 @@ func (d *Doctor) checkDataDisk() client.Finding {
 	case usage.OutOfInodes:
 		return outOfInodes(check)
 	case !usage.Fits(0):
-		return client.Problem(check, client.Textf("the disk is full, so the node refuses pushes: %s", space), remedy)
+		return client.Problem(check, client.Textf("the disk is full, so the node can't store pushes: %s", space), remedy)
 	case !usage.Fits(usage.Reserve):
 		return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
 	default:
@@ -147,7 +147,7 @@ func (d *Doctor) checkDisk() client.Finding {
 	}
 
 	if !usage.Fits(store.UploadSpace) {
-		return client.Problem(check, client.Textf("the disk is full, so the node refuses pushes: %s", space), remedy)
+		return client.Problem(check, client.Textf("the disk is full, so the node can't store pushes: %s", space), remedy)
 	}
 
 	return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
