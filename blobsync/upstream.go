@@ -117,8 +117,8 @@ func (s *Sync) Layout() *placement.Layout { return s.layout() }
 func (s *Sync) Keeps(b model.Blob) bool { return s.keepsFile(b) }
 
 // EnsureClusterSpace is like EnsureSpace, and returns the same errors, but tolerates a full disk on this node if the
-// other nodes can accept a push without it. Use it for state changes that a pull causes. Refusing such a change would
-// save no space, because a pull through any other node would make the same change and replicate it to this node.
+// other nodes can accept a push without it. Use it for state changes that a pull or an upload causes. Refusing such a
+// change would save no space, because any other node would make the same change and replicate it to this node.
 func (s *Sync) EnsureClusterSpace(ctx context.Context, n int64) error {
 	err := s.EnsureSpace(ctx, n)
 	if !errors.Is(err, disk.ErrNoSpace) {

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/timing"
 )
@@ -98,6 +99,9 @@ func (b *Blobs) newUpload(
 
 	return Upload{blobs: b, repo: repo, file: file}, nil
 }
+
+// OtherNode returns another storage node whose disk can accept a push, or "" if none responds within a second.
+func (b *Blobs) OtherNode(ctx context.Context) model.NodeID { return b.sync.OtherUploadNode(ctx) }
 
 // createIfHealthy creates the file for an upload. If the disk has a known fault, it returns that fault instead.
 func (b *Blobs) createIfHealthy(repo oci.Repo, alg digest.Algorithm) (*blobsync.Upload, error) {

@@ -103,7 +103,8 @@ func (g *Gate) checkSpace(ctx context.Context, cmd fsm.Command, bytes int64) err
 	switch cmd.(type) {
 	case fsm.RenameRepository, fsm.RestoreRepository:
 		return nil // These commands change only a name.
-	case fsm.CopyBlob, fsm.CopyManifest:
+	case fsm.CopyBlob, fsm.CopyManifest, fsm.LinkBlob, fsm.LinkAttachmentBlob, fsm.MountBlob:
+		// A pushed manifest isn't listed, because it can be large, and the registry API relays it to a node with space.
 		return g.sync.EnsureClusterSpace(ctx, bytes)
 	}
 	return g.sync.EnsureSpace(ctx, bytes)

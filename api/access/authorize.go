@@ -266,7 +266,7 @@ func (s *Session) ForMount(from oci.Repo) (*Session, error) {
 // header means that the permissions have changed and the request had no effect.
 const HeaderVersion = "Pier-Access-Version"
 
-// headerCaller is the header in which a relayed pull carries its caller, as a JSON-encoded relayedCaller.
+// headerCaller is the header in which a relayed request carries its caller, as a JSON-encoded relayedCaller.
 const headerCaller = "Pier-Caller"
 
 // relayedCaller is a caller as it is sent to another node. Name and Until are separate fields because the JSON encoding
@@ -277,10 +277,10 @@ type relayedCaller struct {
 	Caller auth.Caller
 }
 
-// AuthorizeRelayedPull authorizes a relayed pull again with this node's permissions, because the relaying node lags
-// behind and may have used outdated permissions. The session must come from FromPeer. AuthorizeRelayedPull returns
-// fsm.ErrAccessChanged if the caller may no longer pull the repository.
-func (s *Session) AuthorizeRelayedPull(r *http.Request, repo oci.Repo) error {
+// AuthorizeRelayed gives a session from FromPeer the identity of the client, and authorizes the request again with this
+// node's permissions, because the relaying node may lag behind. It returns fsm.ErrAccessChanged if the caller no longer
+// has the permission.
+func (s *Session) AuthorizeRelayed(r *http.Request, needs Permission) error {
 	if s.IsOperator() {
 		return nil
 	}
@@ -297,14 +297,13 @@ func (s *Session) AuthorizeRelayedPull(r *http.Request, repo oci.Repo) error {
 	relayed.Caller.Name = relayed.Name
 	relayed.Caller.Until = relayed.Until
 
-	pull := Permission{Need: Pull, Repo: repo}
 	caller, ok := snap.Permissions.Renew(relayed.Caller, s.control.Now())
-	if !ok || !pull.allows(snap.Permissions, caller) {
+	if !ok || !needs.allows(snap.Permissions, caller) {
 		return fsm.ErrAccessChanged
 	}
 
 	s.caller = caller
-	s.needs = pull
+	s.needs = needs
 	s.snapshot = snap
 	s.version = snap.version
 	return nil
@@ -334,13 +333,10 @@ func (c *Control) FromPeer(info *request.Info, r *http.Request) (*Session, error
 // credentials, and adds headers that say how this node authorized the request.
 func (s *Session) Relay(h http.Header) {
 	h.Del("Authorization")
-	h.Del(headerCaller)
 
-	if s.needs.Need == Pull {
-		// If encoding fails, the header stays empty and the other node denies the pull.
-		caller, _ := json.Marshal(relayedCaller{Name: s.caller.Name, Until: s.caller.Until, Caller: s.caller})
-		h.Set(headerCaller, string(caller))
-	}
+	// If encoding fails, the header stays empty and AuthorizeRelayed denies the request.
+	caller, _ := json.Marshal(relayedCaller{Name: s.caller.Name, Until: s.caller.Until, Caller: s.caller})
+	h.Set(headerCaller, string(caller))
 
 	h.Set(HeaderVersion, strconv.FormatUint(s.version, 10))
 	if s.IsOperator() {

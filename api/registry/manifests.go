@@ -2,6 +2,7 @@ package registry
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -14,6 +15,7 @@ import (
 	"pier/api/access"
 	"pier/api/apierr"
 	"pier/images"
+	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -124,21 +126,32 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 	}
 	memory.Shrink(pushMemory(int64(len(push.Body))))
 
+	previous := h.commonTarget(rt.reference(), push.Tags)
+
+	err = h.store(w, r, rt, s, push)
+	if disk.IsRefused(err) || errors.Is(err, images.ErrBehind) {
+		err = h.relayManifest(w, r, rt, s, push.Body, err)
+	}
+
+	s.Request.Object.Repeated = previous != "" && w.Header().Get(headerDigest) == previous.String()
+	return err
+}
+
+// store handles the push of a manifest on this node.
+func (h *manifests) store(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, push images.Push) error {
 	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
 	if r.Header.Get(model.HeaderKeep) == "true" {
-		push.Keep, err = h.images.Manifests.MayKeep(r.Context(), s.Who(), rt.repo)
+		mayKeep, err := h.images.Manifests.MayKeep(r.Context(), s.Who(), rt.repo)
 		if err != nil {
 			return err
 		}
+		push.Keep = mayKeep
 	}
-
-	previous := h.commonTarget(rt.reference(), push.Tags)
 
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
 	if err != nil {
 		return err
 	}
-	s.Request.Object.Repeated = result.Digest == previous
 
 	header := w.Header()
 	header.Set("ETag", etag(result.Digest))

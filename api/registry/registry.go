@@ -226,8 +226,15 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 		return blobsync.ErrUploadUnknown
 	}
 
-	if target.needs == access.Pull {
-		if err := session.AuthorizeRelayedPull(r, rt.repo); err != nil {
+	// An upload needs no identity. The relaying node repeats its commit if the permissions have changed.
+	if target.needs == access.Pull || rt.kind == kindManifest {
+		if err := session.AuthorizeRelayed(r, access.Permission{Need: target.needs, Repo: rt.repo}); err != nil {
+			return flagAccessChange(w, err)
+		}
+	}
+
+	if rt.kind == kindManifest && target.needs == access.PushOrScan {
+		if err := h.admitPush(r, rt, session); err != nil {
 			return flagAccessChange(w, err)
 		}
 	}

@@ -194,6 +194,10 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 			push(fmt.Sprint("b", i), 10)
 		}
 
+		relayed := harness.NewImage("team/app", "relayed", 10)
+		c.Must(x.PushPatiently(relayed))
+		images = append(images, relayed)
+
 		pull := func() error { // by digest, since this node may not know the current tags
 			_, _, err := x.Want(http.StatusOK, http.MethodGet,
 				"/v2/team/app/manifests/"+digest.FromBytes(before.Manifest).String(), nil)

@@ -1,0 +1,43 @@
+package registry
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+
+	"pier/api/access"
+	"pier/fsm"
+)
+
+// relayManifestLevel is the command level from which all nodes know who has pushed a relayed manifest. Version 0.2.0
+// would store the manifest without its pusher's name, on which the tag history and the rules for scanners depend.
+const relayManifestLevel = 3
+
+// relayManifest lets another node handle the push of a manifest, because this node's disk is full or failing, or its
+// state lags behind. The other node applies all rules, and checks its own free space.
+//
+// localErr is the error from the local attempt. relayManifest returns it if no other node takes the push.
+func (h *base) relayManifest(
+	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, manifest []byte, localErr error,
+) error {
+	if s.IsRelayed() || h.state.Level() < relayManifestLevel {
+		return localErr
+	}
+
+	rt.owner = h.images.Blobs.OtherNode(r.Context())
+	if rt.owner == "" {
+		return localErr
+	}
+
+	relayed := r.Clone(r.Context())
+	relayed.Body = io.NopCloser(bytes.NewReader(manifest))
+	relayed.ContentLength = int64(len(manifest))
+
+	_, err := h.relayOnce(w, relayed, rt, s)
+	if errors.Is(err, errOwnerSilent) || errors.Is(err, fsm.ErrAccessChanged) {
+		return localErr
+	}
+
+	return err
+}
