@@ -35,6 +35,9 @@ type Options struct {
 	Login Login
 	// Dial opens connections to the socket or the server. If it is nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Lookup returns the IP addresses of a host. If there are several, the client connects to a node that is ready. If
+	// both Lookup and Dial are nil, the system's resolver is used.
+	Lookup func(ctx context.Context, host string) ([]string, error)
 	// Warn is called with the text of each Warning header in a response. It may be nil.
 	Warn func(text string)
 	// ReadTimeout limits each call that is declared as a Read. Zero means no limit.
@@ -58,6 +61,9 @@ type Client struct {
 
 // New returns a client for the node that the options describe. It doesn't connect until the first request.
 func New(opts Options) *Client {
+	if opts.Dial == nil && opts.Lookup == nil {
+		opts.Lookup = net.DefaultResolver.LookupHost
+	}
 	if opts.Dial == nil {
 		opts.Dial = (&net.Dialer{Timeout: connectTimeout}).DialContext
 	}
@@ -69,13 +75,16 @@ func New(opts Options) *Client {
 }
 
 func newServerClient(opts Options) *Client {
-	transport := opts.Login.transport()
-	transport.DialContext = opts.Dial
-	transport.MaxIdleConnsPerHost = maxIdleConns
-
 	baseURL := strings.TrimSuffix(opts.Server, "/")
 	if !strings.Contains(baseURL, "://") {
 		baseURL = "http://" + baseURL
+	}
+
+	transport := opts.Login.transport()
+	transport.DialContext = opts.Dial
+	transport.MaxIdleConnsPerHost = maxIdleConns
+	if opts.Lookup != nil {
+		transport.DialContext = nodeDialer{baseURL, opts.Login, opts.Lookup, opts.Dial}.dialContext
 	}
 
 	c := &Client{

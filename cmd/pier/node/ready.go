@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"pier/api"
 	"pier/internal/model"
 )
+
+// applyingTimeout is how long a node may take to catch up with the leader, and still be ready for pushes.
+const applyingTimeout = time.Second
 
 // ready returns nil if this node can serve pulls, and otherwise the reason why it can't. If push is true, the node must
 // also be able to accept pushes.
@@ -36,7 +40,25 @@ func (p *parts) ready(push bool) error {
 		return errors.New("the cluster has not recorded this node's start yet")
 	}
 
+	if err := p.checkApplying(); err != nil {
+		return err
+	}
+
 	return p.blobs.CheckPush(context.Background())
+}
+
+// checkApplying returns an error unless this node can call the leader, and soon has applied all that the leader has
+// committed. Knowing the leader proves neither, because heartbeats arrive on a connection of their own.
+func (p *parts) checkApplying() error {
+	ctx, cancel := context.WithTimeout(context.Background(), applyingTimeout)
+	defer cancel()
+
+	// The cause is left out, because it can name the addresses of other nodes, and the probe needs no login.
+	if p.cluster.ReadIndex(ctx) != nil {
+		return errors.New("this node doesn't keep up with the cluster's changes; see `pier cluster status`")
+	}
+
+	return nil
 }
 
 // checkMember returns nil if this node may answer clients: the node must not have been removed, and its replicated

@@ -89,20 +89,36 @@ func checkedCA(cmd *cobra.Command, address, want string) (content []byte, finger
 
 // fetchCA returns the CA that a registry sends with its certificate, or nil if the system already trusts the registry.
 func fetchCA(ctx context.Context, address, host string) (*x509.Certificate, error) {
+	ips, err := net.DefaultResolver.LookupHost(ctx, host)
+	_, port, _ := net.SplitHostPort(address)
+
+	// Dialing the name would stop at the first address that accepts the connection, as a hung node does.
+	for _, ip := range ips {
+		var chain []*x509.Certificate
+		chain, err = fetchChain(ctx, net.JoinHostPort(ip, port), host)
+		if err == nil {
+			return findCA(chain, address, host, nil)
+		}
+	}
+
+	return nil, fmt.Errorf("get the certificate of %s: %w", address, err)
+}
+
+// fetchChain returns the unverified certificates that the server at an address sends for a host name.
+func fetchChain(ctx context.Context, address, host string) ([]*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
 	// The CA isn't known yet, so the handshake can't verify the chain. Instead, findCA verifies it, and the user compares
 	// the CA's fingerprint.
-	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
+	dialer := tls.Dialer{Config: &tls.Config{ServerName: host, InsecureSkipVerify: true}}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("get the certificate of %s: %w", address, err)
+		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
 
-	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
-	return findCA(chain, address, host, nil)
+	return conn.(*tls.Conn).ConnectionState().PeerCertificates, nil
 }
 
 // findCA verifies a server's certificate chain. If the chain ends in a self-signed CA, as it does for nodes with --tls

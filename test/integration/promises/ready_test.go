@@ -1,0 +1,77 @@
+package promises
+
+import (
+	"context"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// The node still hears the leader's heartbeats, but can't catch up, so a push through it would fail.
+func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
+		x := c.Nodes[3]
+		c.Eventually("the node is ready", func() bool { return x.Control().Health(t.Context(), true) == nil })
+
+		c.Net.Refuse(x.Name, c.Leader().Name)
+		if err := x.Control().Health(t.Context(), true); err == nil || !strings.Contains(err.Error(), "keep up") {
+			t.Errorf("the probe for pushes returned %v", err)
+		}
+		c.Must(x.Control().Health(t.Context(), false))
+
+		c.Net.Heal()
+		c.Eventually("the node is ready again", func() bool { return x.Control().Health(t.Context(), true) == nil })
+	})
+}
+
+func TestClientChoosesAWorkingNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		first, second, third := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+
+		// The name has an address for each node. Without a choice, it leads to the first one.
+		nodes := map[string]*harness.Node{"registry.lan": first, "10.0.0.1": first, "10.0.0.2": second, "10.0.0.3": third}
+		status := func() (client.Status, error) {
+			byName := client.New(client.Options{
+				Server: "registry.lan:5000",
+				Lookup: func(context.Context, string) ([]string, error) {
+					return []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, nil
+				},
+				Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+					host, _, _ := net.SplitHostPort(address)
+					return c.DialContext(ctx, network, strings.TrimPrefix(nodes[host].URL(), "http://"))
+				},
+				ReadTimeout: time.Minute,
+			})
+			return client.GetStatus.Do(t.Context(), byName, client.None{})
+		}
+
+		c.Net.Cut(first.Name, second.Name)
+		c.Net.Cut(first.Name, third.Name)
+		time.Sleep(10 * time.Second)
+		if s, err := status(); err != nil || !s.Quorum {
+			t.Errorf("with the first node cut off, the quorum is %v: %v", s.Quorum, err)
+		}
+
+		c.Net.Freeze(first.Name)
+		if s, err := status(); err != nil || !s.Quorum {
+			t.Errorf("with the first node hung, the quorum is %v: %v", s.Quorum, err)
+		}
+
+		second.Kill()
+		time.Sleep(10 * time.Second)
+		if s, err := status(); err != nil || s.Quorum {
+			t.Errorf("with no node ready, the quorum is %v: %v", s.Quorum, err)
+		}
+
+		c.Net.Thaw(first.Name)
+		c.Net.Heal()
+		second.Start()
+	})
+}
