@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// `systemctl start pier` must end, also without a majority, and the next command must find the node.
+// `systemctl start pier` must end, also without a majority, and the next command must find the node. The watchdog
+// must be fed in either case.
 func TestSystemdHearsOfTheStart(t *testing.T) {
 	for name, flags := range map[string]string{
 		"alone":          "",
@@ -27,21 +28,37 @@ func TestSystemdHearsOfTheStart(t *testing.T) {
 			}
 			defer systemd.Close()
 			t.Setenv("NOTIFY_SOCKET", "notify")
+			t.Setenv("WATCHDOG_USEC", "3000000")
 			args := strings.Fields("serve --data-dir data --listen 127.0.0.1:0 --cluster-listen 127.0.0.1:0 " + flags)
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan int)
 			go func() { ended <- run(ctx, args, io.Discard, t.Output()) }()
 			defer func() { stop(); <-ended }()
 
-			message := make([]byte, 100)
-			_ = systemd.SetReadDeadline(time.Now().Add(time.Minute))
-			if n, _, err := systemd.ReadFrom(message); err != nil || string(message[:n]) != "READY=1" {
-				t.Fatalf("systemd has heard %q: %v", message[:n], err)
-			}
+			awaitMessage(t, systemd, "READY=1")
+			awaitMessage(t, systemd, "WATCHDOG=1")
+
 			var out, errs strings.Builder
 			if run(ctx, []string{"cluster", "status", "--data-dir", "data"}, &out, &errs); out.Len() == 0 {
 				t.Errorf("pier cluster status: %s", &errs)
 			}
 		})
+	}
+}
+
+// awaitMessage reads the messages to systemd until the given one arrives.
+func awaitMessage(t *testing.T, systemd net.PacketConn, want string) {
+	t.Helper()
+	_ = systemd.SetReadDeadline(time.Now().Add(time.Minute))
+
+	message := make([]byte, 100)
+	for {
+		n, _, err := systemd.ReadFrom(message)
+		if err != nil {
+			t.Fatalf("systemd hasn't heard %s: %v", want, err)
+		}
+		if string(message[:n]) == want {
+			return
+		}
 	}
 }

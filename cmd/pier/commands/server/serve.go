@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -87,12 +88,19 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 		logger.Warn(o.By+" overrides the settings file", "key", o.Key, "ignored", o.Ignored, "value", o.Value)
 	}
 
+	// The watchdog must also be fed while the node stops, and while it opens its state again after ErrRestart.
+	feeding, stopFeeding := context.WithCancel(context.WithoutCancel(ctx))
+	var feeder sync.WaitGroup
+	feeder.Go(func() { feedWatchdog(feeding, cfg.DataDir, logger) })
+	defer feeder.Wait()
+	defer stopFeeding()
+
 	for {
 		n, err := node.New(cfg, opts)
 		if errors.Is(err, node.ErrLeft) {
 			// The node has left its cluster. Stay idle instead of exiting, or a service manager would restart it in a loop.
 			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)
-			notifySystemd(logger)
+			notifySystemd(logger, started)
 			<-ctx.Done()
 		}
 		if err != nil {

@@ -1,0 +1,76 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/cmd/pier/datadir"
+)
+
+// listenAsSystemd returns the socket on which the watchdog's messages arrive.
+func listenAsSystemd(t *testing.T) net.PacketConn {
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	t.Setenv("NOTIFY_SOCKET", "notify")
+	t.Setenv("WATCHDOG_USEC", "600000")
+
+	systemd, err := net.ListenPacket("unixgram", "notify")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = systemd.Close() })
+
+	return systemd
+}
+
+func startFeeding(t *testing.T) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var feeder sync.WaitGroup
+	feeder.Go(func() { feedWatchdog(ctx, ".", slog.New(slog.DiscardHandler)) })
+
+	return func() {
+		cancel()
+		feeder.Wait()
+	}
+}
+
+// A node that is opening a large state has no control socket yet.
+func TestWatchdogIsFedDuringAStart(t *testing.T) {
+	systemd := listenAsSystemd(t)
+	defer startFeeding(t)()
+
+	_ = systemd.SetReadDeadline(time.Now().Add(time.Minute))
+	message := make([]byte, 100)
+	if n, _, err := systemd.ReadFrom(message); err != nil || string(message[:n]) != alive {
+		t.Errorf("systemd has heard %q: %v", message[:n], err)
+	}
+}
+
+func TestWatchdogIsNotFedWhileTheNodeHangs(t *testing.T) {
+	systemd := listenAsSystemd(t)
+	hung, err := net.Listen("unix", datadir.Socket("."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hung.Close()
+	defer startFeeding(t)()
+
+	// By the time the third check connects, the first two have ended.
+	for range 3 {
+		conn, err := hung.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+	}
+
+	_ = systemd.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	if _, _, err := systemd.ReadFrom(make([]byte, 100)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the watchdog was fed: %v", err)
+	}
+}
