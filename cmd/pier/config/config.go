@@ -25,6 +25,7 @@ type Config struct {
 	DataDir           string
 	BlobDir           string
 	Listen            string
+	VirtualIP         string
 	MirrorListen      string
 	CredentialHelpers []string
 	MetricsListen     string

@@ -7,9 +7,13 @@ import (
 )
 
 // CertificateNames returns the host names and IP addresses that the node's certificate covers with --tls auto: the
-// values of --hostnames, plus the names and addresses of this machine. The result is sorted and has no duplicates.
+// values of --hostnames and --virtual-ip, plus the names and addresses of this machine. The result is sorted and has no
+// duplicates.
 func (c Config) CertificateNames() []string {
 	names := append([]string{"localhost"}, c.Access.Hostnames...)
+	if c.VirtualIP != "" {
+		names = append(names, c.VirtualIP)
+	}
 	if name, err := os.Hostname(); err == nil {
 		names = append(names, name)
 	}

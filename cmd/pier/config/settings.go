@@ -25,10 +25,13 @@ func (c *Config) commonSection() Section {
 			{"listen", &c.Listen, "address to listen on for clients"},
 			{"tls", &c.Access.TLS, "serve HTTPS, using the cluster's own CA (auto) or an ACME server (acme)"},
 			{"hostnames", &c.Access.Hostnames, "host names and IP addresses that the registry's certificate covers"},
+			{"virtual-ip", &c.VirtualIP, "IP address that moves to a working node; pier init sets up keepalived for it"},
 		},
 		Note: "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
 			"ACME server must be able to reach the nodes under each host name, on port 443 or on the\n" +
-			"`--http-listen` port.",
+			"`--http-listen` port.\n\n" +
+			"`pier serve` doesn't hold the [virtual IP address](../guides/clients.md#a-virtual-ip-address) itself. It\n" +
+			"adds the address to the certificate of `--tls auto`, and passes it on to the nodes that it invites.",
 	}
 }
 

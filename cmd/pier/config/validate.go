@@ -56,6 +56,7 @@ func (c Config) problems() problems {
 	p.require(c.DataDir != "", "data-dir", "want a directory")
 
 	p.checkAddresses(c)
+	p.checkVirtualIP(c)
 	p.checkCluster(c)
 
 	p.require(slices.Contains([]string{"text", "json"}, c.LogFormat), "log-format",
@@ -97,6 +98,21 @@ func (p *problems) checkAddresses(c Config) {
 	for _, address := range c.Join {
 		p.require(isAddress(address), "join", malformed, address)
 	}
+}
+
+// checkVirtualIP checks that clients can reach the node at the virtual IP address, and that keepalived can check it.
+func (p *problems) checkVirtualIP(c Config) {
+	if c.VirtualIP == "" {
+		return
+	}
+
+	p.require(net.ParseIP(c.VirtualIP).IsGlobalUnicast(), "virtual-ip",
+		"want an unused IP address of the nodes' subnet, such as 10.0.0.100, not %q", c.VirtualIP)
+
+	host, _, _ := net.SplitHostPort(c.Listen)
+	p.require(host == "" || net.ParseIP(host).IsUnspecified(), "virtual-ip",
+		"the node must listen on all addresses, as with --listen 0.0.0.0:5000")
+	p.require(c.ControlSocket, "virtual-ip", "needs the control socket, through which keepalived checks the node")
 }
 
 // checkCluster checks the settings for forming a cluster and for placing replicas.

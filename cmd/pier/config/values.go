@@ -95,7 +95,7 @@ var inheritable = []string{
 	"listen", "cluster-listen", "http-listen", "mirror-listen", "metrics-listen",
 	"tls", "hostnames", "tls-cert", "tls-key", "tls-client-ca", "acme-directory", "acme-email", "acme-ca-file",
 	"public-url", "trusted-proxies", "insecure-http", "token-ttl", "cors-origins", "metrics-public", "ui",
-	"audit-pulls", "credential-helper", "max-voters", "raft-timeout", "repair-delay", "upload-ttl",
+	"audit-pulls", "credential-helper", "max-voters", "raft-timeout", "repair-delay", "upload-ttl", "virtual-ip",
 }
 
 // Inheritable returns the settings that a new node should copy from this one. If withReplication is true, they include

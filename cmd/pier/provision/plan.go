@@ -29,6 +29,7 @@ type plan struct {
 	values     config.Values
 	cfg        config.Config // the parsed form of values
 	writesFile bool
+	keepalived keepalivedPlan
 	password   string
 }
 
@@ -63,6 +64,11 @@ func newPlan(ctx context.Context, opts Options) (*plan, error) {
 		return nil, err
 	}
 	if err := p.checkPorts(); err != nil {
+		return nil, err
+	}
+
+	p.keepalived, err = p.planKeepalived()
+	if err != nil {
 		return nil, err
 	}
 
@@ -160,10 +166,15 @@ func (p *plan) checkSameCluster(dir, address string) error {
 	return nil
 }
 
-// apply writes the configuration file, and prepares the data directory for the node's first start.
+// apply writes the configuration files, and prepares the data directory for the node's first start.
 func (p *plan) apply(ctx context.Context) error {
 	if p.hasNode {
 		p.report("keeping the node in %s", p.cfg.DataDir)
+
+		// keepalived comes first, so that the node's file still names a former address if removing that address fails.
+		if err := p.applyKeepalived(ctx); err != nil {
+			return err
+		}
 		return p.writeFile()
 	}
 
@@ -177,7 +188,11 @@ func (p *plan) apply(ctx context.Context) error {
 	}
 
 	err = p.createNode(ctx)
-	return errors.Join(err, unlock())
+	if err := errors.Join(err, unlock()); err != nil {
+		return err
+	}
+
+	return p.applyKeepalived(ctx)
 }
 
 // createNode implements apply for a new node. The data directory must be locked.

@@ -113,6 +113,8 @@ func (p *plan) describe() Result {
 		host = names[0]
 	} else if !isWildcard(listenHost) {
 		host = listenHost
+	} else if p.cfg.VirtualIP != "" {
+		host = p.cfg.VirtualIP
 	}
 
 	scheme := "http://"

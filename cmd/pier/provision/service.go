@@ -24,6 +24,11 @@ type Service struct {
 	Writable []string
 	// User is the account under which the node runs. It is nil for the current user.
 	User *user.User
+	// Program is the binary that the systemd unit runs. It is empty if there is no unit.
+	Program string
+	// KeepalivedFile is the configuration file of the keepalived service. If it is empty, `pier init` writes
+	// keepalived.conf beside the node's configuration file.
+	KeepalivedFile string
 }
 
 // FindService looks for the user and the systemd unit that the package installs. Both apply only to the configuration
@@ -37,13 +42,13 @@ func FindService(ctx context.Context, file string) (Service, error) {
 			"or choose your own paths with --config and --data-dir")
 	}
 
-	var service Service
+	service := Service{KeepalivedFile: "/etc/keepalived/keepalived.conf"}
 	if account, err := user.Lookup("pier"); err == nil {
 		service.User = account
 	}
 
 	// Without systemd, the command fails and prints no properties.
-	properties, _ := systemctl(ctx, "show", "pier", "--property=LoadState,ReadWritePaths")
+	properties, _ := systemctl(ctx, "show", "pier", "--property=LoadState,ExecStart,ReadWritePaths")
 	service.readProperties(properties)
 
 	return service, nil
@@ -56,6 +61,10 @@ func (s *Service) readProperties(output string) {
 	for line := range strings.Lines(output) {
 		if strings.TrimSpace(line) == "LoadState=loaded" {
 			s.Systemctl = systemctl
+		}
+
+		if command, ok := strings.CutPrefix(line, "ExecStart={ path="); ok {
+			s.Program, _, _ = strings.Cut(command, " ;")
 		}
 
 		if paths, ok := strings.CutPrefix(line, "ReadWritePaths="); ok {
@@ -73,15 +82,19 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 
 // start enables and starts the unit. If restart is true, it also restarts the running node.
 func (s Service) start(ctx context.Context, restart bool) error {
-	commands := []string{"enable --now pier"}
 	if restart {
-		commands = []string{"restart pier", "enable pier"}
+		return s.control(ctx, "pier", "restart pier", "enable pier")
 	}
 
+	return s.control(ctx, "pier", "enable --now pier")
+}
+
+// control runs systemctl commands that concern a unit, and stops at the first failure.
+func (s Service) control(ctx context.Context, unit string, commands ...string) error {
 	for _, command := range commands {
 		if output, err := s.Systemctl(ctx, strings.Fields(command)...); err != nil {
-			return fmt.Errorf("systemctl %s: %w\n%s`journalctl -u pier` shows the node's log; "+
-				"fix the cause, and run this command again to continue", command, err, output)
+			return fmt.Errorf("systemctl %s: %w\n%s`journalctl -u %s` shows the service's log; "+
+				"fix the cause, and run this command again to continue", command, err, output, unit)
 		}
 	}
 

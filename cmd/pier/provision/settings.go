@@ -58,6 +58,8 @@ func (p *plan) completeSettings(ctx context.Context) error {
 	if len(base) == 0 {
 		base = config.Values{"listen": Listen, "cluster-listen": ClusterListen, "tls": TLS}
 	}
+
+	p.inheritVirtualIP(base)
 	if err := inherit(p.values, base); err != nil {
 		return fmt.Errorf("%w:\n%w", ErrSettings, err)
 	}
@@ -134,6 +136,8 @@ func isPortable(name, value string) bool {
 	return name != "credential-helper"
 }
 
+func isCache(cfg config.Config) bool { return cfg.Capacity.Explicit && cfg.Capacity.Bytes == 0 }
+
 // validate parses the settings into p.cfg, and checks that the node can start with them.
 func (p *plan) validate() error {
 	var err error
@@ -142,9 +146,8 @@ func (p *plan) validate() error {
 		return err
 	}
 
-	isCache := p.cfg.Capacity.Explicit && p.cfg.Capacity.Bytes == 0
 	switch {
-	case p.foundsCluster() && (isCache || !p.cfg.Voter):
+	case p.foundsCluster() && (isCache(p.cfg) || !p.cfg.Voter):
 		return errors.New("the first node must vote and store images; to join a cluster, add --invite")
 	case p.foundsCluster() && len(p.cfg.Join) > 0:
 		return errors.New("join: use --invite to join a cluster")

@@ -28,6 +28,7 @@ var initDefaults = map[string]string{
 	config.FileFlag: config.ServiceFile, "data-dir": provision.DataDir, "tls": provision.TLS,
 	"listen": provision.Listen, "cluster-listen": provision.ClusterListen, "admin-user": defaultAdmin,
 	"admin-password-file": "", "cluster-advertise": "", "hostnames": "", "name": "", "replicas": "", "zone": "",
+	"virtual-ip": "",
 }
 
 // initOptions holds the flags of `pier init` that aren't settings of the node.
@@ -50,11 +51,13 @@ func NewInit() *cobra.Command {
 		Long: "On the first machine, the command writes the configuration file, starts the systemd service, adds\n" +
 			"an administrator, and prints an invite for each further machine. With --invite, it joins that\n" +
 			"cluster instead, and copies the cluster's settings for TLS, host names and ports.\n\n" +
+			"With --virtual-ip, the command configures keepalived to keep that address on a working node. Storage\n" +
+			"nodes that join in the same subnet inherit the address. An existing keepalived.conf is never replaced.\n\n" +
 			"The flags and variables of `pier serve` work here too, and are saved in the file. Without systemd,\n" +
 			"or with another --config, the command prints how to start the node.\n\n" +
 			"Run the command again to continue after a failure. If you give it other settings, it restarts the\n" +
 			"node. It never deletes data, and doesn't overwrite your edits to the file.",
-		Example: "  sudo pier init --hostnames registry.lan\n" +
+		Example: "  sudo pier init --hostnames registry.lan --virtual-ip 10.0.0.100\n" +
 			"  sudo pier init --invite pier1-…\n" +
 			"  ssh root@node1 pier cluster invite | sudo pier init --invite - --cache --zone office",
 		Args: cobra.NoArgs,

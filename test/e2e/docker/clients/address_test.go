@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,10 +31,9 @@ func TestOneAddress(t *testing.T) {
 	}
 	must := must(t)
 	startEngines(t)
-	startNodes(t, severalAddresses, virtualAddress, listOfNodes)
-	must(attempt("/", nil, "10.99.0.100 virtual.lan\n10.99.0.12 list.lan\n", "sh",
+	nodes := initNodes(t, severalAddresses, virtualAddress, listOfNodes)
+	must(attempt("/", nil, virtualIP+" virtual.lan\n10.99.0.12 list.lan\n", "sh",
 		"-c", "cat >>/etc/hosts && cp /etc/hosts /etc/hosts.before"))
-	startKeepalived(t)
 	first := holder(t)
 	resolve(t, first)
 	must(attempt("/", nil, "", "pier", append([]string{
@@ -71,10 +71,10 @@ func TestOneAddress(t *testing.T) {
 	}
 	all("all nodes are up")
 	dead := holder(t)
-	must(attempt("/", nil, "", "pkill", "-KILL", "-f", "^pier serve.*--name "+dead+" "))
+	signal(t, nodes[dead], syscall.SIGKILL)
 	all("the process on " + dead + " is dead")
 
-	startNode(t, dead, severalAddresses, virtualAddress, listOfNodes)
+	serve(t, dead)
 	dead = holder(t)
 	resolve(t, dead)
 	list(t, dead)
@@ -122,27 +122,6 @@ func fingerprint(t *testing.T) string {
 	return print
 }
 
-// startKeepalived runs deploy/keepalived.conf on every node, with this network's address and paths.
-func startKeepalived(t *testing.T) {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(repository(t), "deploy", "keepalived.conf"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	program := must(t)(attempt("/", nil, "", "which", "pier"))
-	for _, m := range machines() {
-		conf := strings.NewReplacer("10.0.0.100/24", "10.99.0.100/24", "script_user pier ", "script_user root ",
-			"/usr/bin/pier", program, "/var/lib/pier", filepath.Join(home(m), "data")).Replace(string(text))
-		file := filepath.Join(home(m), "keepalived.conf")
-		if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		background(t, home(m), "keepalived on "+m, "ip", "netns", "exec", m, "keepalived",
-			"--dont-fork", "--log-console", "--vrrp", "--use-file", file, "--pid", file+".pid", "--vrrp_pid", file+".vrrp.pid")
-	}
-	holder(t)
-}
-
 // holder returns the machine that has the virtual address.
 func holder(t *testing.T) string {
 	t.Helper()
@@ -150,7 +129,7 @@ func holder(t *testing.T) string {
 	wait.Until(t, 60*time.Second, "one machine has the virtual address", func() error {
 		var have []string
 		for _, m := range machines() {
-			if out, err := on(m, "ip", "addr", "show", "eth0"); err == nil && strings.Contains(out, "10.99.0.100") {
+			if out, err := on(m, "ip", "addr", "show", "eth0"); err == nil && strings.Contains(out, virtualIP) {
 				have = append(have, m)
 			}
 		}

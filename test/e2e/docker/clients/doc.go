@@ -7,6 +7,9 @@
 // machine with its own Docker engine and containerd, so `pier ca install` can write to /etc without leaving anything
 // behind. The clients' output is in the test's log.
 //
+// TestVirtualIP sets up the nodes with `pier init --virtual-ip`, runs keepalived, and makes the node behind the address
+// hang, fill up or lose its cluster port. TestOneAddress compares the other ways to reach all nodes by one name.
+//
 // TestMoveIn and TestAirGap follow the manual's guides to migration and to air-gapped sites, with distribution, cosign,
 // Helm and Skopeo.
 //

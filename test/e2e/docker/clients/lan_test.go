@@ -37,11 +37,11 @@ func inLAN(t *testing.T) bool {
 		t.Fatal(err)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "unshare",
 		"--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
-		"sh", "testdata/lan.sh", self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "4m")
+		"sh", "testdata/lan.sh", self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m")
 	path := strings.Join([]string{dir, filepath.Join(repository(t), ".build", "bin"), os.Getenv("PATH")}, ":")
 	cmd.Env = append(os.Environ(), insideLAN+"=1", "PATH="+path)
 	cmd.WaitDelay = 10 * time.Second
@@ -62,31 +62,27 @@ func names() []string {
 }
 
 // startNodes runs pier serve on the three machines, as in "Use configuration management" of docs/guides/install.md,
-// and waits until they accept pushes. Their certificates are also valid for the other names.
-func startNodes(t *testing.T, others ...string) {
+// and waits until they accept pushes.
+func startNodes(t *testing.T) {
 	t.Helper()
 	run(t, nil, "sh", "-c", "umask 077 && head -c 32 /dev/urandom | base64 >"+secretFile)
 	for _, m := range machines() {
 		if err := os.MkdirAll(home(m), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		startNode(t, m, others...)
+		startNode(t, m)
 	}
 	for _, m := range machines() {
-		wait.Until(t, 30*time.Second, m+" accepts pushes", func() error {
-			_, err := on(m, "pier", "health", "--push")
-			return err
-		})
+		waitForPushes(t, m)
 	}
 }
 
 const secretFile = "/etc/pier/cluster.secret"
 
-func startNode(t *testing.T, m string, others ...string) {
+func startNode(t *testing.T, m string) {
 	t.Helper()
-	names := append([]string{strings.Replace(m, "node", "registry", 1) + ".lan"}, others...)
 	background(t, home(m), m, "ip", "netns", "exec", m, "pier", "serve", "--open", "--tls", "auto",
-		"--hostnames", strings.ReplaceAll(strings.Join(names, ","), ":5000", ""),
+		"--hostnames", strings.Replace(m, "node", "registry", 1)+".lan",
 		"--listen", "0.0.0.0:5000", "--name", m, "--cluster-advertise", m+":7000", "--cluster-listen", "0.0.0.0:7000",
 		"--join", "node1:7000,node2:7000,node3:7000", "--bootstrap-expect", "3", "--cluster-secret-file", secretFile)
 }
@@ -97,7 +93,8 @@ func startEngines(t *testing.T) {
 	background(t, "/", "containerd", "containerd")
 	background(t, "/", "dockerd", "dockerd",
 		"--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs",
-		"--containerd=/run/containerd/containerd.sock")
+		"--containerd=/run/containerd/containerd.sock",
+		"--max-concurrent-uploads=100") // One engine stands for many clients, whose stuck pushes mustn't delay each other.
 	wait.Until(t, 30*time.Second, "the Docker engine answers", func() error {
 		_, err := attempt("/", nil, "", "docker", "info")
 		return err
@@ -179,7 +176,7 @@ func typed(dir string, line string, answers ...string) (string, error) {
 }
 
 // background runs a program until the test ends. If the test has failed, it logs the program's output.
-func background(t *testing.T, dir, title, name string, args ...string) {
+func background(t *testing.T, dir, title, name string, args ...string) *os.Process {
 	t.Helper()
 
 	var out bytes.Buffer
@@ -201,4 +198,6 @@ func background(t *testing.T, dir, title, name string, args ...string) {
 			t.Logf("%s said:\n%s", title, out.String()[max(0, out.Len()-8000):])
 		}
 	})
+
+	return cmd.Process
 }

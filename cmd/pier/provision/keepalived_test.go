@@ -1,0 +1,142 @@
+package provision
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/cmd/pier/config"
+)
+
+// keepalivedMachine runs only the steps that concern keepalived. It uses the loopback network, which is the only subnet
+// that every machine has, and which Run would refuse. test/e2e/docker/clients runs the real keepalived.
+type keepalivedMachine struct {
+	t        *testing.T
+	file     string
+	address  string // the virtual IP address in the node's configuration file
+	commands []string
+}
+
+func newKeepalivedMachine(t *testing.T) *keepalivedMachine {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "keepalived"), nil, 0o700))
+	t.Setenv("PATH", dir)
+
+	return &keepalivedMachine{t: t, file: filepath.Join(dir, "etc", "keepalived.conf")}
+}
+
+func (m *keepalivedMachine) set(address string) error {
+	m.commands = nil
+	systemctl := func(_ context.Context, args ...string) (string, error) {
+		m.commands = append(m.commands, args[0])
+		return "", nil
+	}
+
+	p := &plan{hasNode: true, cfg: config.Config{VirtualIP: address, DataDir: DataDir}}
+	p.existing.values = config.Values{"virtual-ip": m.address}
+	p.Progress = io.Discard
+	p.Service = Service{Systemctl: systemctl, KeepalivedFile: m.file}
+	p.Service.readProperties("ExecStart={ path=/opt/pier ; argv[]=/opt/pier serve ; ignore_errors=no }\n")
+
+	var err error
+	if p.keepalived, err = p.planKeepalived(); err != nil {
+		return err
+	}
+
+	m.address = address
+	return p.applyKeepalived(m.t.Context())
+}
+
+func (m *keepalivedMachine) text() string {
+	data, _ := os.ReadFile(m.file)
+	return string(data)
+}
+
+func TestKeepalivedFollowsTheSetting(t *testing.T) {
+	m := newKeepalivedMachine(t)
+	must(t, m.set("127.0.0.100"))
+	must(t, m.set("127.0.0.101"))
+
+	for _, want := range []string{"virtual_router_id 101", "127.0.0.101\n", "/opt/pier health --data-dir " + DataDir} {
+		if !strings.Contains(m.text(), want) {
+			t.Errorf("the file lacks %q:\n%s", want, m.text())
+		}
+	}
+	if !slices.Equal(m.commands, []string{"enable", "reload-or-restart"}) {
+		t.Errorf("systemctl got the commands %v", m.commands)
+	}
+
+	must(t, m.set(""))
+	if m.text() != "" || !slices.Equal(m.commands, []string{"disable"}) {
+		t.Errorf("without an address, systemctl got %v, and the file has:\n%s", m.commands, m.text())
+	}
+}
+
+func TestKeepalivedOfOthersIsKept(t *testing.T) {
+	m := newKeepalivedMachine(t)
+	must(t, m.set("127.0.0.100"))
+
+	edited := strings.Replace(m.text(), "priority 50", "priority 60", 1)
+	must(t, os.WriteFile(m.file, []byte(edited), 0o600))
+	must(t, m.set("127.0.0.100"))
+	wantError(t, m.set("127.0.0.101"), "vrrp_instance pier_127.0.0.101 {")
+	wantError(t, m.set(""), "remove the instance pier_127.0.0.100")
+	if m.text() != edited {
+		t.Errorf("the edited file has changed:\n%s", m.text())
+	}
+
+	const foreign = "vrrp_instance database {\n}\n"
+	must(t, os.WriteFile(m.file, []byte(foreign), 0o600))
+	wantError(t, m.set("127.0.0.100"), "has another configuration")
+	must(t, m.set(""))
+	if m.text() != foreign || len(m.commands) > 0 {
+		t.Errorf("systemctl got %v, and the file has:\n%s", m.commands, m.text())
+	}
+}
+
+func TestUnusableVirtualIPIsRefused(t *testing.T) {
+	m := newKeepalivedMachine(t)
+	wantError(t, m.set("127.0.0.1"), "own address")
+	wantError(t, m.set("2001:db8::100"), "subnets")
+
+	t.Setenv("PATH", "")
+	wantError(t, m.set("127.0.0.100"), "isn't installed")
+
+	newMachine(t, "virtual-ip=10.0.0.100/24").fails("want an unused IP address")
+	newMachine(t, "virtual-ip=10.0.0.100").fails("must listen on all addresses")
+}
+
+func TestWhoInheritsTheVirtualIP(t *testing.T) {
+	for _, test := range []struct{ given, cluster, want string }{
+		{"", "127.0.0.100", "127.0.0.100"},
+		{"voter=false", "127.0.0.100", "127.0.0.100"},
+		{"capacity=0", "127.0.0.100", ""},
+		{"virtual-ip=", "127.0.0.100", ""},
+		{"", "2001:db8::100", ""},
+	} {
+		p := &plan{Options: Options{Progress: io.Discard}, values: values(test.given)}
+		cluster := config.Values{"virtual-ip": test.cluster}
+
+		p.inheritVirtualIP(cluster)
+		must(t, inherit(p.values, cluster))
+		if got := p.values["virtual-ip"]; got != test.want {
+			t.Errorf("%+v: the node has the address %q", test, got)
+		}
+	}
+}
+
+func TestExampleMatchesWhatInitWrites(t *testing.T) {
+	example, err := os.ReadFile("../../../deploy/keepalived.conf")
+	must(t, err)
+
+	want := fmt.Sprintf(keepalivedTemplate, "/usr/bin/pier health --data-dir "+DataDir, "pier",
+		instanceLine("10.0.0.100"), "eth0", 100, "10.0.0.100")
+	if !strings.HasSuffix(string(example), want) {
+		t.Errorf("deploy/keepalived.conf must end with:\n%s", want)
+	}
+}
