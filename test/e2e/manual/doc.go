@@ -29,5 +29,5 @@
 //	#> background TEXT   the command doesn't exit by itself; the section waits until it has done its work
 //
 // The tests have the build tag e2e. They need root, Docker, curl, jq, openssl, skopeo, webhook, slapd, iproute2,
-// and the programs that `make clients` installs.
+// keepalived, and the programs that `make clients` installs.
 package manual

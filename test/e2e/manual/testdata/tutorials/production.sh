@@ -3,10 +3,11 @@ unset PIER_DATA_DIR
 export TZ=UTC
 hostname client
 for name in a b c; do
-  machine $name registry.lan
-  sed -i "s/ $name registry.lan/ registry.lan/" /etc/hosts
+  machine $name
+  sed -i "/ $name$/d" /etc/hosts
   echo "127.0.1.1 $name" >>/etc/hosts # as on Debian
 done
+echo "10.99.0.100 registry.lan" >>/etc/hosts
 other_registry registry-1.docker.io
 REGISTRY=registry-1.docker.io push library/debian:12
 engine
@@ -14,7 +15,7 @@ instead_of_apt() { package; }
 printed() { grep -oP -- "$1 \K[\w-]+" /run/init.txt | sed -n "${2:-1}p"; }
 at a
 #> before sudo pier init --hostnames
-fill '--hostnames registry.lan' '--hostnames registry.lan | tee /run/init.txt'
+fill '--virtual-ip 10.99.0.100' '--virtual-ip 10.99.0.100 | tee /run/init.txt'
 keys "$PASSWORD" "$PASSWORD"
 #> before sudo apt install
 at b
@@ -27,6 +28,7 @@ await prints ': healthy.*1 of 3 nodes can fail' on c pier cluster status
 test -z "$(find /var/lib/{a,b,c} ! -user pier)"
 #> before sudo pier ca install
 at
+await curl -kfsS -m 2 "https://registry.lan:5000/readyz?for=push"
 fill 3f0c… "$(printed --fingerprint)"
 #> before docker login
 keys "$PASSWORD"
@@ -34,6 +36,7 @@ keys "$PASSWORD"
 at a
 #> before docker rmi
 at
+await curl -kfsS -m 2 "https://registry.lan:5000/readyz?for=push"
 #> before sudo pier cluster status
 at b
 #> fails sudo pier cluster status
