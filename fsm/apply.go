@@ -17,7 +17,8 @@ import (
 // fsync. The transaction is committed when a reader waits for one of its changes, when it grows large, or after a short
 // delay. All other commands are committed immediately, so that, for example, a disabled user is locked out at once.
 //
-// Queries see only committed transactions, so a crash can't undo a change that a node has acted on.
+// Queries see only committed transactions, so a crash can't undo a change that a node has acted on. The lookups of a
+// push are the only exception; see apply_pending.go.
 
 const (
 	// commitDelay is how long a transaction stays open if nothing is waiting for its changes.
@@ -83,13 +84,14 @@ type uncommitted struct {
 	last, term uint64 // index and term of the last applied entry
 }
 
-// IsPush reports whether a command pushes a layer or a manifest. Such commands aren't committed to the state file
-// immediately, so call WaitApplied before a query that must see their changes.
+// IsPush reports whether a command pushes or mounts a layer, or pushes a manifest. Such commands aren't committed to
+// the state file immediately, so call WaitApplied before a query that must see their changes. They must not remove
+// blobs or change permissions, because PendingBlobs relies on that.
 func IsPush(c Command) bool {
 	switch c := c.(type) {
 	case Guarded:
 		return IsPush(c.Command)
-	case LinkBlob, PutManifest, ImportManifest:
+	case LinkBlob, MountBlob, PutManifest, ImportManifest:
 		return true
 	}
 
@@ -141,6 +143,10 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		} else if i == len(logs)-1 {
 			a.scheduleCommit()
 		}
+	}
+
+	if a.open != nil {
+		a.notePending(a.open.last, a.open.change.links)
 	}
 
 	return results
@@ -331,17 +337,21 @@ func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
 }
 
 // WaitApplied blocks until queries can see the command or configuration at the given log index. It returns the
-// context's error if ctx is done first.
+// context's error if ctx is done first. See AcceptPending for a cheaper way to wait.
 func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 	if a.appliedIndex() >= index {
 		return nil
+	}
+
+	if ctx.Value(acceptPendingKey{}) != nil {
+		return a.waitFor(ctx, index, true)
 	}
 
 	a.waitingReaders.Add(1)
 	defer a.waitingReaders.Add(-1)
 
 	a.commitTimer.Reset(0)
-	return a.waitFor(ctx, index)
+	return a.waitFor(ctx, index, false)
 }
 
 // Close commits the open transaction, waits for running queries, and closes the state file. It returns an error only

@@ -33,6 +33,8 @@ type change struct {
 
 	// uploads lists the blobs that were uploaded in this transaction.
 	uploads []model.Blob
+	// links lists the blobs that were uploaded or mounted in this transaction, with their repositories.
+	links []linkedBlob
 	// removedBlobs lists the blobs that have left the state in this transaction.
 	removedBlobs []hash
 	// urgent is true if the transaction contains an entry other than a push, and must be committed without delay.

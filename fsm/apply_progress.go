@@ -18,6 +18,13 @@ type progress struct {
 	changed  chan struct{}
 	installs uint64
 
+	// pending lists the blobs that the open transaction has added up to the log index pendingIndex. See
+	// apply_pending.go.
+	pending      []linkedBlob
+	pendingIndex uint64
+	// advanced is closed when applied or pendingIndex changes.
+	advanced chan struct{}
+
 	// uploads lists the most recently uploaded blobs, oldest first.
 	uploads []model.Blob
 	// from is the log index at which uploads begins: the list contains every upload after that index.
@@ -61,9 +68,19 @@ func (p *progress) install(index uint64) {
 	p.notify()
 }
 
+// notify announces that the state file has changed, and now contains the blobs that were pending.
 func (p *progress) notify() {
+	p.pending = nil
+	p.pendingIndex = 0
+	p.wakeWaiters()
+
 	close(p.changed)
 	p.changed = make(chan struct{})
+}
+
+func (p *progress) wakeWaiters() {
+	close(p.advanced)
+	p.advanced = make(chan struct{})
 }
 
 // AppliedIndex returns the log index of the last command or configuration that queries can see. Raft's no-op entries
@@ -93,21 +110,22 @@ func (s *State) Installs() uint64 {
 	return p.installs
 }
 
-func (p *progress) waitFor(ctx context.Context, index uint64) error {
+// waitFor waits until the entry at index is committed or, with acceptPending, until PendingBlobs covers it.
+func (p *progress) waitFor(ctx context.Context, index uint64, acceptPending bool) error {
 	for {
 		p.mu.Lock()
-		applied := p.applied
-		changed := p.changed
+		reached := p.applied >= index || (acceptPending && p.pendingIndex >= index)
+		advanced := p.advanced
 		p.mu.Unlock()
 
-		if applied >= index {
+		if reached {
 			return nil
 		}
 
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-changed:
+		case <-advanced:
 		}
 	}
 }

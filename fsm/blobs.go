@@ -124,6 +124,7 @@ func (c *change) link(name oci.Repo, h hash, blob blobRecord) {
 	}
 
 	c.putRecord(bucketBlobs, []byte(h), &blob)
+	c.links = append(c.links, linkedBlob{repo: name, blob: blob.public(h.digest())})
 
 	// The lease is stored as the link's value, so this call also creates the link if it is new.
 	c.lease(linkItem(repo, h), uploadLease)

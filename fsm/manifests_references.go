@@ -70,14 +70,25 @@ type References struct {
 	Blobs []model.Blob
 	// Partial is true if an optional reference, such as a foreign layer or the subject, isn't in the repository.
 	Partial bool
+	// Index is a log index up to which the lookup has seen all changes to blobs.
+	Index uint64
 }
 
 // References checks each descriptor in a manifest against the content of a repository, and returns the referenced
 // blobs. It returns a *MissingError if required content is missing, a *SizeError if a descriptor has the wrong size,
-// and a *ManifestError if the descriptor of a manifest has the wrong media type.
+// and a *ManifestError if the descriptor of a manifest has the wrong media type. The layers and the configuration
+// may be among the PendingBlobs.
 func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error) {
+	pending, index := s.PendingBlobs(name)
+
+	// A pending blob of the right size needs no further check.
+	parsed.Blobs = slices.DeleteFunc(slices.Clone(parsed.Blobs), func(claimed oci.Descriptor) bool {
+		blob, ok := pending[claimed.Digest]
+		return ok && blob.Size == claimed.Size
+	})
+
 	return query(s, func(tx *bolt.Tx) (References, error) {
-		var refs References
+		refs := References{Index: index}
 		repo := findRepo(tx, name)
 
 		policy, err := policyOf(tx, name)
@@ -111,6 +122,11 @@ func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error)
 
 		distinct := slices.Compact(slices.Sorted(slices.Values(parsed.Needs)))
 		for _, d := range distinct {
+			if blob, ok := pending[d]; ok {
+				refs.Blobs = append(refs.Blobs, blob)
+				continue
+			}
+
 			h := hashOf(d)
 			if !exists(tx, linkItem(repo, h)) {
 				continue

@@ -178,6 +178,6 @@ func (m *Manifests) completeReferences(
 		}
 	}
 
-	_, _, err = m.referencedBlobs(ctx, caller, repo, parsed)
+	_, err = m.references(ctx, caller, repo, parsed)
 	return err
 }

@@ -35,25 +35,38 @@ type Blobs struct {
 // Stat returns the metadata of a blob, or fsm.ErrBlobUnknown if the repository doesn't contain it. It needs a quorum
 // only if the blob is missing from the local state.
 func (b *Blobs) Stat(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
-	return lookUp(ctx, b.log, caller, func() (model.Blob, error) {
-		// A missing blob isn't checked for a purge, because a newer state may have another image that shares it.
-		blob, lookupErr := b.state.Blob(repo, d)
-		if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: blob.Digest}); err != nil {
-			return model.Blob{}, err
-		}
-		return blob, lookupErr
-	})
+	return lookUp(ctx, b.log, caller, func() (model.Blob, error) { return b.find(ctx, caller, repo, d) })
+}
+
+// find looks up a blob in the local state file, if the Gate allows the caller to read it.
+func (b *Blobs) find(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
+	// A missing blob isn't checked for a purge, because a newer state may have another image that shares it.
+	blob, lookupErr := b.state.Blob(repo, d)
+	if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: blob.Digest}); err != nil {
+		return model.Blob{}, err
+	}
+	return blob, lookupErr
 }
 
 // Confirm is like Stat, for a client that will skip its upload if the blob exists. Confirm renews the blob's lease,
-// which keeps garbage collection from removing the blob before the manifest arrives.
+// which keeps garbage collection from removing the blob before the manifest arrives. Clients ask for every blob
+// of a push, so Confirm doesn't force the state to commit the previous uploads.
 //
 // Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
 // again, which repairs it.
 func (b *Blobs) Confirm(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
 ) (model.Blob, error) {
-	blob, err := b.Stat(ctx, caller, repo, d)
+	blob, err := lookUp(fsm.AcceptPending(ctx), b.log, caller, func() (model.Blob, error) {
+		pending, _ := b.state.PendingBlobs(repo)
+		blob, ok := pending[d]
+		if !ok {
+			return b.find(ctx, caller, repo, d)
+		}
+
+		_, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: d})
+		return blob, err
+	})
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
 		// There is no majority. Let the client start an upload, which fails with an error that explains the outage.
 		return blob, fsm.ErrBlobUnknown

@@ -1,13 +1,18 @@
 package images_test
 
 import (
+	"bytes"
 	"context"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/images"
+	"pier/images/propose"
 	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestMountedBlobOutlivesItsSource(t *testing.T) {
@@ -26,5 +31,60 @@ func TestMountedBlobOutlivesItsSource(t *testing.T) {
 		r.expect(images.IsUnknown(err), true)
 		r.Must(r.all.Blobs.Confirm(ctx, r.caller, "app", d))
 		r.WantBlob(r.Nodes[0], "app", content, d)
+	})
+}
+
+// Docker asks for each blob before and after its upload. Neither those requests, a mount nor the manifest waits for the
+// state file.
+func TestPushForcesNoCommit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, ctx, caller := harness.Start(t, 1), t.Context(), propose.Internal("a test")
+		node := c.Nodes[0]
+		blobs := node.Images().Blobs
+
+		base := harness.NewImage("base", "1", 100)
+		c.Must(push(ctx, node.Images(), caller, base))
+		c.Quiesce()
+		state := node.State() // Each call of State commits.
+		committed := state.AppliedIndex()
+
+		c.Must(blobs.Mount(ctx, caller, "app", "base", base.AnyBlob()))
+
+		img := harness.NewImage("app", "1", 100, 200, 300)
+		for d, content := range img.Blobs {
+			if _, err := blobs.Confirm(ctx, caller, "app", d); !images.IsUnknown(err) {
+				t.Fatalf("before the upload: %v", err)
+			}
+			c.Must(blobs.Put(ctx, caller, "app", d, bytes.NewReader(content)))
+			if blob, err := blobs.Confirm(ctx, caller, "app", d); err != nil || blob.Size != int64(len(content)) {
+				t.Fatalf("after the upload: %+v, %v", blob, err)
+			}
+		}
+
+		_, err := node.Images().Manifests.Put(ctx, caller, reference(img), images.Push{Body: img.Manifest})
+		c.Must(err)
+		if now := state.AppliedIndex(); now != committed {
+			t.Errorf("the push has forced the commit of entries %d to %d", committed+1, now)
+		}
+		c.Must(pull(ctx, node.Images(), caller, img))
+	})
+}
+
+// A blob exists on every node as soon as its upload or mount returns, also on a node that hears of it late.
+func TestConfirmSeesUploadsThroughOtherNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, ctx, caller := harness.Start(t, 3), t.Context(), propose.Internal("a test")
+		leader, far := c.Leader(), c.Follower()
+		c.Net.RoundTrip(leader.Name, far.Name, 10*time.Millisecond)
+
+		for d, content := range harness.NewImage("app", "1", 100, 200, 300).Blobs {
+			c.Must(leader.Images().Blobs.Put(ctx, caller, "app", d, bytes.NewReader(content)))
+			_, err := far.Images().Blobs.Confirm(ctx, caller, "app", d)
+			c.Must(err)
+
+			c.Must(leader.Images().Blobs.Mount(ctx, caller, "other", "app", d))
+			_, err = far.Images().Blobs.Confirm(ctx, caller, "other", d)
+			c.Must(err)
+		}
 	})
 }

@@ -222,13 +222,13 @@ func (m *Manifests) replicateAndStore(
 	const maxAttempts = 2
 
 	for attempt := 1; ; attempt++ {
-		blobs, index, err := m.referencedBlobs(ctx, caller, cmd.Repo, parsed)
+		found, err := m.references(ctx, caller, cmd.Repo, parsed)
 		if err != nil {
 			return fsm.PutManifestResult{}, err
 		}
-		cmd.Counted = index
+		cmd.Counted = found.Index
 
-		if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
+		if err := m.waitForReplicas(ctx, caller, found.Blobs); err != nil {
 			return fsm.PutManifestResult{}, err
 		}
 
@@ -249,25 +249,22 @@ func (m *Manifests) replicateAndStore(
 	}
 }
 
-// referencedBlobs returns the blobs that a manifest references, and the log index at which they were looked up. It
-// fails early on references that the state machine would reject.
-func (m *Manifests) referencedBlobs(
+// references looks up the content that a manifest references. It fails early on references that the state machine
+// would reject.
+func (m *Manifests) references(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed,
-) ([]model.Blob, uint64, error) {
-	index := m.state.AppliedIndex()
+) (fsm.References, error) {
 	found, err := m.state.References(repo, parsed)
 	if err == nil && !found.Partial {
-		return found.Blobs, index, nil
+		return found, nil
 	}
 
 	// The missing content may have been pushed through another node, so catch up and look again.
 	if err := m.log.WaitLatest(ctx, caller); err != nil {
-		return nil, 0, err
+		return fsm.References{}, err
 	}
 
-	index = m.state.AppliedIndex()
-	found, err = m.state.References(repo, parsed)
-	return found.Blobs, index, err
+	return m.state.References(repo, parsed)
 }
 
 // waitForReplicas waits until enough nodes hold each blob. It gives up if the quorum is lost or the caller's permission

@@ -77,6 +77,11 @@ func (l lifecycle) pauseAndJoin(ctx context.Context, r client.JoinRequest) (clus
 
 // checkDataLoss returns a conflict error if joining would delete data that the request doesn't allow discarding.
 func (l lifecycle) checkDataLoss(r client.JoinRequest) error {
+	// The latest pushes may not have reached the state file yet.
+	if err := l.parts.state.Commit(); err != nil && !r.Discard {
+		return err
+	}
+
 	// Don't count the --admin-user account as lost data, because the flag creates it in every new registry.
 	current, err := repair.ContentsOf(l.parts.state.State, l.cfg.Access.AdminUser)
 	if err != nil {
