@@ -144,9 +144,12 @@ func (u *Upload) setDigest(d digest.Digest) bool {
 	}
 
 	u.digest = d
-	u.linked = false
+	if u.gone {
+		return false
+	}
 
-	return !u.gone
+	u.s.Uploads.unlinked[u] = true
+	return true
 }
 
 // check verifies that the upload's content has the digest d, and returns the hasher that computed it. It returns

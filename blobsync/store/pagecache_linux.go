@@ -1,7 +1,9 @@
 package store
 
 import (
+	"bytes"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -13,17 +15,46 @@ func dropPageCache(f *os.File) {
 	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
 
-// inPageCache reports whether all n bytes at the page-aligned offset are in the page cache. It always returns false
-// before Linux 6.5, which added the cachestat system call.
+// inPageCache reports whether all n bytes at the page-aligned offset are in the page cache.
 func inPageCache(f *os.File, offset, n int64) bool {
 	var stat unix.Cachestat_t
 	byteRange := unix.CachestatRange{Off: uint64(offset), Len: uint64(n)}
 	if err := unix.Cachestat(uint(f.Fd()), &byteRange, &stat, 0); err != nil {
-		return false
+		return isResident(f, offset, n)
 	}
 
-	pageSize := int64(os.Getpagesize())
-	pages := (n + pageSize - 1) / pageSize
+	return int64(stat.Cache) == pagesFor(n)
+}
 
-	return int64(stat.Cache) == pages
+// isResident replaces cachestat before Linux 6.5, and in containers that block that system call.
+func isResident(f *os.File, offset, n int64) bool {
+	// Linux claims that all pages are resident if the process neither owns the file nor may write to it, and sandboxes
+	// may always claim that. A page far beyond the end of the file exposes such claims.
+	const beyondEnd = 1 << 40
+	isTruthful := residentPages(f, beyondEnd, 1) == 0
+
+	return isTruthful && residentPages(f, offset, n) == pagesFor(n)
+}
+
+// residentPages returns how many pages of the range mincore(2) reports as cached, or -1 if it can't tell.
+func residentPages(f *os.File, offset, n int64) int64 {
+	mapped, err := unix.Mmap(int(f.Fd()), offset, int(n), unix.PROT_READ, unix.MAP_SHARED)
+	if err != nil {
+		return -1
+	}
+	defer func() { _ = unix.Munmap(mapped) }()
+
+	pages := make([]byte, pagesFor(n))
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE,
+		uintptr(unsafe.Pointer(&mapped[0])), uintptr(n), uintptr(unsafe.Pointer(&pages[0])))
+	if errno != 0 {
+		return -1
+	}
+
+	return int64(bytes.Count(pages, []byte{1}))
+}
+
+func pagesFor(n int64) int64 {
+	pageSize := int64(os.Getpagesize())
+	return (n + pageSize - 1) / pageSize
 }

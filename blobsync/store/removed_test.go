@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +20,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	one, two := upload(t, s, []byte("one")), upload(t, s, []byte("two"))
-	for _, u := range slices.Collect(s.Uploads.each) {
+	for _, u := range slices.Collect(maps.Values(s.Uploads.all)) {
 		u.Linked()
 	}
 

@@ -120,7 +120,7 @@ func newStore(cfg Config) (*Store, error) {
 		Disk:    cfg.Disk,
 	}
 
-	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload)}
+	s.Uploads = &Uploads{s: s, all: make(map[string]*Upload), unlinked: make(map[*Upload]bool)}
 	s.Uploads.buffers.New = func() any { return new([bufferSize]byte) }
 	s.Partials = &Partials{s: s}
 	s.Tailed = &Tailed{s: s}

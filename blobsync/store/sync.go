@@ -26,8 +26,9 @@ const (
 	// syncInterval is how often new blobs are fsynced if no caller needs them to be durable sooner.
 	syncInterval = time.Second
 
-	// maxUnsynced is how many blobs may wait for their fsync, and maxUnsyncedSize is the maximum size of each in bytes.
-	// They limit how long syncAll takes, and how long startup takes after a crash.
+	// maxUnsynced is how many blobs may wait for their fsync, and maxUnsyncedSize is the size in bytes up to which a
+	// blob's data waits too, and not only its directories. They limit how long syncAll takes, and how long startup takes
+	// after a crash.
 	maxUnsynced     = 512
 	maxUnsyncedSize = 1 << 20
 
@@ -208,8 +209,8 @@ func (s *syncer) loadUnsynced() error {
 // commitFile turns a complete, verified file into a blob. If an intact file of that blob already exists, commitFile
 // removes the new file instead. After ErrLost, the caller must remove the file.
 func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
-	large := h.length > maxUnsyncedSize
-	if large {
+	// The data of a large blob is fsynced now, and only its directories are left to the batch.
+	if h.length > maxUnsyncedSize {
 		unwritten := h.length % s.cfg.Disk.Piece()
 		if err := s.syncBytes(path, unwritten); err != nil {
 			return err
@@ -238,7 +239,7 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 
 	s.remember(d, version, h.sums)
 
-	if large || syncDue {
+	if syncDue {
 		s.sync(d)
 		if s.isMissing(d) {
 			return ErrLost

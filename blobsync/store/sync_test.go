@@ -50,12 +50,25 @@ func TestNewBlobsAreSyncedTogether(t *testing.T) {
 	}
 }
 
+// The data of a large blob is fsynced at once. Its directories wait until the blob has to count as a replica.
+func TestLargeBlobLeavesDirectoriesToTheBatch(t *testing.T) {
+	s := open(t, t.TempDir())
+	syncs := countSyncs(s)
+
+	d := upload(t, s, make([]byte, maxUnsyncedSize+1))
+	if len(syncs()) != 1 || leftovers(t, s, "unsynced") != 1 {
+		t.Errorf("before a replica is needed: fsyncs %v", syncs())
+	}
+
+	isReplica := s.HasReplica(d, maxUnsyncedSize+1)
+	if !isReplica || syncs()[filepath.Dir(s.blobPath(d))] != 1 || syncs()[s.path("blobs", "sha256")] != 1 {
+		t.Errorf("replica: %t, fsyncs %v", isReplica, syncs())
+	}
+}
+
 func TestUnsyncedBlobsAreBounded(t *testing.T) {
 	s := open(t, t.TempDir())
 	countSyncs(s)
-	if upload(t, s, make([]byte, maxUnsyncedSize+1)); leftovers(t, s, "unsynced") != 0 {
-		t.Error("a large blob waits")
-	}
 	for i := range maxUnsynced + 1 {
 		upload(t, s, fmt.Append(nil, i))
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -22,6 +23,10 @@ import (
 
 const (
 	bufferSize = 128 << 10
+
+	// flushDelay is how long a client must pause before the bytes in its upload's buffer are written. A client that
+	// resumes a stalled upload must be told an offset that includes them.
+	flushDelay = 20 * time.Millisecond
 
 	// UploadSpace is the free space, in bytes, that an upload needs to start. The check is repeated each time that the
 	// upload has written this much. A node with less free space refuses uploads.
@@ -54,6 +59,9 @@ type Uploads struct {
 	mu     sync.Mutex
 	all    map[string]*Upload // keyed by file name
 	linked []*Upload          // the uploads on which Linked was called, oldest first
+	// unlinked holds the uploads that are in progress, or between Commit and Linked. Quota checks visit these uploads
+	// often, and must not pay for the thousands of finished ones in all.
+	unlinked map[*Upload]bool
 }
 
 // uploadName returns the name of an upload's file. The name includes a hash of the label, so that Find can check the
@@ -142,6 +150,7 @@ func (us *Uploads) add(u *Upload) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	us.all[u.name] = u
+	us.unlinked[u] = true
 }
 
 // Find returns the upload with the given ID, provided that it was created with the same label. A committed upload can
@@ -167,7 +176,7 @@ func (us *Uploads) Bytes(match func(label string) bool) int64 {
 	now := time.Now()
 
 	var total int64
-	for u := range us.each {
+	for u := range us.eachUnlinked {
 		if u.idle(now) <= idleTTLWhenFull && match(u.label) {
 			total += u.size
 		}
@@ -179,7 +188,7 @@ func (us *Uploads) Bytes(match func(label string) bool) int64 {
 // Open returns the number of uploads that are neither committed nor canceled.
 func (us *Uploads) Open() int {
 	count := 0
-	for u := range us.each {
+	for u := range us.eachUnlinked {
 		if u.isOpen() {
 			count++
 		}
@@ -188,12 +197,12 @@ func (us *Uploads) Open() int {
 	return count
 }
 
-// each iterates over the uploads while holding us.mu.
-func (us *Uploads) each(yield func(*Upload) bool) {
+// eachUnlinked iterates over the unlinked uploads while holding us.mu.
+func (us *Uploads) eachUnlinked(yield func(*Upload) bool) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 
-	for _, u := range us.all {
+	for u := range us.unlinked {
 		if !yield(u) {
 			return
 		}
@@ -204,8 +213,8 @@ func (us *Uploads) each(yield func(*Upload) bool) {
 // these blobs, even if no repository references them yet.
 func (us *Uploads) unlinkedDigests() map[digest.Digest]bool {
 	digests := make(map[digest.Digest]bool)
-	for u := range us.each {
-		if u.digest != "" && !u.linked {
+	for u := range us.eachUnlinked {
+		if u.digest != "" {
 			digests[u.digest] = true
 		}
 	}
@@ -215,8 +224,12 @@ func (us *Uploads) unlinkedDigests() map[digest.Digest]bool {
 
 // expire removes the uploads that have been idle for longer than ttl, and forgets committed ones after committedTTL.
 func (us *Uploads) expire(ttl time.Duration) {
+	us.mu.Lock()
+	all := slices.Collect(maps.Values(us.all))
+	us.mu.Unlock()
+
 	now := time.Now()
-	for _, u := range slices.Collect(us.each) {
+	for _, u := range all {
 		u.removeIf(func() bool {
 			if u.isLocked() {
 				return false
@@ -232,7 +245,7 @@ func (us *Uploads) expire(ttl time.Duration) {
 // forget removes a committed upload from memory, unless Commit was called again after Linked. The caller must hold
 // us.mu.
 func (us *Uploads) forget(u *Upload) {
-	if u.linked {
+	if !us.unlinked[u] {
 		u.gone = true
 		delete(us.all, u.name)
 	}
@@ -261,7 +274,6 @@ type Upload struct {
 	algorithm digest.Algorithm // the algorithm that the data is hashed with as it arrives
 	became    digest.Digest    // the digest that State reports once the blob is stored
 	digest    digest.Digest    // set by Commit just before the blob is stored
-	linked    bool             // whether Linked was called after the last Commit
 	gone      bool             // whether the upload has been removed
 	label     string           // empty after a restart, until Find sets it again
 	lastUsed  time.Time
@@ -299,7 +311,7 @@ func (u *Upload) Idle(now time.Time) time.Duration {
 // idle is Idle for callers that hold u.mu.
 func (u *Upload) idle(now time.Time) time.Duration {
 	// An upload counts as busy during its Commit too, because a failed Commit reopens it.
-	busy := u.isLocked() && !u.gone && !u.linked
+	busy := u.isLocked() && u.s.Uploads.unlinked[u]
 	if busy {
 		return -1
 	}
@@ -380,26 +392,52 @@ func (u *Upload) Append(offset int64, r io.Reader) (int64, error) {
 	return u.size - start, errors.Join(err, disk.Wrap(f.Close()))
 }
 
-// copyFrom writes the content of r to the upload's file.
+// copyFrom writes the content of r to the upload's file. It fills buf before each write, because a read from a TLS
+// connection returns only 16 KiB.
 func (u *Upload) copyFrom(r io.Reader, file *appender, buf *[bufferSize]byte) error {
-	for {
-		// Aligned writes let the kernel cache the file in large pages, which it writes and sends faster.
-		chunk := buf[u.size%bufferSize:]
-		n, readErr := r.Read(chunk)
+	// The bytes that wait for their write are buf[start:end]. Aligned writes let the kernel cache the file in large
+	// pages, which it writes and sends faster.
+	start := int(u.size % bufferSize)
+	end := start
+
+	flush := func() error {
+		waiting := buf[start:end]
+		start = end
 
 		// Skip empty writes, so that requests without data don't keep an upload from expiring.
-		if n > 0 {
-			if err := u.write(file, chunk[:n]); err != nil {
+		if len(waiting) == 0 {
+			return nil
+		}
+		return u.write(file, waiting)
+	}
+
+	flushed := make(chan error, 1)
+	for {
+		// The timer runs only during the read, so the two calls of flush never overlap.
+		timer := time.AfterFunc(flushDelay, func() { flushed <- flush() })
+		n, readErr := r.Read(buf[end:])
+		if !timer.Stop() {
+			if err := <-flushed; err != nil {
 				return err
 			}
 		}
 
+		end += n
+		if end < bufferSize && readErr == nil {
+			continue
+		}
+
+		if err := flush(); err != nil {
+			return err
+		}
 		if readErr == io.EOF {
 			return nil
 		}
 		if readErr != nil {
 			return readErr
 		}
+
+		start, end = 0, 0
 	}
 }
 
@@ -444,7 +482,7 @@ func (u *Upload) Linked() {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 
-	u.linked = true
+	delete(us.unlinked, u)
 	us.linked = append(us.linked, u)
 
 	if len(us.linked) > maxCommitted {
@@ -476,6 +514,7 @@ func (u *Upload) removeIf(condition func() bool) bool {
 	u.gone = true
 	u.end("")
 	delete(u.s.Uploads.all, u.name)
+	delete(u.s.Uploads.unlinked, u)
 	u.mu.Unlock()
 
 	if hasFile {

@@ -1,7 +1,10 @@
 package store
 
 import (
+	"bytes"
 	"errors"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -131,5 +134,60 @@ func TestRepeatedBody(t *testing.T) {
 	}
 	if got := read(t, s, d); string(got) != whole {
 		t.Errorf("the blob has %d other bytes", len(got))
+	}
+}
+
+// Small reads are written together. If the client stalls, the upload's size still includes every byte that has arrived.
+func TestUploadFillsItsBuffer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := open(t, t.TempDir())
+		writes := 0
+		s.Uploads.Grown = func(*Upload, int64) { writes++ }
+
+		u := startUpload(t, s, "")
+		data := randomBytes(3*bufferSize, 1)
+		const stallAt = 2*bufferSize + 20_000
+
+		body, client := io.Pipe()
+		go func() {
+			for record := range slices.Chunk(data[:stallAt], 16<<10) {
+				_, _ = client.Write(record)
+			}
+
+			time.Sleep(time.Second)
+			if u.Size() != stallAt {
+				t.Errorf("a stalled upload has %d of %d bytes", u.Size(), stallAt)
+			}
+
+			_, _ = client.Write(data[stallAt : stallAt+100])
+			_ = client.CloseWithError(io.ErrUnexpectedEOF)
+		}()
+
+		n, err := u.Append(0, body)
+		if n != stallAt+100 || writes != 4 || !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Fatalf("%d bytes in %d writes: %v", n, writes, err)
+		}
+
+		appendAll(t, u, data[n:])
+		must(t, u.Commit(digest.FromBytes(data)))
+		if !bytes.Equal(read(t, s, digest.FromBytes(data)), data) {
+			t.Error("the blob has other content")
+		}
+	})
+}
+
+func TestQuotaChecksSkipFinishedUploads(t *testing.T) {
+	s := open(t, t.TempDir())
+	finished := startUpload(t, s, "", []byte("finished"))
+	must(t, finished.Commit(digest.FromString("finished")))
+	finished.Linked()
+	must(t, startUpload(t, s, "", []byte("canceled")).Cancel())
+	running := startUpload(t, s, "", []byte("running"))
+
+	if visited := slices.Collect(s.Uploads.eachUnlinked); !slices.Equal(visited, []*Upload{running}) {
+		t.Errorf("a check visits %d uploads", len(visited))
+	}
+	if n := s.Uploads.Bytes(func(string) bool { return true }); n != running.Size() {
+		t.Errorf("%d bytes count toward the quota", n)
 	}
 }
