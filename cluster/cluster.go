@@ -199,6 +199,7 @@ func (n *node) setUpPeers() error {
 	newTransport := func() *http.Transport { return newHTTPTransport(n.peers.dial) }
 	n.peers.bulk = newRotatingTransport(newTransport)
 	n.peers.control = newRotatingTransport(newTransport)
+	n.peers.dedicated = newRotatingTransport(n.peers.newDedicatedTransport)
 
 	var err error
 	n.gossip, err = gossip.New(gossip.Config{

@@ -148,19 +148,29 @@ type peers struct {
 	// connections, so that they don't queue behind that traffic.
 	bulk    *rotatingTransport
 	control *rotatingTransport
+	// dedicated gives each request a connection of its own; see RoundTrip.
+	dedicated *rotatingTransport
 }
 
 // RoundTrip sends a request to the member whose ID is the host of the URL. If req.Close is set, the request gets a
-// dedicated HTTP/1.1 connection, which needs less CPU time than HTTP/2 for a large response.
+// dedicated HTTP/1.1 connection, which needs less CPU time than HTTP/2 for a large response. Afterwards the connection
+// stays open for the next such request, because a new one takes several round trips to reach its full speed.
 func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 	p.busy()
 
 	if req.Close {
-		dedicated := &http.Transport{DialContext: p.dial, DisableKeepAlives: true}
-		return dedicated.RoundTrip(req)
+		req = req.Clone(req.Context())
+		req.Close = false
+		return p.dedicated.RoundTrip(req)
 	}
 
 	return p.bulk.RoundTrip(req)
+}
+
+// newDedicatedTransport returns the HTTP/1.1 transport for dedicated connections. It keeps enough of them for the
+// layers that a client pushes at once.
+func (p *peers) newDedicatedTransport() *http.Transport {
+	return &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 8, IdleConnTimeout: 5 * time.Minute}
 }
 
 // call sends an RPC to a member and decodes the result into response. A nil response discards the result.

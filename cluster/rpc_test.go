@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"pier/test/kit/bubble"
 )
@@ -69,6 +71,48 @@ func TestRequestGetsItsOwnConnection(t *testing.T) {
 			if err := resp.Body.Close(); err != nil || resp.Proto != protocol {
 				t.Errorf("got %s, want %s: %v", resp.Proto, protocol, err)
 			}
+		}
+	})
+}
+
+// A dedicated connection serves one request at a time, and stays open for the next one.
+func TestDedicatedConnectionIsReused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		h.cfg = func(c *Config) {
+			c.PeerHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				_, _ = io.WriteString(w, r.RemoteAddr)
+			})
+		}
+		nodes := h.startNodes(2)
+
+		send := func() *http.Response {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+string(nodes[1].cluster.ID()), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			req.Close = true
+
+			resp, err := nodes[0].cluster.Transport().RoundTrip(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp
+		}
+		connectionOf := func(resp *http.Response) string {
+			address, err := io.ReadAll(resp.Body)
+			if err := errors.Join(err, resp.Body.Close()); err != nil {
+				t.Fatal(err)
+			}
+			return string(address)
+		}
+
+		first := connectionOf(send())
+		time.Sleep(time.Minute)
+
+		reusing, concurrent := send(), send()
+		if a, b := connectionOf(reusing), connectionOf(concurrent); a != first || b == first {
+			t.Errorf("the first request came from %s, and the next two from %s and %s", first, a, b)
 		}
 	})
 }

@@ -136,5 +136,6 @@ func (a rotationAdapter) UseSecrets(secrets transport.Secrets) error {
 func (a rotationAdapter) Reconnect() {
 	a.peers.bulk.rotate()
 	a.peers.control.rotate()
+	a.peers.dedicated.rotate()
 	a.port.Renew(transport.ProtoRaft)
 }
