@@ -14,6 +14,7 @@ import (
 
 	"pier/api/access"
 	"pier/internal/limits"
+	"pier/internal/tlsbatch"
 )
 
 // This file limits what clients can consume before a handler runs and between requests: open connections, and memory
@@ -58,9 +59,10 @@ const (
 
 // connections holds the limits for the connections of one or two listeners.
 type connections struct {
-	open     limits.Pool // has one permit for each open connection
-	headers  limits.Pool // limits how many large headers are parsed at once; see fewBytes
-	overflow limits.Pool // holds the connections that arrive while open is full; see overflow.go
+	open     limits.Pool   // has one permit for each open connection
+	headers  limits.Pool   // limits how many large headers are parsed at once; see fewBytes
+	overflow limits.Pool   // holds the connections that arrive while open is full; see overflow.go
+	batches  tlsbatch.Pool // the buffers for sending files over TLS
 	stalls   stalls
 	shed     func() // tries to free a connection when a new client is waiting and none is idle
 
@@ -130,7 +132,12 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 
 	address := access.HostOf(raw.RemoteAddr().String())
-	conn := &connection{Conn: raw, listener: l, source: limits.SourceKey(address)}
+	conn := &connection{
+		Conn:     raw,
+		out:      tlsbatch.Writer{Conn: raw, Pool: &l.limits.batches},
+		listener: l,
+		source:   limits.SourceKey(address),
+	}
 
 	if err := l.admit(conn); err != nil {
 		_ = raw.Close()
@@ -169,6 +176,7 @@ func (l *limitedListener) Close() error {
 // can close it while it is waiting for its client.
 type connection struct {
 	net.Conn
+	out      tlsbatch.Writer // writes to Conn
 	listener *limitedListener
 	source   string              // the client's key in the pools
 	bounded  *limits.BoundedConn // the layer between this connection and TLS; nil without TLS
@@ -372,7 +380,7 @@ func (c *connection) beginHeader() error {
 }
 
 func (c *connection) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p)
+	n, err := c.out.Write(p)
 	c.written.Add(int64(n))
 	return n, err
 }

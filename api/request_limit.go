@@ -82,6 +82,9 @@ func (a *API) limitConcurrency(next http.Handler) http.Handler {
 
 			if conn, ok := r.Context().Value(connectionKey{}).(*connection); ok {
 				info.Delivered = conn.delivered
+				if conn.bounded != nil {
+					info.CopyOverTLS = conn.out.Copy
+				}
 			}
 		}
 

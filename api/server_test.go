@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bufio"
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -29,6 +30,12 @@ const connections = 2048
 // encrypted runs a server with TLS until the test ends.
 func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
+	return encryptedOn(f, server, f.Listen())
+}
+
+// encryptedOn is like encrypted, with the given listener.
+func encryptedOn(f *apitest.Fixture, server *http.Server, l net.Listener) (address string, trust *tls.Config) {
+	f.Helper()
 
 	authority, err := certs.NewCA(make([]byte, 32))
 	f.Must(authority, err)
@@ -38,7 +45,7 @@ func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *
 	f.Must(cert, err)
 
 	server.TLSConfig = cert.TLS()
-	lis := api.Limit(f.Listen(), connections, true)
+	lis := api.Limit(l, connections, true)
 	var work sync.WaitGroup
 	work.Go(func() { _ = server.ServeTLS(lis, "", "") })
 	f.Cleanup(func() {
@@ -356,6 +363,54 @@ func TestIdleConnectionsNeedNoHeader(t *testing.T) {
 		time.Sleep(time.Second)
 		if u := headers.Usage(); u.Used != 1 || u.Ended != 0 {
 			t.Errorf("headers: %+v", u)
+		}
+	})
+}
+
+// writeCountingListener counts the writes to all its connections.
+type writeCountingListener struct {
+	net.Listener
+	writes *atomic.Int64
+}
+
+func (l writeCountingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return writeCountingConn{Conn: conn, writes: l.writes}, err
+}
+
+type writeCountingConn struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c writeCountingConn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(p)
+}
+
+func TestPullOverTLSWritesLargePieces(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		content := apitest.RandomBytes(4 << 20)
+		d := f.PushBlob(f.Nodes[0], "app", content)
+
+		var writes atomic.Int64
+		server := api.NewServer(f.Nodes[0].API.Handler(), nil)
+		address, trust := encryptedOn(f, server, writeCountingListener{Listener: f.Listen(), writes: &writes})
+
+		conn, err := dialTLS(f, address, trust)
+		f.Must(conn, err)
+		defer func() { _ = conn.Close() }()
+
+		f.Must(fmt.Fprintf(conn, "GET /v2/app/blobs/%s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", d))
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		f.Must(resp, err)
+		got, err := io.ReadAll(resp.Body)
+		f.Must(got, errors.Join(err, resp.Body.Close()))
+
+		// The blob has 256 records.
+		if !bytes.Equal(got, content) || writes.Load() > 40 {
+			t.Errorf("received %d bytes in %d writes", len(got), writes.Load())
 		}
 	})
 }

@@ -24,6 +24,10 @@ const (
 type writer struct {
 	http.ResponseWriter
 	progress
+
+	// CopyOverTLS replaces io.Copy for the large pieces of a file, because TLS rules out sendfile. It may be nil.
+	CopyOverTLS func(io.Writer, io.Reader) (int64, error)
+
 	idle       time.Duration // the idle timeout
 	head       bool          // the method is HEAD, so net/http discards the body
 	firstWrite time.Time     // when the first piece of the response was written
@@ -111,8 +115,14 @@ func (w *writer) sendFile(file *io.LimitedReader) (int64, error) {
 		size := cmp.Or(w.piece, firstPiece)
 		piece := &io.LimitedReader{R: file.R, N: min(file.N, size)}
 
+		// A slow client gets small pieces, so it ties up a large buffer only once.
+		copyPiece := io.Copy
+		if w.CopyOverTLS != nil && piece.N > pieceSize {
+			copyPiece = w.CopyOverTLS
+		}
+
 		start := w.beginPiece()
-		n, err := io.Copy(w.ResponseWriter, piece)
+		n, err := copyPiece(w.ResponseWriter, piece)
 		w.endPiece(n)
 
 		if time.Since(start) >= fastTime {

@@ -36,7 +36,7 @@ func TestRecordsAreWrittenTogether(t *testing.T) {
 
 		raw := out.(*trackedConn).NetConn().(*batchConn)
 		counted := &countingConn{Conn: raw.Conn}
-		raw.Conn = counted
+		raw.out.Conn = counted
 
 		in, err := b.Listener(ProtoPeer).Accept()
 		if err != nil {

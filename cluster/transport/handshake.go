@@ -36,7 +36,7 @@ func (p *Port) handshake(raw net.Conn, permit *limits.Permit) {
 
 	trust := p.trusted()
 	limited := limits.NewBoundedConn(raw, maxHandshakeBytes)
-	conn := tls.Server(&batchConn{Conn: limited}, trust.server())
+	conn := tls.Server(p.newBatchConn(limited), trust.server())
 	err := conn.HandshakeContext(ctx)
 	limited.Allow(math.MaxInt64)
 	permit.Release()

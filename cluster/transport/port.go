@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,6 +17,7 @@ import (
 
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/tlsbatch"
 	"pier/internal/wait"
 )
 
@@ -109,7 +109,7 @@ type Port struct {
 	stop       context.CancelFunc
 	refused    rate.Sometimes // rate-limits the log messages about rejected connections
 	handshakes limits.Pool    // limits the number of incoming TLS handshakes in progress
-	batches    sync.Pool      // reusable *bufio.Writer buffers for large writes
+	batches    tlsbatch.Pool  // the buffers for large writes
 
 	mu    sync.Mutex
 	trust *trust
@@ -132,7 +132,6 @@ func New(cfg Config) (*Port, error) {
 		refused:    rate.Sometimes{Interval: refusalLogInterval},
 		handshakes: limits.Pool{Size: min(maxHandshakes, limits.OpenFiles()/16)},
 	}
-	p.batches.New = func() any { return bufio.NewWriterSize(nil, batchSize) }
 	p.running, p.stop = context.WithCancel(context.Background())
 
 	if cfg.Resolver == nil {
@@ -322,7 +321,7 @@ func (p *Port) dial(ctx context.Context, proto string, id model.NodeID, address 
 	}
 
 	trust := p.trusted()
-	conn := tls.Client(&batchConn{Conn: raw}, trust.client(proto, id))
+	conn := tls.Client(p.newBatchConn(raw), trust.client(proto, id))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
