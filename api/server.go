@@ -13,8 +13,11 @@ import (
 )
 
 const (
-	headerTimeout = 30 * time.Second
-	idleTimeout   = 2 * time.Minute
+	idleTimeout = 2 * time.Minute
+	// headerTimeout also limits the TLS handshake. It is long because the time includes the wait for a CPU, which a crowd
+	// of clients can stretch beyond half a minute. It isn't the defense against slow clients: a full pool of connections
+	// closes those much sooner.
+	headerTimeout = idleTimeout
 
 	// maxHeader is the maximum size of a request header, in bytes. It has to allow for Podman, which asks for up to 1,024
 	// ranges of a layer in one request.
@@ -54,8 +57,8 @@ func (s HTTPSRedirect) Server(
 // NewServer returns an HTTP/1 server with Pier's timeouts. Unlike API.Server, it doesn't limit the number of
 // connections, which suits the control socket. logger may be nil.
 //
-// The TLS handshake and a request header may take 30 seconds each, a header may be up to 24 KiB, and a connection may
-// be idle for two minutes. Bodies have no fixed deadline; package request checks that they make progress instead.
+// The TLS handshake and a request header may take two minutes each, and a connection may be idle for as long. A header
+// may be up to 24 KiB. Bodies have no fixed deadline; package request checks that they make progress instead.
 func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)

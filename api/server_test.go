@@ -210,6 +210,28 @@ func TestHandshakesEnd(t *testing.T) {
 	})
 }
 
+// In a crowd, a handshake and the first request can each wait for a CPU for a long time.
+func TestLateHandshakeSucceeds(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+
+		raw, err := f.Net.Dial(f.Context(), address)
+		f.Must(raw, err)
+		conn := tls.Client(raw, trust)
+		defer func() { _ = conn.Close() }()
+
+		time.Sleep(90 * time.Second)
+		f.Must(nil, conn.HandshakeContext(f.Context()))
+
+		time.Sleep(90 * time.Second)
+		f.Must(io.WriteString(conn, "GET /v2/ HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"))
+		if response, err := io.ReadAll(conn); !bytes.HasPrefix(response, []byte("HTTP/1.1 200 ")) {
+			t.Errorf("got %q: %v", response, err)
+		}
+	})
+}
+
 // Old versions of TLS are rejected, and plain HTTP gets an explanation.
 func TestOldVersionsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
