@@ -180,6 +180,10 @@ bench-peers: build tool-registry ## compare the speed of one node with other reg
 bench-fleet: build tool-registry ## let up to 1,000 machines pull at once, from Pier and from distribution, as root
 	go run ./test/bench/peers -fleet
 
+.PHONY: bench-crowd
+bench-crowd: build ## let 10,000 machines pull from three nodes within a minute, as root
+	go run ./test/bench/peers -crowd
+
 .PHONY: bench-cache
 bench-cache: build tool-registry ## compare pulls through an upstream with distribution's proxy mode, as root
 	go run ./test/bench/peers -cache -rounds 5

@@ -45,7 +45,7 @@ func runCache(ctx context.Context, binary, dir string, rounds, divisor int) erro
 	if err != nil {
 		return err
 	}
-	pier, err := start(ctx, pierProgram("pier", binary, 1), dir, &claim)
+	pier, err := start(ctx, pierProgram("pier", binary), dir, &claim)
 	if err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func passLargeLayer(ctx context.Context, binary, dir string, claim *ports.Claim,
 	}))
 	defer origin.Close()
 
-	pier, err := start(ctx, pierProgram("large", binary, 1), dir, claim)
+	pier, err := start(ctx, pierProgram("large", binary), dir, claim)
 	if err != nil {
 		return err
 	}

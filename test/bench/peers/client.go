@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/http"
 	"strings"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/errgroup"
 
 	"pier/internal/oci"
 	"pier/test/kit/image"
@@ -63,21 +65,40 @@ type repository struct {
 	name string
 }
 
-// push uploads a blob with a POST and a PUT request to the same node.
-func (r repository) push(b blob) error { return r.pushVia(b, "") }
+// push uploads a blob with a POST and a PUT request to the same node. Like Docker, it first asks whether the blob
+// exists, and asks again after the upload.
+func (r repository) push(b blob) error { return r.upload(b, false) }
 
-// pushVia starts an upload at the next node, and sends the blob's content to the node at nodeURL. If nodeURL is empty,
-// the content goes to the node that started the upload.
-func (r repository) pushVia(b blob, nodeURL string) error {
-	location, err := r.client().StartUpload(r.name)
+// upload implements push. If relayed is true, the content goes to another node than the one that started the upload.
+func (r repository) upload(b blob, relayed bool) error {
+	// The digest selects the node, so that the nodes of two clusters receive the same blobs.
+	node := int(crc32.ChecksumIEEE([]byte(b.Digest)) >> 8)
+	client := r.client()
+	client.BaseURL = func() string { return r.urlOf(node) }
+
+	path := "/v2/" + r.name + "/blobs/" + b.Digest.String()
+	_, response, err := client.Want(http.StatusNotFound, http.MethodHead, path, nil)
+	if response != nil && response.StatusCode == http.StatusOK {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
 
-	if nodeURL != "" {
-		location.Host = strings.TrimPrefix(nodeURL, "http://")
+	location, err := client.StartUpload(r.name)
+	if err != nil {
+		return err
 	}
-	return r.client().FinishUpload(location, b.Digest, b.reader())
+
+	if relayed {
+		_, location.Host, _ = strings.Cut(r.urlOf(node+1), "://")
+	}
+	if err := client.FinishUpload(location, b.Digest, b.reader()); err != nil {
+		return err
+	}
+
+	_, _, err = client.Want(http.StatusOK, http.MethodHead, path, nil)
+	return err
 }
 
 func (r repository) pushManifest(tag string, m blob) error {
@@ -127,21 +148,36 @@ func (r repository) pushAndPull(tag string, layers []blob) error {
 	if err := r.pushImage(tag, manifest, blobs); err != nil {
 		return err
 	}
-	return r.pullImage(tag, manifest, blobs)
+
+	// Docker and containerd resolve the tag with a HEAD request, and then pull by digest.
+	path := "/v2/" + r.name + "/manifests/" + tag
+	if _, _, err := r.client().Want(http.StatusOK, http.MethodHead, path, nil, "Accept", oci.TypeOCIManifest); err != nil {
+		return err
+	}
+	return r.pullImage(manifest.Digest.String(), manifest, blobs)
 }
 
+// pushImage pushes one blob after another, and then the manifest.
 func (r repository) pushImage(tag string, manifest blob, blobs []blob) error {
+	return r.pushInParallel(tag, manifest, blobs, 1)
+}
+
+// pushInParallel is like pushImage, but runs up to the given number of uploads at once.
+func (r repository) pushInParallel(tag string, manifest blob, blobs []blob, uploads int) error {
+	var group errgroup.Group
+	group.SetLimit(uploads)
 	for _, b := range blobs {
-		if err := r.push(b); err != nil {
-			return err
-		}
+		group.Go(func() error { return r.push(b) })
+	}
+	if err := group.Wait(); err != nil {
+		return err
 	}
 
 	return r.pushManifest(tag, manifest)
 }
 
-func (r repository) pullImage(tag string, manifest blob, blobs []blob) error {
-	if err := r.pullManifest(tag, manifest); err != nil {
+func (r repository) pullImage(reference string, manifest blob, blobs []blob) error {
+	if err := r.pullManifest(reference, manifest); err != nil {
 		return err
 	}
 
@@ -155,10 +191,5 @@ func (r repository) pullImage(tag string, manifest blob, blobs []blob) error {
 
 // client returns a client that sends each request to the server's next node.
 func (s *server) client() *ociclient.Client {
-	client := &ociclient.Client{Name: s.name, BaseURL: s.url, HTTP: s.http}
-	if s.credentials != nil {
-		client.Credentials = ociclient.Basic(s.credentials.name, s.credentials.password)
-	}
-
-	return client
+	return &ociclient.Client{Name: s.name, BaseURL: s.url, HTTP: s.http}
 }

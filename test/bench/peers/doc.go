@@ -1,22 +1,29 @@
 // Command peers benchmarks Pier against other registries or against an earlier build, and prints a table of the results
 // and their ratios.
 //
-//	make bench-peers                            # against distribution, and against zot and olareg if installed
-//	make bench-fleet                            # up to 1,000 machines pull at once, from Pier and from distribution
-//	make bench-cache                            # the pull-through cache against distribution's proxy mode
-//	make bench-import                           # pier import against skopeo sync
+//	make bench-peers                                  # against distribution, and against zot if it is installed
+//	make bench-fleet                                  # up to 1,000 machines pull at once, from Pier and distribution
+//	make bench-crowd                                  # 10,000 machines pull from three nodes within a minute
+//	make bench-cache                                  # the pull-through cache against distribution's proxy mode
+//	make bench-import                                 # pier import against skopeo sync
 //	go run ./test/bench/peers -quick -rounds 1        # a smoke test of this program, which takes seconds
 //	go run ./test/bench/peers -old BINARY             # bin/pier against an earlier build
 //	go run ./test/bench/peers -old BINARY -rows push  # the same with only the rows that push layers
 //	go run ./test/bench/peers -old BINARY -webhooks   # the same with ten webhooks, and their delivery delay
-//	go run ./test/bench/peers -old BINARY -nodes 3    # the same with clusters of three nodes
+//	go run ./test/bench/peers -old BINARY -nodes 3    # the same with three nodes, and the bytes that each one sends
+//	go run ./test/bench/peers -old BINARY -distant    # a push while the third node is 20 ms and 100 Mbit/s away
+//	go run ./test/bench/peers -old BINARY -all        # one node, three nodes and -distant
+//
+// The clients use TLS and tokens, except in the cache and import benchmarks. Like Docker, they send a HEAD request
+// before and after each upload. The other registries have no token service, so this program signs their tokens. In the
+// fleet benchmark, distribution requires no authentication.
 //
 // The servers have their default settings, except that make bench-peers turns request logging off for all of them. It
 // runs zot twice: the column zot-commit syncs its writes.
 //
-// All servers run at the same time, and take turns doing the same work. Each has its own
-// journaled ext4 file system in a private mount namespace, which the kernel removes when the server exits, even if this
-// program is killed. The program needs Linux, root and e2fsprogs.
+// All servers run at the same time, and take turns doing the same work. Each node has its own journaled ext4 file
+// system in a private mount namespace, which the kernel removes when the node exits, even if this program is killed.
+// The network is private too. The program needs Linux, root, e2fsprogs, iproute2 and util-linux.
 //
 // Start reading in work.go, which defines what each row of the table measures.
 package main

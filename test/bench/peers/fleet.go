@@ -2,26 +2,22 @@ package main
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"pier/test/kit/ports"
-	"pier/test/kit/testca"
 )
 
 const (
-	// fleetUser is the administrator who pushes the image, and fleetAccount is the user or robot that pulls it.
-	fleetUser     = "root"
-	fleetPassword = "the fleet's password"
+	// fleetAccount is the user or robot that pulls the image.
 	fleetAccount  = "fleet"
+	fleetPassword = "the fleet's password"
 
 	// fleetTimeout is how long a fleet may take. Pulls that have not finished by then count as failed.
 	fleetTimeout = 4 * time.Minute
@@ -38,6 +34,22 @@ type fleet struct {
 	layerTime time.Duration
 	// asUser makes the machines log in with a user's password instead of a robot's secret.
 	asUser bool
+	// staysConnected makes the machines keep their connections open until all of them have finished.
+	staysConnected bool
+}
+
+// credentials are those of the account that a fleet uses.
+type credentials struct{ Name, Password string }
+
+// crowds returns the fleet for a cluster, with its size and duration divided by divisor.
+func crowds(divisor int) []fleet {
+	return []fleet{{
+		name:           "within 60 s, staying connected",
+		machines:       10_000 / divisor,
+		addresses:      10_000,
+		ramp:           time.Minute / time.Duration(divisor),
+		staysConnected: true,
+	}}
 }
 
 // fleets returns the fleets to measure, with their sizes and durations divided by divisor.
@@ -64,41 +76,23 @@ func fleets(divisor int) []fleet {
 	return all
 }
 
-// fleetPrograms returns Pier and distribution, configured to serve HTTPS with the files from writeKeys. Only Pier
-// requires authentication, because distribution has no token service.
-func fleetPrograms(pier string, admin *credentials) []program {
-	return []program{
-		{name: "pier", binary: pier, nodes: 1, credentials: admin, start: `
-			exec "$BINARY" serve --data-dir data --listen $ADDR --cluster-listen 127.0.0.1:0 --tls-cert "$KEYS/crt" \
-				--tls-key "$KEYS/key" --admin-user ` + fleetUser + ` --admin-password-file "$KEYS/password"`},
-		{name: "distribution", binary: "registry", nodes: 1, start: `
-			echo "{version: 0.1, http: {addr: $ADDR, tls: {certificate: $KEYS/crt, key: $KEYS/key}}," \
-				"storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: data}}}" >config
-			OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`},
-	}
-}
-
-// runFleets prints a table row for each fleet and server. It returns an error if any pull from Pier has failed.
-func runFleets(ctx context.Context, pier, dir string, divisor int) error {
-	roots, err := writeKeys(dir)
-	if err != nil {
-		return err
-	}
-
+// runFleets prints a table row for each fleet and program. It returns an error if any pull from the first program has
+// failed.
+func runFleets(ctx context.Context, all []fleet, programs []program, dir string) error {
 	fmt.Printf("| %-50s | %-12s | failed | median s | last s | CPU s | peak MB |\n|---|---|---:|---:|---:|---:|---:|\n",
 		"machines", "server")
 
 	var pierFailures []error
-	for _, f := range fleets(divisor) {
-		for _, p := range fleetPrograms(pier, &credentials{fleetUser, fleetPassword}) {
-			p.roots = roots
+	for _, f := range all {
+		for i, p := range programs {
 			failed, err := f.run(ctx, p, dir)
 			if err != nil {
 				return err
 			}
 
-			if len(failed) > 0 && p.name == "pier" {
-				pierFailures = append(pierFailures, fmt.Errorf("%s: %w", f.name, failed[0]))
+			printFailures(p.name, failed)
+			if len(failed) > 0 && i == 0 {
+				pierFailures = append(pierFailures, fmt.Errorf("%s: %d pulls have failed", f.name, len(failed)))
 			}
 		}
 	}
@@ -106,31 +100,23 @@ func runFleets(ctx context.Context, pier, dir string, divisor int) error {
 	return errors.Join(pierFailures...)
 }
 
-// writeKeys writes a server certificate, its key and the administrator's password to dir. It returns a pool with the
-// CA that issued the certificate.
-func writeKeys(dir string) (*x509.CertPool, error) {
-	ca := testca.NewCA("fleet", 24*time.Hour)
-	pair := ca.Sign(&x509.Certificate{
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:   ca.NotBefore,
-		NotAfter:    ca.NotAfter,
-	})
+// printFailures writes to stderr how often each kind of error has occurred.
+func printFailures(server string, failed []string) {
+	details := regexp.MustCompile(`\d+\.\d+\.\d+\.\d+:\d+|sha256:\w+`)
 
-	files := map[string]string{"crt": pair.PEM(), "key": pair.KeyPEM(), "password": fleetPassword}
-	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			return nil, err
-		}
+	counts := make(map[string]int)
+	for _, message := range failed {
+		counts[details.ReplaceAllString(message, "…")]++
 	}
 
-	roots := x509.NewCertPool()
-	roots.AddCert(ca.Certificate)
-	return roots, nil
+	for message, count := range counts {
+		fmt.Fprintf(os.Stderr, "%s: %d × %s\n", server, count, message)
+	}
 }
 
 // run measures the fleet against a new server, so that earlier fleets don't affect the peak memory use. It prints a
 // table row, and returns the errors of the failed pulls.
-func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, err error) {
+func (f fleet) run(ctx context.Context, p program, dir string) (failed []string, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var claim ports.Claim
@@ -159,7 +145,10 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, 
 	if err != nil {
 		return nil, err
 	}
-	took, failed := f.pull(ctx, s, account)
+	took, failed, err := f.pull(ctx, s, account)
+	if err != nil {
+		return nil, err
+	}
 	cpuAfter, err := s.cpu()
 	if err != nil {
 		return nil, err
@@ -175,7 +164,7 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []error, 
 // createAccount creates the user or robot that the machines log in as. The account is new, so the server hasn't cached
 // its credentials yet. createAccount returns nil if the server requires no authentication.
 func (f fleet) createAccount(ctx context.Context, s *server) (*credentials, error) {
-	if s.credentials == nil {
+	if s.tokens == nil {
 		return nil, nil
 	}
 
@@ -200,28 +189,50 @@ func (f fleet) createAccount(ctx context.Context, s *server) (*credentials, erro
 
 // pull lets every machine pull the image. It returns the durations of all pulls in ascending order, and the errors of
 // those that failed.
-func (f fleet) pull(ctx context.Context, s *server, account *credentials) (took []time.Duration, failed []error) {
-	ctx, cancel := context.WithTimeout(ctx, fleetTimeout)
+func (f fleet) pull(
+	ctx context.Context, s *server, account *credentials,
+) (took []time.Duration, failed []string, err error) {
+	// The processes keep their connections until this context ends.
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	took = make([]time.Duration, f.machines)
-	errs := make([]error, f.machines)
+	// The processes need a moment to start.
+	start := time.Now().Add(time.Second)
 
-	var pulls sync.WaitGroup
+	groups := make([]machineGroup, (f.machines+machinesPerProcess-1)/machinesPerProcess)
 	for i := range f.machines {
-		pulls.Go(func() {
-			<-time.After(f.ramp * time.Duration(i) / time.Duration(f.machines))
-
-			m := newMachine(s, i%f.addresses, account, f.layerTime)
-			defer m.http.CloseIdleConnections()
-
-			began := time.Now()
-			errs[i] = m.pull(ctx)
-			took[i] = time.Since(began)
+		group := &groups[i%len(groups)]
+		group.Machines = append(group.Machines, machinePlan{
+			URL:     s.url(),
+			Address: i % f.addresses,
+			Start:   start.Add(f.ramp * time.Duration(i) / time.Duration(f.machines)),
 		})
 	}
-	pulls.Wait()
+
+	results := make([][]pullResult, len(groups))
+	var processes errgroup.Group
+	for i, group := range groups {
+		group.CA = s.ca
+		group.Account = account
+		group.LayerTime = f.layerTime
+		group.StaysConnected = f.staysConnected
+
+		processes.Go(func() (err error) {
+			results[i], err = group.runInProcess(ctx)
+			return err
+		})
+	}
+	if err := processes.Wait(); err != nil {
+		return nil, nil, err
+	}
+
+	for _, result := range slices.Concat(results...) {
+		took = append(took, result.Took)
+		if result.Error != "" {
+			failed = append(failed, result.Error)
+		}
+	}
 
 	slices.Sort(took)
-	return took, slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	return took, failed, nil
 }

@@ -15,7 +15,7 @@ func runImport(ctx context.Context, binary, dir string, rounds, divisor int) err
 	var claim ports.Claim
 	defer claim.Release()
 
-	pier, err := start(ctx, pierProgram("pier", binary, 1), dir, &claim)
+	pier, err := start(ctx, pierProgram("pier", binary), dir, &claim)
 	if err != nil {
 		return err
 	}

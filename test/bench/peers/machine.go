@@ -28,16 +28,16 @@ type machine struct {
 	layerTime   time.Duration
 }
 
-// newMachine returns a machine that connects from the nth address of 127.1.0.0/16.
-func newMachine(s *server, n int, account *credentials, layerTime time.Duration) *machine {
+// newMachine returns a machine that connects from an address in 172.16.0.0/16.
+func newMachine(plan machinePlan, trust *tls.Config, account *credentials, layerTime time.Duration) *machine {
 	dialer := net.Dialer{
-		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(n/250), byte(1+n%250))},
+		LocalAddr: &net.TCPAddr{IP: net.IPv4(172, 16, byte(plan.Address/250), byte(1+plan.Address%250))},
 		Control:   limitReceiveBuffer,
 	}
-	transport := &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: s.roots}}
+	transport := &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: trust}
 
 	return &machine{
-		url:         s.url(),
+		url:         plan.URL,
 		http:        &http.Client{Transport: transport},
 		credentials: account,
 		layerTime:   layerTime,
@@ -144,7 +144,7 @@ func (m *machine) do(ctx context.Context, method, path string, read func(*http.R
 	if m.token != "" {
 		req.Header.Set("Authorization", "Bearer "+m.token)
 	} else if path == tokenPath && m.credentials != nil {
-		req.SetBasicAuth(m.credentials.name, m.credentials.password)
+		req.SetBasicAuth(m.credentials.Name, m.credentials.Password)
 	}
 
 	resp, err := m.http.Do(req)

@@ -33,16 +33,29 @@ func main() {
 func run(ctx context.Context) error {
 	pier := flag.String("pier", "bin/pier", "path of the pier binary to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
-	nodes := flag.Int("nodes", 1, "with -old: measure clusters of this many nodes, each in one process")
+	nodes := flag.Int("nodes", 1, "with -old: measure clusters of this many nodes")
+	distant := flag.Bool("distant", false, "with -old: push to three nodes, of which one is 20 ms and 100 Mbit/s away")
+	all := flag.Bool("all", false, "with -old: measure one node, three nodes and -distant, one after another")
 	dir := flag.String("dir", ".build/peers", "directory for disk images and logs; a run needs up to 40 GB")
 	rounds := flag.Int("rounds", 3, "how many times each measurement is repeated")
 	quick := flag.Bool("quick", false, "do a fiftieth of the work, to check this program in seconds")
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
+	crowd := flag.Bool("crowd", false, "let 10,000 machines pull from three nodes, and keep their connections open")
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
 	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
 	hooks := flag.Bool("webhooks", false, "with -old: give the new build ten webhooks")
 	rows := flag.String("rows", "", "measure only rows whose names contain this text; reads need the pushes above them")
 	flag.Parse()
+
+	if os.Getenv(machinesVariable) != "" {
+		return runMachines(ctx)
+	}
+	if *old == "" && (*distant || *all || *hooks) {
+		return errors.New("-distant, -all and -webhooks compare two builds; add -old BINARY")
+	}
+	if err := enterPrivateNetwork(ctx); err != nil {
+		return err
+	}
 
 	// Every benchmark divides its amount of work by divisor.
 	divisor := 1
@@ -58,22 +71,48 @@ func run(ctx context.Context) error {
 		return err
 	}
 
+	k, err := writeKeys(workDir)
+	if err != nil {
+		return err
+	}
+
 	switch {
 	case *fleet:
-		return runFleets(ctx, *pier, workDir, divisor)
-	case *hooks && *old != "":
-		return runWebhooks(ctx, programs(*pier, *old, 1), workDir, *rounds, divisor)
+		withoutTokens := k.distribution("log: {level: info}")
+		return runFleets(ctx, fleets(divisor), []program{k.pier("pier", *pier, singleNode), withoutTokens}, workDir)
+	case *crowd:
+		return runFleets(ctx, crowds(divisor), k.builds(*pier, *old, layout{nodes: 3}), workDir)
+	case *hooks:
+		return runWebhooks(ctx, k.builds(*pier, *old, singleNode), workDir, *rounds, divisor)
 	case *cache:
 		return runCache(ctx, *pier, workDir, *rounds, divisor)
 	case *imports:
 		return runImport(ctx, *pier, workDir, *rounds, divisor)
-	default:
-		return runThroughput(ctx, programs(*pier, *old, *nodes), workDir, *rows, *rounds, divisor)
 	}
+
+	for _, l := range chooseLayouts(*nodes, *distant, *all) {
+		if err := runThroughput(ctx, k.programs(*pier, *old, l), workDir, *rows, *rounds, divisor); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// chooseLayouts returns the layouts that the flags -nodes, -distant and -all select.
+func chooseLayouts(nodes int, distant, all bool) []layout {
+	withDistantNode := layout{nodes: 3, distant: true, onlyFirst: true}
+
+	switch {
+	case all:
+		return []layout{singleNode, {nodes: 3}, withDistantNode}
+	case distant:
+		return []layout{withDistantNode}
+	}
+	return []layout{{nodes: nodes}}
 }
 
 // roundsPerDisk is the number of rounds after which the servers are restarted with empty disks. Three nodes write 5 GB
-// per round, so more rounds would fill a disk.
+// per round, so more rounds would need too much space.
 const roundsPerDisk = 3
 
 // runThroughput is the default benchmark. It compares how fast the programs accept pushes and serve pulls.
@@ -93,8 +132,12 @@ func runThroughput(ctx context.Context, all []program, dir, rows string, rounds,
 		}
 		columns = names(servers)
 
-		isCluster := len(servers[0].urls) > 1
+		isCluster := all[0].nodes > 1 && !all[0].onlyFirst
 		return results.compare(servers, rounds, func() []work {
+			if all[0].distant {
+				return []work{distantWork(divisor)}
+			}
+
 			round := append(newWork(divisor, isCluster), smallRepositoryWork(divisor))
 			return slices.DeleteFunc(round, func(w work) bool { return !strings.Contains(w.name, rows) })
 		})
@@ -110,7 +153,13 @@ func runThroughput(ctx context.Context, all []program, dir, rows string, rounds,
 		return fmt.Errorf("no row has %q in its name; try -rows push", rows)
 	}
 
+	fmt.Printf("\nPier has %d node(s).\n", all[0].nodes)
 	results.print(columns...)
+
+	comparesClusters := all[1].nodes > 1
+	if comparesClusters {
+		results.printTraffic(all[1].nodes)
+	}
 	return nil
 }
 
@@ -231,6 +280,51 @@ func (r row) print() {
 	cpuRatio := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(peer[round].cpu) })
 	cpuMillis := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(time.Millisecond) })
 	fmt.Printf(" %5.2f | %9.2f | %6.1f |\n", speedRatio, cpuRatio, cpuMillis)
+}
+
+// printTraffic writes a table of the bytes that each node of two clusters has sent in all rounds.
+func (t *table) printTraffic(nodes int) {
+	fmt.Printf("\n| %-35s |", "MB sent: new / old = ratio")
+	for node := range nodes {
+		fmt.Printf(" %24s |", nodeName(node))
+	}
+	fmt.Printf(" all nodes |\n|---|%s\n", strings.Repeat("---:|", nodes+1))
+
+	printSum := func(name string, rows ...row) {
+		fmt.Printf("| %-35s |", name)
+
+		var allCurrent, allOld float64
+		for node := range nodes {
+			current, old := sentMB(rows, 0, node), sentMB(rows, 1, node)
+			fmt.Printf(" %7.1f / %7.1f = %4.2f |", current, old, current/old)
+
+			allCurrent += current
+			allOld += old
+		}
+		fmt.Printf(" %9.2f |\n", allCurrent/allOld)
+	}
+
+	for _, r := range t.rows {
+		printSum(r.name, r)
+	}
+
+	// Downloads by clients would hide the traffic between the nodes.
+	onlyReads := func(r row) bool { return strings.HasPrefix(r.name, "pull") || strings.HasPrefix(r.name, "read") }
+	printSum("all rows that push or write", slices.DeleteFunc(slices.Clone(t.rows), onlyReads)...)
+
+	fmt.Println("\nn1 is the leader. The bytes include headers, and the responses to clients. Which node passes\n" +
+		"a layer on depends on the random node IDs, so a single node's ratio needs many rounds.")
+}
+
+// sentMB adds up what one node of a column's server has sent for the rows.
+func sentMB(rows []row, column, node int) float64 {
+	var total int64
+	for _, r := range rows {
+		for _, result := range r.results[column] {
+			total += result.sent[node]
+		}
+	}
+	return float64(total) / 1e6
 }
 
 // median returns the median of value over all rounds. If there are two middle values, it returns the larger one.

@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -19,86 +19,6 @@ import (
 	"pier/test/kit/ports"
 	"pier/test/kit/process"
 )
-
-// program describes how to run a registry.
-type program struct {
-	name, binary string
-	// start is a shell script that starts the registry in an empty directory. It can use $BINARY, $PORT, $ADDR (which is
-	// 127.0.0.1:$PORT) and $KEYS (the directory with the logs and TLS keys).
-	start string
-	// nodes is the number of nodes that the script starts. They listen on consecutive ports, beginning with $PORT.
-	nodes int
-	// roots verifies the registry's certificate. It is nil if the registry serves plain HTTP.
-	roots *x509.CertPool
-	// credentials is nil if the registry requires no authentication.
-	credentials *credentials
-	// readOnly is set if the registry doesn't accept pushes.
-	readOnly bool
-}
-
-type credentials struct{ name, password string }
-
-// programs returns Pier, followed by the programs to compare it with. If old is the path of an earlier build, Pier is
-// compared with that build. If old is empty, Pier is compared with the other registries.
-func programs(pier, old string, nodes int) []program {
-	current := pierProgram("pier", pier, nodes)
-	if old != "" {
-		return []program{current, pierProgram("old", old, nodes)}
-	}
-
-	// The other registries have a single address, so Pier gets its requests at a single node too.
-	current.nodes = 1
-
-	// No registry logs requests. For olareg, that is the default.
-	if nodes == 1 {
-		current.start += " --access-log=false"
-	}
-
-	return []program{
-		current,
-		distributionWith("log: {level: warn, accesslog: {disabled: true}}"),
-		zotProgram("zot", false),
-		zotProgram("zot-commit", true),
-		{name: "olareg", binary: "olareg", nodes: 1, start: `exec "$BINARY" serve --dir data --addr 127.0.0.1 --port $PORT`},
-	}
-}
-
-// zotProgram returns zot without its default debug log. With commit, zot syncs the files that it writes, as Pier does.
-// Deduplication and garbage collection stay on, because Pier does both too.
-func zotProgram(name string, commit bool) program {
-	script := fmt.Sprintf(`
-		echo '{
-			"storage": {"rootDirectory": "data", "commit": %t},
-			"http": {"address": "127.0.0.1", "port": "'$PORT'"},
-			"log": {"level": "warn"}
-		}' >config.json
-		exec "$BINARY" serve config.json`, commit)
-
-	return program{name: name, binary: "zot", nodes: 1, start: script}
-}
-
-// distributionWith returns distribution with an additional top-level section, in YAML's flow style.
-func distributionWith(section string) program {
-	p := distributionProgram()
-	p.start = strings.Replace(p.start, "version: 0.1,", "version: 0.1, "+section+",", 1)
-	return p
-}
-
-func pierProgram(name, binary string, nodes int) program {
-	script := `exec "$BINARY" serve --data-dir data --listen $ADDR --cluster-listen 127.0.0.1:0`
-	if nodes > 1 {
-		script = fmt.Sprintf(`exec "$BINARY" dev --data-dir data --port $PORT --nodes %d`, nodes)
-	}
-
-	return program{name: name, binary: binary, start: script, nodes: nodes}
-}
-
-func distributionProgram() program {
-	return program{name: "distribution", binary: "registry", nodes: 1, start: `
-		echo "{version: 0.1, http: {addr: $ADDR}," \
-			"storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: data}}}" >config
-		OTEL_TRACES_EXPORTER=none exec "$BINARY" serve config`}
-}
 
 // newDisk is a shell script that mounts a new file system at $DISK. The kernel frees the loop device and the disk image
 // when the mount disappears. The loop device uses direct I/O, because otherwise every write would pass through the page
@@ -118,21 +38,34 @@ const newDisk = `
 // server is a running registry.
 type server struct {
 	program
+	members []member
 
-	// urls holds the base URL of each node, and next is the counter with which url rotates through them.
-	urls []string
+	// next is the counter with which url rotates through the members.
 	next atomic.Uint32
-	// disk is the path at which this process can reach the file system in the server's mount namespace.
-	disk string
-	pid  int
 	http *http.Client
 }
 
-// url returns the base URL of one of the server's nodes, round-robin.
-func (s *server) url() string { return s.urls[int(s.next.Add(1))%len(s.urls)] }
+// member is the process of one node.
+type member struct {
+	url string
+	pid int
+	// disk is the path at which this process can reach the file system in the node's mount namespace.
+	disk string
+}
 
-// start runs a registry on a new disk, and waits until it is ready. The registry is killed when ctx ends. If its binary
-// isn't installed, the error wraps exec.ErrNotFound.
+// url returns the base URL of one of the server's nodes, round-robin.
+func (s *server) url() string { return s.urlOf(int(s.next.Add(1))) }
+
+// urlOf returns the base URL of the nth node that receives requests, and starts over after the last one.
+func (s *server) urlOf(n int) string {
+	if s.onlyFirst {
+		return s.members[0].url
+	}
+	return s.members[n%len(s.members)].url
+}
+
+// start runs each node of a registry on a new disk, and waits until all are ready. The nodes are killed when ctx ends.
+// If the binary isn't installed, the error wraps exec.ErrNotFound.
 func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*server, error) {
 	binary, err := exec.LookPath(p.binary)
 	if err != nil {
@@ -143,71 +76,108 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 		return nil, err
 	}
 
-	port, err := claim.Take(1, 2, 3, 4, 5, 6) // Reserve consecutive ports for up to seven nodes.
-	if err != nil {
-		return nil, err
+	nodePorts := make([]int, p.nodes)
+	for i := range nodePorts {
+		nodePorts[i], err = claim.Take()
+		if err != nil {
+			return nil, err
+		}
 	}
 
-	disk := filepath.Join(dir, p.name)
-	log, err := os.Create(disk + ".log")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = log.Close() }()
-
-	cmd := exec.CommandContext(ctx, "sh", "-c", newDisk+p.start)
-	cmd.Env = append(os.Environ(),
-		"DISK="+disk,
-		"KEYS="+dir,
-		"BINARY="+p.binary,
-		fmt.Sprintf("PORT=%d", port),
-		fmt.Sprintf("ADDR=127.0.0.1:%d", port),
-	)
-	cmd.Stdout = log
-	cmd.Stderr = log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s (the benchmark must run as root): %w", p.name, err)
+	s := newServer(p)
+	exited := make(chan error, p.nodes)
+	for i := range p.nodes {
+		if err := s.startNode(ctx, dir, nodePorts, i, exited); err != nil {
+			return nil, err
+		}
 	}
 
-	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
-
-	s := newServer(p, cmd.Process.Pid, port, disk)
 	if err := s.waitReady(ctx, exited); err != nil {
-		return nil, fmt.Errorf("%w; see %s", err, log.Name())
+		return nil, fmt.Errorf("%w; see the logs in %s", err, dir)
 	}
 	return s, nil
 }
 
-func newServer(p program, pid, firstPort int, disk string) *server {
-	transport := &http.Transport{MaxIdleConnsPerHost: 8 * clients, TLSClientConfig: &tls.Config{RootCAs: p.roots}}
-	s := &server{
-		program: p,
-		pid:     pid,
-		disk:    filepath.Join("/proc", fmt.Sprint(pid), "root", disk),
-		http:    &http.Client{Transport: transport},
-	}
+func newServer(p program) *server {
+	transport := &http.Transport{MaxIdleConnsPerHost: 8 * clients, TLSClientConfig: clientTLS(p.ca)}
+	s := &server{program: p, http: &http.Client{Transport: transport}}
 
-	scheme := "http"
-	if p.roots != nil {
-		scheme = "https"
-	}
-	for i := range p.nodes {
-		s.urls = append(s.urls, fmt.Sprintf("%s://127.0.0.1:%d", scheme, firstPort+i))
+	if p.tokens != nil {
+		source := func(repo string) (string, error) { return p.tokens(s.client(), repo) }
+		s.http.Transport = &tokenTransport{next: transport, source: source}
 	}
 	return s
 }
 
-// waitReady polls the server until it accepts uploads or, if it is read-only, until it responds.
-func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
-	for {
-		var err error
-		if s.readOnly {
-			_, _, err = s.client().Want(http.StatusOK, http.MethodGet, "/v2/", nil)
-		} else {
-			_, err = s.client().StartUpload("ready")
+// startNode starts the ith node, and adds it to s.members. When its process ends, the result is sent to exited.
+func (s *server) startNode(ctx context.Context, dir string, nodePorts []int, i int, exited chan<- error) error {
+	ip, port := "127.0.0.1", nodePorts[i]
+	script := newDisk
+	namespaces := uintptr(syscall.CLONE_NEWNS)
+
+	if s.nodes > 1 {
+		isLast := i == s.nodes-1
+		if err := link(port).create(ctx, s.distant && isLast); err != nil {
+			return err
 		}
+
+		ip = link(port).nodeIP()
+		script += link(port).attachScript()
+		namespaces |= syscall.CLONE_NEWNET
+	}
+
+	var join []string
+	for _, port := range nodePorts {
+		join = append(join, link(port).nodeIP()+":7000")
+	}
+
+	disk := filepath.Join(dir, s.name+"-"+nodeName(i))
+	log, err := os.Create(disk + ".log")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+
+	address := fmt.Sprintf("%s:%d", ip, port)
+	cmd := exec.CommandContext(ctx, "sh", "-c", script+s.start)
+	cmd.Env = append(os.Environ(),
+		"DISK="+disk,
+		"KEYS="+dir,
+		"BINARY="+s.binary,
+		"IP="+ip,
+		fmt.Sprint("PORT=", port),
+		"ADDR="+address,
+		"NODE="+nodeName(i),
+		"JOIN="+strings.Join(join, ","),
+	)
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: namespaces, Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("start %s: %w", s.name, err)
+	}
+	go func() { exited <- cmd.Wait() }()
+
+	scheme := "http://"
+	if s.ca != "" {
+		scheme = "https://"
+	}
+
+	pid := cmd.Process.Pid
+	disk = filepath.Join("/proc", fmt.Sprint(pid), "root", disk)
+	s.members = append(s.members, member{url: scheme + address, pid: pid, disk: disk})
+	return nil
+}
+
+func nodeName(i int) string { return fmt.Sprint("n", i+1) }
+
+// waitReady polls the server until checkReady succeeds, for up to two minutes.
+func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+
+	for {
+		err := s.checkReady(ctx)
 		if err == nil {
 			return nil
 		}
@@ -222,10 +192,32 @@ func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
 	}
 }
 
-// command runs a pier command against the server's data directory, with input on stdin, and returns its output.
+// checkReady succeeds if the server accepts uploads or, if it is read-only, responds. In a cluster, it also makes the
+// first node the leader, so that the nodes of two builds have the same roles.
+func (s *server) checkReady(ctx context.Context) error {
+	if s.readOnly {
+		_, _, err := s.client().Want(http.StatusOK, http.MethodGet, "/v2/", nil)
+		return err
+	}
+
+	if _, err := s.client().StartUpload("ready"); err != nil || s.nodes == 1 {
+		return err
+	}
+
+	for _, m := range s.members {
+		if _, _, err := s.client().Want(http.StatusOK, http.MethodGet, m.url+"/readyz?for=push", nil); err != nil {
+			return err
+		}
+	}
+
+	_, err := s.command(ctx, "", "cluster", "transfer", nodeName(0))
+	return err
+}
+
+// command runs a pier command against the first node's data directory, with input on stdin, and returns its output.
 func (s *server) command(ctx context.Context, input string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, s.binary, append(args, "--data-dir", "data")...)
-	cmd.Dir = s.disk
+	cmd.Dir = s.members[0].disk
 	cmd.Stdin = strings.NewReader(input)
 
 	out, err := cmd.CombinedOutput()
@@ -235,28 +227,81 @@ func (s *server) command(ctx context.Context, input string, args ...string) (str
 	return string(out), nil
 }
 
-// flush syncs the server's file system, so that its pending writes don't slow down the server that is measured next.
+// flush syncs the server's file systems, so that its pending writes don't slow down the server that is measured next.
 func (s *server) flush() error {
-	disk, err := os.Open(s.disk)
-	if err != nil {
-		return err
+	for _, m := range s.members {
+		disk, err := os.Open(m.disk)
+		if err != nil {
+			return err
+		}
+
+		if err := errors.Join(unix.Syncfs(int(disk.Fd())), disk.Close()); err != nil {
+			return err
+		}
 	}
-	defer func() { _ = disk.Close() }()
-	return unix.Syncfs(int(disk.Fd()))
+	return nil
 }
 
-// cpu returns the CPU time that the server has used so far.
+// cpu returns the CPU time that all nodes have used so far.
 func (s *server) cpu() (time.Duration, error) {
-	return process.CPUTime(s.pid)
+	var total time.Duration
+	for _, m := range s.members {
+		used, err := process.CPUTime(m.pid)
+		if err != nil {
+			return 0, err
+		}
+		total += used
+	}
+	return total, nil
 }
 
-// peakMemory returns the server's peak resident memory in bytes.
+// peakMemory returns the highest peak resident memory of a node, in bytes.
 func (s *server) peakMemory() (int64, error) {
-	return process.ProcBytes(s.pid, "status", "VmHWM")
+	var highest int64
+	for _, m := range s.members {
+		peak, err := process.ProcBytes(m.pid, "status", "VmHWM")
+		if err != nil {
+			return 0, err
+		}
+		highest = max(highest, peak)
+	}
+	return highest, nil
 }
 
 // settledCPU waits until the server has finished its background work, such as replicating layers, and then returns its
-// total CPU time. The server counts as idle when it uses less than 5% of a core.
+// total CPU time. A node counts as idle when it uses less than 5% of a core.
 func (s *server) settledCPU() (time.Duration, error) {
-	return process.WaitIdle(context.Background(), s.pid, 100*time.Millisecond)
+	for _, m := range s.members {
+		if _, err := process.WaitIdle(context.Background(), m.pid, 100*time.Millisecond); err != nil {
+			return 0, err
+		}
+	}
+	return s.cpu()
+}
+
+var sentBytes = regexp.MustCompile(`eth0:\s*(?:\d+\s+){8}(\d+)`)
+
+// sent returns how many bytes each node of a cluster has sent so far, to other nodes and to clients. It returns nil for
+// a single node.
+func (s *server) sent() ([]int64, error) {
+	if s.nodes == 1 {
+		return nil, nil
+	}
+
+	counts := make([]int64, s.nodes)
+	for i, m := range s.members {
+		devices, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.pid))
+		if err != nil {
+			return nil, err
+		}
+
+		match := sentBytes.FindSubmatch(devices)
+		if match == nil {
+			return nil, fmt.Errorf("node %s of %s has no network interface", nodeName(i), s.name)
+		}
+		if _, err := fmt.Sscan(string(match[1]), &counts[i]); err != nil {
+			return nil, err
+		}
+	}
+	return counts, nil
 }

@@ -18,6 +18,8 @@ const (
 	largeLayerSize = 32 << 20
 	largeLayerMB   = largeLayerSize / 1e6
 	layersPerImage = 5
+	// dockerUploads is how many layers Docker uploads at once.
+	dockerUploads = 5
 )
 
 // work describes the operations that one row of the table measures.
@@ -29,6 +31,8 @@ type work struct {
 	units float64
 	// clients overrides the default number of concurrent clients, unless it is 0.
 	clients int
+	// pause is how long a single client rests before each operation. That time isn't measured.
+	pause time.Duration
 	// prepare pushes what the operations need, before the measurement begins. It may be nil.
 	prepare func(r repository) error
 	// do performs the ith operation. It is called concurrently.
@@ -51,12 +55,47 @@ func newWork(divisor int, isCluster bool) []work {
 	// All further manifests refer to the blobs of the first image, so they need no uploads of their own.
 	firstImage := append([]blob{newConfig("image0")}, layers[:layersPerImage]...)
 
-	all := append(layerWork(divisor), images)
+	all := append(layerWork(divisor), images, sequentialWork(divisor))
 	all = append(all, manifestWork(divisor, firstImage)...)
 	if isCluster {
 		all = append(all, clusterWork(divisor, firstImage)...)
 	}
 	return all
+}
+
+// sequentialWork pushes images of ten small layers, with one request at a time.
+func sequentialWork(divisor int) work {
+	w := imagePushes(max(50/divisor, 1), 10, 64<<10, 1)
+	w.name = "push 10 small layers in turn /s"
+	w.units = 1
+	return w
+}
+
+// distantWork pushes images of eight 2 MiB layers as Docker does. The pause lets a distant node catch up, so that one
+// push doesn't wait for the replicas of the previous one.
+func distantWork(divisor int) work {
+	const layers, layerSize = 8, 2 << 20
+
+	w := imagePushes(max(8/divisor, 1), layers, layerSize, dockerUploads)
+	w.name = "push 8 × 2 MiB, n3 is distant, MB/s"
+	w.units = layers * layerSize / 1e6
+	w.pause = 3 * time.Second
+	return w
+}
+
+// imagePushes returns unnamed work in which one client pushes count images, with the given number of uploads at once.
+func imagePushes(count, layers, layerSize, uploads int) work {
+	all := newLayers(count*layers, layerSize)
+
+	return work{
+		count:   count,
+		clients: 1,
+		do: func(r repository, i int) error {
+			tag := fmt.Sprintf("layers%d-%d", layers, i)
+			blobs := append([]blob{newConfig(r.name + tag)}, all[i*layers:][:layers]...)
+			return r.pushInParallel(tag, newManifest("", blobs), blobs, uploads)
+		},
+	}
 }
 
 // layerWork pushes and pulls small and large layers.
@@ -130,7 +169,7 @@ func manifestWork(divisor int, blobs []blob) []work {
 }
 
 // smallRepositoryWork reads tags in a repository that has only ten. For every read, zot 2.1.23 parses the repository's
-// whole index.json, and olareg 0.2.2 copies it in memory, so the repository of manifestWork shows them at their worst.
+// whole index.json, so the repository of manifestWork shows zot at its worst.
 func smallRepositoryWork(divisor int) work {
 	blobs := append([]blob{newConfig("small")}, newLayers(layersPerImage, 1<<10)...)
 	manifests := make([]blob, 10)
@@ -173,7 +212,7 @@ func clusterWork(divisor int, blobs []blob) []work {
 			name:  "push 32 MiB through two nodes MB/s",
 			count: len(relayed),
 			units: largeLayerMB,
-			do:    func(r repository, i int) error { return r.pushVia(relayed[i], r.url()) },
+			do:    func(r repository, i int) error { return r.upload(relayed[i], true) },
 		},
 		{
 			name:    "write manifests, 64 at once /s",
@@ -191,6 +230,8 @@ type result struct {
 	rate float64
 	// cpu is the server's CPU time per operation.
 	cpu time.Duration
+	// sent is how many bytes each node has sent. It is nil for a single node.
+	sent []int64
 }
 
 // touchMemory writes to as much memory as a measurement needs, and frees it again. A virtual machine returns free
@@ -230,32 +271,52 @@ func (w work) run(r repository) (result, error) {
 		return result{}, err
 	}
 
-	started := time.Now()
-	if err := w.doAll(r); err != nil {
+	sentBefore, err := r.sent()
+	if err != nil {
 		return result{}, err
 	}
-	took := time.Since(started)
+
+	took, err := w.doAll(r)
+	if err != nil {
+		return result{}, err
+	}
+	<-time.After(w.pause)
 
 	cpuAfter, err := r.settledCPU()
 	if err != nil {
 		return result{}, err
 	}
 
+	sent, err := r.sent()
+	if err != nil {
+		return result{}, err
+	}
+	for i := range sent {
+		sent[i] -= sentBefore[i]
+	}
+
 	measured := result{
+		sent: sent,
 		rate: float64(w.count) * w.units / took.Seconds(),
 		cpu:  (cpuAfter - cpuBefore) / time.Duration(w.count),
 	}
 	return measured, r.flush()
 }
 
-// doAll shares the operations among concurrent clients, and waits for them.
-func (w work) doAll(r repository) error {
-	var taken atomic.Int64
+// doAll shares the operations among concurrent clients, and returns how long they took.
+func (w work) doAll(r repository) (time.Duration, error) {
+	var taken, paused atomic.Int64
 	runClient := func() error {
 		for {
 			i := int(taken.Add(1)) - 1
 			if i >= w.count {
 				return nil
+			}
+
+			if w.pause > 0 {
+				began := time.Now()
+				<-time.After(w.pause)
+				paused.Add(int64(time.Since(began)))
 			}
 
 			if err := w.do(r, i); err != nil {
@@ -264,9 +325,12 @@ func (w work) doAll(r repository) error {
 		}
 	}
 
+	started := time.Now()
 	var group errgroup.Group
 	for range cmp.Or(w.clients, clients) {
 		group.Go(runClient)
 	}
-	return group.Wait()
+
+	err := group.Wait()
+	return time.Since(started) - time.Duration(paused.Load()), err
 }
