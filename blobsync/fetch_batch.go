@@ -186,7 +186,7 @@ func (f *fetcher) receiveBatch(
 
 // requestBatch asks a peer for blobs, and returns the response body, which the caller must close.
 func (f *fetcher) requestBatch(ctx context.Context, id model.NodeID, digests []digest.Digest) (*peerReader, error) {
-	r := newPeerReader(ctx, false, pace{})
+	r := f.newPeerReader(ctx, supplier{id: id})
 	url := fmt.Sprintf("http://%s/blobs/batch", id)
 	body := bytes.NewReader(blobbatch.EncodeRequest(digests))
 

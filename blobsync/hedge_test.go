@@ -134,6 +134,26 @@ func TestReadLeavesASickHolder(t *testing.T) {
 	}
 }
 
+// Each of these downloads is slow by itself, but only because they share a link that is fast enough.
+func TestDownloadsThatShareALinkKeepTheirSupplier(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{}, 4<<20)
+
+		var blobs []model.Blob
+		for range 8 {
+			blobs = append(blobs, g.nodes[0].push(g.placedOn(2<<20, "n1", "n2", "n3")))
+		}
+		within(t, time.Minute, g.nodes[2].ensure(blobs...))
+
+		for _, b := range blobs {
+			g.nodes[2].arrives(b)
+		}
+		if requests := g.nodes[0].gets.Load() + g.nodes[1].gets.Load(); requests != 16 {
+			t.Errorf("two replicas of eight blobs took %d requests", requests)
+		}
+	})
+}
+
 func TestRangeReadLeavesAHolderThatHangs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)

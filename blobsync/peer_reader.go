@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -52,6 +53,10 @@ type peerReader struct {
 	quota  int
 	timer  *time.Timer
 
+	// All readers from a peer share the counter fromPeer. atWindowStart is its value when the current window began.
+	fromPeer      *atomic.Int64
+	atWindowStart atomic.Int64
+
 	windowLeft time.Duration
 	progress   int           // the number of bytes received in the current window
 	waited     time.Duration // the total time spent in Read
@@ -59,20 +64,42 @@ type peerReader struct {
 
 // newPeerReader returns a reader whose timeout is already running. The caller sends a request with the reader's context,
 // and then either sets body or calls stop.
-func newPeerReader(ctx context.Context, fill bool, required pace) *peerReader {
-	r := &peerReader{fill: fill, window: idleTimeout, quota: minProgress}
+func (c *cluster) newPeerReader(ctx context.Context, src supplier) *peerReader {
+	r := &peerReader{fill: src.dedicated, window: idleTimeout, quota: minProgress}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
+	r.fromPeer = c.cfg.PeerStats.Received(src.id)
 
-	delay, cause := idleTimeout, errIdle
-	if required.delay > 0 && 2*required.delay < idleTimeout {
-		delay, cause = required.delay, errSlow
-		r.window = 2 * delay
-		r.quota = max(1, int(required.speed*r.window.Seconds()))
+	if src.pace.delay == 0 || 2*src.pace.delay >= idleTimeout {
+		r.timer = time.AfterFunc(idleTimeout, func() { r.cancel(errIdle) })
+		r.beginWindow()
+		return r
 	}
 
-	r.windowLeft = r.window
-	r.timer = time.AfterFunc(delay, func() { r.cancel(cause) })
+	r.window = 2 * src.pace.delay
+	r.quota = max(1, int(src.pace.speed*r.window.Seconds()))
+	r.timer = time.AfterFunc(idleTimeout, r.checkPace)
+	r.beginWindow()
+
+	r.timer.Reset(src.pace.delay)
 	return r
+}
+
+func (r *peerReader) beginWindow() {
+	r.progress = 0
+	r.windowLeft = r.window
+	r.atWindowStart.Store(r.fromPeer.Load())
+}
+
+// checkPace is called when the request has missed its pace. It gives the request up, unless the peer has kept that pace
+// over all requests together. This request is then only waiting for its share of a busy link.
+func (r *peerReader) checkPace() {
+	total := r.fromPeer.Load()
+	if total-r.atWindowStart.Swap(total) >= int64(r.quota) {
+		r.timer.Reset(r.window)
+		return
+	}
+
+	r.cancel(errSlow)
 }
 
 // read requests the byte range [offset, end) of a blob from a peer or an upstream. It returns errNotHeld if a peer
@@ -82,7 +109,7 @@ func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, 
 		return c.readUpstream(ctx, b, offset)
 	}
 
-	r := newPeerReader(ctx, src.dedicated, src.pace)
+	r := c.newPeerReader(ctx, src)
 
 	req, err := http.NewRequestWithContext(r.ctx, http.MethodGet, c.blobURL(src, b), nil)
 	if err != nil {
@@ -188,10 +215,12 @@ func (r *peerReader) Read(p []byte) (int, error) {
 	r.waited += elapsed
 	r.windowLeft -= elapsed
 
+	r.fromPeer.Add(int64(n))
 	r.progress += n
-	if r.progress >= r.quota {
-		r.progress = 0
-		r.windowLeft = r.window
+
+	// If the window is over although the request still runs, checkPace has extended it.
+	if r.progress >= r.quota || r.windowLeft <= 0 {
+		r.beginWindow()
 	}
 
 	if err != nil && !errors.Is(err, io.EOF) {

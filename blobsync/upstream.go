@@ -194,7 +194,7 @@ func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, suppliers
 
 // readUpstream requests a blob from its upstream, starting at offset. Reads have the same idle timeout as for a peer.
 func (c *cluster) readUpstream(ctx context.Context, b model.Blob, offset int64) (*peerReader, error) {
-	r := newPeerReader(ctx, true, pace{})
+	r := c.newPeerReader(ctx, supplier{id: upstreamID, dedicated: true})
 	r.timer.Stop() // OpenBlob has its own timeout.
 
 	upstreams := *c.upstreams.Load()

@@ -8,6 +8,7 @@ package peerstats
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pier/internal/model"
@@ -74,6 +75,8 @@ type record struct {
 
 	avoidUntil time.Time
 	avoidTime  time.Duration
+
+	received atomic.Int64
 
 	// secondsPerByte is a moving average. Unlike an average of speeds, it isn't dominated by a few instant transfers.
 	secondsPerByte float64
@@ -162,6 +165,12 @@ func (r *record) alert() {
 func (t *Table) AfterImpaired(id model.NodeID, do func()) (stop func() bool) {
 	t.with(id, func(r *record) { stop = context.AfterFunc(r.sound, do) })
 	return stop
+}
+
+// Received returns the counter of the bytes that all downloads together have received from a peer.
+func (t *Table) Received(id model.NodeID) (counter *atomic.Int64) {
+	t.with(id, func(r *record) { counter = &r.received })
+	return counter
 }
 
 // NoteTransfer records how long it has taken to transfer blobs to or from a peer. It ignores small transfers.
