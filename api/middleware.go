@@ -101,8 +101,8 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 // slowRequest is how long a request may take, apart from transferring its bodies, before it is logged as slow.
 const slowRequest = time.Second
 
-// logIfSlow logs where the time of a slow request went. Some admin calls take long by design, so those count as slow only
-// for the time that they have spent waiting.
+// logIfSlow logs where the time of a slow request went. Some admin calls take long by design, so those count as slow
+// only for the time that they have spent waiting.
 func (a *API) logIfSlow(info *request.Info, r *http.Request, elapsed time.Duration) {
 	if elapsed < slowRequest {
 		return

@@ -167,7 +167,9 @@ func (a *announcer) lastResorts() []model.NodeID {
 
 // chooseTailers returns the chain of nodes that should tail an upload. It reads and updates failures, which counts each
 // node's consecutive failed notices.
-func (a *announcer) chooseTailers(name string, failures map[model.NodeID]int, lastResorts []model.NodeID) []model.NodeID {
+func (a *announcer) chooseTailers(
+	name string, failures map[model.NodeID]int, lastResorts []model.NodeID,
+) []model.NodeID {
 	self := a.peers.ID()
 	nodes := a.peers.Nodes()
 	wanted := len(a.layoutOf(nodes).Tailers(name, self))

@@ -34,7 +34,7 @@ func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	request := &replicationRequest{
 		s:       s,
 		blobs:   blobs,
-		hedging: &hedging{late: make(map[model.NodeID]bool), substitutes: make(map[digest.Digest][]model.NodeID)},
+		hedging: newHedging(len(blobs)),
 		full:    make(map[model.NodeID]bool),
 		enough: func(layout *placement.Layout, _, replicas []model.NodeID) bool {
 			return layout.Durable(replicas)
@@ -88,15 +88,8 @@ type replicationRequest struct {
 	full    map[model.NodeID]bool // the nodes that had no space for one of the blobs
 	timeout *time.Timer           // ends the request, and is reset whenever a node reports progress
 
-	began      time.Time
-	hedgeAfter time.Duration // the time from began to the next hedge
-	hedging    *hedging      // is nil if the request waits for late nodes, instead of replacing them
-}
-
-// hedging is what a request remembers across its attempts about the nodes that it doesn't want to wait for.
-type hedging struct {
-	late        map[model.NodeID]bool            // the nodes that have failed, or have taken too long
-	substitutes map[digest.Digest][]model.NodeID // the nodes that were asked in their place
+	began   time.Time
+	hedging *hedging // is nil if the request waits for late nodes, instead of replacing them
 }
 
 // run makes attempts until the blobs have enough replicas, or the request fails or times out.
@@ -126,8 +119,8 @@ type shortBlob struct {
 	replicas []model.NodeID // the nodes that have confirmed a replica
 }
 
-// impairedAsDown returns a layout in which the impaired nodes are marked as down. Gossip alone isn't enough: it reports a
-// node as alive even if the node's disk hangs, or if this node can't reach it.
+// impairedAsDown returns a layout in which the impaired nodes are marked as down. Gossip alone isn't enough: it reports
+// a node as alive even if the node's disk hangs, or if this node can't reach it.
 func (c *cluster) impairedAsDown(nodes []model.Node) *placement.Layout {
 	marked := slices.Clone(nodes)
 
@@ -227,73 +220,13 @@ func (a *replicationAttempt) ask(ctx context.Context, endpoint string, nodesOf f
 	}
 }
 
-// whenOverdue returns a channel that signals the time for the next hedge. It is nil if the request doesn't hedge.
-func (r *replicationRequest) whenOverdue() <-chan time.Time {
-	if r.hedging == nil {
-		return nil
-	}
-
-	return time.After(r.hedgeAfter - time.Since(r.began))
-}
-
-// hedgeDelay returns how long the nodes may take to store the blobs that still lack replicas, before other nodes are
-// asked too. It allows for a transfer that is several times slower than is usual for the fastest peer.
-func (a *replicationAttempt) hedgeDelay() time.Duration {
-	var bytes int64
-	for _, b := range a.short {
-		bytes += b.Size
-	}
-
-	delay := maxHedgeDelay
-	for _, id := range without(a.layout.Active(), []model.NodeID{a.s.peers.ID()}) {
-		peer := a.s.cfg.PeerStats.Of(id)
-
-		speed := float64(hedgeSpeed)
-		if bytes > smallBlob && peer.Speed > 0 {
-			speed = min(speed, peer.Speed/slowdownFactor)
-		}
-		transfer := time.Duration(float64(bytes) / speed * float64(time.Second))
-
-		delay = min(delay, peer.HedgeDelay()+transfer)
-	}
-
-	return delay
-}
-
-// hedge asks further nodes for the replicas that the late nodes haven't confirmed. The late nodes keep working, and
-// whichever replicas come first count. Surplus replicas are released once the holders have theirs.
-func (a *replicationAttempt) hedge(ctx context.Context) {
-	a.ask(ctx, ensureEndpoint, func(b *shortBlob) []model.NodeID {
-		isUsable := func(n model.Node) bool {
-			// A node that is late with another blob may only have been waiting for the node that is really sick.
-			isLate := a.hedging.late[n.ID] && slices.Contains(b.asked, n.ID)
-			return slices.Contains(b.replicas, n.ID) || (a.canStore(n) && !isLate)
-		}
-
-		substitutes := without(a.layout.Targets(b.Digest, isUsable), b.asked)
-		b.asked = append(b.asked, substitutes...)
-		a.hedging.substitutes[b.Digest] = append(a.hedging.substitutes[b.Digest], substitutes...)
-
-		return substitutes
-	})
-}
-
-// markLate marks all nodes that have yet to confirm a replica.
-func (a *replicationAttempt) markLate() {
-	for _, b := range a.short {
-		for _, id := range without(b.asked, b.replicas) {
-			a.hedging.late[id] = true
-		}
-	}
-}
-
 // wait collects the nodes' responses until every blob has enough replicas, or the attempt fails.
 func (a *replicationAttempt) wait(ctx context.Context) error {
-	if a.hedgeAfter == 0 {
-		a.hedgeAfter = a.hedgeDelay()
+	var checkHedge <-chan time.Time
+	if a.hedging != nil {
+		checkHedge = time.After(peerstats.MinHedgeDelay)
 	}
 
-	overdue := a.whenOverdue()
 	takingLong := time.After(lostCheckDelay)
 	lost := make(chan []digest.Digest, 1)
 
@@ -302,11 +235,8 @@ func (a *replicationAttempt) wait(ctx context.Context) error {
 		case response := <-a.responses:
 			a.record(ctx, response)
 
-		case <-overdue:
-			a.markLate()
-			a.hedge(ctx)
-			a.hedgeAfter = 2*a.hedgeAfter + a.hedgeDelay()
-			overdue = a.whenOverdue()
+		case <-checkHedge:
+			checkHedge = time.After(a.hedgeIfOverdue(ctx))
 
 		case <-takingLong:
 			// Look for replicas on the nodes that weren't asked, and check that the blobs still exist at all.
@@ -339,9 +269,8 @@ func (a *replicationAttempt) record(ctx context.Context, response ensureResponse
 		a.timeout.Reset(ensureTimeout)
 
 	case failedResponse:
-		if a.hedging != nil && !a.hedging.late[response.node] {
-			a.hedging.late[response.node] = true
-			a.hedge(ctx)
+		if a.hedging != nil {
+			a.replaceFailed(ctx, response.node)
 		}
 
 	case fullResponse:
@@ -366,6 +295,7 @@ func (a *replicationAttempt) record(ctx context.Context, response ensureResponse
 		b.replicas = append(b.replicas, response.node)
 		if a.enough(a.layout, b.targets, b.replicas) {
 			delete(a.short, response.digest)
+			a.hedging.noteProgress(len(a.short))
 		}
 	}
 }
@@ -416,12 +346,6 @@ const (
 	arrivedEndpoint = "ensure?arrived=1"
 )
 
-const (
-	// hedgeSpeed is the highest speed that a push expects of the other nodes, in bytes per second.
-	hedgeSpeed    = 16 << 20
-	maxHedgeDelay = time.Hour
-)
-
 // lostCheckDelay is how long a push waits for replicas before it checks whether any node has its blobs at all.
 const lostCheckDelay = time.Second
 
@@ -429,8 +353,8 @@ const lostCheckDelay = time.Second
 // progress.
 const growingResponse = "growing"
 
-// failedResponse takes the place of a digest when a request to a node has failed, or the node has become impaired. Nodes
-// never send it.
+// failedResponse takes the place of a digest when a request to a node has failed, or the node has become impaired.
+// Nodes never send it.
 const failedResponse = "failed"
 
 // ensureResponse is one line of a node's response to a waiting push.

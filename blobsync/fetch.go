@@ -506,7 +506,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 		switch {
 		case referred && src.refer:
 			// Try the node that src named. If that fails, ask src again, and don't accept another referral.
-			target := supplier{id: ref.to, join: true, near: layout.SameZone(f.peers.ID(), ref.to)}
+			target := supplier{id: ref.to, join: true, referred: true, near: layout.SameZone(f.peers.ID(), ref.to)}
 			src.refer = false
 			plan.tryNext(target, src)
 
@@ -533,8 +533,8 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	return senders, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failures...))
 }
 
-// receiveFrom downloads the rest of a blob from one supplier. If the supplier has a pace, receiveFrom returns errSlow when
-// the supplier misses it, or turns out to be impaired.
+// receiveFrom downloads the rest of a blob from one supplier. If the supplier has a pace, receiveFrom returns errSlow
+// when the supplier misses it, or turns out to be impaired.
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) error {
 	if src.id == sourceID {
 		return f.receiveFromSource(ctx, d)

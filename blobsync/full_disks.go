@@ -185,8 +185,8 @@ func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
 	c.pollFull(ctx, layout)
 }
 
-// pollFull asks the other nodes whether their disks are full, and caches the results. It returns as soon as enough nodes
-// for a push have reported free space. The remaining results are cached when they arrive.
+// pollFull asks the other nodes whether their disks are full, and caches the results. It returns as soon as enough
+// nodes for a push have reported free space. The remaining results are cached when they arrive.
 func (c *cluster) pollFull(ctx context.Context, layout *placement.Layout) {
 	// Later requests use the results too, so the poll must continue even if this client disconnects.
 	responses := c.askSpace(context.WithoutCancel(ctx), layout)
@@ -196,11 +196,12 @@ func (c *cluster) pollFull(ctx context.Context, layout *placement.Layout) {
 		withSpace = append(withSpace, c.peers.ID())
 	}
 
-	for id := range responses {
-		withSpace = append(withSpace, id)
-		if layout.Durable(withSpace) {
+	for !layout.Durable(withSpace) {
+		id, more := <-responses
+		if !more {
 			return
 		}
+		withSpace = append(withSpace, id)
 	}
 }
 

@@ -60,6 +60,34 @@ func TestPushDoesNotWaitForASickHolder(t *testing.T) {
 	}
 }
 
+// Most pushes add a small layer to a large image. The layers that have their replicas must not lengthen the wait.
+func TestHedgeIgnoresTheLayersThatAreStored(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
+		base := g.nodes[0].push(g.placedOn(30<<20, "n1", "n3"))
+		g.nodes[2].arrives(base)
+
+		g.nodes[1].hang()
+		added := g.nodes[0].push(g.placedOn(1000, "n1", "n2"))
+		within(t, 500*time.Millisecond, g.nodes[0].ensure(base, added))
+	})
+}
+
+func TestNoSubstituteThatWouldNotHelp(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newZones(t, Config{Replication: replication(2, 0)}, 1<<20, "a", "a", "b", "c", "d")
+		g.nodes[3].down.Store(true)
+		g.nodes[4].down.Store(true)
+
+		b := g.nodes[0].push(g.placedOn(4<<20, "n1", "n3"))
+		within(t, time.Minute, g.nodes[0].ensure(b))
+
+		if g.nodes[1].IsArriving(b) {
+			t.Error("a second node in the origin's zone was asked in place of the other zone")
+		}
+	})
+}
+
 func TestHedgeKeepsTheSecondZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "a", "b", "b", "c")

@@ -31,8 +31,8 @@ var (
 	errSlow    = errors.New("the node is sending the blob too slowly")
 )
 
-// pace is the progress that a peer must make while another supplier could take its place. A request that misses its pace
-// fails with errSlow. The zero value asks for no more than the idle timeout does.
+// pace is the progress that a peer must make while another supplier could take its place. A request that misses its
+// pace fails with errSlow. The zero value asks for no more than the idle timeout does.
 type pace struct {
 	// delay is how long the peer may take to respond.
 	delay time.Duration
@@ -62,8 +62,8 @@ type peerReader struct {
 	waited     time.Duration // the total time spent in Read
 }
 
-// newPeerReader returns a reader whose timeout is already running. The caller sends a request with the reader's context,
-// and then either sets body or calls stop.
+// newPeerReader returns a reader whose timeout is already running. The caller sends a request with the reader's
+// context, and then either sets body or calls stop.
 func (c *cluster) newPeerReader(ctx context.Context, src supplier) *peerReader {
 	r := &peerReader{fill: src.dedicated, window: idleTimeout, quota: minProgress}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 // remoteReader reads a blob from the disk of another node, without storing it. If that node fails or stalls, the reader
@@ -76,9 +77,7 @@ func (r *remoteReader) Part(offset, n int64) (io.Reader, int64, error) {
 		}
 
 		if errors.Is(err, errSlow) {
-			r.stalls++
-			other := r.fetches.findFile(r.ctx, r.blob, append([]model.NodeID{r.holder}, r.failed...))
-			r.holder = cmp.Or(other, r.holder)
+			r.switchIfPossible()
 			continue
 		}
 
@@ -91,6 +90,16 @@ func (r *remoteReader) Part(offset, n int64) (io.Reader, int64, error) {
 			return nil, 0, err
 		}
 	}
+}
+
+// switchIfPossible leaves a holder that has stalled, if another node promptly confirms that it has the blob.
+func (r *remoteReader) switchIfPossible() {
+	ctx, cancel := context.WithTimeout(r.ctx, peerstats.MinHedgeDelay<<min(r.stalls, maxDoublings))
+	defer cancel()
+
+	r.stalls++
+	other := r.fetches.findFile(ctx, r.blob, append([]model.NodeID{r.holder}, r.failed...))
+	r.holder = cmp.Or(other, r.holder)
 }
 
 // read reads up to n bytes into r.buf, and returns how many it read.

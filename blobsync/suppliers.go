@@ -25,6 +25,9 @@ const (
 	// zoneDelay replaces the hedge delay if the next supplier is in another zone. A peer in this zone may be waiting on a
 	// slow link between zones, which this node would have to use too.
 	zoneDelay = 8 * time.Second
+	// referralDelay replaces the hedge delay after a referral. If readers were quick to return to the node that has
+	// referred them, they would overload it.
+	referralDelay = 2 * time.Second
 )
 
 // supplier is a place to download a blob from: a peer, the backup in Config.Source, or an upstream registry.
@@ -36,6 +39,8 @@ type supplier struct {
 	join bool
 	// refer allows the peer to refer this node to another node instead of sending the blob.
 	refer bool
+	// referred is true if another node has named this peer, in order to spread the load of a popular blob.
+	referred bool
 	// near is true if the peer is in this node's zone.
 	near bool
 	// dedicated gives the request its own connection, instead of the one that all requests to the peer share.
@@ -139,7 +144,9 @@ func (p *supplierPlan) leave(slow supplier) {
 }
 
 // nextSupplier takes the next supplier from the plan's queue, which must not be empty, and sets its pace.
-func (f *fetcher) nextSupplier(ctx context.Context, layout *placement.Layout, d *download, plan *supplierPlan) supplier {
+func (f *fetcher) nextSupplier(
+	ctx context.Context, layout *placement.Layout, d *download, plan *supplierPlan,
+) supplier {
 	// Before the download first turns to another zone, check whether any other node in this zone has the blob.
 	if !plan.queue[0].near && !plan.searchedZone {
 		plan.searchedZone = true
@@ -178,6 +185,9 @@ func (f *fetcher) paceOf(d *download, src, fallback supplier) pace {
 	}
 	if src.near && !fallback.near {
 		return pace{delay: zoneDelay}
+	}
+	if src.referred {
+		return pace{delay: referralDelay}
 	}
 
 	other := f.cfg.PeerStats.Of(fallback.id)
@@ -221,7 +231,7 @@ func (f *fetcher) nearSupplier(
 		endpoint = "reads"
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, peerstats.MinHedgeDelay)
+	ctx, cancel := context.WithTimeout(ctx, 2*peerstats.MinHedgeDelay)
 	defer cancel()
 
 	id := f.search(ctx, endpoint, d.blob, candidates)

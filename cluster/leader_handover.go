@@ -14,25 +14,36 @@ import (
 )
 
 const (
-	// handoverPause is how long a node that has handed leadership over isn't chosen as the successor for the same reason.
+	// handoverPause is how long a node that has handed leadership over takes over only for a more important reason.
 	// Whatever the measurements say, the number of handovers in this time is therefore small.
 	handoverPause = 2 * time.Minute
+
+	// stuckTime is how long a write must have been waiting before the leader counts as unable to transfer by itself.
+	stuckTime = time.Second
 
 	// distanceTime is how long a leader must seem far away before it hands over. A busy CPU delays the probes too, but
 	// rarely all of them for this long.
 	distanceTime = 10 * time.Second
 )
 
-// handoverReason completes the sentence "handing leadership to another node, because …". Nodes report it to each other.
-type handoverReason string
+// handoverReason says why a leader hands over. The reasons are ordered by importance. Nodes report them to each other,
+// so their numbers must not change.
+type handoverReason int
 
 const (
-	diskIsFull   handoverReason = "this node's disk is full"
-	diskHangs    handoverReason = "this node's disk hangs"
-	linkIsBroken handoverReason = "this node and some voters can't reach each other"
-	diskIsSlow   handoverReason = "this node's disk is slow"
-	isFarAway    handoverReason = "this node is far from the other voters"
+	noReason handoverReason = iota
+	isFarAway
+	diskIsSlow
+	linkIsBroken
+	cantWrite
 )
+
+var reasonTexts = map[handoverReason]string{
+	isFarAway:    "this node is far from the other voters",
+	diskIsSlow:   "this node's disk is slow",
+	linkIsBroken: "this node and some voters can't reach each other",
+	cantWrite:    "this node's disk is full or hangs",
+}
 
 // pastHandover records that this node has handed leadership over by itself.
 type pastHandover struct {
@@ -40,13 +51,13 @@ type pastHandover struct {
 	time   time.Time
 }
 
-// recentHandover returns the reason for which this node has handed over within handoverPause, or "".
+// recentHandover returns the reason for which this node has handed over within handoverPause, if any.
 func (n *node) recentHandover() handoverReason {
 	if past := n.handedOver.Load(); past != nil && time.Since(past.time) < handoverPause {
 		return past.reason
 	}
 
-	return ""
+	return noReason
 }
 
 // handover makes the leader step aside when another voter would do clearly better. Raft keeps any leader whose
@@ -66,6 +77,13 @@ func (h *handover) register(mux *http.ServeMux) {
 			h.node.raft.Transport.ElectNow()
 		}
 		return struct{}{}, nil
+	})
+
+	// Version 0.2.0 pings the leader, and polls the other voters before it replaces a leader that doesn't respond.
+	handle(mux, "ping", func(context.Context, model.NodeID, struct{}) (struct{}, error) { return struct{}{}, nil })
+	handle(mux, "supports", func(_ context.Context, candidate, leader model.NodeID) (bool, error) {
+		stats := h.node.cfg.PeerStats
+		return h.node.Voting() && stats.Of(leader).Silent && !stats.Of(candidate).Silent, nil
 	})
 }
 
@@ -95,9 +113,9 @@ func (h *handover) run(ctx context.Context) error {
 	return nil
 }
 
-// isUrgent reports whether a reason, which may be empty, calls for a handover now.
+// isUrgent reports whether a reason calls for a handover now.
 func (h *handover) isUrgent(reason handoverReason) bool {
-	return reason != "" && (reason != isFarAway || time.Since(h.seemedNear) >= distanceTime)
+	return reason != noReason && (reason != isFarAway || time.Since(h.seemedNear) >= distanceTime)
 }
 
 // hastenElection starts an election as soon as a majority of the voters has lost the leader, if this node is the first
@@ -150,7 +168,7 @@ func (h *handover) measure(ctx context.Context, id model.NodeID) (r report, err 
 	return r, err
 }
 
-// compare returns the voter that should lead instead of this node, and the reason. Both are empty if there is none.
+// compare returns the voter that should lead instead of this node, and the reason. The ID is empty if there is none.
 func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model.NodeID, reason handoverReason) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
@@ -161,30 +179,35 @@ func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model
 		term:        h.node.raft.CurrentTerm(),
 		commitIndex: h.node.raft.CommitIndex(),
 		voters:      voters,
+		isDrained:   func(id model.NodeID) bool { return h.node.recordOf(id).Draining },
 		reports:     collectReports(ctx, voters, ask),
 	}
 
 	return contest.decide()
 }
 
+// handOver makes one attempt to pass leadership to the successor.
 func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason handoverReason) {
-	// An ordinary transfer needs Raft's main loop, which may be waiting for the disk.
+	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+	defer cancel()
+
+	h.node.handedOver.Store(&pastHandover{reason: reason, time: time.Now()})
+
+	// An ordinary transfer first brings the successor up to date, but it needs Raft's main loop. If that loop is stuck on
+	// the disk, the successor already has all entries that it can get.
 	var err error
-	if h.node.cfg.Disk.Load().Slow {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		defer cancel()
+	if h.node.cfg.Disk.Load().Waiting >= stuckTime {
 		err = h.node.peers.call(ctx, successor, "take-over", struct{}{}, nil)
 	} else {
 		err = h.members.transferHere(ctx, successor)
 	}
 
-	if err != nil {
+	if err != nil && h.node.raft.Leading() {
 		h.node.log.info("can't hand leadership over", successor, err)
 		return
 	}
 
-	h.node.handedOver.Store(&pastHandover{reason: reason, time: time.Now()})
-	h.node.cfg.Logger.Warn("handing leadership to another node, because "+string(reason), "peer", successor)
+	h.node.cfg.Logger.Warn("handing leadership to another node, because "+reasonTexts[reason], "peer", successor)
 }
 
 // contest compares the leader with the other voters, without I/O.
@@ -193,6 +216,7 @@ type contest struct {
 	term        uint64
 	commitIndex uint64
 	voters      []model.NodeID
+	isDrained   func(model.NodeID) bool
 	reports     map[model.NodeID]report // Voters that haven't responded have no entry.
 }
 
@@ -203,6 +227,7 @@ func (c contest) decide() (successor model.NodeID, reason handoverReason) {
 			cmp.Compare(c.reports[a].Traits.rank(), c.reports[b].Traits.rank()),
 			cmp.Compare(c.cutOff(a), c.cutOff(b)),
 			cmp.Compare(c.reports[b].LastIndex, c.reports[a].LastIndex),
+			cmp.Compare(c.distance(a), c.distance(b)),
 			cmp.Compare(a, b),
 		)
 	})
@@ -210,47 +235,45 @@ func (c contest) decide() (successor model.NodeID, reason handoverReason) {
 
 	// A leader that is waiting for its disk doesn't notice that it has been replaced.
 	if slices.ContainsFunc(candidates, func(id model.NodeID) bool { return c.reports[id].Leads }) {
-		return "", ""
+		return "", noReason
 	}
 
 	for _, id := range candidates {
 		reason := c.advantageOf(id)
-		blocksAllWrites := reason == diskIsFull || reason == diskHangs
-
-		if blocksAllWrites || (reason != "" && reason != c.reports[id].HandedOver) {
+		if reason == cantWrite || reason > c.reports[id].HandedOver {
 			return id, reason
 		}
 	}
 
-	return "", ""
+	return "", noReason
 }
 
-// advantageOf says why a voter would be a clearly better leader, or returns "". The criteria are ordered by importance,
-// and a voter that is worse by one of them can't win by a later one.
+// advantageOf says why a voter would be a clearly better leader. A voter that is worse by one criterion can't win
+// by a less important one.
 func (c contest) advantageOf(id model.NodeID) handoverReason {
 	leader := c.reports[c.leader]
 	voter := c.reports[id]
 
 	switch {
 	case !voter.canLead(c.commitIndex):
-		return ""
-	case leader.WaitsForSpace:
-		return diskIsFull
-	case leader.DiskHangs && c.outpacesLeader(id):
-		return diskHangs
+		return noReason
+	case leader.WaitsForSpace || (leader.DiskHangs && c.outpacesLeader(id)):
+		return cantWrite
 	case voter.Traits.NonVoter || voter.Links == nil || c.cutOff(id) > c.cutOff(c.leader):
-		return ""
+		return noReason
 	case c.cutOff(id) < c.cutOff(c.leader):
 		return linkIsBroken
+	case c.isDrained(id):
+		return noReason
 	case c.outpacesLeader(id):
 		return diskIsSlow
-	case voter.hasSlowDisk() || voter.DiskWorst > leader.diskTime()+diskMargin || voter.Traits.Cache:
-		return ""
+	case voter.hasSlowDisk() || voter.DiskWorst > leader.DiskLatency+diskMargin || voter.Traits.Cache:
+		return noReason
 	case c.distance(id) > 0 && peerstats.IsMuchFarther(c.distance(c.leader), c.distance(id)) && !c.wasRequested():
 		return isFarAway
 	}
 
-	return ""
+	return noReason
 }
 
 // cutOff counts the voters that a node couldn't work with, because the link fails in at least one direction. For any

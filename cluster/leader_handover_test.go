@@ -168,6 +168,22 @@ func TestPauseDoesNotBlockAnotherReason(t *testing.T) {
 	})
 }
 
+func TestOneSlowWriteCausesNoHandover(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrio(t)
+		c.keepWriting(2 * time.Second)
+
+		_ = c.leader.cluster.cfg.Disk.Do(0, func() error {
+			time.Sleep(time.Second)
+			return nil
+		})
+
+		if _, terms := c.keepWriting(5 * time.Second); terms != 0 || leader(t, c.nodes) != c.leader {
+			t.Error("the leader has changed")
+		}
+	})
+}
+
 func TestOperatorMayChooseADistantLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)

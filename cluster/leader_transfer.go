@@ -19,6 +19,9 @@ func (m *membership) ResignLeadership(ctx context.Context) error {
 		return nil
 	}
 
+	// The next leader must not hand back to a node that is about to stop.
+	m.node.handedOver.Store(&pastHandover{reason: cantWrite, time: time.Now()})
+
 	return m.transferHere(ctx, "")
 }
 

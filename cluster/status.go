@@ -15,7 +15,6 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
-	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -76,7 +75,7 @@ type report struct {
 	WaitsForSpace bool // whether the node has stopped applying entries because its disk is full
 	DiskSlow      bool // whether a recent write took a second or more
 	DiskHangs     bool
-	DiskLatency   time.Duration `json:",omitempty"` // the typical duration of a write to the Raft log
+	DiskLatency   time.Duration `json:",omitempty"` // the disk.Load.Latency of the disk that holds the Raft log
 	DiskWorst     time.Duration `json:",omitempty"` // the longest duration among the latest and the running writes
 	BlobDiskSlow  bool          `json:",omitempty"` // like DiskSlow, for the disk that holds the blobs
 	Leads         bool
@@ -114,29 +113,19 @@ func (r report) canLead(commitIndex uint64) bool {
 	return r.caughtUp(commitIndex) && !r.WaitsForSpace && !r.DiskHangs
 }
 
-// diskTime returns how long a write to the member's Raft log can be expected to take.
-func (r report) diskTime() time.Duration {
-	switch {
-	case r.DiskHangs:
-		return disk.HangTime
-	case r.DiskSlow:
-		return max(r.DiskLatency, time.Second)
-	default:
-		return r.DiskLatency
-	}
-}
-
 // diskMargin is the difference between the write times of two disks below which neither counts as slower.
 const diskMargin = 100 * time.Millisecond
 
 // isMuchSlower reports whether the member's disk is typically much slower than another's is at worst. The margin keeps
 // chance from deciding, and also covers disks that become slow together.
 func (r report) isMuchSlower(other report) bool {
-	return r.diskTime() > 4*max(other.diskTime(), other.DiskWorst)+diskMargin
+	return !other.DiskSlow && r.DiskLatency > 4*other.DiskWorst+diskMargin
 }
 
 // hasSlowDisk reports whether one of the member's disks is so slow that clients notice.
-func (r report) hasSlowDisk() bool { return r.BlobDiskSlow || r.diskTime() >= 500*time.Millisecond }
+func (r report) hasSlowDisk() bool {
+	return r.DiskSlow || r.BlobDiskSlow || r.DiskLatency >= 500*time.Millisecond
+}
 
 // statusRequest is the request of the "status" RPC.
 type statusRequest struct {

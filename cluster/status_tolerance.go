@@ -72,7 +72,7 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 }
 
 // connected returns a copy of the scenario in which all running nodes reach each other. One end of each broken link
-// counts as down: a cache node if possible, and otherwise the node with the most broken links.
+// counts as down: a non-voter if possible, and otherwise the node with the most broken links.
 func (s scenario) connected() scenario {
 	blame := make(map[model.NodeID]int)
 	for _, ends := range s.broken {
@@ -82,7 +82,7 @@ func (s scenario) connected() scenario {
 
 		for _, id := range ends {
 			blame[id]++
-			if n := s.layout.Node(id); !n.Votes && n.Capacity == 0 {
+			if !s.layout.Node(id).Votes {
 				blame[id] += len(s.broken)
 			}
 		}

@@ -115,9 +115,9 @@ func (n *onlyNode) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, erro
 	return fsm.DecodeResult(result)
 }
 
-func (*onlyNode) Current(context.Context) error         { return nil }
-func (*onlyNode) Leading() bool                         { return true }
-func (*onlyNode) Leaderless() time.Duration             { return 0 }
+func (*onlyNode) Current(context.Context) error { return nil }
+func (*onlyNode) Leading() bool                 { return true }
+func (*onlyNode) Leaderless() time.Duration     { return 0 }
 
 func (*onlyNode) ID() model.NodeID             { return "only" }
 func (*onlyNode) Transport() http.RoundTripper { return nil }

@@ -141,7 +141,7 @@ type Load struct {
 	Guessed bool          // Limit is still the default, because the disk's speed hasn't been measured yet
 	Waiting time.Duration // the age of the oldest running write
 	Stalled time.Duration // how long writes have been running without any of them finishing
-	Latency time.Duration // the typical duration of the latest small writes, or 0 while it is unknown
+	Latency time.Duration // the typical duration of the latest small writes, or the age of a slow running write
 	Worst   time.Duration // the longest duration among those writes and the running ones
 	Slow    bool          // a recent or running write has taken a second or more
 }
@@ -158,6 +158,9 @@ func (b *Budget) Load() Load {
 	}
 	_, load.Latency, load.Worst = b.small.Summary()
 	load.Worst = max(load.Worst, load.Waiting)
+	if load.Waiting >= slowWrite {
+		load.Latency = max(load.Latency, load.Waiting)
+	}
 	load.Slow = load.Waiting >= slowWrite || time.Since(b.slow) < slowFor
 
 	return load

@@ -113,8 +113,8 @@ func (d *Disk) Fault() error {
 	return err
 }
 
-// result implements Fault. If the last probe is older than maxAge, it requests a new one, and also returns a channel that
-// is closed when that probe ends.
+// result implements Fault. If the last probe is older than maxAge, it requests a new one, and also returns a channel
+// that is closed when that probe ends.
 func (d *Disk) result(maxAge time.Duration) (probeDone <-chan struct{}, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,8 +154,8 @@ func (d *Disk) Check(ctx context.Context) error {
 	return d.Hang()
 }
 
-// Measure probes the disk unless the last probe is younger than maxAge, and waits up to half a second for the result. It
-// doesn't wait for a disk that is known to be slow. An idle disk reveals in no other way that it has become slow.
+// Measure probes the disk unless the last probe is younger than maxAge, and waits up to half a second for the result.
+// It doesn't wait for a disk that is known to be slow. An idle disk reveals in no other way that it has become slow.
 func (d *Disk) Measure(ctx context.Context, maxAge time.Duration) {
 	probeDone, _ := d.result(maxAge)
 	if probeDone == nil || d.Load().Slow {

@@ -28,6 +28,9 @@ const (
 	// returns don't all recover at the same moment.
 	recoveryTime = 5 * time.Second
 
+	// maxProbeAge is how long the result of a probe stays valid. It matters only if a peer is no longer probed.
+	maxProbeAge = time.Minute
+
 	// A transfer says more about bandwidth than about latency if it has at least largeTransfer bytes, or has at least
 	// smallTransfer bytes and is slow.
 	largeTransfer = 1 << 20
@@ -70,6 +73,7 @@ type Table struct {
 type record struct {
 	silent     bool
 	slowDisk   bool
+	probed     time.Time
 	recovered  time.Time
 	roundTrips timing.Window
 
@@ -108,6 +112,11 @@ func (t *Table) with(id model.NodeID, use func(*record)) {
 // Of returns what is known about a peer.
 func (t *Table) Of(id model.NodeID) (peer Peer) {
 	t.with(id, func(r *record) {
+		if time.Since(r.probed) > maxProbeAge {
+			r.silent = false
+			r.slowDisk = false
+		}
+
 		peer = Peer{
 			Silent:   r.silent,
 			Shaky:    r.silent || time.Since(r.recovered) < recoveryTime,
@@ -133,6 +142,7 @@ func (t *Table) NoteResponse(id model.NodeID, roundTrip time.Duration, slowDisk 
 			r.recovered = time.Now()
 		}
 
+		r.probed = time.Now()
 		r.silent = false
 		r.slowDisk = slowDisk
 		r.roundTrips.Add(roundTrip)
@@ -146,6 +156,7 @@ func (t *Table) NoteResponse(id model.NodeID, roundTrip time.Duration, slowDisk 
 // NoteSilence records that a probe has failed or timed out.
 func (t *Table) NoteSilence(id model.NodeID) {
 	t.with(id, func(r *record) {
+		r.probed = time.Now()
 		r.silent = true
 		r.alert()
 	})

@@ -9,8 +9,8 @@ import (
 // bounds are the upper limits of a Histogram's buckets, in seconds.
 var bounds = [...]float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}
 
-// Histogram counts durations by their length. It spares the lower layers a dependency on the Prometheus client. The zero
-// value is ready to use, and safe for concurrent use.
+// Histogram counts durations by their length. It spares the lower layers a dependency on the Prometheus client. The
+// zero value is ready to use, and safe for concurrent use.
 type Histogram struct {
 	counts [len(bounds) + 1]atomic.Uint64 // The last count is for durations beyond all bounds.
 	total  atomic.Int64

@@ -23,8 +23,8 @@ const (
 	grayRow   = "%-17s %-9s %-9s %7s %7s %7s %7s %6s  %s\n"
 )
 
-// grayFault makes one node fail in an unclean way. other is a healthy follower. inject returns once the fault has begun,
-// and must undo any change to the disk when ctx ends.
+// grayFault makes one node fail in an unclean way. other is a healthy follower. inject returns once the fault has
+// begun, and must undo any change to the disk when ctx ends.
 type grayFault struct {
 	name   string
 	inject func(ctx context.Context, sick, other *node) error
@@ -53,11 +53,15 @@ func grayFaults() []grayFault {
 		{"crash", func(_ context.Context, sick, _ *node) error { return sick.Kill() }},
 		{"process hangs", func(_ context.Context, sick, _ *node) error { return sick.freeze() }},
 		{"disk hangs", func(ctx context.Context, sick, _ *node) error { return sick.stallDisk(ctx, time.Hour) }},
-		{"disk is slow", func(ctx context.Context, sick, _ *node) error { return sick.stallDisk(ctx, 1500*time.Millisecond) }},
+		{"disk is slow", func(ctx context.Context, sick, _ *node) error {
+			return sick.stallDisk(ctx, 1500*time.Millisecond)
+		}},
 		{"receives nothing", dropping("counter", "")},
 		{"sends nothing", dropping("", "counter")},
 		{"port is blocked", dropping("tcp dport 7000", "")},
-		{"one link is cut", func(_ context.Context, sick, other *node) error { return sick.cluster.cutBothWays(sick, other) }},
+		{"one link is cut", func(_ context.Context, sick, other *node) error {
+			return sick.cluster.cutBothWays(sick, other)
+		}},
 		{"10% packet loss", dropping(loss, loss)},
 		{"1 Mbit/s link", func(_ context.Context, sick, _ *node) error {
 			const limit = "root tbf rate 1mbit burst 16kb latency 50ms"
@@ -66,8 +70,8 @@ func grayFaults() []grayFault {
 	}
 }
 
-// drop makes the node discard the incoming packets that match an nftables condition. Packets are always dropped by their
-// receiver, because a sender would learn of the loss at once.
+// drop makes the node discard the incoming packets that match an nftables condition. Packets are always dropped by
+// their receiver, because a sender would learn of the loss at once.
 func (x *node) drop(condition string) error {
 	const rules = "table ip gray { chain in { type filter hook input priority 0; %s drop; }; }"
 	return shell("nsenter --net=/var/run/netns/%s nft '%s'", x.namespace, fmt.Sprintf(rules, condition))
@@ -101,7 +105,8 @@ func runGray(ctx context.Context, o options, dir string) (int, error) {
 
 	total := 0
 	for _, fault := range grayFaults() {
-		if !slices.ContainsFunc(strings.Split(o.faults, ","), func(s string) bool { return strings.Contains(fault.name, s) }) {
+		selects := func(text string) bool { return strings.Contains(fault.name, text) }
+		if !slices.ContainsFunc(strings.Split(o.faults, ","), selects) {
 			continue
 		}
 

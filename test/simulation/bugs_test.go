@@ -22,8 +22,7 @@ var bugs = []bug{
 		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
 	{"push-waits-for-a-sick-holder", []edit{
-		{"blobsync/ensure.go", "substitutes := without(a.layout.Targets(b.Digest, isUsable), b.asked)",
-			"var substitutes []model.NodeID; _ = isUsable"},
+		{"blobsync/ensure_hedging.go", "id := a.substituteFor(b, late(b))", `id := model.NodeID("")`},
 	}},
 	{"leader-ignores-broken-links", []edit{
 		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},

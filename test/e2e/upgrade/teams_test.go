@@ -29,9 +29,9 @@ var (
 	alice = login{"alice", password}
 )
 
-// The grants and policies of version 0.1.0 keep their meaning, except that an unknown version suffix no longer displaces
-// a release. A member that never starts with the new version can be removed, which makes owners, scoped retention and
-// the replicated audit log available.
+// The grants and policies of version 0.1.0 keep their meaning, except that an unknown version suffix no longer
+// displaces a release. A member that never starts with the new version can be removed, which makes owners, scoped
+// retention and the replicated audit log available.
 func TestUpgradeToTeams(t *testing.T) {
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes

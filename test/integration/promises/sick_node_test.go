@@ -23,7 +23,8 @@ func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if follower.Logged("a request was slow") != logged+1 || follower.Logged("commit=1")+follower.Logged("catch_up=1") == 0 {
+		namesPhase := follower.Logged("commit=1")+follower.Logged("catch_up=1") > 0
+		if follower.Logged("a request was slow") != logged+1 || !namesPhase {
 			t.Error("the log doesn't say that one request has waited for a new leader")
 		}
 	})
