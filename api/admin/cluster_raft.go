@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"pier/api/apierr"
@@ -83,7 +84,7 @@ func (c RaftCluster) Invite(ctx context.Context, r client.InviteRequest, by mode
 // Remove removes another node from the cluster. Unless r.Force is set, it fails with status 409 if the cluster can't
 // safely do without the node.
 func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
-	id, err := c.findNode(r.Node)
+	id, err := findNode(c.Cluster.Members(), r.Node)
 	if err != nil {
 		return err
 	}
@@ -93,7 +94,7 @@ func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
 // Drain moves a node's blobs and leadership to other nodes. Unless r.Force is set, it fails with status 409 if the
 // cluster can't safely do without the node. If r.End is set, Drain returns a drained node to service instead.
 func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
-	id, err := c.findNode(r.Node)
+	id, err := findNode(c.Cluster.Members(), r.Node)
 	if err != nil {
 		return err
 	}
@@ -113,7 +114,7 @@ func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (clien
 
 	var ids []model.NodeID
 	for name := range strings.SplitSeq(r.Nodes, ",") {
-		id, err := c.findNode(name)
+		id, err := findNode(c.Cluster.Members(), name)
 		if err != nil {
 			return client.StopVerdict{}, err
 		}
@@ -159,7 +160,7 @@ func (c RaftCluster) Transfer(ctx context.Context, r client.TransferRequest) err
 		return ClusterError(c.Cluster.Transfer(ctx, ""))
 	}
 
-	id, err := c.findNode(r.Node)
+	id, err := findNode(c.Cluster.Members(), r.Node)
 	if err != nil {
 		return err
 	}
@@ -167,13 +168,19 @@ func (c RaftCluster) Transfer(ctx context.Context, r client.TransferRequest) err
 }
 
 // findNode resolves a node's name or ID to its ID. It fails if no member matches, or if several share the name.
-func (c RaftCluster) findNode(nameOrID string) (model.NodeID, error) {
+func findNode(members []cluster.Member, nameOrID string) (model.NodeID, error) {
+	// A new node usually has the name of the member that it replaces, but its peers learn that only a moment after it has
+	// joined. Until then, a command would act on the dead member, while the operator means the running node.
+	isBeingReplaced := slices.ContainsFunc(members, func(m cluster.Member) bool {
+		return m.Name == nameOrID && cluster.IsPlaceholder(m.Cluster)
+	})
+
 	var matches []model.NodeID
-	for _, member := range c.Cluster.Members() {
+	for _, member := range members {
 		if string(member.ID) == nameOrID {
 			return member.ID, nil
 		}
-		if member.Name == nameOrID {
+		if member.Name == nameOrID || (member.Name == "" && isBeingReplaced) {
 			matches = append(matches, member.ID)
 		}
 	}

@@ -1,0 +1,29 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+
+	"pier/cluster"
+	"pier/internal/model"
+)
+
+// A drain by name was once approved for the dead member, and the operator then stopped the node that had replaced it.
+func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
+	members := []cluster.Member{
+		{Node: model.Node{ID: "healthy", Name: "n1", Cluster: "10.0.0.1:7000"}},
+		{Node: model.Node{ID: "dead", Name: "n2", Cluster: "replaced-by-new:0"}},
+		{Node: model.Node{ID: "new", Cluster: "10.0.0.2:7000"}}, // Its name isn't known yet.
+	}
+
+	id, err := findNode(members, "n2")
+	if err == nil || !strings.Contains(err.Error(), "use one of the IDs [dead new]") {
+		t.Errorf("the name n2 resolves to %q with the error %v, want a choice between both members", id, err)
+	}
+
+	for nameOrID, want := range map[string]model.NodeID{"n1": "healthy", "dead": "dead", "new": "new"} {
+		if id, err := findNode(members, nameOrID); id != want {
+			t.Errorf("%s resolves to %q with the error %v, want %q", nameOrID, id, err, want)
+		}
+	}
+}
