@@ -165,7 +165,8 @@ func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
 
 		c.Must(os.Remove(filepath.Join(path, "blobs/sha256", missing.AnyBlob().Encoded())))
 		d := damaged.AnyBlob()
-		bytes := append([]byte("x"), damaged.Blobs[d][1:]...)
+		bytes := slices.Clone(damaged.Blobs[d])
+		bytes[0] ^= 1
 		c.Must(os.WriteFile(filepath.Join(path, "blobs/sha256", d.Encoded()), bytes, 0o600))
 		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: "app"}))
 
