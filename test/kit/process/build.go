@@ -3,19 +3,17 @@ package process
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 )
 
-// Build compiles the pier binary into dir, without cgo, and returns its path. If the build fails, the error includes
-// the compiler's output.
+// Build compiles the pier binary into dir, and returns its path. If the build fails, the error includes the compiler's
+// output. It keeps the caller's Go settings, so that it can reuse the packages that were compiled for the tests.
 func Build(ctx context.Context, dir string) (string, error) {
 	binary := filepath.Join(dir, "pier")
 	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "pier/cmd/pier")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build pier: %w\n%s", err, out)
