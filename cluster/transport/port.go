@@ -63,7 +63,10 @@ func System() Network { return system{} }
 type system struct{}
 
 func (system) Listen(address string) (net.Listener, error) {
-	return net.Listen("tcp", address)
+	cfg := net.ListenConfig{Control: retransmitPromptly}
+	cfg.SetMultipathTCP(false) // Multipath connections wouldn't inherit the option from the listener.
+
+	return cfg.Listen(context.Background(), "tcp", address)
 }
 
 func (system) ListenPacket(address string) (net.PacketConn, error) {
@@ -73,6 +76,7 @@ func (system) ListenPacket(address string) (net.PacketConn, error) {
 func (system) Dial(ctx context.Context, address string) (net.Conn, error) {
 	dialer := net.Dialer{
 		Timeout: handshakeTimeout,
+		Control: retransmitPromptly,
 		// These settings detect a dead peer as quickly as the HTTP/2 pings between nodes do.
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3},
 	}
