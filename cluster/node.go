@@ -247,7 +247,7 @@ func (n *node) memberInfo() memberInfo {
 		ID:      n.id,
 		Name:    n.cfg.Name,
 		Address: n.advertise,
-		Secrets: n.rotator.Secrets().Fingerprints(),
+		Secrets: n.rotator.Fingerprints(),
 		Member:  n.identity.get().wasMember(),
 	}
 }

@@ -153,7 +153,7 @@ func (n *node) ownReport() report {
 		Version:       n.cfg.Version,
 		Started:       n.started,
 		Member:        n.IsReady() && n.Voting() && !n.identity.isRemoved() && !n.raft.Log.Failed(),
-		Secrets:       n.rotator.Secrets().Fingerprints(),
+		Secrets:       n.rotator.Fingerprints(),
 		WaitsForSpace: n.state.WaitsForSpace(),
 		NotVoting:     n.NotVoting(),
 		LastIndex:     n.raft.LastIndex(),

@@ -77,20 +77,34 @@ type Rotator struct {
 	store    Store
 	cluster  Cluster
 	changing sync.Mutex // serializes changes to this node's secrets
-	inUse    atomic.Pointer[transport.Secrets]
+	inUse    atomic.Pointer[secretsInUse]
 	fault    atomic.Pointer[error]
+}
+
+// secretsInUse keeps the fingerprints beside their secrets. Every probe from a peer asks for them, and each takes the
+// derivation of a key to compute.
+type secretsInUse struct {
+	secrets      transport.Secrets
+	fingerprints []string
 }
 
 // New returns a Rotator that starts out with cfg.Secrets. The Rotator takes part in rotations once Run is called.
 func New(cfg Config, store Store, cluster Cluster) *Rotator {
 	r := &Rotator{cfg: cfg, store: store, cluster: cluster}
-	r.inUse.Store(&cfg.Secrets)
+	r.setSecrets(cfg.Secrets)
 	r.fault.Store(new(error))
 	return r
 }
 
 // Secrets returns the secrets that this node currently accepts, starting with the one that it signs with.
-func (r *Rotator) Secrets() transport.Secrets { return *r.inUse.Load() }
+func (r *Rotator) Secrets() transport.Secrets { return r.inUse.Load().secrets }
+
+// Fingerprints returns the fingerprints of Secrets, in the same order. The caller must not modify the result.
+func (r *Rotator) Fingerprints() []string { return r.inUse.Load().fingerprints }
+
+func (r *Rotator) setSecrets(secrets transport.Secrets) {
+	r.inUse.Store(&secretsInUse{secrets: secrets, fingerprints: secrets.Fingerprints()})
+}
 
 // Fault returns the error that keeps this node from following the current rotation, or nil if there is none.
 func (r *Rotator) Fault() error { return *r.fault.Load() }
@@ -101,7 +115,7 @@ func (r *Rotator) Fault() error { return *r.fault.Load() }
 func (r *Rotator) State() (State, uint64, error) {
 	state, generation, err := r.store.Rotation()
 	if len(state.Secrets) == 0 {
-		state.Secrets = []WantedSecret{{Fingerprint: transport.Fingerprint(r.Secrets()[0])}}
+		state.Secrets = []WantedSecret{{Fingerprint: r.Fingerprints()[0]}}
 	}
 
 	return state, generation, err
@@ -348,7 +362,7 @@ func (r *Rotator) follow(state State) error {
 	r.changing.Lock()
 	defer r.changing.Unlock()
 
-	if state.SatisfiedBy(r.Secrets().Fingerprints()) {
+	if state.SatisfiedBy(r.Fingerprints()) {
 		return nil
 	}
 
@@ -377,7 +391,7 @@ func (r *Rotator) use(secrets transport.Secrets) error {
 		return fmt.Errorf("use the new secrets: %w", err)
 	}
 
-	r.inUse.Store(&secrets)
+	r.setSecrets(secrets)
 	return nil
 }
 
@@ -417,7 +431,7 @@ func (r *Rotator) SecretsForInvite() (transport.Secrets, error) {
 		return nil, err
 	}
 
-	if state.Step == StepRoll || !state.SatisfiedBy(r.Secrets().Fingerprints()) {
+	if state.Step == StepRoll || !state.SatisfiedBy(r.Fingerprints()) {
 		return nil, ErrRotating
 	}
 
