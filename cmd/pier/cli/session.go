@@ -63,6 +63,7 @@ func (s *Session) prepare(cmd *cobra.Command, args []string) error {
 // saved credentials.
 func (s *Session) chooseNode() error {
 	s.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
+	s.DataDir = configuredDataDir(s.Cmd, s.DataDir)
 
 	switch {
 	case s.Cmd.Flags().Changed("data-dir"):
@@ -126,15 +127,25 @@ func (s *Session) loadLogins() error {
 	return nil
 }
 
-// AddDataDir gives --data-dir to a command and its subcommands. The default comes from the environment.
+// AddDataDir gives --data-dir to a command and its subcommands. Pass the flag's value through ResolveDataDir.
 func AddDataDir(cmd *cobra.Command, dir *string, usage string) {
-	defaultDir := config.FromEnvironment(os.Environ()).DataDir
-	cmd.PersistentFlags().StringVar(dir, "data-dir", defaultDir, usage+" (PIER_DATA_DIR)")
+	cmd.PersistentFlags().StringVar(dir, "data-dir", config.Default().DataDir, usage+" (PIER_DATA_DIR)")
 }
 
-// ResolveDataDir returns dir if the user chose it with --data-dir, or if it contains a node's data. Otherwise it
-// prefers the data directory of the Pier service that is installed on this machine, if there is one.
+// configuredDataDir returns dir if the user chose it with --data-dir, and otherwise the directory that the environment
+// specifies. Only the running command asks, because loading the settings for every command would delay the start.
+func configuredDataDir(cmd *cobra.Command, dir string) string {
+	if cmd.Flags().Changed("data-dir") {
+		return dir
+	}
+
+	return config.FromEnvironment(os.Environ()).DataDir
+}
+
+// ResolveDataDir returns the configured data directory if the user chose it with --data-dir, or if it contains a node's
+// data. Otherwise it prefers the data directory of the Pier service that is installed on this machine, if there is one.
 func ResolveDataDir(cmd *cobra.Command, dir string) string {
+	dir = configuredDataDir(cmd, dir)
 	if cmd.Flags().Changed("data-dir") || disk.DataMark.IsIn(dir) {
 		return dir
 	}
