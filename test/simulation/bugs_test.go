@@ -115,7 +115,7 @@ var bugs = []bug{
 		{"cluster/disk_outdated.go", "if own.outdated() {", "if false {"},
 	}},
 	{"hung-leader-stays", []edit{
-		{"cluster/disk_watch.go", "load.Waiting >= disk.HangTime", "false"},
+		{"cluster/leader_handover.go", "2*faster > len(c.voters)", "false"},
 	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
