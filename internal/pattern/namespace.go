@@ -103,3 +103,14 @@ func (n Namespace) NamePrefix() string {
 	}
 	return strings.ReplaceAll(string(n), "/", "-") + "-"
 }
+
+// Innermost returns the longest of a map's namespaces that contains a repository, or all repositories whose names begin
+// with the given text. It returns the empty namespace if there is none.
+func Innermost[V any](namespaces map[Namespace]V, name string) Namespace {
+	for {
+		name = name[:max(strings.LastIndexByte(name, '/'), 0)]
+		if _, found := namespaces[Namespace(name)]; found || name == "" {
+			return Namespace(name)
+		}
+	}
+}

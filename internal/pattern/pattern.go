@@ -111,11 +111,23 @@ func (p Pattern) Match(name string) bool {
 }
 
 // MatchSegment reports whether one segment of a pattern matches one segment of a repository name. It is exported for
-// indexes that match many patterns at once.
+// indexes that match many patterns at once. Unlike path.Match, it doesn't compare the glob again at every position.
 func MatchSegment(glob, segment string) bool {
-	// The only special character that Parse allows is *, so path.Match can't fail.
-	matched, _ := path.Match(glob, segment)
-	return matched
+	literal, glob, hasWildcard := strings.Cut(glob, "*")
+	if !hasWildcard {
+		return literal == segment
+	}
+
+	rest, matches := strings.CutPrefix(segment, literal)
+	for matches {
+		literal, glob, hasWildcard = strings.Cut(glob, "*")
+		if !hasWildcard {
+			return strings.HasSuffix(rest, literal)
+		}
+		_, rest, matches = strings.Cut(rest, literal)
+	}
+
+	return false
 }
 
 // Prefix returns the text before the first wildcard. Every matching name begins with it, so a search of sorted names

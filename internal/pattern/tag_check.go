@@ -22,6 +22,9 @@ func CheckTag(text string) error {
 	if err := CheckTagSyntax(text); err != nil {
 		return err
 	}
+	if len(text) > maxLength {
+		return fmt.Errorf("the tag pattern %.80q is too long; use at most %d characters", text, maxLength)
+	}
 	if !canMatchTag(text) {
 		return fmt.Errorf("the tag pattern %.80q can't match any tag; %s", text, tagAdvice(text))
 	}
