@@ -108,6 +108,7 @@ type Permit struct {
 	caller   *caller
 	holder   Holder
 	units    int64
+	granted  time.Time
 	index    int        // the position in pool.permits, or -1 while the permit isn't held
 	decision chan error // tells a waiting Acquire that the permit was granted (nil) or refused
 }
@@ -220,6 +221,41 @@ func (p *Permit) before(other *Permit) bool {
 
 // Release returns the permit's units to the pool. It does nothing if the permit is nil, already released or evicted.
 func (p *Permit) Release() { p.Shrink(0) }
+
+// A caller rests for restFactor times as long as it has worked. maxRest keeps an outage from being followed by a long
+// rest.
+const (
+	restFactor = 3
+	maxRest    = 3 * time.Second
+)
+
+// ReleaseAndRest returns the permit's units to the pool, but keeps counting them against the caller's share for three
+// times as long as they were held, up to three seconds. However costly its requests are, the caller therefore uses its
+// share for about a quarter of the time. Call it once, instead of Release, and only for a permit without a Holder.
+func (p *Permit) ReleaseAndRest() {
+	if p == nil {
+		return
+	}
+
+	pool := p.pool
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+
+	p.caller.held += p.units
+	p.caller.permits++
+	pool.free(p)
+	pool.serve()
+
+	time.AfterFunc(min(restFactor*time.Since(p.granted), maxRest), func() {
+		pool.mu.Lock()
+		defer pool.mu.Unlock()
+
+		p.caller.held -= p.units
+		p.caller.permits--
+		pool.forget(p.caller)
+		pool.serve()
+	})
+}
 
 // Shrink reduces the permit to n units, and returns the rest to the pool. It never enlarges the permit. Shrink(0) is
 // the same as Release.
@@ -369,6 +405,7 @@ func (p *Pool) decide(permit *Permit, err error) {
 func (p *Pool) grant(permit *Permit) {
 	p.lastGrant = time.Now()
 	p.used += permit.units
+	permit.granted = p.lastGrant
 
 	permit.caller.held += permit.units
 	permit.caller.permits++

@@ -1,0 +1,35 @@
+package limits
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestOnlyTheRestingCallerWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := Pool{Size: 1, Queue: 10, Wait: 2 * time.Second}
+		acquire := func(name string, want error) *Permit {
+			t.Helper()
+
+			permit, err := pool.Acquire(t.Context(), name, 1, nil)
+			if !errors.Is(err, want) {
+				t.Fatalf("%s got %v, want %v", name, err, want)
+			}
+			return permit
+		}
+
+		busy := acquire("busy", nil)
+		time.Sleep(time.Second)
+		busy.ReleaseAndRest()
+
+		acquire("quiet", nil).Release()
+		acquire("busy", ErrBusy)
+		acquire("busy", nil).Release()
+
+		if len(pool.callers) != 0 || pool.Usage().Used != 0 {
+			t.Errorf("the idle pool has the callers %v, and the usage %+v", pool.callers, pool.Usage())
+		}
+	})
+}
